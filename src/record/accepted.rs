@@ -2,7 +2,7 @@
 //!
 //! A message is there or is not, so that every row is a finished one. The comparison is NULL or an
 //! object; JSON's null says that there is nothing to compare with: without a message, that the id
-//! was burnt; with JSON's null as the message too, that it was accepted and its record purged.
+//! was abandoned; with JSON's null as the message too, that it was accepted and its record purged.
 
 use crate::pg::jsonb::is_null;
 use crate::record::state::RecordState;

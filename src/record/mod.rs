@@ -1,7 +1,7 @@
 //! A record, typed: its states and what they may become, and one codec a table between it and the
 //! table's columns.
 //!
-//! The marks by which a table says "pending", "burnt" or "purged" in a column that is there for
+//! The marks by which a table says "pending", "abandoned" or "purged" in a column that is there for
 //! something else are known to its codec alone.
 
 mod accepted;

@@ -1,4 +1,4 @@
-//! What a record answers to a call under its key. Every door comes here for it, so that a verdict is
+//! What a record answers to a call under its key. Every function comes here for it, so that a verdict is
 //! made in one place.
 
 use crate::error::{Error, Result};

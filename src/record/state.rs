@@ -10,7 +10,7 @@ pub enum RecordState {
     Refused,
     /// An attempt whose outcome nobody knows.
     Unknown,
-    /// Burnt: it asks for nothing, and nothing will answer it.
+    /// Cancelled before its first call: every call with the key is refused.
     Abandoned,
     /// It was used, and its record has been purged.
     Gone,
@@ -53,7 +53,7 @@ impl RecordState {
     /// is purged and only remembered.
     pub fn may_become(self, next: RecordState) -> bool {
         match self {
-            // To itself: an attempt that is taken over, released or renewed. Burnt: by the transaction
+            // To itself: an attempt that is taken over, released or renewed. Abandoned: by the transaction
             // that has just reserved it.
             RecordState::Pending => next != RecordState::Gone,
             RecordState::Unknown => matches!(

@@ -117,8 +117,8 @@ mod tests {
                 assert_eq!(accepted(&request), (RecordState::Completed, request));
             }
         }
-        let burnt = (RecordState::Abandoned, StoredRequest::NOTHING);
-        assert_eq!(accepted(&StoredRequest::NOTHING), burnt);
+        let abandoned = (RecordState::Abandoned, StoredRequest::NOTHING);
+        assert_eq!(accepted(&StoredRequest::NOTHING), abandoned);
         assert_eq!(RecordResult::PRESENT.state, RecordState::Completed);
         let gone = StoredRequest::Message {
             message: Some(Json::null()),

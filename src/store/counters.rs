@@ -28,7 +28,7 @@ pub enum Count {
     Refused,
     /// Its key was used for another request.
     Mismatched,
-    /// Its key was burnt, or its record purged.
+    /// Its key was abandoned, or its record purged.
     Gone,
     /// Another transaction held its key, and it waited.
     Waited,
