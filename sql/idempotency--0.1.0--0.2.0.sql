@@ -1431,7 +1431,7 @@ BEGIN
                 $$, schema, which) USING scope, account_id, operation, request_key;
         END IF;
         EXECUTE pg_catalog.format($$
-            SELECT EXISTS (SELECT FROM %1$s.%2$I AS r WHERE %3$s AND %4$s OPERATOR(pg_catalog.=) ANY ('{pending,unknown}'))
+            SELECT EXISTS (SELECT 1 FROM %1$s.%2$I AS r WHERE %3$s AND %4$s OPERATOR(pg_catalog.=) ANY ('{pending,unknown}'))
             $$, schema, records.table_name, which, records.state)
            INTO is_open USING scope, account_id, operation, request_key;
         IF is_open THEN

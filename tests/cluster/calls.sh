@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Calls on distributed tables answer what they answer on one node, through the coordinator and
-# through a worker: first call, retry, mismatch, refusal, look-up, a burnt key, rights, and a
+# through a worker: first call, retry, mismatch, refusal, look-up, an abandoned key, rights, and a
 # transaction that must not commit. What is different is pinned at the end.
 set -euo pipefail
 # shellcheck source=/dev/null
@@ -84,6 +84,7 @@ check '  given up' abandoned "$(on "$A" -c "SELECT state FROM abandon_request('i
 check '  and a late one is refused' 1 "$(run -c "SELECT accept_message('inbox', 'late')" | grep -c 'Reason: idempotency_abandoned')"
 check 'positions of a log' 't|f|t|f' "$(run -c "SELECT accept_position('inbox', 'log', 7), accept_position('inbox', 'log', 7), accept_position('inbox', 'log', 8), accept_position('inbox', 'log', 6)")"
 check '  known to a worker' 'f|t|9' "$(on "$A" -c "SELECT accept_position('inbox', 'log', 8), accept_position('inbox', 'log', 9), find_position('inbox', 'log')")"
+check '  by the batch' 'duplicate,accepted' "$(run -c "SELECT string_agg(verdict, ',' ORDER BY ordinality) FROM accept_positions('inbox', 'log', '{9, 10}')")"
 batch="SELECT string_agg(message_id || ' ' || verdict, ', ' ORDER BY ordinality) FROM consume_batch('applied', '{a, b, c}',
     ARRAY['{\"tenant\": \"a\"}', '{\"tenant\": null}', '{\"tenant\": \"c\"}']::jsonb[], 'pay(jsonb)')"
 check 'an effect for each message of a batch, one of which is bad' 'a applied, b failed, c applied' "$(run -c "$batch")"
@@ -91,6 +92,7 @@ check '  redelivered to a worker' 'a duplicate, b failed, c duplicate' "$(on "$A
 check '  applied once' 2 "$(run -c "WITH taken AS (DELETE FROM payment WHERE tenant IN ('a', 'c') RETURNING 1) SELECT count(*) FROM taken")"
 check 'a history is imported' '1
 f' "$(run -c 'SET ROLE keeper' -c "SELECT import_messages('imported', 'SELECT 7, now()')" -c "SELECT accept_message('imported', '7')")"
+check '  and one with a conflict is told' 8 "$(as_keeper -c "SELECT message_id FROM find_import_conflicts('imported', 'SELECT 8, NULL::timestamptz')")"
 check 'a subscriber keeps its name' 'ERROR 2' "$(run -c 'SET ROLE keeper' -c "SELECT rename_subscriber('applied', 'other name')" | grep -o ^ERROR) $(
     run -c "SELECT count(*) FROM accepted_message WHERE subscriber = 'applied'")"
 
@@ -129,6 +131,11 @@ check '  without its effect' 0 "$(run -c "SELECT count(*) FROM payment WHERE ten
 check 'reserve and complete' 'acquired
 completed' "$(run -c "BEGIN; SELECT state FROM reserve_request('a', 'r:v1', 'k', '1'); SELECT state FROM complete_request('2'); COMMIT")"
 check '  replayed by a worker' 'completed|t|2' "$(on "$A" -c "SELECT state, replayed, response FROM reserve_request('a', 'r:v1', 'k', '1')")"
+check 'reserve and refuse' 'acquired
+k
+refused
+spi' "$(run -c "BEGIN; SELECT state FROM reserve_request('b', 'r:v1', 'k', '1'); SELECT request_key FROM current_request();
+    SELECT state FROM refuse_request('b', 'r:v1', 'k', '2'); COMMIT; SELECT idempotency_last_table_access()")"
 for node in "${NODES[0]}" "$A"; do
     check 'an open reservation cannot commit' 1 "$(on "$node" -c "BEGIN; SELECT state FROM reserve_request('a', 'r:v1', 'open', '1')" -c COMMIT | grep -c 'unfinished idempotency reservation')"
     check '  and is not there, though a worker had it' '' "$(run -c "SELECT state FROM find_request('a', 'r:v1', 'open')")"

@@ -75,7 +75,8 @@ recommended() {
 # Few shards, on both workers.
 distribute() {
     { echo 'SET citus.shard_count = 8;'; recommended 'The tables'; } | as_keeper >"$WORK/distribute"
-    check 'the tables are distributed as docs/citus.md says' 6 "$(run -c 'SELECT count(*) FROM pg_dist_partition')"
+    recommended 'The attempts' | run >/dev/null
+    check 'the tables are distributed as docs/citus.md says' 8 "$(run -c 'SELECT count(*) FROM pg_dist_partition')"
     check '  and no foreign key of messages is left' 3 "$(grep -c 'ALTER TABLE' "$WORK/distribute")"
 }
 distribute_functions() {

@@ -1,0 +1,50 @@
+#!/usr/bin/env bash
+# An attempt is one and the same through every node: its owner, its fencing token, its history and its provider key.
+set -euo pipefail
+# shellcheck source=/dev/null
+. "$(dirname "${BASH_SOURCE[0]}")/nodes.sh"
+join
+distribute
+PGUSER=keeper on_every_node -c "SELECT define_operation('charge:v1', repeatable => true)" >/dev/null
+
+# call NODE FUNCTION KEY [ARGUMENTS [COLUMNS]]: on the node of that number; the state, or the reason of the error.
+call() {
+    (on "${NODES[$1]}" -c "SELECT ${5:-state} FROM $2('shop', 'charge:v1', '$3'${4:+, $4})" || true) |
+        sed -nE '/^ERROR/,$ { s/.*Reason: ([a-z_]+).*/\1/p; d }; p'
+}
+first="'00000000-0000-0000-0000-000000000001'"
+second="'00000000-0000-0000-0000-000000000002'"
+
+check 'begun through a worker' acquired "$(call 1 begin_attempt a "'1', token => $first")"
+check '  every node has the same secret' 3 "$(on_every_node -c 'SELECT secret FROM idempotency_provider_secret' | uniq -c | awk '{ print $1 }')"
+check '  in progress for another' in_progress "$(call 0 begin_attempt a "'1'")"
+check '  a mismatch' idempotency_request_mismatch "$(call 2 begin_attempt a "'2'")"
+check '  renewed' acquired "$(call 2 renew_attempt a "$first")"
+check '  a checkpoint' acquired "$(call 0 checkpoint_attempt a "$first, 'asked'")"
+provider_key=$(call 2 find_attempt a '' provider_key)
+check '  given back for a retry' released "$(call 1 retry_attempt a "$first")"
+check '  its token is spent on other nodes too' idempotency_stale_attempt "$(call 2 begin_attempt a "'1', token => $first")"
+check '  taken over' "acquired|2|asked|$provider_key" "$(call 0 begin_attempt a "'1', token => $second" 'state, attempt, recovery_point, provider_key')"
+check '  the first owner is fenced' idempotency_stale_attempt "$(call 1 complete_attempt a "$first, '7'")"
+check '  completed' completed "$(call 2 complete_attempt a "$second, '8'")"
+check '  replayed' 'completed|t|8' "$(call 1 begin_attempt a "'1'" 'state, replayed, response')"
+
+for key in refused released unknown; do call 0 begin_attempt $key "'1', token => $first" >/dev/null; done
+check 'refused' refused "$(call 1 refuse_attempt refused "$first, '0'")"
+check 'released' released "$(call 1 release_attempt released "$first")"
+check '  and abandoned' abandoned "$(call 2 abandon_request released)"
+check 'unknown' unknown "$(call 1 mark_attempt_unknown unknown "$first")"
+
+call 0 begin_attempt expired "'1', lease => '1 ms'" >/dev/null
+run -c 'SELECT pg_sleep(0.01)' >/dev/null
+check 'KNOWN LIMIT: stale attempts cannot be claimed' 0A000 "$(state_of "${NODES[0]}" 'SELECT state FROM claim_stale_attempts(10)')"
+check '  they are listed as docs/citus.md says' 'shop|charge:v1|expired|pending|1
+shop|charge:v1|unknown|unknown|1' "$(recommended 'Unfinished attempts' | as_keeper | sort)"
+check '  reconciled' completed "$(call 2 reconcile_attempt unknown "'completed', 'asked the provider', '9'")"
+
+for key in expired new; do
+    for n in $(seq 12); do call $((n % 3)) begin_attempt $key "'1', lease => '1 hour'" >"$WORK/$key.$n" & done
+    wait
+    check "of twelve at once, one gets the attempt: $key" '1 acquired 11 in_progress' "$(sort "$WORK/$key".* | uniq -c | xargs)"
+done
+echo ok
