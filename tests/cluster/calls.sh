@@ -149,7 +149,7 @@ check 'a grant holds at the coordinator' '{"balance": 900}' "$(as_app "${NODES[0
 check '  for its scope' 42501 "$(as_app "${NODES[0]}" "SELECT debit_once(2, 'k', 101)")"
 check '  and not at a worker' 42501 "$(as_app "$A" "SELECT debit_once(1, 'k', 100)")"
 as_keeper -c "$(recommended 'A grant' | sed "s/'shop'/'app'/; s/{\*}/{1}/")" >"$WORK/granted"
-check '  until it is given on every node, as docs/citus.md says' 3 "$(grep -c ',t,' "$WORK/granted")"
+check '  until it is given on every node, as docs/citus.md says' 3 "$(grep -c '|t|' "$WORK/granted")"
 check '  for its scope' '{"balance": 900}' "$(as_app "$A" "SELECT debit_once(1, 'k', 100)")"
 check '  alone' 42501 "$(as_app "$A" "SELECT debit_once(2, 'k', 101)")"
 
@@ -165,6 +165,10 @@ check '  a refusal' P0001 "$(state_of "${NODES[0]}" "SELECT debit_once(1, 'much'
 check '  in a transaction' '{"balance": 993}' "$(run -c "BEGIN; SELECT debit_once(5, 'far', 7); COMMIT")"
 check '  with a grant' '{"balance": 843}' "$(as_app "${NODES[0]}" "SELECT debit_once(1, 'far', 7)")"
 check '  without one' 42501 "$(as_app "${NODES[0]}" "SELECT debit_once(2, 'far', 7)")"
+recommended 'A grant' | sed "s/'shop'/'app'/" | as_keeper >/dev/null
+check '  with one that is given now' '{"balance": 892}' "$(as_app "${NODES[0]}" "SELECT debit_once(2, 'far', 7)")"
+recommended 'A grant' | sed "s/grant_idempotency(.*)/revoke_idempotency('app')/" | as_keeper >/dev/null
+check '  until it is revoked, at a worker too' 42501 "$(as_app "$A" "SELECT debit_once(2, 'far', 7)")"
 check '  a message' 1003 "$(run -c "SELECT consume_once('far', $m, 6, 3)")"
 check '  redelivered' '' "$(run -c "SELECT consume_once('far', $m, 6, 3)")"
 check '  a message of any id' t "$(run -c "SELECT accept_message('inbox', 'far')")"
