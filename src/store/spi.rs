@@ -261,24 +261,6 @@ impl<'a> Store<'a> {
         changed.ok_or(NOT_THERE)
     }
 
-    /// The account's balance, where a record may be stored with a reply that is still to come: where nobody's trigger,
-    /// check or index can see it before that.
-    pub(super) fn balance_for_prediction(&self, account_id: i64) -> Result<Option<i64>> {
-        let Some(table) = self.heap.table else {
-            return Ok(None);
-        };
-        // Whoever changes a record and its account locks the tables in this order.
-        locks::lock_for_writing(self.installation.record_table(table)?.oid);
-        locks::lock_for_reading(self.installation.account()?.oid);
-        if self.installation.is_current()
-            && self.heap.are_as_installed(&self.installation, table)?
-        {
-            self.balance_by_sql(account_id)
-        } else {
-            Ok(None)
-        }
-    }
-
     pub(super) fn balance_by_sql(&self, account_id: i64) -> Result<Option<i64>> {
         if let Some(table) = self.heap.table {
             // Whoever looks at a record and its account locks the tables in this order.

@@ -2,8 +2,9 @@
 
 use crate::balance::Direction;
 use crate::error::Result;
-use crate::pg::transaction;
-use crate::store::heap::relation::OpenTable;
+use crate::pg::{locks, roles, transaction};
+use crate::store::heap::installed::TableState;
+use crate::store::heap::relation::{Handle, OpenTable};
 use crate::store::heap::write::{self, UpdateResult};
 use crate::store::Store;
 use crate::value::Value;
@@ -82,6 +83,34 @@ impl Store<'_> {
             None => self.balance_for_prediction(account_id)?,
         };
         balance.map_or(Ok(None), |balance| direction.apply(balance, amount))
+    }
+
+    /// The account's balance for a call that writes by SQL, where its record may be stored with a reply that is still to
+    /// come: where nobody's trigger, check or index can see it before that. Read without a statement, since the balance
+    /// that counts is the one that the UPDATE returns.
+    fn balance_for_prediction(&self, account_id: i64) -> Result<Option<i64>> {
+        let Some(table) = self.heap.table else {
+            return Ok(None);
+        };
+        let installation = self.installation();
+        let account = installation.account()?.oid;
+        // Whoever changes a record and its account locks the tables in this order.
+        locks::lock_for_writing(installation.record_table(table)?.oid);
+        locks::lock_for_reading(account);
+        if !installation.is_current() || !self.heap.are_as_installed(installation, table)? {
+            return Ok(None);
+        }
+        match self.heap.states.account(installation)? {
+            // A module that checks permissions is to see every read.
+            TableState::AsInstalled(columns) if !roles::has_permission_hook() => {
+                let handle = Handle::open(account, pg_sys::AccessShareLock, None)
+                    .map(|opened| opened.handle);
+                let seen =
+                    handle.and_then(|handle| self.look(&OpenTable { handle, columns }, account_id));
+                Ok(seen.map(|seen| seen.balance))
+            }
+            _ => self.balance_by_sql(account_id),
+        }
     }
 
     /// The account's balance, if the account exists and the caller may see it.
