@@ -10,7 +10,7 @@ BEGIN
 END $$;
 -- Of numbers with an exponent, many digits are printed that are nowhere stored.
 CREATE FUNCTION numbers(count int, number text DEFAULT '1e131071') RETURNS jsonb LANGUAGE sql AS $$
-    SELECT jsonb_agg(n) FROM (SELECT number::numeric AS n OFFSET 0) AS once, generate_series(1, count)
+    SELECT jsonb_agg((SELECT number::jsonb)) FROM generate_series(1, count)
 $$;
 CREATE FUNCTION nest(a int, b int) RETURNS jsonb LANGUAGE sql AS $$
     SELECT jsonb_set((repeat('[', a + 1) || repeat(']', a + 1))::jsonb, array_fill('0'::text, ARRAY[a]), (repeat('{"a":', b) || '1' || repeat('}', b))::jsonb)
@@ -32,7 +32,7 @@ SELECT count(*) FROM payment;
 SELECT n, what, r.state, r.replayed, length(r.response::text) AS length FROM body, run_sql_once('s', 'reply:v1', n::text, '{}', 'SELECT 1') AS r
  WHERE EXISTS (SELECT FROM idempotency_record WHERE operation = 'reply:v1' AND request_key = n::text) ORDER BY n;
 SELECT n, what, f.state, length(f.response::text) AS length FROM body, find_request('s', 'reply:v1', n::text) AS f ORDER BY n;
--- By every door, and each with its hint.
+-- By every function, and each with its hint.
 BEGIN;
 SELECT a.code, a.message, a.hint FROM t.attempt($$SELECT reserve_request('s', 'r:v1', 'k', numbers(200))$$) AS a;
 SELECT state FROM reserve_request('s', 'r:v1', 'k', '{}');
