@@ -24,7 +24,7 @@ tier_cluster() {
             skipped "$name" "$reason"
             continue
         fi
-        nodes_start
+        nodes_start ${TEST_SETTING:+"$TEST_SETTING"}
         judged "$name" env NODES="${NODES[*]}" bash "$ROOT/tests/cluster/$name.sh" || true
         # With what stands before it: an alarm without its error explains nothing.
         grep -nE -B 3 "$LOG_ALARM" "${NODES[@]/%//server.log}" >"$OUT/$name/alarms" || true
@@ -50,7 +50,7 @@ citus_is_missing() {
     if [ ! -e "$library" ]; then say "this server has no citus.so"; fi
 }
 
-# The coordinator is started last: it is the one that cluster.sh's words mean.
+# nodes_start [SETTING...]. The coordinator is started last: it is the one that cluster.sh's words mean.
 nodes_start() {
     local node
     NODES=()
@@ -59,7 +59,7 @@ nodes_start() {
         if [ "$node" != second ]; then CLUSTER=""; fi
         cluster_start "$PG_CONFIG" "shared_preload_libraries = 'citus'" "wal_level = 'logical'" \
             "max_connections = 300" "max_prepared_transactions = 300" \
-            "citus.node_conninfo = 'sslmode=prefer'" ${TEST_SETTING:+"$TEST_SETTING"}
+            "citus.node_conninfo = 'sslmode=prefer'" "$@"
         # How the node calls itself; the others call it by the name that it is added under.
         sql -c "ALTER SYSTEM SET citus.local_hostname = '$PGHOST'" -c 'SELECT pg_reload_conf()' >/dev/null
         NODES=("$CLUSTER" "${NODES[@]}")

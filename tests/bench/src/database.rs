@@ -4,6 +4,7 @@ use anyhow::{bail, Context, Result};
 use postgres::Client;
 
 use crate::server::{Server, CALLER, OWNER, SPI_CALLER};
+use crate::Bench;
 
 /// What an account has to begin with: more than will ever be taken.
 const BALANCE: i64 = 1_000_000_000_000;
@@ -32,15 +33,44 @@ pub fn create(server: &Server, name: &str, accounts: u64) -> Result<()> {
         &format!("CREATE DATABASE {name} TEMPLATE template0"),
     )?;
     server.run(name, include_str!("../sql/database.sql"))?;
-    for schema in ACCOUNTS {
-        server.run(
-            name,
-            &format!(
-                "INSERT INTO {schema}.account SELECT n, {BALANCE} FROM generate_series(1, {accounts}) AS n"
-            ),
-        )?;
-    }
-    Ok(())
+    ACCOUNTS
+        .iter()
+        .try_for_each(|schema| add_accounts(server, name, schema, accounts))
+}
+
+/// Fills the table `account` of a schema.
+pub fn add_accounts(server: &Server, name: &str, schema: &str, accounts: u64) -> Result<()> {
+    server.run(
+        name,
+        &format!(
+            "INSERT INTO {schema}.account SELECT n, {BALANCE} FROM generate_series(1, {accounts}) AS n"
+        ),
+    )
+}
+
+/// A key as the scripts draw it, in SQL.
+pub const RANDOM_KEY: &str = "(1e18 + trunc(random() * 8e18))::numeric(19, 0)::text";
+
+/// Adds records as debits of random accounts would have. `key` and `created_at` are SQL expressions.
+pub fn add_debits(
+    bench: &Bench,
+    name: &str,
+    records: u64,
+    key: &str,
+    created_at: &str,
+) -> Result<()> {
+    let accounts = bench.accounts;
+    bench.server.run(
+        name,
+        &format!(
+            "-- The foreign key holds by construction.
+             SET session_replication_role = replica;
+             INSERT INTO request_result (account_id, operation, request_key, request, response, created_at)
+             SELECT 1 + trunc(random() * {accounts})::bigint, 'debit:v1', {key},
+                    '{{\"amount\": 1}}', '{{\"balance\": 999999999999}}', {created_at}
+               FROM generate_series(1, {records})"
+        ),
+    )
 }
 
 pub fn drop(server: &Server, name: &str) -> Result<()> {

@@ -26,6 +26,7 @@ const fn contender(name: &'static str, script: &'static str) -> Contender {
 
 pub const BARE: Contender = contender("bare UPDATE", "bare_update");
 pub const DEBIT: Contender = contender("debit_once", "debit_once");
+pub const DEBIT_ASCENDING: Contender = contender("debit_once, UUIDv7", "debit_ascending");
 pub const DEBIT_SPI: Contender = Contender {
     user: SPI_CALLER,
     ..contender("debit_once, table_access = spi", "debit_once")

@@ -10,6 +10,7 @@ mod circumstances;
 mod database;
 mod load;
 mod measures;
+mod pool;
 mod report;
 mod rounds;
 mod server;
@@ -22,6 +23,7 @@ use std::time::Instant;
 use anyhow::{bail, Context, Result};
 use clap::Parser;
 
+use crate::load::{Length, Load};
 use crate::measures::MEASURES;
 use crate::report::{Failure, Report};
 use crate::server::Server;
@@ -36,6 +38,12 @@ struct Options {
     port: u16,
     #[arg(long, default_value = "pgbench")]
     pgbench: PathBuf,
+    /// The port of a PgBouncer before that server, on the loopback interface.
+    #[arg(long)]
+    pooler: Option<u16>,
+    /// The folder of a Citus coordinator's Unix socket.
+    #[arg(long)]
+    coordinator: Option<String>,
     /// The folder for figures.md, figures.svg and headline.svg.
     #[arg(long)]
     out: PathBuf,
@@ -68,12 +76,29 @@ struct Options {
 /// What every measure works with.
 pub struct Bench {
     server: Server,
+    pooler: Option<u16>,
+    coordinator: Option<String>,
+    out: PathBuf,
     seconds: u64,
     clients: u64,
     rounds: usize,
     accounts: u64,
     rows: u64,
     long: bool,
+}
+
+impl Bench {
+    /// The usual load on a database, with asynchronous commit.
+    fn load<'a>(&self, database: &'a str) -> Load<'a> {
+        Load {
+            database,
+            clients: self.clients,
+            length: Length::Seconds(self.seconds),
+            accounts: self.accounts,
+            synchronous: false,
+            seed: None,
+        }
+    }
 }
 
 /// The database that most measures share.
@@ -116,6 +141,9 @@ fn run() -> Result<bool> {
             port: options.port,
             pgbench: options.pgbench,
         },
+        pooler: options.pooler,
+        coordinator: options.coordinator,
+        out: options.out,
         seconds: options.seconds,
         clients: options.clients,
         rounds: options.rounds,
@@ -125,6 +153,8 @@ fn run() -> Result<bool> {
             .unwrap_or(if options.long { 1_000_000 } else { 200_000 }),
         long: options.long,
     };
+    fs::create_dir_all(&bench.out)
+        .with_context(|| format!("cannot create {}", bench.out.display()))?;
     let mut report = Report {
         circumstances: circumstances::tell(&bench, &options.commit)?,
         ..Report::default()
@@ -152,13 +182,12 @@ fn run() -> Result<bool> {
     println!("\n{}", report.markdown());
     // A part must not take the place of the whole.
     if options.only.is_empty() {
-        keep(&options.out, &report)?;
+        keep(&bench.out, &report)?;
     }
     Ok(report.failures.is_empty())
 }
 
 fn keep(out: &Path, report: &Report) -> Result<()> {
-    fs::create_dir_all(out).with_context(|| format!("cannot create {}", out.display()))?;
     let figures = out.join("figures.md");
     let chart = out.join("figures.svg");
     fs::write(&figures, report.markdown())

@@ -1,5 +1,6 @@
 //! What was found: figures with a target, plain rates, and measures that failed; as Markdown.
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 
 /// What a figure has to be.
@@ -38,6 +39,7 @@ pub struct Report {
     pub figures: Vec<Figure>,
     pub rates: Vec<Rate>,
     pub failures: Vec<Failure>,
+    pub skipped: BTreeSet<&'static str>,
 }
 
 impl Report {
@@ -73,6 +75,20 @@ impl Report {
             unit,
             samples,
         });
+    }
+
+    /// Adds one round's sample to a rate.
+    pub fn sample(&mut self, group: &'static str, name: &str, unit: &'static str, sample: f64) {
+        let mut rates = self.rates.iter_mut();
+        match rates.find(|rate| rate.group == group && rate.name == name) {
+            Some(rate) => rate.samples.push(sample),
+            None => self.rate(group, name, unit, vec![sample]),
+        }
+    }
+
+    /// Tells what this machine cannot measure, and why. That is no failure.
+    pub fn skip(&mut self, what: &'static str) {
+        self.skipped.insert(what);
     }
 
     /// The whole report. Its tables are aligned, so that it can be read as it stands.
@@ -111,6 +127,9 @@ impl Report {
                 "\nNot measured: {}: {}",
                 failure.measure, failure.error
             );
+        }
+        for what in &self.skipped {
+            let _ = writeln!(text, "\nSkipped: {what}");
         }
         text
     }

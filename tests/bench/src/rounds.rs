@@ -38,14 +38,22 @@ pub fn rates(
     contenders: &[Contender],
     rounds: usize,
 ) -> Result<Rounds> {
-    let warming = Load {
-        length: Length::Seconds(1),
-        ..load
-    };
+    rates_at(contenders, rounds, |_| (server, load))
+}
+
+/// The same, where contenders differ in their server or database.
+pub fn rates_at<'a>(
+    contenders: &[Contender],
+    rounds: usize,
+    place: impl Fn(Contender) -> (&'a Server, Load<'a>),
+) -> Result<Rounds> {
     for contender in contenders {
+        let (server, mut warming) = place(*contender);
+        warming.length = Length::Seconds(1);
         warming.run(server, *contender)?;
     }
     alternate(contenders, rounds, |contender, _| {
+        let (server, load) = place(contender);
         Ok(load.run(server, contender)?.rate)
     })
 }

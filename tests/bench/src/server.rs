@@ -14,6 +14,7 @@ pub const SPI_CALLER: &str = "bench_spi";
 /// The same, whose calls are not counted.
 pub const UNCOUNTED_CALLER: &str = "bench_uncounted";
 
+#[derive(Clone)]
 pub struct Server {
     pub host: String,
     pub port: u16,

@@ -42,7 +42,7 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
     );
     report.figure(
         "effect and one INSERT / run_once, time in backend",
-        Reach::AtLeast(0.8),
+        Reach::AtLeast(1.0),
         general.ratios(PLAIN_INSERT, RUN_ONCE),
     );
     let replays = in_backend(

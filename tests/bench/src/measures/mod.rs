@@ -2,11 +2,14 @@
 
 mod backend;
 mod batches;
+mod cluster;
 mod footprint;
 mod growth;
 mod memory;
 mod multixacts;
+mod pooler;
 mod positions;
+mod profile;
 mod purge;
 mod silence;
 mod throughput;
@@ -41,6 +44,7 @@ pub const MEASURES: &[Measure] = &[
         "new calls, synchronous commit",
         throughput::synchronous,
     ),
+    measure("profile", "whose code a call runs", profile::run),
     measure("backend", "one call, in the backend", backend::run),
     measure("replay", "replays", throughput::replays),
     measure("silence", "what a replay writes", silence::run),
@@ -52,6 +56,8 @@ pub const MEASURES: &[Measure] = &[
     ),
     measure("batches", "messages by the batch", batches::run),
     measure("positions", "a long log in one transaction", positions::run),
+    measure("pooler", "10,000 clients behind a pooler", pooler::run),
+    measure("cluster", "three Citus nodes", cluster::run),
     measure("footprint", "WAL and space of a debit", footprint::run),
     measure("growth", "rate as records grow", growth::run),
     measure(

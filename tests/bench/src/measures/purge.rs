@@ -29,16 +29,11 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
         DATABASE,
         "SELECT define_operation('debit:v1', retention => '30 days')",
     )?;
-    fill(server, FRESH, "now()", bench.accounts)?;
+    fill(bench, FRESH, "now()")?;
 
     let mut rates = Vec::new();
     for _ in 0..rounds {
-        fill(
-            server,
-            expired,
-            "now() - interval '31 days'",
-            bench.accounts,
-        )?;
+        fill(bench, expired, "now() - interval '31 days'")?;
         let (from, to) = purge(server, expired)?;
         rates.push(expired as f64 / (to - from));
     }
@@ -46,12 +41,7 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
     let rate = rates.iter().copied().fold(f64::INFINITY, f64::min);
     let (mut ratios, mut idle, mut busy) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..rounds {
-        fill(
-            server,
-            expired,
-            "now() - interval '31 days'",
-            bench.accounts,
-        )?;
+        fill(bench, expired, "now() - interval '31 days'")?;
         let load = Load {
             database: DATABASE,
             clients: WRITERS,
@@ -102,21 +92,10 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
     database::drop(server, DATABASE)
 }
 
-/// Adds records of that age, as debits in random order would have.
-fn fill(server: &Server, records: u64, made_at: &str, accounts: u64) -> Result<()> {
-    server.run(
-        DATABASE,
-        &format!(
-            "-- The foreign key holds by construction.
-             SET session_replication_role = replica;
-             INSERT INTO request_result (account_id, operation, request_key, request, response, created_at)
-             SELECT 1 + trunc(random() * {accounts})::bigint, 'debit:v1',
-                    (1e18 + trunc(random() * 8e18))::numeric(19, 0)::text,
-                    '{{\"amount\": 1}}', '{{\"balance\": 999999999999}}', {made_at}
-               FROM generate_series(1, {records})"
-        ),
-    )?;
-    server.settle(DATABASE)
+/// Adds records of that age.
+fn fill(bench: &Bench, records: u64, created_at: &str) -> Result<()> {
+    database::add_debits(bench, DATABASE, records, database::RANDOM_KEY, created_at)?;
+    bench.server.settle(DATABASE)
 }
 
 /// Purges all that is expired, and tells when it began and ended.

@@ -3,8 +3,8 @@
 use anyhow::Result;
 
 use crate::load::{
-    Length, Load, BARE, BY_APP, BY_HAND, DEBIT, DEBIT_SPI, EFFECT, GENERAL, ONE_STATEMENT,
-    PLAIN_INSERT, REPLAY, REPLAY_BY_HAND, REPLAY_SPI, RUN_ONCE, RUN_SQL_ONCE, STORED_REPLY,
+    Load, BARE, BY_APP, BY_HAND, DEBIT, DEBIT_SPI, EFFECT, GENERAL, ONE_STATEMENT, PLAIN_INSERT,
+    REPLAY, REPLAY_BY_HAND, REPLAY_SPI, RUN_ONCE, RUN_SQL_ONCE, STORED_REPLY,
 };
 use crate::report::{Reach, Report};
 use crate::rounds;
@@ -13,17 +13,6 @@ use crate::{Bench, DATABASE};
 const UNIT: &str = "/s";
 /// What contends for the hot account.
 const CROWD: u64 = 32;
-
-fn load(bench: &Bench) -> Load<'static> {
-    Load {
-        database: DATABASE,
-        clients: bench.clients,
-        length: Length::Seconds(bench.seconds),
-        accounts: bench.accounts,
-        synchronous: false,
-        seed: None,
-    }
-}
 
 pub fn asynchronous(bench: &Bench, report: &mut Report) -> Result<()> {
     bench.server.settle(DATABASE)?;
@@ -40,7 +29,12 @@ pub fn asynchronous(bench: &Bench, report: &mut Report) -> Result<()> {
         BY_HAND,
         BY_APP,
     ];
-    let rounds = rounds::rates(&bench.server, load(bench), &contenders, bench.rounds)?;
+    let rounds = rounds::rates(
+        &bench.server,
+        bench.load(DATABASE),
+        &contenders,
+        bench.rounds,
+    )?;
     rounds.tell(report, "new calls, async commit", UNIT);
     report.figure(
         "new debit / bare UPDATE, async commit",
@@ -89,7 +83,7 @@ pub fn synchronous(bench: &Bench, report: &mut Report) -> Result<()> {
     bench.server.settle(DATABASE)?;
     let load = Load {
         synchronous: true,
-        ..load(bench)
+        ..bench.load(DATABASE)
     };
     let rounds = rounds::rates(
         &bench.server,
@@ -114,7 +108,12 @@ pub fn synchronous(bench: &Bench, report: &mut Report) -> Result<()> {
 pub fn replays(bench: &Bench, report: &mut Report) -> Result<()> {
     bench.server.settle(DATABASE)?;
     let contenders = [STORED_REPLY, REPLAY, REPLAY_SPI, REPLAY_BY_HAND];
-    let rounds = rounds::rates(&bench.server, load(bench), &contenders, bench.rounds)?;
+    let rounds = rounds::rates(
+        &bench.server,
+        bench.load(DATABASE),
+        &contenders,
+        bench.rounds,
+    )?;
     rounds.tell(report, "replays", UNIT);
     report.figure(
         "replay / primary-key SELECT of the reply",
@@ -129,7 +128,7 @@ pub fn hot(bench: &Bench, report: &mut Report) -> Result<()> {
     let load = Load {
         clients: CROWD,
         accounts: 1,
-        ..load(bench)
+        ..bench.load(DATABASE)
     };
     let rounds = rounds::rates(&bench.server, load, &[BARE, DEBIT], bench.rounds)?;
     rounds.tell(report, "one hot account, 32 clients", UNIT);

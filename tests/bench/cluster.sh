@@ -1,0 +1,17 @@
+#!/usr/bin/env bash
+# Prepares three Citus nodes as docs/citus.md says, with the benchmark's caller and the table of the bare UPDATE.
+set -euo pipefail
+# shellcheck source=/dev/null
+. "$(dirname "${BASH_SOURCE[0]}")/../cluster/nodes.sh"
+join
+distribute
+distribute_functions
+run <<'SQL'
+CREATE ROLE bench LOGIN;
+CREATE SCHEMA bare;
+CREATE TABLE bare.account (LIKE idempotency.account INCLUDING ALL);
+SELECT create_distributed_table('bare.account', 'account_id', shard_count => 8);
+GRANT USAGE ON SCHEMA bare TO bench;
+GRANT SELECT, UPDATE ON bare.account TO bench;
+SQL
+recommended 'A grant' | sed "s/'shop'/'bench'/" | as_keeper

@@ -1,0 +1,148 @@
+//! Ten thousand clients that send at once through a pooler: how many connections to the server they need, and what
+//! their retries cost others. Commits are synchronous.
+
+use std::time::Duration;
+
+use anyhow::{ensure, Context, Result};
+use tokio::runtime::{Builder, Runtime};
+
+use crate::pool::{Answer, Debit, Pool};
+use crate::report::{Reach, Report};
+use crate::server::{Server, CALLER};
+use crate::{database, Bench};
+
+const DATABASE: &str = "pooled";
+const CLIENTS: usize = 10_000;
+const POOL_SIZES: [u32; 3] = [4, 16, 64];
+const USUAL_POOL_SIZE: u32 = 16;
+const WAIT_TIMEOUTS: [&str; 4] = ["-1", "2s", "100ms", "0"];
+/// How long a slow first call holds its key.
+const HELD: Duration = Duration::from_secs(3);
+/// The account of a key that clients share.
+const SHARED: i64 = 1;
+
+struct Clients<'a> {
+    server: &'a Server,
+    pool: Pool,
+    runtime: Runtime,
+}
+
+pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
+    let Some(port) = bench.pooler else {
+        report.skip("10,000 clients: they need PgBouncer 1.21 or later, and 12,000 open files");
+        return Ok(());
+    };
+    let server = &bench.server;
+    database::create(server, DATABASE, CLIENTS as u64)?;
+    server.settle(DATABASE)?;
+    let runtime = Builder::new_current_thread().enable_all().build()?;
+    let clients = Clients {
+        server,
+        pool: runtime.block_on(Pool::connect(port, DATABASE, CLIENTS))?,
+        runtime,
+    };
+    let mut ratios = Vec::new();
+    for round in 0..bench.rounds.min(5) {
+        for size in POOL_SIZES {
+            let ratio = clients.send_and_retry(size, round, report)?;
+            if size == USUAL_POOL_SIZE {
+                ratios.push(ratio);
+            }
+        }
+        for timeout in WAIT_TIMEOUTS {
+            let seconds = clients.retry_a_held_key(timeout, round)?;
+            let group = "1,000 debits among 9,000 retries of a key held for 3 s";
+            report.sample(group, &format!("wait_timeout = {timeout}"), "s", seconds);
+        }
+    }
+    let name = "10,000 clients at once, time of their retries / of their first calls";
+    report.figure(name, Reach::Told, ratios);
+    drop(clients);
+    database::drop(server, DATABASE)
+}
+
+impl Clients<'_> {
+    /// Measures first calls, their retries, and one new key that all send. Answers the retries' time as a part of the
+    /// first calls'.
+    fn send_and_retry(&self, size: u32, round: usize, report: &mut Report) -> Result<f64> {
+        self.configure(size, "-1")?;
+        let key = format!("{size} connections, round {round}");
+        let first = self.send(&key, CLIENTS, |client| client)?;
+        let again = self.send(&key, 0, |client| client)?;
+        let mut pairs = first.iter().zip(&again);
+        ensure!(
+            pairs.all(|(a, b)| a.reply == b.reply),
+            "a retry got another reply"
+        );
+        let shared = self.send(&format!("shared, {key}"), 1, |_| SHARED)?;
+        for (group, answers) in [
+            ("10,000 new debits at once", &first),
+            ("10,000 retries at once", &again),
+            ("10,000 calls with one new key", &shared),
+        ] {
+            report.sample(group, &format!("{size} connections"), "s", slowest(answers));
+        }
+        Ok(slowest(&again) / slowest(&first))
+    }
+
+    /// Nine of ten clients retry a key whose first call is slow. Answers the seconds until the others have their replies.
+    fn retry_a_held_key(&self, timeout: &str, round: usize) -> Result<f64> {
+        self.configure(USUAL_POOL_SIZE, timeout)?;
+        let key = format!("held, {timeout}, round {round}");
+        let mut holder = self.server.session(DATABASE, CALLER)?;
+        holder.batch_execute("BEGIN")?;
+        holder.execute("SELECT debit_once($1, $2, 1)", &[&SHARED, &key])?;
+        let commit = std::thread::spawn(move || {
+            std::thread::sleep(HELD);
+            holder.batch_execute("COMMIT")
+        });
+        let account = |client| if client % 10 == 0 { client } else { SHARED };
+        let mut answers = self.send(&key, CLIENTS / 10 + 1, account)?;
+        commit.join().ok().context("the holder ended early")??;
+        answers.retain(|answer| answer.account != SHARED);
+        Ok(slowest(&answers))
+    }
+
+    fn configure(&self, size: u32, timeout: &str) -> Result<()> {
+        let setting =
+            format!("ALTER DATABASE {DATABASE} SET idempotency.wait_timeout = '{timeout}'");
+        self.server.run(DATABASE, &setting)?;
+        self.runtime.block_on(self.pool.resize(size))?;
+        // The pooler connects only when clients wait.
+        self.send_unchecked("warming", |client| client).map(drop)
+    }
+
+    /// The answers by account. Fails unless so many debits were performed, and each has one reply.
+    fn send(&self, key: &str, debits: usize, account: fn(i64) -> i64) -> Result<Vec<Answer>> {
+        let total = || {
+            self.server
+                .number(DATABASE, "SELECT sum(balance)::bigint FROM account")
+        };
+        let before = total()?;
+        let mut answers = self.send_unchecked(key, account)?;
+        let performed = before - total()?;
+        ensure!(
+            performed == debits as i64,
+            "{performed} debits were performed, not {debits}"
+        );
+        answers.sort_by_key(|answer| answer.account);
+        let differ =
+            |two: &[Answer]| two[0].account == two[1].account && two[0].reply != two[1].reply;
+        ensure!(!answers.windows(2).any(differ), "one key got two replies");
+        Ok(answers)
+    }
+
+    fn send_unchecked(&self, key: &str, account: fn(i64) -> i64) -> Result<Vec<Answer>> {
+        self.runtime.block_on(self.pool.send(|client| Debit {
+            account: account(client),
+            key: key.to_owned(),
+        }))
+    }
+}
+
+fn slowest(answers: &[Answer]) -> f64 {
+    answers
+        .iter()
+        .map(|answer| answer.seconds)
+        .fold(0.0, f64::max)
+}
