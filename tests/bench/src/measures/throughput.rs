@@ -7,14 +7,19 @@ use crate::load::{
     REPLAY, REPLAY_BY_HAND, REPLAY_SPI, RUN_ONCE, RUN_SQL_ONCE, STORED_REPLY,
 };
 use crate::report::{Reach, Report};
-use crate::rounds;
-use crate::{Bench, DATABASE};
+use crate::{database, rounds, Bench, DATABASE};
 
 const UNIT: &str = "/s";
 /// What contends for the hot account.
 const CROWD: u64 = 32;
 
+/// For contenders that write the tables of `debit_once` and `run_once`, which would otherwise grow twice as fast as
+/// those that they are compared with.
+const SECOND_DATABASE: &str = "second";
+
 pub fn asynchronous(bench: &Bench, report: &mut Report) -> Result<()> {
+    database::create(&bench.server, SECOND_DATABASE, bench.accounts)?;
+    database::seed(&bench.server, SECOND_DATABASE, bench.accounts)?;
     bench.server.settle(DATABASE)?;
     let contenders = [
         BARE,
@@ -29,12 +34,12 @@ pub fn asynchronous(bench: &Bench, report: &mut Report) -> Result<()> {
         BY_HAND,
         BY_APP,
     ];
-    let rounds = rounds::rates(
-        &bench.server,
-        bench.load(DATABASE),
-        &contenders,
-        bench.rounds,
-    )?;
+    let rounds = rounds::rates_at(&contenders, bench.rounds, |contender| {
+        let is_second = [DEBIT_SPI.name, RUN_SQL_ONCE.name].contains(&contender.name);
+        let database = if is_second { SECOND_DATABASE } else { DATABASE };
+        (&bench.server, bench.load(database))
+    })?;
+    database::drop(&bench.server, SECOND_DATABASE)?;
     rounds.tell(report, "new calls, async commit", UNIT);
     report.figure(
         "new debit / bare UPDATE, async commit",
