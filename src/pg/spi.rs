@@ -95,9 +95,14 @@ impl PreparedPlan {
     /// small would read all of it for as long as the plan is kept, and would at SERIALIZABLE conflict
     /// with every other key. Whether it is planned now the server alone knows, by more than whether
     /// the plan is valid.
+    ///
+    /// Before PostgreSQL 18 a sequential scan that remains, as of the grants, then has a huge cost: with JIT the
+    /// statement would be compiled each time that it runs.
     fn refresh(self) -> bool {
         if self.is_by_index {
-            setting::with(&[(c"enable_seqscan", c"off")], || self.take())
+            setting::with(&[(c"enable_seqscan", c"off"), (c"jit", c"off")], || {
+                self.take()
+            })
         } else {
             self.take()
         }
