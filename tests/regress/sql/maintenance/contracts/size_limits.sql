@@ -45,9 +45,9 @@ SELECT define_operation(repeat('o', 252) || ':v1', max_key_bytes => 1024);
 SELECT o.state, o.code FROM t.outcome(format('SELECT * FROM run_once(%L, %L, %L, ''{}'', ''pay(jsonb)'')',
     (SELECT string_agg(md5(n::text), '') FROM generate_series(1, 7) AS n) || repeat('s', 31), repeat('o', 252) || ':v1',
     (SELECT string_agg(md5(n::text), '') FROM generate_series(1, 32) AS n))) AS o;
-CREATE FUNCTION body(megabytes numeric) RETURNS jsonb LANGUAGE sql AS $$
-    SELECT jsonb_agg(md5(n::text)) FROM generate_series(1, (megabytes * 1024 * 1024 / 36)::int) AS n
-$$;
+CREATE TABLE body AS SELECT megabytes, (SELECT jsonb_agg(md5(n::text)) FROM generate_series(1, (megabytes * 1024 * 1024 / 36)::int) AS n) AS value
+  FROM unnest('{10,17}'::numeric[]) AS megabytes;
+CREATE FUNCTION body(numeric) RETURNS jsonb LANGUAGE sql AS $$ SELECT value FROM body WHERE megabytes = $1 $$;
 CREATE FUNCTION big(request jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM pay(request);
