@@ -2,7 +2,7 @@
 # make bench: what the extension costs, measured side by side with doing it without. A release build,
 # a throwaway server with settings of a real one, and the program of tests/bench.
 #
-#   tests/harness/bench.sh                     on PostgreSQL 18, about eight minutes after the build
+#   tests/harness/bench.sh                     on PostgreSQL 18
 #   tests/harness/bench.sh --pg 17 --long      growth to ten million records, space after a million
 #   tests/harness/bench.sh --only replay,hot   some of the measures; --list tells them
 #
