@@ -10,7 +10,7 @@ pub enum RecordState {
     Refused,
     /// An attempt whose outcome nobody knows.
     Unknown,
-    /// Cancelled before its first call: every call with the key is refused.
+    /// Cancelled with nothing performed: every call with the key is refused.
     Abandoned,
     /// It was used, and its record has been purged.
     Gone,
