@@ -41,7 +41,7 @@ fi
 
 # Up to 15 it looks for what is expected beside the input, and does not know the option.
 expected=()
-if "$PG_REGRESS" --help | grep -q -e --expecteddir; then expected=(--expecteddir=tests/regress); fi
+if [[ $("$PG_REGRESS" --help) = *--expecteddir* ]]; then expected=(--expecteddir=tests/regress); fi
 rm -rf "$OUT" regression.diffs
 folders=("${FILES[@]%/*}")
 mkdir -p "${folders[@]/#/$OUT/results/}"

@@ -74,7 +74,7 @@ apt_install() {
 # The mirror that the machine's own apt uses.
 debian_mirror() {
     cat /etc/apt/sources.list /etc/apt/sources.list.d/*.list /etc/apt/sources.list.d/*.sources 2>/dev/null |
-        sed -nE 's/^deb( \[[^]]*\])? +([a-z]+:[^ ]*) .*/\2/p;s/^URIs: *([^ ]+).*/\1/p' | grep -v security | head -n 1
+        sed -nE 's/^deb( \[[^]]*\])? +([a-z]+:[^ ]*) .*/\2/p;s/^URIs: *([^ ]+).*/\1/p' | grep -v security | sed -n 1p
 }
 
 # debian_source SUITE PACKAGE FOLDER: what upstream released of it, unpacked in FOLDER/source. Any suite's packages are

@@ -161,7 +161,7 @@ run_regress() {
             passed "$1 (accepted anew)"
         else
             failed "$@"
-            tail -n "+$((seen + 1))" "$OUT/regression.diffs" | head -n 150
+            tail -n "+$((seen + 1))" "$OUT/regression.diffs" | sed -n 1,150p
         fi
         if [[ $result = not* ]]; then seen=$(wc -l <"$OUT/regression.diffs"); fi
     done < <(stdbuf -oL "$program" --launcher="$ROOT/tests/harness/launch.sh" --use-existing --dbname=test \
@@ -171,7 +171,7 @@ run_regress() {
 # With --accept a differing answer becomes the expected one: for the author, who then reads the
 # difference in the work tree. A file that did not run to its end has no answer to accept.
 accept() {
-    [ -n "$ACCEPT" ] && ! tail -n 1 "$OUT/results/$1.out" | grep -q '^NOT ENDED: ' || return
+    [ -n "$ACCEPT" ] && [[ $(tail -n 1 "$OUT/results/$1.out") != 'NOT ENDED: '* ]] || return
     mkdir -p "$(dirname "$INPUT/expected/$1")"
     cp "$OUT/results/$1.out" "$INPUT/expected/$1.out"
 }

@@ -10,7 +10,7 @@ cargo_test() {
     if ! { sql -c 'CREATE EXTENSION idempotency SCHEMA public' && in_root cargo test --lib --no-default-features \
         --features "pg$MAJOR pg_test" --target-dir "$TARGET"; } >"$log" 2>&1 </dev/null; then
         grep -qE '^test result: FAILED' "$log" || failed "cargo test (did not get to its end)"
-        sed -n '/^error/,$p;/^failures:/,$p' "$log" | head -n 120
+        sed -n '/^error/,$p;/^failures:/,$p' "$log" | sed -n 1,120p
         tail -n 20 "$log"
         say "  the whole output is in ${log#"$ROOT"/}"
     fi

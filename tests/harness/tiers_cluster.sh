@@ -28,7 +28,7 @@ tier_cluster() {
         judged "$name" env NODES="${NODES[*]}" bash "$ROOT/tests/cluster/$name.sh" || true
         # With what stands before it: an alarm without its error explains nothing.
         grep -nE -B 3 "$LOG_ALARM" "${NODES[@]/%//server.log}" >"$OUT/$name/alarms" || true
-        if grep -E "$LOG_ALARM" "$OUT/$name/alarms" | grep -qvE "$CITUS_AFTER_COMMIT"; then
+        if grep -qvE "$CITUS_AFTER_COMMIT" <(grep -E "$LOG_ALARM" "$OUT/$name/alarms"); then
             head -n 20 "$OUT/$name/alarms"
             failed "$name: server log"
         fi

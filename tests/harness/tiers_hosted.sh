@@ -41,7 +41,7 @@ tier_hosted() {
 }
 hosted_script() { bash "$ROOT/tests/hosted/$1.sh"; }
 hosted_differs() {
-    sed -E '/^(#|$)/d; s/ .*//' "$ROOT/tests/hosted/differs.txt" | grep -qxE -f - <(say "$1")
+    grep -qxE -f <(sed -E '/^(#|$)/d; s/ .*//' "$ROOT/tests/hosted/differs.txt") <<<"$1"
 }
 # Whether the answer differs from that of the extension as it is known to. With --accept it is known from now on.
 known_answer() {

@@ -9,7 +9,7 @@ SHELLCHECK_VERSION=0.9.0.6
 tier_lint_files() {
     printf '%s\n' clippy headers
     if [ "$MAJOR" = "${VERSIONS[0]}" ]; then
-        printf '%s\n' clippy_stress clippy_bench clippy_client fmt shellcheck install_script regress_folders \
+        printf '%s\n' clippy_stress clippy_bench clippy_client fmt shellcheck pipes install_script regress_folders \
             sources_unsafe sources_boundary sources_length sources_imports
     fi
 }
@@ -84,6 +84,16 @@ lint_shellcheck() {
     [ ${#scripts[@]} -gt 10 ] || { say "no scripts found in $ROOT" && return 1; }
     say "$("$program" --version | sed -n 's/^version: /shellcheck /p'): ${#scripts[@]} scripts"
     (cd "$ROOT" && "$program" --severity=style "${scripts[@]}")
+}
+# A quiet grep exits at its first match. The writer of its pipe may then die of SIGPIPE, and with pipefail the match
+# counts as a failure.
+lint_pipes() {
+    local scripts
+    mapfile -t scripts < <(shell_scripts)
+    if (cd "$ROOT" && grep -nE '[^|][|] *grep( +-[a-zA-Z]+)* +-[a-zA-Z]*q' "${scripts[@]}"); then
+        say 'FAILED: a pipe into a quiet grep; capture the output first'
+        return 1
+    fi
 }
 shell_scripts() {
     (cd "$ROOT" && find . \( -name target -o -name .git \) -prune -o -type f -print0 |

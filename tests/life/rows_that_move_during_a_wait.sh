@@ -52,7 +52,7 @@ run -c 'BEGIN' -c 'DELETE FROM account WHERE account_id < 3' -c 'INSERT INTO acc
 freed=
 for _ in $(seq 60); do
     run -c 'SELECT pg_current_xact_id()' >/dev/null
-    if run -c 'VACUUM (INDEX_CLEANUP ON, VERBOSE) account' | grep -q 'tuples: 2 removed'; then
+    if [[ $(run -c 'VACUUM (INDEX_CLEANUP ON, VERBOSE) account') = *'tuples: 2 removed'* ]]; then
         freed=yes
         break
     fi

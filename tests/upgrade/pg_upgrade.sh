@@ -28,8 +28,8 @@ if is_root; then chown "$SERVER_USER:" "$CLUSTER" "$CLUSTER/upgrade"; fi
 mv "$CLUSTER/data" "$CLUSTER/earlier"
 # Since 18 initdb has checksums if it is not told otherwise; both servers must have them, or none.
 checksums=()
-if "$later/initdb" --help | grep -q -- --no-data-checksums &&
-    ! "$CLUSTER_BIN/initdb" --help | grep -q -- --no-data-checksums; then checksums=(--no-data-checksums); fi
+if [[ $("$later/initdb" --help) = *--no-data-checksums* &&
+    $("$CLUSTER_BIN/initdb" --help) != *--no-data-checksums* ]]; then checksums=(--no-data-checksums); fi
 as_server_user env -i PATH=/usr/bin:/bin LC_ALL=C "$later/initdb" --pgdata "$CLUSTER/data" --username postgres \
     --auth trust --encoding UTF8 --locale C --no-sync "${checksums[@]}" >"$WORK/initdb" 2>&1 || { cat "$WORK/initdb"; exit 1; }
 (cd "$CLUSTER/upgrade" && as_server_user env -i PATH=/usr/bin:/bin LC_ALL=C "$later/pg_upgrade" -U postgres --no-sync \
