@@ -3,6 +3,7 @@
 use crate::pg::memory::Memory;
 use crate::pg::{extension, setting, values};
 use crate::value::{ColumnType, Row, Value};
+use core::cell::Cell;
 use core::ffi::{c_char, c_long};
 use core::marker::PhantomData;
 use pgrx::pg_sys::{self, Datum, Oid};
@@ -27,7 +28,7 @@ impl Connection {
         let plan = self.prepare_with(text, parameters, pg_sys::CURSOR_OPT_GENERIC_PLAN);
         let plan = PreparedPlan {
             plan,
-            is_by_index: true,
+            by_index: Some(Box::leak(Box::default())),
         };
         plan.refresh();
         plan
@@ -38,7 +39,7 @@ impl Connection {
     pub fn prepare(&self, text: &str, parameters: &[ColumnType]) -> PreparedPlan {
         PreparedPlan {
             plan: self.prepare_with(text, parameters, 0),
-            is_by_index: false,
+            by_index: None,
         }
     }
 
@@ -84,7 +85,8 @@ const MOST_LOOKS: usize = 100;
 #[derive(Clone, Copy)]
 pub struct PreparedPlan {
     plan: pg_sys::SPIPlanPtr,
-    is_by_index: bool,
+    /// For a look-up by an index: the server's generation number of the last plan that was made for the index.
+    by_index: Option<&'static Cell<Option<i32>>>,
 }
 
 impl PreparedPlan {
@@ -93,31 +95,37 @@ impl PreparedPlan {
     ///
     /// It is planned by its index whatever the table's statistics say: a plan made while the table was
     /// small would read all of it for as long as the plan is kept, and would at SERIALIZABLE conflict
-    /// with every other key. Whether it is planned now the server alone knows, by more than whether
-    /// the plan is valid.
+    /// with every other key. Only the server knows when it plans again, and changing settings for every run is slow.
+    /// So a plan that turns out to be made under the caller's settings is discarded.
     ///
     /// Before PostgreSQL 18 a sequential scan that remains, as of the grants, then has a huge cost: with JIT the
     /// statement would be compiled each time that it runs.
     fn refresh(self) -> bool {
-        if self.is_by_index {
-            setting::with(&[(c"enable_seqscan", c"off"), (c"jit", c"off")], || {
-                self.take()
-            })
-        } else {
-            self.take()
+        let Some(generation) = self.by_index else {
+            return self.take(None).is_some();
+        };
+        let expected = generation.get();
+        if expected.is_none() || self.take(expected) != expected {
+            let settings = [(c"enable_seqscan", c"off"), (c"jit", c"off")];
+            generation.set(setting::with(&settings, || self.take(None)));
         }
+        generation.get().is_some()
     }
 
-    fn take(self) -> bool {
-        // SAFETY: SPI is connected, and the plan is kept and has one statement. The reference to the
-        // cached plan is given back to the owner that it was taken for.
+    /// Has the server plan the statement if it must, and returns the plan's generation. A plan of another one than
+    /// `expected` is marked invalid.
+    fn take(self, expected: Option<i32>) -> Option<i32> {
+        // SAFETY: SPI is connected, and the plan is kept and has one statement. The server's invalidation callbacks
+        // clear `is_valid` in the same way, at any time. The reference to the cached plan is given back to the owner
+        // that it was taken for.
         unsafe {
             let cached = pg_sys::SPI_plan_get_cached_plan(self.plan);
-            if cached.is_null() {
-                return false;
+            let generation = cached.as_ref()?.generation;
+            if expected.is_some_and(|expected| expected != generation) {
+                (*cached).is_valid = false;
             }
             pg_sys::ReleaseCachedPlan(cached, pg_sys::CurrentResourceOwner);
-            true
+            Some(generation)
         }
     }
 
@@ -157,7 +165,7 @@ impl PreparedPlan {
         let force_custom = pg_sys::PlanCacheMode::PLAN_CACHE_MODE_FORCE_CUSTOM_PLAN as i32;
         // SAFETY: the caller's promise; the plan is kept.
         unsafe {
-            if !self.is_by_index
+            if self.by_index.is_none()
                 || pg_sys::plan_cache_mode != force_custom
                 || !pg_sys::SPI_is_cursor_plan(self.plan)
             {
