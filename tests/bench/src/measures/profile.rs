@@ -34,7 +34,7 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
     take(bench, report, "debit_once, sync commit", load, DEBIT)
 }
 
-/// Adds each part's share of the samples to the report, in percent.
+/// Profiles a load.
 pub fn take(
     bench: &Bench,
     report: &mut Report,
@@ -42,17 +42,29 @@ pub fn take(
     load: Load<'_>,
     contender: Contender,
 ) -> Result<()> {
-    if perf(RECORD, &["--output=-", "true"]).is_err() {
-        report.skip("profiles: perf is not installed, or may not sample all processes");
-        return Ok(());
-    }
-    let file = bench.out.join("perf.data").display().to_string();
     let load = Load {
         length: Length::Seconds(SECONDS),
         ..load
     };
+    during(bench, report, name, || {
+        load.run(&bench.server, contender).map(drop)
+    })
+}
+
+/// Runs `work`, samples its first seconds, and adds each part's share of the samples to the report, in percent.
+pub fn during(
+    bench: &Bench,
+    report: &mut Report,
+    name: &str,
+    work: impl FnOnce() -> Result<()> + Send,
+) -> Result<()> {
+    if perf(RECORD, &["--output=-", "true"]).is_err() {
+        report.skip("profiles: perf is not installed, or may not sample all processes");
+        return work();
+    }
+    let file = bench.out.join("perf.data").display().to_string();
     std::thread::scope(|scope| {
-        let clients = scope.spawn(|| load.run(&bench.server, contender));
+        let clients = scope.spawn(work);
         perf(RECORD, &["--output", &file, "sleep", &SECONDS.to_string()])?;
         clients.join().ok().context("the clients ended early")?
     })?;

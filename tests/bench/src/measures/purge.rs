@@ -6,6 +6,7 @@ use anyhow::{bail, Context, Result};
 
 use crate::database;
 use crate::load::{Length, Load, DEBIT};
+use crate::measures::profile;
 use crate::report::{number, Reach, Report};
 use crate::server::Server;
 use crate::Bench;
@@ -14,6 +15,8 @@ const DATABASE: &str = "purge";
 const WRITERS: u64 = 8;
 /// Besides the expired ones there are fresh records, which a purge reads and leaves.
 const FRESH: u64 = 100_000;
+/// A day beyond the retention.
+const EXPIRED_AT: &str = "now() - interval '31 days'";
 
 pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
     let server = &bench.server;
@@ -23,7 +26,7 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
     } else {
         bench.rows / 4
     };
-    let rounds = bench.rounds.min(3);
+    let rounds = bench.rounds.min(5);
     database::create(server, DATABASE, bench.accounts)?;
     server.run(
         DATABASE,
@@ -33,15 +36,18 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
 
     let mut rates = Vec::new();
     for _ in 0..rounds {
-        fill(bench, expired, "now() - interval '31 days'")?;
+        fill(bench, expired, EXPIRED_AT)?;
         let (from, to) = purge(server, expired)?;
         rates.push(expired as f64 / (to - from));
     }
 
+    fill(bench, expired, EXPIRED_AT)?;
+    profile::during(bench, report, "purge", || purge(server, expired).map(drop))?;
+
     let rate = rates.iter().copied().fold(f64::INFINITY, f64::min);
     let (mut ratios, mut idle, mut busy) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..rounds {
-        fill(bench, expired, "now() - interval '31 days'")?;
+        fill(bench, expired, EXPIRED_AT)?;
         let load = Load {
             database: DATABASE,
             clients: WRITERS,
@@ -51,11 +57,14 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
             synchronous: true,
             seed: None,
         };
-        let quiet = Load {
+        // The first change of a page after a checkpoint logs the whole page, which would slow the baseline alone.
+        let warm_up = Load {
             length: Length::Seconds(bench.seconds),
             ..load
         };
-        let before = quiet.latencies(server, DEBIT)?.p99(0.0, f64::INFINITY)?;
+        warm_up.run(server, DEBIT)?;
+        // As long as the run beside the purge: a few stalls of the disk decide the p99 of a short one.
+        let before = load.latencies(server, DEBIT)?.p99(0.0, f64::INFINITY)?;
         let (latencies, purged) = std::thread::scope(|scope| {
             let writers = scope.spawn(|| load.latencies(server, DEBIT));
             let purged = purge(server, expired);
