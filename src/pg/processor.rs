@@ -2,7 +2,7 @@
 //!
 //! A purge can wait, and writers cannot. Where all processors are busy, the system lets whoever works without a
 //! pause go on for some milliseconds, and a writer whose own work takes much less waits for so long. `make bench
-//! ONLY=purge` shows it: with two processors and eight writers their p99 beside a purge was 3.7 to 5.5 times that
+//! ONLY=purge` shows it: with two processors and eight writers their p99 beside a purge was 1.6 to 3.2 times that
 //! without one, where the purge did not pause.
 
 use core::cell::Cell;
