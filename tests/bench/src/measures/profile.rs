@@ -34,7 +34,16 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
     take(bench, report, "debit_once, sync commit", load, DEBIT)
 }
 
-/// Profiles a load.
+/// Whether `perf` can sample the server. If not, the report says that profiles are skipped.
+pub fn is_available(report: &mut Report) -> bool {
+    let works = perf(RECORD, &["--output=-", "true"]).is_ok();
+    if !works {
+        report.skip("profiles: perf is not installed, or may not sample all processes");
+    }
+    works
+}
+
+/// Profiles a load, if `perf` is available.
 pub fn take(
     bench: &Bench,
     report: &mut Report,
@@ -42,6 +51,9 @@ pub fn take(
     load: Load<'_>,
     contender: Contender,
 ) -> Result<()> {
+    if !is_available(report) {
+        return Ok(());
+    }
     let load = Load {
         length: Length::Seconds(SECONDS),
         ..load
@@ -58,10 +70,6 @@ pub fn during(
     name: &str,
     work: impl FnOnce() -> Result<()> + Send,
 ) -> Result<()> {
-    if perf(RECORD, &["--output=-", "true"]).is_err() {
-        report.skip("profiles: perf is not installed, or may not sample all processes");
-        return work();
-    }
     let file = bench.out.join("perf.data").display().to_string();
     std::thread::scope(|scope| {
         let clients = scope.spawn(work);

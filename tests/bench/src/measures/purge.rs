@@ -15,8 +15,8 @@ const DATABASE: &str = "purge";
 const WRITERS: u64 = 8;
 /// Besides the expired ones there are fresh records, which a purge reads and leaves.
 const FRESH: u64 = 100_000;
-/// A day beyond the retention.
-const EXPIRED_AT: &str = "now() - interval '31 days'";
+/// The `created_at` of an expired record.
+const PAST_RETENTION: &str = "now() - interval '31 days'";
 
 pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
     let server = &bench.server;
@@ -36,18 +36,20 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
 
     let mut rates = Vec::new();
     for _ in 0..rounds {
-        fill(bench, expired, EXPIRED_AT)?;
+        fill(bench, expired, PAST_RETENTION)?;
         let (from, to) = purge(server, expired)?;
         rates.push(expired as f64 / (to - from));
     }
 
-    fill(bench, expired, EXPIRED_AT)?;
-    profile::during(bench, report, "purge", || purge(server, expired).map(drop))?;
+    if profile::is_available(report) {
+        fill(bench, expired, PAST_RETENTION)?;
+        profile::during(bench, report, "purge", || purge(server, expired).map(drop))?;
+    }
 
     let rate = rates.iter().copied().fold(f64::INFINITY, f64::min);
     let (mut ratios, mut idle, mut busy) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..rounds {
-        fill(bench, expired, EXPIRED_AT)?;
+        fill(bench, expired, PAST_RETENTION)?;
         let load = Load {
             database: DATABASE,
             clients: WRITERS,
