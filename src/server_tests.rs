@@ -127,9 +127,10 @@ mod tests {
     }
 
     /// Install scripts of earlier releases: the library serves their functions until a database is updated.
-    const RELEASED: &[&str] = &[include_str!(
-        "../tests/upgrade/0.1.0/idempotency--0.1.0.sql"
-    )];
+    const RELEASED: &[&str] = &[
+        include_str!("../tests/upgrade/0.1.0/idempotency--0.1.0.sql"),
+        include_str!("../tests/upgrade/0.2.0/idempotency--0.2.0.sql"),
+    ];
 
     /// Declares what a release has in C once more, beside what the extension has today.
     fn declare(script: &str, schema: &str) {

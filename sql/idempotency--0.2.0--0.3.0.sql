@@ -1,0 +1,13 @@
+-- Updates a database from 0.2.0 to 0.3.0. The result equals a fresh installation, including comments and privileges.
+--
+-- Rules for update scripts, checked by `make test TIER=upgrade`:
+-- - Grant privileges only to the table owner, at the end. pg_dump omits grants that an extension script makes, so the
+--   owner runs idempotency_sync_grants() after the update. Do not call idempotency_sync_owner().
+-- - Do not use the server's owner placeholder, even in a comment. It names the role that runs the update, which need
+--   not be the owner, and it rejects role names that contain a quote or a dollar sign.
+-- - A released function keeps its arguments, defaults, result and C symbol, because existing sessions still run the old
+--   library. Composite types do not change. Tables and views gain columns only at the end.
+-- - Released functions and views must work before idempotency_sync_grants() has granted the new functions.
+-- - Never tighten a CHECK constraint: restoring an old dump would lose the whole table. Check in a function instead.
+-- - Use CREATE OR REPLACE only for released objects. For a new object it could adopt one that another role created.
+\echo Use "ALTER EXTENSION idempotency UPDATE TO '0.3.0'" to load this file. \quit
