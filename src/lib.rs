@@ -89,8 +89,5 @@ fn check_transaction() -> error::Result<()> {
 #[cfg(any(test, feature = "pg_test"))]
 mod server_tests;
 
-// `#[pg_test]` calls `pgrx_tests::run_test`: ours, which saves a hundred crates.
 #[cfg(test)]
-extern crate self as pgrx_tests;
-#[cfg(test)]
-pub use server_tests::{pg_test, run_test};
+pub use server_tests::pg_test;

@@ -1,35 +1,13 @@
 //! Tests inside a server, in one rolled-back transaction each. What takes several sessions, or a
 //! commit, is tested under `tests/`.
 
-/// Calls a test, which the library has as a C function, on the server that `tests/run` has started, and rolls back what
-/// it did. `expected` is the message of the error that it must end with.
-#[cfg(test)]
-pub fn run_test(name: &str, expected: Option<&str>, _settings: Vec<&str>) -> Result<(), String> {
-    let psql = std::env::var("PSQL").map_err(|_| "no server: run 'make test TIER=pgtest'")?;
-    let sql = format!(
-        "BEGIN; CREATE FUNCTION pg_temp.test() RETURNS void LANGUAGE c AS '$libdir/idempotency', '{name}_wrapper'; \
-         SELECT pg_temp.test()"
-    );
-    let run = std::process::Command::new(psql)
-        .args(["-X", "-q", "-c", &sql])
-        .output()
-        .map_err(|error| error.to_string())?;
-    let said = String::from_utf8_lossy(&run.stderr);
-    match expected {
-        None if run.status.success() => Ok(()),
-        Some(error) if said.lines().any(|line| line == format!("ERROR:  {error}")) => Ok(()),
-        Some(error) => Err(format!("expected the error '{error}', got: {said}")),
-        None => Err(said.into_owned()),
-    }
-}
-
-/// What `#[pg_test]` asks for besides.
+/// The set-up hooks that pgrx-tests requires.
 #[cfg(test)]
 pub mod pg_test {
     pub fn setup(_options: Vec<&str>) {}
 
     pub fn postgresql_conf_options() -> Vec<&'static str> {
-        Vec::new()
+        vec!["fsync = off"]
     }
 }
 
