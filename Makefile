@@ -1,11 +1,11 @@
-# The words a person needs. Everything is done by tests/run, tests/demo/run and tests/harness/;
+# The words a person needs. Everything is done by tests/run, scripts/demo.sh and tests/harness/;
 # here are only their names.
 #
 #   PG=15|16|17|18|all     which PostgreSQL (18); it is fetched and kept under target/
 #   PG_CONFIG=/path        a PostgreSQL of your own instead; the version is taken from it
 #   TIER="regress docs"    only these tiers of the tests
 #   ONLY=pattern           only the tests whose name, or folder and name, matches; of 'make bench' the
-#                          measures: ONLY="replay hot", printed and not kept; tests/harness/bench.sh --list
+#                          measures: ONLY="replay hot", printed and not kept; tests/bench/run --list
 #   ACCEPT=1               what is answered becomes what is expected; read the difference afterwards
 
 PG ?= 18
@@ -45,7 +45,7 @@ help:
 	@echo 'make clean                      remove what was built and fetched'
 
 demo:
-	@tests/demo/run $(WHICH)
+	@scripts/demo.sh $(WHICH)
 
 test:
 	@tests/run $(WHICH) $(if $(ONLY),--only '$(value ONLY)') $(if $(ACCEPT),--accept) $(TIER)
@@ -54,10 +54,10 @@ clients:
 	@CLIENTS=all tests/run $(WHICH) $(if $(ONLY),--only '$(value ONLY)') clients
 
 shell:
-	@tests/harness/shell.sh $(if $(END),--end,$(WHICH))
+	@scripts/shell.sh $(if $(END),--end,$(WHICH))
 
 bench:
-	@tests/harness/bench.sh $(WHICH) $(BENCH)
+	@tests/bench/run $(WHICH) $(BENCH)
 
 stress:
 	@STRESS_SHOWN=1 STRESS_SECONDS='$(SECONDS)' SEED='$(SEED)' FAULTS='$(FAULTS)' tests/run $(WHICH) --only '^faults$$' stress
@@ -66,10 +66,10 @@ stress:
 all: package
 
 package install uninstall deb:
-	@tests/harness/install.sh $@ $(if $(PG_CONFIG),'$(PG_CONFIG)')
+	@scripts/install.sh $@ $(if $(PG_CONFIG),'$(PG_CONFIG)')
 
 installcheck:
 	@tests/harness/installcheck.sh $(if $(PG_CONFIG),'$(PG_CONFIG)')
 
 clean:
-	@tests/harness/install.sh clean
+	@scripts/install.sh clean

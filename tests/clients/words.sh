@@ -13,7 +13,7 @@ CLIENTS=$(dirname "$HERE")
 export HARNESS_CLUSTER=${HARNESS_CLUSTER:-$PGHOST} PSQL=${PSQL:-psql}
 for library in common setup cluster; do
     # shellcheck source=/dev/null
-    . "$CLIENTS/../harness/$library.sh"
+    . "$CLIENTS/../../scripts/lib/$library.sh"
 done
 CLIENTS_CACHE=${CLIENTS_CACHE:-$TARGET/clients/$(basename "$HERE")}
 mkdir -p "$CLIENTS_CACHE"

@@ -30,9 +30,9 @@ on_every_node() {
 # ctl NODE ARGUMENT...: pg_ctl on a node.
 ctl() (
     # shellcheck source=/dev/null
-    . "$(dirname "${BASH_SOURCE[0]}")/../harness/common.sh"
+    . "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib/common.sh"
     # shellcheck source=/dev/null
-    . "$(dirname "${BASH_SOURCE[0]}")/../harness/cluster.sh"
+    . "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib/cluster.sh"
     # shellcheck disable=SC2034
     CLUSTER=$1
     cluster_ctl "${@:2}"

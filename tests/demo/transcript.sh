@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # The demonstration itself: each statement, its answer, and a check of the answer. Needs a server
 # with the extension's files (PGHOST and so on), an empty database (PGDATABASE) and PSQL; it is run by
-# tests/demo/run and, as a test, by tests/run. Exits non-zero at the first answer that differs.
+# scripts/demo.sh and, as a test, by tests/run. Exits non-zero at the first answer that differs.
 set -euo pipefail
 
 CHECKS=0

@@ -14,7 +14,7 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 for library in common setup server debian; do
     # shellcheck source=/dev/null
-    . "tests/harness/$library.sh"
+    . "scripts/lib/$library.sh"
 done
 
 CASES=("$@")

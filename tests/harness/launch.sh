@@ -5,7 +5,7 @@
 set -euo pipefail
 # Only this one: they have set the client's environment.
 # shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/cluster.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib/cluster.sh"
 # The name of a session has room for 63 bytes: without the folder.
 export PGAPPNAME=${PGAPPNAME%%/*}/${PGAPPNAME##*/}
 client() {

@@ -6,9 +6,7 @@
 # NODES the folders of coordinator, first and second worker; tests/cluster/nodes.sh has words for
 # them. Only these servers load Citus.
 #
-# Citus (AGPL) is no part of the project. Where a server does not have it, the tier is skipped;
-# CITUS_BUILD names a program that builds it: it is called with a pg_config and a folder to work in,
-# and only for an embedded server of the versions in CITUS_PG (18), never for one of the user's own.
+# Citus (AGPL) is not part of the project. The tier runs on any PG_CONFIG whose server has it, and skips otherwise.
 
 # Citus finishes its work on other nodes after the commit on this one, where the server can no longer
 # take an error: one that a killed node causes there restarts the server, as Citus's sources say. What was
@@ -38,16 +36,7 @@ tier_cluster() {
 
 # Prints why there is no Citus; nothing if there is.
 citus_is_missing() {
-    local library
-    library=$("$PG_CONFIG" --pkglibdir)/citus.so
-    if [ ! -e "$library" ] && [ -z "$OWN_PG_CONFIG" ] && [ -n "${CITUS_BUILD:-}" ] &&
-        [[ " ${CITUS_PG:-18} " = *" $MAJOR "* ]]; then
-        say "building Citus for PostgreSQL $MAJOR (a minute or two, once)" >&3
-        mkdir -p "$TARGET/citus"
-        logged "citus-$MAJOR" "$CITUS_BUILD" "$PG_CONFIG" "$TARGET/citus/$MAJOR" >&2
-        chmod -R a+rX "$("$PG_CONFIG" --pkglibdir)" "$("$PG_CONFIG" --sharedir)"
-    fi
-    if [ ! -e "$library" ]; then say "this server has no citus.so"; fi
+    [ -e "$("$PG_CONFIG" --sharedir)/extension/citus.control" ] || say "this server has no Citus; pass one as PG_CONFIG"
 }
 
 # nodes_start [SETTING...]. The coordinator is started last: it is the one that cluster.sh's words mean.

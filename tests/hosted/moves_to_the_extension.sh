@@ -4,7 +4,7 @@
 set -euo pipefail
 ROOT=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd -P)
 # shellcheck source=/dev/null
-. "$ROOT/tests/harness/common.sh"
+. "$ROOT/scripts/lib/common.sh"
 as() { "$PSQL" -X -q -A -t -v ON_ERROR_STOP=1 -v VERBOSITY=sqlstate "$@" 2>&1; }
 WORK=$(mktemp -d)
 trap 'rm -rf "$WORK"' EXIT

@@ -11,9 +11,9 @@ if [ -z "${HARNESS_CLUSTER:-}" ]; then
     exit 77
 fi
 # shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/../harness/common.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib/common.sh"
 # shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/../harness/cluster.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib/cluster.sh"
 run() { "$PSQL" -X -q -A -t -F ' ' -v ON_ERROR_STOP=1 -d counted "$@" 2>&1; }
 check() { # WHAT WANTED GOT: got must match
     if ! [[ "$3" =~ $2 ]]; then

@@ -113,9 +113,9 @@ postmaster=$(head -n 1 "$HARNESS_CLUSTER/data/postmaster.pid")
 kill -9 "$postmaster"
 (
     # shellcheck source=/dev/null
-    . "$(dirname "${BASH_SOURCE[0]}")/../harness/common.sh"
+    . "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib/common.sh"
     # shellcheck source=/dev/null
-    . "$(dirname "${BASH_SOURCE[0]}")/../harness/cluster.sh"
+    . "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib/cluster.sh"
     # Its children end by themselves, and hold the memory until then.
     for _ in $(seq 100); do
         cluster_ctl start -w -t 60 --log "$CLUSTER/server.log" && exit

@@ -13,9 +13,9 @@ if [ ! -x "$BIN/pg_basebackup" ] || [ ! -e "$("$BIN/pg_config" --pkglibdir)/libp
     exit 77
 fi
 # shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/../harness/common.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib/common.sh"
 # shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/../harness/cluster.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib/cluster.sh"
 PRIMARY=$PGHOST
 STANDBY=$(mktemp -d /tmp/idem.XXXXXX)
 standby_ctl() {

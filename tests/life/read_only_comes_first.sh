@@ -91,9 +91,9 @@ FAILED_HERE=$FAILED_HERE$FAILED FAILED=""
 
 if [ -n "${HARNESS_CLUSTER:-}" ] && [ -x "$BIN/pg_basebackup" ] && [ -e "$("$BIN/pg_config" --pkglibdir)/libpqwalreceiver.so" ]; then
     # shellcheck source=/dev/null
-    . "$(dirname "${BASH_SOURCE[0]}")/../harness/common.sh"
+    . "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib/common.sh"
     # shellcheck source=/dev/null
-    . "$(dirname "${BASH_SOURCE[0]}")/../harness/cluster.sh"
+    . "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib/cluster.sh"
     STANDBY=$(mktemp -d /tmp/idem.XXXXXX)
     standby_ctl() {
         as_server_user env -i PATH=/usr/bin:/bin LC_ALL=C "$BIN/pg_ctl" --pgdata "$STANDBY/data" "$@" >>"$STANDBY/pg_ctl.log" 2>&1 </dev/null

@@ -8,7 +8,7 @@ if ! have dpkg-deb; then
     exit 77
 fi
 # shellcheck source=/dev/null
-. "$ROOT/tests/harness/build.sh"
+. "$ROOT/scripts/lib/build.sh"
 
 in_source deb
 deb=$(package_file)

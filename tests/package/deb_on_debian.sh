@@ -6,7 +6,7 @@ set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/words.sh"
 for library in setup debian; do
     # shellcheck source=/dev/null
-    . "$ROOT/tests/harness/$library.sh"
+    . "$ROOT/scripts/lib/$library.sh"
 done
 declare -A SUITE=([15]=bookworm [17]=trixie)
 suite=${SUITE[$MAJOR]:-}

@@ -3,7 +3,7 @@
 : "${SOURCE:?is set by the tier}" "${PG_CONFIG:?is set by the tier}" "${MAJOR:?is set by the tier}"
 for library in common cluster; do
     # shellcheck source=/dev/null
-    . "$(dirname "${BASH_SOURCE[0]}")/../harness/$library.sh"
+    . "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib/$library.sh"
 done
 WORK=$(mktemp -d)
 on_exit rm -rf "$WORK"

@@ -6,7 +6,7 @@ set -euo pipefail
 HERE=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd -P)
 for library in common cluster; do
     # shellcheck source=/dev/null
-    . "$HERE/../harness/$library.sh"
+    . "$HERE/../../scripts/lib/$library.sh"
 done
 : "${CLIENT_BIN:?}" "${PSQL:?}"
 

@@ -5,11 +5,11 @@ set -euo pipefail
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/words.sh"
 # shellcheck source=/dev/null
-. "$ROOT/tests/harness/common.sh"
+. "$ROOT/scripts/lib/common.sh"
 # shellcheck source=/dev/null
-. "$ROOT/tests/harness/build.sh"
+. "$ROOT/scripts/lib/build.sh"
 # shellcheck source=/dev/null
-. "$ROOT/tests/harness/server.sh"
+. "$ROOT/scripts/lib/server.sh"
 on_exit rm -rf "$WORK"
 
 # A tree, a server and a cargo that are made up: the library that cargo makes is the sources.

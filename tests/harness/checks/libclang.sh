@@ -5,9 +5,9 @@ set -euo pipefail
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/words.sh"
 # shellcheck source=/dev/null
-. "$ROOT/tests/harness/common.sh"
+. "$ROOT/scripts/lib/common.sh"
 # shellcheck source=/dev/null
-. "$ROOT/tests/harness/setup.sh"
+. "$ROOT/scripts/lib/setup.sh"
 on_exit rm -rf "$WORK"
 
 # found FILE...: whether one is found where these are.

@@ -24,7 +24,8 @@ made_up_tree() {
     mkdir -p "$tree/tests/life" "$tree/tests/regress/sql" "$tree/src"
     cp "$ROOT/tests/run" "$tree/tests/"
     cp -r "$ROOT/tests/harness" "$tree/tests/"
-    cat >"$tree/tests/harness/server.sh" <<'STUB'
+    cp -r "$ROOT/scripts" "$tree/"
+    cat >"$tree/scripts/lib/server.sh" <<'STUB'
 choose_servers() {
     VERSIONS=(18)
     if [ "${1:-}" = --pg ]; then shift 2; fi
@@ -33,11 +34,11 @@ choose_servers() {
 servers_setup() { PG_REGRESS=$ROOT/pg_regress CLIENT_BIN=/no PGHOST=/no PGPORT=1 PGUSER=no; }
 select_server() { MAJOR=$1 PG_CONFIG=/no/pg_config; export PG_CONFIG; }
 STUB
-    cat >"$tree/tests/harness/build.sh" <<'STUB'
+    cat >"$tree/scripts/lib/build.sh" <<'STUB'
 install_extension() { echo "$1" >>"$ROOT/installs"; }
 in_root() { (cd "$ROOT" && "$@" 9>&-); }
 STUB
-    cat >"$tree/tests/harness/cluster.sh" <<'STUB'
+    cat >"$tree/scripts/lib/cluster.sh" <<'STUB'
 cluster_start() { CLUSTER=$ROOT/cluster; mkdir -p "$CLUSTER"; : >>"$CLUSTER/server.log"; }
 cluster_stop() { :; }
 cluster_alarms() { return 1; }

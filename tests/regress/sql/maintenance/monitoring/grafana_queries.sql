@@ -2,8 +2,8 @@
 -- alert fires in the situation that it is for. Before PostgreSQL 17 nothing is counted unless the library is
 -- preloaded: the alert on late retries then has nothing to look at.
 \i tests/regress/helpers/start.psql
-\set dashboard `cat sql/monitoring/grafana-dashboard.json`
-\set alerts `cat sql/monitoring/grafana-alerts.json`
+\set dashboard `cat examples/grafana/grafana-dashboard.json`
+\set alerts `cat examples/grafana/grafana-alerts.json`
 CREATE ROLE idempotency_test_grafana;
 SELECT grant_idempotency('idempotency_test_grafana', 'read', scopes => '{*}');
 GRANT USAGE ON SCHEMA t TO idempotency_test_grafana;

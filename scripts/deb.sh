@@ -1,15 +1,15 @@
 #!/usr/bin/env bash
 # make deb: packs a release as postgresql-NN-idempotency, into target/deb.
 #
-#   tests/harness/deb.sh FOLDER MAJOR    FOLDER is what 'make package' has made for that version of PostgreSQL
+#   scripts/deb.sh FOLDER MAJOR    FOLDER is what 'make package' has made for that version of PostgreSQL
 #
 # The files go where Debian's and PGDG's servers look for them, whichever server the release was built with.
 # DEBFULLNAME and DEBEMAIL name the maintainer of the package, as for Debian's own tools.
 set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
 for library in common setup; do
     # shellcheck source=/dev/null
-    . "tests/harness/$library.sh"
+    . "scripts/lib/$library.sh"
 done
 FILES=$1
 MAJOR=$2
@@ -34,7 +34,7 @@ find "$FILES" -name idempotency.so -exec install -m 644 {} "$STAGE/$LIBRARY" \;
 find "$FILES" -path '*/extension/idempotency*' -exec install -m 644 -t "$STAGE/usr/share/postgresql/$MAJOR/extension" {} +
 strip --strip-unneeded --remove-section=.comment --remove-section=.note "$STAGE/$LIBRARY"
 
-tests/harness/deb_copyright.py "$MAJOR" >"$STAGE/$DOC/copyright"
+scripts/deb_copyright.py "$MAJOR" >"$STAGE/$DOC/copyright"
 gzip -9nc CHANGELOG.md >"$STAGE/$DOC/changelog.gz"
 gzip -9nc >"$STAGE/$DOC/changelog.Debian.gz" <<EOT
 $NAME ($VERSION) unstable; urgency=medium

@@ -2,7 +2,7 @@
 # Builds a PostgreSQL with assertions from Debian's source package, for 'make test PG_CONFIG=...': the server
 # then stops at what would otherwise be a silent misuse of its functions.
 #
-#   tests/harness/assert_server.sh [--pg 18|17|15] [FOLDER]
+#   scripts/assert_server.sh [--pg 18|17|15] [FOLDER]
 #
 # It is installed into FOLDER, target/assert/N if none is given; some minutes on two cores. The last line
 # printed is the path of its pg_config. A folder that has one is left as it is.
@@ -10,10 +10,10 @@
 # 18 gets the patch tests/injection/server-18.patch too: settings that make it raise an error at a chosen place, for
 # tests/injection/run. By default they do nothing.
 set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
 for library in common setup server; do
     # shellcheck source=/dev/null
-    . "tests/harness/$library.sh"
+    . "scripts/lib/$library.sh"
 done
 
 choose_servers "$@"

@@ -10,10 +10,10 @@
 #
 # Without PG_CONFIG it is the pg_config on PATH, as with other extensions.
 set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
 for library in common setup server build; do
     # shellcheck source=/dev/null
-    . "tests/harness/$library.sh"
+    . "scripts/lib/$library.sh"
 done
 
 WORD=$1
@@ -21,7 +21,7 @@ WORD=$1
 if [ "$WORD" = clean ]; then
     # The folder of the servers may be elsewhere: see servers_dir.
     SERVERS=$(servers_dir)
-    tests/harness/shell.sh --end
+    scripts/shell.sh --end
     rm -rf "$SERVERS" "$TARGET" tests/stress/target tests/bench/target
     exit
 fi
@@ -56,7 +56,7 @@ uninstall)
     ;;
 deb)
     build
-    tests/harness/deb.sh "$PACKAGED" "$MAJOR"
+    scripts/deb.sh "$PACKAGED" "$MAJOR"
     ;;
 *) die "no word '$WORD'" ;;
 esac

@@ -1,17 +1,17 @@
 #!/usr/bin/env bash
 # make shell: psql on a throwaway server that is kept, with the extension as the sources are now.
 #
-#   tests/harness/shell.sh [--pg N | --pg-config PATH] [PSQL ARGUMENT...]
-#   tests/harness/shell.sh --end     stops and removes these servers, of every version; 'make clean' too
+#   scripts/shell.sh [--pg N | --pg-config PATH] [PSQL ARGUMENT...]
+#   scripts/shell.sh --end     stops and removes these servers, of every version; 'make clean' too
 #
 # The first call makes the server and its database 'shell'. Later calls find them as they were left; a
 # session loads the library as it was last built. What the install script made stays as it was made,
 # and the extension is created again where the script has changed: DROP EXTENSION takes its tables.
 set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
 for library in common setup server cluster build; do
     # shellcheck source=/dev/null
-    . "tests/harness/$library.sh"
+    . "scripts/lib/$library.sh"
 done
 
 choose_servers "$@"

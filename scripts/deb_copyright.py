@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Prints the Debian copyright file of a package that is built for one version of PostgreSQL.
 
-    tests/harness/deb_copyright.py 18
+    scripts/deb_copyright.py 18
 
 The library has its crates linked into it, so their notices and licences go with it. They are read from the crates'
 own files; a licence whose text is not found ends the script with an error.

@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
 # 'make demo': sets up a throwaway server with the extension and shows it at work.
 #
-#   tests/demo/run [--pg 15|16|17|18|all] [--pg-config PATH]
+#   scripts/demo.sh [--pg 15|16|17|18|all] [--pg-config PATH]
 #
 # What is shown, and checked, is in transcript.sh.
 set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
 for library in common setup server cluster build; do
     # shellcheck source=/dev/null
-    . "tests/harness/$library.sh"
+    . "scripts/lib/$library.sh"
 done
 
 choose_servers "$@"
