@@ -8,7 +8,7 @@
 #                          measures: ONLY="replay hot", printed and not kept; tests/bench/run --list
 #   ACCEPT=1               what is answered becomes what is expected; read the difference afterwards
 
-PG ?= 18
+PG ?=
 PG_CONFIG ?=
 TIER ?=
 ONLY ?=
@@ -27,7 +27,7 @@ BENCH = $(if $(SECONDS),--seconds '$(SECONDS)') $(if $(ROUNDS),--rounds '$(ROUND
 #   SECONDS=60 SEED=number FAULTS=all|none|kill,cancel,...
 
 # An empty PG_CONFIG means the embedded server.
-WHICH = $(if $(PG_CONFIG),--pg-config '$(PG_CONFIG)',--pg '$(PG)')
+WHICH = $(if $(PG_CONFIG),--pg-config '$(PG_CONFIG)',$(if $(PG),--pg '$(PG)'))
 
 .PHONY: help demo test clients shell bench stress all package install uninstall installcheck deb clean
 

@@ -16,16 +16,10 @@ for library in common setup server; do
     . "scripts/lib/$library.sh"
 done
 
-choose_servers "$@"
+choose_servers --pg "${ALL_VERSIONS[0]}" "$@"
 MAJOR=${VERSIONS[0]}
-declare -A SUITE=([18]=sid [17]=trixie [15]=bookworm)
-if [ ${#VERSIONS[@]} -ne 1 ] || [ -z "${SUITE[$MAJOR]:-}" ]; then
-    die "Debian has the sources of one of: ${!SUITE[*]}"
-fi
+if [ ${#VERSIONS[@]} -ne 1 ] || [ -z "$(debian_suite "$MAJOR")" ]; then die "Debian has the sources of 15, 17 and 18"; fi
 FOLDER=${REST[0]:-$TARGET/assert/$MAJOR}
-PACKAGE=postgresql-$MAJOR
-WORK=$TARGET/assert/build-$MAJOR
-PATCH=$ROOT/tests/injection/server-$MAJOR.patch
 
 if [ -x "$FOLDER/bin/pg_config" ]; then
     say "$FOLDER/bin/pg_config"
@@ -33,33 +27,12 @@ if [ -x "$FOLDER/bin/pg_config" ]; then
 fi
 have apt-get || die "this needs Debian's apt-get"
 
-setup_assert() {
-    local missing=() program
-    have cc || missing+=(gcc libc6-dev)
-    for program in make bison flex perl bzip2 patch; do have "$program" || missing+=("$program"); done
-    if [ ${#missing[@]} -gt 0 ]; then install_packages "${missing[@]}"; fi
-}
-
-build() {
-    cd "$WORK/source"
-    if [ -e "$PATCH" ]; then patch -p1 <"$PATCH"; fi
-    local options=(--enable-cassert --enable-debug --without-icu --without-readline)
-    printf '#include <zlib.h>\n' | cc -E -x c - >/dev/null 2>&1 || options+=(--without-zlib)
-    ./configure --prefix="$FOLDER" "${options[@]}" CFLAGS='-O1 -g'
-    nice -n 10 make -s -j "$(nproc)"
-    make -s install
-    # amcheck, pageinspect and others are used by tests where they are there.
-    nice -n 10 make -s -j "$(nproc)" -C contrib install
-}
-
-mkdir -p "$WORK" "$FOLDER"
-setup_assert
-say "fetching the sources of $PACKAGE"
-logged "assert-$MAJOR-fetch" debian_source "${SUITE[$MAJOR]}" "$PACKAGE" "$WORK"
-say "building it with assertions"
-logged "assert-$MAJOR-build" build
+# shellcheck disable=SC2046
+setup_tools $(source_build_packages)
+say "building PostgreSQL $MAJOR with assertions"
+SERVER_PATCH=$ROOT/tests/injection/server-$MAJOR.patch logged "assert-$MAJOR" \
+    server_from_source "$MAJOR" "$FOLDER" --enable-cassert --enable-debug CFLAGS='-O1 -g'
 chmod -R a+rX "$FOLDER"
-rm -rf "$WORK"
 as_server_user test -x "$FOLDER/bin/postgres" ||
     say "user '$(as_server_user id -un)', who runs the servers of the tests, cannot enter $FOLDER: name another folder"
 say "$FOLDER/bin/pg_config"

@@ -10,7 +10,6 @@ LOGS=$TARGET/log
 TOOLS=$TARGET/tools
 RESULTS=$TARGET/results
 ALL_VERSIONS=(18 17 16 15)
-DEFAULT_VERSION=18
 
 # A library of the user's own environment must not decide a test: no psql settings, no backtraces
 # in DETAIL, no translated messages.

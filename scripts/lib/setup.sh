@@ -1,33 +1,26 @@
 # shellcheck shell=bash
-# Makes sure of what the harness needs from the machine: a Rust toolchain (given), a C compiler,
-# libclang for pgrx's bindgen, pip for the embedded servers and Debian's packages for PG 15. As root
-# on Debian what is missing is installed; anybody else is told in one line.
+# Provides the tools that builds and tests need, except the Rust toolchain. As root on Debian, missing packages are
+# installed; other users get one line that names them.
 
-# setup_tools NEED...: 'embedded' for servers out of wheels, '15' for Debian's, 'test' for tests/run.
-# Building the extension is always included.
+# setup_tools [PACKAGE...]: what building the extension needs, plus these Debian packages.
 setup_tools() {
-    local missing=() need
-    have cc || missing+=(gcc libc6-dev)
-    have_header || missing+=(libc6-dev)
-    have make || missing+=(make)
-    have_libclang || missing+=(libclang-dev)
-    for need in "$@"; do
-        case $need in
-        embedded) have_pip || missing+=(python3-pip) ;;
-        # Also for the program kill, which the stress program runs.
-        test) have pgrep || missing+=(procps) ;;
-        15)
-            debian_15_is_whole || missing+=(postgresql-15 postgresql-server-dev-15)
-            # One test is of the schedule with pg_cron. Whoever cannot have it does without.
-            if is_root && can_install postgresql-15-cron; then missing+=(postgresql-15-cron); fi
-            ;;
-        esac
-    done
-    if [ ${#missing[@]} -gt 0 ]; then install_packages "${missing[@]}"; fi
+    have cc || set -- "$@" gcc
+    have_header stdio.h || set -- "$@" libc6-dev
+    have make || set -- "$@" make
+    # Elsewhere libclang has other locations, and bindgen reports its absence.
+    if have apt-get && ! have_libclang; then set -- "$@" libclang-dev; fi
+    if [ $# -gt 0 ]; then install_packages "$@"; fi
     setup_cargo
 }
+# Prints the Debian packages that are missing for tests/run.
+test_packages() {
+    have_pip || say python3-pip
+    have pgrep || say procps
+    # cargo pgrx test --runas starts the server through sudo.
+    if is_root && ! have sudo; then say sudo; fi
+}
 
-have_header() { printf '#include <stdio.h>\n' | cc -E -x c - >/dev/null 2>&1; }
+have_header() { printf '#include <%s>\n' "$1" | cc -E -x c - >/dev/null 2>&1; }
 have_pip() { python3 -m pip --version >/dev/null 2>&1; }
 # What bindgen looks for. Not libclang-cpp.so.14, which comes with LLVM alone and which it cannot use.
 have_libclang() {
@@ -43,16 +36,7 @@ libclang_in() {
     done
     return 1
 }
-# Server and headers must be of one minor version: a build against other headers may not load.
-debian_15_is_whole() {
-    local bin=/usr/lib/postgresql/15/bin
-    [ -x $bin/postgres ] && [ -x $bin/pg_config ] &&
-        [ "$(package_version postgresql-15)" = "$(package_version postgresql-server-dev-15)" ]
-}
-# Whether a package is not there and apt knows it.
-can_install() {
-    have apt-cache && [ -z "$(package_version "$1")" ] && [ -n "$(apt-cache madison "$1" 2>/dev/null)" ]
-}
+apt_knows() { [ -n "$(apt-cache madison "$1" 2>/dev/null)" ]; }
 package_version() { dpkg-query -W -f '${Version}' "$1" 2>/dev/null || true; }
 
 install_packages() {
@@ -103,4 +87,17 @@ debian_source() {
 setup_cargo() {
     have cargo || PATH=$HOME/.cargo/bin:$PATH
     have cargo || die "no Rust toolchain: install one (rustup.rs), so that 'cargo' is on PATH"
+}
+
+# cargo-pgrx must have exactly pgrx's version. A debug build compiles three times faster, and the default features
+# need OpenSSL's headers only to download servers.
+setup_cargo_pgrx() {
+    local version
+    version=$(sed -n 's/^pgrx = .*"=\([0-9.]*\)".*/\1/p' "$ROOT/Cargo.toml")
+    # Cargo searches its own bin directory first unless the PATH lists it.
+    PATH=$TOOLS/bin:$PATH:${CARGO_HOME:-$HOME/.cargo}/bin
+    [ "$(cargo pgrx --version 2>/dev/null)" = "cargo-pgrx $version" ] && return
+    say "building cargo-pgrx $version (a few minutes, once)"
+    locked cargo-pgrx logged cargo-pgrx cargo install --debug --locked --no-default-features \
+        --config profile.dev.debug=false --root "$TOOLS" --version "=$version" cargo-pgrx
 }

@@ -139,8 +139,9 @@ tier_isolation_spi() { TEST_SETTING=$SPI_ONLY tier_isolation; }
 
 # run_regress regress|isolation: $FILES, each in a new database, which tests/harness/launch.sh makes.
 run_regress() {
-    local program=$PG_REGRESS folders=("${FILES[@]%/*}") result reason seen=0
+    local program=$PG_REGRESS folders=("${FILES[@]%/*}") result reason seen=0 expected=()
     INPUT=$ROOT/tests/$1
+    if [ "$MAJOR" -ge 16 ]; then expected=(--expecteddir="$INPUT"); fi
     if [ "$1" = isolation ]; then program=$PG_ISOLATION_REGRESS; fi
     if printf '%s\n' "${FILES[@]}" | grep -v /; then
         failed "^ in no folder of a subject: move it into one, its expected file too"
@@ -150,6 +151,10 @@ run_regress() {
     mkdir -p "${folders[@]/#/$OUT/results/}"
     extension_template || return
     while read -r result; do
+        # PostgreSQL 15 does not print TAP yet.
+        if [[ $result =~ ^test\ ([^ ]+)\ +\.\.\.\ (ok|FAILED).*\ ([0-9]+)\ ms$ ]]; then
+            result="${BASH_REMATCH[2]/FAILED/not ok} 1 - ${BASH_REMATCH[1]} ${BASH_REMATCH[3]} ms"
+        fi
         [[ $result =~ ^(not )?ok\ +[0-9]+\ +-\ +([^ ]+)\ +([0-9]+)\ ms$ ]] || continue
         set -- "${BASH_REMATCH[2]}" "$((BASH_REMATCH[3] / 1000)).$((BASH_REMATCH[3] / 100 % 10))"
         if [[ $result = ok* ]]; then
@@ -166,7 +171,7 @@ run_regress() {
         if [[ $result = not* ]]; then seen=$(wc -l <"$OUT/regression.diffs"); fi
     done < <(stdbuf -oL "$program" --launcher="$ROOT/tests/harness/launch.sh" --use-existing --dbname=test \
         --bindir="$CLIENT_BIN" --host="$PGHOST" --port="$PGPORT" --user="$PGUSER" \
-        --inputdir="$INPUT" --expecteddir="$INPUT" --outputdir="$OUT" "${FILES[@]}" 2>&1 </dev/null | tee "$OUT/output")
+        --inputdir="$INPUT" "${expected[@]}" --outputdir="$OUT" "${FILES[@]}" 2>&1 </dev/null | tee "$OUT/output")
 }
 # With --accept a differing answer becomes the expected one: for the author, who then reads the
 # difference in the work tree. A file that did not run to its end has no answer to accept.

@@ -55,7 +55,7 @@ lint_headers() {
     have cc || { cannot "no C compiler" || return; }
     number=$(sed -n 's/^pub const USER_TIMEOUT: c_int = \([0-9]*\);$/\1/p' "$ROOT/src/pg/unguarded.rs")
     cc -fsyntax-only -Wall -Werror -DDECLARED_USER_TIMEOUT="$number" -I "$("$PG_CONFIG" --includedir-server)" \
-        "$ROOT/tests/harness/lint/headers.c"
+        -isystem "$("$PG_CONFIG" --includedir)" -isystem "$ROOT/scripts/include" "$ROOT/tests/harness/lint/headers.c"
 }
 lint_clippy_stress() { clippy_program stress; }
 lint_clippy_bench() { clippy_program bench; }

@@ -14,15 +14,6 @@ cluster_ctl stop -m fast -w
 later=$("${LATER:?}" --bindir)
 # Some minor versions mark each column with an option of their own, which an earlier minor version refuses.
 if grep -q pg_attver "$CLUSTER_BIN/postgres" && ! grep -q pg_attver "$later/postgres"; then later=$CLUSTER_BIN; fi
-# That of the wheel of 17 crashes, and pg_upgrade wants one of the server's own version.
-if ! "$later/psql" -V >/dev/null 2>&1; then
-    cat >"$WORK/psql" <<SH
-#!/bin/sh
-if [ "\$1" = -V ]; then echo "$("$later/postgres" -V | sed 's/^postgres/psql/')"; else exec "$PSQL" "\$@"; fi
-SH
-    replace "$WORK/psql" "$later/psql"
-    chmod a+x "$later/psql"
-fi
 mkdir "$CLUSTER/upgrade"
 if is_root; then chown "$SERVER_USER:" "$CLUSTER" "$CLUSTER/upgrade"; fi
 mv "$CLUSTER/data" "$CLUSTER/earlier"

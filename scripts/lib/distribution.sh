@@ -1,0 +1,70 @@
+# shellcheck shell=bash
+# Installs a private PostgreSQL from a distribution. Sourced by server.sh.
+#
+#   server_origin VERSION          prints conda, system or source; prints nothing if the version is unavailable
+#   server_from_ORIGIN VERSION DIR installs that version into DIR
+
+# The Debian suite that has this version. None has 16.
+debian_suite() { case $1 in 15) say bookworm ;; 17) say trixie ;; 18) say sid ;; esac }
+
+conda_program() { command -v micromamba || command -v mamba || command -v conda; }
+
+server_origin() {
+    # The pg_cron and .deb tests need Debian's build, so it comes first for 15 unless root would have to intervene.
+    if [ "$1" = 15 ] && system_offers 15 && { is_root || system_server_is_complete 15; }; then
+        say system
+    elif conda_program >/dev/null; then
+        say conda
+    elif system_offers "$1"; then
+        say system
+    elif have apt-get && [ -n "$(debian_suite "$1")" ]; then
+        say source
+    fi
+}
+
+# A new container has no package lists yet, so the name of the release counts too.
+system_offers() {
+    have apt-get || return 1
+    system_server_is_complete "$1" || grep -qsx "VERSION_CODENAME=$(debian_suite "$1")" /etc/os-release ||
+        apt_knows "postgresql-$1"
+}
+# Server and headers must have the same minor version, or the library may not load.
+system_server_is_complete() {
+    [ -x "/usr/lib/postgresql/$1/bin/postgres" ] &&
+        [ "$(package_version "postgresql-$1")" = "$(package_version "postgresql-server-dev-$1")" ]
+}
+
+# Prints the Debian packages that are missing before this version can be installed.
+server_packages() {
+    case $(server_origin "$1") in
+    system) system_server_is_complete "$1" || say "postgresql-$1 postgresql-server-dev-$1 postgresql-$1-cron" ;;
+    source) source_build_packages ;;
+    esac
+}
+source_build_packages() {
+    local program
+    for program in bison flex perl bzip2 patch; do have "$program" || say "$program"; done
+}
+
+server_from_conda() {
+    "$(conda_program)" create --yes --quiet --prefix "$2" --override-channels --channel conda-forge "postgresql=$1"
+}
+
+# PostgreSQL finds its files relative to its programs, so a copy is an independent installation.
+server_from_system() {
+    local part
+    for part in lib share include; do
+        mkdir -p "$2/$part/postgresql" && cp -a "/usr/$part/postgresql/$1" "$2/$part/postgresql/" || return
+    done
+}
+
+# server_from_source VERSION DIR [CONFIGURE OPTION...]. SERVER_PATCH names a patch to apply, if the file exists.
+server_from_source() {
+    local work=$TARGET/source-$1 options=(--prefix="$2" --without-icu --without-readline "${@:3}")
+    have_header zlib.h || options+=(--without-zlib)
+    debian_source "$(debian_suite "$1")" "postgresql-$1" "$work" || return
+    if [ -e "${SERVER_PATCH:-}" ]; then patch -d "$work/source" -p1 <"$SERVER_PATCH" || return; fi
+    # PostgreSQL's makefiles generate their headers only at MAKELEVEL 0.
+    (unset MAKELEVEL MAKEFLAGS MFLAGS && cd "$work/source" && ./configure "${options[@]}" &&
+        make -s -j "$(nproc)" world-bin && make -s install-world-bin) && rm -rf "$work"
+}
