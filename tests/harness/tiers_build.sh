@@ -1,15 +1,22 @@
 # shellcheck shell=bash
 # Tiers that cargo runs: unit and in-server tests, and the stress program.
 
-# ---- pgtest: the unit tests of the rules, and the #[pg_test]s, in one binary ---------------------
+# ---- pgtest: cargo pgrx test, which runs the unit tests and the #[pg_test]s -----------------------
 
 tier_pgtest_files() { say "unit and server tests"; }
-tier_pgtest() { serve_tier with_database cargo_test; }
-cargo_test() {
-    local log=$OUT/output line
-    if ! { sql -c 'CREATE EXTENSION idempotency SCHEMA public' && in_root cargo test --lib --no-default-features \
-        --features "pg$MAJOR pg_test" --target-dir "$TARGET"; } >"$log" 2>&1 </dev/null; then
-        grep -qE '^test result: FAILED' "$log" || failed "cargo test (did not get to its end)"
+tier_pgtest() {
+    local log=$OUT/output line data options=()
+    setup_cargo_pgrx
+    pgrx_home "$MAJOR" "$PG_CONFIG"
+    data=$(mktemp -d /tmp/idem.XXXXXX)
+    on_exit pgtest_cleanup "$data"
+    if is_root; then
+        chown "$SERVER_USER:" "$data"
+        options=(--runas "$SERVER_USER")
+    fi
+    if ! USER=$(id -un) CARGO_TARGET_DIR=$TARGET in_root cargo pgrx test "pg$MAJOR" --no-default-features \
+        "${options[@]}" --pgdata "$data/data" >"$log" 2>&1 </dev/null; then
+        grep -qE '^test result: FAILED' "$log" || failed "cargo pgrx test (did not finish)"
         sed -n '/^error/,$p;/^failures:/,$p' "$log" | sed -n 1,120p
         tail -n 20 "$log"
         say "  the whole output is in ${log#"$ROOT"/}"
@@ -19,6 +26,12 @@ cargo_test() {
         count_cargo_tests "$line"
     done < <(grep -E '^test result:' "$log")
     say "  $PASSED passed, $FAILED failed, $SKIPPED ignored"
+}
+# An interrupted run leaves its server running.
+pgtest_cleanup() {
+    local pid_file=$1/data/$MAJOR/postmaster.pid
+    if [ -e "$pid_file" ]; then kill -QUIT "$(head -n 1 "$pid_file")"; fi
+    rm -rf "$1"
 }
 count_cargo_tests() {
     [[ $1 =~ ([0-9]+)\ passed\;\ ([0-9]+)\ failed\;\ ([0-9]+)\ ignored ]] || return 0

@@ -4,10 +4,8 @@
 set -euo pipefail
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/words.sh"
-for library in setup debian; do
-    # shellcheck source=/dev/null
-    . "$ROOT/scripts/lib/$library.sh"
-done
+# shellcheck source=/dev/null
+. "$ROOT/scripts/lib/debian.sh"
 declare -A SUITE=([15]=bookworm [17]=trixie)
 suite=${SUITE[$MAJOR]:-}
 if [ -z "$suite" ]; then

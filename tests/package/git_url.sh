@@ -16,10 +16,7 @@ check 'make install DESTDIR=: the same files below it' "$(cd "$extension" && ls 
 in_source uninstall
 check 'make uninstall' '' "$(compgen -G "$extension/idempotency*" || true)"
 
-# Of exactly pgrx's version. Debug builds three times faster, and the default features want OpenSSL's headers.
-cargo install --quiet --debug --locked --no-default-features --root "$TOOLS" \
-    --version "$(sed -n 's/^pgrx = .*"\(=[0-9.]*\)".*/\1/p' "$SOURCE/Cargo.toml")" cargo-pgrx
-PATH=$TOOLS/bin:$PATH
+setup_cargo_pgrx
 (cd "$SOURCE" && PGRX_HOME=$SOURCE/target/pgrx/$MAJOR cargo pgrx install --release --pg-config "$PG_CONFIG")
 check 'cargo pgrx install' "$ANSWER" "$(main_job)"
 

@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # Words of the scripts of this folder. Sourced, never run: see tests/harness/tiers_package.sh.
 : "${SOURCE:?is set by the tier}" "${PG_CONFIG:?is set by the tier}" "${MAJOR:?is set by the tier}"
-for library in common cluster; do
+for library in common setup cluster; do
     # shellcheck source=/dev/null
     . "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib/$library.sh"
 done
