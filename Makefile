@@ -1,12 +1,10 @@
-# The words a person needs. Everything is done by tests/run, scripts/demo.sh and tests/harness/;
-# here are only their names.
+# Make targets; 'make help' lists them.
 #
-#   PG=15|16|17|18|all     which PostgreSQL (18); it is fetched and kept under target/
-#   PG_CONFIG=/path        a PostgreSQL of your own instead; the version is taken from it
-#   TIER="regress docs"    only these tiers of the tests
-#   ONLY=pattern           only the tests whose name, or folder and name, matches; of 'make bench' the
-#                          measures: ONLY="replay hot", printed and not kept; tests/bench/run --list
-#   ACCEPT=1               what is answered becomes what is expected; read the difference afterwards
+#   PG_CONFIG=/path        the server to use. Building and installing default to the pg_config on the PATH
+#   PG=15|16|17|18|all     the throwaway server's version; default: the newest that needs no source build
+#   TIER="regress docs"    run only these test tiers
+#   ONLY=pattern           run only matching tests, or for 'make bench' these measures (tests/bench/run --list)
+#   ACCEPT=1               accept the test output as expected; review the diff afterwards
 
 PG ?=
 PG_CONFIG ?=
@@ -26,23 +24,26 @@ BENCH = $(if $(SECONDS),--seconds '$(SECONDS)') $(if $(ROUNDS),--rounds '$(ROUND
 # For 'make stress', which prints them with a failure, so that it runs again:
 #   SECONDS=60 SEED=number FAULTS=all|none|kill,cancel,...
 
-# An empty PG_CONFIG means the embedded server.
 WHICH = $(if $(PG_CONFIG),--pg-config '$(PG_CONFIG)',$(if $(PG),--pg '$(PG)'))
 
 .PHONY: help demo test clients shell bench stress all package install uninstall installcheck deb clean
 
+all: package
+
 help:
-	@echo 'make demo                       see it work on a throwaway server (nothing to prepare)'
-	@echo 'make test                       the quick tests; TIER=long runs the others; PG=15|16|17|18|all, ONLY=pattern'
-	@echo 'make clients                    programs in ten languages, a pooler, HTTP services; installs what is missing'
-	@echo 'make shell                      psql on a throwaway server that is kept; END=1 removes it'
-	@echo 'make bench                      what it costs, side by side with doing it without; SECONDS=, LONG=1'
-	@echo 'make stress                     random calls while the server is killed and changed; SECONDS=60, SEED=, FAULTS=kill,cancel'
-	@echo 'make install PG_CONFIG=/path    build a release and install it into that server; uninstall removes it'
-	@echo 'make package PG_CONFIG=/path    the same files in a folder under target/, to pack or copy'
-	@echo 'make deb PG_CONFIG=/path        a Debian package of them'
-	@echo 'make installcheck               regression tests on the running server that PGHOST and PGPORT name'
-	@echo 'make clean                      remove what was built and fetched'
+	@echo 'make                build a release for the pg_config on the PATH, or for PG_CONFIG=/path'
+	@echo 'make install        install it into that server; DESTDIR='
+	@echo 'make uninstall      remove it from that server'
+	@echo 'make package        the same as make: the files are in target/release'
+	@echo 'make deb            build a Debian package'
+	@echo 'make installcheck   run regression tests on the running server at PGHOST and PGPORT'
+	@echo 'make demo           show the extension on a throwaway server'
+	@echo 'make test           run the quick tests; TIER=long runs the rest; PG=15|16|17|18|all, ONLY=pattern'
+	@echo 'make clients        test drivers in ten languages, installing those that are missing'
+	@echo 'make shell          open psql on a throwaway server that keeps running; END=1 removes it'
+	@echo 'make bench          measure against hand-written SQL; SECONDS=, ROUNDS=, LONG=1'
+	@echo 'make stress         run random calls under server faults; SECONDS=60, SEED=, FAULTS=kill,cancel'
+	@echo 'make clean          remove everything that was built or downloaded'
 
 demo:
 	@scripts/demo.sh $(WHICH)
@@ -62,9 +63,6 @@ bench:
 stress:
 	@STRESS_SHOWN=1 STRESS_SECONDS='$(SECONDS)' SEED='$(SEED)' FAULTS='$(FAULTS)' tests/run $(WHICH) --only '^faults$$' stress
 
-# What 'pgxn install' and 'pgxn check' call, as with other extensions: without PG_CONFIG= it is the pg_config on PATH.
-all: package
-
 package install uninstall deb:
 	@scripts/install.sh $@ $(if $(PG_CONFIG),'$(PG_CONFIG)')
 
@@ -72,4 +70,4 @@ installcheck:
 	@tests/harness/installcheck.sh $(if $(PG_CONFIG),'$(PG_CONFIG)')
 
 clean:
-	@scripts/install.sh clean
+	@scripts/clean.sh

@@ -14,7 +14,7 @@ import sys
 from pathlib import Path
 from typing import Any
 
-ROOT = Path(__file__).resolve().parent.parent.parent
+ROOT = Path(__file__).resolve().parent.parent
 # Debian's names, where they differ from those of SPDX.
 DEBIAN = {"MIT": "Expat"}
 HEADER = """\

@@ -1,35 +1,24 @@
-#!/usr/bin/env bash
-# The Makefile's words for building a release and getting it into a server.
+#!/bin/sh
+# Builds a release and installs it. PG_CONFIG defaults to the pg_config on the PATH.
 #
-#   package [PG_CONFIG]     builds it; the files are in target/release/idempotency-pgNN, laid out as they install
-#   install [PG_CONFIG]     puts them into that server, below DESTDIR= if that is set; builds them first where the
-#                           sources have changed, so that after 'make all' root needs no Rust toolchain
+#   package [PG_CONFIG]     builds the files into target/release/idempotency-pgNN
+#   install [PG_CONFIG]     installs them, under DESTDIR if set. Builds only if the sources have changed, so root needs
+#                           no Rust toolchain after 'make'
 #   uninstall [PG_CONFIG]   removes them
-#   deb [PG_CONFIG]         packs them as postgresql-NN-idempotency, a Debian package
-#   clean                   what was built and fetched
-#
-# Without PG_CONFIG it is the pg_config on PATH, as with other extensions.
-set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
-for library in common setup server build; do
+#   deb [PG_CONFIG]         builds the Debian package postgresql-NN-idempotency
+set -eu
+cd "$(dirname "$0")/.."
+ROOT=$(pwd -P)
+for library in base setup build; do
     # shellcheck source=/dev/null
-    . "scripts/lib/$library.sh"
+    . "./scripts/lib/$library.sh"
 done
 
-WORD=$1
-
-if [ "$WORD" = clean ]; then
-    # The folder of the servers may be elsewhere: see servers_dir.
-    SERVERS=$(servers_dir)
-    scripts/shell.sh --end
-    rm -rf "$SERVERS" "$TARGET" tests/stress/target tests/bench/target
-    exit
-fi
-
+ACTION=$1
 PG_CONFIG=$(command -v "${2:-pg_config}") ||
-    die "PG_CONFIG: ${2:-pg_config} is not a program; say which server: make $WORD PG_CONFIG=/path/to/pg_config"
+    die "PG_CONFIG: ${2:-pg_config} is not a program; say which server: make $ACTION PG_CONFIG=/path/to/pg_config"
 MAJOR=$(pg_config_major "$PG_CONFIG")
-is_supported "$MAJOR" || die "that is PostgreSQL $MAJOR; supported are ${ALL_VERSIONS[*]}"
+is_supported "$MAJOR" || die "that is PostgreSQL $MAJOR; supported are $SUPPORTED_VERSIONS"
 
 build() {
     [ -e "$("$PG_CONFIG" --includedir-server)/postgres.h" ] ||
@@ -39,7 +28,7 @@ build() {
 }
 
 lock_tree
-case $WORD in
+case $ACTION in
 package)
     build
     say "the files are in ${PACKAGED#"$ROOT"/}"
@@ -51,12 +40,12 @@ install)
     say "installed. In a database: CREATE SCHEMA idempotency; CREATE EXTENSION idempotency SCHEMA idempotency;"
     ;;
 uninstall)
-    rm -f "${DESTDIR:-}$("$PG_CONFIG" --pkglibdir)/idempotency.so" \
-        "${DESTDIR:-}$("$PG_CONFIG" --sharedir)"/extension/idempotency{.control,--*.sql}
+    scripts=${DESTDIR:-}$("$PG_CONFIG" --sharedir)/extension
+    rm -f "${DESTDIR:-}$(installed_library "$PG_CONFIG")" "$scripts/idempotency.control" "$scripts"/idempotency--*.sql
     ;;
 deb)
     build
     scripts/deb.sh "$PACKAGED" "$MAJOR"
     ;;
-*) die "no word '$WORD'" ;;
+*) die "unknown action '$ACTION'" ;;
 esac

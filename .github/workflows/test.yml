@@ -15,7 +15,7 @@ jobs:
         machine: [ubuntu-24.04, ubuntu-24.04-arm]
     name: PostgreSQL ${{ matrix.pg }}, ${{ matrix.machine }}
     runs-on: ${{ matrix.machine }}
-    # Debian has the packages of PostgreSQL 15. The servers' shared memory is larger than a container's, and the packages
+    # The servers' shared memory is larger than a container's, and the packages
     # are installed in a bare Debian, which takes mounts.
     container:
       image: rust:1.95-bookworm
@@ -26,6 +26,12 @@ jobs:
         with:
           # The tier 'upgrade' builds the libraries of earlier releases.
           fetch-depth: 0
+      - name: Add the PostgreSQL project's apt repository, since Debian 12 has only version 15
+        if: matrix.pg != '15'
+        run: |
+          apt-get update -q
+          apt-get install -y -q postgresql-common gnupg
+          /usr/share/postgresql-common/pgdg/apt.postgresql.org.sh -y
       - run: .ci/run
         env:
           PG: ${{ matrix.pg }}
@@ -41,3 +47,25 @@ jobs:
           path: |
             target/log
             target/results
+  macos:
+    name: PostgreSQL 18, macOS
+    runs-on: macos-15
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v4
+      - name: Install PostgreSQL, Rust and cargo-pgrx
+        run: |
+          brew install postgresql@18
+          echo "$(brew --prefix postgresql@18)/bin" >>"$GITHUB_PATH"
+          rustup default 1.95
+          cargo install --locked --version =0.17.0 cargo-pgrx
+      - run: make && make install
+      - name: Call the installed extension
+        run: |
+          initdb --locale C --encoding UTF8 "$RUNNER_TEMP/data"
+          pg_ctl start --pgdata "$RUNNER_TEMP/data" --log "$RUNNER_TEMP/server.log"
+          psql -d postgres -v ON_ERROR_STOP=1 -c 'CREATE EXTENSION idempotency' \
+            -c 'INSERT INTO account VALUES (1, 1000)' -c "SELECT debit_once(1, 'k', 100)"
+          pg_ctl stop --pgdata "$RUNNER_TEMP/data"
+      - run: cargo pgrx init --pg18 "$(command -v pg_config)"
+      - run: cargo pgrx test pg18

@@ -41,7 +41,7 @@ inside() {
         if [ -n "$2" ]; then mkdir -p "$1/opt/rust"; mount --bind "$2" "$1/opt/rust"; fi
         exec chroot "$1" setpriv --reuid "$3" --regid "$3" --init-groups -- env -i HOME="$4" USER="$3" \
             PATH=/opt/rust/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin \
-            SSL_CERT_FILE="$6" PIP_CERT="$6" CARGO_HTTP_CAINFO="$6" \
+            SSL_CERT_FILE="$6" PIP_CERT="$6" CARGO_HTTP_CAINFO="$6" CONDA_SSL_VERIFY="$6" NODE_EXTRA_CA_CERTS="$6" \
             ${http_proxy:+http_proxy="$http_proxy"} ${https_proxy:+https_proxy="$https_proxy"} \
             bash -c "$5"' bash "$1" "${TOOLCHAIN:-}" "$2" "$(home_of "$2")" "$3" "$CERTIFICATES" 9>&-
 }

@@ -46,9 +46,9 @@ source_build_packages() {
     for program in bison flex perl bzip2 patch; do have "$program" || say "$program"; done
 }
 
-server_from_conda() {
-    "$(conda_program)" create --yes --quiet --prefix "$2" --override-channels --channel conda-forge "postgresql=$1"
-}
+# conda_create DIR PACKAGE
+conda_create() { "$(conda_program)" create --yes --quiet --prefix "$1" --override-channels --channel conda-forge "$2"; }
+server_from_conda() { conda_create "$2" "postgresql=$1"; }
 
 # PostgreSQL finds its files relative to its programs, so a copy is an independent installation.
 server_from_system() {
@@ -67,4 +67,24 @@ server_from_source() {
     # PostgreSQL's makefiles generate their headers only at MAKELEVEL 0.
     (unset MAKELEVEL MAKEFLAGS MFLAGS && cd "$work/source" && ./configure "${options[@]}" &&
         make -s -j "$(nproc)" world-bin && make -s install-world-bin) && rm -rf "$work"
+}
+
+# debian_source SUITE PACKAGE FOLDER: what upstream released of it, unpacked in FOLDER/source. Any suite's packages are
+# found: through a configuration of apt of our own, beside the machine's.
+debian_source() {
+    local suite=$1 package=$2 work=$3 mirror options keyring=/usr/share/keyrings/debian-archive-keyring.gpg
+    # What Debian's signatures are checked with.
+    [ -e $keyring ] || install_packages debian-archive-keyring
+    mirror=$(debian_mirror)
+    [ -n "$mirror" ] || die "no mirror of Debian's in the configuration of apt"
+    mkdir -p "$work/lists/partial" "$work/cache/archives/partial"
+    printf 'deb-src [signed-by=%s] %s %s main\n' "$keyring" "$mirror" "$suite" >"$work/sources.list"
+    options=(-q -o "Dir::Etc::sourcelist=$work/sources.list" -o Dir::Etc::sourceparts=-
+        -o "Dir::State::lists=$work/lists" -o "Dir::Cache=$work/cache" -o APT::Get::List-Cleanup=0
+        -o APT::Sandbox::User=root)
+    apt-get "${options[@]}" update &&
+        (cd "$work" && apt-get "${options[@]}" source --download-only "$package") || return
+    rm -rf "$work/source"
+    mkdir "$work/source"
+    tar -xf "$work/${package}"_*.orig.tar.* -C "$work/source" --strip-components 1
 }

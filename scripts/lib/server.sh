@@ -11,8 +11,6 @@
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/distribution.sh"
 
-is_supported() { case " ${ALL_VERSIONS[*]} " in *" $1 "*) ;; *) return 1 ;; esac }
-
 choose_servers() {
     local version
     VERSIONS=()
@@ -119,6 +117,3 @@ server_pg_config() {
     local debian=$SERVERS/$1/lib/postgresql/$1/bin/pg_config
     if [ -e "$debian" ]; then say "$debian"; else say "$SERVERS/$1/bin/pg_config"; fi
 }
-
-# "PostgreSQL 18.6" -> 18
-pg_config_major() { "$1" --version | sed -E 's/^[^0-9]*([0-9]+).*/\1/'; }

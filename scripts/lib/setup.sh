@@ -1,4 +1,4 @@
-# shellcheck shell=bash
+# shellcheck shell=dash
 # Provides the tools that builds and tests need, except the Rust toolchain. As root on Debian, missing packages are
 # installed; other users get one line that names them.
 
@@ -24,9 +24,10 @@ have_header() { printf '#include <%s>\n' "$1" | cc -E -x c - >/dev/null 2>&1; }
 have_pip() { python3 -m pip --version >/dev/null 2>&1; }
 # What bindgen looks for. Not libclang-cpp.so.14, which comes with LLVM alone and which it cannot use.
 have_libclang() {
-    [ -n "${LIBCLANG_PATH:-}" ] || libclang_in "${LIBRARY_FOLDERS[@]}"
+    # shellcheck disable=SC2086
+    [ -n "${LIBCLANG_PATH:-}" ] || libclang_in $LIBRARY_FOLDERS
 }
-LIBRARY_FOLDERS=(/usr/lib/llvm-*/lib /usr/lib /usr/lib64 /usr/lib/*-linux-gnu /usr/local/lib)
+LIBRARY_FOLDERS='/usr/lib/llvm-*/lib /usr/lib /usr/lib64 /usr/lib/*-linux-gnu /usr/local/lib'
 libclang_in() {
     local dir name
     for dir in "$@"; do
@@ -62,26 +63,6 @@ apt_install() {
 debian_mirror() {
     cat /etc/apt/sources.list /etc/apt/sources.list.d/*.list /etc/apt/sources.list.d/*.sources 2>/dev/null |
         sed -nE 's/^deb( \[[^]]*\])? +([a-z]+:[^ ]*) .*/\2/p;s/^URIs: *([^ ]+).*/\1/p' | grep -v security | sed -n 1p
-}
-
-# debian_source SUITE PACKAGE FOLDER: what upstream released of it, unpacked in FOLDER/source. Any suite's packages are
-# found: through a configuration of apt of our own, beside the machine's.
-debian_source() {
-    local suite=$1 package=$2 work=$3 mirror options keyring=/usr/share/keyrings/debian-archive-keyring.gpg
-    # What Debian's signatures are checked with.
-    [ -e $keyring ] || install_packages debian-archive-keyring
-    mirror=$(debian_mirror)
-    [ -n "$mirror" ] || die "no mirror of Debian's in the configuration of apt"
-    mkdir -p "$work/lists/partial" "$work/cache/archives/partial"
-    printf 'deb-src [signed-by=%s] %s %s main\n' "$keyring" "$mirror" "$suite" >"$work/sources.list"
-    options=(-q -o "Dir::Etc::sourcelist=$work/sources.list" -o Dir::Etc::sourceparts=-
-        -o "Dir::State::lists=$work/lists" -o "Dir::Cache=$work/cache" -o APT::Get::List-Cleanup=0
-        -o APT::Sandbox::User=root)
-    apt-get "${options[@]}" update &&
-        (cd "$work" && apt-get "${options[@]}" source --download-only "$package") || return
-    rm -rf "$work/source"
-    mkdir "$work/source"
-    tar -xf "$work/${package}"_*.orig.tar.* -C "$work/source" --strip-components 1
 }
 
 setup_cargo() {

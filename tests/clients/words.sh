@@ -11,7 +11,7 @@ HERE=$(cd "$(dirname "$0")" && pwd -P)
 CLIENTS=$(dirname "$HERE")
 # The harness forgets PGHOST and so on, unless it has given them.
 export HARNESS_CLUSTER=${HARNESS_CLUSTER:-$PGHOST} PSQL=${PSQL:-psql}
-for library in common setup cluster; do
+for library in common setup distribution cluster; do
     # shellcheck source=/dev/null
     . "$CLIENTS/../../scripts/lib/$library.sh"
 done

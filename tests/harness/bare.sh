@@ -1,15 +1,14 @@
 #!/usr/bin/env bash
-# 'make demo' as a newcomer meets it: in a bare tree of Debian 12 that has a Rust toolchain and no more.
+# Runs the README's commands in a bare Debian 12 tree that has only a Rust toolchain.
 #
-#   tests/harness/bare.sh [plain|llvm|user]...      all three, one after the other, if none is named
+#   tests/harness/bare.sh [plain|conda|llvm|user]...      default: all
 #
-#   plain   root, with nothing installed
-#   llvm    root, with the package 'llvm', which brings libraries that only look like libclang
-#   user    somebody else, who is told in one line what root has to install, and needs no more than that
+#   plain   'make demo' and 'make test' as root, with nothing installed
+#   conda   the same with this machine's micromamba on the PATH
+#   llvm    'make demo' as root with the package llvm, whose libraries resemble libclang
+#   user    'make demo' as an ordinary user, after root has installed the packages that the error names
 #
-# Run by root on Debian: a tree is made with debootstrap in target/bare, the toolchain is lent to it, and
-# everything else it fetches itself. Some ten minutes each on two cores. Each tree ends with its run; what it
-# said is in target/log.
+# Needs root on Debian. Trees are created by debootstrap in target/bare; the output is in target/log.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 for library in common setup server debian; do
@@ -18,9 +17,13 @@ for library in common setup server debian; do
 done
 
 CASES=("$@")
-[ ${#CASES[@]} -gt 0 ] || CASES=(plain llvm user)
+[ ${#CASES[@]} -gt 0 ] || CASES=(plain conda llvm user)
 for name in "${CASES[@]}"; do
-    case $name in plain | llvm | user) ;; *) die "no case '$name': plain, llvm, user" ;; esac
+    case $name in
+    plain | llvm | user) ;;
+    conda) have micromamba || die "the case conda needs micromamba on the PATH" ;;
+    *) die "no case '$name': plain, conda, llvm, user" ;;
+    esac
 done
 is_root || die "only root can make such a tree"
 setup_cargo
@@ -55,6 +58,14 @@ install() { # [OPTION] PACKAGE...: by the root of the tree
     }
 }
 
+case_plain() {
+    local began
+    began=$(now)
+    demo root || return
+    say "  make demo: $(since "$began") s. $(grep '^Using ' "$LOG")"
+    inside "$TREE" root "cd ~/idempotency && make test" >>"$LOG" 2>&1 </dev/null
+}
+case_conda() { cp "$(command -v micromamba)" "$TREE/usr/local/bin/" && case_plain; }
 case_llvm() {
     # With what it recommends, which is where libclang-cpp is.
     install llvm || return
@@ -87,7 +98,8 @@ for name in "${CASES[@]}"; do
     tree "$name"
     status=0
     case $name in
-    plain) demo root ;;
+    plain) case_plain ;;
+    conda) case_conda ;;
     llvm) case_llvm ;;
     user) case_user ;;
     esac || status=$?

@@ -9,7 +9,7 @@ SHELLCHECK_VERSION=0.9.0.6
 tier_lint_files() {
     printf '%s\n' clippy headers
     if [ "$MAJOR" = "${VERSIONS[0]}" ]; then
-        printf '%s\n' clippy_stress clippy_bench clippy_client fmt shellcheck pipes install_script regress_folders \
+        printf '%s\n' clippy_stress clippy_bench clippy_client fmt shellcheck workflows pipes install_script regress_folders \
             sources_unsafe sources_boundary sources_length sources_imports
     fi
 }
@@ -96,7 +96,7 @@ lint_pipes() {
     fi
 }
 shell_scripts() {
-    (cd "$ROOT" && find . \( -name target -o -name .git \) -prune -o -type f -print0 |
+    (cd "$ROOT" && find . \( -name target -o -name node_modules -o -name .git \) -prune -o -type f -print0 |
         xargs -0 awk 'FNR == 1 && /^(#!.*[\/ ](ba|da)?sh( |$)|# shellcheck shell=)/ { print FILENAME }
                       FNR == 1 { nextfile }' | sort)
 }
@@ -118,6 +118,17 @@ pip_folder() {
         return 1
     }
     mv "$1.new" "$1"
+}
+
+# ---- the public workflow ----
+
+lint_workflows() {
+    local PATH=$PATH:$TOOLS/actionlint/bin
+    if ! have actionlint; then
+        conda_program >/dev/null || { say "SKIPPED: neither actionlint nor conda is on the PATH" && return "$SKIP_STATUS"; }
+        conda_create "$TOOLS/actionlint" actionlint || return
+    fi
+    actionlint "$ROOT"/.github/workflows/*.yml
 }
 
 # ---- SQL ----

@@ -17,7 +17,7 @@ tier_package() {
     local name
     export SOURCE=$TARGET/package/idempotency
     if [ -n "$OWN_PG_CONFIG" ]; then
-        for name in "${FILES[@]}"; do skipped "$name" "only the embedded servers can be copied"; done
+        for name in "${FILES[@]}"; do skipped "$name" "runs only without PG_CONFIG"; done
         return
     fi
     OTHER_BUILD=$("$PG_CONFIG" --pkglibdir)/idempotency.so
@@ -26,8 +26,8 @@ tier_package() {
     copy_installation "$SERVERS/package"
     export PG_CONFIG=$INSTALLATION
     rm -f "$("$PG_CONFIG" --pkglibdir)"/idempotency* "$("$PG_CONFIG" --sharedir)"/extension/idempotency*
-    if ! package_clone >"$OUT/clone" 2>&1 || ! package_make all >"$OUT/build" 2>&1; then
-        failed "make all, in a clone"
+    if ! package_clone >"$OUT/clone" 2>&1 || ! package_make >"$OUT/build" 2>&1; then
+        failed "make, in a clone"
         tail -n 40 "$OUT/clone" "$OUT/build"
         return
     fi
@@ -50,4 +50,4 @@ package_clone() {
     if [ ! -e "$SOURCE/.git" ]; then git clone --quiet "file://$origin" "$SOURCE" || return; fi
     git -C "$SOURCE" fetch --quiet origin main && git -C "$SOURCE" reset --quiet --hard FETCH_HEAD
 }
-package_make() { make -C "$SOURCE" "$@" PG_CONFIG="$PG_CONFIG" 9>&- </dev/null; }
+package_make() { make -C "$SOURCE" PG_CONFIG="$PG_CONFIG" 9>&- </dev/null; }

@@ -8,10 +8,10 @@ set -euo pipefail
 . "$ROOT/scripts/lib/common.sh"
 # shellcheck source=/dev/null
 . "$ROOT/scripts/lib/build.sh"
-# shellcheck source=/dev/null
-. "$ROOT/scripts/lib/server.sh"
 on_exit rm -rf "$WORK"
 
+mkdir "$WORK/tree"
+cp -r "$ROOT/scripts" "$WORK/tree"
 # A tree, a server and a cargo that are made up: the library that cargo makes is the sources.
 # shellcheck disable=SC2034
 ROOT=$WORK/tree TARGET=$WORK/tree/target LOGS=$WORK/tree/target/log
@@ -29,13 +29,14 @@ cat >"$WORK/bin/pg_config" <<STUB
 case \$1 in
 --version) cat $WORK/version ;;
 --pkglibdir) echo $WORK/lib ;;
+--includedir-server) echo $WORK/bin ;;
 --sharedir) echo $WORK/share ;;
 esac
 STUB
 cat >"$WORK/bin/cargo" <<STUB
 #!/bin/bash
 mkdir -p "$TARGET"/{debug,release}
-cat "$ROOT/src/lib.rs" | tee "$TARGET"/{debug,release}/libidempotency.so
+cat "$ROOT/src/lib.rs" | tee "$TARGET"/{debug,release}/libidempotency.{so,dylib}
 ! grep -q broken "$ROOT/src/lib.rs"
 STUB
 chmod +x "$WORK/bin/"*
@@ -80,3 +81,17 @@ for file in src/lib.rs sql/tables.sql Cargo.toml Cargo.lock idempotency.control;
 done
 echo 'PostgreSQL 18.7' >"$WORK/version"
 check '  or the server' no "$(answer is_packaged "$WORK/bin/pg_config" --release)"
+
+# An imitation of macOS: the PATH has only POSIX tools, a compiler, and a uname that reports Darwin.
+for tool in cat chmod cksum cmp cp dirname find grep head id ln make mkdir mv rm sed sort tail tee; do
+    ln -s "$(command -v "$tool")" "$WORK/bin/"
+done
+printf '#!/bin/sh\necho Darwin\n' | tee "$WORK/bin/uname" >"$WORK/bin/cc"
+chmod +x "$WORK/bin/uname" "$WORK/bin/cc"
+touch "$WORK/bin/postgres.h"
+rm "$library"
+libraries_after() { PATH=$WORK/bin "$ROOT/scripts/install.sh" "$1" >/dev/null && ls "$WORK/lib"; }
+check "installing needs only POSIX tools, and uses the platform's suffix" idempotency.dylib "$(libraries_after install)"
+check '  as does uninstalling' '' "$(libraries_after uninstall)"
+echo 'PostgreSQL 15.18' >"$WORK/version"
+check '  which is .so for PostgreSQL 15' idempotency.so "$(libraries_after install)"

@@ -31,11 +31,11 @@ mkdir "$WORK/second"
 rm -rf "${WORK:?}/lib"
 check 'the second folder' yes "$(answer libclang_in "$WORK/lib" "$WORK/second")"
 
-LIBRARY_FOLDERS=("$WORK/none")
+LIBRARY_FOLDERS=$WORK/none
 unset LIBCLANG_PATH
 check 'none of the folders of the machine' no "$(answer have_libclang)"
-LIBRARY_FOLDERS=("$WORK/none" "$WORK/second")
+LIBRARY_FOLDERS="$WORK/none $WORK/second"
 check 'one of them' yes "$(answer have_libclang)"
 # shellcheck disable=SC2034
-LIBRARY_FOLDERS=()
+LIBRARY_FOLDERS=""
 check "said by the user's own LIBCLANG_PATH" yes "$(LIBCLANG_PATH=/opt/clang answer have_libclang)"

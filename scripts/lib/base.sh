@@ -1,0 +1,42 @@
+# shellcheck shell=dash disable=SC2034
+# Paths, messages and logging for every script. The caller sets ROOT.
+# This file, setup.sh and build.sh are the install path: they run in any sh and need only POSIX tools.
+
+TARGET=$ROOT/target
+LOGS=$TARGET/log
+TOOLS=$TARGET/tools
+SUPPORTED_VERSIONS='18 17 16 15'
+
+say() { printf '%s\n' "$*"; }
+die() {
+    printf 'error: %s\n' "$*" >&2
+    exit 1
+}
+is_root() { [ "$(id -u)" = 0 ]; }
+have() { command -v "$1" >/dev/null 2>&1; }
+
+is_supported() { case " $SUPPORTED_VERSIONS " in *" $1 "*) ;; *) return 1 ;; esac }
+# "PostgreSQL 18.6" -> 18
+pg_config_major() { "$1" --version | sed 's/^[^0-9]*\([0-9]*\).*/\1/'; }
+
+# logged NAME COMMAND...: writes the output to target/log/NAME.log. On failure, prints its end and exits.
+logged() {
+    local name="$1" log="$LOGS/$1.log"
+    shift
+    mkdir -p "$LOGS"
+    if ! "$@" >"$log" 2>&1 </dev/null; then
+        tail -n 40 "$log" >&2
+        die "'$name' failed; the full output is in ${log#"$ROOT"/}"
+    fi
+}
+
+# Keeps two runs in one tree from overwriting each other's files, on systems that have flock. The lock is on
+# descriptor 9, so start anything that may outlive the run with 9>&-.
+lock_tree() {
+    mkdir -p "$TARGET"
+    exec 9>"$TARGET/.harness.lock"
+    if have flock && ! flock -n 9; then
+        say "waiting for another run in this tree"
+        flock 9
+    fi
+}

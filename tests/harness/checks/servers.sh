@@ -1,0 +1,28 @@
+#!/usr/bin/env bash
+# The order in which distributions are preferred, and the default version.
+set -euo pipefail
+# shellcheck source=/dev/null
+. "$(dirname "${BASH_SOURCE[0]}")/words.sh"
+for library in common server; do
+    # shellcheck source=/dev/null
+    . "$ROOT/scripts/lib/$library.sh"
+done
+on_exit rm -rf "$WORK"
+
+# MACHINE lists what the imitated machine has.
+have() { [[ " $MACHINE " = *" $1 "* ]]; }
+conda_program() { have conda; }
+is_root() { have root; }
+system_offers() { have "$1"; }
+system_server_is_complete() { have installed; }
+choices() {
+    local MACHINE=$* version
+    for version in 18 17 16 15; do printf '%s,' "$(server_origin "$version")"; done
+    default_version
+}
+check 'Debian 12' source,source,,system,15 "$(choices root apt-get 15)"
+check 'Debian 13' source,system,,source,17 "$(choices root apt-get 17)"
+check 'conda comes first, except for 15' conda,conda,conda,system,18 "$(choices root apt-get conda 15 17)"
+check 'a user with conda needs no help from root' conda,conda,conda,conda,18 "$(choices apt-get conda 15)"
+check '  but uses an installed 15' conda,conda,conda,system,18 "$(choices apt-get conda 15 installed)"
+check 'neither apt nor conda' ,,,,18 "$(choices)"
