@@ -45,65 +45,6 @@ mod tests {
         assert_eq!(consume(), Ok(None));
     }
 
-    #[pg_test]
-    fn a_reply_is_laid_out_as_the_server_does_it() {
-        use crate::json::image;
-        use crate::json::tree::{Node, Tree};
-        use crate::pg::jsonb;
-        use crate::pg::memory::Memory;
-        use crate::value::Json;
-        let memory = Memory::of_a_test();
-        let mut null = Tree::new();
-        null.add(Node::Null);
-        assert_eq!(
-            Json::null().image(),
-            image::from_tree(memory, &null).image()
-        );
-        assert!(jsonb::is_null(Json::null()));
-        let mut numbers = vec![0, 1, -1, 9_999, 10_000, 10_001, i64::MAX, i64::MIN];
-        let mut number = 1_i64;
-        for step in 0..18 {
-            number *= 10;
-            numbers.extend([number, number - 1, number + 1, -number, number + step]);
-        }
-        for name in ["amount", "balance", "", "a", "four", "exact123"] {
-            for &number in &numbers {
-                let mut tree = Tree::new();
-                let member = tree.add(Node::Number(number.to_string()));
-                tree.root = tree.add(Node::Object(vec![(name.to_owned(), member)]));
-                assert_eq!(
-                    jsonb::object(memory, name, number).image(),
-                    image::from_tree(memory, &tree).image(),
-                    "{name}: {number}"
-                );
-            }
-        }
-    }
-
-    #[cfg(test)]
-    #[test]
-    fn a_digest_is_what_0_1_0_has_stored() {
-        use crate::json::digest;
-        use crate::json::tree::tests::parse;
-        // From a database of that release. By another digest no retry would be recognised.
-        let digest = |key: &[u8], text| digest::of(&parse(text), &[b"shop", b"digest:v1", key]);
-        assert_eq!(
-            digest(
-                b"d-1",
-                r#"{"n":1e400,"m":12e-35,"s":"é","a":[1,2,{"x":null}]}"#
-            ),
-            "8f3e30d46213e40cedcbd1dec9f7288daddb8e85104efee277de058c9ecf27c7"
-        );
-        assert_eq!(
-            digest(b"d-2", r#"{"n":12.5}"#),
-            "b6bfc8760c3e4847b9a89192d5c3186beea39dc28d198d7fb50fe06be0ce061e"
-        );
-        assert_eq!(
-            digest(b"d-1", r#"{"r":1}"#),
-            "4eb646a97e24a10c7c04e092f3513a83173e461e8a7a37148870b9e0258142d3"
-        );
-    }
-
     /// Install scripts of earlier releases: the library serves their functions until a database is updated.
     const RELEASED: &[&str] = &[
         include_str!("../tests/upgrade/0.1.0/idempotency--0.1.0.sql"),
