@@ -6,7 +6,7 @@ use crate::limits::{DEFAULT_BODY_BYTES, DEFAULT_LEASE, MAX_LEASE, MAX_NAME_BYTES
 use serde::de::value::Error;
 use serde::{Deserialize, Serialize};
 
-/// A contract in force. Sizes are in bytes.
+/// A contract in force. Sizes are in bytes, intervals in microseconds.
 ///
 /// A setting has the name of its column in the table `operation_contract` (`sql/maintenance/contracts.sql`), whose comment says what it is for. A
 /// column that the table does not have yet, or that is NULL, keeps the default.
@@ -36,6 +36,12 @@ pub struct Contract {
     pub redacted_request_paths: Vec<Path>,
     pub keep_response: StorageMode,
     pub redacted_response_paths: Vec<Path>,
+    /// `None` is unlimited.
+    #[serde(with = "microseconds")]
+    pub repeatable_for: Option<i64>,
+    /// Not negative. `None` defers to `idempotency.wait_timeout`.
+    #[serde(with = "microseconds")]
+    pub wait_timeout: Option<i64>,
 }
 
 impl Default for Contract {
@@ -58,6 +64,8 @@ impl Default for Contract {
             redacted_request_paths: vec![],
             keep_response: StorageMode::Whole,
             redacted_response_paths: vec![],
+            repeatable_for: None,
+            wait_timeout: None,
         }
     }
 }
@@ -101,7 +109,10 @@ impl Contract {
 
     /// Whether an error of this SQLSTATE is a business refusal that is to be stored.
     pub fn saves(&self, sqlstate: &str) -> bool {
+        // Server failures that the table's CHECK must accept, so that old dumps restore.
+        let is_server_failure = sqlstate.starts_with("72") || sqlstate.starts_with("F0");
         self.save_refusals
+            && !is_server_failure
             && self
                 .refusal_sqlstates
                 .iter()

@@ -1,4 +1,7 @@
--- Contracts of operations, as a DBA has defined them. The defaults are in the library.
+-- Contracts of operations. The defaults are in the library.
+--
+-- A new setting is a column at the end of the table, and is set with configure_operation(). The regression test
+-- configure_operation checks that the column lists in this file are complete.
 
 CREATE TABLE @extschema@.operation_contract (
     operation text COLLATE "C" NOT NULL,
@@ -20,16 +23,18 @@ CREATE TABLE @extschema@.operation_contract (
     redacted_request_paths text[] COLLATE "C",
     keep_response text COLLATE "C",
     redacted_response_paths text[] COLLATE "C",
+    repeatable_for interval,
+    wait_timeout interval,
     CONSTRAINT operation_contract_pkey PRIMARY KEY (operation)
 );
 SELECT pg_extension_config_dump('@extschema@.operation_contract', '');
 
 COMMENT ON TABLE @extschema@.operation_contract IS
-    'Contracts of operations, written by define_operation(), alter_operation() and drop_operation(); NULL means the default';
+    'Contracts of operations, written by configure_operation(), define_operation(), alter_operation() and drop_operation(); NULL means the default';
 COMMENT ON COLUMN @extschema@.operation_contract.operation IS 'Name and version of the operation, such as place-order:v1; compared bytewise';
-COMMENT ON COLUMN @extschema@.operation_contract.retention IS 'How long a finished record is retained after its completion; NULL means for ever';
+COMMENT ON COLUMN @extschema@.operation_contract.retention IS 'How long a finished record is retained after its completion; NULL means indefinitely';
 COMMENT ON COLUMN @extschema@.operation_contract.tombstone_retention IS
-    'How long after its retention a tombstone of a record is retained, so that a retry is refused; NULL: there is no tombstone, but one of an abandoned key is retained for ever';
+    'How long after its retention a tombstone of a record is retained, so that a retry is rejected; NULL: there is no tombstone, but one of an abandoned key is retained indefinitely';
 COMMENT ON COLUMN @extschema@.operation_contract.retry_window IS
     'How long after the completion a client or a message broker may still retry; the retention must not be shorter';
 COMMENT ON COLUMN @extschema@.operation_contract.save_refusals IS
@@ -37,12 +42,12 @@ COMMENT ON COLUMN @extschema@.operation_contract.save_refusals IS
 COMMENT ON COLUMN @extschema@.operation_contract.refusal_sqlstates IS 'SQLSTATEs of business refusals';
 COMMENT ON COLUMN @extschema@.operation_contract.transient_statuses IS
     'HTTP statuses, 400 to 599, that are not final: nothing is stored, and the key can be used again';
-COMMENT ON COLUMN @extschema@.operation_contract.key_required IS 'Whether a call without a key is refused; otherwise it is performed each time';
+COMMENT ON COLUMN @extschema@.operation_contract.key_required IS 'Whether a call without a key is rejected; otherwise it is performed each time';
 COMMENT ON COLUMN @extschema@.operation_contract.max_key_bytes IS 'Maximum length of a request key in bytes';
 COMMENT ON COLUMN @extschema@.operation_contract.max_request_bytes IS 'Maximum size of a request in bytes, as jsonb and as text';
 COMMENT ON COLUMN @extschema@.operation_contract.max_response_bytes IS 'Maximum size of a response in bytes, as jsonb and as text';
 COMMENT ON COLUMN @extschema@.operation_contract.lease IS 'How long the owner of an attempt may act without renewing its lease';
-COMMENT ON COLUMN @extschema@.operation_contract.repeatable IS 'Whether an attempt may be performed again after its lease has expired';
+COMMENT ON COLUMN @extschema@.operation_contract.repeatable IS 'Whether an attempt may be performed again although an earlier owner may have called the provider';
 COMMENT ON COLUMN @extschema@.operation_contract.ignored_paths IS
     'JSON pointers to parts of a request that are not compared; * matches every element of an array';
 COMMENT ON COLUMN @extschema@.operation_contract.default_values IS
@@ -54,6 +59,10 @@ COMMENT ON COLUMN @extschema@.operation_contract.redacted_request_paths IS
 COMMENT ON COLUMN @extschema@.operation_contract.keep_response IS 'What is stored of a response, and replayed: whole, redacted, digest or nothing';
 COMMENT ON COLUMN @extschema@.operation_contract.redacted_response_paths IS
     'JSON pointers to the parts of a response that are redacted if keep_response is redacted; * matches every element of an array';
+COMMENT ON COLUMN @extschema@.operation_contract.repeatable_for IS
+    'How long an attempt is repeatable after its provider key was first issued; NULL means indefinitely';
+COMMENT ON COLUMN @extschema@.operation_contract.wait_timeout IS
+    'How long a call without a wait_timeout argument waits for a transaction that holds its key; NULL means idempotency.wait_timeout';
 COMMENT ON CONSTRAINT operation_contract_pkey ON @extschema@.operation_contract IS 'One contract per operation';
 COMMENT ON INDEX @extschema@.operation_contract_pkey IS 'Used to look up a contract at the first call of each session';
 
@@ -64,7 +73,7 @@ BEGIN ATOMIC
     -- Not a member of that role or a superuser: triggers of the owner would run with their privileges.
     SELECT @extschema@.idempotency_raise(
                '42501', 'must be owner of the tables of extension "idempotency"',
-               format('Run SET ROLE %I first, also as a superuser.', pg_get_userbyid(c.relowner)),
+               format('Run SET ROLE %I first, even as a superuser.', pg_get_userbyid(c.relowner)),
                NULL)
       FROM pg_class AS c
      WHERE c.oid = '@extschema@.operation_contract'::regclass
@@ -107,12 +116,12 @@ BEGIN ATOMIC
             'A name has lower-case letters, digits, dots, dashes and underscores, and begins with a letter or digit.'),
         (2, contract.operation = ANY (SELECT @extschema@.idempotency_built_in_operations())
             AND EXISTS (SELECT FROM jsonb_each(to_jsonb(contract)) AS s
-                         WHERE s.key <> ALL (ARRAY['operation', 'retention', 'tombstone_retention', 'retry_window'])
+                         WHERE s.key <> ALL (ARRAY['operation', 'retention', 'tombstone_retention', 'retry_window', 'wait_timeout'])
                            AND NOT (contract.operation = 'accept:v1'
                                     AND s.key = ANY (ARRAY['max_request_bytes', 'ignored_paths',
                                         'default_values', 'keep_request', 'redacted_request_paths']))
                            AND s.value <> 'null'),
-            'a built-in operation accepts only retention, tombstone_retention and retry_window, and accept:v1 also the settings for requests',
+            'a built-in operation accepts only retention, tombstone_retention, retry_window and wait_timeout, and accept:v1 also the settings for requests',
             'The request of accept:v1 is the message: max_request_bytes, ignored_paths, default_values, keep_request and redacted_request_paths apply to it.'),
         (3, contract.retention <= '0'::interval
             OR contract.tombstone_retention <= '0'::interval
@@ -120,11 +129,15 @@ BEGIN ATOMIC
             OR contract.lease <= '0'::interval,
             'retention, tombstone_retention, retry_window and lease must be greater than zero', NULL),
         (3, contract.lease > '30 days'::interval,
-            'lease must be at most 30 days', 'An owner that needs longer renews it with renew_attempt().'),
+            'lease must be at most 30 days', 'Use renew_attempt() to extend a lease.'),
         -- Compared in seconds, as a purge does: a comparison of intervals takes a year for 360 days.
         (3, EXTRACT(epoch FROM contract.retention) < EXTRACT(epoch FROM contract.retry_window),
             'retention must not be shorter than retry_window',
             'A retry after its record was purged would be performed again.'),
+        (3, EXTRACT(epoch FROM contract.repeatable_for) <= 0,
+            'repeatable_for must be greater than zero', 'Use an interval shorter than the time for which the provider retains idempotency keys.'),
+        (3, EXTRACT(epoch FROM contract.wait_timeout) < 0,
+            'wait_timeout must not be negative', 'Use 0 for no wait, or null for idempotency.wait_timeout.'),
         (4, contract.max_key_bytes < 1 OR contract.max_key_bytes > 1024,
             'max_key_bytes must be between 1 and 1024', NULL),
         (5, NOT (contract.max_request_bytes >= 1 AND contract.max_request_bytes <= 209715200)
@@ -134,14 +147,14 @@ BEGIN ATOMIC
                     OR s ~ '^(00|01|02|08|25|40|53|54|57|58|XX)' OR s = '55P03')
                FROM unnest(contract.refusal_sqlstates) AS s),
             'refusal_sqlstates must be SQLSTATEs of business refusals',
-            'Failures of the server, its locks, limits and connections are never stored: classes 00, 01, 02, 08, 25, 40, 53, 54, 57, 58, XX and 55P03.'),
+            'Server failures are never stored. Remove 55P03 and the classes 00, 01, 02, 08, 25, 40, 53, 54, 57, 58, 72, F0 and XX.'),
         (6, (SELECT bool_or(s IS NULL OR s < 400 OR s > 599)
                FROM unnest(contract.transient_statuses) AS s),
-            'transient_statuses must be between 400 and 599', 'Such a status tells the client to try again, as 429 and 503 do.'),
+            'transient_statuses must be between 400 and 599', 'List the statuses after which a client should retry, such as 429 and 503.'),
         (7, (SELECT bool_or(p IS NULL OR p !~ '^(/([^/~]|~[01])*)+$')
                FROM unnest(array_cat(array_cat(contract.ignored_paths,
                     contract.redacted_request_paths), contract.redacted_response_paths)) AS p),
-            'paths must be JSON pointers', 'Such a path begins with a slash, as in /card/number, or /items/*/price for every element of an array.'),
+            'paths must be JSON pointers', 'A JSON pointer begins with a slash, as in /card/number, or /items/*/price for every element of an array.'),
         (8, jsonb_typeof(contract.default_values) <> 'object',
             'default_values must be a JSON object', NULL),
         (8, octet_length(contract.default_values::text) > 1048576,
@@ -163,13 +176,23 @@ BEGIN ATOMIC
     SELECT @extschema@.idempotency_raise('01000', 'retention is shorter than a day',
                'Retain records for longer than a client or queue may still retry.')
      WHERE contract.retention < '1 day'::interval;
+    -- Only a warning, because dumps of earlier versions may list these classes.
+    SELECT @extschema@.idempotency_raise('01000', 'refusal_sqlstates of classes 72 and F0 are ignored',
+               'These classes are server failures, which are never stored. Remove them from the contract.')
+     WHERE EXISTS (SELECT FROM unnest(contract.refusal_sqlstates) AS s WHERE s ~ '^(72|F0)');
     SELECT true;
 END;
 COMMENT ON FUNCTION @extschema@.idempotency_check_contract(@extschema@.operation_contract) IS
     'Internal: validates a contract, for the check constraint of operation_contract';
 
+-- Lists the columns because a whole-row reference would have a different type on a Citus shard.
 ALTER TABLE @extschema@.operation_contract ADD CONSTRAINT operation_contract_check
-    CHECK (@extschema@.idempotency_check_contract(operation_contract));
+    CHECK (@extschema@.idempotency_check_contract(ROW(
+        operation, retention, tombstone_retention, retry_window, save_refusals, refusal_sqlstates, transient_statuses,
+        key_required, max_key_bytes, max_request_bytes, max_response_bytes, lease, repeatable, ignored_paths,
+        default_values, keep_request, redacted_request_paths, keep_response, redacted_response_paths, repeatable_for,
+        wait_timeout
+    )::@extschema@.operation_contract));
 COMMENT ON CONSTRAINT operation_contract_check ON @extschema@.operation_contract IS 'Validates every contract, also one that is written by SQL';
 
 CREATE FUNCTION @extschema@.idempotency_contract_settings(contract @extschema@.operation_contract) RETURNS jsonb
@@ -191,27 +214,6 @@ AS 'MODULE_PATHNAME', 'idempotency_contract_defaults_0_1';
 COMMENT ON FUNCTION @extschema@.idempotency_contract_defaults() IS
     'Internal: default settings of a contract, by name';
 
--- Replaces {settings} and {parameters} by the columns of operation_contract, so that a new setting needs a column, a rule
--- in idempotency_check_contract() and its declaration in the library, and nothing here.
-CREATE FUNCTION @extschema@.idempotency_execute_with_settings(statement text) RETURNS void
-LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
-SET search_path = pg_catalog, pg_temp
-AS $function$
-DECLARE
-    settings text;
-    parameters text;
-BEGIN
-    SELECT string_agg(quote_ident(a.attname), ', ' ORDER BY a.attnum),
-           string_agg(format('%I %s DEFAULT NULL', a.attname, format_type(a.atttypid, NULL)), ', ' ORDER BY a.attnum)
-      INTO settings, parameters
-      FROM pg_attribute AS a
-     WHERE a.attrelid = '@extschema@.operation_contract'::regclass
-       AND a.attnum > 1 AND NOT a.attisdropped;
-    EXECUTE replace(replace(statement, '{settings}', settings), '{parameters}', parameters);
-END
-$function$;
-
-SELECT @extschema@.idempotency_execute_with_settings($statement$
 CREATE FUNCTION @extschema@.idempotency_change_contract(operation text, changes jsonb) RETURNS bool
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -219,17 +221,56 @@ SET intervalstyle = postgres
 BEGIN ATOMIC
     WITH changed AS (
         UPDATE @extschema@.operation_contract AS c
-           SET ({settings}) = (SELECT {settings} FROM jsonb_populate_record(c, changes))
+           SET (retention, tombstone_retention, retry_window, save_refusals, refusal_sqlstates, transient_statuses,
+                key_required, max_key_bytes, max_request_bytes, max_response_bytes, lease, repeatable, ignored_paths,
+                default_values, keep_request, redacted_request_paths, keep_response, redacted_response_paths,
+                repeatable_for, wait_timeout)
+             = (SELECT retention, tombstone_retention, retry_window, save_refusals, refusal_sqlstates,
+                       transient_statuses, key_required, max_key_bytes, max_request_bytes, max_response_bytes, lease,
+                       repeatable, ignored_paths, default_values, keep_request, redacted_request_paths, keep_response,
+                       redacted_response_paths, repeatable_for, wait_timeout
+                  FROM jsonb_populate_record(c, changes))
          WHERE c.operation = idempotency_change_contract.operation
         RETURNING true
     )
     SELECT EXISTS (SELECT FROM changed);
-END
-$statement$);
+END;
 COMMENT ON FUNCTION @extschema@.idempotency_change_contract(text, jsonb) IS
     'Internal: changes settings of a contract, and returns whether it exists';
 
--- Writes all contracts, except those that the owner writes by SQL.
+-- Frozen, because released functions cannot gain arguments.
+CREATE FUNCTION @extschema@.idempotency_argument_settings() RETURNS text[]
+LANGUAGE sql IMMUTABLE PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT ARRAY[
+        'retention', 'tombstone_retention', 'retry_window', 'save_refusals', 'refusal_sqlstates', 'transient_statuses',
+        'key_required', 'max_key_bytes', 'max_request_bytes', 'max_response_bytes', 'lease', 'repeatable',
+        'ignored_paths', 'default_values', 'keep_request', 'redacted_request_paths', 'keep_response',
+        'redacted_response_paths'];
+END;
+COMMENT ON FUNCTION @extschema@.idempotency_argument_settings() IS
+    'Internal: names of the settings that are arguments of define_operation() and alter_operation()';
+
+CREATE FUNCTION @extschema@.idempotency_comparable_settings(contract @extschema@.operation_contract) RETURNS jsonb
+LANGUAGE sql STABLE PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+SET intervalstyle = postgres
+BEGIN ATOMIC
+    -- Intervals are applied in seconds. Interval equality would count a year as 360 days instead of 365.25.
+    SELECT to_jsonb(e) || jsonb_build_object(
+               'retention', EXTRACT(epoch FROM e.retention),
+               'tombstone_retention', EXTRACT(epoch FROM e.tombstone_retention),
+               'retry_window', EXTRACT(epoch FROM e.retry_window),
+               'lease', EXTRACT(epoch FROM e.lease),
+               'refusal_sqlstates', ARRAY(SELECT DISTINCT unnest(e.refusal_sqlstates) ORDER BY 1),
+               'transient_statuses', ARRAY(SELECT DISTINCT unnest(e.transient_statuses) ORDER BY 1))
+      FROM jsonb_populate_record(NULL::@extschema@.operation_contract,
+               @extschema@.idempotency_contract_defaults() || @extschema@.idempotency_contract_settings(contract)) AS e;
+END;
+COMMENT ON FUNCTION @extschema@.idempotency_comparable_settings(@extschema@.operation_contract) IS
+    'Internal: effective settings of a contract, normalized for comparison by define_operation()';
+
 CREATE FUNCTION @extschema@.idempotency_write_contract(
     given @extschema@.operation_contract,
     reset text[],
@@ -244,8 +285,8 @@ BEGIN ATOMIC
       FROM (SELECT v.problem, v.advice
               FROM unnest(reset) AS r
              CROSS JOIN LATERAL (VALUES
-        (1, r IS NULL OR NOT (to_jsonb(given) - 'operation') ? r,
-            'reset must name settings of a contract', 'The settings are the arguments of alter_operation().'),
+        (1, r IS NULL OR r <> ALL (@extschema@.idempotency_argument_settings()),
+            'reset must name arguments of alter_operation()', 'Use configure_operation() to reset other settings.'),
         (2, (to_jsonb(given) -> r) <> 'null',
             'a setting cannot be both set and reset', 'Pass the setting either as an argument or in reset.')
                    ) AS v (n, is_so, problem, advice)
@@ -262,9 +303,10 @@ BEGIN ATOMIC
                'Change it with alter_operation(), or define a new version.')
       FROM (SELECT string_agg(s.key, ', ' ORDER BY s.key COLLATE "C") AS names
               FROM @extschema@.operation_contract AS c
-             CROSS JOIN LATERAL jsonb_each(to_jsonb(c)) AS s
+             CROSS JOIN LATERAL jsonb_each(@extschema@.idempotency_comparable_settings(c)) AS s
              WHERE is_new AND c.operation = (given).operation
-               AND s.value <> (to_jsonb(given) -> s.key)) AS d
+               AND s.key = ANY (@extschema@.idempotency_argument_settings())
+               AND s.value <> (SELECT @extschema@.idempotency_comparable_settings(given)) -> s.key) AS d
      WHERE d.names IS NOT NULL;
     SELECT @extschema@.idempotency_raise('42704', 'operation is not defined', 'Define it with define_operation().')
      WHERE CASE WHEN NOT is_new THEN NOT @extschema@.idempotency_change_contract((given).operation,
@@ -277,27 +319,141 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_write_contract(@extschema@.operation_contract, text[], bool) IS
     'Internal: inserts or changes a contract, for define_operation() and alter_operation()';
 
-SELECT @extschema@.idempotency_execute_with_settings($statement$
-CREATE FUNCTION @extschema@.define_operation(operation text, {parameters}) RETURNS void
+CREATE FUNCTION @extschema@.define_operation(
+    operation text,
+    retention interval DEFAULT NULL,
+    tombstone_retention interval DEFAULT NULL,
+    retry_window interval DEFAULT NULL,
+    save_refusals bool DEFAULT NULL,
+    refusal_sqlstates text[] DEFAULT NULL,
+    transient_statuses int4[] DEFAULT NULL,
+    key_required bool DEFAULT NULL,
+    max_key_bytes int4 DEFAULT NULL,
+    max_request_bytes int4 DEFAULT NULL,
+    max_response_bytes int4 DEFAULT NULL,
+    lease interval DEFAULT NULL,
+    repeatable bool DEFAULT NULL,
+    ignored_paths text[] DEFAULT NULL,
+    default_values jsonb DEFAULT NULL,
+    keep_request text DEFAULT NULL,
+    redacted_request_paths text[] DEFAULT NULL,
+    keep_response text DEFAULT NULL,
+    redacted_response_paths text[] DEFAULT NULL
+) RETURNS void
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    SELECT @extschema@.idempotency_write_contract(ROW(operation, {settings})::@extschema@.operation_contract, NULL, true);
-END
-$statement$);
+    SELECT @extschema@.idempotency_write_contract(ROW(
+        operation, retention, tombstone_retention, retry_window, save_refusals, refusal_sqlstates, transient_statuses,
+        key_required, max_key_bytes, max_request_bytes, max_response_bytes, lease, repeatable, ignored_paths,
+        default_values, keep_request, redacted_request_paths, keep_response, redacted_response_paths, NULL, NULL
+    )::@extschema@.operation_contract, NULL, true);
+END;
 COMMENT ON FUNCTION @extschema@.define_operation IS
-    'Defines an operation; settings that are not passed have their defaults. Does nothing if the operation is already defined with the same settings. Errors: 22023 invalid value, 42710 defined with other settings, which are listed, 42501 not the owner';
+    'Defines an operation; settings that are not passed have their defaults. Does nothing if the operation is already defined with the same effective values of these settings. Errors: 22023 invalid value, 42710 defined with other settings, which are listed, 42501 not the owner';
 
-SELECT @extschema@.idempotency_execute_with_settings($statement$
-CREATE FUNCTION @extschema@.alter_operation(operation text, {parameters}, reset text[] DEFAULT NULL) RETURNS void
+CREATE FUNCTION @extschema@.alter_operation(
+    operation text,
+    retention interval DEFAULT NULL,
+    tombstone_retention interval DEFAULT NULL,
+    retry_window interval DEFAULT NULL,
+    save_refusals bool DEFAULT NULL,
+    refusal_sqlstates text[] DEFAULT NULL,
+    transient_statuses int4[] DEFAULT NULL,
+    key_required bool DEFAULT NULL,
+    max_key_bytes int4 DEFAULT NULL,
+    max_request_bytes int4 DEFAULT NULL,
+    max_response_bytes int4 DEFAULT NULL,
+    lease interval DEFAULT NULL,
+    repeatable bool DEFAULT NULL,
+    ignored_paths text[] DEFAULT NULL,
+    default_values jsonb DEFAULT NULL,
+    keep_request text DEFAULT NULL,
+    redacted_request_paths text[] DEFAULT NULL,
+    keep_response text DEFAULT NULL,
+    redacted_response_paths text[] DEFAULT NULL,
+    reset text[] DEFAULT NULL
+) RETURNS void
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    SELECT @extschema@.idempotency_write_contract(ROW(operation, {settings})::@extschema@.operation_contract, reset, false);
-END
-$statement$);
+    SELECT @extschema@.idempotency_write_contract(ROW(
+        operation, retention, tombstone_retention, retry_window, save_refusals, refusal_sqlstates, transient_statuses,
+        key_required, max_key_bytes, max_request_bytes, max_response_bytes, lease, repeatable, ignored_paths,
+        default_values, keep_request, redacted_request_paths, keep_response, redacted_response_paths, NULL, NULL
+    )::@extschema@.operation_contract, reset, false);
+END;
 COMMENT ON FUNCTION @extschema@.alter_operation IS
     'Changes the settings that are passed, and resets those that reset names to their defaults. Existing records are compared as before. Errors: 22023 invalid value, 42704 not defined, 42501 not the owner';
+
+-- The first argument only supplies the row type, so that the body need not name the extension's schema.
+CREATE FUNCTION @extschema@.idempotency_settings_problem(
+    contract @extschema@.operation_contract,
+    settings jsonb,
+    OUT problem text,
+    OUT advice text
+)
+LANGUAGE plpgsql STABLE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+SET intervalstyle = postgres
+AS $function$
+DECLARE
+    setting record;
+BEGIN
+    IF jsonb_typeof(settings) IS DISTINCT FROM 'object' THEN
+        problem := 'settings must be a JSON object';
+        advice := 'Pass the settings by name, as in {"retention": "30 days"}.';
+        RETURN;
+    END IF;
+    FOR setting IN
+        SELECT s.key, s.value, a.atttypid::regtype AS type
+          FROM jsonb_each(settings) AS s
+          JOIN pg_type AS t ON t.oid = pg_typeof(contract)
+          LEFT JOIN pg_attribute AS a
+            ON a.attrelid = t.typrelid AND a.attname::text = s.key AND a.attnum > 1 AND NOT a.attisdropped
+         ORDER BY s.key COLLATE "C"
+    LOOP
+        IF setting.type IS NULL THEN
+            problem := format('unrecognized setting "%s"', left(setting.key, 64));
+            advice := 'The settings are the columns of operation_contract, except operation.';
+            RETURN;
+        END IF;
+        -- An interval reads a bare number as seconds, whereas idempotency.wait_timeout reads it as milliseconds.
+        IF setting.type = 'interval'::regtype AND jsonb_typeof(setting.value) NOT IN ('string', 'null') AND setting.value <> '0' THEN
+            problem := format('invalid value for setting "%s"', setting.key);
+            advice := 'Pass an interval as a string with a unit, as in "2 seconds".';
+            RETURN;
+        END IF;
+        BEGIN
+            PERFORM jsonb_populate_record(contract, jsonb_build_object(setting.key, setting.value));
+        EXCEPTION WHEN data_exception THEN
+            problem := format('invalid value for setting "%s"', setting.key);
+            advice := format('Pass a value of type %s, or null for the default.', setting.type);
+            RETURN;
+        END;
+    END LOOP;
+END
+$function$;
+COMMENT ON FUNCTION @extschema@.idempotency_settings_problem(@extschema@.operation_contract, jsonb) IS
+    'Internal: message and hint for the first setting with an unknown name or a value of the wrong type, or NULL';
+
+CREATE FUNCTION @extschema@.configure_operation(operation text, settings jsonb) RETURNS void
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT @extschema@.idempotency_require_owner();
+    SELECT @extschema@.idempotency_raise('22023', 'operation must not be null', 'Pass a name and a version, as in place-order:v1.')
+     WHERE operation IS NULL;
+    SELECT @extschema@.idempotency_raise('22023', p.problem, p.advice)
+      FROM @extschema@.idempotency_settings_problem(NULL, settings) AS p
+     WHERE p.problem IS NOT NULL;
+    INSERT INTO @extschema@.operation_contract (operation) VALUES (configure_operation.operation)
+        ON CONFLICT DO NOTHING;
+    SELECT @extschema@.idempotency_raise('40001', 'operation was dropped concurrently', 'Retry the transaction.', NULL)
+     WHERE NOT @extschema@.idempotency_change_contract(operation, settings);
+END;
+COMMENT ON FUNCTION @extschema@.configure_operation(text, jsonb) IS
+    'Creates the contract of an operation or changes the named settings; JSON null resets a setting to its default. Errors: 22023 unknown setting or invalid value, 42501 not the owner';
 
 CREATE FUNCTION @extschema@.drop_operation(operation text) RETURNS void
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
@@ -309,15 +465,18 @@ BEGIN ATOMIC
          WHERE c.operation = drop_operation.operation
         RETURNING true
     )
-    SELECT @extschema@.idempotency_raise('42704', 'operation is not defined', 'Look at the view idempotency_operations.')
+    SELECT @extschema@.idempotency_raise('42704', 'operation is not defined', 'The view idempotency_operations lists the defined operations.')
      WHERE NOT EXISTS (SELECT FROM dropped);
 END;
 COMMENT ON FUNCTION @extschema@.drop_operation(text) IS
     'Resets an operation to the default settings; its records remain. Errors: 42704 not defined, 42501 not the owner';
 
-SELECT @extschema@.idempotency_execute_with_settings($statement$
 CREATE VIEW @extschema@.idempotency_operations WITH (security_barrier) AS
-    SELECT o.operation, o.built_in, o.defined, {settings}
+    SELECT o.operation, o.built_in, o.defined,
+           e.retention, e.tombstone_retention, e.retry_window, e.save_refusals, e.refusal_sqlstates,
+           e.transient_statuses, e.key_required, e.max_key_bytes, e.max_request_bytes, e.max_response_bytes, e.lease,
+           e.repeatable, e.ignored_paths, e.default_values, e.keep_request, e.redacted_request_paths, e.keep_response,
+           e.redacted_response_paths, e.repeatable_for, e.wait_timeout
       FROM (SELECT COALESCE(c.operation, b.operation) AS operation,
                    b.operation IS NOT NULL AS built_in,
                    c.operation IS NOT NULL AS defined,
@@ -325,8 +484,5 @@ CREATE VIEW @extschema@.idempotency_operations WITH (security_barrier) AS
               FROM (SELECT n COLLATE "C" FROM @extschema@.idempotency_built_in_operations() AS n) AS b (operation)
               FULL JOIN @extschema@.operation_contract AS c ON c.operation = b.operation) AS o
      CROSS JOIN LATERAL jsonb_populate_record(NULL::@extschema@.operation_contract,
-               @extschema@.idempotency_contract_defaults() || o.given) AS e
-$statement$);
+               @extschema@.idempotency_contract_defaults() || o.given) AS e;
 COMMENT ON VIEW @extschema@.idempotency_operations IS 'Effective settings of the operations';
-
-DROP FUNCTION @extschema@.idempotency_execute_with_settings(text);

@@ -1,10 +1,11 @@
-//! The defaults of contracts, and the trigger that makes sessions read contracts and grants anew.
+//! The defaults of contracts, and the trigger that invalidates cached contracts and grants.
 
 use crate::contract::Contract;
 use crate::error::Result;
 use crate::json::image;
 use crate::pg::call::FunctionCall;
 use crate::pg::extension;
+use crate::store::layout::CONTRACT;
 use crate::value::Value;
 use pgrx::pg_sys::Datum;
 
@@ -21,6 +22,11 @@ pub fn defaults(call: &FunctionCall<'_>) -> Result<Datum> {
 pub fn changed(call: &FunctionCall<'_>) -> Result<Datum> {
     if let Some(table) = call.triggering_table() {
         extension::announce_change(table);
+        // On Citus the trigger fires on a shard, which no session watches.
+        let schema = extension::schema_of_function(call.function());
+        if let Some(contracts) = extension::look_up(CONTRACT, schema) {
+            extension::announce_change(contracts.oid);
+        }
     }
     Ok(call.nothing())
 }

@@ -1,0 +1,64 @@
+-- configure_operation(), and the frozen arguments of define_operation() and alter_operation().
+\i tests/regress/helpers/start.psql
+CREATE VIEW t.contract AS SELECT idempotency_contract_settings(c) AS settings FROM operation_contract AS c ORDER BY c.operation;
+
+-- It creates a contract, changes only the named settings, and resets a setting to its default for JSON null.
+SELECT configure_operation('pay:v1', '{"repeatable": true, "repeatable_for": "23 hours", "transient_statuses": [429, 503]}');
+TABLE t.contract;
+SELECT configure_operation('pay:v1', '{"wait_timeout": "250 ms", "transient_statuses": null}');
+SELECT configure_operation('pay:v1', '{}');
+TABLE t.contract;
+SELECT repeatable_for, wait_timeout FROM idempotency_operations WHERE operation = 'pay:v1';
+
+-- The older functions neither compare nor change the newer settings.
+SELECT define_operation('pay:v1', repeatable => true);
+SELECT alter_operation('pay:v1', lease => '1 minute');
+SELECT code, message, hint FROM t.attempt($$SELECT alter_operation('pay:v1', reset => '{repeatable_for}')$$);
+SELECT proname, pronargs, proargnames[2:19] = idempotency_argument_settings() AS frozen
+  FROM pg_proc WHERE proname IN ('define_operation', 'alter_operation') ORDER BY proname;
+
+-- Invalid input creates and changes nothing.
+SELECT DISTINCT n, a.code, a.reason, a.message FROM unnest(ARRAY[
+    NULL, 'null', '[]', '{"lease": "1 hour", "Lease": null}', '{"operation": "other:v1"}', '{"ctid": null}',
+    '{"lease": "soon"}', '{"wait_timeout": 500}', '{"wait_timeout": "-1 ms"}', '{"repeatable_for": 0}',
+    '{"repeatable": 7}', '{"max_key_bytes": 1e20}', '{"transient_statuses": 503}'
+    ]) WITH ORDINALITY AS v (settings, n), unnest('{pay:v1,new:v1}'::text[]) AS operation,
+       t.attempt(format('SELECT configure_operation(%L, %L)', operation, settings)) AS a
+ ORDER BY n;
+SELECT a.code, a.message FROM unnest('{NULL,pay}'::text[]) AS operation,
+       t.attempt(format($$SELECT configure_operation(%L, '{}')$$, operation)) AS a;
+TABLE t.contract;
+
+-- Built-in operations accept wait_timeout.
+SELECT count(configure_operation(o, '{"wait_timeout": 0}')) FROM idempotency_built_in_operations() AS o;
+SELECT operation, wait_timeout FROM idempotency_operations WHERE built_in ORDER BY operation;
+SELECT code FROM t.attempt($$SELECT configure_operation('debit:v1', '{"repeatable_for": "1 day"}')$$);
+
+-- The CHECK, the UPDATE and the view name every column, the CHECK in the table's order.
+SELECT strpos(pg_get_constraintdef(k.oid), format('ROW(operation, %s)', c.settings)) > 0 AS checked,
+       strpos(pg_get_functiondef('idempotency_change_contract'::regproc), format('SET (%s)', c.settings)) > 0 AS updated,
+       (SELECT COALESCE(code, '') = '' FROM t.attempt(format('SELECT ROW(%s) FROM idempotency_operations LIMIT 1', c.settings))) AS shown
+  FROM pg_constraint AS k,
+       LATERAL (SELECT string_agg(quote_ident(attname), ', ' ORDER BY attnum) FROM pg_attribute
+                 WHERE attrelid = k.conrelid AND attnum > 1) AS c (settings)
+ WHERE k.conname = 'operation_contract_check';
+
+-- define_operation() compares effective values.
+SELECT n, a.code, a.message FROM (VALUES
+    (1, $$retention => '1 day'$$, $$retention => '24 hours'$$),
+    (2, $$tombstone_retention => '1 month', retry_window => '1 week'$$, $$tombstone_retention => '30 days', retry_window => '168 h'$$),
+    (3, $$lease => '36 hours'$$, $$lease => '1.5 days'$$),
+    (4, $$repeatable => false$$, $$key_required => true$$),
+    (5, $$transient_statuses => '{429,503}'$$, $$transient_statuses => '{503,429}'$$),
+    (6, $$retention => '1 year'$$, $$retention => '365.25 days'$$),
+    (7, $$retention => '1 year'$$, $$retention => '360 days'$$),
+    (8, $$retention => '1 day'$$, $$repeatable => true$$)) AS v (n, first, second),
+       t.attempt(format($$SELECT define_operation('same:v%1$s', %2$s), define_operation('same:v%1$s', %3$s)$$, n, first, second)) AS a
+ ORDER BY n;
+
+-- A contract may list classes 72 and F0, as old dumps do, but such errors are never stored.
+SELECT configure_operation('fail:v1', '{"save_refusals": true, "refusal_sqlstates": ["72000", "F0001", "P0001"]}');
+CREATE FUNCTION fail(request jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$BEGIN RAISE USING ERRCODE = request->>0; END$$;
+SELECT s, a.result, a.code FROM unnest('{72000,F0001,P0001}'::text[]) AS s,
+       t.attempt(format($$SELECT state FROM run_once('s', 'fail:v1', %L, %L, 'fail(jsonb)')$$, s, jsonb_build_array(s))) AS a;
+SELECT request_key FROM idempotency_record;
