@@ -37,6 +37,8 @@ pub enum Error {
     Scope,
     /// Another transaction holds the key, and the wait timeout has expired.
     InProgress,
+    /// The synchronous standbys have not confirmed the key's record, and the wait timeout has expired.
+    NotReplicated,
     /// An attempt holds the key: its lease has not expired (`is_live`), or its outcome is not settled.
     HeldByAttempt { is_live: bool },
     /// The token is not the attempt's current one.
@@ -134,6 +136,10 @@ impl Error {
             Error::InProgress => ErrorReport::new("55P03", "another transaction holds the idempotency key")
                 .reason("idempotency_in_progress")
                 .hint("Retry with the same key later, or allow a longer wait by the argument wait_timeout or \"idempotency.wait_timeout\"."),
+            Error::NotReplicated => ErrorReport::new("55P03", "timed out waiting for synchronous replication of an idempotency record")
+                .reason("idempotency_in_progress")
+                .more_detail("The record is committed locally, but might be lost in a failover.")
+                .hint("Retry later with the same key, and check the synchronous standbys in pg_stat_replication."),
             Error::HeldByAttempt { is_live } => ErrorReport::new("55P03", "an attempt holds the idempotency key")
                 .reason("idempotency_in_progress")
                 .hint(if is_live {
@@ -266,7 +272,11 @@ mod tests {
         ] {
             assert_eq!(sqlstate(never), "22023");
         }
-        for later in [Error::InProgress, Error::HeldByAttempt { is_live: false }] {
+        for later in [
+            Error::InProgress,
+            Error::NotReplicated,
+            Error::HeldByAttempt { is_live: false },
+        ] {
             assert_eq!(sqlstate(later), "55P03");
         }
         assert_eq!(sqlstate(Error::SerializationFailure), "40001");

@@ -51,11 +51,11 @@ const STEPS: [fn(); 7] = [
     || {
         pg::transaction::watch(pg::transaction::Callbacks {
             check: || check_transaction().err().map(Into::into),
-            ending: store::late::note,
+            ending: store::late_commit::note,
             ended: || {
                 once::unfinished::clear();
                 attempt::this_transaction::clear();
-                store::late::clear();
+                store::late_commit::clear();
             },
             subtransaction_ended: |ended, committed_into| {
                 once::unfinished::subtransaction_ended(ended, committed_into);

@@ -3,12 +3,11 @@
 use crate::account::{move_balance, positive};
 use crate::balance::Direction;
 use crate::error::Result;
-use crate::identity::{self, Identity, RecordTable};
-use crate::once::{once, permission, Effect, KeyedCall, OnceResult};
+use crate::identity::{self, Identity, Operation, RecordTable};
+use crate::once::{arguments, once, permission, Effect, KeyedCall, OnceResult};
 use crate::pg::call::FunctionCall;
 use crate::record::{IncomingRequest, RecordResult};
-use crate::settings;
-use crate::store::{Deadline, Store};
+use crate::store::Store;
 use crate::value::{Json, Text, Value};
 use pgrx::pg_sys::Datum;
 
@@ -29,6 +28,7 @@ fn consume<'a>(
     let store = permission::enter(call, RecordTable::Messages, || {
         identity::scope_of_account(account_id)
     })?;
+    let contract = permission::contract_of(call, &store, Operation::Consume)?;
     let consumption = KeyedCall {
         identity: Identity::Message {
             subscriber: checked.subscriber,
@@ -41,7 +41,7 @@ fn consume<'a>(
         },
         account_id: Some(account_id),
         contract: None,
-        deadline: Deadline::after(settings::wait_timeout()),
+        deadline: arguments::deadline_for(&contract, None)?,
     };
     let once = once(&store, &consumption, &CreditEffect { account_id, amount })?;
     Ok(call.value(match once {

@@ -2,18 +2,18 @@
 
 use crate::account::{move_balance, positive};
 use crate::balance::Direction;
+use crate::contract::Contract;
 use crate::error::{Error, Result};
 use crate::identity::{self, Identity, Operation, RecordTable};
 use crate::limits::MAX_NAME_BYTES;
 use crate::once::outcome_row::pack;
-use crate::once::{once, permission, Effect, KeyedCall, OnceResult};
+use crate::once::{arguments, once, permission, Effect, KeyedCall, OnceResult};
 use crate::pg::call::FunctionCall;
 use crate::pg::jsonb;
 use crate::record::{
     IncomingRequest, Outcome, RecordResult, RecordState, Reply, ReportedState, DEBIT_STATUS,
 };
-use crate::settings;
-use crate::store::{Deadline, Store};
+use crate::store::Store;
 use crate::value::{Json, Text, Value};
 use core::cell::Cell;
 use pgrx::pg_sys::Datum;
@@ -30,7 +30,8 @@ fn reply<'a>(
     amount: Option<i64>,
 ) -> Result<Datum> {
     let (debit, store) = admit(call, account_id, request_key, amount)?;
-    let outcome = perform(call, &debit, &store)?;
+    let contract = permission::contract_of(call, &store, Operation::Debit)?;
+    let outcome = perform(call, &debit, &store, &contract)?;
     let response = outcome.reply.response;
     Ok(call.value(response.map_or(Value::Null, Value::Json)))
 }
@@ -43,7 +44,7 @@ fn outcome<'a>(
 ) -> Result<Datum> {
     let (debit, store) = admit(call, account_id, request_key, amount)?;
     let contract = permission::contract_of(call, &store, Operation::Debit)?;
-    let outcome = perform(call, &debit, &store)?;
+    let outcome = perform(call, &debit, &store, &contract)?;
     Ok(pack(call, &outcome, &contract))
 }
 
@@ -64,6 +65,7 @@ fn perform<'a>(
     call: &FunctionCall<'a>,
     debit: &DebitArguments<'a>,
     store: &Store<'a>,
+    contract: &Contract,
 ) -> Result<Outcome<'a>> {
     let call = KeyedCall {
         identity: Identity::Debit {
@@ -81,7 +83,7 @@ fn perform<'a>(
         },
         account_id: Some(debit.account_id),
         contract: None,
-        deadline: Deadline::after(settings::wait_timeout()),
+        deadline: arguments::deadline_for(contract, None)?,
     };
     let effect = DebitEffect::new(debit.account_id, debit.amount);
     Ok(match once(store, &call, &effect)? {

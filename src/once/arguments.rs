@@ -184,10 +184,14 @@ pub fn final_status(contract: &Contract, http_status: i32, hint: &'static str) -
     Ok(())
 }
 
-/// How long to wait for the holder of a key: an argument in microseconds where there is one, else
-/// the setting.
 pub fn deadline(wait_timeout: Option<i128>) -> Result<Deadline> {
-    let Some(interval) = wait_timeout else {
+    deadline_for(&Contract::default(), wait_timeout)
+}
+
+/// The deadline for a call's waits. It comes from the `wait_timeout` argument (in microseconds), or else from the
+/// contract, or else from `idempotency.wait_timeout`.
+pub fn deadline_for(contract: &Contract, wait_timeout: Option<i128>) -> Result<Deadline> {
+    let Some(interval) = wait_timeout.or(contract.wait_timeout.map(i128::from)) else {
         return Ok(Deadline::after(settings::wait_timeout()));
     };
     match u64::try_from(interval) {

@@ -3,23 +3,8 @@
 
 use crate::error::Error;
 use crate::identity::{Identity, Operation};
-use crate::record::{replay, IncomingRequest, Record, RecordState, ReplayVerdict};
+use crate::record::{Record, RecordState, ReplayVerdict};
 use crate::store::counters::{self, Count};
-
-/// Judges what stands at a key for a call. `now` is the clock.
-pub fn judge<'a>(
-    identity: Identity<'a>,
-    record: &Record<'a>,
-    incoming: &IncomingRequest<'a>,
-    now: i64,
-) -> ReplayVerdict<'a> {
-    let verdict = replay(record, incoming, now);
-    // Whoever only asks is no retry.
-    if !matches!(incoming, IncomingRequest::Nothing) {
-        judged(identity, record, &verdict, now);
-    }
-    verdict
-}
 
 /// Counts a verdict that is the call's last word.
 pub fn judged<'a>(

@@ -3,7 +3,6 @@
 use crate::contract::Contract;
 use crate::error::{Error, Result};
 use crate::identity::{self, Identity, Operation};
-use crate::once::arguments::accepted;
 use crate::record::IncomingRequest;
 use crate::{body, settings};
 
@@ -42,9 +41,9 @@ pub fn first_call(
         IncomingRequest::Body { request, .. } => {
             body::admit("request", *request, contract.max_request_bytes)
         }
-        IncomingRequest::Message { message, .. } => {
-            message.map_or(Ok(()), |message| accepted(contract, "message", message))
-        }
+        IncomingRequest::Message { message, .. } => message.map_or(Ok(()), |message| {
+            body::admit("message", message, contract.max_request_bytes)
+        }),
         IncomingRequest::Credit { .. } | IncomingRequest::Nothing => Ok(()),
     }
 }

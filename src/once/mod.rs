@@ -6,6 +6,7 @@ pub mod first_call;
 pub mod outcome_row;
 mod perform;
 pub mod permission;
+pub mod replay;
 pub mod result;
 pub mod unfinished;
 pub mod visibility;

@@ -7,10 +7,11 @@ use crate::contract::Contract;
 use crate::error::{Error, Result};
 use crate::identity::Identity;
 use crate::once::arguments::CheckedRequest;
+use crate::once::replay::{wait_until_durable, Durability};
 use crate::once::unfinished::{self, ReservationKind};
 use crate::once::{count, first_call, visibility};
 use crate::pg::transaction;
-use crate::record::{IncomingRequest, Outcome, Record, RecordResult};
+use crate::record::{replay, IncomingRequest, Outcome, Record, RecordResult, ReplayVerdict};
 use crate::store::{Deadline, NewRecord, Store};
 use std::rc::Rc;
 
@@ -44,6 +45,26 @@ impl<'a> KeyedCall<'a> {
             contract: Some(Rc::clone(&checked.contract)),
             deadline,
         })
+    }
+
+    /// Compares the call with the record of its key, and counts the verdict. A verdict that the request is finished is
+    /// returned only when the record is durable.
+    pub fn judge(
+        &self,
+        store: &Store<'a>,
+        record: &Record<'a>,
+        durability: Durability,
+    ) -> Result<ReplayVerdict<'a>> {
+        let now = store.now();
+        let verdict = replay(record, &self.incoming, now);
+        if let ReplayVerdict::Replay(_) | ReplayVerdict::Abandoned | ReplayVerdict::Gone = verdict {
+            wait_until_durable(store, self.identity.operation(), self.deadline, durability)?;
+        }
+        // A call without a request, such as abandon_request, is not a retry.
+        if !matches!(self.incoming, IncomingRequest::Nothing) {
+            count::judged(self.identity, record, &verdict, now);
+        }
+        Ok(verdict)
     }
 
     /// Refuses an account that row security hides: before all else, so that nobody learns from a
@@ -90,7 +111,7 @@ pub fn once<'a, E: Effect<'a>>(
     // Every effect on an account moves its balance.
     match reserve(store, call, || effect.predict(store), call.account_id)? {
         Reservation::Found(record) => {
-            let verdict = count::judge(call.identity, &record, &call.incoming, store.now());
+            let verdict = call.judge(store, &record, Durability::Session)?;
             verdict.settle().map(OnceResult::Replayed)
         }
         Reservation::Acquired {

@@ -3,8 +3,9 @@
 //!
 //! Fields are compared. Only expressions are printed, in words that depend on settings, which the caller sets.
 
+use crate::pg::syscache::{attribute, cells, name, with_row};
 use crate::pg::{function, roles};
-use core::ffi::{c_char, CStr};
+use core::ffi::CStr;
 use pgrx::pg_sys::{self, Datum, ListCell, Oid, SysCacheIdentifier};
 use std::collections::HashMap;
 
@@ -92,7 +93,7 @@ impl CatalogTable {
             ),
             (citus != Oid::INVALID, "extension \"citus\" is installed"),
         ];
-        those_that_are_so(facts).collect()
+        true_labels(facts).collect()
     }
 
     /// The number of a column.
@@ -185,7 +186,7 @@ impl CatalogTable {
                     let columns = self.names((*form).indkey.values.as_slice(count));
                     let form = &*form;
                     let is_ready = form.indisvalid && form.indisready && form.indislive;
-                    let facts = those_that_are_so([
+                    let facts = true_labels([
                         (form.indisprimary, "primary"),
                         (form.indisunique && !form.indisprimary, "unique"),
                         (!is_ready || !form.indimmediate, "unready"),
@@ -260,11 +261,13 @@ impl CatalogTable {
                 if !of_key {
                     let function = name(pg_sys::get_func_name(trigger.tgfoid));
                     let is_fired = trigger.tgenabled as u8 == pg_sys::TRIGGER_FIRES_ON_ORIGIN;
+                    let on_insert = trigger.tgtype as u32 & pg_sys::TRIGGER_TYPE_INSERT != 0;
+                    let event = if on_insert { " on insert" } else { "" };
                     let disabled = if is_fired { "" } else { " disabled" };
                     triggers.push(Part::new(
                         "trigger",
                         name(trigger.tgname),
-                        function + disabled,
+                        function + event + disabled,
                     ));
                 }
             }
@@ -277,9 +280,7 @@ impl CatalogTable {
 const PG_CONSTRAINT: u32 = 2606;
 
 /// The words of what is so.
-fn those_that_are_so<const N: usize>(
-    facts: [(bool, &str); N],
-) -> impl Iterator<Item = String> + '_ {
+fn true_labels<const N: usize>(facts: [(bool, &str); N]) -> impl Iterator<Item = String> + '_ {
     let words = facts.into_iter().filter(|(is_so, _)| *is_so);
     words.map(|(_, word)| word.to_owned())
 }
@@ -307,7 +308,7 @@ fn column(table: Oid, number: i16, default: Option<&String>) -> Option<Part> {
         let form = &*pg_sys::heap_tuple_get_struct::<pg_sys::FormData_pg_attribute>(tuple);
         let column = (!form.attisdropped).then(|| {
             let mut facts = vec![form.atttypid.to_u32().to_string()];
-            facts.extend(those_that_are_so([
+            facts.extend(true_labels([
                 (form.attcollation == pg_sys::C_COLLATION_OID, "C"),
                 (form.attnotnull, "not null"),
                 (form.attgenerated != 0 || form.attidentity != 0, "generated"),
@@ -319,61 +320,4 @@ fn column(table: Oid, number: i16, default: Option<&String>) -> Option<Part> {
         pg_sys::ReleaseSysCache(tuple);
         column
     }
-}
-
-/// Reads the row that a cache has for an object, if there is one.
-pub(super) fn with_row<T>(
-    cache: SysCacheIdentifier::Type,
-    object: Oid,
-    read: impl FnOnce(pg_sys::HeapTuple) -> T,
-) -> Option<T> {
-    // SAFETY: the row is held while it is read.
-    unsafe {
-        let row = pg_sys::SearchSysCache1(cache as i32, Datum::from(object));
-        if row.is_null() {
-            return None;
-        }
-        let found = read(row);
-        pg_sys::ReleaseSysCache(row);
-        Some(found)
-    }
-}
-
-/// Reads a column of that row; nothing where it is NULL.
-pub fn attribute<T>(
-    cache: SysCacheIdentifier::Type,
-    object: Oid,
-    column: u32,
-    read: impl FnOnce(Datum) -> T,
-) -> Option<T> {
-    let value = with_row(cache, object, |row| {
-        let mut is_null = false;
-        // SAFETY: the row is one of this cache, and has this column.
-        let value =
-            unsafe { pg_sys::SysCacheGetAttr(cache as i32, row, column as i16, &mut is_null) };
-        (!is_null).then(|| read(value))
-    });
-    value.flatten()
-}
-
-/// The cells of a list, or of none.
-///
-/// # Safety
-/// The list lives as long as its cells are read.
-pub unsafe fn cells(list: *mut pg_sys::List) -> impl Iterator<Item = ListCell> {
-    // SAFETY: the caller's promise; a list has as many cells as it says.
-    unsafe {
-        let count = if list.is_null() { 0 } else { (*list).length };
-        (0..count as usize).map(move |n| *(*list).elements.add(n))
-    }
-}
-
-/// # Safety
-/// A NUL-terminated text, or null, which is as good as empty.
-pub unsafe fn name(text: *const c_char) -> String {
-    if text.is_null() {
-        return String::new();
-    }
-    // SAFETY: the caller's promise.
-    unsafe { CStr::from_ptr(text).to_string_lossy().into_owned() }
 }

@@ -5,8 +5,8 @@
 //! rights of the tables' owner. So a statement that could queue such a trigger ends as a security-restricted operation,
 //! in which the server refuses to defer triggers.
 
-use crate::pg::catalog::{attribute, cells, name as text};
 use crate::pg::errors::{self, ErrorReport, RaisedError};
+use crate::pg::syscache::{attribute, cells, name as text};
 use crate::pg::unguarded;
 use core::cell::Cell;
 use core::ffi::c_char;
@@ -108,16 +108,17 @@ unsafe extern "C-unwind" fn finish_guarded(query: *mut QueryDesc) {
     } else {
         context
     };
-    let caller_may_more = outer & restricted != 0;
+    let caller_outranks_owner = outer & restricted != 0;
     let is_safe = triggers.iter().all(|trigger| trigger.has_search_path);
-    let (runs_as, inside) = if is_safe || caller_may_more {
+    let (runs_as, inside) = if is_safe || caller_outranks_owner {
         (RunsAs::Switched, outer)
     } else {
         (RunsAs::Restricted(user), outer | restricted)
     };
     let refusal = |raised: &RaisedError| {
         let is_refused = raised.sqlstate() == "42501" && raised.is_raised_in(REFUSED_IN);
-        (is_refused && !triggers.is_empty()).then(|| Box::new(refusal(&triggers, caller_may_more)))
+        (is_refused && !triggers.is_empty())
+            .then(|| Box::new(refusal(&triggers, caller_outranks_owner)))
     };
     let finished = || {
         finish();
@@ -144,14 +145,14 @@ struct Deferrable {
 }
 
 /// The error in place of the server's, which names neither trigger nor table.
-fn refusal(triggers: &[Deferrable], caller_may_more: bool) -> ErrorReport {
-    let concerned = |trigger: &&Deferrable| caller_may_more || !trigger.has_search_path;
+fn refusal(triggers: &[Deferrable], caller_outranks_owner: bool) -> ErrorReport {
+    let concerned = |trigger: &&Deferrable| caller_outranks_owner || !trigger.has_search_path;
     let concerned: Vec<&Deferrable> = triggers.iter().filter(concerned).collect();
     let functions: BTreeSet<&str> = concerned
         .iter()
         .filter_map(|trigger| trigger.function.as_deref())
         .collect();
-    let hint = if caller_may_more || functions.is_empty() {
+    let hint = if caller_outranks_owner || functions.is_empty() {
         let names: Vec<&str> = concerned.iter().map(|t| t.constraint.as_str()).collect();
         let names = names.join(", ");
         format!("Run it with the statement: SET CONSTRAINTS {names} IMMEDIATE;")
@@ -161,7 +162,7 @@ fn refusal(triggers: &[Deferrable], caller_may_more: bool) -> ErrorReport {
         let statements: String = functions.into_iter().map(fix).collect();
         format!("Qualify the names in its function, and set a search_path for it:{statements}")
     };
-    let detail = if caller_may_more {
+    let detail = if caller_outranks_owner {
         "The caller has more rights than the owner of the table, whose triggers must not run after the call."
     } else {
         "At COMMIT it would run with the caller's search_path."

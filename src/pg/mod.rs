@@ -6,6 +6,7 @@ pub mod catalog;
 pub mod commands;
 pub mod composite;
 pub mod deferred;
+pub mod durability;
 #[macro_use]
 pub mod sql_function;
 pub mod effects;
@@ -23,13 +24,17 @@ pub mod printed;
 #[cfg(any(test, feature = "pg_test"))]
 mod printed_tests;
 pub mod probe;
-pub mod processor;
+pub mod processor {
+    pub use super::throttle::yield_cpu as offer;
+}
 pub mod random;
 pub mod roles;
 pub mod setting;
 pub mod shared;
 pub mod spi;
 pub mod subtransaction;
+mod syscache;
+pub mod throttle;
 pub mod transaction;
 pub mod unguarded;
 pub mod values;

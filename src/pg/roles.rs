@@ -133,7 +133,7 @@ fn as_role<T>(owner: pg_sys::Oid, flags: i32, f: impl FnOnce() -> T) -> T {
             return f();
         }
         let mut inside = context | flags | pg_sys::SECURITY_LOCAL_USERID_CHANGE as i32;
-        if user != owner && may_more(owner) {
+        if user != owner && session_outranks(owner) {
             inside |= pg_sys::SECURITY_RESTRICTED_OPERATION as i32;
         }
         pg_sys::SetUserIdAndSecContext(owner, inside);
@@ -153,11 +153,11 @@ pub fn as_caller<T>(owner: pg_sys::Oid, f: impl FnOnce() -> T) -> T {
     // SAFETY: what is set here is set back below, or by the abort of the (sub)transaction.
     unsafe {
         pg_sys::GetUserIdAndSecContext(&mut user, &mut context);
-        if user != owner && may_more(owner) {
+        if user != owner && session_outranks(owner) {
             // The owner's triggers run with the caller's rights, but must not get those of the caller's other roles,
             // nor of the session user.
             let mut inside = context | pg_sys::SECURITY_LOCAL_USERID_CHANGE as i32;
-            if may_more(user) {
+            if session_outranks(user) {
                 inside |= pg_sys::SECURITY_RESTRICTED_OPERATION as i32;
             }
             pg_sys::SetUserIdAndSecContext(user, inside);
@@ -182,10 +182,10 @@ fn is_switched(context: i32) -> bool {
 /// Whether the current, outer, session or authenticated user has rights that this role does not have. Then a trigger of
 /// the role must leave nothing behind that would later run with them: a cursor WITH HOLD, a deferred trigger, a
 /// temporary object.
-fn may_more(than: pg_sys::Oid) -> bool {
+fn session_outranks(other: pg_sys::Oid) -> bool {
     // SAFETY: reads the system caches and variables of the backend.
     unsafe {
-        !pg_sys::superuser_arg(than)
+        !pg_sys::superuser_arg(other)
             && [
                 pg_sys::GetUserId(),
                 pg_sys::GetOuterUserId(),
@@ -193,7 +193,7 @@ fn may_more(than: pg_sys::Oid) -> bool {
                 pg_sys::GetAuthenticatedUserId(),
             ]
             .into_iter()
-            .any(|role| !pg_sys::has_privs_of_role(than, role))
+            .any(|role| !pg_sys::has_privs_of_role(other, role))
     }
 }
 

@@ -2,24 +2,14 @@
 //!
 //! It begins as zeros, and again so when the server starts, also after a crash.
 
-use crate::pg::versions::shared_memory;
+mod segment;
+
+use crate::pg::syscache;
 use core::cell::{Cell, OnceCell};
-use core::ffi::CStr;
-use core::sync::atomic::AtomicU64;
 use pgrx::pg_sys;
 use std::time::{Duration, Instant};
 
-pub use crate::pg::versions::shared_memory::reserve;
-
-/// How many numbers there are: 384 KiB.
-pub const WORDS: usize = 48 * 1024;
-
-/// The numbers.
-pub type Words = [AtomicU64; WORDS];
-
-/// Changes with the meaning of the numbers: two versions of the library may run side by side until
-/// the last old session has ended.
-pub const NAME: &CStr = c"idempotency counters 1";
+pub use segment::{reserve, Words, WORDS};
 
 /// How long a session that got no memory goes without: the shortage may be over, and to ask costs more than
 /// a call should.
@@ -37,7 +27,7 @@ pub fn words() -> Result<&'static Words, &'static str> {
     }
     match REFUSED.get() {
         Some((at, reason)) if at.elapsed() < PAUSE => Err(reason),
-        _ => shared_memory::attach()
+        _ => segment::attach()
             .map(|words| WORDS.with(|known| *known.get_or_init(|| words)))
             .inspect_err(|&reason| REFUSED.set(Some((Instant::now(), reason)))),
     }
@@ -47,4 +37,8 @@ pub fn words() -> Result<&'static Words, &'static str> {
 pub fn database() -> u32 {
     // SAFETY: reads a variable of the backend.
     unsafe { pg_sys::MyDatabaseId }.to_u32()
+}
+
+pub fn database_exists(oid: u32) -> bool {
+    syscache::with_row(pg_sys::SysCacheIdentifier::DATABASEOID, oid.into(), |_| ()).is_some()
 }

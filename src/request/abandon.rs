@@ -5,8 +5,9 @@ use crate::error::{Error, Result};
 use crate::identity::{Identity, Operation};
 use crate::once::arguments::{self, CheckedRequest};
 use crate::once::outcome_row::pack;
+use crate::once::replay::Durability;
 use crate::once::result::performed;
-use crate::once::{count, unfinished, KeyedCall, Reservation};
+use crate::once::{unfinished, KeyedCall, Reservation};
 use crate::pg::call::FunctionCall;
 use crate::pg::transaction;
 use crate::record::{IncomingRequest, Outcome, RecordResult, RecordState};
@@ -27,16 +28,18 @@ fn abandon<'a>(
     wait_timeout: Option<i128>,
 ) -> Result<Datum> {
     let checked = arguments::request(call, scope, operation, request_key)?;
-    let deadline = arguments::deadline(wait_timeout)?;
+    let deadline = arguments::deadline_for(&checked.contract, wait_timeout)?;
     let outcome = abandon_request(&checked, deadline)?;
     Ok(pack(call, &outcome, &checked.contract))
 }
 
 fn abandon_request<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Result<Outcome<'a>> {
     let outcome = abandon_or_find(checked, deadline)?;
-    // The client acts on the answer, so neither the abandoned key nor another transaction's result may be lost in a
-    // crash.
-    transaction::force_synchronous_commit();
+    // The client acts on the result, so it must survive a crash. Another transaction's record is durable by now; one
+    // that this transaction has written becomes so at commit.
+    if transaction::has_id() {
+        transaction::force_synchronous_commit();
+    }
     Ok(outcome)
 }
 
@@ -74,9 +77,9 @@ fn abandon_or_find<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Resu
             store.close();
             abandon::abandon(checked, deadline)
         }
-        Reservation::Found(record) => {
-            count::judge(call.identity, &record, &call.incoming, store.now()).settle()
-        }
+        Reservation::Found(record) => call
+            .judge(store, &record, Durability::Synchronous)?
+            .settle(),
     }
 }
 
@@ -94,7 +97,7 @@ fn abandon_message<'a>(checked: &CheckedRequest<'a>, call: &KeyedCall<'a>) -> Re
         found = store.find(call.identity)?;
     }
     match found {
-        Some(record) if is_visible(checked, &record)? => Ok(Outcome::of(&record)),
+        Some(record) if is_visible(checked, &record)? => call.judge(store, &record, Durability::Synchronous)?.settle(),
         _ => Err(Error::argument(
             "a message of consume:v1 cannot be abandoned",
             "Its record needs the account, which only the delivery names. Stop the delivery, or check with find_request() whether the message was applied.",

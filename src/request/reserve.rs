@@ -5,6 +5,7 @@ use crate::error::{Error, Result};
 use crate::identity;
 use crate::once::arguments::{self, CheckedRequest};
 use crate::once::outcome_row::pack;
+use crate::once::replay::Durability;
 use crate::once::result::{self, finished, is_finished_as, performed};
 use crate::once::unfinished::{self, ReservationKind};
 use crate::once::{count, KeyedCall, Reservation};
@@ -33,7 +34,7 @@ fn reserve<'a>(
     let checked = arguments::request(call, scope, operation, request_key)?;
     checked.refuse_built_in()?;
     let request = identity::required("request", request)?;
-    let deadline = arguments::deadline(wait_timeout)?;
+    let deadline = arguments::deadline_for(&checked.contract, wait_timeout)?;
     let outcome = reserve_request(&checked, request, deadline)?;
     Ok(pack(call, &outcome, &checked.contract))
 }
@@ -140,7 +141,7 @@ fn reserve_request<'a>(
             Reservation::Found(record) => record,
         }
     };
-    match count::judge(call.identity, &record, &call.incoming, store.now()) {
+    match call.judge(store, &record, Durability::Session)? {
         ReplayVerdict::OwnEffect if is_reserved => Ok(Outcome::acquired(record.created_at)),
         verdict => verdict.settle(),
     }

@@ -104,7 +104,7 @@ fn run<'a>(
             &checked.contract,
         ));
     }
-    let deadline = arguments::deadline(arguments.wait_timeout)?;
+    let deadline = arguments::deadline_for(&checked.contract, arguments.wait_timeout)?;
     let keyed_call = KeyedCall::of(&checked, checked.incoming(request), deadline)?;
     let outcome = match once(&checked.store, &keyed_call, &effect)? {
         OnceResult::Performed { answer, created_at } => Outcome {

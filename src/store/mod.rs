@@ -9,13 +9,14 @@ pub mod grants;
 #[allow(unsafe_code)]
 mod heap;
 pub mod installation;
-pub mod late;
+pub mod late_commit;
 pub mod layout;
 mod plans;
 mod spi;
 mod statements;
 
-pub use heap::access_path::{changes, last_table_access, ways};
+pub use heap::access_path::{self, *};
+pub use late_commit as late;
 
 use crate::error::Result;
 use crate::identity::{Identity, RecordTable};
@@ -25,7 +26,7 @@ use crate::record::{RecordResult, StoredRequest};
 use crate::store::heap::HeapAccess;
 use crate::store::installation::Installation;
 use crate::value::Text;
-use core::cell::{Cell, OnceCell};
+use core::cell::{Cell, OnceCell, RefCell};
 use pgrx::pg_sys::Oid;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -38,6 +39,8 @@ pub struct Store<'a> {
     row_security: OnceCell<bool>,
     /// The call has met another transaction that holds its key.
     has_waited: Cell<bool>,
+    /// The transactions that wrote the records that this call has read.
+    xmins: RefCell<Vec<u32>>,
     heap: HeapAccess<'a>,
 }
 
@@ -60,6 +63,7 @@ impl<'a> Store<'a> {
             memory,
             row_security: OnceCell::new(),
             has_waited: Cell::new(false),
+            xmins: RefCell::default(),
         })
     }
 
@@ -80,7 +84,20 @@ impl<'a> Store<'a> {
 
     /// The clock, in microseconds since 2000-01-01 00:00:00 UTC.
     pub fn now(&self) -> i64 {
-        late::now()
+        late_commit::now()
+    }
+
+    /// Remembers the `xmin` of a record that this call has read, so that a replay can wait for its commit.
+    fn note_xmin(&self, xmin: u32) {
+        let mut xmins = self.xmins.borrow_mut();
+        if xmins.last() != Some(&xmin) {
+            xmins.push(xmin);
+        }
+    }
+
+    /// Returns and forgets the `xmin` of each record that this call has read.
+    pub fn take_xmins(&self) -> Vec<u32> {
+        self.xmins.take()
     }
 
     /// Raises where the transaction may not write.

@@ -9,11 +9,13 @@ use std::collections::HashMap;
 /// In whose name a plan is run: the server tells row security's plans apart by the role, and not
 /// by whether the owner is exempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Rights {
+pub enum RunAs {
     Owner,
     /// The caller's, who may be the owner itself.
     Caller,
 }
+
+pub use RunAs as Rights;
 
 struct StatementPlans {
     /// The schema that they are for.
@@ -23,7 +25,7 @@ struct StatementPlans {
 
 #[derive(PartialEq, Eq, Hash)]
 enum StatementKey {
-    Action(Action, Rights),
+    Action(Action, RunAs),
     /// A statement that is made of what the database says, in the owner's name.
     Text(String),
 }
@@ -41,9 +43,9 @@ pub fn of(
     connection: &Connection,
     installation: &Installation,
     action: Action,
-    rights: Rights,
+    run_as: RunAs,
 ) -> PreparedPlan {
-    stored(installation, StatementKey::Action(action, rights), || {
+    stored(installation, StatementKey::Action(action, run_as), || {
         let statement = statements::of(action, &installation.schema);
         match action {
             Action::ReserveMessages => connection.prepare(&statement.text, &statement.parameters),

@@ -17,9 +17,9 @@ use crate::pg::{locks, roles, transaction, waiting};
 use crate::record::{self, Record, RecordResult, RecordState};
 use crate::store::installation::TableRef;
 use crate::store::layout::{self, Layout};
-use crate::store::plans::{self, Rights};
+use crate::store::plans::{self, RunAs};
 use crate::store::statements::Action;
-use crate::store::{late, Deadline, NewRecord, Store};
+use crate::store::{late_commit, Deadline, NewRecord, Store};
 use crate::value::{ColumnType, Row, Value};
 
 /// The record that a row is.
@@ -33,6 +33,17 @@ const UNREADABLE: Error = Error::WrongState {
 };
 
 impl<'a> Store<'a> {
+    /// Notes the `xmin` that a lookup returns as its last column, and returns the other columns.
+    fn without_xmin<'r>(&self, row: &'r [Value<'a>]) -> &'r [Value<'a>] {
+        let [columns @ .., xmin] = row else {
+            return row;
+        };
+        if let Value::Bigint(xmin) = *xmin {
+            self.note_xmin(xmin as u32);
+        }
+        columns
+    }
+
     fn on_records(
         &self,
         action: Action,
@@ -42,7 +53,7 @@ impl<'a> Store<'a> {
     ) -> Result<Vec<Row<'a>>> {
         let relation = self.installation.record_table(layout.table)?;
         if !matches!(action, Action::Find(_) | Action::FindMessages) {
-            late::note_write();
+            late_commit::note_write();
         }
         self.as_owner(relation, action, arguments, answer)
     }
@@ -56,7 +67,7 @@ impl<'a> Store<'a> {
         answer: &[ColumnType],
     ) -> Result<Vec<Row<'a>>> {
         roles::as_owner(relation.owner, || {
-            self.run(relation, action, Rights::Owner, arguments, answer)
+            self.run(relation, action, RunAs::Owner, arguments, answer)
         })
     }
 
@@ -89,11 +100,11 @@ impl<'a> Store<'a> {
         let balance = [ColumnType::Bigint];
         let rows = if self.has_row_security() {
             roles::as_caller(account.owner, || {
-                self.run(account, action, Rights::Caller, arguments, &balance)
+                self.run(account, action, RunAs::Caller, arguments, &balance)
             })?
         } else {
             roles::as_exempt_owner(account.owner, || {
-                self.run(account, action, Rights::Owner, arguments, &balance)
+                self.run(account, action, RunAs::Owner, arguments, &balance)
             })?
         };
         Ok(rows.first().and_then(|row| match row[..] {
@@ -107,7 +118,7 @@ impl<'a> Store<'a> {
         &self,
         relation: TableRef,
         action: Action,
-        rights: Rights,
+        run_as: RunAs,
         arguments: &[Value<'a>],
         answer: &[ColumnType],
     ) -> Result<Vec<Row<'a>>> {
@@ -118,7 +129,7 @@ impl<'a> Store<'a> {
             answer,
             table: self.installation.named(relation),
         };
-        let plan = |connection: &_| plans::of(connection, &self.installation, action, rights);
+        let plan = |connection: &_| plans::of(connection, &self.installation, action, run_as);
         Ok(spi::execute(self.memory, plan, &run)?)
     }
 
@@ -168,13 +179,15 @@ impl<'a> Store<'a> {
             return Ok(None);
         }
         let layout = layout::of(identity.table());
-        let kinds: Vec<ColumnType> = layout.read().map(|column| column.kind).collect();
+        let kinds = layout.read().map(|column| column.kind);
+        let kinds: Vec<ColumnType> = kinds.chain([ColumnType::Bigint]).collect();
         let key = identity.key();
         let relation = self.installation.record_table(layout.table)?;
         let row = locks::without_index_locks(relation.oid, || {
             self.on_record(Action::Find(layout.table), layout, key.values(), &kinds)
         })?;
-        row.map(|row| read(layout, &row)).transpose()
+        row.map(|row| read(layout, self.without_xmin(&row)))
+            .transpose()
     }
 
     pub(super) fn wait_until_settled(

@@ -8,7 +8,7 @@
 mod attempts;
 pub mod purge;
 
-pub use attempts::{attempt_columns, OnAttempts};
+pub use attempts::*;
 pub use purge::OnPurge;
 
 use crate::identity::RecordTable;
@@ -48,29 +48,32 @@ pub struct Statement {
 /// A statement's text and the types of its parameters.
 type Constant = (&'static str, &'static [ColumnType]);
 
+/// The last column of every lookup. Type `xid` has no direct cast to an integer.
+const XMIN: &str = "xmin::pg_catalog.text::pg_catalog.int8";
+
 /// A statement on the tables of a schema.
 pub fn of(action: Action, schema: &str) -> Statement {
     let schema = quoted(schema);
     let (text, parameters): Constant = match action {
         Action::Find(RecordTable::Debits) => (
-            "SELECT request, response, created_at FROM {schema}.request_result
+            "SELECT request, response, created_at, {xmin} FROM {schema}.request_result
               WHERE account_id OPERATOR(pg_catalog.=) $1 AND operation OPERATOR(pg_catalog.=) $2
                 AND request_key OPERATOR(pg_catalog.=) $3",
             &[Bigint, Text, Text],
         ),
         Action::Find(RecordTable::Messages) => (
-            "SELECT account_id, amount, message, processed_at FROM {schema}.processed_message
+            "SELECT account_id, amount, message, processed_at, {xmin} FROM {schema}.processed_message
               WHERE subscriber OPERATOR(pg_catalog.=) $1 AND message_id OPERATOR(pg_catalog.=) $2",
             &[Text, Uuid],
         ),
         Action::Find(RecordTable::Accepted) => (
-            "SELECT message, comparison, accepted_at FROM {schema}.accepted_message
+            "SELECT message, comparison, accepted_at, {xmin} FROM {schema}.accepted_message
               WHERE subscriber OPERATOR(pg_catalog.=) $1 AND message_id OPERATOR(pg_catalog.=) $2",
             &[Text, Text],
         ),
         Action::Find(RecordTable::Requests) => (
             "SELECT request, comparison, state, response, http_status, sqlstate, message, detail, hint,
-                    completed_at, attempt, lease_until, created_at
+                    completed_at, attempt, lease_until, created_at, {xmin}
                FROM {schema}.idempotency_record
               WHERE scope OPERATOR(pg_catalog.=) $1 AND operation OPERATOR(pg_catalog.=) $2
                 AND request_key OPERATOR(pg_catalog.=) $3",
@@ -138,7 +141,7 @@ pub fn of(action: Action, schema: &str) -> Statement {
             &[Text, Text, Text],
         ),
         Action::FindMessages => (
-            "SELECT message_id, message, comparison, accepted_at FROM {schema}.accepted_message
+            "SELECT message_id, message, comparison, accepted_at, {xmin} FROM {schema}.accepted_message
               WHERE subscriber OPERATOR(pg_catalog.=) $1 AND message_id OPERATOR(pg_catalog.=) ANY ($2)",
             &[Text, Texts],
         ),
@@ -158,7 +161,7 @@ pub fn of(action: Action, schema: &str) -> Statement {
             &[Text, Texts],
         ),
         Action::Position => (
-            "SELECT position FROM {schema}.accepted_position
+            "SELECT position, {xmin} FROM {schema}.accepted_position
               WHERE subscriber OPERATOR(pg_catalog.=) $1 AND stream OPERATOR(pg_catalog.=) $2",
             &[Text, Text],
         ),
@@ -225,7 +228,7 @@ pub fn of(action: Action, schema: &str) -> Statement {
         Action::Purge(action) => return purge::of(action, &schema),
     };
     Statement {
-        text: text.replace("{schema}", &schema),
+        text: text.replace("{xmin}", XMIN).replace("{schema}", &schema),
         parameters: parameters.to_vec(),
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 impl<'a> Store<'a> {
     /// Which transaction holds a key, without waiting for it.
-    pub(super) fn holder(&self, identity: Identity<'a>) -> Result<Holder> {
+    pub(in crate::store) fn holder(&self, identity: Identity<'a>) -> Result<Holder> {
         let layout = layout::of(identity.table());
         let relation = self.installation.record_table(layout.table)?;
         let key = identity.key();
@@ -33,7 +33,7 @@ impl<'a> Store<'a> {
 
     /// Who holds a key once no other transaction does; nothing where that does not come
     /// before the deadline.
-    pub(super) fn settled(
+    pub(in crate::store) fn settled(
         &self,
         identity: Identity<'a>,
         deadline: Deadline,
@@ -50,7 +50,7 @@ impl<'a> Store<'a> {
 
     /// Waits for the transaction that holds a key, and counts that. Whether it has ended before the
     /// deadline; nothing where there is none.
-    pub(super) fn wait_for(
+    pub(in crate::store) fn wait_for(
         &self,
         holder: Holder,
         operation: Operation<'_>,
@@ -85,7 +85,7 @@ impl<'a> Store<'a> {
     }
 
     /// Counts a call that would have to wait longer than it may, and answers its error.
-    pub(super) fn too_long(operation: Operation<'_>) -> Error {
+    pub(in crate::store) fn too_long(operation: Operation<'_>) -> Error {
         counters::count(operation.name().bytes(), Count::InProgress);
         Error::InProgress
     }

@@ -24,12 +24,13 @@ impl<'a> Store<'a> {
         ];
         let mut kinds = vec![ColumnType::Text];
         kinds.extend(layout.read().map(|column| column.kind));
+        kinds.push(ColumnType::Bigint);
         let rows = locks::without_index_locks(relation.oid, || {
             self.on_records(Action::FindMessages, layout, &arguments, &kinds)
         })?;
         let mut found = HashMap::with_capacity(rows.len());
         for row in &rows {
-            if let [Value::Text(message_id), record @ ..] = row.as_slice() {
+            if let [Value::Text(message_id), record @ ..] = self.without_xmin(row) {
                 found.insert(message_id.bytes(), read(layout, record)?);
             }
         }

@@ -24,10 +24,10 @@ impl<'a> Store<'a> {
                 relation,
                 Action::Position,
                 &key(stream),
-                &[ColumnType::Bigint],
+                &[ColumnType::Bigint, ColumnType::Bigint],
             )
         })?;
-        Ok(rows.first().and_then(|row| match row[..] {
+        Ok(rows.first().and_then(|row| match *self.without_xmin(row) {
             [Value::Bigint(position)] => Some(position),
             _ => None,
         }))

@@ -27,7 +27,7 @@ thread_local! {
 }
 
 /// Offers the processor to others, if this session has had it for long. Costs next to nothing else.
-pub fn offer() {
+pub fn yield_cpu() {
     let is_due = SINCE.get().is_none_or(|since| since.elapsed() >= SLICE);
     if is_due {
         std::thread::sleep(SHORT_PAUSE);

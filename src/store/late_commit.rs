@@ -6,7 +6,7 @@
 use crate::pg::spi::{self, StatementRun};
 use crate::pg::{roles, transaction};
 use crate::store::installation::Installation;
-use crate::store::plans::{self, Rights};
+use crate::store::plans::{self, RunAs};
 use crate::store::statements::{purge, Action};
 use crate::value::Value;
 use core::cell::Cell;
@@ -85,7 +85,7 @@ fn note_in(installation: &Installation, is_prepared: bool) {
             purge::has_ranges(table.oid).then(|| purge::note_late(&installation.schema));
         let plan = |connection: &_| match &statement {
             Some(statement) => plans::of_statement(connection, installation, statement),
-            None => plans::of(connection, installation, Action::NoteLate, Rights::Owner),
+            None => plans::of(connection, installation, Action::NoteLate, RunAs::Owner),
         };
         // One that means another table by now is nobody's that a purge asks.
         drop(roles::as_owner(table.owner, || {

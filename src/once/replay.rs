@@ -1,0 +1,35 @@
+//! Responds to a retry from its record, once that record is durable.
+
+pub use crate::pg::durability::Durability;
+
+use crate::error::{Error, Result};
+use crate::identity::Operation;
+use crate::once::count;
+use crate::pg::durability;
+use crate::store::{Deadline, Store};
+use core::time::Duration;
+
+/// A shorter `wait_timeout`, typically zero, would fail on the normal round trip to a healthy standby.
+const MIN_WAIT: Duration = Duration::from_secs(1);
+
+/// Waits until the records that this call has read are durable. Call it before reporting that a request is already
+/// done. Fails with 55P03 if the synchronous standbys do not confirm them in time.
+pub fn wait_until_durable(
+    store: &Store<'_>,
+    operation: Operation<'_>,
+    deadline: Deadline,
+    durability: Durability,
+) -> Result<()> {
+    let xmins = store.take_xmins();
+    if xmins.is_empty() {
+        return Ok(());
+    }
+    // Releases the index locks, which would block REINDEX during the wait.
+    store.close();
+    let limit = deadline.left().map(|left| left.max(MIN_WAIT));
+    if durability::wait(xmins, durability, limit) {
+        return Ok(());
+    }
+    count::in_progress(operation);
+    Err(Error::NotReplicated)
+}

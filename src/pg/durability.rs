@@ -1,0 +1,159 @@
+//! Waits until other transactions' commits are as durable as `synchronous_commit` requires.
+//!
+//! A commit can be visible before it is durable: it was asynchronous, or a cancel, a termination or a restart ended its
+//! wait for the synchronous standbys. Nothing here assigns a transaction ID or writes a WAL record.
+
+mod horizon;
+mod standbys;
+mod wal;
+
+use core::cell::Cell;
+use core::time::Duration;
+use horizon::Horizon;
+use pgrx::pg_sys::{self, SyncCommitLevel, XLogRecPtr};
+use standbys::Confirmation;
+
+/// The durability that a caller requires.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Durability {
+    /// That of the session's `synchronous_commit`.
+    Session,
+    /// The same, but at least `on`.
+    Synchronous,
+}
+
+/// How far WAL must have progressed to count as durable.
+#[derive(Clone, Copy)]
+enum Level {
+    LocalFlush,
+    Standbys(Confirmation),
+}
+
+impl Level {
+    /// `None` if there is nothing to wait for: commits are asynchronous, or this server is a standby.
+    fn of(durability: Durability) -> Option<Self> {
+        // SAFETY: reads a configuration parameter and the recovery state.
+        let (setting, is_standby) = unsafe {
+            (
+                pg_sys::synchronous_commit as u32,
+                pg_sys::RecoveryInProgress(),
+            )
+        };
+        let minimum = match durability {
+            Durability::Session => SyncCommitLevel::SYNCHRONOUS_COMMIT_OFF,
+            Durability::Synchronous => SyncCommitLevel::SYNCHRONOUS_COMMIT_REMOTE_FLUSH,
+        };
+        Some(match setting.max(minimum) {
+            _ if is_standby => return None,
+            SyncCommitLevel::SYNCHRONOUS_COMMIT_OFF => return None,
+            SyncCommitLevel::SYNCHRONOUS_COMMIT_LOCAL_FLUSH => Level::LocalFlush,
+            _ if standbys::required() == 0 => Level::LocalFlush,
+            SyncCommitLevel::SYNCHRONOUS_COMMIT_REMOTE_WRITE => {
+                Level::Standbys(Confirmation::Write)
+            }
+            SyncCommitLevel::SYNCHRONOUS_COMMIT_REMOTE_FLUSH => {
+                Level::Standbys(Confirmation::Flush)
+            }
+            _ => Level::Standbys(Confirmation::Apply),
+        })
+    }
+
+    fn has_reached(self, lsn: XLogRecPtr) -> bool {
+        match self {
+            Level::LocalFlush => wal::flush_position() >= lsn,
+            Level::Standbys(confirmation) => standbys::have_confirmed(confirmation, lsn),
+        }
+    }
+
+    /// The level's index in [`CACHES`].
+    fn index(self) -> usize {
+        match self {
+            Level::LocalFlush => 0,
+            Level::Standbys(confirmation) => 1 + confirmation as usize,
+        }
+    }
+}
+
+/// The transactions that this session knows to be durable at one level. Replays of their records need neither a
+/// lookup in `pg_xact` nor a round trip to a standby.
+#[derive(Default)]
+struct Cache {
+    durable: Horizon,
+    /// Replaces `durable` when WAL is durable up to the position.
+    candidate: Option<(Horizon, XLogRecPtr)>,
+}
+
+thread_local! {
+    static CACHES: [Cell<Cache>; 4] = Default::default();
+}
+
+impl Cache {
+    fn advance(&mut self, level: Level, next_xid: u64) {
+        self.promote(level);
+        if self.candidate.is_none() {
+            // In this order, every commit that the snapshot sees precedes the WAL position.
+            let horizon = Horizon::now(next_xid);
+            self.candidate = Some((horizon, wal::insert_position()));
+            self.promote(level);
+        }
+    }
+
+    fn promote(&mut self, level: Level) {
+        if let Some((horizon, _)) = self.candidate.take_if(|(_, lsn)| level.has_reached(*lsn)) {
+            self.durable = horizon;
+        }
+    }
+}
+
+/// Waits for the commits of the transactions in `xmins`, which wrote rows that the caller has read. The current
+/// transaction is ignored. Returns false if the standbys have not confirmed them within `limit`; raises an error if
+/// the statement is canceled.
+pub fn wait(mut xmins: Vec<u32>, durability: Durability, limit: Option<Duration>) -> bool {
+    let Some(level) = Level::of(durability) else {
+        return true;
+    };
+    // SAFETY: reads shared memory under its lock.
+    let next_xid = unsafe { pg_sys::ReadNextFullTransactionId() }.value;
+    let is_durable = |cache: &Cache, xid| cache.durable.contains(horizon::widen(xid, next_xid));
+    CACHES.with(|caches| {
+        // An error in between only empties the cache.
+        let mut cache = caches[level.index()].take();
+        xmins.retain(|&xid| !is_durable(&cache, xid) && !is_current(xid));
+        if !xmins.is_empty() {
+            cache.advance(level, next_xid);
+            xmins.retain(|&xid| !is_durable(&cache, xid));
+        }
+        caches[level.index()].set(cache);
+    });
+    let commits = xmins
+        .iter()
+        .map(|&xid| wal::async_commit_position(xid, next_xid));
+    let Some(last_commit) = commits.max() else {
+        return true;
+    };
+    // Synchronous commits were flushed before they became visible, so the flush position now covers every commit.
+    wal::flush(last_commit);
+    match level {
+        Level::LocalFlush => true,
+        Level::Standbys(confirmation) => {
+            standbys::wait(confirmation, wal::flush_partial_record(), limit)
+        }
+    }
+}
+
+fn is_current(xid: u32) -> bool {
+    // SAFETY: searches the backend's own transaction state, and accepts any value.
+    unsafe { pg_sys::TransactionIdIsCurrentTransactionId(xid.into()) }
+}
+
+/// The `xmin` of a row.
+///
+/// # Safety
+/// `slot` holds a row that was fetched from a heap table.
+pub unsafe fn xmin(slot: *mut pg_sys::TupleTableSlot) -> u32 {
+    // SAFETY: the slots of a heap table begin with a HeapTupleTableSlot, whose tuple is set by the fetch.
+    unsafe {
+        let tuple = (*slot.cast::<pg_sys::HeapTupleTableSlot>()).tuple;
+        (*(*tuple).t_data).t_choice.t_heap.t_xmin.into_inner()
+    }
+}

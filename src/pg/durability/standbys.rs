@@ -1,0 +1,105 @@
+//! Waits for the synchronous standbys to confirm a WAL position.
+//!
+//! This polls instead of calling `SyncRepWaitForLSN`, which has no timeout and turns a cancel into a warning.
+
+use core::sync::atomic::{AtomicU64, Ordering};
+use pgrx::pg_sys::{self, XLogRecPtr};
+use std::time::{Duration, Instant};
+
+const MIN_POLL_INTERVAL: Duration = Duration::from_micros(20);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// What a standby has done with the WAL. The values are indexes into `WalSndCtl->lsn`.
+#[derive(Clone, Copy)]
+#[repr(u32)]
+pub enum Confirmation {
+    Write = pg_sys::SYNC_REP_WAIT_WRITE,
+    Flush = pg_sys::SYNC_REP_WAIT_FLUSH,
+    Apply = pg_sys::SYNC_REP_WAIT_APPLY,
+}
+
+/// How many standbys must confirm a commit; zero without synchronous replication.
+pub fn required() -> usize {
+    // SAFETY: SyncRepConfig is the parsed synchronous_standby_names, or null if that is empty.
+    unsafe {
+        match pg_sys::SyncRepConfig.as_ref() {
+            Some(config) if pg_sys::max_wal_senders > 0 => config.num_sync as usize,
+            _ => 0,
+        }
+    }
+}
+
+/// Whether the required standbys have confirmed `lsn`, even if they have disconnected since.
+pub fn have_confirmed(confirmation: Confirmation, lsn: XLogRecPtr) -> bool {
+    // SAFETY: WalSndCtl lives as long as the server. The field is an aligned machine word that only increases, so
+    // reading it without SyncRepLock can only underestimate it.
+    let released =
+        unsafe { AtomicU64::from_ptr(&raw mut (*pg_sys::WalSndCtl).lsn[confirmation as usize]) };
+    // After a restart or a configuration change that field lags until the next status message, which an idle standby
+    // sends only every wal_receiver_status_interval.
+    released.load(Ordering::Relaxed) >= lsn || connected_at(confirmation, lsn) >= required()
+}
+
+/// The number of connected synchronous standbys that have reached `lsn`.
+fn connected_at(confirmation: Confirmation, lsn: XLogRecPtr) -> usize {
+    let position = |standby: pg_sys::SyncRepStandbyData| match confirmation {
+        Confirmation::Write => standby.write,
+        Confirmation::Flush => standby.flush,
+        Confirmation::Apply => standby.apply,
+    };
+    // SAFETY: the function always allocates the array, and returns the number of elements that it has filled.
+    unsafe {
+        let mut standbys = core::ptr::null_mut();
+        let count = pg_sys::SyncRepGetCandidateStandbys(&mut standbys) as usize;
+        let reached = (0..count)
+            .filter(|&n| position(*standbys.add(n)) >= lsn)
+            .count();
+        pg_sys::pfree(standbys.cast());
+        reached
+    }
+}
+
+/// Returns false if `lsn` is not confirmed within `limit`. Raises an error if the statement is canceled.
+pub fn wait(confirmation: Confirmation, lsn: XLogRecPtr, limit: Option<Duration>) -> bool {
+    let start = Instant::now();
+    while !have_confirmed(confirmation, lsn) {
+        let elapsed = start.elapsed();
+        if limit.is_some_and(|limit| elapsed >= limit) {
+            return false;
+        }
+        sleep((elapsed / 8).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL));
+        pg_sys::check_for_interrupts!();
+        reload_configuration();
+    }
+    true
+}
+
+fn sleep(interval: Duration) {
+    // A latch's timeout is in milliseconds, which is longer than a round trip on a local network.
+    if interval < Duration::from_millis(1) {
+        return std::thread::sleep(interval);
+    }
+    let events = pg_sys::WL_LATCH_SET | pg_sys::WL_TIMEOUT | pg_sys::WL_EXIT_ON_PM_DEATH;
+    // SAFETY: the latch belongs to this backend.
+    unsafe {
+        pg_sys::WaitLatch(
+            pg_sys::MyLatch,
+            events as i32,
+            interval.as_millis() as _,
+            pg_sys::WaitEventIPC::WAIT_EVENT_SYNC_REP,
+        );
+        pg_sys::ResetLatch(pg_sys::MyLatch);
+    }
+}
+
+/// Clearing `synchronous_standby_names` releases waiting commits, and must release waiting replays too.
+fn reload_configuration() {
+    // SAFETY: the flag is set by this backend's signal handler. The server's WaitForStandbyConfirmation reloads in
+    // the same way during a statement.
+    unsafe {
+        if (&raw const pg_sys::ConfigReloadPending).read_volatile() != 0 {
+            pg_sys::ConfigReloadPending = 0;
+            pg_sys::ProcessConfigFile(pg_sys::GucContext::PGC_SIGHUP);
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! Positions in the local write-ahead log. Call these functions on a primary only.
+
+use crate::pg::durability::horizon::widen;
+use crate::pg::versions;
+use pgrx::pg_sys::{self, XLogRecPtr};
+
+const PAGE: u64 = pg_sys::XLOG_BLCKSZ as u64;
+
+/// The index of `XactTruncationLock`, a macro that pgrx does not bind. PostgreSQL does not renumber its named locks.
+const XACT_TRUNCATION_LOCK: usize = 44;
+
+pub fn flush_position() -> XLogRecPtr {
+    // SAFETY: recovery has ended; the timeline argument is optional.
+    unsafe { pg_sys::GetFlushRecPtr(core::ptr::null_mut()) }
+}
+
+/// The end of the last WAL record.
+pub fn insert_position() -> XLogRecPtr {
+    // SAFETY: reads shared memory under its lock, and a constant of the cluster.
+    unsafe {
+        record_end(
+            pg_sys::GetXLogInsertRecPtr(),
+            pg_sys::wal_segment_size as u64,
+        )
+    }
+}
+
+/// If the last record fills its page, the next one starts after a page header that does not exist yet, and
+/// `XLogFlush` rejects that position.
+fn record_end(next_record: XLogRecPtr, segment_size: u64) -> XLogRecPtr {
+    let header = if next_record % segment_size < PAGE {
+        size_of::<pg_sys::XLogLongPageHeaderData>()
+    } else {
+        size_of::<pg_sys::XLogPageHeaderData>()
+    } as u64;
+    if next_record % PAGE == header {
+        next_record - header
+    } else {
+        next_record
+    }
+}
+
+/// Flushes WAL up to `lsn`, which is zero or the end of a record.
+pub fn flush(lsn: XLogRecPtr) {
+    // SAFETY: returns immediately if the position is already flushed.
+    unsafe { pg_sys::XLogFlush(lsn) };
+}
+
+/// Returns the flush position, after flushing the rest of a record that it may split. The WAL writer stops at page
+/// boundaries, and a standby can neither apply nor decode part of a record.
+pub fn flush_partial_record() -> XLogRecPtr {
+    let position = flush_position();
+    if position.is_multiple_of(PAGE) {
+        flush(insert_position());
+    }
+    position
+}
+
+/// A position at or after the commit record of `xid` if that may still be unflushed, and possibly zero otherwise.
+/// Any ID is accepted: that of a frozen row or of a row from another Citus node need not be in `pg_xact`.
+pub fn async_commit_position(xid: u32, next_xid: u64) -> XLogRecPtr {
+    // SAFETY: as in pg_xact_status(), the lock prevents truncation between the range check and the lookup. An error
+    // releases it when the (sub)transaction aborts.
+    unsafe {
+        let lock = &raw mut (*pg_sys::MainLWLockArray.add(XACT_TRUNCATION_LOCK)).lock;
+        pg_sys::LWLockAcquire(lock, pg_sys::LWLockMode::LW_SHARED);
+        let oldest = widen(versions::oldest_clog_xid().into_inner(), next_xid);
+        let position = if (oldest..next_xid).contains(&widen(xid, next_xid)) {
+            pg_sys::TransactionIdGetCommitLSN(xid.into())
+        } else {
+            0
+        };
+        pg_sys::LWLockRelease(lock);
+        position
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_position_after_a_page_header_moves_to_the_page_boundary() {
+        const SEGMENT: u64 = 16 << 20;
+        assert_eq!(record_end(SEGMENT + 40, SEGMENT), SEGMENT);
+        assert_eq!(record_end(SEGMENT + PAGE + 24, SEGMENT), SEGMENT + PAGE);
+        assert_eq!(
+            record_end(SEGMENT + PAGE + 40, SEGMENT),
+            SEGMENT + PAGE + 40
+        );
+    }
+}
