@@ -9,15 +9,16 @@ use plotters::prelude::*;
 use plotters::style::text_anchor::{HPos, Pos, VPos};
 
 use crate::load::{Contender, BARE, BY_APP, BY_HAND, DEBIT, ONE_STATEMENT};
+use crate::measures::calls;
 use crate::report::{median, number, range, Rate, Report};
 
 /// Groups worth a picture, and whether less is better there.
 const PANELS: [(&str, &str, bool); 5] = [
-    ("new calls, async commit", "calls a second", false),
-    ("new calls, sync commit", "calls a second", false),
-    ("new debit, in backend", "microseconds a call", true),
-    ("replays", "calls a second", false),
-    ("replay, in backend", "microseconds a call", true),
+    ("new calls, async commit", "calls per second", false),
+    ("new calls, sync commit", "calls per second", false),
+    ("new debit, in backend", "microseconds per call", true),
+    ("replays", "calls per second", false),
+    ("replay, in backend", "microseconds per call", true),
 ];
 
 /// What the README compares, from the slowest: what an application, a DBA and nobody at all does for safety.
@@ -56,9 +57,9 @@ pub fn draw(path: &Path, report: &Report) -> Result<()> {
     draw_panels(path, &panels)
 }
 
-/// The five bars of the README; nothing where they were not measured.
+/// The chart of the README: debits, reservations and attempts. Draws nothing if debits were not measured.
 pub fn draw_headline(path: &Path, report: &Report) -> Result<()> {
-    let (group, unit, _) = PANELS[0];
+    let (group, _, _) = PANELS[0];
     let rate_of = |contender: Contender| {
         let mut rates = report.rates.iter();
         rates.find(|rate| rate.group == group && rate.name == contender.name)
@@ -67,7 +68,16 @@ pub fn draw_headline(path: &Path, report: &Report) -> Result<()> {
     if rates.len() < HEADLINE.len() {
         return Ok(());
     }
-    draw_panels(path, &[(format!("a debit: {unit}, more is better"), rates)])
+    let mut panels = vec![("debits per second, async commit".to_owned(), rates)];
+    for (group, title) in [
+        (calls::RESERVATIONS, "reservations per second, fsync off"),
+        (calls::ATTEMPTS, "attempts per second, fsync off"),
+    ] {
+        let rates = report.rates.iter().filter(|rate| rate.group == group);
+        panels.push((title.to_owned(), rates.collect()));
+    }
+    panels.retain(|(_, rates)| !rates.is_empty());
+    draw_panels(path, &panels)
 }
 
 fn draw_panels(path: &Path, panels: &[(String, Vec<&Rate>)]) -> Result<()> {
@@ -129,7 +139,7 @@ fn panel(area: &Area<'_>, title: &str, rates: &[&Rate]) -> Result<()> {
 /// The extension's own way stands out from what it is compared with.
 fn colour(name: &str) -> RGBColor {
     match name {
-        "debit_once" | "run_once" | "replay" => OURS,
+        "debit_once" | "run_once" | "replay" | calls::EXTENSION => OURS,
         _ => OTHERS,
     }
 }

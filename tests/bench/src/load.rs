@@ -8,6 +8,9 @@ use anyhow::{bail, Context, Result};
 
 use crate::server::{Server, CALLER, SPI_CALLER, UNCOUNTED_CALLER};
 
+/// An order of 8 kB, which scripts use as `:large`.
+pub const LARGE_BODY: &str = include_str!("../scripts/order.json");
+
 /// A script of `scripts/`, and who runs it.
 #[derive(Clone, Copy)]
 pub struct Contender {
@@ -16,7 +19,8 @@ pub struct Contender {
     pub user: &'static str,
 }
 
-const fn contender(name: &'static str, script: &'static str) -> Contender {
+/// A script that the ordinary application role runs.
+pub const fn contender(name: &'static str, script: &'static str) -> Contender {
     Contender {
         name,
         script,
@@ -127,6 +131,8 @@ impl Load<'_> {
             .with_extension("sql");
         let operation = match contender.script {
             "run_once" | "run_sql_once" | "general" | "plain_insert" => "take:v1",
+            "replay_large" | "replay_large_by_hand" => "traced:v1",
+            name if name.starts_with("reserve") || name.starts_with("attempt") => "order:v1",
             _ => "debit:v1",
         };
         // More threads than processors would only get in each other's way.
@@ -141,6 +147,8 @@ impl Load<'_> {
             .arg("--define=amount=1")
             .arg(format!("--define=operation={operation}"))
             .arg("--define=seeded=replay")
+            .arg(r#"--define=small={"item": "lamp", "quantity": 2}"#)
+            .arg(format!("--define=large={LARGE_BODY}"))
             .arg(format!("--host={}", server.host))
             .arg(format!("--port={}", server.port))
             .arg(format!("--username={}", contender.user))

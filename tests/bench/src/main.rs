@@ -65,7 +65,7 @@ struct Options {
     /// Measures growth to ten million records instead of one, and space and memory after a million.
     #[arg(long)]
     long: bool,
-    /// Only these measures (see --list), separated by commas; printed and not kept.
+    /// Only these measures (see --list), separated by commas; results go to the subfolder `partial`.
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
     /// Lists the measures.
@@ -180,14 +180,17 @@ fn run() -> Result<bool> {
     }
 
     println!("\n{}", report.markdown());
-    // A part must not take the place of the whole.
+    // A partial run must not overwrite the results of a complete one.
     if options.only.is_empty() {
         keep(&bench.out, &report)?;
+    } else {
+        keep(&bench.out.join("partial"), &report)?;
     }
     Ok(report.failures.is_empty())
 }
 
 fn keep(out: &Path, report: &Report) -> Result<()> {
+    fs::create_dir_all(out).with_context(|| format!("cannot create {}", out.display()))?;
     let figures = out.join("figures.md");
     let chart = out.join("figures.svg");
     fs::write(&figures, report.markdown())

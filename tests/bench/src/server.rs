@@ -50,6 +50,23 @@ impl Server {
         self.run(database, "CHECKPOINT")
     }
 
+    /// Runs `work` with a reloadable server setting changed, and resets it even if `work` fails.
+    pub fn with_setting<T>(
+        &self,
+        name: &str,
+        value: &str,
+        work: impl FnOnce() -> Result<T>,
+    ) -> Result<T> {
+        let alter = |change: String| {
+            self.run("postgres", &format!("ALTER SYSTEM {change}"))?;
+            self.run("postgres", "SELECT pg_reload_conf()")
+        };
+        alter(format!("SET {name} = '{value}'"))?;
+        let result = work();
+        alter(format!("RESET {name}"))?;
+        result
+    }
+
     pub fn version(&self) -> Result<String> {
         let row = self
             .session("postgres", OWNER)?

@@ -2,15 +2,18 @@
 
 mod backend;
 mod batches;
+pub mod calls;
 mod cluster;
 mod footprint;
 mod growth;
+mod import;
 mod memory;
 mod multixacts;
 mod pooler;
 mod positions;
 mod profile;
 mod purge;
+mod replication;
 mod silence;
 mod throughput;
 
@@ -44,9 +47,22 @@ pub const MEASURES: &[Measure] = &[
         "new calls, synchronous commit",
         throughput::synchronous,
     ),
+    measure("reserve", "reserve and complete", calls::reserve),
+    measure("large", "reserve and complete, 8 kB bodies", calls::large),
+    measure("attempts", "begin and complete an attempt", calls::attempts),
+    measure(
+        "ignored",
+        "replay of 8 kB with an ignored path",
+        calls::ignored,
+    ),
     measure("profile", "whose code a call runs", profile::run),
     measure("backend", "one call, in the backend", backend::run),
     measure("replay", "replays", throughput::replays),
+    measure(
+        "standby",
+        "replays under synchronous replication",
+        replication::run,
+    ),
     measure("silence", "what a replay writes", silence::run),
     measure("hot", "one hot account, 32 clients", throughput::hot),
     measure(
@@ -65,5 +81,6 @@ pub const MEASURES: &[Measure] = &[
         "purging, alone and under eight writers",
         purge::run,
     ),
+    measure("import", "importing ten times the rows", import::run),
     measure("memory", "memory that a backend keeps", memory::run),
 ];
