@@ -142,7 +142,7 @@ def chapters(root: Path) -> Iterator[str]:
 
 
 def session(root: Path, name: str, folder: Path) -> Iterator[str]:
-    """Markers in the output tell the blocks apart. A block that fails where it must not ends the session."""
+    """Markers in the output tell the blocks apart. A block that fails unexpectedly prints no end marker."""
     for block in chapter_of(root, name)[1]:
         if block.language not in RUN:
             continue
@@ -150,12 +150,11 @@ def session(root: Path, name: str, folder: Path) -> Iterator[str]:
         if block.language == "sql":
             yield f"\\set ON_ERROR_STOP {'off' if block.expected_error else 'on'}"
             yield from block.lines
+            yield f"\\echo @@end {block.line}"
         else:
             program = folder / f"line_{block.line}.py"
             program.write_text("\n".join(block.lines) + "\n", encoding="utf-8")
-            yield f"\\! python3 '{program}'"
-            yield "\\if :SHELL_ERROR\n\\quit\n\\endif"
-        yield f"\\echo @@end {block.line}"
+            yield f"\\! python3 '{program}' && echo @@end {block.line}"
 
 
 def judge(root: Path, name: str, output: str) -> Iterator[str]:
