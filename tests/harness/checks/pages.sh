@@ -47,7 +47,7 @@ rm "$TREE/docs/long.md"
 
 mkdir "$WORK/programs"
 pages session second/did-it-commit "$WORK/programs" >"$WORK/session"
-check 'a program is called by the session' 'print(2)' "$(cat "$(sed -n "s/.*python3 '\(.*\)'/\1/p" "$WORK/session")")"
+check 'a program is called by the session' 'print(2)' "$(cat "$(sed -n "s/.*python3 '\(.*\)'.*/\1/p" "$WORK/session")")"
 
 judged() { said judge readme/two--more; }
 check 'all as the page says' '' "$(printf '%s\n' '@@block 4' ' one ' '-----' '   1' '(1 row)' '@@end 4' \
