@@ -81,83 +81,27 @@ SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT a.access, o.privilege
       FROM (VALUES
-        ('use', 'debit_once'),
-        ('use', 'debit_request'),
-        ('use', 'consume_once'),
-        ('use', 'accept_message'),
-        ('use', 'accept_messages'),
-        ('use', 'accept_position'),
-        ('use', 'accept_positions'),
-        ('use', 'find_position'),
-        ('use', 'consume_batch'),
-        ('use', 'run_once'),
-        ('use', 'run_sql_once'),
-        ('use', 'reserve_request'),
-        ('use', 'complete_request'),
-        ('use', 'refuse_request'),
-        ('use', 'find_request'),
-        ('use', 'abandon_request'),
-        ('use', 'current_request'),
-        ('use', 'begin_attempt'),
-        ('use', 'renew_attempt'),
-        ('use', 'checkpoint_attempt'),
-        ('use', 'complete_attempt'),
-        ('use', 'refuse_attempt'),
-        ('use', 'mark_attempt_unknown'),
-        ('use', 'release_attempt'),
-        ('use', 'retry_attempt'),
-        ('use', 'find_attempt'),
-        ('use', 'idempotency_last_table_access'),
-        ('use', 'idempotency_latest_access'),
-        ('read', 'find_attempt'),
-        ('operate', 'find_attempt'),
-        ('operate', 'reconcile_attempt'),
-        ('operate', 'claim_stale_attempts'),
-        ('read', 'idempotency_operations'),
-        ('read', 'idempotency_built_in_operations'),
-        ('read', 'idempotency_contract_defaults'),
-        ('read', 'idempotency_contract_settings'),
-        ('read', 'idempotency_has_access'),
-        ('read', 'idempotency_before'),
-        ('read', 'idempotency_fate'),
-        ('read', 'idempotency_debit_state'),
-        ('read', 'idempotency_credit_state'),
-        ('read', 'idempotency_acceptance_state'),
-        ('read', 'idempotency_sees_account'),
-        ('read', 'idempotency_counters'),
-        ('read', 'idempotency_next_statement'),
-        ('read', 'idempotency_keys'),
-        ('read', 'idempotency_attention'),
-        ('read', 'idempotency_metrics'),
-        ('read', 'idempotency_look'),
-        ('read', 'explain_request'),
-        ('operate', 'idempotency_operations'),
-        ('operate', 'idempotency_built_in_operations'),
-        ('operate', 'idempotency_contract_defaults'),
-        ('operate', 'idempotency_contract_settings'),
-        ('operate', 'purge_idempotency'),
-        ('operate', 'purge_idempotency_batch'),
-        ('operate', 'idempotency_purge_progress'),
-        ('operate', 'forget_scope'),
-        ('operate', 'forget_request'),
-        ('operate', 'idempotency_has_access'),
-        ('operate', 'idempotency_before'),
-        ('operate', 'idempotency_fate'),
-        ('operate', 'idempotency_debit_state'),
-        ('operate', 'idempotency_credit_state'),
-        ('operate', 'idempotency_acceptance_state'),
-        ('operate', 'idempotency_sees_account'),
-        ('operate', 'idempotency_counters'),
-        ('operate', 'idempotency_next_statement'),
-        ('operate', 'idempotency_keys'),
-        ('operate', 'idempotency_attention'),
-        ('operate', 'idempotency_metrics'),
-        ('operate', 'idempotency_look'),
-        ('operate', 'explain_request')
-           ) AS l (access, name)
-      JOIN @extschema@.idempotency_object() AS o ON o.name = l.name
-     -- Access support includes the privileges of read; the views show it more.
-     CROSS JOIN LATERAL (SELECT l.access UNION ALL SELECT 'support' WHERE l.access = 'read') AS a (access);
+        (ARRAY['use'], ARRAY[
+            'debit_once', 'debit_request', 'consume_once',
+            'accept_message', 'accept_messages', 'accept_position', 'accept_positions', 'find_position', 'consume_batch',
+            'run_once', 'run_sql_once', 'reserve_request', 'complete_request', 'refuse_request', 'abandon_request', 'current_request',
+            'begin_attempt', 'renew_attempt', 'checkpoint_attempt', 'complete_attempt', 'refuse_attempt', 'mark_attempt_unknown',
+            'release_attempt', 'retry_attempt', 'idempotency_last_table_access', 'idempotency_latest_access']),
+        (ARRAY['use', 'support', 'operate'], ARRAY['find_request']),
+        (ARRAY['use', 'read', 'support', 'operate'], ARRAY['find_attempt']),
+        (ARRAY['read', 'support', 'operate'], ARRAY[
+            'idempotency_operations', 'idempotency_keys', 'idempotency_attention', 'idempotency_metrics', 'explain_request',
+            -- The functions that these call.
+            'idempotency_built_in_operations', 'idempotency_contract_defaults', 'idempotency_contract_settings',
+            'idempotency_has_access', 'idempotency_before', 'idempotency_fate', 'idempotency_debit_state', 'idempotency_credit_state',
+            'idempotency_acceptance_state', 'idempotency_sees_account', 'idempotency_counters', 'idempotency_next_statement',
+            'idempotency_look', 'idempotency_read_distributed']),
+        (ARRAY['operate'], ARRAY[
+            'reconcile_attempt', 'claim_stale_attempts', 'forget_scope', 'forget_request',
+            'purge_idempotency', 'purge_idempotency_batch', 'reset_purge_summaries', 'idempotency_purge_progress'])
+           ) AS l (levels, names)
+      JOIN @extschema@.idempotency_object() AS o ON o.name = ANY (l.names)
+     CROSS JOIN LATERAL unnest(l.levels) AS a (access);
 END;
 COMMENT ON FUNCTION @extschema@.idempotency_privilege() IS
     'Internal: privileges that come with each access, for grant_idempotency() and revoke_idempotency()';
@@ -170,7 +114,7 @@ BEGIN ATOMIC
     -- restored.
     DELETE FROM @extschema@.idempotency_grant AS g
      WHERE NOT EXISTS (SELECT FROM pg_roles AS r WHERE r.oid = g.role::oid);
-    -- A dropped role has no privileges any more, and the owner keeps his.
+    -- A dropped role has no privileges any more, and the owner's privileges never change.
     SELECT @extschema@.idempotency_execute(array_agg(p.command))
       FROM (SELECT format(CASE WHEN bool_or(g.role IS NOT NULL) THEN 'GRANT %s TO %s'
                                ELSE 'REVOKE %s FROM %s' END, l.privilege, r.oid::regrole)
@@ -198,7 +142,7 @@ LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_raise('42501', 'must be superuser to transfer extension "idempotency" to another owner',
-               'Only the owner of the functions can pass on the right to grant them.', NULL)
+               'Only the owner of the functions can give the grant option on them.', NULL)
       FROM pg_roles AS r
      WHERE r.rolname = CURRENT_USER AND NOT r.rolsuper;
     SELECT @extschema@.idempotency_raise('01000',
@@ -233,7 +177,7 @@ BEGIN ATOMIC
     SELECT @extschema@.idempotency_sync_grants();
 END;
 COMMENT ON FUNCTION @extschema@.idempotency_sync_owner() IS
-    'Gives a new owner of the tables the right to call and grant the functions, and revokes it from the previous one; for a superuser. Errors: 42501 not a superuser';
+    'Gives a new owner of the tables the privilege to call and grant the functions, and revokes it from the previous one; for a superuser. Errors: 42501 not a superuser';
 
 CREATE FUNCTION @extschema@.grant_idempotency(
     role regrole,
@@ -260,9 +204,9 @@ BEGIN ATOMIC
             'scopes must be a one-dimensional array', 'Pass scopes => ''{a,b}''.'),
         (5, cardinality(scopes) = 0
             OR (SELECT bool_or(s IS NULL OR s = '') FROM unnest(scopes) AS s),
-            'scopes must contain at least one scope, and none that is null or empty', 'Pass scopes => ''{*}'' for every scope.'),
+            'scopes must not be empty or contain a null or empty scope', 'Pass scopes => ''{*}'' for every scope.'),
         (6, '*' = ANY (scopes) AND cardinality(scopes) > 1,
-            'scopes must not contain both * and single scopes', 'Pass either scopes => ''{*}'' or the scopes by name.'),
+            'scopes must not contain both * and individual scopes', 'Pass either scopes => ''{*}'' or the scopes by name.'),
         (7, (SELECT bool_or(octet_length(s) > 255)
                FROM unnest(scopes) AS s),
             'a scope is too long: at most 255 bytes are allowed',
@@ -270,7 +214,7 @@ BEGIN ATOMIC
         (8, scope_setting !~ '^[A-Za-z_][A-Za-z0-9_$]*([.][A-Za-z_][A-Za-z0-9_$]*)+$'
             OR scope_setting ~~* 'idempotency.%',
             'scope_setting must be the name of a custom configuration parameter',
-            'Such a name has a dot, as in app.tenant_id.')
+            'The name must contain a dot, as in app.tenant_id.')
                    ) AS v (n, is_so, problem, advice)
              WHERE v.is_so
              ORDER BY v.n
@@ -295,7 +239,7 @@ BEGIN ATOMIC
     SELECT @extschema@.idempotency_require_owner();
     SELECT @extschema@.idempotency_raise('22023',
                CASE WHEN role IS NULL THEN 'role must not be null' ELSE 'access must be use, read, support or operate' END,
-               'Pass an existing role, and the access to revoke, or none to revoke all.')
+               'Pass an existing role and the access level to revoke. Omit access to revoke all levels.')
      WHERE role IS NULL OR access <> ALL (ARRAY['use', 'read', 'support', 'operate']);
     -- Serialized, since all grants update the same rows of the system catalog.
     SELECT @extschema@.idempotency_execute(ARRAY[format('LOCK TABLE %s IN SHARE ROW EXCLUSIVE MODE',
