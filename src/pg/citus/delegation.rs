@@ -1,0 +1,71 @@
+//! Controls whether Citus delegates a call to the worker that stores its key.
+//!
+//! A delegated call commits on its own and does not see the caller's settings. Citus delegates only if the distribution
+//! argument is a constant, so a planner support function can prevent delegation by wrapping the arguments in COALESCE.
+
+use core::ffi::c_void;
+use pgrx::pg_sys::{self, Datum, NodeTag};
+
+extern "C-unwind" {
+    // Declared here for its address: the function in pg_sys is a wrapper.
+    fn ParamsErrorCallback(argument: *mut c_void);
+}
+
+/// A function call that the planner is simplifying.
+pub struct PlannedCall<'a>(&'a pg_sys::FuncExpr);
+
+impl PlannedCall<'_> {
+    /// Returns `None` for other kinds of support request.
+    ///
+    /// # Safety
+    /// `request` is the argument of a planner support function, and outlives the result.
+    pub unsafe fn of_support_request(request: Datum) -> Option<Self> {
+        let request = request.cast_mut_ptr::<pg_sys::SupportRequestSimplify>();
+        // SAFETY: every request starts with its node tag, and this kind always has a call.
+        unsafe {
+            ((*request).type_ == NodeTag::T_SupportRequestSimplify)
+                .then(|| PlannedCall(&*(*request).fcall))
+        }
+    }
+
+    /// Whether the statement comes from the client, rather than from a function or trigger.
+    pub fn is_top_level(&self) -> bool {
+        // SPI and SQL functions push an error context while they plan. The client's statement has none, except the one
+        // that reports the parameters of a Bind message.
+        // SAFETY: the pointer is null or refers to an entry on the C stack of a caller.
+        unsafe { pg_sys::error_context_stack.as_ref() }.is_none_or(|context| {
+            let callback = context.callback.map(|function| function as *const ());
+            context.previous.is_null() && callback == Some(ParamsErrorCallback as *const ())
+        })
+    }
+
+    /// An equivalent expression that Citus does not delegate, as the result of the support function.
+    pub fn without_delegation(&self) -> Datum {
+        // SAFETY: changes only a copy of the call. Its arguments are a list of `length` expressions, or NIL. All new
+        // nodes are allocated in the planner's memory context.
+        unsafe {
+            let call =
+                pg_sys::copyObjectImpl((&raw const *self.0).cast()).cast::<pg_sys::FuncExpr>();
+            if let Some(arguments) = (*call).args.as_ref() {
+                for cell in
+                    core::slice::from_raw_parts_mut(arguments.elements, arguments.length as usize)
+                {
+                    let wrapper = pg_sys::palloc(size_of::<pg_sys::CoalesceExpr>());
+                    wrapper
+                        .cast::<pg_sys::CoalesceExpr>()
+                        .write(pg_sys::CoalesceExpr {
+                            xpr: pg_sys::Expr {
+                                type_: NodeTag::T_CoalesceExpr,
+                            },
+                            coalescetype: pg_sys::exprType(cell.ptr_value.cast()),
+                            coalescecollid: pg_sys::exprCollation(cell.ptr_value.cast()),
+                            args: pg_sys::lappend(core::ptr::null_mut(), cell.ptr_value),
+                            location: -1,
+                        });
+                    cell.ptr_value = wrapper;
+                }
+            }
+            Datum::from(call)
+        }
+    }
+}

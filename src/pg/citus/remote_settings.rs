@@ -1,0 +1,70 @@
+//! Applies timeouts and commit durability to the other nodes of a distributed transaction.
+
+use crate::pg::citus::metadata::is_installed;
+use crate::pg::citus::transaction::atomically;
+use crate::pg::errors::{self, RaisedError};
+use crate::pg::setting;
+use crate::pg::spi::Connection;
+use core::time::Duration;
+use pgrx::pg_sys;
+use std::ffi::CString;
+
+/// `lock_timeout` also covers brief internal locks, such as for extending a table. A lower value would report a free
+/// key as held.
+const MIN_LOCK_TIMEOUT_MS: u128 = 100;
+
+/// Makes the other nodes commit the current transaction synchronously. Does nothing without Citus.
+pub fn force_synchronous_commit() {
+    if is_installed() {
+        let level = match setting::value(c"synchronous_commit").as_deref() {
+            Some(b"remote_apply") => "remote_apply",
+            _ => "on",
+        };
+        set_remotely("synchronous_commit", level);
+    }
+}
+
+/// Runs `f` with `limit` as the lock timeout of the other nodes. If it expires, returns `timed_out()`, which the
+/// caller must raise: nothing has been rolled back. Without Citus, only runs `f`.
+pub fn limit_remote_waits<T, E>(
+    limit: Duration,
+    f: impl FnOnce() -> Result<T, E>,
+    timed_out: impl Fn() -> E,
+) -> Result<T, E> {
+    if !is_installed() {
+        return f();
+    }
+    let mut timeout = limit
+        .as_millis()
+        .clamp(MIN_LOCK_TIMEOUT_MS, i32::MAX as u128) as i32;
+    let mut previous = "DEFAULT".to_owned();
+    // SAFETY: reads a backend-local variable.
+    let session_timeout = unsafe { pg_sys::LockTimeout };
+    if session_timeout > 0 {
+        timeout = timeout.min(session_timeout);
+        previous = session_timeout.to_string();
+    }
+    set_remotely("lock_timeout", &timeout.to_string());
+    let result = errors::translating(f, |error| is_remote_timeout(error).then(&timed_out))?;
+    set_remotely("lock_timeout", &previous);
+    Ok(result)
+}
+
+fn is_remote_timeout(error: &RaisedError) -> bool {
+    // Citus raises the errors of other nodes in this function.
+    error.sqlstate() == "55P03" && error.is_raised_in("ReportResultError")
+}
+
+/// Sets a parameter on the other nodes until the transaction ends, including nodes that join it later. The local
+/// value does not change.
+fn set_remotely(name: &str, value: &str) {
+    let command = CString::new(format!("SET LOCAL {name} TO {value}")).unwrap_or_default();
+    setting::with(&[(c"citus.propagate_set_commands", c"local")], || {
+        // Citus requires two executor levels. The call provides one, and SET does not add its own.
+        atomically(|| {
+            let _connection = Connection::open();
+            // SAFETY: SPI is connected, and the command is NUL-terminated.
+            unsafe { pg_sys::SPI_execute(command.as_ptr(), false, 0) };
+        });
+    });
+}
