@@ -10,7 +10,7 @@ use pgrx::pg_sys::{self, Datum};
 
 /// A call of a C function. The memory that it borrows lives until the call returns.
 pub struct FunctionCall<'a> {
-    frame: pg_sys::FunctionCallInfo,
+    pub(super) frame: pg_sys::FunctionCallInfo,
     memory: Memory<'a>,
     lifetime: PhantomData<&'a ()>,
 }

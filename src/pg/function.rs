@@ -5,12 +5,12 @@ use pgrx::pg_sys::{self, Datum, FunctionCallInfo, Oid};
 /// A frame for a call with these arguments, none of which is NULL, in the current memory context.
 ///
 /// # Safety
-/// `info` describes a function of as many arguments, of the arguments' types, and outlives the frame.
+/// `info` outlives the frame, and describes a function whose parameters match `arguments` in number and type.
 pub unsafe fn frame(info: *mut pg_sys::FmgrInfo, arguments: &[Datum]) -> FunctionCallInfo {
     let count = arguments.len();
     let size =
         size_of::<pg_sys::FunctionCallInfoBaseData>() + count * size_of::<pg_sys::NullableDatum>();
-    // SAFETY: zeroed memory of this size is a frame that has none set.
+    // SAFETY: zeroed memory of this size is a valid frame with room for `count` arguments.
     unsafe {
         let frame = pg_sys::palloc0(size).cast::<pg_sys::FunctionCallInfoBaseData>();
         (*frame).flinfo = info;
@@ -25,10 +25,10 @@ pub unsafe fn frame(info: *mut pg_sys::FmgrInfo, arguments: &[Datum]) -> Functio
 /// Calls the function of a frame. `None` is SQL's NULL.
 ///
 /// # Safety
-/// The frame was made by [`frame`].
+/// The frame was created by [`frame`].
 pub unsafe fn invoke(frame: FunctionCallInfo) -> Option<Datum> {
-    // SAFETY: the caller's promise. The function is called behind a boundary, with nothing on the
-    // stack that would have to be dropped.
+    // SAFETY: the caller guarantees a valid frame. The FFI boundary catches errors, and the closure owns nothing
+    // that needs dropping.
     unsafe {
         let function = (*(*frame).flinfo).fn_addr?;
         let answer = pg_sys::ffi::pg_guard_ffi_boundary(|| function(frame));
@@ -39,10 +39,9 @@ pub unsafe fn invoke(frame: FunctionCallInfo) -> Option<Datum> {
 /// Calls a built-in function of the server.
 ///
 /// # Safety
-/// The function takes as many arguments, of the arguments' types, and does not ask for its caller's
-/// expression.
+/// The function's parameters match `arguments` in number and type, and it does not read `fn_expr`.
 pub unsafe fn call(function: Oid, arguments: &[Datum]) -> Option<Datum> {
-    // SAFETY: the caller's promise; what is described outlives the call.
+    // SAFETY: the caller guarantees the signature, and `info` outlives the call.
     unsafe {
         let mut info = pg_sys::FmgrInfo::default();
         pg_sys::fmgr_info(function, &mut info);

@@ -1,4 +1,4 @@
-//! Reading the grants, and keeping what was read until they change.
+//! Reads the current user's grants, and caches them until a grant or role membership changes.
 
 use crate::error::Result;
 use crate::grant::{Access, Grant, Scopes};
@@ -6,7 +6,7 @@ use crate::pg::memory::Memory;
 use crate::pg::roles;
 use crate::pg::spi::{self, StatementRun};
 use crate::store::installation::{Installation, TableRef};
-use crate::store::plans::{self, Rights};
+use crate::store::plans::{self, RunAs};
 use crate::store::statements::Action;
 use crate::value::{ColumnType, Value};
 use core::cell::RefCell;
@@ -14,30 +14,30 @@ use pgrx::pg_sys;
 use std::ffi::CString;
 use std::rc::Rc;
 
-/// What one user may do in one installation.
+/// The grants that apply to one user.
 #[derive(Debug)]
 pub struct CallerGrants {
     user: pg_sys::Oid,
     installation: u64,
     memberships: u64,
-    /// The owner, his members and superusers are free.
+    /// Whether the user needs no grant: the table owner, its members and superusers.
     pub free: bool,
     pub grants: Vec<Grant>,
 }
 
 thread_local! {
-    static PERMIT: RefCell<Option<Rc<CallerGrants>>> = const { RefCell::new(None) };
+    static CACHED: RefCell<Option<Rc<CallerGrants>>> = const { RefCell::new(None) };
 }
 
 impl CallerGrants {
-    /// What the current user may do now.
+    /// The current user's grants, including inherited ones.
     pub fn of_current_user(
         installation: &Installation,
         memory: Memory<'_>,
     ) -> Result<Rc<CallerGrants>> {
         let user = roles::current_user();
         let memberships = roles::memberships_epoch();
-        let stored = PERMIT.with_borrow(Option::clone).filter(|permit| {
+        let stored = CACHED.with_borrow(Option::clone).filter(|permit| {
             permit.user == user
                 && permit.installation == installation.epoch()
                 && permit.memberships == memberships
@@ -64,7 +64,7 @@ impl CallerGrants {
             free,
             grants,
         });
-        PERMIT.replace(Some(Rc::clone(&permit)));
+        CACHED.replace(Some(Rc::clone(&permit)));
         Ok(permit)
     }
 }
@@ -75,7 +75,7 @@ fn read(
     memory: Memory<'_>,
     table: TableRef,
 ) -> Result<Vec<(pg_sys::Oid, Grant)>> {
-    let plan = |connection: &_| plans::of(connection, installation, Action::Grants, Rights::Owner);
+    let plan = |connection: &_| plans::of(connection, installation, Action::Grants, RunAs::Owner);
     let run = StatementRun {
         arguments: &[],
         answer: &[
