@@ -31,7 +31,7 @@ BEGIN
                'idempotency_attention', 'idempotency_metrics', 'idempotency_purge_summary', 'idempotency_unfinished_attempt']);
     IF taken IS NOT NULL THEN
         RAISE duplicate_table USING MESSAGE = format('relation "%s" already exists', taken),
-            HINT = 'Install into a schema of its own: CREATE SCHEMA idempotency; CREATE EXTENSION idempotency SCHEMA idempotency;';
+            HINT = 'Install into a dedicated schema: CREATE SCHEMA idempotency; CREATE EXTENSION idempotency SCHEMA idempotency;';
     END IF;
 END
 $function$;

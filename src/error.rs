@@ -1,4 +1,5 @@
-//! The errors of the extension: SQLSTATE, reason, message, detail and hint of each.
+//! The errors that the Rust modules share. The text of an argument error or a wrong-state error is written where it is
+//! detected; `pg` and the functions in `sql/` raise some errors directly.
 //!
 //! The reason is the error's constraint name, repeated in DETAIL because some drivers drop that field. The
 //! SQLSTATE alone tells a client what to do: 22023 is never retried with the same key; 55P03, 40001, 40P01 and a
@@ -110,7 +111,7 @@ impl Error {
             }
             Error::InsufficientBalance => ErrorReport::new("P0001", "insufficient balance")
                 .reason("idempotency_insufficient_balance")
-                .hint("Nothing was stored: the same key may be used again once the account holds the amount."),
+                .hint("Nothing was stored. You can retry with the same key when the balance is sufficient."),
             Error::NoAccount {
                 schema,
                 table,
@@ -127,15 +128,15 @@ impl Error {
                 .more_detail(&format!("Key (account_id)=({account_id}) is not present in table \"account\"."))
             },
             Error::Overflow => ErrorReport::new("22003", "bigint out of range"),
-            Error::BalanceUnchanged => ErrorReport::new("55000", "balance could not be changed")
+            Error::BalanceUnchanged => ErrorReport::new("55000", "could not update the account balance")
                 .reason("idempotency_wrong_state")
-                .hint("Look for a trigger, a rule or a row security policy on table \"account\" that suppresses the update."),
+                .hint("Check for a trigger, rule or row security policy on table \"account\" that suppresses the update."),
             Error::Scope => ErrorReport::new("42501", "permission denied for the scope of an idempotency key")
                 .reason("idempotency_scope")
                 .hint("If the grant names a setting, set it in this transaction. Otherwise the owner of the extension's tables can grant the scope with grant_idempotency()."),
             Error::InProgress => ErrorReport::new("55P03", "another transaction holds the idempotency key")
                 .reason("idempotency_in_progress")
-                .hint("Retry with the same key later, or allow a longer wait by the argument wait_timeout or \"idempotency.wait_timeout\"."),
+                .hint("Retry later with the same key, or increase wait_timeout."),
             Error::NotReplicated => ErrorReport::new("55P03", "timed out waiting for synchronous replication of an idempotency record")
                 .reason("idempotency_in_progress")
                 .more_detail("The record is committed locally, but might be lost in a failover.")
@@ -143,9 +144,9 @@ impl Error {
             Error::HeldByAttempt { is_live } => ErrorReport::new("55P03", "an attempt holds the idempotency key")
                 .reason("idempotency_in_progress")
                 .hint(if is_live {
-                    "Its owner is performing the request outside the database. Retry with the same key later."
+                    "The attempt's lease has not expired. Retry later with the same key."
                 } else {
-                    "Its lease has expired or its outcome is unknown. Continue it with begin_attempt(), or settle it with reconcile_attempt()."
+                    "The attempt's lease has expired or its outcome is unknown. Continue it with begin_attempt(), or settle it with reconcile_attempt()."
                 }),
             Error::StaleAttempt => ErrorReport::new("22023", "token is not the current token of the attempt")
                 .reason("idempotency_stale_attempt")
@@ -155,7 +156,7 @@ impl Error {
                 .hint("Commit before you perform the effect: the record must be durable before an external system is called. A test that rolls everything back can set \"idempotency.transactional_tests\"."),
             Error::TransactionalTest => ErrorReport::new("55000", "cannot commit a transaction that has finished an attempt that it began")
                 .reason("idempotency_same_transaction")
-                .hint("Roll it back. \"idempotency.transactional_tests\" is for tests that never commit; turn it off in production."),
+                .hint("Roll back the transaction. \"idempotency.transactional_tests\" is for tests that never commit; turn it off in production."),
             Error::Transient { http_status, hint } => {
                 ErrorReport::new("55000", format!("a response with status {http_status} is not final"))
                     .reason("idempotency_transient_status")
@@ -165,14 +166,14 @@ impl Error {
             // The server's message for VACUUM.
             Error::InTransaction => ErrorReport::new("25001", "purge_idempotency() cannot run inside a transaction block")
                 .reason("idempotency_in_transaction")
-                .hint("It commits after each batch: call it outside a transaction block, or call purge_idempotency_batch() in your transaction."),
+                .hint("The procedure commits after each batch. Call it outside a transaction block, or call purge_idempotency_batch() in your transaction."),
             Error::KeyUsedByOwnEffect => ErrorReport::new("55000", "idempotency key used inside its own effect")
                 .reason("idempotency_unfinished")
                 .hint("Use another key for the inner call, or make the call after the outer one has ended."),
             Error::Unfinished(open) => ErrorReport::new("55000", "unfinished idempotency reservation")
                 .reason("idempotency_unfinished")
                 .more_detail(&format!("Reservations that are neither completed nor refused: {open}."))
-                .hint("Call complete_request() or refuse_request() for each before the transaction ends, or roll it back."),
+                .hint("Call complete_request() or refuse_request() for each reservation before committing, or roll back."),
             Error::WrongState { detail, hint } => {
                 ErrorReport::new("55000", "idempotency key is in the wrong state for this call")
                     .reason("idempotency_wrong_state")
@@ -187,8 +188,8 @@ impl Error {
                 .hint("The response is no longer stored. Do not perform the request again."),
             Error::NoEffect => ErrorReport::new("42883", "effect does not exist")
                 .reason("idempotency_invalid_argument")
-                .more_detail("It was dropped, or created again, since the statement was prepared.")
-                .hint("Name an existing function, as in 'place_order(jsonb)'. A statement that names it in its text must be prepared again; one that takes it as a parameter, as in $1::regprocedure, need not."),
+                .more_detail("The function was dropped or recreated after the statement was prepared.")
+                .hint("Name an existing function, as in 'place_order(jsonb)'. Prepare the statement again, or pass the function as a parameter ($1::regprocedure)."),
             Error::SerializationFailure => ErrorReport::new("40001", "could not serialize access to an idempotency key")
                 .hint("Retry the transaction with the same key."),
             Error::NoTable { schema, table } => ErrorReport {
@@ -198,7 +199,7 @@ impl Error {
                     "42P01",
                     format!("table \"{table}\" of extension \"idempotency\" is missing from schema \"{schema}\""),
                 )
-                .hint("It was renamed, dropped or removed from the extension: undo that, or restore it from a backup; then run verify_idempotency().")
+                .hint("The table was renamed, dropped or removed from the extension. Undo the change or restore a backup, then run verify_idempotency().")
             },
             Error::NotATable { schema, table, kind } => ErrorReport {
                 schema: Some(schema.clone()),
@@ -209,8 +210,8 @@ impl Error {
                 )
                 .hint("Restore the table that the extension was installed with.")
             },
-            Error::ColumnType => ErrorReport::new("42804", "a column of a table of extension \"idempotency\" has a different type than when it was installed")
-                .hint("Restore the column's type; put columns of your own into a separate table."),
+            Error::ColumnType => ErrorReport::new("42804", "column type was changed in a table of extension \"idempotency\"")
+                .hint("Restore the column's original type. Store custom data in a separate table."),
             Error::NewerRecord => ErrorReport::new("0A000", "idempotency record was written by a later version of extension \"idempotency\"")
                 .hint("Install the library of that version on this server."),
         }

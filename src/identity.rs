@@ -9,6 +9,7 @@ use crate::error::{Error, Result};
 use crate::limits::MAX_NAME_BYTES;
 use crate::pg::probe::MAX_KEY_COLUMNS;
 use crate::value::{Text, Value};
+use core::fmt;
 use std::io::Write;
 
 /// The tables that store records.
@@ -66,6 +67,12 @@ impl<'a> Operation<'a> {
     /// Whether it has functions of its own, which alone may perform it.
     pub fn is_built_in(self) -> bool {
         !matches!(self, Operation::Named(_))
+    }
+}
+
+impl fmt::Display for Operation<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&String::from_utf8_lossy(self.name().bytes()))
     }
 }
 
@@ -368,7 +375,7 @@ pub fn within<'a>(what: &str, text: Text<'a>, max_bytes: usize) -> Result<Text<'
     if length > max_bytes {
         return Err(Error::argument(
             format!("{what} is too long: {length} bytes, at most {max_bytes} are allowed"),
-            "Use a shorter identity, such as a UUID or a digest of the long one.",
+            "Use a shorter value, such as a UUID or a digest.",
         ));
     }
     Ok(text)

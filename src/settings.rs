@@ -41,7 +41,7 @@ pub fn define() {
         GucRegistry::define_int_guc(
             name,
             c"Sets how long to wait for another transaction that holds the same idempotency key.",
-            c"-1 waits for ever, 0 does not wait. A call that would wait longer fails with SQLSTATE 55P03.",
+            c"-1 waits indefinitely, 0 does not wait. A call that would wait longer fails with SQLSTATE 55P03.",
             &WAIT_TIMEOUT,
             -1,
             i32::MAX,
@@ -63,7 +63,7 @@ pub fn define() {
     unless_defined(c"idempotency.unknown_operations", |name| {
         GucRegistry::define_enum_guc(
             name,
-            c"Allows or refuses operations that define_operation() has not defined.",
+            c"Allows or rejects operations that define_operation() has not defined.",
             c"With refuse, a mistyped operation fails with SQLSTATE 22023.",
             &UNKNOWN_OPERATIONS,
             GucContext::Suset,

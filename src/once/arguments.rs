@@ -89,8 +89,8 @@ impl<'a> CheckedRequest<'a> {
     pub fn refuse_built_in(&self) -> Result<()> {
         if self.operation.is_built_in() {
             return Err(Error::argument(
-                "operation is a built-in one",
-                "Call debit_once(), consume_once() or accept_message(), or name an operation of your own.",
+                format!("operation \"{}\" is built in", self.operation),
+                "Call debit_once(), consume_once() or accept_message(), or use a different operation name.",
             ));
         }
         Ok(())
@@ -199,7 +199,7 @@ pub fn deadline_for(contract: &Contract, wait_timeout: Option<i128>) -> Result<D
         Err(_) if interval > 0 => Ok(Deadline::NEVER),
         Err(_) => Err(Error::argument(
             "wait_timeout must not be negative",
-            "Pass 0 not to wait at all, or no value to wait as the setting says.",
+            "Use 0 for no wait, or NULL for the operation's wait_timeout or idempotency.wait_timeout.",
         )),
     }
 }
@@ -212,7 +212,7 @@ pub fn http_status(status: Option<i32>) -> Result<i32> {
     } else {
         Err(Error::argument(
             format!("http_status must be between 100 and 599, not {status}"),
-            "Pass the status that the reply was, or would have been, sent with.",
+            "Pass the HTTP status code of the response.",
         ))
     }
 }

@@ -52,7 +52,7 @@ pub fn first_call(
 pub fn is_known(contract: &Contract, operation: Operation<'_>) -> Result<()> {
     if !contract.defined && !operation.is_built_in() && settings::refuses_unknown_operations() {
         return Err(Error::argument(
-            "operation is not defined",
+            format!("operation \"{operation}\" is not defined"),
             "Define it with define_operation(), or correct its spelling.",
         ));
     }

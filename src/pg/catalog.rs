@@ -80,10 +80,10 @@ impl CatalogTable {
             (form.relispartition, "it is a partition"),
             // The server forgets a child that was dropped at the next ANALYZE.
             (form.relhassubclass, "other tables inherit from it"),
-            (has_rules, "a rule stands on it"),
+            (has_rules, "it has a rule"),
             (
                 !roles::may_use_schema(form.relowner, form.relnamespace),
-                "its owner may not use its schema",
+                "its owner lacks USAGE on its schema",
             ),
             (
                 !needed

@@ -14,8 +14,11 @@ pub struct Altered;
 
 impl Altered {
     pub fn report(self) -> ErrorReport {
-        ErrorReport::new("42804", "a column that a function of extension \"idempotency\" returns has another type than it was made with")
-            .hint("Change the column's type back.")
+        ErrorReport::new(
+            "42804",
+            "column type was changed in a result type of extension \"idempotency\"",
+        )
+        .hint("Restore the column's original type.")
     }
 }
 

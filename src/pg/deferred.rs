@@ -155,17 +155,17 @@ fn refusal(triggers: &[Deferrable], caller_outranks_owner: bool) -> ErrorReport 
     let hint = if caller_outranks_owner || functions.is_empty() {
         let names: Vec<&str> = concerned.iter().map(|t| t.constraint.as_str()).collect();
         let names = names.join(", ");
-        format!("Run it with the statement: SET CONSTRAINTS {names} IMMEDIATE;")
+        format!("Make the trigger fire immediately: SET CONSTRAINTS {names} IMMEDIATE;")
     } else {
         let fix =
             |function| format!(" ALTER FUNCTION {function} SET search_path = pg_catalog, pg_temp;");
         let statements: String = functions.into_iter().map(fix).collect();
-        format!("Qualify the names in its function, and set a search_path for it:{statements}")
+        format!("Schema-qualify the names in the trigger function, and set its search_path:{statements}")
     };
     let detail = if caller_outranks_owner {
-        "The caller has more rights than the owner of the table, whose triggers must not run after the call."
+        "The caller has privileges that the table owner lacks, so the owner's triggers must not run after the call."
     } else {
-        "At COMMIT it would run with the caller's search_path."
+        "At COMMIT the trigger would run with the caller's search_path."
     };
     let (name, table) = concerned.first().map_or(("", ""), |t| (&t.name, &t.table));
     let message =

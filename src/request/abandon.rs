@@ -100,7 +100,7 @@ fn abandon_message<'a>(checked: &CheckedRequest<'a>, call: &KeyedCall<'a>) -> Re
         Some(record) if is_visible(checked, &record)? => call.judge(store, &record, Durability::Synchronous)?.settle(),
         _ => Err(Error::argument(
             "a message of consume:v1 cannot be abandoned",
-            "Its record needs the account, which only the delivery names. Stop the delivery, or check with find_request() whether the message was applied.",
+            "Stop the delivery at the broker, or use find_request() to check whether the message was applied.",
         )),
     }
 }

@@ -23,6 +23,8 @@ sql_functions! {
     idempotency_refuse_request_0_1(Text, Text, Text, Jsonb, Int) = refuse;
 }
 
+const RESERVE_FIRST: &str = "Call reserve_request() in the same transaction, and finish the request only if its state is acquired. ROLLBACK, or a rollback to an earlier savepoint, drops the reservation.";
+
 fn reserve<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,
@@ -75,13 +77,15 @@ fn complete_only<'a>(
     response: Option<Json<'a>>,
     http_status: Option<i32>,
 ) -> Result<Datum> {
-    let only = unfinished::only_reserved().map_err(|open| Error::WrongState {
-        detail: if open == 0 {
-            "No reservation of this transaction is open."
-        } else {
-            "Several reservations of this transaction are open."
+    let only = unfinished::only_reserved().map_err(|open| match open {
+        0 => Error::WrongState {
+            detail: "This transaction has no open reservation.",
+            hint: RESERVE_FIRST,
         },
-        hint: "Pass scope, operation and request key.",
+        _ => Error::WrongState {
+            detail: "This transaction has more than one open reservation.",
+            hint: "Pass scope, operation and request key.",
+        },
     })?;
     let text = |bytes: &[u8]| Some(call.memory().text(bytes));
     let checked = arguments::request(
@@ -159,7 +163,7 @@ fn finish_request<'a>(
     arguments::final_status(
         &checked.contract,
         http_status,
-        "Roll the transaction back: the key stays free for the next try.",
+        "Roll back the transaction, so that the client can retry with the same key.",
     )?;
     let result = finished(state, response, http_status, store.now());
     let stored = || result::stored(checked, result);
@@ -176,14 +180,14 @@ fn finish_request<'a>(
             Some(record) if is_finished_as(&record, &stored()) => Ok(Outcome::of(&record)),
             _ => Err(Error::WrongState {
                 detail:
-                    "This transaction has already finished it, with another response or status.",
-                hint: "Finish a reservation once.",
+                    "This transaction has already finished the request with a different response or status.",
+                hint: "Call complete_request() or refuse_request() only once per reservation.",
             }),
         };
     }
     checked.admit_key()?;
     Err(Error::WrongState {
-        detail: "This transaction has not reserved it.",
-        hint: "Call reserve_request() first, in the same transaction, and finish the request only if its state is acquired.",
+        detail: "This transaction has no reservation for the key.",
+        hint: RESERVE_FIRST,
     })
 }

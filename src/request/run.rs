@@ -121,7 +121,7 @@ fn unsuitable(unsuitable: UnsuitableEffect) -> Error {
         UnsuitableEffect::Missing => Error::NoEffect,
         UnsuitableEffect::WrongSignature => Error::argument(
             "effect must be a function of one jsonb argument that returns jsonb",
-            "It must not return a set, and must be neither an aggregate, a window function nor a procedure.",
+            "Set-returning functions, aggregates, window functions and procedures are not supported.",
         ),
     }
 }
@@ -133,7 +133,7 @@ fn refused(refused: Refused) -> Error {
             "Put several statements into a function, and call that with run_once().",
         ),
         Refused::Control => Error::argument(
-            "command must not be a transaction command or COPY",
+            "command must not be a transaction command, COPY FROM STDIN or COPY TO STDOUT",
             "Use a statement such as INSERT, UPDATE, DELETE, MERGE, SELECT or CALL.",
         ),
     }

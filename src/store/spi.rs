@@ -28,8 +28,8 @@ pub fn read<'a>(layout: &Layout, row: &[Value<'a>]) -> Result<Record<'a>> {
 }
 
 const UNREADABLE: Error = Error::WrongState {
-    detail: "Its record is not one that a call has written.",
-    hint: "Look for a statement that has changed the record, and restore it.",
+    detail: "The record was modified outside the extension.",
+    hint: "Run verify_idempotency(), and restore the record.",
 };
 
 impl<'a> Store<'a> {
@@ -308,6 +308,6 @@ impl<'a> Store<'a> {
 
 /// A record that is to be changed, and is not there or was changed by somebody else.
 pub const NOT_THERE: Error = Error::WrongState {
-    detail: "The record is not there to be finished.",
-    hint: "Look for a trigger, a rule or a row security policy that suppresses the update.",
+    detail: "Could not update the key's record.",
+    hint: "Check for a trigger, rule or row security policy that suppresses the update.",
 };

@@ -58,8 +58,8 @@ check 'a value that can be is taken' '250ms$' "$(PGUSER=idempotency_test_app PGO
 # A superuser's setting of the database: a client cannot force the other way to the tables...
 unknown="SELECT state FROM bank.run_sql_once('s', 'never:v1', 'k', '{}', 'SELECT 1')"
 run -c "ALTER DATABASE start_up SET idempotency.unknown_operations = 'refuse'"
-check 'a database refuses unknown operations' 'operation is not defined' "$(as_app '' "$unknown")"
-check 'an application that only makes a mistake is refused' 'operation is not defined' \
+check 'a database refuses unknown operations' 'operation ".*" is not defined' "$(as_app '' "$unknown")"
+check 'an application that only makes a mistake is refused' 'operation ".*" is not defined' \
     "$(as_app '-c idempotency.wait_timeout=0' "$unknown")"
 check 'a role cannot set it for itself' 'permission denied' \
     "$(as_app '' "ALTER ROLE idempotency_test_app SET idempotency.unknown_operations = 'allow'; $unknown")"
@@ -82,7 +82,7 @@ fi
 export PGDATABASE=start_up
 check 'preloaded, a start-up option is refused' 'permission denied to set parameter' \
     "$(as_app '-c idempotency.unknown_operations=allow' "$unknown")"
-check 'and the database refuses unknown operations' 'operation is not defined' "$(as_app '' "$unknown")"
+check 'and the database refuses unknown operations' 'operation ".*" is not defined' "$(as_app '' "$unknown")"
 check 'the setting shows before the first call' 'refuse' "$(as_app '' 'SHOW idempotency.unknown_operations')"
 check 'a debit works' '"balance": 999' "$(as_app '' "SELECT bank.debit_once(1, 'k', 1)")"
 echo ok

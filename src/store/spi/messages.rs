@@ -97,8 +97,9 @@ impl<'a> Store<'a> {
             Ok(())
         } else {
             Err(Error::WrongState {
-                detail: "The mark of a message whose effect has failed could not be taken back.",
-                hint: "Look for a trigger, a rule or a row security policy that suppresses the deletion.",
+                detail: "Could not delete the failed message's record.",
+                hint:
+                    "Check for a trigger, rule or row security policy that suppresses the deletion.",
             })
         }
     }
