@@ -1,5 +1,7 @@
 //! Allocates in Postgres memory contexts.
 
+pub mod allocator;
+
 use crate::pg::{unguarded, values};
 use crate::value::{Array, ColumnType, Json, Text, Value, VARLENA_HEADER};
 use core::marker::PhantomData;

@@ -1,0 +1,194 @@
+//! Keeps a failed Rust allocation from aborting the process, which would restart the whole server.
+//!
+//! 1. Collections whose size depends on input grow through [`reserve`], which raises SQLSTATE 53200.
+//! 2. Other allocations are small. If one fails, a spare block is freed to make room for it, and the next call raises
+//!    53200 unless the block can be allocated again.
+//! 3. If that is not enough, as when pgrx copies a huge error message, only this session ends, with FATAL 53200. An
+//!    allocator must not unwind, so it cannot raise an ERROR.
+
+use core::alloc::{GlobalAlloc, Layout};
+use core::cell::Cell;
+use core::ffi::{c_char, c_int, c_void};
+use core::ptr::{null, null_mut};
+use pgrx::{pg_sys, PgLogLevel, PgSqlErrorCode};
+use std::alloc::System;
+use std::collections::TryReserveError;
+
+/// The spare block is never written, so it takes address space but no physical memory. Twice the 1 MiB that glibc maps
+/// when it cannot extend the heap.
+const SPARE: Layout = Layout::new::<[u8; 2 << 20]>();
+
+const OUT_OF_MEMORY: c_int = PgSqlErrorCode::ERRCODE_OUT_OF_MEMORY as c_int;
+
+thread_local! {
+    static SPARE_BLOCK: Cell<*mut u8> = const { Cell::new(null_mut()) };
+    static CALLER_HANDLES_FAILURE: Cell<bool> = const { Cell::new(false) };
+    /// Set at run time, because unit tests and `pgrx_embed` link this allocator without the server.
+    static END_SESSION: Cell<Option<fn()>> = const { Cell::new(None) };
+    static IS_ENDING_SESSION: Cell<bool> = const { Cell::new(false) };
+}
+
+// Declared without pgrx's guard, which allocates.
+unsafe extern "C-unwind" {
+    fn errstart(level: c_int, domain: *const c_char) -> bool;
+    fn errcode(sqlstate: c_int) -> c_int;
+    fn errmsg(format: *const c_char, ...) -> c_int;
+    fn errfinish(file: *const c_char, line: c_int, function: *const c_char);
+    fn geterrcode() -> c_int;
+}
+
+/// Runs a `try_reserve`, as in `reserve(|| map.try_reserve(1))`. Raises 53200 if it fails.
+pub fn reserve(try_reserve: impl FnOnce() -> Result<(), TryReserveError>) {
+    CALLER_HANDLES_FAILURE.set(true);
+    let reserved = try_reserve();
+    CALLER_HANDLES_FAILURE.set(false);
+    if reserved.is_err() {
+        raise_out_of_memory();
+    }
+}
+
+/// `Vec::with_capacity` that raises 53200 on failure.
+pub fn with_capacity<T>(capacity: usize) -> Vec<T> {
+    let mut vector = Vec::new();
+    reserve(|| vector.try_reserve_exact(capacity));
+    vector
+}
+
+/// `Vec::push` that raises 53200 on failure.
+pub fn push<T>(vector: &mut Vec<T>, element: T) {
+    if vector.len() == vector.capacity() {
+        reserve(|| vector.try_reserve(1));
+    }
+    vector.push(element);
+}
+
+/// `Iterator::collect` that raises 53200 on failure.
+pub fn collect<T>(elements: impl IntoIterator<Item = T>) -> Vec<T> {
+    let elements = elements.into_iter();
+    let mut vector = with_capacity(elements.size_hint().0);
+    elements.for_each(|element| push(&mut vector, element));
+    vector
+}
+
+/// Runs the body of an SQL function with the spare block allocated. Raises 53200 if it cannot be allocated.
+///
+/// The block is also freed when the server raises 53200. pgrx copies every error that passes through it, and if that
+/// copy fails, it tries again until the error stack overflows, which is a PANIC.
+pub fn with_spare_block<T>(body: impl FnOnce() -> T) -> T {
+    struct RestoreCallbacks(*mut pg_sys::ErrorContextCallback);
+    impl Drop for RestoreCallbacks {
+        fn drop(&mut self) {
+            // SAFETY: the saved callback belongs to a caller, whose frame is still active.
+            unsafe { pg_sys::error_context_stack = self.0 };
+        }
+    }
+    unsafe extern "C-unwind" fn on_report(_argument: *mut c_void) {
+        // SAFETY: context callbacks run while a report is on the error stack.
+        if unsafe { geterrcode() } == OUT_OF_MEMORY {
+            free_spare_block();
+        }
+    }
+
+    if SPARE_BLOCK.get().is_null() {
+        END_SESSION.set(Some(end_session));
+        // SAFETY: the size is not zero.
+        SPARE_BLOCK.set(unsafe { System.alloc(SPARE) });
+        if SPARE_BLOCK.get().is_null() {
+            raise_out_of_memory();
+        }
+    }
+    let mut callback = pg_sys::ErrorContextCallback {
+        // SAFETY: reads a variable of this backend.
+        previous: unsafe { pg_sys::error_context_stack },
+        callback: Some(on_report),
+        arg: null_mut(),
+    };
+    let _restore = RestoreCallbacks(callback.previous);
+    // SAFETY: `_restore` unlinks the callback before it goes out of scope, also during unwinding.
+    unsafe { pg_sys::error_context_stack = &raw mut callback };
+    body()
+}
+
+/// Whether the session is ending from inside a failed allocation. Transaction callbacks must then do nothing, because
+/// the interrupted code may be modifying their state.
+pub fn is_ending_session() -> bool {
+    IS_ENDING_SESSION.get()
+}
+
+fn free_spare_block() {
+    let block = SPARE_BLOCK.replace(null_mut());
+    if !block.is_null() {
+        // SAFETY: allocated with this layout by `with_spare_block`, and no other pointer to it exists.
+        unsafe { System.dealloc(block, SPARE) };
+    }
+}
+
+#[cold]
+#[allow(clippy::panic)]
+fn raise_out_of_memory() -> ! {
+    free_spare_block();
+    // pgrx raises this payload as an ERROR. Unlike `errors::raise`, it needs no palloc and links in unit tests.
+    std::panic::panic_any(pg_sys::panic::ErrorReport::new(
+        PgSqlErrorCode::ERRCODE_OUT_OF_MEMORY,
+        "out of memory",
+        "reserve",
+    ))
+}
+
+fn end_session() {
+    IS_ENDING_SESSION.set(true);
+    // SAFETY: this is what ereport(FATAL) expands to. It exits the process without unwinding or jumping.
+    unsafe {
+        if errstart(PgLogLevel::FATAL as c_int, null()) {
+            errcode(OUT_OF_MEMORY);
+            errmsg(c"out of memory".as_ptr());
+            errfinish(c"allocator.rs".as_ptr(), 0, c"end_session".as_ptr());
+        }
+    }
+}
+
+#[inline]
+fn with_recovery(allocate: impl Fn() -> *mut u8) -> *mut u8 {
+    let block = allocate();
+    if block.is_null() {
+        recover(&allocate)
+    } else {
+        block
+    }
+}
+
+#[cold]
+fn recover(allocate: &dyn Fn() -> *mut u8) -> *mut u8 {
+    if CALLER_HANDLES_FAILURE.get() {
+        return null_mut();
+    }
+    free_spare_block();
+    let block = allocate();
+    if let (true, Some(end_session)) = (block.is_null(), END_SESSION.get()) {
+        end_session();
+    }
+    block
+}
+
+struct Allocator;
+
+#[global_allocator]
+static ALLOCATOR: Allocator = Allocator;
+
+// SAFETY: every block comes from `System` and returns to it, and no method unwinds.
+unsafe impl GlobalAlloc for Allocator {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        // SAFETY: `System` has the same requirements as this method.
+        with_recovery(|| unsafe { System.alloc(layout) })
+    }
+
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        // SAFETY: as above. A failed reallocation leaves the block valid, so it can be retried.
+        with_recovery(|| unsafe { System.realloc(block, layout, size) })
+    }
+
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        // SAFETY: as above.
+        unsafe { System.dealloc(block, layout) }
+    }
+}
