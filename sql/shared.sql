@@ -28,7 +28,8 @@ BEGIN
                'idempotency_record', 'idempotency_attempt_history', 'idempotency_provider_secret', 'idempotency_late_transaction',
                'idempotency_purge_state', 'idempotency_grant', 'idempotency_outcome', 'idempotency_attempt', 'idempotency_acceptance',
                'idempotency_consumption', 'idempotency_operations', 'idempotency_purge_progress', 'idempotency_keys', 'idempotency_estimate',
-               'idempotency_attention', 'idempotency_metrics', 'idempotency_purge_summary', 'idempotency_unfinished_attempt']);
+               'idempotency_attention', 'idempotency_metrics', 'idempotency_purge_summary', 'idempotency_unfinished_attempt',
+               'idempotency_grant_change']);
     IF taken IS NOT NULL THEN
         RAISE duplicate_table USING MESSAGE = format('relation "%s" already exists', taken),
             HINT = 'Install into a dedicated schema: CREATE SCHEMA idempotency; CREATE EXTENSION idempotency SCHEMA idempotency;';

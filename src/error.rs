@@ -81,6 +81,8 @@ pub enum Error {
         table: &'static str,
         kind: &'static str,
     },
+    /// A call on a Citus worker needs a table that is not distributed.
+    NotDistributed { table: &'static str },
     /// The type of a column of the extension's tables was changed.
     ColumnType,
     /// The record was written by a later version, in a format that this one cannot read.
@@ -210,6 +212,10 @@ impl Error {
                 )
                 .hint("Restore the table that the extension was installed with.")
             },
+            Error::NotDistributed { table } => ErrorReport::new("55000", format!("table \"{table}\" is not distributed"))
+                .reason("idempotency_wrong_state")
+                .more_detail("This Citus worker has a separate copy of the table, so a retry could run twice.")
+                .hint("Run CALL distribute_idempotency() on the coordinator, or send the call to the coordinator."),
             Error::ColumnType => ErrorReport::new("42804", "column type was changed in a table of extension \"idempotency\"")
                 .hint("Restore the column's original type. Store custom data in a separate table."),
             Error::NewerRecord => ErrorReport::new("0A000", "idempotency record was written by a later version of extension \"idempotency\"")

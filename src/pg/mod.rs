@@ -3,6 +3,7 @@
 pub mod arrays;
 pub mod call;
 pub mod catalog;
+pub mod citus;
 pub mod commands;
 pub mod composite;
 pub mod deferred;
@@ -13,6 +14,7 @@ pub mod effects;
 mod error_report;
 pub mod errors;
 pub mod extension;
+pub mod forward;
 pub mod function;
 #[cfg(any(test, feature = "pg_test"))]
 mod hooks_tests;

@@ -6,7 +6,7 @@ pub use first::check_first;
 
 use crate::pg::errors::{self, ErrorReport};
 use crate::pg::memory::Memory;
-use crate::pg::{setting, unguarded, versions};
+use crate::pg::{citus, setting, unguarded, versions};
 use core::cell::Cell;
 use core::ffi::{c_void, CStr};
 use core::ptr::null_mut;
@@ -58,6 +58,7 @@ pub fn force_synchronous_commit() {
         pg_sys::ForceSyncCommit();
     }
     IS_COMMIT_FORCED.set(true);
+    citus::force_synchronous_commit();
 }
 
 /// Waits for the synchronous standbys, which ForceSyncCommit does not.

@@ -7,7 +7,7 @@
 //! `wait_timeout_and_triggers` and `wait_timeout_and_the_servers_own`.
 
 use crate::pg::errors::{self, RaisedError};
-use crate::pg::{subtransaction, unguarded, versions};
+use crate::pg::{citus, subtransaction, unguarded, versions};
 use core::cell::{Cell, OnceCell};
 use core::ffi::c_int;
 use core::ptr::{addr_of, null_mut};
@@ -198,6 +198,7 @@ pub fn limited<T, E>(
     f: impl FnOnce() -> Result<T, E>,
     too_long: impl Fn() -> E,
 ) -> Result<T, E> {
+    let f = || citus::limit_remote_waits(limit, f, &too_long);
     let limit = Limit::set(limit);
     errors::translating(f, |raised| limit.has_ended(raised).then(&too_long))
 }

@@ -4,7 +4,7 @@
 use crate::error::{Error, Result};
 use crate::identity::{Identity, Operation};
 use crate::pg::probe::{self, Holder};
-use crate::pg::waiting;
+use crate::pg::{citus, waiting};
 use crate::store::counters::{self, Count};
 use crate::store::{layout, Deadline, Store};
 use std::time::Duration;
@@ -23,12 +23,14 @@ impl<'a> Store<'a> {
         let layout = layout::of(identity.table());
         let relation = self.installation.record_table(layout.table)?;
         let (key, since) = (identity.key(), &layout.created_at);
-        Ok(probe::holder_since(
-            relation.oid,
-            layout.key,
-            key.values(),
-            since,
-        ))
+        let probe = |table| probe::holder_since(table, layout.key, key.values(), since);
+        if citus::is_installed() {
+            let mut shards = citus::local_shards(relation.oid).into_iter().map(probe);
+            if let Some(held) = shards.find(|(holder, _)| holder.transaction().is_some()) {
+                return Ok(held);
+            }
+        }
+        Ok(probe(relation.oid))
     }
 
     /// Who holds a key once no other transaction does; nothing where that does not come
