@@ -300,7 +300,7 @@ pub fn scope_of_account(account_id: i64) -> Vec<u8> {
     account_id.to_string().into_bytes()
 }
 
-/// The message of a request key of `consume:v1`: a UUID with dashes, as Postgres prints it.
+/// The message of a request key of `consume:v1`: a UUID with dashes, as PostgreSQL prints it.
 pub fn message_of_key(request_key: Text<'_>) -> Result<[u8; 16]> {
     parse_uuid(request_key.bytes()).ok_or_else(|| {
         Error::argument(
@@ -322,7 +322,7 @@ fn parse_uuid(text: &[u8]) -> Option<[u8; 16]> {
     canonical.eq_ignore_ascii_case(text).then_some(uuid)
 }
 
-/// Refuses a scope that is NULL, blank or too long. `what` is the argument's name.
+/// Rejects a scope that is NULL, blank or too long. `what` is the argument's name.
 pub fn scope<'a>(what: &str, text: Option<Text<'a>>) -> Result<Text<'a>> {
     let text = name(what, text)?;
     if text.bytes().iter().all(u8::is_ascii_whitespace) {
@@ -334,7 +334,7 @@ pub fn scope<'a>(what: &str, text: Option<Text<'a>>) -> Result<Text<'a>> {
     Ok(text)
 }
 
-/// Refuses a request key that is NULL, empty or longer than `max_bytes`.
+/// Rejects a request key that is NULL, empty or longer than `max_bytes`.
 pub fn request_key(text: Option<Text<'_>>, max_bytes: usize) -> Result<Text<'_>> {
     let text = required("request_key", text)?;
     if text.bytes().is_empty() {
@@ -343,7 +343,7 @@ pub fn request_key(text: Option<Text<'_>>, max_bytes: usize) -> Result<Text<'_>>
     within("request_key", text, max_bytes)
 }
 
-/// Refuses a name that is NULL, empty or too long. `what` is the argument's name.
+/// Rejects a name that is NULL, empty or too long. `what` is the argument's name.
 pub fn name<'a>(what: &str, text: Option<Text<'a>>) -> Result<Text<'a>> {
     let text = required(what, text)?;
     if text.bytes().is_empty() {
@@ -359,7 +359,7 @@ fn empty(what: &str) -> Error {
     )
 }
 
-/// Refuses an argument that is NULL. `what` is its name.
+/// Rejects an argument that is NULL. `what` is its name.
 pub fn required<T>(what: &str, value: Option<T>) -> Result<T> {
     value.ok_or_else(|| {
         Error::argument(
@@ -369,7 +369,7 @@ pub fn required<T>(what: &str, value: Option<T>) -> Result<T> {
     })
 }
 
-/// Refuses a text that is longer than `max_bytes`. `what` is the argument's name.
+/// Rejects a text that is longer than `max_bytes`. `what` is the argument's name.
 pub fn within<'a>(what: &str, text: Text<'a>, max_bytes: usize) -> Result<Text<'a>> {
     let length = text.bytes().len();
     if length > max_bytes {

@@ -1,8 +1,7 @@
-//! `idempotency`: a retried database call runs once and is answered with the first reply.
+//! `idempotency`: a retried database call runs once and returns the first response.
 //!
-//! A call enters by a function of its subject (`account`, `request`, `message`, `attempt`, `maintenance`), goes
-//! through the kernel that they share (`once`) to the store and returns the same way: see
-//! `docs/architecture.md`. What is unsafe is in `pg` and `store`.
+//! A call enters through its subject (`account`, `request`, `message`, `attempt`, `maintenance`) and passes through
+//! `once` to `store`. Unsafe code is confined to `pg` and `store::heap`. See `docs/architecture.md`.
 
 #![deny(unsafe_code)]
 // A test fails by a panic.
@@ -41,7 +40,7 @@ use core::cell::Cell;
 
 pgrx::pg_module_magic!();
 
-/// What is done when a backend loads the library, one after the other.
+/// The initialization steps, in order.
 const STEPS: [fn(); 7] = [
     settings::define,
     pg::shared::reserve,
@@ -66,8 +65,8 @@ const STEPS: [fn(); 7] = [
     pg::transaction::watch_subtransactions,
 ];
 
-/// Called when the library is loaded. Where a step raises an error, the server calls this again for the next call of a
-/// function: the steps before it stand.
+/// Called when the library is loaded. If a step raises an error, the server calls this again on the next use, and
+/// initialization resumes at that step.
 #[allow(non_snake_case)]
 #[pgrx::pg_guard]
 pub extern "C-unwind" fn _PG_init() {

@@ -16,7 +16,7 @@ fn positive(amount: Option<i64>) -> Result<i64> {
         .ok_or(Error::KeyAndAmount)
 }
 
-/// Moves an amount and answers the new balance, or says why that was not possible.
+/// Moves an amount and returns the new balance, or says why that was not possible.
 fn move_balance(
     store: &Store<'_>,
     table: RecordTable,

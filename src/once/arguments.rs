@@ -38,7 +38,7 @@ pub fn request<'a>(
     request_by(call, Access::Use, scope, operation, request_key)
 }
 
-/// The same by a caller who has another access to the scope.
+/// Like [`request`], for another access level.
 pub fn request_by<'a>(
     call: &FunctionCall<'a>,
     access: Access,
@@ -49,7 +49,7 @@ pub fn request_by<'a>(
     let scope = identity::name("scope", scope)?;
     let operation = Operation::parse(operation)?;
     if operation != Operation::Consume {
-        // A message may stand under a blank one since 0.1.0, and is still found.
+        // Version 0.1.0 stored messages under blank subscribers, and those must still be found.
         identity::scope("scope", Some(scope))?;
     }
     let table = match operation {
@@ -85,7 +85,7 @@ pub fn request_by<'a>(
 }
 
 impl<'a> CheckedRequest<'a> {
-    /// Refuses the operations that only their own functions may perform.
+    /// Rejects the operations that only their own functions may perform.
     pub fn refuse_built_in(&self) -> Result<()> {
         if self.operation.is_built_in() {
             return Err(Error::argument(
@@ -125,8 +125,8 @@ impl<'a> CheckedRequest<'a> {
         }
     }
 
-    /// The identity in the form of `idempotency_record`, whatever the operation is: for what can
-    /// only be a reservation of this transaction's.
+    /// The identity as a key of `idempotency_record`, for any operation. Used to look up this transaction's
+    /// reservations.
     pub fn as_reserved(&self) -> Result<Identity<'a>> {
         Ok(Identity::Request {
             scope: self.scope,
@@ -150,7 +150,7 @@ impl<'a> CheckedRequest<'a> {
         }
     }
 
-    /// Refuses a key that is longer than the contract allows, where it has no record.
+    /// Rejects a key that is longer than the contract allows, where it has no record.
     pub fn admit_key(&self) -> Result<()> {
         match self.request_key {
             Some(key) => identity::request_key(Some(key), self.contract.max_key_bytes).map(drop),
@@ -158,25 +158,25 @@ impl<'a> CheckedRequest<'a> {
         }
     }
 
-    /// Refuses what the contract does not allow to a call without a key.
+    /// Rejects what the contract does not allow to a call without a key.
     pub fn admit_without_key(&self, request: Json<'a>) -> Result<()> {
         first_call::is_known(&self.contract, self.operation)?;
         body::admit("request", request, self.contract.max_request_bytes)
     }
 }
 
-/// Refuses a message that is larger than the contract of accepted messages allows. `what` is the
+/// Rejects a message that is larger than the contract of accepted messages allows. `what` is the
 /// argument's name.
 pub fn accepted(contract: &Contract, what: impl Display, message: Json<'_>) -> Result<()> {
     body::admit(what, message, contract.max_request_bytes)
 }
 
-/// Refuses a response that is larger than its contract allows.
+/// Rejects a response that is larger than its contract allows.
 pub fn response(contract: &Contract, response: Json<'_>) -> Result<()> {
     body::admit("response", response, contract.max_response_bytes)
 }
 
-/// Refuses a status under which, by its contract, nothing is final.
+/// Rejects a status under which, by its contract, nothing is final.
 pub fn final_status(contract: &Contract, http_status: i32, hint: &'static str) -> Result<()> {
     if contract.is_transient(http_status) {
         return Err(Error::Transient { http_status, hint });
@@ -204,7 +204,7 @@ pub fn deadline_for(contract: &Contract, wait_timeout: Option<i128>) -> Result<D
     }
 }
 
-/// Refuses a status that HTTP does not have.
+/// Rejects a status that HTTP does not have.
 pub fn http_status(status: Option<i32>) -> Result<i32> {
     let status = identity::required("http_status", status)?;
     if (100..=599).contains(&status) {

@@ -1,12 +1,11 @@
-//! What is counted of a call: the verdict on what stands at its key, and what it has performed. Every rule
-//! comes here for both. That a call has to wait is counted by the store, which knows it.
+//! Maps call results to the counters of `idempotency_metrics`. The store counts most waits.
 
 use crate::error::Error;
 use crate::identity::{Identity, Operation};
 use crate::record::{Record, RecordState, ReplayVerdict};
 use crate::store::counters::{self, Count};
 
-/// Counts a verdict that is the call's last word.
+/// Counts the final verdict of a retry.
 pub fn judged<'a>(
     identity: Identity<'a>,
     record: &Record<'a>,
@@ -61,12 +60,12 @@ pub fn waited(operation: Operation<'_>) {
     count(operation, Count::Waited);
 }
 
-/// Counts a call that is told to come again.
+/// Counts a call that must be retried later.
 pub fn in_progress(operation: Operation<'_>) {
     count(operation, Count::InProgress);
 }
 
-/// Counts a call on an attempt that would have to wait longer than it may, and answers its error.
+/// Counts a call on an attempt that would have to wait longer than it may, and returns its error.
 pub fn too_long(operation: Operation<'_>) -> Error {
     in_progress(operation);
     Error::InProgress

@@ -1,4 +1,4 @@
-//! What only a first call is asked: a retry is answered whatever its contract says by then.
+//! Checks that apply only to a first call. A retry is replayed even if the contract has become stricter.
 
 use crate::contract::Contract;
 use crate::error::{Error, Result};
@@ -6,8 +6,7 @@ use crate::identity::{self, Identity, Operation};
 use crate::record::IncomingRequest;
 use crate::{body, settings};
 
-/// Refuses what is not allowed to a first call: by its contract, or to a credit, of whose message no
-/// contract says anything.
+/// Rejects a first call that violates its contract, or the fixed limits of `consume_once`.
 pub fn first_call(
     contract: Option<&Contract>,
     identity: Identity<'_>,
@@ -48,7 +47,7 @@ pub fn first_call(
     }
 }
 
-/// Refuses an operation that nobody has defined, where only defined ones may be used.
+/// Rejects an operation that nobody has defined, where only defined ones may be used.
 pub fn is_known(contract: &Contract, operation: Operation<'_>) -> Result<()> {
     if !contract.defined && !operation.is_built_in() && settings::refuses_unknown_operations() {
         return Err(Error::argument(

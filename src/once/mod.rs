@@ -1,4 +1,4 @@
-//! What the subjects share: who may call, the arguments of a keyed call, reserving a key and performing an effect.
+//! The steps that all subjects share: checking grants and arguments, reserving a key, running an effect and replaying.
 
 pub mod arguments;
 pub mod count;

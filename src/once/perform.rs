@@ -1,7 +1,7 @@
-//! Reserves a key and performs an effect once for a key, in the caller's own transaction.
+//! Reserves a key and runs its effect once, in the caller's transaction.
 //!
-//! The primary key arbitrates. A look-up comes first only as the replay's fast path; whoever wins
-//! the insert performs the effect, and whoever loses it looks again, in a separate read with a new snapshot.
+//! The primary key arbitrates; the initial lookup is only a fast path for replays. The call whose insert succeeds runs
+//! the effect. Any other call reads the record again with a new snapshot.
 
 use crate::contract::Contract;
 use crate::error::{Error, Result};
@@ -15,7 +15,7 @@ use crate::record::{replay, IncomingRequest, Outcome, Record, RecordResult, Repl
 use crate::store::{Deadline, NewRecord, Store};
 use std::rc::Rc;
 
-/// One call under an idempotency key: who asks for what, and how long it would wait.
+/// A call with an idempotency key.
 pub struct KeyedCall<'a> {
     pub identity: Identity<'a>,
     pub incoming: IncomingRequest<'a>,
@@ -67,8 +67,8 @@ impl<'a> KeyedCall<'a> {
         Ok(verdict)
     }
 
-    /// Refuses an account that row security hides: before all else, so that nobody learns from a
-    /// replay, a mismatch or a wait what it hides.
+    /// Rejects an account that row security hides. This comes first, so that no replay, mismatch or wait reveals the
+    /// account.
     fn require_visible_account(&self, store: &Store<'a>) -> Result<()> {
         match self.account_id {
             Some(account_id) if !visibility::is_visible(store, account_id)? => Err(
@@ -81,22 +81,21 @@ impl<'a> KeyedCall<'a> {
 
 /// What a first call does.
 pub trait Effect<'a> {
-    /// What it tells the caller besides what is stored.
+    /// The value returned to the caller, in addition to the stored result.
     type Answer;
 
-    /// The result, where it can be told without waiting: it is then stored with the key, before the effect is
-    /// performed, so that one version of the record is written instead of two. [`once`] compares it with what
-    /// the effect really answers, and corrects the record where they differ.
+    /// The expected result, if it is known without waiting. It is inserted with the key, which saves a row version.
+    /// [`once`] corrects the record if the actual result differs.
     fn predict(&self, store: &Store<'a>) -> Result<Option<RecordResult<'a>>>;
 
-    /// Does it, and answers what is to be stored. Nothing is, and the key becomes free again, where it has
-    /// undone what it did.
+    /// Runs the effect and returns the result to store. `None` means that the effect rolled itself back, which frees
+    /// the key.
     fn perform(&self, store: &Store<'a>) -> Result<(Option<RecordResult<'a>>, Self::Answer)>;
 }
 
 /// What a call ended with.
 pub enum OnceResult<'a, T> {
-    /// This call performed the effect. Without a record nothing has come of it.
+    /// This call ran the effect. `created_at` is `None` if it was rolled back.
     Performed { answer: T, created_at: Option<i64> },
     /// An earlier call did: its stored outcome.
     Replayed(Outcome<'a>),
@@ -142,8 +141,7 @@ pub fn once<'a, E: Effect<'a>>(
     }
 }
 
-/// How often a call may lose the key to one that then takes it away again. Each loss has waited
-/// for another transaction, so that this many mean that something else is wrong.
+/// How often a call may lose the insert and then find no record, before it fails with 40001.
 pub const ROUNDS: usize = 100;
 
 /// The result of [`reserve`].
@@ -157,7 +155,7 @@ pub enum Reservation<'a> {
     Found(Record<'a>),
 }
 
-/// Reserves the key, or answers its record. `predict` is what is stored if the key is won, where
+/// Reserves the key, or returns its record. `predict` is what is stored if the key is won, where
 /// that can be told before the effect; else the record is pending. `moved_account` is the account whose
 /// balance this call moves if it wins.
 pub fn reserve<'a>(
@@ -176,7 +174,7 @@ pub fn reserve<'a>(
         if let Some(record) = store.find(call.identity)? {
             return Ok(Reservation::Found(record));
         }
-        // Before any wait: what may not write need not find out who holds the key.
+        // A read-only transaction fails before waiting for the holder.
         store.prevent_if_read_only();
         if call.deadline.is_bounded() && !store.wait_for_holder(call.identity, call.deadline)? {
             return Err(Error::InProgress);

@@ -1,7 +1,7 @@
-//! What the catalog says of a table: read from the server's own caches, for a query would take longer to be
-//! planned than a session with one call lives.
+//! Describes a table's definition from the relation and system caches. Planning a catalog query would dominate a
+//! session that makes a single call.
 //!
-//! Fields are compared. Only expressions are printed, in words that depend on settings, which the caller sets.
+//! Expressions are deparsed, and their text depends on settings that the caller must fix.
 
 use crate::pg::syscache::{attribute, cells, name, with_row};
 use crate::pg::{function, roles};
@@ -9,7 +9,7 @@ use core::ffi::CStr;
 use pgrx::pg_sys::{self, Datum, ListCell, Oid, SysCacheIdentifier};
 use std::collections::HashMap;
 
-/// A table that is open while it is looked at.
+/// An open table whose definition is being inspected.
 pub struct CatalogTable(pg_sys::Relation);
 
 /// A column, an index, a constraint or a trigger of a table.
@@ -17,7 +17,7 @@ pub struct CatalogTable(pg_sys::Relation);
 pub struct Part {
     pub kind: &'static str,
     pub name: String,
-    /// What else there is to say of it.
+    /// The rest of its definition, as text for comparison.
     pub facts: String,
 }
 
@@ -32,7 +32,7 @@ impl Part {
 }
 
 impl Drop for CatalogTable {
-    // An error that unwinds leaves it to the end of the (sub)transaction.
+    // During unwinding, the abort of the (sub)transaction closes the relation.
     fn drop(&mut self) {
         if !std::thread::panicking() {
             // SAFETY: opened by `open`, and closed once. The lock stays.
@@ -42,11 +42,11 @@ impl Drop for CatalogTable {
 }
 
 impl CatalogTable {
-    /// Opens a table that is locked already; nothing where it was dropped before that.
+    /// Opens a table that the caller has locked. `None` if it was dropped before that.
     pub fn open(oid: Oid) -> Option<Self> {
-        // SAFETY: answers an open relation or null. It is closed where the table is dropped.
+        // SAFETY: returns an open relation or null; `Drop` closes it.
         let relation = unsafe { pg_sys::try_relation_open(oid, pg_sys::NoLock as i32) };
-        // Not `then_some`, which would make one of null, and drop it.
+        // `then_some` would construct and drop a table with a null pointer.
         (!relation.is_null()).then(|| CatalogTable(relation))
     }
 
@@ -60,7 +60,7 @@ impl CatalogTable {
         unsafe { *(*self.0).rd_rel }
     }
 
-    /// What may come between a statement and its rows, if anything, for a person.
+    /// The table-level reasons why direct access would differ from SQL, worded for an operator.
     pub fn obstacles(&self) -> Vec<String> {
         let form = self.form();
         let needed = [pg_sys::ACL_SELECT, pg_sys::ACL_INSERT, pg_sys::ACL_UPDATE];
@@ -78,7 +78,7 @@ impl CatalogTable {
                 "row security is enabled on it",
             ),
             (form.relispartition, "it is a partition"),
-            // The server forgets a child that was dropped at the next ANALYZE.
+            // After the last child is dropped, this flag stays set until the next ANALYZE.
             (form.relhassubclass, "other tables inherit from it"),
             (has_rules, "it has a rule"),
             (
@@ -102,8 +102,8 @@ impl CatalogTable {
         unsafe { pg_sys::get_attnum(self.oid(), column.as_ptr()) }
     }
 
-    /// All there is of it, but what another part tells (a key its index, NOT NULL its column) and the triggers of
-    /// other tables' foreign keys to it and of its own one of this name.
+    /// The table's columns, indexes, constraints and triggers. Key constraints appear as their indexes and NOT NULL as
+    /// part of the column. The triggers of incoming foreign keys and of `own_key` are omitted.
     pub fn parts(&self, own_key: &str) -> Vec<Part> {
         let (defaults, checks) = self.expressions();
         let columns = (1..=self.form().relnatts)
@@ -118,9 +118,8 @@ impl CatalogTable {
 
     /// The defaults of columns, by number, and the checks.
     fn expressions(&self) -> (HashMap<i16, String>, Vec<Part>) {
-        // SAFETY: an open relation has a descriptor, whose constraints are missing or complete. They
-        // are copied before anything is looked up, for a look-up may make the server build the
-        // description of the relation anew.
+        // SAFETY: an open relation has a descriptor, whose `constr` is null or complete. It is copied before any
+        // catalog lookup, which could rebuild the relation cache entry.
         unsafe {
             let constraints = (*(*self.0).rd_att).constr;
             if constraints.is_null() {
@@ -149,14 +148,14 @@ impl CatalogTable {
         }
     }
 
-    /// An expression over its columns. The server prints none of an object that the transaction's snapshot does
-    /// not show, though the object is there: then it is as good as altered.
+    /// Deparses an expression. If the snapshot cannot see an object in it, a placeholder is returned and the table
+    /// counts as altered.
     ///
     /// # Safety
-    /// The text of an expression's tree.
+    /// `tree` is a `pg_node_tree` datum.
     unsafe fn printed(&self, tree: Datum) -> String {
         let arguments = [tree, Datum::from(self.oid())];
-        // SAFETY: the caller's promise; the function answers text.
+        // SAFETY: guaranteed by the caller; the function returns text.
         unsafe {
             match function::call(pg_sys::F_PG_GET_EXPR_PG_NODE_TREE_OID, &arguments) {
                 Some(text) => name(pg_sys::text_to_cstring(text.cast_mut_ptr())),
@@ -165,7 +164,7 @@ impl CatalogTable {
         }
     }
 
-    /// The names of columns, by their numbers; nothing for an expression's.
+    /// The names of the numbered columns; an index expression has an empty name.
     fn names(&self, numbers: &[i16]) -> String {
         // SAFETY: reads the system caches; a column that is missing has no name.
         let name = |number: &i16| unsafe { name(pg_sys::get_attname(self.oid(), *number, true)) };
@@ -174,9 +173,8 @@ impl CatalogTable {
 
     fn indexes(&self) -> Vec<Part> {
         let cache = SysCacheIdentifier::INDEXRELID;
-        // SAFETY: a list of OIDs of our own, each of an index that stays while the table is locked. A row of
-        // the cache is held while it is read; its fixed part is a Form_pg_index, which ends with the numbers
-        // of as many columns as it says.
+        // SAFETY: the OID list is a copy. Each cache row is pinned while it is read, and is a Form_pg_index whose
+        // `indkey` has `indnatts` elements.
         unsafe {
             let index = |cell: ListCell| {
                 let index = cell.oid_value;
@@ -207,8 +205,8 @@ impl CatalogTable {
     }
 
     fn foreign_keys(&self) -> Vec<Part> {
-        // SAFETY: a list of the relation's own, copied before anything is looked up, as above. The columns of
-        // pg_constraint are found by their names, and of one byte each.
+        // SAFETY: the list belongs to the relation cache, so it is copied before any catalog lookup. The pg_constraint
+        // columns that are read are one byte each.
         unsafe {
             let keys: Vec<pg_sys::ForeignKeyCacheInfo> = cells(pg_sys::RelationGetFKeyList(self.0))
                 .map(|cell| *cell.ptr_value.cast())
@@ -242,7 +240,7 @@ impl CatalogTable {
 
     fn triggers(&self, own_key: &str) -> Vec<Part> {
         let mut triggers = Vec::new();
-        // SAFETY: an open relation has a description of its triggers, or none; it is copied, as above.
+        // SAFETY: `trigdesc` is null or valid, and is copied before any catalog lookup.
         unsafe {
             let description = pg_sys::CopyTriggerDesc((*self.0).trigdesc);
             if description.is_null() {
@@ -276,10 +274,10 @@ impl CatalogTable {
     }
 }
 
-// pgrx does not name it; the number is part of the server's interface and the same in every version.
+// The OID of pg_constraint, which pgrx does not bind. It is the same in every version.
 const PG_CONSTRAINT: u32 = 2606;
 
-/// The words of what is so.
+/// The labels whose condition is true.
 fn true_labels<const N: usize>(facts: [(bool, &str); N]) -> impl Iterator<Item = String> + '_ {
     let words = facts.into_iter().filter(|(is_so, _)| *is_so);
     words.map(|(_, word)| word.to_owned())
@@ -289,7 +287,7 @@ fn access_method(method: Oid) -> String {
     if method == Oid::INVALID {
         return String::new();
     }
-    // SAFETY: answers a copy, or null where there is no such method.
+    // SAFETY: returns a copy, or null where there is no such method.
     unsafe { name(pg_sys::get_am_name(method)) }
 }
 

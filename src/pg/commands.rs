@@ -1,10 +1,9 @@
-//! Running a caller's own command as an effect, with his rights and his search path.
+//! Runs a caller's SQL command as an effect, with the caller's privileges and search path.
 //!
-//! A session keeps the plans of its commands: to prepare one anew costs more than the effect and its record
-//! together. The server watches the objects that a kept plan names. It does not watch what the same names,
-//! constants and settings would mean now, so that a kept plan could write into another table than the command
-//! says. Such plans are not kept, or are freed in time: `tests/regress/sql/request` shows it in
-//! `commands_that_are_kept` and `names_that_come_to_mean_another`.
+//! Plans are cached per session, because preparing a command costs more than running it and storing its record. The
+//! server invalidates a plan when an object in it changes, but not when its text would now resolve to other objects or
+//! constants. Such plans are not cached, or are evicted. See the regression tests `commands_that_are_kept` and
+//! `names_that_come_to_mean_another`.
 
 use crate::pg::memory::Memory;
 use crate::pg::spi::Connection;
@@ -23,32 +22,32 @@ const MOST_KEPT: usize = 100;
 /// The longest command whose plan is kept, in bytes.
 const LONGEST_KEPT: usize = 16 * 1024;
 
-/// What a command is understood by, besides what the server itself watches for a kept plan.
+/// The inputs to parsing that the server's plan cache does not track.
 #[derive(PartialEq, Eq, Hash)]
 struct PlanKey {
     text: CString,
-    /// Some rights are looked at when a command is prepared.
+    /// Some privileges are checked only at parse time.
     user: Oid,
-    /// The settings by which its text is read and its constants are printed.
+    /// The settings that affect parsing and the output of constants.
     settings: [i32; 5],
 }
 
 #[derive(Default)]
 struct KeptPlans {
     plans: HashMap<PlanKey, pg_sys::SPIPlanPtr>,
-    /// Those that are found no more, to be freed when no command is at work.
+    /// Evicted plans, freed when no command is running.
     retired: Vec<pg_sys::SPIPlanPtr>,
-    /// What names meant when they were prepared.
+    /// The value of [`names`] when the plans were prepared.
     names: (u64, u64),
 }
 
 thread_local! {
     static KEPT: RefCell<KeptPlans> = RefCell::default();
-    /// How many commands are at work, one within the other: meanwhile no plan is freed.
+    /// The nesting depth of running commands. Plans are freed only at depth zero.
     static RUNNING: Cell<usize> = const { Cell::new(0) };
 }
 
-/// Counts a command while it is at work, also where an error ends it.
+/// Counts a running command until dropped.
 struct Running;
 
 impl Running {
@@ -59,14 +58,13 @@ impl Running {
 }
 
 impl Drop for Running {
-    // Calls nothing of Postgres's, so that it may run while an error unwinds.
+    // Does not call PostgreSQL, so it is safe during unwinding.
     fn drop(&mut self) {
         RUNNING.set(RUNNING.get() - 1);
     }
 }
 
-/// The kept plan of a command. Where it has none, the others are retired if they may mean something else by now, or
-/// are too many.
+/// The cached plan of a command. On a miss, all plans are evicted if the cache is stale or full.
 fn kept(key: &PlanKey) -> Option<pg_sys::SPIPlanPtr> {
     let names = names();
     let mut retired = vec![];
@@ -85,7 +83,7 @@ fn kept(key: &PlanKey) -> Option<pg_sys::SPIPlanPtr> {
         plan
     });
     for plan in retired {
-        // SAFETY: a kept plan that is forgotten, and that nobody runs.
+        // SAFETY: the plan has left the cache and is not running.
         unsafe { pg_sys::SPI_freeplan(plan) };
     }
     plan
@@ -101,7 +99,7 @@ pub enum Refused {
 
 type CommandResult<T> = core::result::Result<T, Refused>;
 
-/// Runs a command, in which `$1` is the request. Its last row's first column is the reply.
+/// Runs a command with the request as `$1`. The response is the first column of its last row.
 pub fn command<'a>(
     memory: Memory<'a>,
     command: &[u8],
@@ -127,16 +125,16 @@ pub fn command<'a>(
 }
 
 thread_local! {
-    /// Counts the changes by which a name may have come to mean another object.
+    /// Counts catalog changes that can affect name resolution.
     static NAMES: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Changes whenever a name may mean another object, or a role's memberships may have changed.
+/// Changes whenever name resolution or role memberships may have changed.
 fn names() -> (u64, u64) {
     (NAMES.get(), roles::memberships_epoch())
 }
 
-/// Asks Postgres to tell when a name may mean another object. Called once a backend.
+/// Registers invalidation callbacks for the catalogs that resolve names. Called once per backend.
 pub fn watch() {
     for cache in [
         pg_sys::SysCacheIdentifier::RELNAMENSP,
@@ -152,19 +150,18 @@ pub fn watch() {
     }
 }
 
-// Calls nothing of Postgres's and does not panic, so that it needs no guard.
+// Needs no guard: it neither calls PostgreSQL nor panics.
 unsafe extern "C-unwind" fn names_changed(_argument: Datum, _cache: i32, _hash: u32) {
     NAMES.set(NAMES.get() + 1);
 }
 
-/// Prepares a command, with SPI connected, and keeps its plan where it can be kept.
+/// Prepares a command, and caches its plan if that is safe. SPI must be connected.
 fn prepare(key: PlanKey) -> CommandResult<pg_sys::SPIPlanPtr> {
     let mut types = [pg_sys::JSONBOID];
-    // Taken first: what changes while the text is read makes the plan stale.
+    // Read first, so that an invalidation during parsing makes the plan stale.
     let names = names();
-    // SAFETY: called with SPI connected; text and types outlive the preparation. A prepared plan
-    // has a list of its statements' sources, which may be null. No borrow is held where Postgres
-    // is called, for it may re-enter.
+    // SAFETY: SPI is connected, and the text and types outlive the call. The list of plan sources is checked for null.
+    // No borrow is held across a call into PostgreSQL, which can reenter this module.
     unsafe {
         let plan = pg_sys::SPI_prepare(key.text.as_ptr(), 1, types.as_mut_ptr());
         if plan.is_null() {
@@ -193,17 +190,17 @@ fn prepare(key: PlanKey) -> CommandResult<pg_sys::SPIPlanPtr> {
     }
 }
 
-/// The first element of a list that has one.
+/// The first element of a list.
 ///
 /// # Safety
-/// The list is one of pointers and is not empty.
+/// The list holds pointers and is not empty.
 unsafe fn first(list: *const pg_sys::List) -> *mut core::ffi::c_void {
-    // SAFETY: the caller's promise.
+    // SAFETY: guaranteed by the caller.
     unsafe { (*(*list).elements).ptr_value }
 }
 
-/// The types whose constants are read from a command's text without regard to a setting or to the
-/// clock: not those of dates and times, of which one may say `'now'`.
+/// Types whose input functions depend neither on the clock nor on settings outside [`PlanKey`]. Date and time types are
+/// excluded because of literals such as `'now'`.
 const STABLE_TYPES: [Oid; 20] = [
     pg_sys::BOOLOID,
     pg_sys::BYTEAOID,
@@ -224,18 +221,17 @@ const STABLE_TYPES: [Oid; 20] = [
     pg_sys::JSONOID,
     pg_sys::JSONBOID,
     pg_sys::TEXTARRAYOID,
-    // A sequence's or a table's name, of which the server tells when it is dropped.
+    // The server invalidates the plan when the named relation is dropped.
     pg_sys::REGCLASSOID,
 ];
 
-/// Whether a command would be understood later as it was now. The server itself prepares a kept
-/// plan anew when a table, a function or the search path has changed. It does not when a setting
-/// or the clock has, by which some constants were read.
+/// Whether parsing the command again would give the same constants. The server replans after a change to a table, a
+/// function or the search path, but not to other settings or the clock.
 ///
 /// # Safety
-/// A source of a prepared plan, of whose statement the queries have been made.
+/// `source` belongs to a prepared plan and has been analyzed.
 unsafe fn means_the_same_later(source: *const pg_sys::CachedPlanSource) -> bool {
-    // SAFETY: the caller's promise: a list of queries, each a node.
+    // SAFETY: guaranteed by the caller: a list of queries, each a node.
     unsafe {
         let queries = (*source).query_list;
         if queries.is_null() || (*queries).length < 1 {
@@ -249,14 +245,13 @@ unsafe fn means_the_same_later(source: *const pg_sys::CachedPlanSource) -> bool 
     }
 }
 
-/// Whether a constant in a tree is of a type that is not stable; called for each node by the
-/// server's own walk.
+/// A tree walker that finds constants whose type is not in [`STABLE_TYPES`].
 #[pgrx::pg_guard]
 unsafe extern "C-unwind" fn has_unstable_constant(
     node: *mut pg_sys::Node,
     _context: *mut c_void,
 ) -> bool {
-    // SAFETY: a node, or null; its tag says what it is.
+    // SAFETY: a node, or null; its tag identifies its type.
     unsafe {
         if node.is_null() {
             return false;
@@ -270,7 +265,7 @@ unsafe extern "C-unwind" fn has_unstable_constant(
     }
 }
 
-/// Runs a plan of one jsonb parameter and answers what it replied; nothing is JSON's null.
+/// Runs a plan with one jsonb parameter and returns its response, or JSON null if it has none.
 fn run<'a>(
     memory: Memory<'a>,
     request: Json<'a>,
@@ -279,8 +274,8 @@ fn run<'a>(
     let mut arguments = [Datum::from(request.image().as_ptr())];
     let _connection = Connection::open();
     let plan = plan()?;
-    // SAFETY: the argument outlives the run; what is answered is copied before the connection ends
-    // and frees it. An error of Postgres's leaves the connection to the end of the (sub)transaction.
+    // SAFETY: the argument outlives the execution, and the result is copied before SPI_finish frees it. After an error
+    // the abort closes the connection.
     unsafe {
         let result = pg_sys::SPI_execute_plan(plan, arguments.as_mut_ptr(), null(), false, 0);
         if result < 0 {
@@ -315,15 +310,14 @@ unsafe fn last_value() -> Option<Datum> {
     }
 }
 
-/// What `to_jsonb` makes of a value. It is called by itself and not in a statement, in which there is
-/// no parameter of some types: the parser drops one of type void and refuses a cstring.
+/// Converts a value with `to_jsonb`. The function is called directly because a statement cannot take parameters of type
+/// void or cstring.
 ///
 /// # Safety
 /// The datum is of this type, and not null.
 unsafe fn to_jsonb(type_: Oid, datum: Datum) -> Option<Datum> {
-    // SAFETY: the function asks its caller's expression for the type of its argument, which is that
-    // of the constant there. The snapshot is of now, and popped after the call: an output function
-    // or a cast of the caller's may look into tables.
+    // SAFETY: to_jsonb reads its argument type from `fn_expr`, which holds a constant of that type. A new snapshot is
+    // active during the call because an output function or cast may read tables.
     unsafe {
         let argument = pg_sys::makeConst(type_, -1, Oid::INVALID, -1, Datum::null(), true, false);
         let expression = pg_sys::makeFuncExpr(

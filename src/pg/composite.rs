@@ -1,15 +1,14 @@
-//! A row as a composite value, and as a row of a table function.
+//! Builds result rows for functions that return a composite type or a set.
 //!
-//! A row is fitted to its type as the catalog has it now, by position. A version of the extension
-//! that is newer or older than this library has a type with columns more or fewer at its end: those
-//! are NULL, or left out.
+//! Values are matched by position to the type's current definition. If the installed extension is newer or older than
+//! this library, extra trailing columns are NULL and missing ones are omitted.
 
 use crate::pg::errors::ErrorReport;
 use crate::pg::{values, versions};
 use crate::value::Value;
 use pgrx::pg_sys::{self, Datum};
 
-/// A column of the row type is not of the type that it was made with.
+/// A column of the result type has been altered to another type.
 pub struct Altered;
 
 impl Altered {
@@ -24,7 +23,7 @@ impl Altered {
 
 type CompositeResult<T> = core::result::Result<T, Altered>;
 
-/// A row's columns, as many as its type has.
+/// One datum and null flag for each attribute of the result type.
 pub struct Fitted {
     values: Vec<Datum>,
     nulls: Vec<bool>,
@@ -32,9 +31,9 @@ pub struct Fitted {
 
 impl Fitted {
     /// # Safety
-    /// A descriptor that stays valid meanwhile.
+    /// `descriptor` stays valid during the call.
     pub unsafe fn to(descriptor: pg_sys::TupleDesc, row: &[Value<'_>]) -> CompositeResult<Fitted> {
-        // SAFETY: the caller's promise.
+        // SAFETY: guaranteed by the caller.
         let columns = unsafe { versions::columns(descriptor) };
         let mut fitted = Fitted {
             values: vec![Datum::null(); columns.len()],
@@ -47,7 +46,7 @@ impl Fitted {
             if column.attisdropped {
                 continue;
             }
-            // What is read as another type than it was written as brings the server down.
+            // A datum of the wrong type could crash the server.
             if column.atttypid != values::type_of_value(*value) {
                 return Err(Altered);
             }
@@ -60,9 +59,9 @@ impl Fitted {
     /// The row as a composite value, in the current memory context.
     ///
     /// # Safety
-    /// The descriptor that the row was fitted to, of a type that has a name or is registered.
+    /// The row was fitted to `descriptor`, which describes a named or blessed type.
     pub unsafe fn composite(&mut self, descriptor: pg_sys::TupleDesc) -> Datum {
-        // SAFETY: the caller's promise; the columns are as many as the descriptor has, and of its
+        // SAFETY: guaranteed by the caller; the columns are as many as the descriptor has, and of its
         // types. The tuple carries the type's OID and modifier from the descriptor.
         unsafe {
             let tuple = pg_sys::heap_form_tuple(
@@ -74,16 +73,16 @@ impl Fitted {
         }
     }
 
-    /// Adds the row to those that a table function answers with.
+    /// Appends the row to the result of a set-returning function.
     ///
     /// # Safety
-    /// A store of rows of the descriptor that the row was fitted to.
+    /// The row was fitted to `descriptor`, which is also that of `store`.
     pub unsafe fn store(
         &mut self,
         store: *mut pg_sys::Tuplestorestate,
         descriptor: pg_sys::TupleDesc,
     ) {
-        // SAFETY: the caller's promise, and as above. The row is copied.
+        // SAFETY: guaranteed by the caller, and as above. The row is copied.
         unsafe {
             pg_sys::tuplestore_putvalues(
                 store,
@@ -95,14 +94,13 @@ impl Fitted {
     }
 }
 
-/// The descriptor of the rows that a called function answers with, as the catalog has it now.
+/// The current tuple descriptor of the called function's result type.
 ///
 /// # Safety
-/// The information that Postgres passed to a function of version 1.
+/// `frame` is the call information of a version-1 function.
 pub unsafe fn descriptor_of(frame: pg_sys::FunctionCallInfo) -> CompositeResult<pg_sys::TupleDesc> {
-    // SAFETY: the caller's promise. An entry of the type cache lives as long as the backend, and its
-    // descriptor until the next look-up; in between it is asked for anew at each call, for a type
-    // may be altered between two calls of one query.
+    // SAFETY: a type cache entry lives as long as the backend, and its descriptor until the next catalog lookup. The
+    // descriptor is fetched on every call because the type can be altered during a query.
     unsafe {
         let function = (*frame).flinfo;
         let mut type_ = (*function).fn_extra.cast::<pg_sys::TypeCacheEntry>();

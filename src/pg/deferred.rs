@@ -1,9 +1,9 @@
-//! Prevents deferred triggers while a statement runs as another role than the caller's.
+//! Prevents unsafe deferred triggers while a statement runs as the table owner.
 //!
-//! A deferred trigger runs at COMMIT, with the caller's search path again, and since PostgreSQL 18 as the role that
-//! queued it. A trigger function without a search path of its own could then call the caller's functions with the
-//! rights of the tables' owner. So a statement that could queue such a trigger ends as a security-restricted operation,
-//! in which the server refuses to defer triggers.
+//! A deferred trigger runs at COMMIT with the caller's search path and, since PostgreSQL 18, as the role that queued
+//! it. A trigger function without a fixed search path could then call the caller's functions with the owner's
+//! privileges. A statement that could queue such a trigger therefore finishes as a security-restricted operation, in
+//! which the server rejects deferred triggers.
 
 use crate::pg::errors::{self, ErrorReport, RaisedError};
 use crate::pg::syscache::{attribute, cells, name as text};
@@ -30,7 +30,7 @@ enum RunsAs {
     Caller,
     /// A role that the extension has switched to, with a search path that ends before COMMIT.
     Switched,
-    /// That role, while a statement ends as a security-restricted operation because of its triggers.
+    /// The switched role, while a statement finishes as a security-restricted operation.
     Restricted(Oid),
 }
 
@@ -62,10 +62,9 @@ pub fn watch() {
     }
 }
 
-// Without a guard, which every statement of the session would pay for: nothing on the stack needs to be dropped when an
-// error passes.
+// No guard, because every statement of the session would pay for it. This frame owns nothing that needs dropping.
 unsafe extern "C-unwind" fn finish(query: *mut QueryDesc) {
-    // SAFETY: as the server has called this.
+    // SAFETY: `query` is the server's argument to the hook.
     unsafe {
         if RUNS_AS.get() == RunsAs::Caller {
             finish_next(query);
@@ -75,9 +74,9 @@ unsafe extern "C-unwind" fn finish(query: *mut QueryDesc) {
     }
 }
 
-/// Called behind a boundary: ours, or that of the code that runs the statement.
+/// Calls the previous hook. The Rust frames up to the nearest error boundary must own nothing that needs dropping.
 unsafe fn finish_next(query: *mut QueryDesc) {
-    // SAFETY: as the server has called the hook.
+    // SAFETY: `query` is the server's argument to the hook.
     unsafe {
         match NEXT.get() {
             Some(next) => next(query),
@@ -89,7 +88,7 @@ unsafe fn finish_next(query: *mut QueryDesc) {
 #[pg_guard]
 unsafe extern "C-unwind" fn finish_guarded(query: *mut QueryDesc) {
     let finish = || {
-        // SAFETY: as the server has called the hook.
+        // SAFETY: `query` is the server's argument to the hook.
         unsafe { pg_sys::ffi::pg_guard_ffi_boundary(|| finish_next(query)) };
     };
     // SAFETY: the statement has run, and its tables are open until it ends.
@@ -102,7 +101,7 @@ unsafe extern "C-unwind" fn finish_guarded(query: *mut QueryDesc) {
     let mut context = 0;
     // SAFETY: reads variables of the backend.
     unsafe { pg_sys::GetUserIdAndSecContext(&mut user, &mut context) };
-    // Statements of a trigger function are only restricted for triggers of their own.
+    // A statement inside a trigger function is restricted only if it queues unsafe triggers itself.
     let outer = if RUNS_AS.get() == RunsAs::Restricted(user) {
         context & !restricted
     } else {
@@ -124,7 +123,7 @@ unsafe extern "C-unwind" fn finish_guarded(query: *mut QueryDesc) {
         finish();
         Ok(())
     };
-    // SAFETY: what is set here is set back below, or by the abort of the (sub)transaction.
+    // SAFETY: the security context is restored below, or by the abort of the (sub)transaction.
     unsafe { pg_sys::SetUserIdAndSecContext(user, inside) };
     if let Err(report) = within(runs_as, || errors::translating(finished, refusal)) {
         errors::raise(*report);
@@ -144,7 +143,7 @@ struct Deferrable {
     has_search_path: bool,
 }
 
-/// The error in place of the server's, which names neither trigger nor table.
+/// Replaces the server's error, which names neither the trigger nor the table.
 fn refusal(triggers: &[Deferrable], caller_outranks_owner: bool) -> ErrorReport {
     let concerned = |trigger: &&Deferrable| caller_outranks_owner || !trigger.has_search_path;
     let concerned: Vec<&Deferrable> = triggers.iter().filter(concerned).collect();
@@ -182,7 +181,7 @@ fn refusal(triggers: &[Deferrable], caller_outranks_owner: bool) -> ErrorReport 
 unsafe fn deferrable_triggers(query: *mut QueryDesc) -> Vec<Deferrable> {
     let mut triggers = Vec::new();
     let mut seen = Vec::new();
-    // SAFETY: the caller's promise; the state has two lists of the tables that the statement has changed.
+    // SAFETY: guaranteed by the caller; the state has two lists of the tables that the statement has changed.
     unsafe {
         let state = &*(*query).estate;
         let changed = cells(state.es_opened_result_relations)
@@ -197,13 +196,13 @@ unsafe fn deferrable_triggers(query: *mut QueryDesc) -> Vec<Deferrable> {
     triggers
 }
 
-/// Whether the statement may have cascaded to tables that refer to its own. If not, those are not opened, which would
-/// lock them and wait for others' locks.
+/// Whether the statement may have cascaded to referencing tables. If not, they are not opened, which avoids waiting for
+/// their locks.
 ///
 /// # Safety
 /// The statement has run and has not ended; these are the tables that it has changed.
 unsafe fn may_cascade(query: *mut QueryDesc, changed: &[*mut ResultRelInfo]) -> bool {
-    // SAFETY: the caller's promise.
+    // SAFETY: guaranteed by the caller.
     let has_changed_key = |&changed: &*mut ResultRelInfo| unsafe {
         let table = (*changed).ri_RelationDesc;
         let updated = pg_sys::ExecGetUpdatedCols(changed, (*query).estate);
@@ -229,7 +228,7 @@ unsafe fn all<'t>(description: *const pg_sys::TriggerDesc) -> &'t [Trigger] {
     if description.is_null() {
         return &[];
     }
-    // SAFETY: the caller's promise; it has as many triggers as it says, and at least one.
+    // SAFETY: guaranteed by the caller; the array has `numtriggers` elements and is not empty.
     unsafe { slice::from_raw_parts((*description).triggers, (*description).numtriggers as usize) }
 }
 
@@ -243,7 +242,7 @@ unsafe fn collect(
     seen: &mut Vec<Oid>,
     into: &mut Vec<Deferrable>,
 ) {
-    // SAFETY: the caller's promise. The triggers are copied, since a look-up may rebuild the relation's cache entry.
+    // SAFETY: guaranteed by the caller. The triggers are copied, since a lookup may rebuild the relation's cache entry.
     unsafe {
         let oid = (*table).rd_id;
         let cascades = |trigger: &Trigger| may_cascade && changes_other_rows(trigger.tgfoid);
@@ -298,7 +297,7 @@ fn changes_other_rows(function: Oid) -> bool {
     follows_key(function) || of_deleted.contains(&function.to_u32())
 }
 
-/// Whether it does so on an update of the key.
+/// Whether a foreign key's trigger function changes the referencing rows when the key is updated.
 fn follows_key(function: Oid) -> bool {
     [
         pg_sys::F_RI_FKEY_CASCADE_UPD,
@@ -312,7 +311,7 @@ impl Deferrable {
     /// # Safety
     /// The trigger belongs to this table.
     unsafe fn of(table: Oid, trigger: &Trigger) -> Self {
-        // SAFETY: the caller's promise; each name is NUL-terminated, or null if the object was dropped meanwhile.
+        // SAFETY: guaranteed by the caller; each name is NUL-terminated, or null if the object was dropped meanwhile.
         unsafe {
             let qualified = |schema: Oid, name: *const c_char| {
                 let schema = pg_sys::get_namespace_name(schema);

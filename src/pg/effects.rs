@@ -1,4 +1,4 @@
-//! Calls a function of the caller as an effect, with the caller's rights and search path.
+//! Calls a function of the caller as an effect, with the caller's privileges and search path.
 
 use crate::pg::memory::Memory;
 use crate::pg::{function, versions};
@@ -78,12 +78,11 @@ impl EffectFunction {
         versions::check_execute(self.oid);
     }
 
-    /// Prepares calls, after a check of the caller's right.
+    /// Checks the caller's EXECUTE privilege and prepares the function for calls.
     pub fn prepare(self, memory: Memory<'_>) -> PreparedEffect<'_> {
         self.require_execute();
         announce_execution(self.oid);
-        // SAFETY: zeroed memory is what fmgr_info fills in; it lives as long as the memory, and so does
-        // what the function keeps beside it.
+        // SAFETY: fmgr_info initializes the structure. It and the function's `fn_extra` live as long as `memory`.
         let info = memory.within(|| unsafe {
             let info = pg_sys::palloc0(size_of::<pg_sys::FmgrInfo>()).cast::<pg_sys::FmgrInfo>();
             pg_sys::fmgr_info(self.oid, info);
@@ -106,7 +105,7 @@ pub struct PreparedEffect<'a> {
 }
 
 impl<'a> PreparedEffect<'a> {
-    /// Calls an effect for one request, and returns its reply. NULL becomes the JSON value `null`.
+    /// Calls an effect for one request, and returns its response. NULL becomes the JSON value `null`.
     pub fn answer(&self, request: Json<'_>) -> Json<'a> {
         // SAFETY: a function of this signature takes one jsonb and returns one.
         unsafe {
@@ -129,8 +128,8 @@ impl<'a> PreparedEffect<'a> {
     /// # Safety
     /// The arguments are those that the function takes; `read` reads what it returns.
     unsafe fn call<T>(&self, arguments: &[Datum], read: impl FnOnce(Option<Datum>) -> T) -> T {
-        // SAFETY: the caller's promise; the snapshot is of now, and popped after the call. An error
-        // leaves it to the end of the (sub)transaction.
+        // SAFETY: the caller guarantees the argument types. The new snapshot is popped below, or by the abort of the
+        // (sub)transaction.
         unsafe {
             pg_sys::CommandCounterIncrement();
             pg_sys::PushActiveSnapshot(pg_sys::GetTransactionSnapshot());
@@ -148,7 +147,7 @@ impl<'a> PreparedEffect<'a> {
 
 /// Calls the object access hook for a function execution, as the executor does. It may raise an error.
 fn announce_execution(function: Oid) {
-    // SAFETY: reads a variable of the backend, which whoever loads such a module sets.
+    // SAFETY: reads the hook variable, and runs the hook only if it is set.
     unsafe {
         if addr_of!(pg_sys::object_access_hook).read().is_some() {
             pg_sys::RunFunctionExecuteHook(function);

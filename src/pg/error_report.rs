@@ -1,8 +1,8 @@
-//! What an error tells, before it is raised. Pure.
+//! The fields of an error before it is raised. Does not call PostgreSQL.
 
 use std::borrow::Cow;
 
-/// An error in the fields that Postgres reports.
+/// An error in the fields that PostgreSQL reports.
 #[derive(Debug, PartialEq, Eq)]
 pub struct ErrorReport {
     pub sqlstate: &'static str,

@@ -1,4 +1,4 @@
-//! Raises and catches Postgres errors.
+//! Raises and catches PostgreSQL errors.
 //!
 //! The report of pgrx has a closed set of SQLSTATEs and no constraint name, so errors are thrown as `ErrorData`.
 
@@ -19,7 +19,7 @@ pub fn encoding() -> ErrorReport {
     .hint("Create the database with ENCODING 'UTF8' TEMPLATE template0.")
 }
 
-/// Raises a report as a Postgres error.
+/// Raises a report as a PostgreSQL error.
 pub fn raise(report: ErrorReport) -> ! {
     // SAFETY: the structure is zeroed memory of its own size, which is a valid ErrorData without
     // any optional field; every string is a NUL-terminated copy in the current memory context,
@@ -50,7 +50,7 @@ pub fn warning(message: &str) {
     pgrx::warning!("{message}");
 }
 
-/// A SQLSTATE as Postgres packs it: six bits a character.
+/// A SQLSTATE as PostgreSQL packs it: six bits a character.
 fn encode(sqlstate: &str) -> c_int {
     sqlstate.bytes().rev().fold(0, |packed, c| {
         (packed << 6) | (c_int::from(c) - c_int::from(b'0')) & 0x3F
@@ -72,7 +72,7 @@ fn copy(text: Option<&str>) -> *mut c_char {
     unsafe { pg_sys::pnstrdup(text.as_ptr().cast(), text.len()) }
 }
 
-/// An error that Postgres raised, copied out of its error stack.
+/// An error that PostgreSQL raised, copied out of its error stack.
 pub struct RaisedError(*mut pg_sys::ErrorData);
 
 impl RaisedError {
@@ -81,12 +81,12 @@ impl RaisedError {
     /// # Safety
     /// Called while an error is being caught, and used no longer than that context lives.
     pub unsafe fn copy() -> Self {
-        // SAFETY: the caller's promise.
+        // SAFETY: guaranteed by the caller.
         RaisedError(unsafe { pg_sys::CopyErrorData() })
     }
 
     fn data(&self) -> &pg_sys::ErrorData {
-        // SAFETY: CopyErrorData answered a whole structure, which nobody else refers to.
+        // SAFETY: CopyErrorData returned a complete structure that only this value refers to.
         unsafe { &*self.0 }
     }
 
@@ -114,8 +114,8 @@ impl RaisedError {
         self.field(self.data().hint)
     }
 
-    /// Whether this C function of the server has raised it: for an error that its SQLSTATE does not identify, since the
-    /// message may be translated.
+    /// Whether the named C function of the server raised the error. Use it when the SQLSTATE is ambiguous, since
+    /// messages may be translated.
     pub fn is_raised_in(&self, function: &str) -> bool {
         self.field(self.data().funcname).as_deref() == Some(function)
     }
@@ -136,11 +136,11 @@ impl RaisedError {
         .flatten()
     }
 
-    /// Raises the error again, whole.
+    /// Rethrows the error with all its fields.
     pub fn throw_again(self) -> ! {
         // SAFETY: ReThrowError copies the error onto the error stack and unwinds.
         unsafe { pg_sys::ReThrowError(self.0) };
-        // Whether its binding says that it never returns depends on the version.
+        // The binding is declared as never returning only in some versions.
         #[allow(unreachable_code)]
         {
             unreachable!("an error was thrown and not raised")
@@ -154,8 +154,8 @@ pub fn forget_caught() {
     unsafe { pg_sys::FlushErrorState() };
 }
 
-/// Calls `f`. An error that Postgres raises in it is returned as what `translate` makes of it, or raised again if that
-/// is `None`. Nothing is rolled back.
+/// Calls `f`. If PostgreSQL raises an error, returns `translate`'s replacement for it, or rethrows it if there is none.
+/// Nothing is rolled back.
 pub fn translating<T, E>(
     f: impl FnOnce() -> Result<T, E>,
     translate: impl Fn(&RaisedError) -> Option<E>,

@@ -25,7 +25,7 @@ pub fn watch_tables(tables: Vec<Oid>) {
 /// The schema of a function. Processes invalidations first, as locking a table does, so that a grant revoked by another
 /// session has its effect.
 pub fn schema_of_function(function: Oid) -> Oid {
-    // SAFETY: processes messages of invalidation, then a look-up in the system cache.
+    // SAFETY: processes messages of invalidation, then a lookup in the system cache.
     unsafe {
         pg_sys::AcceptInvalidationMessages();
         pg_sys::get_func_namespace(function)
@@ -34,7 +34,7 @@ pub fn schema_of_function(function: Oid) -> Oid {
 
 /// The name of a schema, if it exists.
 pub fn schema_name(schema: Oid) -> Option<String> {
-    // SAFETY: answers a NUL-terminated copy, or null where there is no such schema.
+    // SAFETY: returns a NUL-terminated copy, or null where there is no such schema.
     unsafe {
         let name = pg_sys::get_namespace_name(schema);
         (!name.is_null()).then(|| CStr::from_ptr(name).to_string_lossy().into_owned())
@@ -128,7 +128,7 @@ pub fn watch() {
     }
 }
 
-// The callbacks need no guard: they neither call Postgres nor panic.
+// The callbacks need no guard: they neither call PostgreSQL nor panic.
 
 unsafe extern "C-unwind" fn relation_changed(_argument: pg_sys::Datum, relation: Oid) {
     // An invalid `relation` means that any table may have changed; an invalid OID in the list, that a table is missing.

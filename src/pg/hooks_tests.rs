@@ -1,4 +1,4 @@
-//! Modules that watch over statements and functions: each is asked as if the call were plain SQL.
+//! Tests that other extensions' hooks see a call as they would see plain SQL.
 
 #[pgrx::pg_schema]
 mod tests {
@@ -8,9 +8,9 @@ mod tests {
     use pgrx::prelude::*;
 
     thread_local! {
-        /// The functions that were announced.
+        /// The functions that the object access hook saw.
         static EXECUTED: RefCell<Vec<Oid>> = const { RefCell::new(Vec::new()) };
-        /// The tables that permissions were asked for.
+        /// The tables that the permission hook saw.
         static CHECKED: RefCell<Vec<Oid>> = const { RefCell::new(Vec::new()) };
         /// The statements that were planned.
         static PLANNED: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
@@ -49,7 +49,7 @@ mod tests {
 
     crate::pg::versions::check_permissions_hook!(checked, note_tables);
 
-    /// Makes calls of its own while it plans, as a module may that looks something up.
+    /// Calls the extension during planning, as another module's planner hook might.
     #[pg_guard]
     unsafe extern "C-unwind" fn planned(
         query: *mut Query,
@@ -65,11 +65,11 @@ mod tests {
             answer("SELECT count(*)::text FROM find_request('1', 'debit:v1', 'other')");
             IS_PLANNING.set(false);
         }
-        // SAFETY: as the server has called this.
+        // SAFETY: passes on the server's arguments.
         unsafe { pg_sys::standard_planner(query, text, options, parameters) }
     }
 
-    /// What stood in a hook's place, and stands there again when this is dropped.
+    /// Restores the previous hook when dropped.
     struct Hook<T: Copy + 'static> {
         place: *mut T,
         before: T,

@@ -1,62 +1,57 @@
 //! Locks on tables and their indexes.
 //!
-//! A look-up by SQL keeps its locks on indexes until the transaction ends. REINDEX locks the table against writing
-//! first and its indexes afterwards: beside it, a call that looks its key up and then writes would end in a deadlock.
-//! So [`without_index_locks`] releases them: see `reindex_beside_an_abandoned_key` in `tests/isolation/specs/account`
-//! and `tests/life/reindex_under_load.sh`. To lock the table for writing before the look-up would do as well, but a
-//! replay would wait for CREATE INDEX, which `tables_locked_while_calls_run` does not allow.
+//! A SELECT keeps its index locks until the transaction ends. REINDEX locks the table against writes and then its
+//! indexes, so it would deadlock with a call that looks up a key and then inserts it. [`without_index_locks`] prevents
+//! that (see `tests/life/reindex_under_load.sh` and the isolation test `reindex_beside_an_abandoned_key`). Locking the
+//! table for writing before the lookup would also work, but replays would then wait for CREATE INDEX.
 
 use crate::pg::versions;
 use pgrx::pg_sys::{self, Oid};
 
-/// Locks a table against what would change it while it is read.
+/// Takes ACCESS SHARE on a table, until the end of the (sub)transaction.
 pub fn lock_for_reading(table: Oid) {
-    // SAFETY: waits for a lock, which stays until the end of the (sub)transaction.
+    // SAFETY: any OID can be locked, whether or not the relation exists.
     unsafe { pg_sys::LockRelationOid(table, pg_sys::AccessShareLock as i32) };
 }
 
-/// Locks a table for writing, until the end of the (sub)transaction.
+/// Takes ROW EXCLUSIVE on a table, until the end of the (sub)transaction.
 pub fn lock_for_writing(table: Oid) {
-    // SAFETY: as above.
+    // SAFETY: any OID can be locked, whether or not the relation exists.
     unsafe { pg_sys::LockRelationOid(table, pg_sys::RowExclusiveLock as i32) };
 }
 
-/// Runs `f` while a table cannot be changed, and lets it go.
+/// Holds ACCESS SHARE on a table while `f` runs.
 pub fn while_unchanged<T>(table: Oid, f: impl FnOnce() -> T) -> T {
     lock_for_reading(table);
     let answer = f();
-    // SAFETY: lets go of the lock that was taken above, once. An error leaves that to the end of the
-    // (sub)transaction.
+    // SAFETY: releases the lock taken above, once. After an error the abort releases it.
     unsafe { pg_sys::UnlockRelationOid(table, pg_sys::AccessShareLock as i32) };
     answer
 }
 
-/// Runs `f`, and releases the read locks on a table's indexes that it took. What the transaction has locked
-/// before stays locked.
+/// Runs `f`, then releases the read locks that it took on the table's indexes. Locks held before are kept.
 pub fn without_index_locks<T>(table: Oid, f: impl FnOnce() -> T) -> T {
     lock_for_reading(table);
-    // A statement locks the indexes of a table as it locks the table: a foreign key's look-up locks the
-    // rows that it finds.
+    // Indexes are locked in the same mode as their table, which is ROW SHARE for a foreign key check.
     let modes = [pg_sys::AccessShareLock as i32, pg_sys::RowShareLock as i32];
     let free: Vec<(Oid, i32)> = indexes(table)
         .into_iter()
         .flat_map(|index| modes.map(|mode| (index, mode)))
         .filter(|&(index, mode)| !is_held(index, mode))
         .collect();
-    // To it goes what a cursor has locked when it is closed, and so there is one owner to take the locks
-    // from.
+    // A closed cursor passes its locks to the transaction's resource owner. Using that owner throughout lets us release
+    // all locks from one place.
     let owner = ResourceOwnerGuard::of_transaction();
     let answer = f();
     for (index, mode) in free {
-        // SAFETY: lets go of a lock that this owner has.
+        // SAFETY: releases a lock of the current resource owner.
         while is_held(index, mode) && unsafe { pg_sys::LockRelease(&tag(index), mode, false) } {}
     }
     drop(owner);
     answer
 }
 
-/// The resource owner that was the current one, and becomes it again: also where an error unwinds, for it
-/// may be caught on its way by a caller that goes on.
+/// Restores the previous resource owner, also during unwinding, because a caller may catch the error and continue.
 struct ResourceOwnerGuard(pg_sys::ResourceOwner);
 
 impl ResourceOwnerGuard {
@@ -72,7 +67,7 @@ impl ResourceOwnerGuard {
 
 impl Drop for ResourceOwnerGuard {
     fn drop(&mut self) {
-        // SAFETY: the owner is older than what has run since, and still there.
+        // SAFETY: the previous owner outlives this guard.
         unsafe { pg_sys::CurrentResourceOwner = self.0 };
     }
 }

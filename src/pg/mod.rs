@@ -1,4 +1,4 @@
-//! Calls into Postgres from outside `store`: small safe functions around `unsafe` ones.
+//! Safe wrappers around PostgreSQL's C interface.
 
 pub mod arrays;
 pub mod call;
@@ -35,7 +35,7 @@ pub mod setting;
 pub mod shared;
 pub mod spi;
 pub mod subtransaction;
-mod syscache;
+pub mod syscache;
 pub mod throttle;
 pub mod transaction;
 pub mod unguarded;

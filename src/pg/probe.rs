@@ -8,8 +8,8 @@ use std::ffi::CString;
 /// The holder of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Holder {
-    /// The index is not as installed, or its entries lead to no row: one may be missed that is just being updated.
-    /// An insert finds the holder.
+    /// The probe is inconclusive: the index was altered, or its entries led to no row, which can happen during a
+    /// concurrent update. An insert will find the holder.
     Unknown,
     /// The key has no entry in the index.
     Nobody,
@@ -38,7 +38,7 @@ pub fn holder(table: Oid, columns: &[Column], identity: &[Value<'_>]) -> Holder 
     look_up(table, columns, identity, None).0
 }
 
-/// The same, and the value of the column `since` if the holder has inserted the record.
+/// Like [`holder`], and also returns the column `since` if the holder inserted the record.
 pub fn holder_since(
     table: Oid,
     columns: &[Column],
@@ -49,7 +49,7 @@ pub fn holder_since(
         // SAFETY: looks a column up by its name, which may be missing.
         unsafe { pg_sys::get_attnum(table, name.as_ptr()) }
     });
-    // SAFETY: looks up the type of a column that is there.
+    // SAFETY: a catalog lookup of an existing column.
     let is_time = number > 0
         && unsafe { pg_sys::get_atttype(table, number) } == values::type_of(ColumnType::Timestamp);
     look_up(table, columns, identity, is_time.then_some(number))
@@ -107,7 +107,7 @@ fn look_up(
 /// # Safety
 /// `index` is an open index of `table`.
 unsafe fn is_over(index: pg_sys::Relation, table: Oid, columns: &[Column]) -> bool {
-    // SAFETY: the caller's promise; the arrays of an open index have as many elements as it has
+    // SAFETY: guaranteed by the caller; the arrays of an open index have as many elements as it has
     // key columns.
     unsafe {
         let form = (*index).rd_index;
@@ -139,8 +139,8 @@ unsafe fn scan(
     identity: &[Value<'_>],
     time: Option<i16>,
 ) -> (Holder, Option<i64>) {
-    // SAFETY: as in `holder`. The steps are taken behind one boundary, with nothing on the stack
-    // that would have to be dropped.
+    // SAFETY: the caller guarantees open relations and matching types; the snapshot outlives the scan. The closure owns
+    // nothing that needs dropping.
     unsafe {
         pg_sys::ffi::pg_guard_ffi_boundary(|| {
             let mut keys = Keys::of(identity);
@@ -187,7 +187,7 @@ unsafe fn scan(
     }
 }
 
-/// The most columns of a primary key.
+/// The maximum number of columns in a record table's primary key.
 pub const MAX_KEY_COLUMNS: usize = 3;
 
 /// Scan keys for a primary key. ScanKeyInit sets collation "C", which is that of the columns.
@@ -198,7 +198,7 @@ pub struct Keys {
 
 impl Keys {
     /// # Safety
-    /// Called behind a boundary; the identity's values outlive the scan.
+    /// Called inside `pg_guard_ffi_boundary`; the identity's values outlive the scan.
     pub unsafe fn of(identity: &[Value<'_>]) -> Self {
         let mut keys = [pg_sys::ScanKeyData::default(); MAX_KEY_COLUMNS];
         let mut count = 0;
@@ -226,7 +226,7 @@ impl Keys {
         }
     }
 
-    /// Sets another identity of the same table.
+    /// Replaces the key values, for the same table.
     pub fn set(&mut self, identity: &[Value<'_>]) {
         for (key, value) in self.keys.iter_mut().zip(identity) {
             key.sk_argument = values::datum(*value).unwrap_or(pg_sys::Datum::null());
@@ -236,17 +236,17 @@ impl Keys {
     /// Restarts a scan with the current keys.
     ///
     /// # Safety
-    /// Called behind a boundary; the scan was begun by keys for the same table.
+    /// Called inside `pg_guard_ffi_boundary`; the scan was begun by keys for the same table.
     pub unsafe fn rescan(&mut self, scan: pg_sys::IndexScanDesc) {
         let (keys, none) = (self.keys.as_mut_ptr(), core::ptr::null_mut());
-        // SAFETY: the caller's promise.
+        // SAFETY: guaranteed by the caller.
         unsafe { unguarded::index_rescan(scan, keys, self.count, none, 0) };
     }
 
     /// Begins a scan, which copies the keys.
     ///
     /// # Safety
-    /// Called behind a boundary; both relations are open and locked, and the snapshot outlives the
+    /// Called inside `pg_guard_ffi_boundary`; both relations are open and locked, and the snapshot outlives the
     /// scan.
     pub unsafe fn begin(
         &mut self,
@@ -254,7 +254,7 @@ impl Keys {
         index: pg_sys::Relation,
         snapshot: pg_sys::Snapshot,
     ) -> pg_sys::IndexScanDesc {
-        // SAFETY: the caller's promise.
+        // SAFETY: guaranteed by the caller.
         unsafe {
             let scan = versions::index_beginscan(table, index, snapshot, self.count);
             self.rescan(scan);

@@ -6,7 +6,7 @@ use pgrx::pg_sys;
 /// A random UUID, of version 4.
 pub fn uuid() -> [u8; 16] {
     let mut uuid = [0; 16];
-    // SAFETY: fills in as many bytes as are there.
+    // SAFETY: the length is that of the buffer.
     if !unsafe { pg_sys::pg_strong_random(uuid.as_mut_ptr().cast(), uuid.len()) } {
         // The server's message in gen_random_uuid().
         errors::raise(ErrorReport::new(

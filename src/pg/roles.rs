@@ -103,27 +103,27 @@ pub fn watch() {
     }
 }
 
-// Needs no guard: it neither calls Postgres nor panics.
+// Needs no guard: it neither calls PostgreSQL nor panics.
 unsafe extern "C-unwind" fn memberships_changed(_argument: pg_sys::Datum, _cache: i32, _hash: u32) {
     MEMBERSHIPS.set(MEMBERSHIPS.get() + 1);
 }
 
-/// Runs `f` as `owner`, as foreign keys do, and without the caller's search path: a trigger, check or policy on the
-/// table with unqualified names would otherwise run functions of the caller with the owner's rights. Changes nothing if
-/// the caller is the owner.
+/// Runs `f` as `owner`, as foreign key checks do, with a fixed search path. Otherwise an unqualified name in a trigger,
+/// check or policy could run the caller's function with the owner's privileges. Changes nothing if the caller is the
+/// owner.
 ///
 /// After an error the abort of the (sub)transaction restores the role and the search path.
 pub fn as_owner<T>(owner: pg_sys::Oid, f: impl FnOnce() -> T) -> T {
     as_role(owner, 0, f)
 }
 
-/// The same without FORCE ROW LEVEL SECURITY: for a caller to whom no policies apply.
+/// Like [`as_owner`], but ignores FORCE ROW LEVEL SECURITY. For callers to whom no policy applies.
 pub fn as_exempt_owner<T>(owner: pg_sys::Oid, f: impl FnOnce() -> T) -> T {
     as_role(owner, pg_sys::SECURITY_NOFORCE_RLS as i32, f)
 }
 
 fn as_role<T>(owner: pg_sys::Oid, flags: i32, f: impl FnOnce() -> T) -> T {
-    // SAFETY: what is set here is set back below, or by the abort of the (sub)transaction.
+    // SAFETY: the user ID and security context are restored below, or by the abort of the (sub)transaction.
     unsafe {
         let mut user = pg_sys::InvalidOid;
         let mut context = 0;
@@ -143,18 +143,18 @@ fn as_role<T>(owner: pg_sys::Oid, flags: i32, f: impl FnOnce() -> T) -> T {
     }
 }
 
-/// Runs `f` with the caller's rights and search path on a table of `owner`. Triggers and policies of the owner are as
+/// Runs `f` with the caller's privileges and search path on a table of `owner`. Triggers and policies of the owner are as
 /// restricted as in [`as_owner`].
 ///
 /// After an error the abort of the (sub)transaction restores the security context.
 pub fn as_caller<T>(owner: pg_sys::Oid, f: impl FnOnce() -> T) -> T {
     let mut user = pg_sys::InvalidOid;
     let mut context = 0;
-    // SAFETY: what is set here is set back below, or by the abort of the (sub)transaction.
+    // SAFETY: the user ID and security context are restored below, or by the abort of the (sub)transaction.
     unsafe {
         pg_sys::GetUserIdAndSecContext(&mut user, &mut context);
         if user != owner && session_outranks(owner) {
-            // The owner's triggers run with the caller's rights, but must not get those of the caller's other roles,
+            // The owner's triggers run with the caller's privileges, but must not get those of the caller's other roles,
             // nor of the session user.
             let mut inside = context | pg_sys::SECURITY_LOCAL_USERID_CHANGE as i32;
             if session_outranks(user) {
@@ -174,14 +174,14 @@ pub fn as_caller<T>(owner: pg_sys::Oid, f: impl FnOnce() -> T) -> T {
     }
 }
 
-/// Whether the current user was switched to, as in a SECURITY DEFINER function: the search path may be the caller's.
+/// Whether the user ID has been switched, as in a SECURITY DEFINER function. The search path may then be untrusted.
 fn is_switched(context: i32) -> bool {
     context & pg_sys::SECURITY_LOCAL_USERID_CHANGE as i32 != 0
 }
 
-/// Whether the current, outer, session or authenticated user has rights that this role does not have. Then a trigger of
-/// the role must leave nothing behind that would later run with them: a cursor WITH HOLD, a deferred trigger, a
-/// temporary object.
+/// Whether the current, outer, session or authenticated user has privileges that `other` lacks. If so, triggers of
+/// `other` must not leave behind anything that would later run with those privileges: a cursor WITH HOLD, a deferred
+/// trigger or a temporary object.
 fn session_outranks(other: pg_sys::Oid) -> bool {
     // SAFETY: reads the system caches and variables of the backend.
     unsafe {

@@ -5,7 +5,7 @@ use pgrx::pg_sys;
 
 /// The current value of a setting. `None` if it does not exist.
 pub fn value(name: &CStr) -> Option<Vec<u8>> {
-    // SAFETY: the name is NUL-terminated; the answer is NUL-terminated or null, and copied before
+    // SAFETY: the name is NUL-terminated; the result is NUL-terminated or null, and copied before
     // anything could change it.
     unsafe {
         let value = pg_sys::GetConfigOption(name.as_ptr(), true, false);
@@ -20,7 +20,7 @@ pub fn is_defined(name: &CStr) -> bool {
     value(name).is_some() && flags as u32 & pg_sys::GUC_CUSTOM_PLACEHOLDER == 0
 }
 
-/// Reserves a prefix of parameter names: SET refuses unknown ones.
+/// Reserves a prefix of parameter names: SET rejects unknown ones.
 pub fn reserve_prefix(prefix: &'static CStr) {
     // SAFETY: the text is static and NUL-terminated.
     unsafe { pg_sys::MarkGUCPrefixReserved(prefix.as_ptr()) };
@@ -53,7 +53,7 @@ pub fn with<T>(settings: &[(&CStr, &CStr)], f: impl FnOnce() -> T) -> T {
     run(settings, false, f)
 }
 
-/// The same, but a SET in `f` keeps its effect, as in a function with a SET clause.
+/// Like [`with`], but a SET inside `f` persists, as in a function with a SET clause.
 pub fn with_own<T>(settings: &[(&CStr, &CStr)], f: impl FnOnce() -> T) -> T {
     run(settings, true, f)
 }
@@ -65,7 +65,7 @@ fn run<T>(settings: &[(&CStr, &CStr)], keeps_set: bool, f: impl FnOnce() -> T) -
         set(name, value, pg_sys::GucAction::GUC_ACTION_SAVE);
     }
     let answer = f();
-    // SAFETY: as above.
+    // SAFETY: ends the nest level begun above.
     unsafe { pg_sys::AtEOXact_GUC(keeps_set, level) };
     answer
 }

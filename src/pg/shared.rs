@@ -1,6 +1,4 @@
-//! Memory that all sessions of the server share: numbers that each reads and changes as it likes.
-//!
-//! It begins as zeros, and again so when the server starts, also after a crash.
+//! An array of atomic words in shared memory. It is zeroed at every server start, including crash recovery.
 
 mod segment;
 
@@ -11,15 +9,14 @@ use std::time::{Duration, Instant};
 
 pub use segment::{reserve, Words, WORDS};
 
-/// How long a session that got no memory goes without: the shortage may be over, and to ask costs more than
-/// a call should.
+/// The delay before retrying a failed allocation, which is too expensive to repeat on every call.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// The numbers, or why there are none. A server that has no memory left must not fail a call for it.
+/// The shared array, or the reason why it is unavailable. A shortage of shared memory must not fail a call.
 pub fn words() -> Result<&'static Words, &'static str> {
     thread_local! {
         static WORDS: OnceCell<&'static Words> = const { OnceCell::new() };
-        /// When none were got, and why.
+        /// The time and reason of the last failure.
         static REFUSED: Cell<Option<(Instant, &'static str)>> = const { Cell::new(None) };
     }
     if let Some(words) = WORDS.with(|known| known.get().copied()) {

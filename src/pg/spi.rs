@@ -1,4 +1,4 @@
-//! The server's programming interface: one connection at a time, and plans that are kept.
+//! SPI connections and saved plans.
 
 use crate::pg::memory::Memory;
 use crate::pg::{extension, setting, values};
@@ -9,22 +9,22 @@ use core::marker::PhantomData;
 use pgrx::pg_sys::{self, Datum, Oid};
 use std::ffi::CString;
 
-/// A connection, ended when it is dropped.
+/// An SPI connection, closed when dropped.
 pub struct Connection {
-    /// It is not handed to another thread.
+    /// Makes the type neither `Send` nor `Sync`.
     here: PhantomData<*mut ()>,
 }
 
 impl Connection {
     pub fn open() -> Self {
-        // SAFETY: a connection is always to be had.
+        // SAFETY: SPI connections nest, and a failure raises an error.
         unsafe { pg_sys::SPI_connect() };
         Connection { here: PhantomData }
     }
 
-    /// Prepares and keeps a statement of the extension's own that looks rows up by an index.
+    /// Prepares and saves an internal statement that must use an index.
     pub fn prepare_by_index(&self, text: &str, parameters: &[ColumnType]) -> PreparedPlan {
-        // A generic plan is asked for since every such statement is a look-up by a whole primary key.
+        // These statements look up a whole primary key, so a generic plan is always suitable.
         let plan = self.prepare_with(text, parameters, pg_sys::CURSOR_OPT_GENERIC_PLAN);
         let plan = PreparedPlan {
             plan,
@@ -34,8 +34,8 @@ impl Connection {
         plan
     }
 
-    /// Prepares and keeps a statement of the extension's own that looks nothing up. The server plans it
-    /// as it likes: Citus can plan one only together with what is passed.
+    /// Prepares and saves an internal statement without forcing a generic plan. Citus needs the parameter values to
+    /// plan some inserts.
     pub fn prepare(&self, text: &str, parameters: &[ColumnType]) -> PreparedPlan {
         PreparedPlan {
             plan: self.prepare_with(text, parameters, 0),
@@ -78,28 +78,26 @@ impl Drop for Connection {
     }
 }
 
-/// How often a plan that others make invalid is made valid again before a call gives up.
+/// How often a call revalidates a concurrently invalidated plan before it fails.
 const MOST_LOOKS: usize = 100;
 
 /// A kept plan of one statement. It is never freed.
 #[derive(Clone, Copy)]
 pub struct PreparedPlan {
     plan: pg_sys::SPIPlanPtr,
-    /// For a look-up by an index: the server's generation number of the last plan that was made for the index.
+    /// For an index lookup: the generation of the last plan that was built with sequential scans disabled.
     by_index: Option<&'static Cell<Option<i32>>>,
 }
 
 impl PreparedPlan {
-    /// Plans the statement anew, where something has changed since it was planned; answers whether it has a
-    /// plan then. Takes the plan's locks.
+    /// Replans the statement if it was invalidated, takes its locks, and returns whether it has a plan.
     ///
-    /// It is planned by its index whatever the table's statistics say: a plan made while the table was
-    /// small would read all of it for as long as the plan is kept, and would at SERIALIZABLE conflict
-    /// with every other key. Only the server knows when it plans again, and changing settings for every run is slow.
-    /// So a plan that turns out to be made under the caller's settings is discarded.
+    /// Sequential scans are disabled: a plan built for a small table would keep scanning it as it grows, and would
+    /// conflict with every other key at SERIALIZABLE. Changing settings for each execution is slow, so a plan that the
+    /// server rebuilt under the caller's settings is detected by its generation and discarded.
     ///
-    /// Before PostgreSQL 18 a sequential scan that remains, as of the grants, then has a huge cost: with JIT the
-    /// statement would be compiled each time that it runs.
+    /// JIT is disabled because, before PostgreSQL 18, an unavoidable sequential scan gets a cost that would trigger
+    /// compilation on every execution.
     fn refresh(self) -> bool {
         let Some(generation) = self.by_index else {
             return self.take(None).is_some();
@@ -112,8 +110,8 @@ impl PreparedPlan {
         generation.get().is_some()
     }
 
-    /// Has the server plan the statement if it must, and returns the plan's generation. A plan of another one than
-    /// `expected` is marked invalid.
+    /// Gets the cached plan, replanning if necessary, and returns its generation. The plan is invalidated if that is
+    /// not `expected`.
     fn take(self, expected: Option<i32>) -> Option<i32> {
         // SAFETY: SPI is connected, and the plan is kept and has one statement. The server's invalidation callbacks
         // clear `is_valid` in the same way, at any time. The reference to the cached plan is given back to the owner
@@ -129,14 +127,13 @@ impl PreparedPlan {
         }
     }
 
-    /// Makes the plan valid, and tells whether the name in its text means this table, of this owner. The
-    /// look takes the plan's locks, so that the run finds it unchanged.
+    /// Validates the plan, and returns whether its table name still resolves to this table and owner. The locks taken
+    /// here keep that true during execution.
     fn means(self, table: &NamedTable<'_>) -> bool {
         let (Ok(schema), Ok(name)) = (CString::new(table.schema), CString::new(table.name)) else {
             return false;
         };
-        // What others change of the table, its statistics or a contract in it, may make the plan
-        // invalid between two looks, any number of times; that is no other table yet.
+        // A concurrent ANALYZE or contract change invalidates the plan without replacing the table, so retry.
         for _ in 0..MOST_LOOKS {
             if !self.refresh() {
                 return false;
@@ -147,8 +144,7 @@ impl PreparedPlan {
                 let named = pg_sys::get_relname_relid(name.as_ptr(), namespace);
                 (named, pg_sys::SPI_plan_is_valid(self.plan))
             };
-            // A schema's new name makes every plan invalid. One that is valid still was made when
-            // the name meant what it has just been seen to mean.
+            // Renaming a schema invalidates every plan, so a plan that is still valid resolved the name as we just did.
             if named != table.oid || is_valid {
                 return named == table.oid && extension::owner_of(named) == Some(table.owner);
             }
@@ -156,14 +152,14 @@ impl PreparedPlan {
         false
     }
 
-    /// Runs the statement as it is planned, and leaves its rows with SPI.
+    /// Executes the plan and leaves its rows in `SPI_tuptable`.
     ///
     /// # Safety
-    /// SPI is connected; there is a value and a sign for each parameter, of its type.
+    /// SPI is connected. Each parameter has a null flag and a value of its type.
     unsafe fn run(self, values: &mut [Datum], nulls: &[c_char], read_only: bool) {
         let (values, nulls) = (values.as_mut_ptr(), nulls.as_ptr());
         let force_custom = pg_sys::PlanCacheMode::PLAN_CACHE_MODE_FORCE_CUSTOM_PLAN as i32;
-        // SAFETY: the caller's promise; the plan is kept.
+        // SAFETY: guaranteed by the caller; the plan is kept.
         unsafe {
             if self.by_index.is_none()
                 || pg_sys::plan_cache_mode != force_custom
@@ -172,10 +168,9 @@ impl PreparedPlan {
                 pg_sys::SPI_execute_plan(self.plan, values, nulls, read_only, 0);
                 return;
             }
-            // The server asks this setting before what the plan was prepared for, and would plan anew,
-            // which does no harm to a statement that answers no rows: it looks for none.
-            // A cursor takes its plan where it is opened, and changes nothing before it is fetched
-            // from: no trigger meets the setting.
+            // plan_cache_mode overrides CURSOR_OPT_GENERIC_PLAN, so the statement would be replanned with sequential
+            // scans enabled. (Statements that return no rows scan nothing.) A cursor is planned when opened and
+            // executed when fetched, so triggers never see the changed setting.
             let cursor = setting::with(&[(c"plan_cache_mode", c"auto")], || {
                 pg_sys::SPI_cursor_open(core::ptr::null(), self.plan, values, nulls, read_only)
             });
@@ -185,47 +180,45 @@ impl PreparedPlan {
     }
 }
 
-/// A statement that is to be run.
+/// The arguments and expectations for one execution of a statement.
 pub struct StatementRun<'r, 'v> {
     pub arguments: &'r [Value<'v>],
-    /// The types of the answer's columns.
+    /// The types of the result's columns.
     pub answer: &'r [ColumnType],
-    /// The table that the statement's text must mean: a name may come to mean another one while the
-    /// call runs.
+    /// The table that the statement must resolve to. A concurrent rename could give its name to another table.
     pub table: NamedTable<'r>,
 }
 
-/// A table, and the name by which a statement's text calls it.
+/// A table, and its name in the statement.
 pub struct NamedTable<'r> {
     pub schema: &'r str,
     pub name: &'r str,
     pub oid: Oid,
-    /// In whose name its statements are run.
+    /// The role that runs statements on the table.
     pub owner: Oid,
 }
 
-/// Why a statement was not run, or its answer not read.
+/// Why a statement was not run, or its result not read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PlanMismatch {
-    /// The name in its text means another table by now.
+    /// The table name now resolves to a different table.
     OtherTable,
-    /// A column of the answer has another type than is asked for.
+    /// A result column has an unexpected type.
     ColumnType,
 }
 
-/// Runs a statement with a new snapshot (the transaction's, above READ COMMITTED) and answers its
+/// Runs a statement with a new snapshot (the transaction's, above READ COMMITTED) and returns its
 /// rows. `plan` is called with SPI connected.
 pub fn execute<'a>(
     memory: Memory<'a>,
     plan: impl FnOnce(&Connection) -> PreparedPlan,
     run: &StatementRun<'_, '_>,
 ) -> Result<Vec<Row<'a>>, PlanMismatch> {
-    // Asking for a writable run makes SPI take the new snapshot, and assigns no transaction id to
-    // a statement that only reads.
+    // With `read_only` false, SPI takes a new snapshot. A SELECT still assigns no transaction ID.
     execute_plan(memory, plan, run, false)
 }
 
-/// Runs a reading statement with what is committed now, whatever the isolation level.
+/// Runs a SELECT with the latest snapshot, at any isolation level.
 pub fn read_latest<'a>(
     memory: Memory<'a>,
     plan: impl FnOnce(&Connection) -> PreparedPlan,
@@ -275,12 +268,12 @@ fn execute_plan<'a>(
     }
 }
 
-/// Whether the answer's columns are of these types: a table's owner may have changed them.
+/// Whether the result's columns are of these types: a table's owner may have changed them.
 ///
 /// # Safety
-/// SPI holds an answer.
+/// SPI holds a result.
 unsafe fn has_types(kinds: &[ColumnType]) -> bool {
-    // SAFETY: the caller's promise; SPI counts columns from one.
+    // SAFETY: guaranteed by the caller; SPI counts columns from one.
     unsafe {
         let descriptor = (*pg_sys::SPI_tuptable).tupdesc;
         (*descriptor).natts as usize == kinds.len()
@@ -294,7 +287,7 @@ unsafe fn has_types(kinds: &[ColumnType]) -> bool {
 /// # Safety
 /// SPI holds more than `n` rows, with columns of these kinds.
 unsafe fn row<'a>(memory: Memory<'a>, n: usize, kinds: &[ColumnType]) -> Row<'a> {
-    // SAFETY: the caller's promise; SPI counts columns from one.
+    // SAFETY: guaranteed by the caller; SPI counts columns from one.
     unsafe {
         let table = pg_sys::SPI_tuptable;
         let tuple = *(*table).vals.add(n);

@@ -15,8 +15,8 @@ struct Outside {
 
 impl Outside {
     fn begin() -> Self {
-        // SAFETY: a subtransaction changes the context and the resource owner; the context is set
-        // back here, so that what is made inside outlives it.
+        // SAFETY: the memory context and resource owner are saved for `restore`. Switching back to the outer context
+        // lets results outlive the subtransaction.
         unsafe {
             let outside = Outside {
                 context: pg_sys::CurrentMemoryContext,
@@ -35,13 +35,13 @@ impl Outside {
     }
 
     fn roll_back(self) {
-        // SAFETY: as above. Undoes also the switch to another user and to other settings.
+        // SAFETY: ends the subtransaction of `begin`. The rollback also restores the user ID and settings.
         unsafe { pg_sys::RollbackAndReleaseCurrentSubTransaction() };
         self.restore();
     }
 
     fn restore(self) {
-        // SAFETY: both are older than the subtransaction and so still there.
+        // SAFETY: both were created before the subtransaction and outlive it.
         unsafe {
             pg_sys::MemoryContextSwitchTo(self.context);
             pg_sys::CurrentResourceOwner = self.owner;
@@ -49,7 +49,7 @@ impl Outside {
     }
 }
 
-/// Runs `f` in a subtransaction, which any error rolls back. `recover` gets an error that Postgres has raised, and
+/// Runs `f` in a subtransaction, which any error rolls back. `recover` gets an error that PostgreSQL has raised, and
 /// returns a result in its place or raises it again.
 pub fn run<T, E>(
     f: impl FnOnce() -> Result<T, E>,
@@ -73,8 +73,8 @@ pub fn run<T, E>(
                 outside.roll_back();
                 cause.rethrow()
             }
-            // SAFETY: an error is being caught; its copy goes into the outer context, and the
-            // error stack is left before anything else that could raise.
+            // SAFETY: an error is being caught. It is copied into the outer context, and the error stack is cleared
+            // before anything else can raise.
             let raised = unsafe {
                 pg_sys::MemoryContextSwitchTo(outside.context);
                 let raised = RaisedError::copy();

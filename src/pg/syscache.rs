@@ -3,7 +3,7 @@
 use core::ffi::{c_char, CStr};
 use pgrx::pg_sys::{self, Datum, ListCell, Oid, SysCacheIdentifier};
 
-/// Reads the row that a cache has for an object, if there is one.
+/// Reads an object's row from a system cache. `None` if the object does not exist.
 pub fn with_row<T>(
     cache: SysCacheIdentifier::Type,
     object: Oid,
@@ -21,7 +21,7 @@ pub fn with_row<T>(
     }
 }
 
-/// Reads a column of that row; nothing where it is NULL.
+/// Reads one column of an object's row. `None` if it is NULL or the object does not exist.
 pub fn attribute<T>(
     cache: SysCacheIdentifier::Type,
     object: Oid,
@@ -38,24 +38,26 @@ pub fn attribute<T>(
     value.flatten()
 }
 
-/// The cells of a list, or of none.
+/// The cells of a list, which may be NIL.
 ///
 /// # Safety
 /// The list lives as long as its cells are read.
 pub unsafe fn cells(list: *mut pg_sys::List) -> impl Iterator<Item = ListCell> {
-    // SAFETY: the caller's promise; a list has as many cells as it says.
+    // SAFETY: guaranteed by the caller; a list has `length` cells.
     unsafe {
         let count = if list.is_null() { 0 } else { (*list).length };
         (0..count as usize).map(move |n| *(*list).elements.add(n))
     }
 }
 
+/// Copies a C string; null becomes the empty string.
+///
 /// # Safety
-/// A NUL-terminated text, or null, which is as good as empty.
+/// `text` is null or NUL-terminated.
 pub unsafe fn name(text: *const c_char) -> String {
     if text.is_null() {
         return String::new();
     }
-    // SAFETY: the caller's promise.
+    // SAFETY: guaranteed by the caller.
     unsafe { CStr::from_ptr(text).to_string_lossy().into_owned() }
 }

@@ -1,9 +1,7 @@
-//! Leaving the processor to others while a purge is at work.
+//! Throttles a purge while other processes are waiting for a CPU.
 //!
-//! A purge can wait, and writers cannot. Where all processors are busy, the system lets whoever works without a
-//! pause go on for some milliseconds, and a writer whose own work takes much less waits for so long. `make bench
-//! ONLY=purge` shows it: with two processors and eight writers their p99 beside a purge was 1.6 to 3.2 times that
-//! without one, where the purge did not pause.
+//! On a saturated machine the scheduler lets a busy process run for milliseconds, much longer than a call takes, so an
+//! unthrottled purge raises the tail latency of writers. `make bench ONLY=purge` measures that latency.
 
 use core::cell::Cell;
 use core::time::Duration;
@@ -12,13 +10,13 @@ use std::time::Instant;
 /// How long to work without a pause.
 const SLICE: Duration = Duration::from_micros(500);
 
-/// As short as a sleep can be: it takes some 50 microseconds more.
+/// The shortest possible sleep; timer slack adds about 50 microseconds.
 const SHORT_PAUSE: Duration = Duration::from_micros(1);
 
-/// How long others have the processor where they compete for it.
+/// The pause when the CPUs are contended.
 const LONG_PAUSE: Duration = Duration::from_millis(4);
 
-/// Who waits longer for a processor, within a slice and its pause, competes for it.
+/// The CPUs count as contended if this process spent longer than this in the run queue during one slice.
 const COMPETITION: Duration = Duration::from_micros(50);
 
 thread_local! {
@@ -26,7 +24,7 @@ thread_local! {
     static WAITED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
-/// Offers the processor to others, if this session has had it for long. Costs next to nothing else.
+/// Sleeps if this backend has run for a whole slice. Otherwise it only reads the clock.
 pub fn yield_cpu() {
     let is_due = SINCE.get().is_none_or(|since| since.elapsed() >= SLICE);
     if is_due {
@@ -39,9 +37,9 @@ pub fn yield_cpu() {
     }
 }
 
-/// How long this process has been ready to run while others had the processors; zero where the system does not tell.
+/// The total time that this process has spent in the run queue; zero if the system does not report it.
 fn time_waited() -> Duration {
-    // Nanoseconds of work, nanoseconds of waiting, turns.
+    // The fields are run time (ns), run queue time (ns) and the number of time slices.
     std::fs::read_to_string("/proc/self/schedstat")
         .ok()
         .and_then(|line| line.split(' ').nth(1)?.parse().ok())

@@ -42,11 +42,11 @@ thread_local! {
     static IS_COMMIT_FORCED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Makes the commit of this transaction synchronous, on the synchronous standbys too, even if it has written nothing:
-/// what it has read is then durable as well.
+/// Makes this transaction's commit wait for the local flush and the synchronous standbys, even if it wrote nothing. The
+/// rows that it has read are then durable too.
 pub fn force_synchronous_commit() {
-    // SAFETY: gives the transaction, which may be read-only, a number and a record in the log, without which
-    // its end flushes nothing and waits for no standby; and sets a flag of it.
+    // SAFETY: none of these calls runs during recovery. A commit flushes and waits only if the transaction has an ID
+    // and a WAL record; a read-only transaction may have both.
     unsafe {
         if pg_sys::RecoveryInProgress() {
             return;
@@ -61,7 +61,7 @@ pub fn force_synchronous_commit() {
     citus::force_synchronous_commit();
 }
 
-/// Waits for the synchronous standbys, which ForceSyncCommit does not.
+/// Makes a forced commit wait for the synchronous standbys; ForceSyncCommit only flushes locally.
 fn wait_for_standbys() {
     const NAME: &CStr = c"synchronous_commit";
     if IS_COMMIT_FORCED.get()
@@ -83,11 +83,10 @@ pub fn has_id() -> bool {
     unsafe { unguarded::GetTopTransactionIdIfAny() != pg_sys::InvalidTransactionId }
 }
 
-/// The ids of the transaction, which has written something, and of its subtransactions that were not rolled back.
-/// Called at its end.
+/// The IDs of the transaction and its committed subtransactions. Call it just before committing a transaction that has
+/// an ID.
 pub fn ids() -> Vec<pg_sys::TransactionId> {
-    // SAFETY: the server answers with an array of so many numbers that it keeps until the end of the
-    // transaction; they are copied.
+    // SAFETY: the array has `count` elements and lives until the transaction ends; it is copied here.
     unsafe {
         let mut children = null_mut();
         let count = pg_sys::xactGetCommittedChildren(&mut children);
@@ -102,8 +101,7 @@ pub fn ids() -> Vec<pg_sys::TransactionId> {
 /// Runs `f` with an active snapshot, which a transaction that is about to end no longer has, and with the current
 /// memory context.
 pub fn with_snapshot<T>(f: impl for<'a> FnOnce(Memory<'a>) -> T) -> T {
-    // SAFETY: what is pushed is popped, or goes with the transaction; the current memory context
-    // outlives the call.
+    // SAFETY: the snapshot is popped below or by the abort, and the current memory context outlives the call.
     unsafe {
         pg_sys::PushActiveSnapshot(pg_sys::GetTransactionSnapshot());
         let answer = f(Memory::current());
@@ -112,10 +110,10 @@ pub fn with_snapshot<T>(f: impl for<'a> FnOnce(Memory<'a>) -> T) -> T {
     }
 }
 
-/// Commits and begins a new transaction. For a procedure that may commit, and that keeps no memory of the old
-/// transaction.
+/// Commits and begins a new transaction. The caller must be a procedure that may commit, and must hold no memory of the
+/// old transaction.
 pub fn commit() {
-    // SAFETY: the procedure may commit; SPI is connected for it alone.
+    // SAFETY: the procedure may commit, and this SPI connection is used for nothing else.
     unsafe {
         pg_sys::SPI_connect_ext(pg_sys::SPI_OPT_NONATOMIC as i32);
         pg_sys::SPI_commit();
@@ -143,7 +141,7 @@ pub fn statement_start() -> i64 {
 pub struct Callbacks {
     /// Before commit or PREPARE, after deferred triggers. Returns the error that prevents it, if any.
     pub check: fn() -> Option<ErrorReport>,
-    /// Then, while the transaction can still write. `true` for PREPARE.
+    /// After `check`, while the transaction can still write. The argument is true for PREPARE.
     pub ending: fn(bool),
     /// After commit, rollback or PREPARE.
     pub ended: fn(),
@@ -155,16 +153,16 @@ thread_local! {
     static CALLBACKS: Cell<Option<Callbacks>> = const { Cell::new(None) };
 }
 
-/// Registers the callbacks, those for subtransactions by the second function. Called once per backend.
+/// Registers the transaction callbacks; [`watch_subtransactions`] registers the rest. Called once per backend.
 pub fn watch(callbacks: Callbacks) {
     CALLBACKS.set(Some(callbacks));
-    // SAFETY: the callback lives as long as the library, which is never unloaded. Registered with Postgres directly,
+    // SAFETY: the callback lives as long as the library, which is never unloaded. Registered with PostgreSQL directly,
     // since PREPARE does not clear the callbacks of pgrx.
     unsafe { pg_sys::RegisterXactCallback(Some(transaction_event), null_mut()) };
 }
 
 pub fn watch_subtransactions() {
-    // SAFETY: as above.
+    // SAFETY: the callback lives as long as the library, which is never unloaded.
     unsafe { pg_sys::RegisterSubXactCallback(Some(subtransaction_event), null_mut()) };
 }
 

@@ -1,8 +1,7 @@
-//! Functions of Postgres's without the boundary that each of pgrx's bindings is wrapped in, for
-//! steps that are taken together behind one.
+//! PostgreSQL functions declared without pgrx's per-call guard, so that several calls can share one `sigsetjmp`.
 //!
-//! To be called only inside `pg_guard_ffi_boundary`: an error raised in one of them unwinds to
-//! there, and past whatever Rust has on the stack in between.
+//! Unless a function raises no error, call it only inside `pg_guard_ffi_boundary`. An error jumps to that boundary
+//! without running the destructors of the Rust frames in between.
 
 use core::ffi::{c_char, c_int, c_void};
 use pgrx::pg_sys::{
@@ -12,11 +11,10 @@ use pgrx::pg_sys::{
     ScanDirection, ScanKey, Snapshot, TransactionId, TupleDesc, TupleTableSlot, TupleTableSlotOps,
 };
 
-/// Asks for a timer of one's own: any number from the server's `USER_TIMEOUT` on, which is 12 or 13.
+/// Makes `RegisterTimeout` allocate an ID. Any value from the server's `USER_TIMEOUT` (12 or 13) upward does.
 pub const USER_TIMEOUT: c_int = 13;
 
-/// Declares functions of the server's. That each is declared as pgrx has found it in the server's headers is
-/// seen by the compiler, for every version.
+/// Declares server functions, and checks each signature against pgrx's binding at compile time.
 #[macro_export]
 macro_rules! declared_as_bound {
     ($($(#[$attribute:meta])* pub fn $name:ident($($argument:ident: $type:ty),* $(,)?) $(-> $answer:ty)?;)*) => {
@@ -31,12 +29,12 @@ declared_as_bound! {
     pub fn MemoryContextAllocZero(context: MemoryContext, size: usize) -> *mut c_void;
     pub fn int64_to_numeric(number: i64) -> Numeric;
 
-    /// How deep in triggers this process is. Raises no error.
+    /// The current trigger depth. Raises no error.
     pub fn pg_trigger_depth(frame: FunctionCallInfo) -> Datum;
 
-    /// The transaction's number, if it has written anything. Raises no error.
+    /// The transaction ID, if one is assigned. Raises no error.
     pub fn GetTopTransactionIdIfAny() -> TransactionId;
-    /// When the client's statement came. Raises no error.
+    /// `statement_timestamp()`. Raises no error.
     pub fn GetCurrentStatementStartTimestamp() -> i64;
 
     pub fn standard_ExecutorFinish(query: *mut QueryDesc);
@@ -114,12 +112,12 @@ declared_as_bound! {
     ) -> bool;
 }
 
-// What pgrx has no bindings of; `lint` compares it with the server's headers.
+// pgrx has no bindings for these. The `lint` tier checks them against the server's headers.
 unsafe extern "C-unwind" {
-    /// The setting of this name.
+    /// The `bytea_output` parameter.
     pub static bytea_output: c_int;
 
-    /// Asks for a number of the server's timers. Raises no error while there are some left.
+    /// Allocates a timeout ID. Raises no error unless all IDs are in use.
     pub fn RegisterTimeout(id: c_int, handler: unsafe extern "C-unwind" fn()) -> c_int;
     /// Raises no error for a timer that is registered.
     pub fn enable_timeout_every(id: c_int, first: i64, milliseconds: c_int);

@@ -1,10 +1,10 @@
-//! What differs between the supported versions of Postgres, in one place. Conditions name the older versions, so
-//! that a newer one takes the latest branch.
+//! Wrappers for functions that differ between PostgreSQL versions. Conditions name the older versions, so that a new
+//! version takes the latest branch.
 
 use core::ffi::c_void;
 use pgrx::pg_sys;
 
-/// What is declared as in [`crate::pg::unguarded`], and called in the same way.
+/// Version-dependent declarations. The rules of [`crate::pg::unguarded`] apply.
 mod unguarded {
     use core::ffi::c_int;
     use pgrx::pg_sys::{IndexScanDesc, Oid, Relation, Snapshot};
@@ -34,18 +34,18 @@ mod unguarded {
     }
 }
 
-/// Begins an index scan that counts for no statistics of a plan.
+/// Begins an index scan without instrumentation.
 ///
 /// # Safety
 /// As `index_beginscan`: both relations are open and locked, the snapshot outlives the scan. Called
-/// behind a boundary.
+/// inside `pg_guard_ffi_boundary`.
 pub unsafe fn index_beginscan(
     table: pg_sys::Relation,
     index: pg_sys::Relation,
     snapshot: pg_sys::Snapshot,
     keys: i32,
 ) -> pg_sys::IndexScanDesc {
-    // SAFETY: the caller's promise.
+    // SAFETY: guaranteed by the caller.
     unsafe {
         #[cfg(not(any(feature = "pg15", feature = "pg16", feature = "pg17")))]
         return unguarded::index_beginscan(table, index, snapshot, core::ptr::null_mut(), keys, 0);
@@ -54,10 +54,10 @@ pub unsafe fn index_beginscan(
     }
 }
 
-/// A walk's visit of one node: whether the walk is to end.
+/// A tree walker callback; it returns true to stop the walk.
 type Visit = unsafe extern "C-unwind" fn(*mut pg_sys::Node, *mut c_void) -> bool;
 
-/// Visits what is directly below a node of an expression, or a query.
+/// Visits the direct children of an expression node or a query.
 ///
 /// # Safety
 /// As `expression_tree_walker` and `query_tree_walker`.
@@ -70,7 +70,7 @@ pub unsafe fn walk(node: *mut pg_sys::Node, visit: Visit) -> bool {
         query_tree_walker_impl as query_tree_walker,
     };
     let context = core::ptr::null_mut();
-    // SAFETY: the caller's promise; a node's tag says what it is.
+    // SAFETY: guaranteed by the caller; a node's tag identifies its type.
     unsafe {
         if (*node).type_ == pg_sys::NodeTag::T_Query {
             query_tree_walker(node.cast(), Some(visit), context, 0)
@@ -80,15 +80,14 @@ pub unsafe fn walk(node: *mut pg_sys::Node, visit: Visit) -> bool {
     }
 }
 
-/// Writes a record into the write-ahead log that says nothing, for a transaction that has written nothing
-/// else. A record needs a byte.
+/// Writes a no-op WAL record. It carries one byte because XLogInsert needs data.
 ///
 /// # Safety
 /// The server is not in recovery.
 pub unsafe fn log_nothing() {
     static NOTHING: u8 = 0;
     let nothing = &raw const NOTHING;
-    // SAFETY: the caller's promise; the byte is copied.
+    // SAFETY: guaranteed by the caller; the byte is copied.
     unsafe {
         pg_sys::XLogBeginInsert();
         pg_sys::XLogRegisterData(nothing.cast_mut().cast(), 1);
@@ -112,7 +111,7 @@ pub unsafe fn oldest_clog_xid() -> pg_sys::TransactionId {
 
 /// Whether a transaction has ended, without waiting for it.
 pub fn has_ended(transaction: pg_sys::TransactionId) -> bool {
-    // SAFETY: takes and releases a share lock on the transaction, if it can have it at once.
+    // SAFETY: takes and releases a share lock on the transaction ID, without waiting.
     unsafe {
         #[cfg(not(any(feature = "pg15", feature = "pg16", feature = "pg17")))]
         return pg_sys::ConditionalXactLockTableWait(transaction, false);
@@ -121,8 +120,8 @@ pub fn has_ended(transaction: pg_sys::TransactionId) -> bool {
     }
 }
 
-/// Raises an error unless the current user may call a function, by the rights to it and its schema.
-// A mask of privileges is wider on some versions than the constants are.
+/// Raises an error unless the current user has EXECUTE on a function and USAGE on its schema.
+// AclMode is wider than its constants in some versions.
 #[allow(clippy::useless_conversion)]
 pub fn check_execute(function: pg_sys::Oid) {
     // SAFETY: looks up privileges, and raises an error where one is missing.
@@ -146,7 +145,7 @@ pub fn check_execute(function: pg_sys::Oid) {
     }
 }
 
-/// Whether this transaction holds a lock in this very mode.
+/// Whether this transaction holds a lock in exactly this mode.
 pub fn holds_lock(tag: &pg_sys::LOCKTAG, mode: pg_sys::LOCKMODE) -> bool {
     // SAFETY: looks into the backend's own table of locks.
     unsafe {
@@ -157,7 +156,7 @@ pub fn holds_lock(tag: &pg_sys::LOCKTAG, mode: pg_sys::LOCKMODE) -> bool {
     }
 }
 
-/// Whether a role may name what is in a schema.
+/// Whether a role has USAGE on a schema.
 pub fn may_use_schema(role: pg_sys::Oid, schema: pg_sys::Oid) -> bool {
     check_usage(role, schema) == pg_sys::AclResult::ACLCHECK_OK
 }
@@ -177,9 +176,9 @@ fn check_usage(role: pg_sys::Oid, schema: pg_sys::Oid) -> pg_sys::AclResult::Typ
 /// The index of a table's primary key, or an invalid OID.
 ///
 /// # Safety
-/// The relation is open and locked. Called behind a boundary.
+/// The relation is open and locked. Called inside `pg_guard_ffi_boundary`.
 pub unsafe fn primary_key(table: pg_sys::Relation) -> pg_sys::Oid {
-    // SAFETY: the caller's promise. A deferrable key cannot arbitrate and so does not count.
+    // SAFETY: guaranteed by the caller. A deferrable key cannot arbitrate and so does not count.
     unsafe {
         #[cfg(not(any(feature = "pg15", feature = "pg16", feature = "pg17")))]
         return unguarded::RelationGetPrimaryKeyIndex(table, false);
@@ -188,7 +187,7 @@ pub unsafe fn primary_key(table: pg_sys::Relation) -> pg_sys::Oid {
     }
 }
 
-/// Whether another row holds the arbiter's key; waits for one that is being inserted.
+/// Whether the row's key is free in the arbiter indexes. Waits for a concurrent insert of the key.
 ///
 /// # Safety
 /// As `ExecCheckIndexConstraints`.
@@ -198,7 +197,7 @@ pub unsafe fn is_key_free(
     state: *mut pg_sys::EState,
     arbiters: *mut pg_sys::List,
 ) -> bool {
-    // SAFETY: the caller's promise. A place without an item is none: no row is to be left out of account.
+    // SAFETY: guaranteed by the caller. The invalid TID excludes no row from the check.
     unsafe {
         let mut conflict = pg_sys::ItemPointerData::default();
         #[cfg(not(any(feature = "pg15", feature = "pg16", feature = "pg17")))]
@@ -215,28 +214,28 @@ pub unsafe fn is_key_free(
     }
 }
 
-/// How an update of a row went.
+/// The result of `table_tuple_update`.
 pub struct Updated {
     pub result: pg_sys::TM_Result::Type,
-    /// How strong a lock the update needed.
+    /// The tuple lock mode that the update needed.
     pub lock: pg_sys::LockTupleMode::Type,
-    /// Whether the new version must be entered into the indexes.
+    /// Whether the new row version needs index entries, because the update was not HOT.
     pub enter: bool,
 }
 
-/// Updates a row through the table access method, after waiting for whoever else is at it.
+/// Updates a row through the table access method, waiting for concurrent writers.
 ///
 /// # Safety
-/// As `table_tuple_update`: the relation is open and locked, `tid` was read from it. Called behind
-/// a boundary.
+/// As `table_tuple_update`: the relation is open and locked, `tid` was read from it. Called inside
+/// `pg_guard_ffi_boundary`.
 pub unsafe fn update(
     table: pg_sys::Relation,
     tid: *mut pg_sys::ItemPointerData,
     slot: *mut pg_sys::TupleTableSlot,
     command: pg_sys::CommandId,
 ) -> Updated {
-    // SAFETY: the caller's promise. A heap reads the snapshot only to check for changes made in
-    // between, which is not asked for.
+    // SAFETY: guaranteed by the caller. The heap access method ignores the snapshot, and the crosscheck snapshot is
+    // optional.
     unsafe {
         let mut failure = pg_sys::TM_FailureData::default();
         let mut lock = pg_sys::LockTupleMode::LockTupleNoKeyExclusive;
@@ -269,13 +268,12 @@ pub unsafe fn update(
     }
 }
 
-/// The columns of a descriptor, dropped ones too.
+/// The attributes of a tuple descriptor, including dropped ones.
 ///
 /// # Safety
-/// A descriptor that stays valid while the columns are read.
+/// The descriptor outlives the result.
 pub unsafe fn columns<'d>(descriptor: pg_sys::TupleDesc) -> &'d [pg_sys::FormData_pg_attribute] {
-    // SAFETY: the caller's promise; the columns stand at the descriptor's end, since 18 behind as
-    // many compact ones.
+    // SAFETY: `natts` attributes follow the descriptor. Since PostgreSQL 18 they come after `natts` compact attributes.
     unsafe {
         let count = (*descriptor).natts as usize;
         #[cfg(not(any(feature = "pg15", feature = "pg16", feature = "pg17")))]
@@ -286,7 +284,7 @@ pub unsafe fn columns<'d>(descriptor: pg_sys::TupleDesc) -> &'d [pg_sys::FormDat
     }
 }
 
-/// A function of this name for `ExecutorCheckPerms_hook`, which passes on what it is asked about.
+/// Defines an `ExecutorCheckPerms_hook` that passes the range table to `$asked`.
 #[cfg(any(test, feature = "pg_test"))]
 macro_rules! check_permissions_hook {
     ($name:ident, $asked:path) => {

@@ -1,9 +1,8 @@
-//! Waiting for whoever holds a key, no longer than a limit of our own.
+//! Bounded waits for the transaction that holds a key.
 //!
-//! The wait is the server's own, in its queue and under its deadlock detection; a timer ends it. `lock_timeout`
-//! would also end what a trigger or a foreign key of the same insert waits for: a call whose key is free would be
-//! refused as one whose request is in progress. So the timer ends nothing but a wait for another transaction, by
-//! the very statement that it was set for, and no setting is touched. `tests/isolation/specs/transaction` shows it in
+//! These are ordinary lock waits, with deadlock detection, that a dedicated timer cancels. `lock_timeout` would also
+//! cancel waits in triggers and foreign key checks, and a free key would then be reported as in progress. The timer
+//! cancels only a wait for another transaction at the trigger depth where it was set. See the isolation tests
 //! `wait_timeout_and_triggers` and `wait_timeout_and_the_servers_own`.
 
 use crate::pg::errors::{self, RaisedError};
@@ -15,22 +14,22 @@ use core::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use core::time::Duration;
 use pgrx::pg_sys::{self, LockTagType, TransactionId};
 
-/// How often is looked, after a limit has passed, for a wait that begins then, in milliseconds.
+/// After the deadline the timer fires at this interval, in milliseconds, to cancel a wait that begins late.
 const AGAIN_MS: c_int = 10;
 
-/// How deep in triggers the statement is that the timer is set for.
+/// The trigger depth of the statement that the timer applies to.
 static DEPTH: AtomicI32 = AtomicI32::new(0);
 
-/// The timer has ended a wait, and nobody has met the error yet.
+/// The timer has requested a cancel, and the resulting error has not been caught yet.
 static ENDED: AtomicBool = AtomicBool::new(false);
 
-/// A moment as the server's clock counts, and how deep in triggers it is for.
+/// A deadline, and the trigger depth that it applies to.
 type Set = (pg_sys::TimestampTz, i32);
 
 thread_local! {
-    /// The server's number of our timer.
+    /// The timer's `TimeoutId`.
     static TIMER: OnceCell<c_int> = const { OnceCell::new() };
-    /// What the timer is set to.
+    /// The innermost active deadline.
     static CURRENT: Cell<Option<Set>> = const { Cell::new(None) };
 }
 
@@ -43,12 +42,11 @@ fn timer() -> c_int {
     })
 }
 
-/// Runs in a signal's handler. Ends the current wait for a lock, if it is one that the timer is for,
-/// as a request to cancel does. Reads what only this process changes, or what stays readable whoever
-/// changes it; at worst a wait is ended that has just been over, and then the error comes after it.
+/// Requests a query cancel if the backend is in a lock wait that the timer applies to. This runs in a signal handler
+/// and takes no locks; at worst it cancels just after the wait has ended.
 unsafe extern "C-unwind" fn expired() {
-    // SAFETY: MyProc is this process's for as long as it lives, and what it waits for is shared
-    // memory that is never given back. The function only reads a variable.
+    // SAFETY: MyProc is valid for the life of the backend, and `waitLock` points into shared memory that is never
+    // unmapped. pg_trigger_depth only reads a variable.
     unsafe {
         if pg_sys::QueryCancelPending != 0
             || unguarded::pg_trigger_depth(null_mut()).value() as i32
@@ -64,7 +62,7 @@ unsafe extern "C-unwind" fn expired() {
         if [
             LockTagType::LOCKTAG_TRANSACTION,
             LockTagType::LOCKTAG_SPECULATIVE_TOKEN,
-            // The queue of those who wait for a row's transaction.
+            // Backends that wait for the same row queue on its tuple lock.
             LockTagType::LOCKTAG_TUPLE,
         ]
         .contains(&waits_for.into())
@@ -76,7 +74,7 @@ unsafe extern "C-unwind" fn expired() {
     }
 }
 
-/// Sets the timer for as long as it lives.
+/// Keeps the timer armed until dropped.
 struct Limit {
     before: Option<Set>,
 }
@@ -94,19 +92,20 @@ impl Limit {
         Limit { before }
     }
 
-    /// Whether an error is that of a wait which the timer ended.
+    /// Whether the timer caused this error.
     fn has_ended(&self, raised: &RaisedError) -> bool {
         raised.is_cancel() && ENDED.swap(false, Ordering::Relaxed)
     }
 }
 
 impl Drop for Limit {
-    // Calls nothing that raises an error, so that it may run while one unwinds.
+    // Raises no error, so it is safe during unwinding.
     fn drop(&mut self) {
         arm(None);
         if ENDED.swap(false, Ordering::Relaxed) {
-            // The wait was over before it could be ended.
-            // SAFETY: a variable of this process.
+            // The wait ended before the cancel was processed, so withdraw the cancel.
+            //
+            // SAFETY: writes a variable of this backend.
             unsafe { pg_sys::QueryCancelPending = 0 };
         }
         CURRENT.set(self.before);
@@ -126,8 +125,8 @@ fn arm(set: Option<Set>) {
     }
 }
 
-/// Runs `wait`, which changes nothing; answers whether it came to its end within the limit. After a
-/// `false` the caller must raise an error, or be within [`and_going_on`].
+/// Runs `wait`, which must change nothing, and returns whether it ended within the limit. After `false` the caller must
+/// raise an error, unless it runs inside [`and_going_on`].
 fn within(limit: Option<Duration>, wait: impl FnOnce()) -> bool {
     let Some(limit) = limit else {
         wait();
@@ -144,8 +143,8 @@ fn within(limit: Option<Duration>, wait: impl FnOnce()) -> bool {
     errors::translating(waited, |raised| limit.has_ended(raised).then_some(())).is_ok()
 }
 
-/// Waits for the end of a transaction; answers whether it came within the limit, of which there may
-/// be none. After a `false` the caller must raise an error.
+/// Waits for a transaction, and returns whether it ended within the limit. After `false` the caller must raise an
+/// error.
 pub fn for_transaction(transaction: TransactionId, limit: Option<Duration>) -> bool {
     if versions::has_ended(transaction) {
         return true;
@@ -161,8 +160,7 @@ pub fn for_transaction(transaction: TransactionId, limit: Option<Duration>) -> b
     })
 }
 
-/// Waits until another transaction has found out whether its insert won: a short moment, unless an
-/// index of somebody's makes it wait as well. Answers as [`for_transaction`] does.
+/// Like [`for_transaction`], for a speculative insertion. That is brief unless a custom index blocks the inserter.
 pub fn for_speculation(transaction: TransactionId, token: u32, limit: Option<Duration>) -> bool {
     // SAFETY: waits for a lock that is held during one insert, and releases it.
     within(limit, || unsafe {
@@ -170,8 +168,8 @@ pub fn for_speculation(transaction: TransactionId, token: u32, limit: Option<Dur
     })
 }
 
-/// Runs a wait that answers false where its limit came first, and after which the caller may go on: what
-/// a wait leaves that is cut short is cleared away by the end of a subtransaction.
+/// Runs a bounded wait in a subtransaction, so that the caller can continue after a timeout (`false`). The rollback
+/// cleans up the canceled lock wait.
 pub fn and_going_on<E>(wait: impl FnOnce() -> Result<bool, E>) -> Result<bool, E> {
     let waited = subtransaction::run(
         || match wait() {
@@ -191,8 +189,8 @@ pub fn and_going_on<E>(wait: impl FnOnce() -> Result<bool, E>) -> Result<bool, E
     }
 }
 
-/// Runs `f`, in which no other transaction is waited for longer than the limit, but by triggers;
-/// where one would be, the answer is an error that the caller must raise, for nothing is undone.
+/// Runs `f` and bounds its waits for other transactions, except waits in triggers. A timeout returns `too_long()`,
+/// which the caller must raise because nothing has been rolled back.
 pub fn limited<T, E>(
     limit: Duration,
     f: impl FnOnce() -> Result<T, E>,

@@ -1,7 +1,6 @@
-//! Noting transactions whose records can be seen much later than their times say.
+//! Records transactions that commit long after the timestamps in their records.
 //!
-//! Retention counts from when a record could first be seen, and nothing in a row tells when its
-//! transaction was committed.
+//! Retention counts from when a record became visible, and a row does not store its commit time.
 
 use crate::pg::spi::{self, StatementRun};
 use crate::pg::{roles, transaction};
@@ -11,19 +10,18 @@ use crate::store::statements::{purge, Action};
 use crate::value::Value;
 use core::cell::Cell;
 
-/// How long after the first time that a record may bear a transaction may commit without being late, in
-/// microseconds. A second does not matter to a retention.
+/// A commit is late if it comes this many microseconds after the transaction's earliest record timestamp.
 const LATE: i64 = 1_000_000;
 
 thread_local! {
-    /// The first time that this transaction has taken, and a record of it may bear. The server's own time of a
-    /// transaction's begin is that of the client's message, which may have brought many transactions.
+    /// The earliest timestamp that a record of this transaction can have. `transaction_timestamp()` is unsuitable: all
+    /// transactions in one client message share it.
     static FIRST_TIME: Cell<Option<i64>> = const { Cell::new(None) };
     /// Whether this transaction has written a record.
     static HAS_WRITTEN: Cell<bool> = const { Cell::new(false) };
 }
 
-/// The time now, for a record that this transaction may write only after a wait.
+/// The current time, for use in a record. The record may be written much later, after a wait.
 pub fn now() -> i64 {
     let now = transaction::clock();
     if FIRST_TIME.get().is_none() {
@@ -32,7 +30,7 @@ pub fn now() -> i64 {
     now
 }
 
-/// A record is written in this transaction, with a time of [`now`] or a later one.
+/// Notes that this transaction writes a record.
 pub fn note_write() {
     HAS_WRITTEN.set(true);
     if FIRST_TIME.get().is_none() {
@@ -40,21 +38,20 @@ pub fn note_write() {
     }
 }
 
-/// The end of a transaction.
+/// Resets the state at the end of a transaction.
 pub fn clear() {
     FIRST_TIME.set(None);
     HAS_WRITTEN.set(false);
 }
 
-/// Notes this transaction if it has written records and ends late, or is prepared and may do so. Called
-/// before each transaction of the session ends, so that it first asks what is asked fastest.
+/// Adds the transaction to `idempotency_late_transaction` if it wrote records and commits late or is being prepared.
+/// This runs before every commit of the session, so the cheapest tests come first.
 pub fn note(is_prepared: bool) {
     let (true, Some(first_time)) = (HAS_WRITTEN.get(), FIRST_TIME.get()) else {
         return;
     };
     let is_late = is_prepared || transaction::clock() - first_time >= LATE;
-    // What has become read-only since it wrote can write no more. What has no number has written nothing:
-    // a record may have been there already.
+    // A transaction that became read-only cannot insert the row. One without an ID wrote nothing after all.
     if is_late && transaction::has_id() && !transaction::is_read_only() {
         if let Some(installation) = Installation::used_last() {
             note_in(&installation, is_prepared);
@@ -87,7 +84,7 @@ fn note_in(installation: &Installation, is_prepared: bool) {
             Some(statement) => plans::of_statement(connection, installation, statement),
             None => plans::of(connection, installation, Action::NoteLate, RunAs::Owner),
         };
-        // One that means another table by now is nobody's that a purge asks.
+        // The statement is skipped if the table was replaced meanwhile; purging does not read the old one.
         drop(roles::as_owner(table.owner, || {
             spi::execute(memory, plan, &run)
         }));

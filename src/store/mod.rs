@@ -1,7 +1,7 @@
-//! The extension's tables. Rules ask one [`Store`], which finds and stores records and decides nothing.
+//! Reads and writes the extension's tables. [`Store`] makes no decisions about keys.
 //!
-//! `heap` uses the table's access method where that provably does the same as SQL, and `spi` prepared
-//! statements everywhere else. Both are parts of the one store.
+//! It has two access paths: `heap` calls the table access method where that is provably equivalent to SQL, and `spi`
+//! runs prepared statements everywhere else.
 
 pub mod contracts;
 pub mod counters;
@@ -31,13 +31,13 @@ use pgrx::pg_sys::Oid;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// The tables, for the length of one call.
+/// Access to the tables for the duration of one call.
 pub struct Store<'a> {
     installation: Rc<Installation>,
     memory: Memory<'a>,
-    /// Whether row security on `account` applies to the caller, who then acts for itself.
+    /// Whether row security on `account` applies to the caller. If so, statements on it run as the caller.
     row_security: OnceCell<bool>,
-    /// The call has met another transaction that holds its key.
+    /// Whether the call has waited for another transaction, so that the wait is counted once.
     has_waited: Cell<bool>,
     /// The transactions that wrote the records that this call has read.
     xmins: RefCell<Vec<u32>>,
@@ -53,7 +53,7 @@ impl Drop for Store<'_> {
 }
 
 impl<'a> Store<'a> {
-    /// Opens the store of the installation that a function belongs to, for what is done by SQL alone.
+    /// Opens the store of the installation that `function` belongs to, on the SQL access path.
     pub fn open(function: Oid, memory: Memory<'a>) -> Result<Self> {
         let installation = Installation::of(function)?;
         installation.account()?;
@@ -67,7 +67,7 @@ impl<'a> Store<'a> {
         })
     }
 
-    /// The same store for a call on a table of records, which may go past SQL.
+    /// Enables direct access to a record table, if the table is eligible.
     pub fn on(mut self, table: RecordTable) -> Result<Self> {
         self.heap = HeapAccess::to(&self.installation, table)?;
         Ok(self)
@@ -77,7 +77,7 @@ impl<'a> Store<'a> {
         &self.installation
     }
 
-    /// Where what a call answers with is allocated.
+    /// The memory context for the call's results.
     pub fn memory(&self) -> Memory<'a> {
         self.memory
     }
@@ -100,31 +100,31 @@ impl<'a> Store<'a> {
         self.xmins.take()
     }
 
-    /// Raises where the transaction may not write.
+    /// Raises 25006 in a read-only transaction.
     pub fn prevent_if_read_only(&self) {
         transaction::prevent_if_read_only(c"INSERT");
     }
 }
 
-/// Until when a call waits for another transaction that holds its key.
+/// The time at which a call stops waiting for other transactions.
 #[derive(Clone, Copy, Debug)]
 pub struct Deadline {
-    /// `None` is for ever.
+    /// `None` means no limit.
     until: Option<Instant>,
 }
 
 impl Deadline {
     pub const NEVER: Deadline = Deadline { until: None };
 
-    /// Counts from now; `None` is for ever.
+    /// The deadline `limit` from now; `None` means no limit.
     pub fn after(limit: Option<Duration>) -> Self {
-        // A limit beyond what the clock can count is as good as for ever.
+        // A limit that overflows the clock counts as no limit.
         Deadline {
             until: limit.and_then(|limit| Instant::now().checked_add(limit)),
         }
     }
 
-    /// What is left; `None` is for ever.
+    /// The remaining time; `None` means no limit.
     pub fn left(self) -> Option<Duration> {
         self.until
             .map(|until| until.saturating_duration_since(Instant::now()))
@@ -141,18 +141,17 @@ pub struct NewRecord<'r, 'a> {
     pub request: &'r StoredRequest<'a>,
     /// Pending, or the result where it is known before the effect.
     pub result: &'r RecordResult<'a>,
-    /// The account whose balance the same call moves afterwards: that locks it, as the check of the record's
-    /// foreign key would.
+    /// The account that the call updates next. That update locks the row, which replaces the foreign key check.
     pub moved_account: Option<i64>,
-    /// Until when another transaction that inserts the same key may be waited for.
+    /// Bounds the wait for a concurrent insert of the same key.
     pub deadline: Deadline,
 }
 
-/// Which attempts are asked for, of those whose lease has expired.
+/// Selects attempts whose lease has expired.
 pub struct StaleAttemptQuery<'r, 'a> {
     pub now: i64,
     pub operation: Option<Text<'a>>,
-    /// Of which there is at least one; none for all.
+    /// A non-empty list, or `None` for all scopes.
     pub scopes: Option<&'r [Text<'a>]>,
     pub most: i64,
 }
@@ -163,27 +162,26 @@ pub struct NewMessage<'a> {
     pub request: StoredRequest<'a>,
 }
 
-/// Messages of one subscriber to be accepted, each under an id of its own, in the order of the ids:
-/// whoever takes two of them takes them in one order.
+/// New messages of one subscriber. Their IDs are distinct and sorted, so that two batches cannot deadlock.
 pub struct NewMessages<'r, 'a> {
     pub subscriber: Text<'a>,
     pub messages: &'r [NewMessage<'a>],
-    /// Until when another transaction that inserts the same record may be waited for.
+    /// Bounds the wait for concurrent inserts of the same IDs.
     pub deadline: Deadline,
 }
 
-/// A log whose messages have a position, as one subscriber reads it.
+/// One subscriber's view of an ordered stream of messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stream<'a> {
     pub subscriber: Text<'a>,
     pub name: Text<'a>,
 }
 
-/// What came of waiting for another transaction that changes a row.
+/// The result of waiting for a transaction that is changing a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WaitResult {
     ForNobody,
     ForSomebody,
-    /// It would have had to go on beyond the deadline; the caller then ends the call.
+    /// The deadline passed. The caller must raise an error.
     TooLong,
 }

@@ -1,4 +1,4 @@
-//! The plans that a session keeps for the statements of the SPI store.
+//! The session's cache of prepared plans for the SQL access path.
 
 use crate::pg::spi::{Connection, PreparedPlan};
 use crate::store::installation::Installation;
@@ -6,19 +6,19 @@ use crate::store::statements::{self, Action, Statement};
 use core::cell::RefCell;
 use std::collections::HashMap;
 
-/// In whose name a plan is run: the server tells row security's plans apart by the role, and not
-/// by whether the owner is exempt.
+/// The role that runs a plan. Each needs a separate plan: the server replans row security when the role changes, but
+/// not when the owner's exemption from it does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum RunAs {
     Owner,
-    /// The caller's, who may be the owner itself.
+    /// The caller, who may also be the owner.
     Caller,
 }
 
 pub use RunAs as Rights;
 
 struct StatementPlans {
-    /// The schema that they are for.
+    /// The schema name in the cached statements.
     schema: String,
     plans: HashMap<StatementKey, PreparedPlan>,
 }
@@ -26,7 +26,7 @@ struct StatementPlans {
 #[derive(PartialEq, Eq, Hash)]
 enum StatementKey {
     Action(Action, RunAs),
-    /// A statement that is made of what the database says, in the owner's name.
+    /// A statement generated at run time; it runs as the owner.
     Text(String),
 }
 
@@ -37,8 +37,8 @@ thread_local! {
     });
 }
 
-/// The prepared plan of a statement, ready to be run. It is never freed: one that a schema's new name
-/// has made useless may be running further up.
+/// The prepared plan of a statement. Plans are never freed, because an outer call may still be executing one that a
+/// schema rename has made obsolete.
 pub fn of(
     connection: &Connection,
     installation: &Installation,
@@ -54,7 +54,7 @@ pub fn of(
     })
 }
 
-/// The same, of a statement that is run in the owner's name.
+/// The prepared plan of a generated statement that runs as the owner.
 pub fn of_statement(
     connection: &Connection,
     installation: &Installation,
@@ -78,7 +78,7 @@ fn stored(
         }
         plans.plans.get(&key).copied()
     });
-    // No borrow is held here, for preparing may re-enter.
+    // No borrow is held here, because preparing a statement can reenter this function.
     if let Some(plan) = stored {
         return plan;
     }

@@ -1,4 +1,5 @@
-//! The reference access path: prepared SPI statements, which are right for every table.
+//! The SQL access path: prepared SPI statements. It supports altered tables, and defines the behavior that direct
+//! access must match.
 
 mod attempts;
 mod holder;
@@ -22,7 +23,7 @@ use crate::store::statements::Action;
 use crate::store::{late_commit, Deadline, NewRecord, Store};
 use crate::value::{ColumnType, Row, Value};
 
-/// The record that a row is.
+/// Decodes a row into a record.
 pub fn read<'a>(layout: &Layout, row: &[Value<'a>]) -> Result<Record<'a>> {
     record::read(layout.table, row).ok_or(UNREADABLE)
 }
@@ -58,7 +59,7 @@ impl<'a> Store<'a> {
         self.as_owner(relation, action, arguments, answer)
     }
 
-    /// Runs a statement on a table in its owner's name.
+    /// Runs a statement as the table's owner.
     fn as_owner(
         &self,
         relation: TableRef,
@@ -81,7 +82,7 @@ impl<'a> Store<'a> {
         Ok(self.on_records(action, layout, arguments, answer)?.pop())
     }
 
-    /// The same, for a statement that answers when the record was made.
+    /// Runs a statement that returns a record's creation time.
     fn on_record_made_at(
         &self,
         action: Action,
@@ -113,7 +114,7 @@ impl<'a> Store<'a> {
         }))
     }
 
-    /// Runs a statement on a table and answers its rows.
+    /// Runs a statement as the current role and returns its rows.
     fn run(
         &self,
         relation: TableRef,
@@ -122,7 +123,7 @@ impl<'a> Store<'a> {
         arguments: &[Value<'a>],
         answer: &[ColumnType],
     ) -> Result<Vec<Row<'a>>> {
-        // A prepared plan is not checked again whether its role may name the table.
+        // The server checks USAGE on the schema only when it parses a statement.
         self.installation.require_usage();
         let run = StatementRun {
             arguments,
@@ -133,7 +134,7 @@ impl<'a> Store<'a> {
         Ok(spi::execute(self.memory, plan, &run)?)
     }
 
-    /// Runs an insert, which waits for whoever else is making a row until the deadline.
+    /// Runs an insert, which waits for concurrent inserts of the same key until the deadline.
     fn inserting<T>(
         &self,
         operation: Operation<'_>,
@@ -142,8 +143,8 @@ impl<'a> Store<'a> {
         deadline: Deadline,
         insert: impl FnOnce() -> Result<T>,
     ) -> Result<T> {
-        // While the primary key's index is rebuilt concurrently, ON CONFLICT may arbitrate by one
-        // index and meet the other.
+        // During REINDEX CONCURRENTLY, ON CONFLICT can use one copy of the primary key as its arbiter and violate the
+        // other.
         let unsettled = |raised: &RaisedError| {
             let schema = &self.installation.schema;
             let constraint = raised.unique_violation_of(schema, table)?;
@@ -152,24 +153,23 @@ impl<'a> Store<'a> {
         errors::translating(
             || match deadline.left() {
                 None => insert(),
-                // Somebody may take the key between the look at its holder and the insert, which
-                // then waits. A foreign key's wait for the account, or a trigger's for anything, is
-                // not cut short.
+                // Another transaction can insert the key after we probed for a holder. Only that wait is bounded, not
+                // the waits of a foreign key check or a trigger.
                 Some(limit) => waiting::limited(limit, insert, || Self::too_long(operation)),
             },
             unsettled,
         )
     }
 
-    /// Whether a key is known to have no record, without a statement. A transaction with one snapshot may still see
-    /// one that others have deleted.
+    /// Whether an index probe proves that the key has no record, which saves a statement. It cannot above READ
+    /// COMMITTED, where the snapshot may still see a deleted record.
     fn is_free(&self, identity: Identity<'a>) -> Result<bool> {
         Ok(!transaction::has_one_snapshot()
-            // It is asked about the statement.
+            // A permission hook must see the statement.
             && !roles::has_permission_hook()
             && self.heap.is_plain(&self.installation, identity.table())
             && self.holder(identity)? == Holder::Nobody
-            // By now the table is locked against what would change it.
+            // The probe has locked the table, so its definition can no longer change.
             && self.installation.is_current())
     }
 
@@ -200,7 +200,7 @@ impl<'a> Store<'a> {
                 Self::too_long(identity.operation());
                 Ok(false)
             }
-            // Committed behind the transaction's snapshot, which will never show it.
+            // The record was committed after the transaction's snapshot was taken.
             Some(Holder::Settled) if transaction::has_one_snapshot() => {
                 Err(Error::SerializationFailure)
             }
@@ -216,9 +216,9 @@ impl<'a> Store<'a> {
         let insert = || self.on_record_made_at(Action::Reserve(layout.table), layout, &arguments);
         let insert = || match layout.account_key {
             Some(_) => {
-                // Whoever changes a record and its account locks the tables in this order.
+                // Lock order: the record table, then `account`.
                 locks::lock_for_writing(self.installation.record_table(layout.table)?.oid);
-                // The foreign key reads the account's index, before the account is written to.
+                // The foreign key check locks the index of `account` before we lock that table for writing.
                 locks::without_index_locks(self.installation.account()?.oid, insert)
             }
             None => insert(),
@@ -240,7 +240,7 @@ impl<'a> Store<'a> {
         let action = match layout.table {
             RecordTable::Debits => Action::FinishDebit,
             RecordTable::Requests => Action::FinishRequest,
-            // Being there is all that the record of a message says.
+            // A message's record has no result columns.
             RecordTable::Messages | RecordTable::Accepted => return Ok(()),
         };
         let result = record::result_columns(layout.table, result);
@@ -276,7 +276,7 @@ impl<'a> Store<'a> {
 
     pub(super) fn balance_by_sql(&self, account_id: i64) -> Result<Option<i64>> {
         if let Some(table) = self.heap.table {
-            // Whoever looks at a record and its account locks the tables in this order.
+            // Lock order: the record table, then `account`.
             locks::lock_for_reading(self.installation.record_table(table)?.oid);
         }
         let account = self.installation.account()?;
@@ -306,7 +306,7 @@ impl<'a> Store<'a> {
     }
 }
 
-/// A record that is to be changed, and is not there or was changed by somebody else.
+/// An update or delete of a record affected no row.
 pub const NOT_THERE: Error = Error::WrongState {
     detail: "Could not update the key's record.",
     hint: "Check for a trigger, rule or row security policy that suppresses the update.",

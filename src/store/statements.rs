@@ -1,7 +1,7 @@
-//! The statements of the SQL access path: constants, in which only the schema is put in.
+//! The statements of the SQL access path. The schema name is their only variable text.
 //!
-//! Every name and operator is qualified, columns are listed, and everything that a caller passes is
-//! a parameter. What a statement returns of a record is in the order of [`Layout::read`].
+//! All names and operators are qualified, columns are listed, and caller input is passed as parameters. Lookups return
+//! the columns of [`Layout::read`], followed by `xmin`.
 //!
 //! [`Layout::read`]: crate::store::layout::Layout::read
 
@@ -145,7 +145,7 @@ pub fn of(action: Action, schema: &str) -> Statement {
               WHERE subscriber OPERATOR(pg_catalog.=) $1 AND message_id OPERATOR(pg_catalog.=) ANY ($2)",
             &[Text, Texts],
         ),
-        // In the order of their ids, so that two batches cannot wait for each other.
+        // Sorted by ID, so that two batches cannot deadlock.
         Action::ReserveMessages => (
             "INSERT INTO {schema}.accepted_message (subscriber, message_id, message, comparison)
              SELECT $1, n.* FROM ROWS FROM (pg_catalog.unnest($2), pg_catalog.unnest($3), pg_catalog.unnest($4))
@@ -165,8 +165,8 @@ pub fn of(action: Action, schema: &str) -> Statement {
               WHERE subscriber OPERATOR(pg_catalog.=) $1 AND stream OPERATOR(pg_catalog.=) $2",
             &[Text, Text],
         ),
-        // The time is passed: a clock is not what every kind of table lets a conflict set. The last parameter
-        // is what the position must not have reached yet.
+        // The time is a parameter because Citus rejects volatile functions in DO UPDATE. The update applies only while
+        // the stored position is below $5.
         Action::Advance => (
             "INSERT INTO {schema}.accepted_position AS p (subscriber, stream, position, accepted_at)
              VALUES ($1, $2, $3, $4)
@@ -189,7 +189,7 @@ pub fn of(action: Action, schema: &str) -> Statement {
               WHERE account_id OPERATOR(pg_catalog.=) $1 RETURNING balance",
             &[Bigint, Bigint],
         ),
-        // By name, so that a setting that this table does not have yet is absent.
+        // As jsonb, so that the statement also works on an older table with fewer columns.
         Action::Contract => (
             "SELECT pg_catalog.to_jsonb(c)
                FROM {schema}.operation_contract AS c WHERE c.operation OPERATOR(pg_catalog.=) $1",
@@ -233,7 +233,7 @@ pub fn of(action: Action, schema: &str) -> Statement {
     }
 }
 
-/// A name as SQL takes it, whatever it is.
+/// Quotes an identifier.
 pub fn quoted(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }

@@ -6,17 +6,16 @@ use core::ffi::CStr;
 use core::sync::atomic::AtomicU64;
 use pgrx::pg_sys;
 
-/// How many numbers there are: 384 KiB.
+/// The length of the array: 384 KiB.
 pub const WORDS: usize = 48 * 1024;
 
-/// The numbers.
+/// The contents of the segment.
 pub type Words = [AtomicU64; WORDS];
 
-/// Changes with the meaning of the numbers: two versions of the library may run side by side until
-/// the last old session has ended.
+/// Change the name whenever the layout changes: sessions with an older library may still be running.
 const NAME: &CStr = c"idempotency counters 1";
 
-/// Here any session may ask for a piece of memory by its name.
+/// Since PostgreSQL 17 any session can attach to a named dynamic shared memory segment.
 #[cfg(not(any(feature = "pg15", feature = "pg16")))]
 mod version {
     use super::*;
@@ -25,12 +24,11 @@ mod version {
     pub fn reserve() {}
 
     pub fn attach() -> Result<&'static Words, &'static str> {
-        // The first session makes the memory, which may fail for want of it.
+        // The first session creates the segment, which fails if memory is short.
         subtransaction::run(
             || {
-                // SAFETY: the name is NUL-terminated; `prepare` fills what was asked for. The memory
-                // is never given back, lies where it can hold a number, and is only changed through
-                // atomics.
+                // SAFETY: the name is NUL-terminated, and `prepare` zeroes the segment. It is aligned, stays mapped for
+                // the life of the backend, and is accessed only through atomics.
                 unsafe {
                     let mut found = false;
                     let (name, size) = (NAME.as_ptr(), size_of::<Words>());
@@ -47,33 +45,33 @@ mod version {
         )
     }
 
-    // Calls nothing of Postgres's and does not panic, so that it needs no guard.
+    // Needs no guard: it neither calls PostgreSQL nor panics.
     unsafe extern "C-unwind" fn prepare(memory: *mut core::ffi::c_void) {
         // SAFETY: the server calls this once, with memory of the size that was asked for.
         unsafe { core::ptr::write_bytes(memory.cast::<Words>(), 0, 1) };
     }
 }
 
-/// Here it has to be reserved while the server starts, by a library that is loaded by then.
+/// Before PostgreSQL 17 a preloaded library must reserve the memory at server start.
 #[cfg(any(feature = "pg15", feature = "pg16"))]
 mod version {
     use super::*;
     use core::cell::Cell;
     use core::sync::atomic::{AtomicPtr, Ordering};
 
-    /// Set in the server's first process, from which every session is forked.
+    /// Set in the postmaster and inherited by every backend.
     static MEMORY: AtomicPtr<Words> = AtomicPtr::new(core::ptr::null_mut());
 
     type ShmemHook = Option<unsafe extern "C-unwind" fn()>;
 
     thread_local! {
-        /// What others have asked to be called for: when memory is requested, and when it is there.
+        /// The previous `shmem_request_hook` and `shmem_startup_hook`.
         static OTHERS: Cell<(ShmemHook, ShmemHook)> = const { Cell::new((None, None)) };
     }
 
     pub fn reserve() {
-        // SAFETY: variables of the server's first process, which runs nothing else by now. The hooks
-        // live as long as the library, which is never unloaded.
+        // SAFETY: sets variables of the single-threaded postmaster. The hooks live as long as the library, which is
+        // never unloaded.
         unsafe {
             if pg_sys::process_shared_preload_libraries_in_progress {
                 OTHERS.set((pg_sys::shmem_request_hook, pg_sys::shmem_startup_hook));
@@ -85,7 +83,7 @@ mod version {
 
     #[pgrx::pg_guard]
     unsafe extern "C-unwind" fn request() {
-        // SAFETY: the server calls this where memory may be asked for, and so the others.
+        // SAFETY: both calls are allowed inside `shmem_request_hook`.
         unsafe {
             if let Some(other) = OTHERS.get().0 {
                 other();
@@ -96,8 +94,8 @@ mod version {
 
     #[pgrx::pg_guard]
     unsafe extern "C-unwind" fn start() {
-        // SAFETY: the server calls this in its first process, after it has made the memory, and again
-        // after a crash, when the memory is new.
+        // SAFETY: the postmaster calls this after creating shared memory, at startup and after a crash, when no backend
+        // is running.
         unsafe {
             if let Some(other) = OTHERS.get().1 {
                 other();

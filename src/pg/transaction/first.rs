@@ -1,8 +1,8 @@
-//! Checks a commit before the callbacks of other libraries run.
+//! Runs the pre-commit check before the callbacks of other libraries.
 //!
-//! Postgres calls the callback that was registered last first, and that of postgres_fdw, which is registered at its
-//! first use, commits on the remote server. So the check is registered again once a transaction has something to check,
-//! and after each of its further statements.
+//! PostgreSQL calls transaction callbacks in reverse order of registration. postgres_fdw registers its callback on
+//! first use, and that callback commits the remote transaction. To fail before that, the check is registered again
+//! after each statement of a transaction that needs it.
 
 use crate::pg::transaction::check;
 use crate::pg::unguarded;
@@ -25,7 +25,7 @@ struct Hooks {
     command: pg_sys::ProcessUtility_hook_type,
 }
 
-/// From now on the transaction has something to check before it commits.
+/// Keeps the pre-commit check ahead of other callbacks for the rest of this transaction.
 pub fn check_first() {
     if HOOKS.get().is_none() {
         // SAFETY: reads and sets variables of the backend; our hooks live as long as the library, which is never

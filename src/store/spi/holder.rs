@@ -1,5 +1,4 @@
-//! Which transaction holds a key, and waiting for it. That a call waits, and that it would not wait longer,
-//! is counted here.
+//! Finds and waits for the transaction that holds a key, and counts waits and timeouts.
 
 use crate::error::{Error, Result};
 use crate::identity::{Identity, Operation};
@@ -18,7 +17,7 @@ impl<'a> Store<'a> {
         Ok(probe::holder(relation.oid, layout.key, key.values()))
     }
 
-    /// The same, and since when, if it has made the record.
+    /// The holder of a key, and the record's creation time if the holder inserted it.
     pub fn holder_since(&self, identity: Identity<'a>) -> Result<(Holder, Option<i64>)> {
         let layout = layout::of(identity.table());
         let relation = self.installation.record_table(layout.table)?;
@@ -33,8 +32,7 @@ impl<'a> Store<'a> {
         Ok(probe(relation.oid))
     }
 
-    /// Who holds a key once no other transaction does; nothing where that does not come
-    /// before the deadline.
+    /// Waits until no other transaction holds the key, and returns its state. `None` if the deadline passes.
     pub(in crate::store) fn settled(
         &self,
         identity: Identity<'a>,
@@ -50,8 +48,8 @@ impl<'a> Store<'a> {
         }
     }
 
-    /// Waits for the transaction that holds a key, and counts that. Whether it has ended before the
-    /// deadline; nothing where there is none.
+    /// Waits for the holder of a key and counts the wait. Returns whether the holder ended before the deadline, or
+    /// `None` if there is no holder.
     pub(in crate::store) fn wait_for(
         &self,
         holder: Holder,
@@ -71,14 +69,14 @@ impl<'a> Store<'a> {
         }
     }
 
-    /// Counts a call that has to wait, before it does; once.
+    /// Counts a wait before it begins, at most once per call.
     pub fn count_wait(&self, operation: Operation<'_>) {
         if !self.has_waited.replace(true) {
             counters::count(operation.name().bytes(), Count::Waited);
         }
     }
 
-    /// The same, if another transaction holds the key: for an insert, which does not tell.
+    /// Counts a wait if another transaction holds the key. An INSERT does not report whether it waited.
     pub fn count_wait_for(&self, identity: Identity<'a>) -> Result<()> {
         if self.holder(identity)?.transaction().is_some() {
             self.count_wait(identity.operation());
@@ -86,7 +84,7 @@ impl<'a> Store<'a> {
         Ok(())
     }
 
-    /// Counts a call that would have to wait longer than it may, and answers its error.
+    /// Counts a timeout and returns its error.
     pub(in crate::store) fn too_long(operation: Operation<'_>) -> Error {
         counters::count(operation.name().bytes(), Count::InProgress);
         Error::InProgress

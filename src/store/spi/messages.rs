@@ -1,4 +1,4 @@
-//! Many messages by one statement.
+//! Reads, inserts and deletes the records of a message batch, with one statement each.
 
 use crate::error::{Error, Result};
 use crate::identity::{Operation, RecordTable};
@@ -79,7 +79,7 @@ impl<'a> Store<'a> {
         Ok(ids.iter().map(|id| won.contains(id.bytes())).collect())
     }
 
-    /// Deletes records that this transaction has inserted, or fails where one is not there.
+    /// Deletes records that this transaction inserted. Fails if any of them is not deleted.
     pub fn withdraw_many(&self, subscriber: Text<'a>, message_ids: &[Text<'a>]) -> Result<()> {
         let layout = layout::of(RecordTable::Accepted);
         let arguments = [
@@ -92,7 +92,7 @@ impl<'a> Store<'a> {
             &arguments,
             &[ColumnType::Text],
         )?;
-        // A mark that stayed would keep a message from ever being applied.
+        // A leftover record would make every redelivery of the message look like a duplicate.
         if gone.len() == message_ids.len() {
             Ok(())
         } else {

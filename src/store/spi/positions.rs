@@ -1,4 +1,4 @@
-//! Positions in logs.
+//! Reads and advances a subscriber's position in a stream.
 
 use crate::error::Result;
 use crate::identity::Operation;
@@ -33,7 +33,7 @@ impl<'a> Store<'a> {
         }))
     }
 
-    /// Waits for another transaction that is moving it.
+    /// Waits for another transaction that is advancing the position.
     pub fn wait_for_mover(&self, stream: Stream<'a>, deadline: Deadline) -> Result<WaitResult> {
         let relation = self.installation.positions()?;
         let holder = probe::holder(relation.oid, POSITIONS.key, &key(stream));
@@ -47,8 +47,7 @@ impl<'a> Store<'a> {
         })
     }
 
-    /// Moves it on, past the first position and to the last of what is accepted; answers false where it is at the
-    /// first or beyond by now.
+    /// Advances the position to the end of `accepted`. Returns false if it has already reached the start of that range.
     pub fn advance(
         &self,
         stream: Stream<'a>,
