@@ -67,7 +67,7 @@ mod tests {
     }
 
     /// The functions that the library exports.
-    const SIGNATURES: [&[crate::pg::sql_function::Signature]; 20] = [
+    const SIGNATURES: &[&[crate::pg::sql_function::Signature]] = &[
         crate::account::consume::SIGNATURES,
         crate::account::debit::SIGNATURES,
         crate::attempt::begin::SIGNATURES,
@@ -96,7 +96,8 @@ mod tests {
             declare(script, &format!("released_{number}"));
         }
         let mut functions: Vec<String> = SIGNATURES
-            .into_iter()
+            .iter()
+            .copied()
             .flatten()
             .map(|function| {
                 let types: Vec<String> = function

@@ -9,6 +9,7 @@
 
 use crate::error::{Error, Result};
 use crate::identity::OwnedIdentity;
+use crate::pg::memory::allocator;
 use core::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
 
@@ -67,6 +68,16 @@ thread_local! {
 }
 
 impl Reservations {
+    /// Allocates for one more event before anything changes, so that 53200 leaves the state consistent.
+    fn make_room(&mut self) {
+        allocator::reserve(|| {
+            self.numbers.try_reserve(1)?;
+            self.finished.try_reserve(1)?;
+            self.log.try_reserve(1)?;
+            self.marks.try_reserve(1)
+        });
+    }
+
     fn record(&mut self, event: ReservationEvent, subtransaction: SubTransactionId) {
         let is_marked = self
             .marks
@@ -108,6 +119,7 @@ impl Reservations {
         let Some(&number) = number else {
             return false;
         };
+        self.make_room();
         let Some(identity) = self.remove(number) else {
             return false;
         };
@@ -193,6 +205,7 @@ pub fn open(identity: OwnedIdentity, how: ReservationKind, subtransaction: SubTr
                 number,
             }),
             ReservationKind::Reserved => {
+                reservations.make_room();
                 reservations.add(number, identity);
                 reservations.record(ReservationEvent::Opened(number), subtransaction);
             }

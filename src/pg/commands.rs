@@ -5,7 +5,7 @@
 //! constants. Such plans are not cached, or are evicted. See the regression tests `commands_that_are_kept` and
 //! `names_that_come_to_mean_another`.
 
-use crate::pg::memory::Memory;
+use crate::pg::memory::{allocator, Memory};
 use crate::pg::spi::Connection;
 use crate::pg::{function, roles, unguarded, versions};
 use crate::value::Json;
@@ -105,8 +105,11 @@ pub fn command<'a>(
     command: &[u8],
     request: Json<'a>,
 ) -> CommandResult<Json<'a>> {
+    // With room for the terminator, so that CString does not reallocate.
+    let mut text = allocator::with_capacity(command.len() + 1);
+    text.extend_from_slice(command);
     let key = PlanKey {
-        text: CString::new(command).unwrap_or_default(),
+        text: CString::new(text).unwrap_or_default(),
         user: roles::current_user(),
         // SAFETY: reads settings.
         settings: unsafe {

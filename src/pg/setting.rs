@@ -1,5 +1,6 @@
 //! Reads configuration parameters, and sets them for a transaction or a call.
 
+use crate::pg::memory::allocator;
 use core::ffi::CStr;
 use pgrx::pg_sys;
 
@@ -9,7 +10,8 @@ pub fn value(name: &CStr) -> Option<Vec<u8>> {
     // anything could change it.
     unsafe {
         let value = pg_sys::GetConfigOption(name.as_ptr(), true, false);
-        (!value.is_null()).then(|| CStr::from_ptr(value).to_bytes().to_vec())
+        (!value.is_null())
+            .then(|| allocator::collect(CStr::from_ptr(value).to_bytes().iter().copied()))
     }
 }
 

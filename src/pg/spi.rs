@@ -1,6 +1,6 @@
 //! SPI connections and saved plans.
 
-use crate::pg::memory::Memory;
+use crate::pg::memory::{allocator, Memory};
 use crate::pg::{extension, setting, values};
 use crate::value::{ColumnType, Row, Value};
 use core::cell::Cell;
@@ -79,7 +79,7 @@ impl Drop for Connection {
 }
 
 /// How often a call revalidates a concurrently invalidated plan before it fails.
-const MOST_LOOKS: usize = 100;
+const MAX_REVALIDATIONS: usize = 100;
 
 /// A kept plan of one statement. It is never freed.
 #[derive(Clone, Copy)]
@@ -129,12 +129,12 @@ impl PreparedPlan {
 
     /// Validates the plan, and returns whether its table name still resolves to this table and owner. The locks taken
     /// here keep that true during execution.
-    fn means(self, table: &NamedTable<'_>) -> bool {
+    fn resolves_to(self, table: &NamedTable<'_>) -> bool {
         let (Ok(schema), Ok(name)) = (CString::new(table.schema), CString::new(table.name)) else {
             return false;
         };
         // A concurrent ANALYZE or contract change invalidates the plan without replacing the table, so retry.
-        for _ in 0..MOST_LOOKS {
+        for _ in 0..MAX_REVALIDATIONS {
             if !self.refresh() {
                 return false;
             }
@@ -249,7 +249,7 @@ fn execute_plan<'a>(
     }
     let connection = Connection::open();
     let plan = plan(&connection);
-    if !plan.means(&run.table) {
+    if !plan.resolves_to(&run.table) {
         return Err(PlanMismatch::OtherTable);
     }
     // SAFETY: the datums are of the types that the statement was prepared with, and outlive it.
@@ -261,9 +261,8 @@ fn execute_plan<'a>(
         } else if !has_types(run.answer) {
             Err(PlanMismatch::ColumnType)
         } else {
-            Ok((0..pg_sys::SPI_processed as usize)
-                .map(|n| row(memory, n, run.answer))
-                .collect())
+            let rows = (0..pg_sys::SPI_processed as usize).map(|n| row(memory, n, run.answer));
+            Ok(allocator::collect(rows))
         }
     }
 }
@@ -291,18 +290,15 @@ unsafe fn row<'a>(memory: Memory<'a>, n: usize, kinds: &[ColumnType]) -> Row<'a>
     unsafe {
         let table = pg_sys::SPI_tuptable;
         let tuple = *(*table).vals.add(n);
-        kinds
-            .iter()
-            .zip(1..)
-            .map(|(&kind, column)| {
-                let mut null = false;
-                let datum = pg_sys::SPI_getbinval(tuple, (*table).tupdesc, column, &mut null);
-                if null {
-                    Value::Null
-                } else {
-                    memory.copied(kind, datum)
-                }
-            })
-            .collect()
+        let values = kinds.iter().zip(1..).map(|(&kind, column)| {
+            let mut null = false;
+            let datum = pg_sys::SPI_getbinval(tuple, (*table).tupdesc, column, &mut null);
+            if null {
+                Value::Null
+            } else {
+                memory.copied(kind, datum)
+            }
+        });
+        allocator::collect(values)
     }
 }

@@ -5,7 +5,7 @@ mod first;
 pub use first::check_first;
 
 use crate::pg::errors::{self, ErrorReport};
-use crate::pg::memory::Memory;
+use crate::pg::memory::{allocator, Memory};
 use crate::pg::{citus, setting, unguarded, versions};
 use core::cell::Cell;
 use core::ffi::{c_void, CStr};
@@ -90,7 +90,8 @@ pub fn ids() -> Vec<pg_sys::TransactionId> {
     unsafe {
         let mut children = null_mut();
         let count = pg_sys::xactGetCommittedChildren(&mut children);
-        let mut ids = vec![unguarded::GetTopTransactionIdIfAny()];
+        let mut ids = allocator::with_capacity(count as usize + 1);
+        ids.push(unguarded::GetTopTransactionIdIfAny());
         if count > 0 {
             ids.extend_from_slice(core::slice::from_raw_parts(children, count as usize));
         }
@@ -166,16 +167,21 @@ pub fn watch_subtransactions() {
     unsafe { pg_sys::RegisterSubXactCallback(Some(subtransaction_event), null_mut()) };
 }
 
+/// `None` while the session ends from inside a failed allocation, which may have left the callbacks' state borrowed.
+fn callbacks() -> Option<Callbacks> {
+    CALLBACKS.get().filter(|_| !allocator::is_ending_session())
+}
+
 /// Raises an error if the transaction may not commit.
 fn check() {
-    if let Some(report) = CALLBACKS.get().and_then(|callbacks| (callbacks.check)()) {
+    if let Some(report) = callbacks().and_then(|callbacks| (callbacks.check)()) {
         errors::raise(report);
     }
 }
 
 #[pgrx::pg_guard]
 unsafe extern "C-unwind" fn transaction_event(event: XactEvent::Type, _argument: *mut c_void) {
-    let Some(callbacks) = CALLBACKS.get() else {
+    let Some(callbacks) = callbacks() else {
         return;
     };
     match event {
@@ -203,7 +209,7 @@ unsafe extern "C-unwind" fn subtransaction_event(
     parent: pg_sys::SubTransactionId,
     _argument: *mut c_void,
 ) {
-    let Some(callbacks) = CALLBACKS.get() else {
+    let Some(callbacks) = callbacks() else {
         return;
     };
     match event {

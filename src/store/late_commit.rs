@@ -2,6 +2,7 @@
 //!
 //! Retention counts from when a record became visible, and a row does not store its commit time.
 
+use crate::pg::memory::allocator;
 use crate::pg::spi::{self, StatementRun};
 use crate::pg::{roles, transaction};
 use crate::store::installation::Installation;
@@ -63,7 +64,13 @@ fn note_in(installation: &Installation, is_prepared: bool) {
     let Ok(table) = installation.late_transactions() else {
         return;
     };
-    let numbers: Vec<String> = transaction::ids().iter().map(ToString::to_string).collect();
+    let mut ids = Vec::new();
+    for id in transaction::ids() {
+        let element = format!("{id},");
+        allocator::reserve(|| ids.try_reserve(element.len()));
+        ids.extend_from_slice(element.as_bytes());
+    }
+    ids.pop();
     transaction::with_snapshot(|memory| {
         let seen_at = if is_prepared {
             Value::Null
@@ -71,10 +78,7 @@ fn note_in(installation: &Installation, is_prepared: bool) {
             Value::Timestamp(transaction::clock())
         };
         let run = StatementRun {
-            arguments: &[
-                Value::Text(memory.text(numbers.join(",").as_bytes())),
-                seen_at,
-            ],
+            arguments: &[Value::Text(memory.text(&ids)), seen_at],
             answer: &[],
             table: installation.named(table),
         };

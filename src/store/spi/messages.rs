@@ -2,6 +2,7 @@
 
 use crate::error::{Error, Result};
 use crate::identity::{Operation, RecordTable};
+use crate::pg::memory::allocator;
 use crate::pg::{arrays, locks};
 use crate::record::{self, Record};
 use crate::store::spi::read;
@@ -28,14 +29,15 @@ impl<'a> Store<'a> {
         let rows = locks::without_index_locks(relation.oid, || {
             self.on_records(Action::FindMessages, layout, &arguments, &kinds)
         })?;
-        let mut found = HashMap::with_capacity(rows.len());
+        let mut found = HashMap::new();
+        allocator::reserve(|| found.try_reserve(rows.len()));
         for row in &rows {
             if let [Value::Text(message_id), record @ ..] = self.without_xmin(row) {
                 found.insert(message_id.bytes(), read(layout, record)?);
             }
         }
         let of_each = message_ids.iter().map(|id| found.remove(id.bytes()));
-        Ok(of_each.collect())
+        Ok(allocator::collect(of_each))
     }
 
     pub(in crate::store) fn reserve_many_by_sql(
@@ -44,11 +46,11 @@ impl<'a> Store<'a> {
     ) -> Result<Vec<bool>> {
         let layout = layout::of(RecordTable::Accepted);
         let ids: Vec<Text<'a>> = new.messages.iter().map(|new| new.message_id).collect();
-        let columns: Vec<_> = new
+        let columns = new
             .messages
             .iter()
-            .map(|new| record::request_columns(layout.table, &new.request))
-            .collect();
+            .map(|new| record::request_columns(layout.table, &new.request));
+        let columns = allocator::collect(columns);
         let list = |place: usize| {
             let json = |row: &Vec<Value<'a>>| json(row.get(place).copied());
             Value::Jsons(arrays::jsons(self.memory, columns.iter().map(json)))
