@@ -5,6 +5,8 @@ use crate::grant::Access;
 use crate::identity;
 use crate::once::permission;
 use crate::pg::call::FunctionCall;
+use crate::pg::citus::PlannedCall;
+use crate::settings;
 use crate::store::Store;
 use crate::value::{Text, Value};
 use pgrx::pg_sys::Datum;
@@ -12,6 +14,7 @@ use pgrx::pg_sys::Datum;
 sql_functions! {
     idempotency_has_access_0_1(Text, Text) = has_access;
     idempotency_sync_grants_0_1() = sync_grants;
+    idempotency_plan_call_0_3(SupportRequest) = plan_call;
 }
 
 /// Whether the caller has this access to the scope; to every scope if it is NULL.
@@ -31,8 +34,26 @@ fn has_access<'a>(
     Ok(call.value(Value::Bool(has)))
 }
 
-/// Runs as the owner of the tables, so that the owner's triggers and policies do not run with a superuser's rights.
+/// Runs as the owner of the tables, so that the owner's triggers and policies do not run with a superuser's privileges.
 fn sync_grants(call: &FunctionCall<'_>) -> Result<Datum> {
     Store::open(call.function(), call.memory())?.sync_grants()?;
     Ok(call.nothing())
+}
+
+/// Keeps Citus from delegating a call that is part of a larger statement, or that needs settings of this session.
+fn plan_call<'a>(
+    call: &FunctionCall<'a>,
+    request: Option<Option<PlannedCall<'a>>>,
+) -> Result<Datum> {
+    let Some(planned) = request.flatten() else {
+        return Ok(call.nothing());
+    };
+    let must_run_here = !planned.is_top_level()
+        || settings::wait_timeout().is_some()
+        || permission::depends_on_setting(call)?;
+    Ok(if must_run_here {
+        planned.without_delegation()
+    } else {
+        call.nothing()
+    })
 }

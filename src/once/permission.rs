@@ -1,8 +1,8 @@
-//! Whether this caller may use this scope; opens the store for it.
+//! Checks the caller's access to a scope, and opens the store.
 
 use crate::contract::Contract;
 use crate::error::Result;
-use crate::grant::{self, Access};
+use crate::grant::{self, Access, Scopes};
 use crate::identity::{Operation, RecordTable};
 use crate::pg::call::FunctionCall;
 use crate::pg::setting;
@@ -62,7 +62,15 @@ pub fn has_access(
         })
 }
 
-/// The contract of an operation in force now.
+/// Whether any of the caller's grants takes its scope from a configuration parameter.
+pub fn depends_on_setting(call: &FunctionCall<'_>) -> Result<bool> {
+    let store = Store::open(call.function(), call.memory())?;
+    let caller = CallerGrants::of_current_user(store.installation(), call.memory())?;
+    let mut grants = caller.grants.iter();
+    Ok(grants.any(|grant| matches!(grant.scopes, Scopes::Setting(_))))
+}
+
+/// The current contract of an operation.
 pub fn contract_of<'a>(
     call: &FunctionCall<'a>,
     store: &Store<'a>,

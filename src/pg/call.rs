@@ -2,7 +2,7 @@
 
 use crate::pg::composite::Fitted;
 use crate::pg::memory::Memory;
-use crate::pg::{composite, errors, memory, values};
+use crate::pg::{citus, composite, errors, memory, values};
 use crate::value::Value;
 use core::cell::OnceCell;
 use core::marker::PhantomData;
@@ -26,14 +26,20 @@ pub unsafe fn answer<E: Into<errors::ErrorReport>>(
 ) -> Datum {
     let call = FunctionCall {
         frame,
-        // SAFETY: a function is called in a context that is kept until its answer was used.
+        // SAFETY: the caller keeps the current memory context until it has used the result.
         memory: unsafe { Memory::current() },
         lifetime: PhantomData,
     };
     if !is_utf8() {
         errors::raise(errors::encoding());
     }
-    match body(&call) {
+    let run = || memory::allocator::with_spare_block(|| body(&call));
+    let result = if citus::is_installed() && call.is_volatile_function() {
+        citus::atomically(run)
+    } else {
+        run()
+    };
+    match result {
         Ok(datum) => datum,
         Err(error) => errors::raise(error.into()),
     }
@@ -60,6 +66,15 @@ impl<'a> FunctionCall<'a> {
         unsafe { (*(*self.frame).flinfo).fn_oid }
     }
 
+    /// Whether this is a function that may write. Procedures and triggers, which receive a context, do not count.
+    fn is_volatile_function(&self) -> bool {
+        // SAFETY: the frame is valid during the call, and the function exists in the system cache.
+        unsafe {
+            (*self.frame).context.is_null()
+                && pg_sys::func_volatile(self.function()) as u8 == pg_sys::PROVOLATILE_VOLATILE
+        }
+    }
+
     /// The memory context for the result.
     pub fn memory(&self) -> Memory<'a> {
         self.memory
@@ -67,7 +82,7 @@ impl<'a> FunctionCall<'a> {
 
     /// An argument. `None` if it is NULL, or missing in the function's declaration of an older version.
     fn argument(&self, n: usize) -> Option<Datum> {
-        // SAFETY: as many datums as nargs says follow the frame.
+        // SAFETY: the frame ends with an array of nargs arguments.
         unsafe {
             let count = usize::try_from((*self.frame).nargs).unwrap_or(0);
             let argument = (*self.frame).args.as_slice(count).get(n)?;
@@ -100,7 +115,7 @@ impl<'a> FunctionCall<'a> {
         }
     }
 
-    /// Runs a part of a long call in a memory context of its own, which is freed afterwards.
+    /// Runs a part of a long call in a temporary memory context.
     pub fn part<T: 'static>(&self, f: impl for<'b> FnOnce(&FunctionCall<'b>) -> T) -> T {
         let frame = self.frame;
         memory::temporary(|memory| {
@@ -112,7 +127,7 @@ impl<'a> FunctionCall<'a> {
         })
     }
 
-    /// Returns NULL from a trigger.
+    /// Returns a null pointer: the result of a trigger, a void function or a support function that changes nothing.
     pub fn nothing(&self) -> Datum {
         Datum::null()
     }
@@ -120,7 +135,7 @@ impl<'a> FunctionCall<'a> {
     /// Returns one value.
     pub fn value(&self, value: Value<'a>) -> Datum {
         let datum = values::datum(value);
-        // SAFETY: the frame is Postgres's, and this is where a function says that it returns NULL.
+        // SAFETY: the frame is valid during the call; isnull is its output field.
         unsafe { (*self.frame).isnull = datum.is_none() };
         datum.unwrap_or(Datum::null())
     }
@@ -131,8 +146,8 @@ impl<'a> FunctionCall<'a> {
         if unsafe { (*(*self.frame).flinfo).fn_retset } {
             return self.rows([row]);
         }
-        // SAFETY: Postgres's frame; between the look-up of the descriptor and its last use nothing
-        // is looked up that could replace it.
+        // SAFETY: the frame is valid. No catalog access, which could invalidate the descriptor, happens before its
+        // last use.
         let composite = unsafe {
             composite::descriptor_of(self.frame).and_then(|descriptor| {
                 Fitted::to(descriptor, row).map(|mut row| row.composite(descriptor))
@@ -167,9 +182,11 @@ impl<'a> FunctionCall<'a> {
 
 /// The argument types of exported functions. Each reads the next argument of a call.
 pub mod argument {
-    use super::{FunctionCall, RangeFrom};
+    use super::FunctionCall;
     use crate::pg::arrays;
+    use crate::pg::citus::PlannedCall;
     use crate::value;
+    use core::ops::RangeFrom;
     use pgrx::pg_sys::{self, Oid};
 
     macro_rules! argument {
@@ -221,6 +238,10 @@ pub mod argument {
         // SAFETY: declared as uuid, which is a pointer to 16 bytes.
         unsafe { &*datum.cast_mut_ptr::<[u8; 16]>().cast_const() }
     });
+    argument!(SupportRequest: pg_sys::INTERNALOID => Option<PlannedCall<'a>>, |_call, datum| {
+        // SAFETY: only the planner can pass a value of type internal to a support function.
+        unsafe { PlannedCall::of_support_request(datum) }
+    });
     // In microseconds, with months of 30 days and days of 24 hours.
     argument!(Interval: pg_sys::INTERVALOID => i128, |_call, datum| {
         // SAFETY: declared as interval, which is a pointer to a structure of this type.
@@ -229,4 +250,3 @@ pub mod argument {
         days * 86_400_000_000 + i128::from(interval.time)
     });
 }
-use core::ops::RangeFrom;

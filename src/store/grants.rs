@@ -2,7 +2,7 @@
 
 use crate::error::Result;
 use crate::grant::{Access, Grant, Scopes};
-use crate::pg::memory::Memory;
+use crate::pg::memory::{allocator, Memory};
 use crate::pg::roles;
 use crate::pg::spi::{self, StatementRun};
 use crate::store::installation::{Installation, TableRef};
@@ -51,11 +51,7 @@ impl CallerGrants {
         let grants = if free {
             Vec::new()
         } else {
-            read(installation, memory, table)?
-                .into_iter()
-                .filter(|(role, _)| roles::has_privileges_of(user, *role))
-                .map(|(_, grant)| grant)
-                .collect()
+            read(installation, memory, table, user)?
         };
         let permit = Rc::new(CallerGrants {
             user,
@@ -69,12 +65,13 @@ impl CallerGrants {
     }
 }
 
-/// Every grant with its role, one for each scope.
+/// The grants that apply to a user, one for each scope.
 fn read(
     installation: &Installation,
     memory: Memory<'_>,
     table: TableRef,
-) -> Result<Vec<(pg_sys::Oid, Grant)>> {
+    user: pg_sys::Oid,
+) -> Result<Vec<Grant>> {
     let plan = |connection: &_| plans::of(connection, installation, Action::Grants, RunAs::Owner);
     let run = StatementRun {
         arguments: &[],
@@ -87,22 +84,19 @@ fn read(
         table: installation.named(table),
     };
     let rows = roles::as_owner(table.owner, || spi::read_latest(memory, plan, &run))?;
-    let grants = rows
-        .iter()
-        .filter_map(|row| {
-            let [Value::Bigint(role), Value::Text(access), scope, setting] = row[..] else {
-                return None;
-            };
-            let scopes = match (scope, setting) {
-                (Value::Text(scope), _) if scope.bytes() == b"*" => Scopes::Every,
-                (Value::Text(scope), _) => Scopes::One(scope.bytes().into()),
-                (_, Value::Text(name)) => Scopes::Setting(CString::new(name.bytes()).ok()?),
-                _ => return None,
-            };
-            let access = Access::named(access.bytes())?;
-            let role = pg_sys::Oid::from(u32::try_from(role).ok()?);
-            Some((role, Grant { access, scopes }))
-        })
-        .collect();
-    Ok(grants)
+    let grants = rows.iter().filter_map(|row| {
+        let [Value::Bigint(role), Value::Text(access), scope, setting] = row[..] else {
+            return None;
+        };
+        let scopes = match (scope, setting) {
+            (Value::Text(scope), _) if scope.bytes() == b"*" => Scopes::Every,
+            (Value::Text(scope), _) => Scopes::One(scope.bytes().into()),
+            (_, Value::Text(name)) => Scopes::Setting(CString::new(name.bytes()).ok()?),
+            _ => return None,
+        };
+        let access = Access::named(access.bytes())?;
+        let role = pg_sys::Oid::from(u32::try_from(role).ok()?);
+        roles::has_privileges_of(user, role).then_some(Grant { access, scopes })
+    });
+    Ok(allocator::collect(grants))
 }

@@ -1,12 +1,12 @@
-//! Which extension, schema and tables a call belongs to, remembered until something changes.
+//! Looks up the extension's schema and tables, and caches them until an invalidation arrives.
 //!
-//! The schema is the called function's own, so that two calls in one session find the right
-//! tables even when the extension was dropped between them and created again elsewhere.
+//! The schema is taken from the called function, because the extension may have been dropped and created in another
+//! schema since the session's last call.
 
 use crate::error::{Error, Result};
 use crate::identity::RecordTable;
 use crate::pg::spi::NamedTable;
-use crate::pg::{extension, roles};
+use crate::pg::{citus, extension, roles};
 use crate::store::layout::{self, ACCOUNT, CONTRACT, GRANT, HISTORY, LATE, POSITIONS, SECRET};
 use core::cell::RefCell;
 use pgrx::pg_sys::Oid;
@@ -25,7 +25,7 @@ enum ExtensionTable {
     Late,
 }
 
-const PLACES: [ExtensionTable; 11] = [
+const TABLES: [ExtensionTable; 11] = [
     ExtensionTable::Grants,
     ExtensionTable::Contracts,
     ExtensionTable::Account,
@@ -70,7 +70,7 @@ impl ExtensionTable {
     }
 }
 
-/// A table, as far as calling it needs to know.
+/// The name, OID and owner of a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TableRef {
     pub name: &'static str,
@@ -78,11 +78,11 @@ pub struct TableRef {
     pub owner: Oid,
 }
 
-/// What stands under a table's name.
+/// The result of looking up a table by name.
 #[derive(Clone, Copy, Debug)]
 enum TableLookup {
     Table(TableRef),
-    /// Something that is not a table, but this.
+    /// A relation of another kind, such as a view.
     Other(&'static str),
     Missing,
 }
@@ -94,7 +94,11 @@ pub struct Installation {
     extension: Oid,
     epoch: u64,
     pub schema: String,
-    tables: [TableLookup; PLACES.len()],
+    tables: [TableLookup; TABLES.len()],
+    /// The tables whose rows Citus stores in shards.
+    distributed: Vec<Oid>,
+    /// Whether this is a Citus worker and at least one table is distributed.
+    is_cluster_worker: bool,
 }
 
 thread_local! {
@@ -113,8 +117,7 @@ impl Installation {
         }
         let extension = extension::of_function(function);
         let found = Rc::new(Installation::look_up(extension, namespace)?);
-        // Membership in an extension changes without a message, so that a table that is missing is
-        // looked for at each call.
+        // ALTER EXTENSION ADD sends no cache invalidation, so a result with a missing table is not cached.
         let is_table = |found: &TableLookup| matches!(found, TableLookup::Table(_));
         if found.tables.iter().all(is_table) {
             CURRENT.replace(Some(Rc::clone(&found)));
@@ -122,7 +125,7 @@ impl Installation {
         Ok(found)
     }
 
-    /// The installation that a call of this session has used last, as it is now.
+    /// The installation that this session used most recently, looked up again if it is stale.
     pub fn used_last() -> Option<Rc<Installation>> {
         let last = CURRENT.with_borrow(Option::clone)?;
         if last.is_current() {
@@ -134,15 +137,15 @@ impl Installation {
     }
 
     fn look_up(extension: Oid, namespace: Oid) -> Result<Installation> {
-        // Taken first: what changes while we look makes the result stale.
+        // Read first, so that an invalidation during the look-up marks the result as stale.
         let epoch = extension::epoch();
         let schema = extension::schema_name(namespace).ok_or(Error::NoTable {
             schema: String::new(),
             table: ACCOUNT,
         })?;
-        // Whatever changes until all of them are known may be one that was looked up already.
+        // Watch all relations until the OIDs are known.
         extension::watch_tables(vec![Oid::INVALID]);
-        let tables = PLACES.map(|place| find(place, namespace, extension));
+        let tables = TABLES.map(|member| find(member, namespace, extension));
         extension::watch_tables(
             tables
                 .iter()
@@ -152,7 +155,14 @@ impl Installation {
                 })
                 .collect(),
         );
+        let mut distributed = Vec::new();
+        if citus::is_installed() {
+            distributed = citus::managed_tables(namespace);
+            distributed.retain(|&table| extension::of_table(table) == extension);
+        }
         Ok(Installation {
+            is_cluster_worker: !distributed.is_empty() && citus::is_worker(),
+            distributed,
             namespace,
             extension,
             epoch,
@@ -161,7 +171,7 @@ impl Installation {
         })
     }
 
-    /// A table with the name by which statements call it.
+    /// A table with the qualified name that statements use.
     pub fn named(&self, table: TableRef) -> NamedTable<'_> {
         NamedTable {
             schema: &self.schema,
@@ -181,15 +191,17 @@ impl Installation {
         self.epoch == extension::epoch()
     }
 
-    /// Whether a table is still the one of its name, and its owner's.
+    /// Whether the table's qualified name still resolves to the same OID and owner.
     pub fn is_still(&self, table: TableRef) -> bool {
-        let place = PLACES.into_iter().find(|place| place.name() == table.name);
-        let found = place.map(|place| find(place, self.namespace, self.extension));
+        let member = TABLES
+            .into_iter()
+            .find(|member| member.name() == table.name);
+        let found = member.map(|member| find(member, self.namespace, self.extension));
         matches!(found, Some(TableLookup::Table(found)) if found == table)
             && extension::schema_name(self.namespace).as_deref() == Some(&*self.schema)
     }
 
-    /// Raises, as SQL does, where the current user may not use the schema.
+    /// Raises 42501 unless the current user has USAGE on the schema.
     pub fn require_usage(&self) {
         roles::require_schema_usage(self.namespace);
     }
@@ -207,15 +219,15 @@ impl Installation {
     }
 
     pub fn history(&self) -> Result<TableRef> {
-        self.table(ExtensionTable::History)
+        self.shared_table(ExtensionTable::History)
     }
 
     pub fn secret(&self) -> Result<TableRef> {
-        self.table(ExtensionTable::Secret)
+        self.shared_table(ExtensionTable::Secret)
     }
 
     pub fn positions(&self) -> Result<TableRef> {
-        self.table(ExtensionTable::Positions)
+        self.shared_table(ExtensionTable::Positions)
     }
 
     pub fn late_transactions(&self) -> Result<TableRef> {
@@ -223,35 +235,52 @@ impl Installation {
     }
 
     pub fn record_table(&self, table: RecordTable) -> Result<TableRef> {
-        self.table(ExtensionTable::Records(table))
+        if self.is_cluster_worker && matches!(table, RecordTable::Debits | RecordTable::Messages) {
+            self.shared_table(ExtensionTable::Account)?;
+        }
+        self.shared_table(ExtensionTable::Records(table))
     }
 
-    fn table(&self, place: ExtensionTable) -> Result<TableRef> {
+    /// Whether Citus stores the table's rows in shards, so that the local relation is empty.
+    pub fn is_distributed(&self, table: TableRef) -> bool {
+        self.distributed.contains(&table.oid)
+    }
+
+    /// A table that all nodes of a cluster must share: a worker's local copy would let a key run again.
+    fn shared_table(&self, member: ExtensionTable) -> Result<TableRef> {
+        let table = self.table(member)?;
+        if self.is_cluster_worker && !self.is_distributed(table) {
+            return Err(Error::NotDistributed { table: table.name });
+        }
+        Ok(table)
+    }
+
+    fn table(&self, member: ExtensionTable) -> Result<TableRef> {
         let schema = || self.schema.clone();
-        match self.tables[place.number()] {
+        match self.tables[member.number()] {
             TableLookup::Table(relation) => Ok(relation),
             TableLookup::Other(kind) => Err(Error::NotATable {
                 schema: schema(),
-                table: place.name(),
+                table: member.name(),
                 kind,
             }),
             TableLookup::Missing => Err(Error::NoTable {
                 schema: schema(),
-                table: place.name(),
+                table: member.name(),
             }),
         }
     }
 }
 
-/// What stands under a table's name, if it is the extension's: what merely has the name, beside a
-/// function that was moved there, is somebody else's.
-fn find(place: ExtensionTable, namespace: Oid, extension: Oid) -> TableLookup {
-    let found = extension::look_up(place.name(), namespace)
+/// Looks up a table by name. It must be a member of the extension: a function may have been moved to a schema that
+/// has an unrelated table of the same name.
+fn find(member: ExtensionTable, namespace: Oid, extension: Oid) -> TableLookup {
+    let found = extension::look_up(member.name(), namespace)
         .filter(|found| extension != Oid::INVALID && extension::of_table(found.oid) == extension);
     match found {
         Some(found) => match found.other_kind {
             None => TableLookup::Table(TableRef {
-                name: place.name(),
+                name: member.name(),
                 oid: found.oid,
                 owner: found.owner,
             }),
