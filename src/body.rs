@@ -1,4 +1,4 @@
-//! What a body may be to be stored: how large, as it is and as text, and how deep.
+//! Enforces the limits on a request, response or message: its size as `jsonb` and as text, and its depth.
 
 use crate::error::{Error, Result};
 use crate::limits::stored::{BODY_BYTES, BODY_LEVELS};
@@ -7,22 +7,21 @@ use crate::pg::printed::{printed, surely_fits, Printed};
 use crate::value::Json;
 use core::fmt::Display;
 
-/// Refuses a request or a response that is larger than its contract allows, as it is stored or as
-/// text, or that could not be told again. To be asked before anything is stored.
+/// Rejects a body that exceeds `most` bytes or is nested too deeply. Call this before storing anything.
 pub fn admit(what: impl Display, json: Json<'_>, most: usize) -> Result<()> {
-    let hint = "Pass less, or raise the limit with define_operation() or alter_operation().";
+    let hint =
+        "Pass a smaller value, or raise the limit with define_operation() or alter_operation().";
     within(what, json, most, hint)
 }
 
-/// Refuses what a retry brings if no contract could ever have allowed it. What is smaller is compared,
-/// whatever the contract says by now.
+/// Rejects a retry's body only if no contract could have allowed it, since the limit may have been lowered.
 pub fn admit_compared(what: impl Display, json: Json<'_>) -> Result<()> {
-    within(what, json, BODY_BYTES, "Pass less.")
+    within(what, json, BODY_BYTES, "Pass a smaller value.")
 }
 
-/// Refuses a message that is too large or could not be told again. No contract says more of one.
+/// Applies the default limits to a message of `consume_once`, whose contract has no size setting.
 pub fn admit_message(json: Json<'_>) -> Result<()> {
-    within("message", json, DEFAULT_BODY_BYTES, "Pass less.")
+    within("message", json, DEFAULT_BODY_BYTES, "Pass a smaller value.")
 }
 
 fn within(what: impl Display, json: Json<'_>, most: usize, hint: &'static str) -> Result<()> {
@@ -43,19 +42,18 @@ fn within(what: impl Display, json: Json<'_>, most: usize, hint: &'static str) -
     if surely_fits(json, limits) {
         return Ok(());
     }
-    match printed(json) {
-        Some(printed) if printed.bytes > most => too_large(printed.bytes, " as text"),
-        Some(printed) if printed.levels <= BODY_LEVELS => Ok(()),
-        Some(printed) => Err(Error::argument(
+    let printed = printed(json);
+    if printed.bytes > most {
+        return too_large(printed.bytes, " as text");
+    }
+    if printed.levels > BODY_LEVELS {
+        return Err(Error::argument(
             format!(
                 "{what} is nested too deeply: {} levels, at most {BODY_LEVELS} are allowed",
                 printed.levels
             ),
-            "Pass the same content in a flatter form.",
-        )),
-        None => Err(Error::argument(
-            format!("{what} is not a valid jsonb value"),
-            "Look for what made it: the server's own functions do not.",
-        )),
+            "Reduce the nesting of arrays and objects.",
+        ));
     }
+    Ok(())
 }

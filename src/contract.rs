@@ -1,8 +1,8 @@
 //! What an operation promises: defaults in code, and what a DBA has set instead.
 
-use crate::json::tree::{Node, Tree};
-use crate::json::{Comparison, Path, StorageMode};
+use crate::json::{self, Comparison, Path, StorageMode};
 use crate::limits::{DEFAULT_BODY_BYTES, DEFAULT_LEASE, MAX_LEASE, MAX_NAME_BYTES};
+use crate::pg::jsonb::{Node, OwnedJson};
 use serde::de::value::Error;
 use serde::{Deserialize, Serialize};
 
@@ -75,12 +75,11 @@ const DEFAULT_VALUES: &str = "default_values";
 
 impl Contract {
     /// The contract that a row of the table is, as an object of its columns.
-    pub fn of_row(mut row: Tree) -> Result<Self, Error> {
-        let default_values = row.take_member(DEFAULT_VALUES);
-        let contract: Contract = row.read()?;
-        let default_values = default_values
-            .map(|at| row.below(at))
-            .filter(|values| matches!(values.top(), Node::Object(_)));
+    pub fn of_row(row: Node<'_>) -> Result<Self, Error> {
+        let contract: Contract = json::deserialize(row)?;
+        let default_values = row
+            .member(DEFAULT_VALUES.as_bytes())
+            .filter(|values| matches!(values, Node::Object(_)));
         Ok(Contract {
             defined: true,
             // The table's check counts a year as 360 days.
@@ -91,10 +90,10 @@ impl Contract {
     }
 
     /// The defaults, as an object of columns.
-    pub fn defaults() -> Tree {
-        let mut row = Tree::of(&Contract::default());
-        row.put_member(DEFAULT_VALUES, &Tree::of(&serde_json::Map::new()));
-        row
+    pub fn defaults() -> OwnedJson {
+        let row = json::serialize(&Contract::default());
+        let empty = json::serialize(&serde_json::Map::new());
+        json::with_member(&row, DEFAULT_VALUES, empty.node())
     }
 
     /// Whether a record stores its request as it is, and compares it by plain equality.
@@ -151,13 +150,13 @@ mod microseconds {
 
 #[cfg(any(test, feature = "pg_test"))]
 #[pgrx::pg_schema]
-mod rules {
+mod tests {
     use super::*;
     use pgrx::prelude::*;
 
     fn contract(row: &str) -> Contract {
         let row: serde_json::Value = serde_json::from_str(row).expect("an object");
-        Contract::of_row(Tree::from(row)).expect("a contract")
+        Contract::of_row(json::serialize(&row).node()).expect("a contract")
     }
 
     #[pg_test]
@@ -181,13 +180,6 @@ mod rules {
             assert!(!contract(other).stores_requests_plainly(), "{other}");
         }
     }
-}
-
-#[cfg(any(test, feature = "pg_test"))]
-#[pgrx::pg_schema]
-mod tests {
-    use super::*;
-    use pgrx::prelude::*;
 
     #[pg_test]
     fn a_setting_of_any_type_is_read_once_it_is_declared() {
@@ -228,7 +220,11 @@ mod tests {
                     keep_request: StorageMode::Digest,
                     later: None,
                 };
-                assert_eq!(Tree::from(row).read(), Ok(expected), "{style}");
+                assert_eq!(
+                    json::deserialize(json::serialize(&row).node()),
+                    Ok(expected),
+                    "{style}"
+                );
             }
         }
     }

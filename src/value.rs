@@ -8,6 +8,13 @@ use core::fmt;
 /// The size of a varlena's uncompressed header, in bytes.
 pub const VARLENA_HEADER: usize = 4;
 
+/// The header of an uncompressed varlena of `size` bytes, including the header, as `SET_VARSIZE_4B` writes it.
+pub const fn varlena_header(size: usize) -> [u8; VARLENA_HEADER] {
+    // The two flag bits are in the first byte.
+    let shift = if cfg!(target_endian = "little") { 2 } else { 0 };
+    ((size as u32) << shift).to_ne_bytes()
+}
+
 /// A `text` value in the database's encoding, UTF-8.
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[repr(transparent)]
@@ -68,13 +75,7 @@ impl<const N: usize> Image<N> {
     /// The image of a content of `N - 4` bytes.
     pub const fn of(content: &[u8]) -> Self {
         assert!(content.len() + VARLENA_HEADER == N);
-        // As SET_VARSIZE_4B does: the two bits for the kind of header come first in memory.
-        let length = if cfg!(target_endian = "little") {
-            (N as u32) << 2
-        } else {
-            N as u32 & 0x3FFF_FFFF
-        };
-        let header = length.to_ne_bytes();
+        let header = varlena_header(N);
         let mut image = [0; N];
         let mut index = 0;
         while index < N {

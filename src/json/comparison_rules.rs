@@ -5,8 +5,10 @@
 
 use crate::json::path::Path;
 use crate::json::storage::StorageMode;
-use crate::json::tree::Tree;
+use crate::json::structures::{serialize, with_member};
+use crate::json::view::{Defaults, View};
 use crate::json::{defaults, digest};
+use crate::pg::jsonb::{Node, OwnedJson};
 use serde::{Deserialize, Serialize};
 
 /// The rules by which a comparison is carried out: their version is stored with every record that
@@ -49,28 +51,39 @@ pub(super) struct ComparisonColumn {
 /// How requests are compared.
 #[derive(Clone, Debug, Default)]
 pub struct Comparison {
-    pub(super) rules: ComparisonRules,
-    /// Paths that do not count.
-    pub(super) ignored: Vec<Path>,
-    /// What a request that lacks it is taken to hold.
-    pub(super) defaults: Option<Tree>,
+    rules: ComparisonRules,
+    ignored: Vec<Path>,
+    /// The values assumed for missing members.
+    defaults: Option<OwnedJson>,
+    /// The defaults without the ignored paths. Set under version 2 only.
+    omitted: Option<OwnedJson>,
 }
 
 impl Comparison {
-    /// The comparison of a contract. Where nothing speaks of every element of an array, the rules
-    /// of version 1 say the same, and records stay as that version wrote them.
-    pub fn new(ignored: Vec<Path>, defaults: Option<Tree>) -> Self {
-        let wild =
-            ignored.iter().any(Path::is_wild) || defaults.as_ref().is_some_and(defaults::are_wild);
-        let rules = if wild {
+    /// The comparison of a contract. Without wildcards both versions of the rules agree, so records keep version 1.
+    pub fn new(ignored: Vec<Path>, defaults: Option<Node<'_>>) -> Self {
+        let has_wildcard =
+            ignored.iter().any(Path::is_wild) || defaults.is_some_and(defaults::have_wildcard);
+        let rules = if has_wildcard {
             ComparisonRules::Two
         } else {
             ComparisonRules::One
         };
+        Self::with_rules(rules, ignored, defaults)
+    }
+
+    pub(super) fn with_rules(
+        rules: ComparisonRules,
+        ignored: Vec<Path>,
+        defaults: Option<Node<'_>>,
+    ) -> Self {
         Comparison {
             rules,
+            defaults: defaults.map(OwnedJson::copy),
+            omitted: defaults
+                .filter(|_| rules == ComparisonRules::Two)
+                .map(|defaults| View::without(defaults, &ignored).to_json()),
             ignored,
-            defaults,
         }
     }
 
@@ -78,80 +91,75 @@ impl Comparison {
         self.ignored.is_empty() && self.defaults.is_none()
     }
 
-    /// These rules for a request that was made under others. What it was taken to hold by those it holds for good: a
-    /// default that has another value by now makes it no other request.
+    /// This comparison for a record that was stored under `before`. The record's defaults take precedence, because
+    /// changing a default does not change what the stored request meant.
     pub fn after(&self, before: &Comparison) -> Self {
-        let defaults = match (&before.defaults, &self.defaults) {
-            (Some(before), Some(today)) => {
-                let mut joined = before.clone();
-                defaults::fill_in(&mut joined, today);
-                Some(joined)
-            }
-            (before, today) => before.as_ref().or(today.as_ref()).cloned(),
-        };
-        Comparison::new(self.ignored.clone(), defaults)
+        let current = self.defaults.as_ref().map(OwnedJson::node);
+        let merged = before.defaults.as_ref().map(|before| {
+            let added = current.map_or(Defaults::None, Defaults::Add);
+            View::of(before.node()).with_defaults(added).to_json()
+        });
+        Comparison::new(
+            self.ignored.clone(),
+            merged.as_ref().map(OwnedJson::node).or(current),
+        )
     }
 
     /// A request as it is compared.
-    pub fn normalise(&self, mut request: Tree) -> Tree {
-        let take_away = |from: &mut Tree| self.ignored.iter().for_each(|path| from.remove(path));
-        match (&self.defaults, self.rules) {
-            (None, _) => take_away(&mut request),
-            (Some(defaults), ComparisonRules::One) => {
-                defaults::fill_in(&mut request, defaults);
-                take_away(&mut request);
-            }
-            (Some(defaults), ComparisonRules::Two) => {
-                let mut defaults = defaults.clone();
-                take_away(&mut defaults);
-                take_away(&mut request);
-                defaults::leave_out(&mut request, &defaults);
-            }
-        }
-        request
+    pub fn normalise<'a>(&'a self, request: Node<'a>) -> View<'a> {
+        let defaults = match (&self.omitted, &self.defaults) {
+            (Some(omitted), _) => Defaults::Omit(omitted.node()),
+            (None, Some(added)) => Defaults::Add(added.node()),
+            (None, None) => Defaults::None,
+        };
+        View::without(request, &self.ignored).with_defaults(defaults)
     }
 
-    /// What a record says about how it was made: nothing for a plain comparison with a request
-    /// that is stored whole. `identity` goes into a digest, so that equal requests under two keys
-    /// do not show as equal.
-    pub fn describe(&self, mode: StorageMode, request: &Tree, identity: &[&[u8]]) -> Option<Tree> {
+    /// The `comparison` column of a new record: `None` if the request is stored whole and compared for plain equality.
+    /// `identity` is part of the digest, so that digests do not reveal equal requests under different keys.
+    pub fn describe(
+        &self,
+        mode: StorageMode,
+        request: Node<'_>,
+        identity: &[&[u8]],
+    ) -> Option<OwnedJson> {
         if self.is_plain() && mode == StorageMode::Whole {
             return None;
         }
         let ignored = self.ignored.iter().map(|path| path.text().to_owned());
-        let mut column = Tree::of(&ComparisonColumn {
+        let column = serialize(&ComparisonColumn {
             version: self.rules as u32,
             ignored: (!self.ignored.is_empty()).then(|| ignored.collect()),
             digest: matches!(mode, StorageMode::Redacted | StorageMode::Digest)
-                .then(|| digest::of(&self.normalise(request.clone()), identity)),
+                .then(|| digest::of(self.normalise(request), identity)),
             digest_scope: None,
             nothing: (mode == StorageMode::Nothing).then_some(true),
         });
-        if let Some(defaults) = &self.defaults {
-            column.put_member("defaults", defaults);
-        }
-        Some(column)
+        Some(match &self.defaults {
+            Some(defaults) => with_member(&column, "defaults", defaults.node()),
+            None => column,
+        })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::json::tree::tests::parse;
+    use crate::json::tests::parse;
 
     #[test]
     fn a_plain_comparison_leaves_nothing_behind() {
         assert!(Comparison::default()
-            .describe(StorageMode::Whole, &parse("{}"), &[])
+            .describe(StorageMode::Whole, parse("{}"), &[])
             .is_none());
     }
 
     #[test]
     fn a_digest_is_bound_to_its_identity() {
-        let tree = parse("1");
+        let value = parse("1");
         assert_ne!(
-            digest::of(&tree, &[b"a", b"b"]),
-            digest::of(&tree, &[b"ab", b""])
+            digest::of(View::of(value), &[b"a", b"b"]),
+            digest::of(View::of(value), &[b"ab", b""])
         );
     }
 }

@@ -1,7 +1,11 @@
 //! Where two requests differ. A report names paths, never values.
 
-use crate::json::tree::{Node, Tree};
+use crate::json::view::{Children, Paired, View};
 use crate::limits::{MAX_DIFFERENCES, MAX_PATH_BYTES};
+use crate::pg::jsonb::Node;
+use crate::pg::memory::allocator;
+use core::cmp::Reverse;
+use core::iter::{Enumerate, Zip};
 
 /// How the request at hand differs from the stored one at a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,80 +32,130 @@ impl Difference {
     }
 }
 
-/// The paths at which `incoming` differs from `stored`, both below `root`; at most [`MAX_DIFFERENCES`].
-pub fn differences(root: &str, stored: &Tree, incoming: &Tree) -> Vec<Difference> {
-    let mut found = Vec::new();
-    let mut open = vec![(format!("/{root}"), stored.root, incoming.root)];
-    if root.is_empty() {
-        open[0].0.clear();
+/// The paths at which `incoming` differs from `stored`, at most [`MAX_DIFFERENCES`]. Each begins with the JSON pointer
+/// `root`. Both views must apply the same default values.
+pub fn differences<'a>(root: &str, stored: View<'a>, incoming: View<'a>) -> Vec<Difference> {
+    let mut search = Search::default();
+    if stored.equals_shallowly(&incoming, 0) != Some(true) {
+        search.visit(root.to_owned(), stored, incoming);
     }
-    while let Some((path, k, g)) = open.pop() {
-        if found.len() == MAX_DIFFERENCES {
+    while search.found.len() < MAX_DIFFERENCES {
+        let depth = search.open.len();
+        let Some((path, remaining)) = search.open.last_mut() else {
             break;
+        };
+        let next = match remaining {
+            Remaining::Elements(pairs) => pairs
+                .find(|(_, ((_, a), (_, b)))| a.equals_shallowly(b, depth) != Some(true))
+                .map(|(index, ((_, a), (_, b)))| (element_path(path, index), a, b)),
+            Remaining::Members(a, b, keys) => keys
+                .next()
+                .and_then(|key| Some((member_path(path, key), a.member(key)?, b.member(key)?))),
+        };
+        match next {
+            Some((path, stored, incoming)) => search.visit(path, stored, incoming),
+            None => drop(search.open.pop()),
         }
-        match (stored.node(k), incoming.node(g)) {
+    }
+    search.found.truncate(MAX_DIFFERENCES);
+    search.found
+}
+
+#[derive(Default)]
+struct Search<'a> {
+    found: Vec<Difference>,
+    /// The containers that are being compared, with their paths.
+    open: Vec<(String, Remaining<'a>)>,
+}
+
+/// The children of two containers that remain to be compared.
+// Not boxed, so that the stack is one fallible allocation.
+#[allow(clippy::large_enum_variant)]
+enum Remaining<'a> {
+    Elements(Enumerate<Zip<Children<'a>, Children<'a>>>),
+    /// Two objects, and the common keys whose values may differ.
+    Members(View<'a>, View<'a>, std::vec::IntoIter<&'a [u8]>),
+}
+
+impl<'a> Search<'a> {
+    /// Handles two values that are not known to be equal.
+    fn visit(&mut self, path: String, stored: View<'a>, incoming: View<'a>) {
+        let remaining = match (stored.node(), incoming.node()) {
             (Node::Array(a), Node::Array(b)) => {
-                for (i, (&k, &g)) in a.iter().zip(b).enumerate().rev() {
-                    open.push((below(&path, &i.to_string()), k, g));
+                for index in (b.len()..a.len()).take(MAX_DIFFERENCES) {
+                    self.report(DifferenceKind::Missing, element_path(&path, index));
                 }
-                let (kind, from, to) = if a.len() > b.len() {
-                    (DifferenceKind::Missing, b.len(), a.len())
-                } else {
-                    (DifferenceKind::Added, a.len(), b.len())
-                };
-                for i in from..to.min(from + MAX_DIFFERENCES) {
-                    push(&mut found, kind, below(&path, &i.to_string()));
+                for index in (a.len()..b.len()).take(MAX_DIFFERENCES) {
+                    self.report(DifferenceKind::Added, element_path(&path, index));
                 }
+                Remaining::Elements(stored.children().zip(incoming.children()).enumerate())
             }
-            (Node::Object(a), Node::Object(b)) => objects(&path, a, b, &mut open, &mut found),
-            (a, b) if a == b => {}
-            _ => push(&mut found, DifferenceKind::Changed, path),
+            (Node::Object(_), Node::Object(_)) => {
+                let keys = self.compare_keys(&path, &stored, &incoming);
+                Remaining::Members(stored, incoming, keys.into_iter())
+            }
+            _ => return self.report(DifferenceKind::Changed, path),
+        };
+        allocator::push(&mut self.open, (path, remaining));
+    }
+
+    /// Reports missing and added keys. Returns the common keys whose values may differ, sorted bytewise.
+    fn compare_keys(
+        &mut self,
+        path: &str,
+        stored: &View<'a>,
+        incoming: &View<'a>,
+    ) -> Vec<&'a [u8]> {
+        let (mut missing, mut added, mut changed, mut undecided) = (vec![], vec![], vec![], vec![]);
+        for (key, a, b) in Paired::new(stored.children(), incoming.children()) {
+            match (a, b) {
+                (Some(a), Some(b)) => match a.equals_shallowly(&b, self.open.len() + 1) {
+                    Some(true) => {}
+                    Some(false) => keep_smallest(&mut changed, key),
+                    None => allocator::push(&mut undecided, key),
+                },
+                (Some(_), None) => keep_smallest(&mut missing, Reverse(key)),
+                (None, _) => keep_smallest(&mut added, key),
+            }
         }
-    }
-    found
-}
-
-type NodePairs = Vec<(String, usize, usize)>;
-
-fn objects(
-    path: &str,
-    stored: &[(String, usize)],
-    incoming: &[(String, usize)],
-    open: &mut NodePairs,
-    found: &mut Vec<Difference>,
-) {
-    let by_name = |members: &[(String, usize)]| {
-        members
-            .iter()
-            .map(|(name, node)| (name.clone(), *node))
-            .collect::<std::collections::BTreeMap<_, _>>()
-    };
-    let (stored, incoming) = (by_name(stored), by_name(incoming));
-    for (name, &k) in stored.iter().rev() {
-        match incoming.get(name) {
-            Some(&g) => open.push((below(path, name), k, g)),
-            None => push(found, DifferenceKind::Missing, below(path, name)),
+        for Reverse(key) in missing {
+            self.report(DifferenceKind::Missing, member_path(path, key));
         }
+        for key in added {
+            self.report(DifferenceKind::Added, member_path(path, key));
+        }
+        for key in changed {
+            allocator::push(&mut undecided, key);
+        }
+        undecided.sort_unstable();
+        undecided
     }
-    for name in incoming.keys().filter(|name| !stored.contains_key(*name)) {
-        push(found, DifferenceKind::Added, below(path, name));
+
+    fn report(&mut self, kind: DifferenceKind, path: String) {
+        self.found.push(Difference { kind, path });
     }
 }
 
-fn push(found: &mut Vec<Difference>, kind: DifferenceKind, path: String) {
-    if found.len() < MAX_DIFFERENCES {
-        found.push(Difference { kind, path });
-    }
+/// Inserts into a sorted list that keeps only as many keys as a report can show.
+fn keep_smallest<T: Ord>(sorted: &mut Vec<T>, key: T) {
+    sorted.insert(sorted.partition_point(|other| *other < key), key);
+    sorted.truncate(MAX_DIFFERENCES);
 }
 
-/// A path one step down, escaped as a JSON pointer; what is too long to show keeps its end.
-fn below(path: &str, step: &str) -> String {
+fn element_path(path: &str, index: usize) -> String {
+    member_path(path, index.to_string().as_bytes())
+}
+
+/// Appends a key to a JSON pointer. A path that is too long loses its beginning.
+fn member_path(path: &str, key: &[u8]) -> String {
+    // A key can be as large as a request. A character that is split here is dropped below.
+    let step = String::from_utf8_lossy(&key[key.len().saturating_sub(2 * MAX_PATH_BYTES)..]);
     let mut shown = String::with_capacity(step.len());
     for c in step.chars() {
         match c {
             '~' => shown.push_str("~0"),
             '/' => shown.push_str("~1"),
-            // A name may hold anything; a report stays on its line.
+            // Keep the report on one line.
             c if c.is_control() => shown.extend(c.escape_default()),
             c => shown.push(c),
         }
@@ -118,7 +172,7 @@ fn below(path: &str, step: &str) -> String {
     whole
 }
 
-/// The differing paths as a sentence for a person, without any value.
+/// The differing paths as a sentence for an error's detail.
 pub fn describe(differences: &[Difference]) -> String {
     if differences.is_empty() {
         return "The requests differ.".to_owned();
@@ -146,10 +200,14 @@ pub fn describe(differences: &[Difference]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::json::tree::tests::{nested, parse};
+    use crate::json::tests::{nested, parse};
+
+    fn differences(root: &str, stored: Node<'_>, incoming: Node<'_>) -> Vec<Difference> {
+        super::differences(root, View::of(stored), View::of(incoming))
+    }
 
     fn said(root: &str, stored: &str, incoming: &str) -> String {
-        describe(&differences(root, &parse(stored), &parse(incoming)))
+        describe(&differences(root, parse(stored), parse(incoming)))
     }
 
     #[test]
@@ -158,13 +216,13 @@ mod tests {
             parse(r#"{"x":1,"y":[2,{}]}"#),
             parse(r#"{"y":[2,{}],"x":1}"#),
         );
-        assert_eq!(differences("", &a, &b), vec![]);
+        assert_eq!(differences("", a, b), vec![]);
     }
 
     #[test]
     fn added_missing_and_changed_members_are_named() {
         let said = said(
-            "message",
+            "/message",
             r#"{"x":1,"gone":2,"same":3}"#,
             r#"{"x":9,"new/~":2,"same":3}"#,
         );
@@ -176,7 +234,7 @@ mod tests {
 
     #[test]
     fn arrays_differ_by_place_and_length() {
-        let found = differences("", &parse("[1,2]"), &parse("[2,1,3]"));
+        let found = differences("", parse("[1,2]"), parse("[2,1,3]"));
         let paths: Vec<_> = found.into_iter().map(|d| d.path).collect();
         assert_eq!(paths, ["/2", "/0", "/1"]);
         assert_eq!(said("", "[1,2]", "[1]"), "Differing paths: /1 (missing).");
@@ -185,7 +243,7 @@ mod tests {
 
     #[test]
     fn a_path_stays_on_its_line_and_keeps_its_end() {
-        let path = |name: &str| below("", name);
+        let path = |name: &str| member_path("", name.as_bytes());
         assert_eq!(path("a\nb"), "/a\\nb");
         let fits = "x".repeat(MAX_PATH_BYTES - 1);
         assert_eq!(path(&fits), format!("/{fits}"));
@@ -202,7 +260,7 @@ mod tests {
     #[test]
     fn a_deep_value_neither_overflows_nor_floods() {
         let deep = |leaf| nested(50_000, None, leaf);
-        let found = differences("", &deep("1"), &deep("2"));
+        let found = differences("", deep("1"), deep("2"));
         assert_eq!(found.len(), 1);
         assert!(found[0].path.len() <= MAX_PATH_BYTES + 8);
     }
@@ -210,12 +268,12 @@ mod tests {
     #[test]
     fn many_differences_stop_at_the_limit() {
         let wide = |leaf: &str| parse(&format!("[{}0]", format!("{leaf},").repeat(100)));
-        let found = differences("", &wide("1"), &wide("2"));
+        let found = differences("", wide("1"), wide("2"));
         assert_eq!(found.len(), MAX_DIFFERENCES);
         assert!(describe(&found).contains("possibly more"));
         let names = (0..100).map(|n| format!("\"{n}\":0")).collect::<Vec<_>>();
         let object = parse(&format!("{{{}}}", names.join(",")));
-        let found = differences("", &object, &parse("{}"));
+        let found = differences("", object, parse("{}"));
         assert_eq!(found.len(), MAX_DIFFERENCES);
     }
 }

@@ -1,52 +1,61 @@
-//! A digest by which a request can be recognised after it was forgotten.
+//! The digest that identifies a request or response that is not stored. Digests are stored, so the format is frozen.
 
-use crate::json::tree::{by_name, Node, Tree};
+use crate::json::view::{Children, View};
+use crate::pg::jsonb::Node;
+use crate::pg::memory::allocator;
 use sha2::{Digest, Sha256};
 
-/// SHA-256, in hexadecimal, over an identity and a JSON value in one canonical form: equal values
-/// have equal digests, whatever the order of their names.
-pub fn of(value: &Tree, identity: &[&[u8]]) -> String {
+/// The children of a container that remain to be hashed.
+enum Remaining<'a> {
+    Elements(Box<Children<'a>>),
+    /// An object and its keys in bytewise order, which is not the order in which `jsonb` stores them.
+    Members(View<'a>, std::vec::IntoIter<&'a [u8]>),
+}
+
+/// SHA-256, in hexadecimal, of an identity and the canonical form of a value. Equal values have equal digests.
+pub fn of(value: View<'_>, identity: &[&[u8]]) -> String {
     let mut hash = Sha256::new();
     for part in identity {
         text(&mut hash, b'i', part);
     }
-    // What is still to be written: a node, or the name that stands before one.
-    enum Unhashed<'t> {
-        Node(usize),
-        Name(&'t str),
-    }
-    let mut open = vec![Unhashed::Node(value.root)];
-    while let Some(next) = open.pop() {
-        let index = match next {
-            Unhashed::Node(index) => index,
-            Unhashed::Name(name) => {
-                text(&mut hash, b'k', name.as_bytes());
-                continue;
-            }
+    let mut open = Vec::new();
+    begin(&mut hash, value, &mut open);
+    while let Some(remaining) = open.last_mut() {
+        let child = match remaining {
+            Remaining::Elements(elements) => elements.next().map(|(_, element)| element),
+            Remaining::Members(object, keys) => keys.next().and_then(|key| {
+                text(&mut hash, b'k', key);
+                object.member(key)
+            }),
         };
-        match value.node(index) {
-            Node::Null => hash.update(b"z"),
-            Node::Bool(true) => hash.update(b"t"),
-            Node::Bool(false) => hash.update(b"f"),
-            Node::Number(number) => number_in_full(&mut hash, number),
-            Node::String(string) => text(&mut hash, b's', string.as_bytes()),
-            Node::Array(elements) => {
-                count(&mut hash, b'[', elements.len());
-                open.extend(elements.iter().rev().map(|&index| Unhashed::Node(index)));
-            }
-            Node::Object(members) => {
-                count(&mut hash, b'{', members.len());
-                for (name, index) in by_name(members).into_iter().rev() {
-                    open.push(Unhashed::Node(*index));
-                    open.push(Unhashed::Name(name));
-                }
-            }
+        match child {
+            Some(child) => begin(&mut hash, child, &mut open),
+            None => drop(open.pop()),
         }
     }
-    hash.finalize()
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect()
+    format!("{:x}", hash.finalize())
+}
+
+/// Hashes a scalar, or hashes the length of a container and adds it to `open`.
+fn begin<'a>(hash: &mut Sha256, value: View<'a>, open: &mut Vec<Remaining<'a>>) {
+    match value.node() {
+        Node::Null => hash.update(b"z"),
+        Node::Bool(true) => hash.update(b"t"),
+        Node::Bool(false) => hash.update(b"f"),
+        Node::Number(number) => text(hash, b'n', number.trimmed_text().as_bytes()),
+        Node::String(string) => text(hash, b's', string),
+        Node::Array(array) => {
+            count(hash, b'[', array.len());
+            allocator::push(open, Remaining::Elements(Box::new(value.children())));
+        }
+        Node::Object(_) => {
+            let mut keys = allocator::with_capacity(value.children().count());
+            keys.extend(value.children().map(|(key, _)| key));
+            keys.sort_unstable();
+            count(hash, b'{', keys.len());
+            allocator::push(open, Remaining::Members(value, keys.into_iter()));
+        }
+    }
 }
 
 fn text(hash: &mut Sha256, kind: u8, content: &[u8]) {
@@ -54,32 +63,7 @@ fn text(hash: &mut Sha256, kind: u8, content: &[u8]) {
     hash.update(content);
 }
 
-/// A number without its exponent. The zeros go into the digest and nowhere else.
-fn number_in_full(hash: &mut Sha256, number: &str) {
-    let Some((digits, Ok(exponent))) = number
-        .split_once('e')
-        .map(|(digits, exponent)| (digits, exponent.parse::<isize>()))
-    else {
-        return text(hash, b'n', number.as_bytes());
-    };
-    let unsigned = digits.trim_start_matches('-');
-    let sign = &digits[..digits.len() - unsigned.len()];
-    // Digits with an exponent are all before the point or all behind it.
-    let (before, zeros, after) = match usize::try_from(exponent) {
-        Ok(zeros) => (unsigned, zeros, ""),
-        Err(_) => ("0.", exponent.unsigned_abs() - unsigned.len(), unsigned),
-    };
-    count(hash, b'n', sign.len() + before.len() + zeros + after.len());
-    hash.update(sign);
-    hash.update(before);
-    const BLOCK: [u8; 1024] = [b'0'; 1024];
-    for done in (0..zeros).step_by(BLOCK.len()) {
-        hash.update(&BLOCK[..BLOCK.len().min(zeros - done)]);
-    }
-    hash.update(after);
-}
-
-/// A length before what it counts keeps the form unambiguous.
+/// A length prefix keeps the form unambiguous.
 fn count(hash: &mut Sha256, kind: u8, length: usize) {
     hash.update([kind]);
     hash.update((length as u64).to_be_bytes());
@@ -88,11 +72,31 @@ fn count(hash: &mut Sha256, kind: u8, length: usize) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::json::tree::tests::parse;
+    use crate::json::tests::parse;
+
+    #[test]
+    fn digests_are_those_that_0_1_0_stored() {
+        let digest = |key: &[u8], text| of(View::of(parse(text)), &[b"shop", b"digest:v1", key]);
+        assert_eq!(
+            digest(
+                b"d-1",
+                r#"{"n":1e400,"m":12e-35,"s":"é","a":[1,2,{"x":null}]}"#
+            ),
+            "8f3e30d46213e40cedcbd1dec9f7288daddb8e85104efee277de058c9ecf27c7"
+        );
+        assert_eq!(
+            digest(b"d-2", r#"{"n":12.5}"#),
+            "b6bfc8760c3e4847b9a89192d5c3186beea39dc28d198d7fb50fe06be0ce061e"
+        );
+        assert_eq!(
+            digest(b"d-1", r#"{"r":1}"#),
+            "4eb646a97e24a10c7c04e092f3513a83173e461e8a7a37148870b9e0258142d3"
+        );
+    }
 
     #[test]
     fn an_exponent_is_a_way_of_writing_zeros() {
-        let digest = |text: &str| of(&parse(text), &[]);
+        let digest = |text: &str| of(View::of(parse(text)), &[]);
         for (short, full) in [
             ("12e3000", format!("12{}", "0".repeat(3000))),
             ("-1e1024", format!("-1{}", "0".repeat(1024))),
@@ -105,7 +109,7 @@ mod tests {
 
     #[test]
     fn equal_values_have_equal_digests_and_others_have_others() {
-        let digest = |text| of(&parse(text), &[]);
+        let digest = |text| of(View::of(parse(text)), &[]);
         assert_eq!(digest(r#"{"a":1,"b":[2]}"#), digest(r#"{"b":[2],"a":1}"#));
         let values = [
             "null",

@@ -1,18 +1,21 @@
-//! Comparing, digesting and redacting `jsonb` values: what two requests being equal means.
+//! Compares, digests and redacts `jsonb` values in their binary form.
 
 pub use comparison_rules::Comparison;
 pub use differences::{describe, differences, Difference};
 pub use path::Path;
 pub use same_request::{Recorded, RecordedComparison};
 pub use storage::StorageMode;
+pub use structures::{deserialize, serialize, with_member};
+pub use view::View;
 
 mod comparison_rules;
 mod defaults;
-mod derived;
 mod differences;
 pub mod digest;
-pub mod image;
 mod path;
 mod same_request;
 pub mod storage;
-pub mod tree;
+mod structures;
+#[cfg(test)]
+mod tests;
+mod view;

@@ -1,4 +1,4 @@
-//! Where something stands inside a JSON value.
+//! Paths into JSON values.
 
 use serde::{Deserialize, Serialize};
 
@@ -16,23 +16,48 @@ pub struct Path {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PathStep {
-    /// A member of this name, or the element at this place.
-    To(String),
+    /// The member with this key, or the element at this index if the key is one.
+    To(String, Option<usize>),
     /// Every element of an array, or the member named `*`.
     Each,
+}
+
+impl PathStep {
+    fn to(key: String) -> Self {
+        // RFC 6901: an index has no sign and no leading zero.
+        let index = key
+            .parse()
+            .ok()
+            .filter(|index: &usize| index.to_string() == key);
+        PathStep::To(key, index)
+    }
+
+    pub fn matches_key(&self, key: &[u8]) -> bool {
+        match self {
+            PathStep::To(own, _) => own.as_bytes() == key,
+            PathStep::Each => EACH.as_bytes() == key,
+        }
+    }
+
+    pub fn matches_index(&self, index: usize) -> bool {
+        match self {
+            PathStep::To(_, own) => *own == Some(index),
+            PathStep::Each => true,
+        }
+    }
 }
 
 impl Path {
     pub fn parse(text: &str) -> Option<Self> {
         Self::read(text, |name| match name.as_str() {
             EACH => PathStep::Each,
-            _ => PathStep::To(name),
+            _ => PathStep::to(name),
         })
     }
 
     /// A pointer in which `*` is a name like any other.
     pub fn parse_literally(text: &str) -> Option<Self> {
-        Self::read(text, PathStep::To)
+        Self::read(text, PathStep::to)
     }
 
     fn read(text: &str, step: impl Fn(String) -> PathStep) -> Option<Self> {
@@ -87,7 +112,7 @@ mod tests {
     #[test]
     fn a_pointer_is_read_strictly() {
         let to = |names: &[&str]| {
-            let steps = names.iter().map(|name| PathStep::To((*name).to_owned()));
+            let steps = names.iter().map(|name| PathStep::to((*name).to_owned()));
             Some(steps.collect::<Vec<_>>())
         };
         let steps = |text| Path::parse(text).map(|path| path.steps);

@@ -1,11 +1,13 @@
-//! Whether a request is the one that a record was made for: by the rules that the record was made under, or by
-//! today's, so that a contract that is loosened helps the retries that were refused before.
+//! Whether a request matches a record, by the record's own rules or by the current contract. Loosening a contract
+//! therefore also helps retries that were rejected before.
 
 use crate::json::comparison_rules::{Comparison, ComparisonColumn, ComparisonRules};
 use crate::json::differences::{differences, Difference};
 use crate::json::digest;
 use crate::json::path::Path;
-use crate::json::tree::Tree;
+use crate::json::structures::deserialize;
+use crate::json::view::View;
+use crate::pg::jsonb::Node;
 use core::cell::OnceCell;
 
 /// The comparison of one record, with what its request left behind.
@@ -21,30 +23,26 @@ pub struct RecordedComparison {
 impl RecordedComparison {
     /// Reads what [`Comparison::describe`] wrote; nothing where a version wrote it whose rules are
     /// not known here.
-    pub fn read(mut column: Tree) -> Option<Self> {
-        let defaults = column.take_member("defaults");
+    pub fn read(column: Node<'_>) -> Option<Self> {
         let ComparisonColumn {
             version,
             ignored,
             digest,
             digest_scope,
             nothing,
-        } = column.read().ok()?;
+        } = deserialize(column).ok()?;
         let rules = ComparisonRules::of_version(version)?;
         let path = match rules {
             ComparisonRules::One => Path::parse_literally,
             ComparisonRules::Two => Path::parse,
         };
+        let ignored = ignored.iter().flatten().filter_map(|text| path(text));
         Some(RecordedComparison {
-            comparison: Comparison {
+            comparison: Comparison::with_rules(
                 rules,
-                ignored: ignored
-                    .iter()
-                    .flatten()
-                    .filter_map(|text| path(text))
-                    .collect(),
-                defaults: defaults.map(|index| column.below(index)),
-            },
+                ignored.collect(),
+                column.member(b"defaults"),
+            ),
             digest,
             digest_scope,
             nothing: nothing.is_some(),
@@ -57,108 +55,105 @@ impl RecordedComparison {
     }
 
     /// Whether a request has left the digest that the record has. The identity begins with the scope.
-    fn has_digest(&self, digest: &str, incoming: &Tree, identity: &[&[u8]]) -> bool {
+    fn has_digest(&self, digest: &str, incoming: Node<'_>, identity: &[&[u8]]) -> bool {
         let mut identity = identity.to_vec();
         if let (Some(scope), Some(made_under)) = (identity.first_mut(), &self.digest_scope) {
             *scope = made_under.as_bytes();
         }
-        digest::of(&self.comparison.normalise(incoming.clone()), &identity) == digest
+        digest::of(self.comparison.normalise(incoming), &identity) == digest
     }
 }
 
-/// A record's request, to be compared with one request after the other.
-#[derive(Debug)]
-pub struct Recorded {
+/// A record's request, ready to be compared with any number of incoming ones.
+pub struct Recorded<'a> {
     record: RecordedComparison,
-    /// None where a digest stands for the request, or nothing does.
-    whole: Option<Whole>,
+    /// The request, if it is stored whole.
+    whole: Option<Node<'a>>,
+    /// The current contract's rules, merged with the record's. Computed only when the record's own rules fail.
+    current: OnceCell<Comparison>,
 }
 
-/// A request that is stored whole.
-#[derive(Debug)]
-struct Whole {
-    request: Tree,
-    /// Today's rules, where they leave anything out, after the record's own.
-    today: Option<Comparison>,
-    /// The request as it is compared by the record's own rules, and by today's.
-    compared: [OnceCell<Tree>; 2],
-}
-
-impl Recorded {
-    /// `request` is what the record stores of it, if anything.
-    pub fn new(
-        record: RecordedComparison,
-        request: Option<Tree>,
-        today: Option<&Comparison>,
-    ) -> Self {
-        let is_whole = record.digest.is_none() && !record.nothing;
-        let whole = request.filter(|_| is_whole).map(|request| Whole {
-            request,
-            today: today
-                .filter(|today| !today.is_plain())
-                .map(|today| today.after(&record.comparison)),
-            compared: [OnceCell::new(), OnceCell::new()],
-        });
-        Recorded { record, whole }
+impl<'a> Recorded<'a> {
+    /// `request` is the record's `request` column.
+    pub fn new(record: RecordedComparison, request: Option<Node<'a>>) -> Self {
+        Recorded {
+            whole: request.filter(|_| record.digest.is_none() && !record.nothing),
+            record,
+            current: OnceCell::new(),
+        }
     }
 
-    /// Whether a request is this one. The identity begins with the scope. Once the record's request is made
-    /// ready, this takes as long as the other one is large.
-    pub fn is(&self, incoming: &Tree, identity: &[&[u8]]) -> bool {
+    /// Whether `incoming` matches, in time proportional to its size. `identity` begins with the scope. `current` must
+    /// be the same in every call.
+    pub fn matches(
+        &self,
+        incoming: Node<'_>,
+        identity: &[&[u8]],
+        current: Option<&Comparison>,
+    ) -> bool {
         if self.record.nothing {
             return true;
         }
         if let Some(digest) = &self.record.digest {
             return self.record.has_digest(digest, incoming, identity);
         }
-        // What is missing, and not said to be, is no permission.
-        self.by_each_rule(incoming)
-            .any(|(stored, incoming)| stored.is_equal_below(stored.root, &incoming, incoming.root))
+        // A record that unexpectedly lacks its request matches nothing.
+        self.views(incoming, current)
+            .any(|(stored, incoming)| stored.equals(&incoming))
     }
 
-    /// Where a request differs that is another one, by the rules that find less; without paths where only a
-    /// digest is left.
-    pub fn differences(&self, incoming: &Tree) -> Vec<Difference> {
-        self.by_each_rule(incoming)
-            .map(|(stored, incoming)| differences("", stored, &incoming))
+    /// The differing paths, by the rules that find fewer. Empty if only a digest is stored.
+    pub fn differences(&self, incoming: Node<'_>, current: Option<&Comparison>) -> Vec<Difference> {
+        self.views(incoming, current)
+            .map(|(stored, incoming)| differences("", stored, incoming))
             .min_by_key(Vec::len)
             .unwrap_or_default()
     }
 
-    /// Both requests as they are compared, by the record's own rules and then by today's.
-    fn by_each_rule<'r>(&'r self, incoming: &'r Tree) -> impl Iterator<Item = (&'r Tree, Tree)> {
-        self.whole.iter().flat_map(move |whole| {
-            let rules = core::iter::once(&self.record.comparison).chain(&whole.today);
-            rules.zip(&whole.compared).map(move |(rules, compared)| {
-                let normalised = |request: &Tree| rules.normalise(request.clone());
-                let stored = compared.get_or_init(|| normalised(&whole.request));
-                (stored, normalised(incoming))
-            })
-        })
+    /// Both requests as they are compared, first by the record's rules and then by the current ones.
+    fn views<'r>(
+        &'r self,
+        incoming: Node<'r>,
+        current: Option<&'r Comparison>,
+    ) -> impl Iterator<Item = (View<'r>, View<'r>)> {
+        let (own, whole, merged) = (&self.record.comparison, self.whole, &self.current);
+        let current = current
+            .into_iter()
+            .filter(|current| !current.is_plain())
+            .map(|current| merged.get_or_init(|| current.after(own)));
+        core::iter::once(own)
+            .chain(current)
+            .map_while(move |rules| Some((rules.normalise(whole?), rules.normalise(incoming))))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::json::storage::{stored_form, StorageMode};
-    use crate::json::tree::tests::parse;
+    use crate::json::storage::StorageMode;
+    use crate::json::structures::with_member;
+    use crate::json::tests::parse;
+    use crate::pg::jsonb::OwnedJson;
 
     fn comparison(ignored: &[&str], defaults: Option<&str>) -> Comparison {
         let paths = ignored.iter().filter_map(|path| Path::parse(path));
         Comparison::new(paths.collect(), defaults.map(parse))
     }
 
+    fn read(column: OwnedJson) -> Option<RecordedComparison> {
+        RecordedComparison::read(column.node())
+    }
+
     fn matches(comparison: &Comparison, keep: StorageMode, first: &str, incoming: &str) -> bool {
         let request = parse(first);
         let identity: [&[u8]; 1] = [b"k"];
-        let stored = stored_form(keep, &[Path::parse("/secret").expect("a path")], &request);
+        let stored = (keep == StorageMode::Whole).then_some(request);
         let record = comparison
-            .describe(keep, &request, &identity)
-            .map_or_else(RecordedComparison::default, |tree| {
-                RecordedComparison::read(tree).expect("a known version")
+            .describe(keep, request, &identity)
+            .map_or_else(RecordedComparison::default, |column| {
+                read(column).expect("a known version")
             });
-        Recorded::new(record, stored, None).is(&parse(incoming), &identity)
+        Recorded::new(record, stored).matches(parse(incoming), &identity, None)
     }
 
     #[test]
@@ -190,8 +185,8 @@ mod tests {
     #[test]
     fn a_record_says_that_it_has_kept_nothing_to_compare_with() {
         for (keep, is_of_nothing) in [(StorageMode::Digest, false), (StorageMode::Nothing, true)] {
-            let column = Comparison::default().describe(keep, &parse("{}"), &[b"s"]);
-            let recorded = column.and_then(RecordedComparison::read);
+            let column = Comparison::default().describe(keep, parse("{}"), &[b"s"]);
+            let recorded = column.and_then(read);
             let told = recorded.map(|recorded| recorded.is_of_nothing());
             assert_eq!(told, Some(is_of_nothing));
         }
@@ -255,8 +250,8 @@ mod tests {
     #[test]
     fn a_record_is_read_by_the_rules_that_it_was_made_by() {
         let version = |comparison: &Comparison| {
-            let column = comparison.describe(StorageMode::Whole, &parse("{}"), &[])?;
-            let column: ComparisonColumn = column.read().expect("a column");
+            let column = comparison.describe(StorageMode::Whole, parse("{}"), &[])?;
+            let column: ComparisonColumn = deserialize(column.node()).expect("a column");
             Some(column.version)
         };
         assert_eq!(version(&comparison(&["/l/0"], None)), Some(1));
@@ -266,7 +261,7 @@ mod tests {
         let equal = |record: &str, incoming: &str| {
             let record = RecordedComparison::read(parse(record)).expect("a known version");
             let stored = parse(r#"{"l":[1],"*":1}"#);
-            Recorded::new(record, Some(stored), None).is(&parse(incoming), &[])
+            Recorded::new(record, Some(stored)).matches(parse(incoming), &[], None)
         };
         let incoming = r#"{"l":[2],"*":2}"#;
         assert!(!equal(r#"{"version":1,"ignored":["/l/*","/*"]}"#, incoming));
@@ -282,14 +277,14 @@ mod tests {
     #[test]
     fn a_digest_is_known_again_after_its_scope_was_renamed() {
         let comparison = Comparison::default();
-        let record = comparison.describe(StorageMode::Digest, &parse("1"), &[b"old", b"k"]);
+        let record = comparison.describe(StorageMode::Digest, parse("1"), &[b"old", b"k"]);
         let mut record = record.expect("a digest");
-        let matches = |record: &Tree| {
-            let record = RecordedComparison::read(record.clone()).expect("a known version");
-            Recorded::new(record, None, None).is(&parse("1"), &[b"new", b"k"])
+        let matches = |record: &OwnedJson| {
+            let record = read(record.clone()).expect("a known version");
+            Recorded::new(record, None).matches(parse("1"), &[b"new", b"k"], None)
         };
         assert!(!matches(&record));
-        record.put_member("digest_scope", &parse("\"old\""));
+        record = with_member(&record, "digest_scope", parse("\"old\""));
         assert!(matches(&record));
     }
 
@@ -304,29 +299,29 @@ mod tests {
             (StorageMode::Digest, false),
         ] {
             let made_under = comparison(&["/other"], None);
-            let record = made_under.describe(keep, &parse(request), &[]);
-            let record = RecordedComparison::read(record.expect("a rule")).expect("a version");
-            let stored = stored_form(
-                keep,
-                &[Path::parse("/secret").expect("a path")],
-                &parse(request),
+            let record = made_under.describe(keep, parse(request), &[]);
+            let record = read(record.expect("a rule")).expect("a version");
+            let stored = (keep != StorageMode::Digest).then(|| parse(request));
+            let recorded = Recorded::new(record, stored);
+            assert_eq!(
+                recorded.matches(retry, &[], Some(&today)),
+                is_same,
+                "{keep:?}"
             );
-            let recorded = Recorded::new(record, stored, Some(&today));
-            assert_eq!(recorded.is(&retry, &[]), is_same, "{keep:?}");
         }
         let whole = || Some(parse(request));
-        let plain = Recorded::new(RecordedComparison::default(), whole(), Some(&today));
-        assert!(plain.is(&retry, &[]));
+        let plain = Recorded::new(RecordedComparison::default(), whole());
+        assert!(plain.matches(retry, &[], Some(&today)));
         // What still differs is named alone, and a rule that is stricter by now takes nothing away.
-        let found = plain.differences(&parse(r#"{"secret":"y","trace":"b"}"#));
+        let found = plain.differences(parse(r#"{"secret":"y","trace":"b"}"#), Some(&today));
         assert_eq!(found, [Difference::column("secret")]);
         let lenient = RecordedComparison {
             comparison: comparison(&["/trace"], None),
             ..RecordedComparison::default()
         };
-        let stricter = Recorded::new(lenient, whole(), Some(&comparison(&["/other"], None)));
+        let stricter = Recorded::new(lenient, whole());
         let retry = parse(r#"{"secret":"x","n":1,"trace":"b"}"#);
-        assert!(stricter.is(&retry, &[]));
+        assert!(stricter.matches(retry, &[], Some(&comparison(&["/other"], None))));
     }
 
     #[test]
@@ -344,14 +339,14 @@ mod tests {
             };
             let request = r#"{"n":1,"l":[{"n":1}]}"#;
             let today = comparison(&[], Some(today));
-            let recorded = Recorded::new(made_under, Some(parse(request)), Some(&today));
+            let recorded = Recorded::new(made_under, Some(parse(request)));
             let is = |more: &str| {
                 let request = if before.contains('*') {
                     format!(r#"{{"n":1,"l":[{{"n":1{more}}}]}}"#)
                 } else {
                     format!(r#"{{"n":1,"l":[{{"n":1}}]{more}}}"#)
                 };
-                recorded.is(&parse(&request), &[])
+                recorded.matches(parse(&request), &[], Some(&today))
             };
             assert!(is("") && is(r#","currency":"EUR""#) && is(r#","by":"web""#));
             assert!(is(r#","currency":"EUR","by":"web""#));

@@ -1,8 +1,7 @@
-//! What a record stores of a body, a request or a response, and of the texts of an error.
+//! How much of a request, a response or an error's texts a record stores.
 
-use crate::json::path::Path;
-use crate::json::tree::{Node, Tree};
 use crate::limits::REFUSAL_BYTES;
+use crate::pg::memory::allocator;
 use serde::{Deserialize, Serialize};
 
 /// How much of a body a record stores.
@@ -18,54 +17,36 @@ pub enum StorageMode {
     Nothing,
 }
 
-/// What stands in the place of a redacted value.
-const REDACTED: &str = "[redacted]";
-
-/// What a record stores of a body; nothing where only a digest of it, or not even that, is stored.
-pub fn stored_form(keep: StorageMode, redacted: &[Path], value: &Tree) -> Option<Tree> {
-    match keep {
-        StorageMode::Whole => Some(value.clone()),
-        StorageMode::Redacted => {
-            let mut tree = value.clone();
-            let mark = Node::String(REDACTED.to_owned());
-            for path in redacted {
-                tree.replace(path, &mark);
-            }
-            Some(tree)
-        }
-        StorageMode::Digest | StorageMode::Nothing => None,
-    }
-}
-
 /// What is stored for a response of which only the digest is stored.
 #[derive(Serialize)]
 pub struct StoredDigest {
     pub sha256: String,
 }
 
-/// What stands at the end of a text that was longer.
+/// Appended to a truncated text.
 const CUT: &str = " [truncated]";
 
-/// What is stored of an error's texts, where a reply may be of `most` bytes: for each that must be
-/// shorter than it is, what it is stored as.
+/// Truncates an error's texts so that together they fit the response limit of `most` bytes. `None` for a text that fits.
 pub fn stored_texts<const N: usize>(texts: [&[u8]; N], most: usize) -> [Option<String>; N] {
     let mut left = most.clamp(REFUSAL_BYTES.0, REFUSAL_BYTES.1);
     texts.map(|text| {
-        // Not what is no longer than the mark would be.
+        // Truncating would not shorten a text that is shorter than the suffix.
         let stored = (text.len() > left.max(CUT.len())).then(|| cut(text, left));
         left = left.saturating_sub(text.len());
         stored
     })
 }
 
-/// Of a text as much as fits before the mark, in whole characters.
+/// Truncates a text at a character boundary, to `most` bytes including the suffix.
 fn cut(text: &[u8], most: usize) -> String {
     let start = &text[..most.saturating_sub(CUT.len())];
     let whole = match core::str::from_utf8(start) {
         Ok(whole) => whole,
         Err(error) => core::str::from_utf8(&start[..error.valid_up_to()]).unwrap_or_default(),
     };
-    format!("{whole}{CUT}")
+    let mut truncated = String::new();
+    allocator::reserve(|| truncated.try_reserve_exact(whole.len() + CUT.len()));
+    truncated + whole + CUT
 }
 
 #[cfg(test)]

@@ -2,9 +2,8 @@
 
 use crate::contract::Contract;
 use crate::error::Result;
-use crate::json::image;
 use crate::pg::call::FunctionCall;
-use crate::pg::extension;
+use crate::pg::{extension, jsonb};
 use crate::store::layout::CONTRACT;
 use crate::value::Value;
 use pgrx::pg_sys::Datum;
@@ -15,7 +14,7 @@ sql_functions! {
 }
 
 pub fn defaults(call: &FunctionCall<'_>) -> Result<Datum> {
-    let defaults = image::from_tree(call.memory(), &Contract::defaults());
+    let defaults = jsonb::copy(call.memory(), &Contract::defaults());
     Ok(call.value(Value::Json(defaults)))
 }
 

@@ -1,13 +1,13 @@
 //! `accept_message` and `accept_messages`: whether a message is a subscriber's first delivery of it.
 
-use crate::contract::Contract;
 use crate::error::Result;
 use crate::identity::{Identity, Operation};
 use crate::message::batch::{self, Acceptance, MessageBatch};
 use crate::message::decide::{decide_many, Decided, MessageDecision};
 use crate::once::{arguments, count, once, Effect, KeyedCall, OnceResult};
 use crate::pg::call::FunctionCall;
-use crate::record::{IncomingRequest, RecordResult, RecordState};
+use crate::pg::memory::allocator;
+use crate::record::{RecordResult, RecordState};
 use crate::store::{Deadline, Store};
 use crate::value::{Json, List, Text, Value};
 use pgrx::pg_sys::Datum;
@@ -31,10 +31,10 @@ fn accept<'a>(
             subscriber: inbox.subscriber,
             message_id,
         },
-        incoming: incoming(inbox.subscriber, message_id, message, &inbox.contract),
+        incoming: batch::incoming(inbox.subscriber, message_id, message, &inbox.contract),
         account_id: None,
         contract: Some(Rc::clone(&inbox.contract)),
-        deadline: arguments::deadline(wait_timeout)?,
+        deadline: arguments::deadline_for(&inbox.contract, wait_timeout)?,
     };
     let once = once(&inbox.store, &acceptance, &AcceptEffect)?;
     Ok(call.value(Value::Bool(matches!(once, OnceResult::Performed { .. }))))
@@ -48,38 +48,21 @@ fn accept_many<'a>(
     wait_timeout: Option<i128>,
 ) -> Result<Datum> {
     let (store, batch) = batch::batch(call, subscriber, message_ids, messages)?;
-    let deadline = arguments::deadline(wait_timeout)?;
+    let deadline = arguments::deadline_for(&batch.contract, wait_timeout)?;
     let decisions = accept_batch(&store, &batch, deadline)?;
-    let rows: Vec<[Value<'a>; 3]> = (1..)
-        .zip(&batch.deliveries)
-        .zip(decisions)
-        .map(|((ordinality, delivery), decision)| {
-            [
-                Value::Bigint(ordinality),
-                delivery.message_id.map_or(Value::Null, Value::Text),
-                Value::Text(decision.name()),
-            ]
-        })
-        .collect();
+    let rows =
+        (1..)
+            .zip(&batch.deliveries)
+            .zip(decisions)
+            .map(|((ordinality, delivery), decision)| {
+                [
+                    Value::Bigint(ordinality),
+                    delivery.message_id.map_or(Value::Null, Value::Text),
+                    Value::Text(decision.name()),
+                ]
+            });
+    let rows = allocator::collect(rows);
     Ok(call.rows(rows.iter().map(<[Value<'a>; 3]>::as_slice)))
-}
-
-/// A message as a call gives it. Its identity goes into a digest of it.
-pub fn incoming<'a>(
-    subscriber: Text<'a>,
-    message_id: Text<'a>,
-    message: Option<Json<'a>>,
-    contract: &Rc<Contract>,
-) -> IncomingRequest<'a> {
-    IncomingRequest::Message {
-        message,
-        contract: Rc::clone(contract),
-        identity: [
-            subscriber.bytes(),
-            Operation::Accept.name().bytes(),
-            message_id.bytes(),
-        ],
-    }
 }
 
 /// The effect of `accept:v1`: none. What the caller does in the same transaction is its own.

@@ -3,18 +3,25 @@
 use crate::error::{Error, Result};
 use crate::identity::{Identity, Operation};
 use crate::message::batch::{Delivery, MessageBatch};
-use crate::message::consume_batch::OnError;
 use crate::message::decide::{decide_many, Decided, MessageDecision};
 use crate::message::failure::{is_servers_fault, may_be_internal, FailureSearch};
 use crate::once::count;
 use crate::once::unfinished::{self, ReservationKind};
 use crate::pg::errors::RaisedError;
+use crate::pg::memory::allocator;
 use crate::pg::{subtransaction, transaction};
 use crate::record::RecordState;
 use crate::store::{Deadline, Store};
 use crate::value::{Json, Text};
 use core::cell::Cell;
 use std::collections::HashMap;
+
+/// Whether the messages after a failed one are applied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OnError {
+    Continue,
+    Stop,
+}
 
 /// What became of one delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,7 +85,7 @@ pub fn apply<'e, 'a>(
         failed,
     } = decide_many(store, batch, deadline)?;
     let mut outcomes: Vec<MessageOutcome<'a>> =
-        decisions.into_iter().map(MessageOutcome::Decided).collect();
+        allocator::collect(decisions.into_iter().map(MessageOutcome::Decided));
     if on_error == OnError::Stop {
         let has_failed = |outcome: &MessageOutcome<'_>| {
             *outcome == MessageOutcome::Decided(MessageDecision::Failed)
@@ -96,7 +103,7 @@ pub fn apply<'e, 'a>(
     let is_new = |&n: &usize| outcomes[n] == MessageOutcome::Decided(MessageDecision::Accepted);
     let places: Vec<usize> = (0..outcomes.len()).filter(is_new).collect();
     if !places.is_empty() {
-        let new = places.iter().map(|&n| deliveries[n]).collect();
+        let new = allocator::collect(places.iter().map(|&n| deliveries[n]));
         perform(
             store,
             subscriber,
@@ -197,21 +204,17 @@ fn take_back<'a>(
     deliveries: &[Delivery<'a>],
     outcomes: &mut [MessageOutcome<'a>],
 ) -> Result<()> {
-    let undone: HashMap<&[u8], MessageOutcome<'a>> = deliveries
-        .iter()
-        .zip(outcomes.iter())
-        .filter(|(_, outcome)| {
-            matches!(
-                outcome,
-                MessageOutcome::Failed { .. } | MessageOutcome::NotReached
-            )
-        })
-        .map(|(delivery, &outcome)| (delivery.id().bytes(), outcome))
-        .collect();
+    let mut undone = HashMap::new();
+    for (delivery, &outcome) in deliveries.iter().zip(outcomes.iter()) {
+        if let MessageOutcome::Failed { .. } | MessageOutcome::NotReached = outcome {
+            allocator::reserve(|| undone.try_reserve(1));
+            undone.insert(delivery.id().bytes(), outcome);
+        }
+    }
     if undone.is_empty() {
         return Ok(());
     }
-    let mut ids = Vec::with_capacity(undone.len());
+    let mut ids = allocator::with_capacity(undone.len());
     for (delivery, outcome) in deliveries.iter().zip(outcomes) {
         let Some(&first) = undone.get(delivery.id().bytes()) else {
             continue;
@@ -270,7 +273,7 @@ fn try_stretch<'a>(
                 unfinished::close_running();
                 answer
             });
-            each.collect()
+            allocator::collect(each)
         }
     };
     subtransaction::run(

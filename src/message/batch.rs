@@ -6,6 +6,8 @@ use crate::identity::{self, Operation, RecordTable};
 use crate::limits::{MAX_BATCH, MAX_NAME_BYTES};
 use crate::once::permission::{contract_of, enter};
 use crate::pg::call::FunctionCall;
+use crate::pg::memory::allocator;
+use crate::record::IncomingRequest;
 use crate::store::Store;
 use crate::value::{Json, List, Text};
 use std::rc::Rc;
@@ -104,16 +106,34 @@ fn deliveries<'a>(
                 "messages must have as many elements as message_ids: {count}, not {}",
                 messages.len()
             ),
-            "Pass a NULL element for a message that has no content, or no array where none has.",
+            "Pass a NULL element for a message without content, or NULL instead of the array if no message has content.",
         ));
     }
     let pairs = message_ids.into_iter().zip(messages);
-    Ok(pairs
-        .map(|(message_id, message)| Delivery {
+    Ok(allocator::collect(pairs.map(|(message_id, message)| {
+        Delivery {
             message_id,
             message,
-        })
-        .collect())
+        }
+    })))
+}
+
+/// A delivered message, with the identity that is part of its digest.
+pub fn incoming<'a>(
+    subscriber: Text<'a>,
+    message_id: Text<'a>,
+    message: Option<Json<'a>>,
+    contract: &Rc<Contract>,
+) -> IncomingRequest<'a> {
+    IncomingRequest::Message {
+        message,
+        contract: Rc::clone(contract),
+        identity: [
+            subscriber.bytes(),
+            Operation::Accept.name().bytes(),
+            message_id.bytes(),
+        ],
+    }
 }
 
 /// For each delivery why its id cannot be used, if that is so. It holds up no other.
@@ -125,7 +145,7 @@ pub fn unusable(deliveries: &[Delivery<'_>]) -> Vec<Option<Error>> {
         }
         identity::name(&format!("message_ids[{}]", place + 1), id).err()
     };
-    deliveries.iter().enumerate().map(error).collect()
+    allocator::collect(deliveries.iter().enumerate().map(error))
 }
 
 /// The elements of a list that has as many as a batch may have.
@@ -135,7 +155,7 @@ pub fn elements_of_batch<T>(what: &str, list: Option<List<T>>) -> Result<Vec<Opt
     if !(1..=MAX_BATCH).contains(&count) {
         return Err(Error::argument(
             format!("{what} must have 1 to {MAX_BATCH} elements, not {count}"),
-            "Pass a larger batch in several calls, and nothing where there is nothing to accept.",
+            "Split a larger batch into several calls, and skip the call for an empty batch.",
         ));
     }
     Ok(elements)
@@ -146,7 +166,7 @@ fn elements<T>(what: &str, list: List<T>) -> Result<Vec<Option<T>>> {
     if list.dimensions > 1 {
         return Err(Error::argument(
             format!("{what} must have one dimension, not {}", list.dimensions),
-            "Pass a plain list, as in ARRAY['a', 'b'].",
+            "Pass a one-dimensional array, as in ARRAY['a', 'b'].",
         ));
     }
     Ok(list.elements)

@@ -2,12 +2,13 @@
 
 use crate::error::{Error, Result};
 use crate::identity;
-use crate::message::apply::{apply, BatchEffect, MessageOutcome};
+use crate::message::apply::{apply, BatchEffect, MessageOutcome, OnError};
 use crate::message::batch::{self, Delivery};
 use crate::once::arguments;
 use crate::pg::arrays;
 use crate::pg::call::FunctionCall;
 use crate::pg::effects::{EffectFunction, EffectSignature, UnsuitableEffect};
+use crate::pg::memory::allocator;
 use crate::value::{Json, List, Text, Value};
 use pgrx::pg_sys::{Datum, Oid};
 
@@ -26,15 +27,15 @@ fn consume<'a>(
 ) -> Result<Datum> {
     let function = identity::required("effect", effect)?;
     let on_error = parse_on_error(on_error)?;
-    let deadline = arguments::deadline(wait_timeout)?;
     let (store, batch) = batch::batch(call, subscriber, message_ids, messages)?;
+    let deadline = arguments::deadline_for(&batch.contract, wait_timeout)?;
     let effect = || effect_of(call, function);
     let outcomes = apply(&store, &batch, deadline, effect, on_error)?;
-    let rows: Vec<[Value<'a>; 6]> = (1..)
+    let rows = (1..)
         .zip(&batch.deliveries)
         .zip(&outcomes)
-        .map(|((ordinality, delivery), outcome)| row(ordinality, delivery, outcome))
-        .collect();
+        .map(|((ordinality, delivery), outcome)| row(ordinality, delivery, outcome));
+    let rows = allocator::collect(rows);
     Ok(call.rows(rows.iter().map(<[Value<'a>; 6]>::as_slice)))
 }
 
@@ -97,24 +98,17 @@ fn effect_of<'e, 'a: 'e>(call: &'e FunctionCall<'a>, function: Oid) -> Result<Ba
 const WRONG_SHAPE: fn() -> Error = || {
     Error::argument(
         "effect must be a function of jsonb that returns jsonb, or of text[] and jsonb[] that returns void",
-        "The first is called for each message, the second once for all that are new, with their ids. It must not return a set.",
+        "The first form is called for each new message, the second once with all new messages and their IDs. The function must not return a set.",
     )
 };
 
-/// What is to become of the messages after one that has failed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OnError {
-    Continue,
-    Stop,
-}
-
-pub fn parse_on_error(text: Option<Text<'_>>) -> Result<OnError> {
+fn parse_on_error(text: Option<Text<'_>>) -> Result<OnError> {
     match identity::required("on_error", text)?.bytes() {
         b"continue" => Ok(OnError::Continue),
         b"stop" => Ok(OnError::Stop),
         _ => Err(Error::argument(
             "on_error must be continue or stop",
-            "Pass stop where a message must not overtake another one.",
+            "Use stop if messages must be applied in order.",
         )),
     }
 }

@@ -2,9 +2,10 @@
 
 use crate::error::{Error, Result};
 use crate::identity::{Identity, Operation};
-use crate::message::accept::incoming;
-use crate::message::batch::{self, Delivery, MessageBatch};
+use crate::message::batch::{self, incoming, Delivery, MessageBatch};
+use crate::once::replay::{wait_until_durable, Durability};
 use crate::once::{arguments, count, ROUNDS};
+use crate::pg::memory::allocator;
 use crate::record::{
     self, Record, RecordState, ReplayVerdict, Reply, StoredComparison, StoredRequest,
 };
@@ -70,7 +71,7 @@ pub fn decide_many<'a>(
         |delivery: &Delivery<'a>| incoming(subscriber, delivery.id(), delivery.message, contract);
     let mut failed = batch::unusable(deliveries);
     let (first, mut open) = first_deliveries(deliveries, &failed);
-    let mut records: Vec<Option<Record<'a>>> = vec![None; deliveries.len()];
+    let mut records: Vec<Option<Record<'a>>> = allocator::collect(deliveries.iter().map(|_| None));
     let mut is_won = vec![false; deliveries.len()];
     let mut lost = 0;
     while lost < ROUNDS && !open.is_empty() {
@@ -93,7 +94,7 @@ pub fn decide_many<'a>(
         if open.is_empty() {
             break;
         }
-        let mut new = Vec::with_capacity(open.len());
+        let mut new = allocator::with_capacity(open.len());
         for &n in &open {
             let message_id = deliveries[n].id();
             let identity = Identity::Accepted {
@@ -130,15 +131,13 @@ pub fn decide_many<'a>(
             lost += 1;
         }
     }
+    wait_until_durable(store, Operation::Accept, deadline, Durability::Session)?;
     let now = store.now();
-    let stored: Vec<Option<StoredComparison<'_, 'a>>> = records
-        .iter()
-        .map(|record| {
-            record
-                .as_ref()
-                .map(|record| StoredComparison::of(&record.request))
-        })
-        .collect();
+    let stored = allocator::collect(
+        records
+            .iter()
+            .map(|record| Some(StoredComparison::of(&record.as_ref()?.request))),
+    );
     let decide = |(n, delivery): (usize, &Delivery<'a>)| {
         if failed[first[n]].is_some() {
             return Ok(MessageDecision::Failed);
@@ -190,7 +189,7 @@ fn first_deliveries(
     order.retain(|&n| failed[n].is_none());
     // Stable: of one id, the first comes first.
     order.sort_by_key(|&n| ids[n]);
-    let mut firsts: Vec<usize> = Vec::with_capacity(order.len());
+    let mut firsts: Vec<usize> = allocator::with_capacity(order.len());
     for n in order {
         match firsts.last() {
             Some(&before) if ids[before] == ids[n] => first[n] = before,

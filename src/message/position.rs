@@ -3,11 +3,13 @@
 
 use crate::error::{Error, Result};
 use crate::grant::Access;
-use crate::identity;
+use crate::identity::{self, Operation};
 use crate::message::batch;
-use crate::once::permission::open;
+use crate::once::permission::{contract_of, open};
+use crate::once::replay::{wait_until_durable, Durability};
 use crate::once::{arguments, count, ROUNDS};
 use crate::pg::call::FunctionCall;
+use crate::pg::memory::allocator;
 use crate::store::{Deadline, Store, Stream, WaitResult};
 use crate::value::{List, Text, Value};
 use pgrx::pg_sys::Datum;
@@ -33,7 +35,7 @@ fn accept<'a>(
         ));
     }
     let StreamReader { store, stream } = reader(call, subscriber, stream)?;
-    let deadline = arguments::deadline(wait_timeout)?;
+    let deadline = deadline(call, &store, wait_timeout)?;
     let decisions = accept_positions(&store, stream, &[Some(position)], deadline)?;
     Ok(call.value(Value::Bool(decisions == [PositionDecision::Accepted])))
 }
@@ -47,9 +49,9 @@ fn accept_many<'a>(
 ) -> Result<Datum> {
     let positions = batch::elements_of_batch("positions", positions)?;
     let StreamReader { store, stream } = reader(call, subscriber, stream)?;
-    let deadline = arguments::deadline(wait_timeout)?;
+    let deadline = deadline(call, &store, wait_timeout)?;
     let decisions = accept_positions(&store, stream, &positions, deadline)?;
-    let rows: Vec<[Value<'a>; 3]> = (1..)
+    let rows = (1..)
         .zip(&positions)
         .zip(decisions)
         .map(|((ordinality, position), decision)| {
@@ -58,8 +60,8 @@ fn accept_many<'a>(
                 position.map_or(Value::Null, Value::Bigint),
                 Value::Text(decision.name()),
             ]
-        })
-        .collect();
+        });
+    let rows = allocator::collect(rows);
     Ok(call.rows(rows.iter().map(<[Value<'a>; 3]>::as_slice)))
 }
 
@@ -71,6 +73,16 @@ fn find<'a>(
     let StreamReader { store, stream } = reader(call, subscriber, stream)?;
     let position = store.position(stream)?;
     Ok(call.value(position.map_or(Value::Null, Value::Bigint)))
+}
+
+/// Positions use the `wait_timeout` of the operation `accept:v1`.
+fn deadline<'a>(
+    call: &FunctionCall<'a>,
+    store: &Store<'a>,
+    wait_timeout: Option<i128>,
+) -> Result<Deadline> {
+    let contract = contract_of(call, store, Operation::Accept)?;
+    arguments::deadline_for(&contract, wait_timeout)
 }
 
 /// A subscriber's position in a stream, open to the caller.
@@ -123,6 +135,9 @@ pub fn accept_positions<'a>(
     deadline: Deadline,
 ) -> Result<Vec<PositionDecision>> {
     let decisions = move_on(store, stream, positions, deadline)?;
+    if decisions.contains(&PositionDecision::Duplicate) {
+        wait_until_durable(store, Operation::Accept, deadline, Durability::Session)?;
+    }
     let known = decisions
         .iter()
         .filter(|&&one| one != PositionDecision::Failed);

@@ -1,6 +1,6 @@
 //! Converts `text[]`, `jsonb[]` and `bigint[]`.
 
-use crate::pg::memory::Memory;
+use crate::pg::memory::{allocator, Memory};
 use crate::pg::values;
 use crate::value::{Array, Json, List, Text, Value};
 use core::ffi::c_char;
@@ -38,7 +38,7 @@ const fn varlena(oid: Oid) -> Element {
 /// A `text[]`. There is at least one element.
 pub fn texts<'a>(memory: Memory<'a>, texts: &[Text<'_>]) -> Array<'a> {
     let values = texts.iter().map(|&text| Value::Text(text));
-    // SAFETY: they are texts.
+    // SAFETY: all values are texts.
     unsafe { construct(memory, TEXT, values) }
 }
 
@@ -66,8 +66,8 @@ unsafe fn construct<'a, 'v>(
         })
         .unzip();
     let (mut count, mut first) = (i32::try_from(datums.len()).unwrap_or(i32::MAX), 1);
-    // SAFETY: the caller's promise; as many datums and nulls as are counted are there, and what is
-    // made is in the memory that outlives `'a`.
+    // SAFETY: the caller guarantees the element type. Both vectors have `count` entries, and the array is allocated
+    // in a context that outlives `'a`.
     memory.within(|| unsafe {
         let array = pg_sys::construct_md_array(
             datums.as_mut_ptr(),
@@ -89,7 +89,7 @@ unsafe fn construct<'a, 'v>(
 /// # Safety
 /// `datum` is a non-null array of texts that lives as long as `'a`.
 pub unsafe fn texts_of<'a>(memory: Memory<'a>, datum: Datum) -> List<Text<'a>> {
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller guarantees the datum's type and lifetime.
     unsafe {
         deconstruct(memory, datum, TEXT, |element| {
             Text::from_image(memory.image(element))
@@ -102,7 +102,7 @@ pub unsafe fn texts_of<'a>(memory: Memory<'a>, datum: Datum) -> List<Text<'a>> {
 /// # Safety
 /// `datum` is a non-null array of jsonbs that lives as long as `'a`.
 pub unsafe fn jsons_of<'a>(memory: Memory<'a>, datum: Datum) -> List<Json<'a>> {
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller guarantees the datum's type and lifetime.
     unsafe {
         deconstruct(memory, datum, JSONB, |element| {
             Json::from_image(memory.image(element))
@@ -115,7 +115,7 @@ pub unsafe fn jsons_of<'a>(memory: Memory<'a>, datum: Datum) -> List<Json<'a>> {
 /// # Safety
 /// `datum` is a non-null array of bigints that lives as long as `'a`.
 pub unsafe fn bigints_of<'a>(memory: Memory<'a>, datum: Datum) -> List<i64> {
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller guarantees the datum's type and lifetime.
     unsafe { deconstruct(memory, datum, BIGINT, |element| element.value() as i64) }
 }
 
@@ -129,8 +129,8 @@ unsafe fn deconstruct<'a, T>(
 ) -> List<T> {
     let (mut datums, mut nulls) = (core::ptr::null_mut::<Datum>(), core::ptr::null_mut());
     let mut count = 0;
-    // SAFETY: the caller's promise; the array is in its plain form, and as many datums and nulls are
-    // made as are counted.
+    // SAFETY: the caller guarantees the element type. The array is detoasted, and `deconstruct_array` returns
+    // `count` datums and null flags.
     unsafe {
         let array = memory.image(datum).as_ptr().cast_mut();
         let array = array.cast::<pg_sys::ArrayType>();
@@ -147,11 +147,10 @@ unsafe fn deconstruct<'a, T>(
             );
         });
         let elements = (0..usize::try_from(count).unwrap_or(0))
-            .map(|n| (!*nulls.add(n)).then(|| read(*datums.add(n))))
-            .collect();
+            .map(|n| (!*nulls.add(n)).then(|| read(*datums.add(n))));
         List {
             dimensions: (*array).ndim,
-            elements,
+            elements: allocator::collect(elements),
         }
     }
 }

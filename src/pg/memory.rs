@@ -9,8 +9,8 @@ use pgrx::pg_sys::{self, Datum};
 
 /// Runs `f` in a temporary memory context.
 pub fn temporary<T: 'static>(f: impl for<'b> FnOnce(Memory<'b>) -> T) -> T {
-    // SAFETY: the context is a child of the current one, so that an error that leaves it here frees it with
-    // that; nothing that is borrowed from it can be answered.
+    // SAFETY: after an error the context is freed with its parent. `T: 'static` prevents the result from borrowing
+    // from it.
     unsafe {
         let context = pg_sys::AllocSetContextCreateInternal(
             pg_sys::CurrentMemoryContext,
@@ -29,9 +29,9 @@ pub fn temporary<T: 'static>(f: impl for<'b> FnOnce(Memory<'b>) -> T) -> T {
     }
 }
 
-/// A memory context that outlives `'a`: what is allocated in it may be borrowed as long.
+/// A memory context that outlives `'a`, so its allocations can be borrowed for `'a`.
 ///
-/// Only `pg` makes one, for the length of a call, so that no caller chooses the lifetime.
+/// Only `pg` constructs it, for the duration of a call, so safe code cannot choose the lifetime.
 #[derive(Clone, Copy)]
 pub struct Memory<'a> {
     context: pg_sys::MemoryContext,
@@ -43,7 +43,7 @@ impl<'a> Memory<'a> {
     /// The current memory context.
     ///
     /// # Safety
-    /// It outlives `'a`.
+    /// The context outlives `'a`.
     pub unsafe fn current() -> Self {
         Memory {
             // SAFETY: reads a variable of the backend.
@@ -61,7 +61,7 @@ impl<'a> Memory<'a> {
 
     /// Runs `f` with this as the current memory context.
     pub fn within<T>(self, f: impl FnOnce() -> T) -> T {
-        // SAFETY: an error sets the context of whoever catches it.
+        // SAFETY: both contexts are valid. If `f` raises an error, the handler restores its own context.
         unsafe {
             let before = pg_sys::MemoryContextSwitchTo(self.context);
             let answer = f();
@@ -76,12 +76,12 @@ impl<'a> Memory<'a> {
         unsafe { pg_sys::MemoryContextAllocZero(self.context, size).cast() }
     }
 
-    /// The same without a boundary of its own.
+    /// Like [`Memory::zeroed`], without pgrx's error guard.
     ///
     /// # Safety
-    /// Called behind a boundary.
+    /// Called behind a boundary: inside `pg_guard_ffi_boundary`.
     pub unsafe fn zeroed_raw(self, size: usize) -> *mut u8 {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller provides the error guard.
         unsafe { unguarded::MemoryContextAllocZero(self.context, size).cast() }
     }
 
@@ -89,7 +89,7 @@ impl<'a> Memory<'a> {
     pub fn text(self, content: &[u8]) -> Text<'a> {
         let size = VARLENA_HEADER + content.len();
         let image = self.zeroed(size);
-        // SAFETY: fills in what was allocated: a header that tells the whole size, then the content.
+        // SAFETY: the header and the content together fill exactly the `size` bytes allocated.
         unsafe {
             pgrx::set_varsize_4b(image.cast(), size as i32);
             core::ptr::copy_nonoverlapping(
@@ -103,18 +103,18 @@ impl<'a> Memory<'a> {
 
     pub fn uuid(self, uuid: [u8; 16]) -> &'a [u8; 16] {
         let copy = self.zeroed(16).cast::<[u8; 16]>();
-        // SAFETY: fills in what was allocated, which lives as long as `'a`.
+        // SAFETY: the allocation has 16 aligned bytes and is valid for `'a`.
         unsafe {
             *copy = uuid;
             &*copy
         }
     }
 
-    /// An `interval` of so many microseconds, without days and months.
+    /// An `interval` with zero days and months.
     pub fn interval(self, microseconds: i64) -> &'a [u8; 16] {
         const { assert!(size_of::<pg_sys::Interval>() == 16) };
         let interval = self.zeroed(16).cast::<pg_sys::Interval>();
-        // SAFETY: fills in what was allocated, which lives as long as `'a`.
+        // SAFETY: the allocation has 16 aligned bytes and is valid for `'a`.
         unsafe {
             (*interval).time = microseconds;
             &*interval.cast::<[u8; 16]>()
@@ -126,7 +126,7 @@ impl<'a> Memory<'a> {
     /// # Safety
     /// `datum` is a non-null varlena.
     pub unsafe fn copied_image(self, datum: Datum) -> &'a [u8] {
-        // SAFETY: the caller's promise; what is copied lives in this context.
+        // SAFETY: the caller guarantees a varlena. The copy is allocated in this context.
         self.within(|| unsafe {
             let plain = pg_sys::pg_detoast_datum_copy(datum.cast_mut_ptr());
             core::slice::from_raw_parts(plain.cast::<u8>(), pgrx::varsize_any(plain))
@@ -138,7 +138,7 @@ impl<'a> Memory<'a> {
     /// # Safety
     /// `datum` is a non-null jsonb.
     pub unsafe fn copied_json(self, datum: Datum) -> Json<'a> {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller guarantees the datum's type.
         unsafe { Json::from_image(self.copied_image(datum)) }
     }
 
@@ -147,7 +147,7 @@ impl<'a> Memory<'a> {
     /// # Safety
     /// `datum` is of the type that `kind` names.
     pub unsafe fn copied(self, kind: ColumnType, datum: Datum) -> Value<'a> {
-        // SAFETY: the caller's promise that the datum has this type.
+        // SAFETY: the caller guarantees that the datum has this type.
         unsafe {
             match kind {
                 ColumnType::Bigint => Value::Bigint(datum.value() as i64),
@@ -167,7 +167,7 @@ impl<'a> Memory<'a> {
     /// # Safety
     /// `datum` is a non-null varlena that lives as long as `'a`.
     pub unsafe fn image(self, datum: Datum) -> &'a [u8] {
-        // SAFETY: the caller's promise; what is not plain is detoasted into this context.
+        // SAFETY: the caller guarantees a varlena that is valid for `'a`. A toasted one is detoasted into this context.
         unsafe {
             if pgrx::varatt_is_4b_u(datum.cast_mut_ptr()) {
                 values::plain_image(datum)

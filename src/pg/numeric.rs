@@ -1,11 +1,12 @@
-//! Reads the binary form of a `numeric`: the length of its text, and a short text. The server's own output could be
-//! long: `1e131071` has ten bytes as a `numeric` and 131,072 as text.
+//! Reads and writes the binary form of a `numeric`, as described in PostgreSQL's `numeric.c`. Numbers in `jsonb` are
+//! always finite.
 
-/// The bits of the first word that tell the format.
+use crate::value::{varlena_header, VARLENA_HEADER};
+
+/// The bits of the first word that identify the format.
 const LAYOUT: u16 = 0xC000;
 const NEGATIVE: u16 = 0x4000;
 const SHORT: u16 = 0x8000;
-const SPECIAL: u16 = 0xC000;
 const SCALE: u16 = 0x3FFF;
 const SHORT_NEGATIVE: u16 = 0x2000;
 const SHORT_SCALE: u16 = 0x1F80;
@@ -13,163 +14,161 @@ const SHORT_SCALE_SHIFT: u16 = 7;
 const SHORT_WEIGHT_SIGN: u16 = 0x0040;
 const SHORT_WEIGHT: u16 = 0x003F;
 
-/// The most zeros that the short text has in place of an exponent.
-const MAX_ZEROS: usize = 64;
+/// A number. `==` compares values, so 1.0 equals 1.
+#[derive(Clone, Copy)]
+pub struct Numeric<'a>(&'a [u8]);
 
-/// A finite number in base 10,000: the first digit has the power `weight`.
-pub struct Numeric<'a> {
+/// A number in base 10,000.
+struct Parts<'a> {
     is_negative: bool,
+    /// The power of 10,000 of the first group.
     weight: i32,
-    /// The number of decimal digits after the point.
+    /// The number of decimal digits shown after the point.
     scale: usize,
-    /// The digits, two bytes each, without leading and trailing zeros.
-    groups: &'a [u8],
+    /// Groups of four decimal digits. Neither the first nor the last is zero.
+    groups: &'a [[u8; 2]],
 }
 
 impl<'a> Numeric<'a> {
-    /// Reads the content after the varlena header. `None` for NaN, infinities and invalid content.
-    pub fn read(bytes: &'a [u8]) -> Option<Self> {
-        let (first, rest) = word(bytes)?;
-        match first & LAYOUT {
-            SPECIAL => None,
-            SHORT => {
-                let weight = i32::from(first & SHORT_WEIGHT);
-                let is_fraction = first & SHORT_WEIGHT_SIGN != 0;
-                Some(Numeric {
-                    is_negative: first & SHORT_NEGATIVE != 0,
-                    weight: weight - if is_fraction { 64 } else { 0 },
-                    scale: usize::from((first & SHORT_SCALE) >> SHORT_SCALE_SHIFT),
-                    groups: rest,
-                })
+    /// `image` includes the four-byte varlena header.
+    pub fn of_image(image: &'a [u8]) -> Self {
+        Numeric(image)
+    }
+
+    pub fn image(self) -> &'a [u8] {
+        self.0
+    }
+
+    fn parts(self) -> Parts<'a> {
+        let (words, _) = self.0[VARLENA_HEADER..].as_chunks();
+        let first = u16::from_ne_bytes(words[0]);
+        if first & LAYOUT == SHORT {
+            Parts {
+                is_negative: first & SHORT_NEGATIVE != 0,
+                weight: i32::from(first & SHORT_WEIGHT) - i32::from(first & SHORT_WEIGHT_SIGN),
+                scale: usize::from((first & SHORT_SCALE) >> SHORT_SCALE_SHIFT),
+                groups: &words[1..],
             }
-            layout => {
-                let (weight, groups) = word(rest)?;
-                Some(Numeric {
-                    is_negative: layout == NEGATIVE,
-                    weight: i32::from(weight.cast_signed()),
-                    scale: usize::from(first & SCALE),
-                    groups,
-                })
+        } else {
+            Parts {
+                is_negative: first & LAYOUT == NEGATIVE,
+                weight: i32::from(i16::from_ne_bytes(words[1])),
+                scale: usize::from(first & SCALE),
+                groups: &words[2..],
             }
         }
     }
 
-    /// The length of the server's text, in bytes.
-    pub fn printed(&self) -> usize {
-        let whole = match (word(self.groups), usize::try_from(self.weight)) {
-            (Some((first, _)), Ok(weight)) => {
-                let digits = first.checked_ilog10().map_or(1, |log| log as usize + 1);
-                digits + 4 * weight
+    /// The length of the server's text output, in bytes. `1e131071` takes ten bytes as a `numeric` and 131,072 as text.
+    pub fn printed(self) -> usize {
+        let parts = self.parts();
+        let whole = match (parts.groups.first(), usize::try_from(parts.weight)) {
+            (Some(&first), Ok(weight)) => {
+                let log = u16::from_ne_bytes(first).checked_ilog10().unwrap_or(0);
+                log as usize + 1 + 4 * weight
             }
             _ => 1,
         };
-        let fraction = match self.scale {
-            0 => 0,
-            scale => 1 + scale,
-        };
-        usize::from(self.is_negative) + whole + fraction
+        usize::from(parts.is_negative) + whole + usize::from(parts.scale > 0) + parts.scale
     }
 
-    /// The short text. Equal numbers have equal texts: without trailing zeros of the fraction, and with an exponent, as
-    /// in `25e300`, instead of long runs of zeros.
-    pub fn text(&self) -> String {
-        let mut digits = String::new();
-        let mut rest = self.groups;
-        while let Some((group, more)) = word(rest) {
-            digits.push_str(&format!("{group:04}"));
-            rest = more;
+    /// The text of `trim_scale(number)`, at most 147,457 bytes. Equal numbers have equal texts.
+    pub fn trimmed_text(self) -> String {
+        let Parts {
+            is_negative,
+            weight,
+            groups,
+            ..
+        } = self.parts();
+        let zeros = |groups: i32| "0000".repeat(usize::try_from(groups).unwrap_or(0));
+        // All groups from the units, or higher, down to the units, or lower.
+        let mut text = zeros(-weight);
+        for &group in groups {
+            let digit = |power| char::from(b'0' + (u16::from_ne_bytes(group) / power % 10) as u8);
+            text.extend([1000, 100, 10, 1].map(digit));
         }
-        let after_first = i32::try_from(self.groups.len() / 2).map_or(0, |groups| groups - 1);
-        let significant = digits.trim_end_matches('0');
-        let dropped = digits.len() - significant.len();
-        let exponent = 4 * (self.weight - after_first) + i32::try_from(dropped).unwrap_or(0);
-        let significant = significant.trim_start_matches('0');
-        if significant.is_empty() {
-            return "0".to_owned();
+        text.push_str(&zeros(weight + 1 - groups.len() as i32));
+        let point = 4 * (usize::try_from(weight).unwrap_or(0) + 1);
+        if text.len() > point {
+            text.truncate(text.trim_end_matches('0').len());
+            text.insert(point, '.');
         }
-        let sign = if self.is_negative { "-" } else { "" };
-        format!("{sign}{}", scaled(significant, exponent))
+        let padding = text
+            .bytes()
+            .take(3)
+            .take_while(|&digit| digit == b'0')
+            .count();
+        text.replace_range(..padding, if is_negative { "-" } else { "" });
+        text
     }
 }
 
-/// The text of `digits` times 10 to the power `exponent`. The digits have no leading or trailing zeros.
-fn scaled(digits: &str, exponent: i32) -> String {
-    let shift = exponent.unsigned_abs() as usize;
-    if exponent >= 0 {
-        return if shift <= MAX_ZEROS {
-            format!("{digits}{}", "0".repeat(shift))
-        } else {
-            format!("{digits}e{exponent}")
-        };
+impl PartialEq for Numeric<'_> {
+    fn eq(&self, other: &Self) -> bool {
+        // The server normalises everything except the scale. Zero is positive and has weight 0.
+        let (a, b) = (self.parts(), other.parts());
+        (a.is_negative, a.weight, a.groups) == (b.is_negative, b.weight, b.groups)
     }
-    if let Some((whole, fraction)) = digits
-        .len()
-        .checked_sub(shift)
-        .filter(|&whole| whole > 0)
-        .and_then(|whole| digits.split_at_checked(whole))
-    {
-        return format!("{whole}.{fraction}");
+}
+
+/// The image of a JSON number within the range of `numeric`, as the server would store it.
+pub fn encode(text: &str) -> Vec<u8> {
+    let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
+    let (_, fraction) = mantissa.split_once('.').unwrap_or_default();
+    let last_power = exponent.parse().unwrap_or(0) - fraction.len() as i32;
+    let (mut groups, mut weight) = (Vec::<u16>::new(), 0);
+    for (power, digit) in (last_power..).zip(mantissa.bytes().rev().filter(u8::is_ascii_digit)) {
+        if digit != b'0' {
+            let new_groups = if groups.is_empty() {
+                1
+            } else {
+                power.div_euclid(4) - weight
+            };
+            groups.splice(..0, (0..new_groups).map(|_| 0));
+            groups[0] += u16::from(digit - b'0') * 10_u16.pow(power.rem_euclid(4) as u32);
+            weight = power.div_euclid(4);
+        }
     }
-    let zeros = shift - digits.len();
-    if zeros <= MAX_ZEROS {
-        format!("0.{}{digits}", "0".repeat(zeros))
+    let sign = u16::from(text.starts_with('-') && !groups.is_empty());
+    let scale = (-last_power).max(0) as u16;
+    let mut words = if scale <= SHORT_SCALE >> SHORT_SCALE_SHIFT && (-64..64).contains(&weight) {
+        let weight = weight as u16 & (SHORT_WEIGHT_SIGN | SHORT_WEIGHT);
+        vec![SHORT | (sign * SHORT_NEGATIVE) | (scale << SHORT_SCALE_SHIFT) | weight]
     } else {
-        format!("{digits}e{exponent}")
-    }
-}
-
-/// Splits off the first two bytes.
-fn word(bytes: &[u8]) -> Option<(u16, &[u8])> {
-    let (word, rest) = bytes.split_first_chunk()?;
-    Some((u16::from_ne_bytes(*word), rest))
+        vec![(sign * NEGATIVE) | scale, weight as u16]
+    };
+    words.extend(groups);
+    let header = varlena_header(VARLENA_HEADER + 2 * words.len());
+    header
+        .into_iter()
+        .chain(words.into_iter().flat_map(u16::to_ne_bytes))
+        .collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// A number in the long format, and in the short one if it fits.
-    fn forms(is_negative: bool, weight: i16, scale: u16, groups: &[u16]) -> Vec<Vec<u8>> {
-        let sign = |bit: u16| if is_negative { bit } else { 0 };
-        let mut headers = vec![vec![sign(NEGATIVE) | scale, weight.cast_unsigned()]];
-        if scale <= 63 && (-64..64).contains(&weight) {
-            let weight = weight.cast_unsigned() & (SHORT_WEIGHT | SHORT_WEIGHT_SIGN);
-            let scale = scale << SHORT_SCALE_SHIFT;
-            headers.push(vec![SHORT | sign(SHORT_NEGATIVE) | scale | weight]);
-        }
-        let bytes = |header: Vec<u16>| {
-            let words = header.into_iter().chain(groups.iter().copied());
-            words.flat_map(u16::to_ne_bytes).collect()
-        };
-        headers.into_iter().map(bytes).collect()
-    }
-
     #[test]
     fn length_and_text_are_right_in_both_formats() {
-        // Sign, weight, scale, digits; the length of the server's text, the short text.
-        type Case<'a> = (bool, i16, u16, &'a [u16], usize, &'a str);
-        let cases: [Case<'_>; 13] = [
-            (false, 0, 0, &[], 1, "0"),
-            (false, 0, 2, &[], 4, "0"),
-            (false, 0, 0, &[7], 1, "7"),
-            (true, 0, 2, &[1, 5000], 5, "-1.5"),
-            (false, 0, 0, &[9999], 4, "9999"),
-            (false, 1, 0, &[1], 5, "10000"),
-            (false, 1, 3, &[12, 34, 5600], 10, "120034.56"),
-            (true, -1, 4, &[500], 7, "-0.05"),
-            (false, -2, 8, &[1], 10, "0.00000001"),
-            (false, 15, 0, &[1], 61, &format!("1{}", "0".repeat(60))),
-            (false, 17, 0, &[1], 69, "1e68"),
-            (false, -20, 80, &[25], 82, "25e-80"),
-            (true, 32767, 16383, &[1000], 147_457, "-1e131071"),
-        ];
-        for (is_negative, weight, scale, groups, printed, text) in cases {
-            for form in forms(is_negative, weight, scale, groups) {
-                let number = Numeric::read(&form).expect("a number");
-                assert_eq!((number.printed(), number.text().as_str()), (printed, text));
-            }
+        for (number, printed, trimmed) in [
+            ("0", 1, "0"),
+            ("-0.00", 4, "0"),
+            ("-1.50", 5, "-1.5"),
+            ("9999", 4, "9999"),
+            ("10000", 5, "10000"),
+            ("120034.560", 10, "120034.56"),
+            ("-0.0500", 7, "-0.05"),
+            ("1e-8", 10, "0.00000001"),
+            ("25e-80", 82, &format!("0.{}25", "0".repeat(78))),
+            ("-1e131071", 131_073, &format!("-1{}", "0".repeat(131_071))),
+        ] {
+            let image = encode(number);
+            let read = Numeric::of_image(&image);
+            assert_eq!(
+                (read.printed(), read.trimmed_text().as_str()),
+                (printed, trimmed)
+            );
         }
-        assert!(Numeric::read(&SPECIAL.to_ne_bytes()).is_none());
-        assert!(Numeric::read(&[0]).is_none());
     }
 }

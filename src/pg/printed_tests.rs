@@ -1,11 +1,12 @@
-//! Compares measured lengths and short texts with the server's.
+//! Compares our reading, writing and measuring of `jsonb` with the server's.
 
 #[pgrx::pg_schema]
 mod tests {
+    use crate::json;
+    use crate::pg::jsonb::{self, Node};
     use crate::pg::memory::Memory;
-    use crate::pg::numeric::Numeric;
-    use crate::pg::printed::{printed, Printed, MAX_PRINTED, MIN_LEVEL, WORD};
-    use crate::value::{Json, VARLENA_HEADER};
+    use crate::pg::printed::{printed, Printed, MAX_PRINTED, MIN_LEVEL};
+    use crate::value::Json;
     use pgrx::prelude::*;
     use pgrx::AnyElement;
 
@@ -74,7 +75,7 @@ mod tests {
     fn lengths_are_those_of_the_server() {
         setup();
         let check = |json: Json<'_>, expected: Printed, text: &str| {
-            assert_eq!(printed(json), Some(expected), "{text:.300}");
+            assert_eq!(printed(json), expected, "{text:.300}");
             assert!(
                 expected.bytes <= json.image().len() * MAX_PRINTED,
                 "{text:.300}"
@@ -99,7 +100,40 @@ mod tests {
     }
 
     #[pg_test]
-    fn short_texts_are_equal_to_the_server_s_numbers() {
+    fn values_are_written_as_the_server_writes_them() {
+        setup();
+        let memory = Memory::of_a_test();
+        let values = "SELECT jsonb_build_array(pg_temp.any_json(2)) FROM generate_series(1, 200)
+                      UNION ALL SELECT pg_temp.any_json(0) FROM generate_series(1, 200)";
+        each(values, |json, _, text| {
+            let value: serde_json::Value = serde_json::from_str(text).expect("JSON");
+            assert_eq!(
+                jsonb::copy(memory, &json::serialize(&value)),
+                json,
+                "{text:.300}"
+            );
+        });
+        each("SELECT 'null'::jsonb", |json, _, _| {
+            assert!(json == Json::null() && jsonb::is_null(json));
+        });
+        let powers = (0..19).map(|exponent| 10_i64.pow(exponent));
+        for number in powers
+            .flat_map(|n| [n - 1, n, n + 1, -n])
+            .chain([i64::MAX, i64::MIN])
+        {
+            for key in ["amount", "balance", "", "a", "four", "exact123"] {
+                each(
+                    &format!("SELECT jsonb_build_object('{key}', {number})"),
+                    |json, _, text| {
+                        assert_eq!(jsonb::object(memory, key, number), json, "{text}");
+                    },
+                );
+            }
+        }
+    }
+
+    #[pg_test]
+    fn trimmed_texts_are_those_of_the_server() {
         let numbers = "SELECT to_jsonb(n) FROM (
                 SELECT sign * (digits || 'e' || exponent)::numeric
                   FROM unnest('{1,-1}'::int[]) AS sign,
@@ -108,23 +142,12 @@ mod tests {
                 UNION ALL SELECT ((random() - 0.5) * 10 ^ (random() * 30))::numeric * ('1e' || floor(random() * 100 - 50))::numeric
                   FROM generate_series(1, 1000)) AS v (n)";
         setup();
-        let mut texts = Vec::new();
         each(numbers, |json, _, text| {
-            // After the header and the scalar's only entry.
-            let image = &json.bytes()[2 * WORD..];
-            let number = Numeric::read(&image[VARLENA_HEADER..]).expect("a number");
-            let number = number.text();
-            assert!(number.len() <= text.len().min(160), "{text:.300}");
-            texts.push((text.to_owned(), number));
-        });
-        for (text, number) in texts {
-            let kind = if number.contains('e') {
-                "numeric"
-            } else {
-                "text"
+            let Node::Number(number) = Node::of(json) else {
+                panic!("not a number: {text:.300}");
             };
-            let sql = format!("SELECT trim_scale('{text}')::{kind} = '{number}'::{kind}");
-            assert_eq!(Spi::get_one(&sql), Ok(Some(true)), "{text:.300} {number}");
-        }
+            let trimmed = Spi::get_one(&format!("SELECT trim_scale('{text}')::text"));
+            assert_eq!(trimmed, Ok(Some(number.trimmed_text())));
+        });
     }
 }

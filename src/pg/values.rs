@@ -8,7 +8,7 @@ use pgrx::pg_sys::{self, Datum};
 /// # Safety
 /// `datum` is such a varlena and lives as long as `'a`.
 pub unsafe fn plain_image<'a>(datum: Datum) -> &'a [u8] {
-    // SAFETY: the caller's promise; the header tells its whole size.
+    // SAFETY: the caller guarantees a plain varlena, whose header holds its size.
     unsafe {
         let plain = datum.cast_mut_ptr::<pg_sys::varlena>();
         core::slice::from_raw_parts(plain.cast::<u8>(), pgrx::varsize_any(plain))
@@ -18,14 +18,14 @@ pub unsafe fn plain_image<'a>(datum: Datum) -> &'a [u8] {
 macro_rules! of_an_image {
     ($($name:ident)*) => {
         $(impl<'a> $name<'a> {
-            /// Takes a varlena image: a four-byte header and what follows it.
+            /// Wraps a varlena, including its four-byte header.
             ///
             /// # Safety
-            /// The header tells the image's own length, and the image is what the server would make of
-            /// a value of this type: it is read by the server as one.
+            /// The header holds the slice's length, and the content is a valid value of this type, because the
+            /// server reads it without checks.
             pub unsafe fn from_image(image: &'a [u8]) -> Self {
                 debug_assert!(image.len() >= VARLENA_HEADER);
-                // SAFETY: the type is the image and nothing else; what it holds is the caller's promise.
+                // SAFETY: the type is `repr(transparent)` over the slice, and the caller guarantees its content.
                 unsafe { core::mem::transmute::<&'a [u8], $name<'a>>(image) }
             }
         })*

@@ -3,26 +3,25 @@
 use crate::body;
 use crate::contract::Contract;
 use crate::error::{Error, Result};
-use crate::json::{self, image, Difference, Recorded, RecordedComparison};
+use crate::json::{self, Difference, Recorded, RecordedComparison, View};
 use crate::limits::MAX_DIFFERENCES;
-use crate::pg::jsonb;
+use crate::pg::jsonb::{self, Node};
 use crate::record::request::IncomingRequest;
 use crate::record::StoredRequest;
 use crate::value::Json;
 use core::cell::OnceCell;
 
-/// What a record stores of its request, to be compared with one request after the other: what has to be made of
-/// it for that is made once.
+/// A record's request. Its comparison rules are parsed once, however many requests it is compared with.
 pub struct StoredComparison<'r, 'a> {
     request: &'r StoredRequest<'a>,
-    ready: OnceCell<Recorded>,
+    ready: OnceCell<Recorded<'a>>,
 }
 
-/// How another request is told.
+/// How much is reported about a mismatch.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Tell {
-    ThatItIs,
-    WhereItDiffers,
+enum Report {
+    Verdict,
+    Paths,
 }
 
 impl<'r, 'a> StoredComparison<'r, 'a> {
@@ -35,18 +34,18 @@ impl<'r, 'a> StoredComparison<'r, 'a> {
 
     /// Where a request differs from it; nothing where it is the same.
     pub fn mismatch(&self, incoming: &IncomingRequest<'a>) -> Result<Option<Vec<Difference>>> {
-        self.compare(incoming, Tell::WhereItDiffers)
+        self.compare(incoming, Report::Paths)
     }
 
     /// Whether a request is another one. This takes as long as that one is large, not as the stored one is.
     pub fn is_another(&self, incoming: &IncomingRequest<'a>) -> Result<bool> {
-        Ok(self.compare(incoming, Tell::ThatItIs)?.is_some())
+        Ok(self.compare(incoming, Report::Verdict)?.is_some())
     }
 
     fn compare(
         &self,
         incoming: &IncomingRequest<'a>,
-        tell: Tell,
+        report: Report,
     ) -> Result<Option<Vec<Difference>>> {
         match (incoming, *self.request) {
             (IncomingRequest::Nothing, _) => Ok(None),
@@ -65,7 +64,7 @@ impl<'r, 'a> StoredComparison<'r, 'a> {
                 *request,
                 identity,
                 contract.as_deref(),
-                tell,
+                report,
             ),
             (
                 &IncomingRequest::Credit {
@@ -110,7 +109,7 @@ impl<'r, 'a> StoredComparison<'r, 'a> {
                     *message,
                     identity,
                     Some(contract),
-                    tell,
+                    report,
                 ),
                 _ => {
                     let is_same = message.is_none() && stored.is_none();
@@ -124,40 +123,38 @@ impl<'r, 'a> StoredComparison<'r, 'a> {
 
     fn bodies(
         &self,
-        (stored, comparison): (Option<Json<'_>>, Option<Json<'_>>),
+        (stored, comparison): (Option<Json<'a>>, Option<Json<'_>>),
         incoming: Json<'_>,
         identity: &[&[u8]],
         contract: Option<&Contract>,
-        tell: Tell,
+        report: Report,
     ) -> Result<Option<Vec<Difference>>> {
-        if let (Some(stored), None) = (stored, comparison) {
-            if jsonb::equal(stored, incoming) {
-                return Ok(None);
-            }
+        if comparison.is_none() && stored.is_some_and(|stored| jsonb::equal(stored, incoming)) {
+            return Ok(None);
         }
         body::admit_compared("request", incoming)?;
         let ready = match self.ready.get() {
             Some(ready) => ready,
             None => {
                 let recorded = comparison.map_or(Ok(RecordedComparison::default()), read)?;
-                let today = contract.map(|contract| &contract.comparison);
-                let ready = Recorded::new(recorded, stored.map(image::tree), today);
+                let ready = Recorded::new(recorded, stored.map(Node::of));
                 self.ready.get_or_init(|| ready)
             }
         };
-        let incoming = image::tree(incoming);
-        if ready.is(&incoming, identity) {
+        let incoming = Node::of(incoming);
+        let current = contract.map(|contract| &contract.comparison);
+        if ready.matches(incoming, identity, current) {
             return Ok(None);
         }
-        Ok(Some(match tell {
-            Tell::ThatItIs => vec![],
-            Tell::WhereItDiffers => ready.differences(&incoming),
+        Ok(Some(match report {
+            Report::Verdict => vec![],
+            Report::Paths => ready.differences(incoming, current),
         }))
     }
 }
 
 fn read(comparison: Json<'_>) -> Result<RecordedComparison> {
-    RecordedComparison::read(image::tree(comparison)).ok_or(Error::NewerRecord)
+    RecordedComparison::read(Node::of(comparison)).ok_or(Error::NewerRecord)
 }
 
 /// Whether a record has nothing to compare with, and says so.
@@ -168,10 +165,11 @@ fn compares_nothing(comparison: Json<'_>) -> Result<bool> {
 fn messages(stored: Option<Json<'_>>, incoming: Option<Json<'_>>) -> Vec<Difference> {
     match (stored, incoming) {
         (None, None) => vec![],
-        (Some(stored), Some(incoming)) if jsonb::equal(stored, incoming) => vec![],
-        (Some(stored), Some(incoming)) => {
-            json::differences("message", &image::tree(stored), &image::tree(incoming))
-        }
+        (Some(stored), Some(incoming)) => json::differences(
+            "/message",
+            View::of(Node::of(stored)),
+            View::of(Node::of(incoming)),
+        ),
         _ => vec![Difference::column("message")],
     }
 }

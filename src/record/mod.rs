@@ -16,10 +16,7 @@ mod state;
 #[cfg(any(test, feature = "pg_test"))]
 mod tests;
 
-pub use attempt::{
-    attempt_columns, AttemptDetails, AttemptEvent, AttemptRecord, AttemptSummary, FencingToken,
-    HistoryEntry, Lease, GIVEN_BACK,
-};
+pub use attempt::*;
 pub use compare::StoredComparison;
 pub use debit::DEBIT_STATUS;
 pub use outcome::{Outcome, ReportedState};

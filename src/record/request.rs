@@ -5,8 +5,8 @@
 
 use crate::contract::Contract;
 use crate::json::storage::StoredDigest;
-use crate::json::tree::Tree;
-use crate::json::{digest, image, storage, StorageMode};
+use crate::json::{digest, serialize, storage, Path, StorageMode, View};
+use crate::pg::jsonb::{self, Node};
 use crate::pg::memory::Memory;
 use crate::record::attempt::AttemptSummary;
 use crate::record::state::RecordState;
@@ -165,20 +165,18 @@ fn stored_body<'a>(
 ) -> (Option<Json<'a>>, Option<Json<'a>>) {
     match contract {
         Some(contract) if !contract.stores_requests_plainly() => {
-            let tree = image::tree(body);
-            let write = |tree| image::from_tree(memory, &tree);
             let keep = contract.keep_request;
+            let request = match keep {
+                StorageMode::Whole => Some(body),
+                StorageMode::Redacted => {
+                    Some(redacted(memory, body, &contract.redacted_request_paths))
+                }
+                StorageMode::Digest | StorageMode::Nothing => None,
+            };
+            let comparison = contract.comparison.describe(keep, Node::of(body), identity);
             (
-                match keep {
-                    // As it came, numbers with all their digits.
-                    StorageMode::Whole => Some(body),
-                    _ => storage::stored_form(keep, &contract.redacted_request_paths, &tree)
-                        .map(write),
-                },
-                contract
-                    .comparison
-                    .describe(keep, &tree, identity)
-                    .map(write),
+                request,
+                comparison.map(|column| jsonb::copy(memory, &column)),
             )
         }
         _ => (Some(body), None),
@@ -192,20 +190,24 @@ pub fn stored_response<'a>(
     identity: &[&[u8]],
     response: Json<'a>,
 ) -> Option<Json<'a>> {
-    let write = |tree| image::from_tree(memory, &tree);
     match contract.keep_response {
         StorageMode::Whole => Some(response),
-        StorageMode::Digest => {
-            let digest = digest::of(&image::tree(response), identity);
-            Some(write(Tree::of(&StoredDigest { sha256: digest })))
-        }
-        other => storage::stored_form(
-            other,
+        StorageMode::Redacted => Some(redacted(
+            memory,
+            response,
             &contract.redacted_response_paths,
-            &image::tree(response),
-        )
-        .map(write),
+        )),
+        StorageMode::Digest => {
+            let sha256 = digest::of(View::of(Node::of(response)), identity);
+            Some(jsonb::copy(memory, &serialize(&StoredDigest { sha256 })))
+        }
+        StorageMode::Nothing => None,
     }
+}
+
+fn redacted<'a>(memory: Memory<'a>, body: Json<'_>, paths: &[Path]) -> Json<'a> {
+    let view = View::redacted(Node::of(body), paths);
+    jsonb::build(memory, |writer| view.write(writer))
 }
 
 /// What a new record stores of an error. Its texts may show what the contract does not want to be stored.

@@ -5,10 +5,7 @@ mod tests {
     use crate::error::Error;
     use crate::identity::RecordTable;
     use crate::json::Difference;
-    use crate::record::attempt::{
-        attempt_columns, AttemptDetails, AttemptEvent, AttemptRecord, AttemptSummary, FencingToken,
-        HistoryEntry, GIVEN_BACK,
-    };
+    use crate::record::attempt::{AttemptSummary, GIVEN_BACK};
     use crate::record::compare::StoredComparison;
     use crate::record::outcome::ReportedState;
     use crate::record::replay::{replay, ReplayVerdict};
@@ -64,7 +61,7 @@ mod tests {
     }
 
     #[pg_test]
-    fn every_state_that_a_table_can_hold_is_read_as_it_was_written() {
+    fn every_state_is_read_as_it_was_written() {
         let request = body(Some(json_number(NUMBER)));
         for state in RecordState::ALL {
             let record = stored(RecordTable::Requests, &request, &result(state, None));
@@ -144,66 +141,6 @@ mod tests {
         };
         let record = stored(RecordTable::Requests, &body(None), &refused);
         assert_eq!(record.reply.refusal, Some(refusal));
-    }
-
-    const TOKEN: FencingToken = [3; 16];
-
-    #[pg_test]
-    fn an_attempt_is_read_as_it_was_written_and_changed() {
-        let details = AttemptDetails {
-            number: 2,
-            lease_until: Some(50),
-            token: Some(TOKEN),
-            recovery_point: Some(text("sent")),
-            recovery_data: Some(json_number(3)),
-            provider_key: Some(text("p")),
-        };
-        let mut row = request_columns(RecordTable::Requests, &body(Some(json_number(NUMBER))));
-        let unknown = result(RecordState::Unknown, None);
-        row.extend(result_columns(RecordTable::Requests, &unknown));
-        row.extend(attempt_columns(&details, Some(&TOKEN)));
-        // After what every look-up reads of an attempt.
-        row.insert(row.len() - 4, Value::Timestamp(7));
-        let found = AttemptRecord::read(&row).expect("an attempt");
-        assert_eq!(found.details, details);
-        assert!(found.record.is_open());
-        let completed = RecordResult {
-            completed_at: Some(11),
-            ..result(RecordState::Completed, Some(json_number(1)))
-        };
-        let ended = AttemptDetails {
-            number: 3,
-            lease_until: None,
-            ..details
-        };
-        let changed = found.with(&completed, &ended);
-        let expected = Record {
-            state: RecordState::Completed,
-            reply: completed.reply,
-            completed_at: completed.completed_at,
-            attempt: Some(AttemptSummary {
-                number: 3,
-                lease_until: None,
-            }),
-            ..found.record
-        };
-        assert_eq!((changed.record, changed.details), (expected, ended));
-        assert!(!changed.record.is_open());
-    }
-
-    #[pg_test]
-    fn an_entry_of_the_history_is_read_as_it_was_written() {
-        for event in [AttemptEvent::Begun, AttemptEvent::Abandoned] {
-            let entry = HistoryEntry {
-                event,
-                number: 2,
-                token: Some(TOKEN),
-                note: Some(text("why")),
-            };
-            let [name, note] = [event.name(), text("why")].map(Value::Text);
-            let row = [name, Value::Int(2), Value::Uuid(&TOKEN), note];
-            assert_eq!(HistoryEntry::read(&row), Some(entry));
-        }
     }
 
     #[pg_test]

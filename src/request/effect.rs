@@ -1,20 +1,19 @@
 //! Runs a caller's effect, and makes its reply, or an error that is a business refusal, the result to store.
 
 use crate::error::{Error, Result};
-use crate::json::image;
-use crate::json::tree::Node;
 use crate::once::arguments::{self, CheckedRequest};
 use crate::once::result::{finished, performed, stored};
 use crate::once::{count, Effect};
 use crate::pg::errors::RaisedError;
+use crate::pg::jsonb::{self, Node};
 use crate::pg::memory::Memory;
-use crate::pg::{jsonb, subtransaction};
+use crate::pg::subtransaction;
 use crate::record::{Outcome, RecordResult, RecordState, Refusal, Reply, ReportedState};
 use crate::store::Store;
 use crate::value::Json;
 
 /// The member of a reply that sets the HTTP status. It is not stored in the response.
-const STATUS_MEMBER: &str = "$http_status";
+const STATUS_MEMBER: &[u8] = b"$http_status";
 
 /// The HTTP status of a refusal whose SQLSTATE does not name one.
 const DEFAULT_REFUSAL_STATUS: i32 = 422;
@@ -134,26 +133,28 @@ fn split_status<'a>(
     reply: Json<'a>,
     http_status: i32,
 ) -> Result<(Json<'a>, i32)> {
-    if !jsonb::has_member(reply, STATUS_MEMBER) {
+    let object = Node::of(reply);
+    let Some(status) = object.member(STATUS_MEMBER) else {
         return Ok((reply, http_status));
-    }
-    let mut tree = image::tree(reply);
-    let status = tree
-        .take_member(STATUS_MEMBER)
-        .and_then(|index| match tree.node(index) {
-            Node::Number(number) => number.parse().ok(),
-            _ => None,
-        });
-    match status {
-        Some(status) => Ok((
-            image::from_tree(memory, &tree),
-            arguments::http_status(Some(status))?,
-        )),
-        None => Err(Error::argument(
-            "member $http_status of a reply must be an integer",
+    };
+    let status = match status {
+        Node::Number(number) => number.trimmed_text().parse().ok(),
+        _ => None,
+    };
+    if status.is_none() {
+        return Err(Error::argument(
+            "member $http_status of a response must be an integer",
             "Return it as in {\"$http_status\": 201}.",
-        )),
+        ));
     }
+    let status = arguments::http_status(status)?;
+    let members = object.children().filter(|(key, _)| *key != STATUS_MEMBER);
+    let response = jsonb::build(memory, |writer| {
+        writer.begin_object(members.clone().map(|(key, _)| key));
+        members.clone().for_each(|(_, value)| writer.value(value));
+        writer.end();
+    });
+    Ok((response, status))
 }
 
 /// The HTTP status of a refusal: `PT409` is 409, as in PostgREST.

@@ -1,14 +1,14 @@
-//! Reading contracts, and keeping what was read until one changes.
+//! Reads contracts and caches them until one changes.
 
 use crate::contract::Contract;
 use crate::error::{Error, Result};
-use crate::json::image;
 use crate::limits::MAX_CACHED_CONTRACTS;
+use crate::pg::jsonb::Node;
 use crate::pg::memory::Memory;
 use crate::pg::roles;
 use crate::pg::spi::{self, StatementRun};
 use crate::store::installation::Installation;
-use crate::store::plans::{self, Rights};
+use crate::store::plans::{self, RunAs};
 use crate::store::statements::Action;
 use crate::value::{ColumnType, Text, Value};
 use core::cell::RefCell;
@@ -16,41 +16,37 @@ use std::collections::HashMap;
 use std::rc::Rc;
 
 #[derive(Default)]
-struct Remembered {
-    /// The installation, and its state, that they are of.
+struct Cache {
+    /// The installation's epoch when the contracts were read.
     epoch: u64,
     contracts: HashMap<Box<[u8]>, Rc<Contract>>,
 }
 
 thread_local! {
-    static REMEMBERED: RefCell<Remembered> = RefCell::default();
+    static CACHE: RefCell<Cache> = RefCell::default();
 }
 
-/// The contract of an operation in force now.
+/// The current contract of an operation.
 pub fn of(
     installation: &Installation,
     memory: Memory<'_>,
     operation: Text<'_>,
 ) -> Result<Rc<Contract>> {
     let name = operation.bytes();
-    let remembered = REMEMBERED.with_borrow_mut(|remembered| {
-        if remembered.epoch != installation.epoch()
-            || remembered.contracts.len() >= MAX_CACHED_CONTRACTS
-        {
-            remembered.contracts.clear();
-            remembered.epoch = installation.epoch();
+    let cached = CACHE.with_borrow_mut(|cache| {
+        if cache.epoch != installation.epoch() || cache.contracts.len() >= MAX_CACHED_CONTRACTS {
+            cache.contracts.clear();
+            cache.epoch = installation.epoch();
         }
-        remembered.contracts.get(name).cloned()
+        cache.contracts.get(name).cloned()
     });
-    if let Some(contract) = remembered {
+    if let Some(contract) = cached {
         return Ok(contract);
     }
     let contract = Rc::new(read(installation, memory, operation)?);
-    REMEMBERED.with_borrow_mut(|remembered| {
-        if remembered.epoch == installation.epoch() {
-            remembered
-                .contracts
-                .insert(name.into(), Rc::clone(&contract));
+    CACHE.with_borrow_mut(|cache| {
+        if cache.epoch == installation.epoch() {
+            cache.contracts.insert(name.into(), Rc::clone(&contract));
         }
     });
     Ok(contract)
@@ -58,8 +54,7 @@ pub fn of(
 
 fn read(installation: &Installation, memory: Memory<'_>, operation: Text<'_>) -> Result<Contract> {
     let table = installation.contracts()?;
-    let plan =
-        |connection: &_| plans::of(connection, installation, Action::Contract, Rights::Owner);
+    let plan = |connection: &_| plans::of(connection, installation, Action::Contract, RunAs::Owner);
     let run = StatementRun {
         arguments: &[Value::Text(operation)],
         answer: &[ColumnType::Json],
@@ -68,7 +63,7 @@ fn read(installation: &Installation, memory: Memory<'_>, operation: Text<'_>) ->
     let rows = roles::as_owner(table.owner, || spi::read_latest(memory, plan, &run))?;
     Ok(match rows.first().map(Vec::as_slice) {
         Some([Value::Json(row)]) => {
-            Contract::of_row(image::tree(*row)).map_err(|_| Error::NewerRecord)?
+            Contract::of_row(Node::of(*row)).map_err(|_| Error::NewerRecord)?
         }
         _ => Contract::default(),
     })

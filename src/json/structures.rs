@@ -1,0 +1,146 @@
+//! Converts between `jsonb` and structures that derive `Serialize` and `Deserialize`.
+//!
+//! A null member counts as absent in both directions, and undeclared members are skipped. Conversion is recursive, so a
+//! value that can be nested as deeply as a request must not be a field: use [`with_member`] and `Node::member`.
+
+use crate::json::view::{Defaults, View};
+use crate::pg::jsonb::{key_order, Node, OwnedJson, Writer};
+use crate::pg::memory::allocator;
+use crate::pg::numeric::{self, Numeric};
+use serde::de::value::{Error, MapDeserializer, SeqDeserializer};
+use serde::de::{Deserializer, Error as _, IntoDeserializer, Visitor};
+use serde::{forward_to_deserialize_any, Deserialize, Serialize};
+use serde_json::Value;
+
+pub fn deserialize<'de, T: Deserialize<'de>>(node: Node<'de>) -> Result<T, Error> {
+    T::deserialize(NodeDeserializer(node))
+}
+
+pub fn serialize(structure: &impl Serialize) -> OwnedJson {
+    let mut value = match serde_json::to_value(structure) {
+        Ok(value) => value,
+        // Only non-string map keys or a custom implementation could fail.
+        Err(error) => unreachable!("structure is not JSON: {error}"),
+    };
+    if let Value::Object(members) = &mut value {
+        members.retain(|_, value| !value.is_null());
+    }
+    OwnedJson::build(|writer| write(&value, writer))
+}
+
+/// An object with one more member.
+pub fn with_member(object: &OwnedJson, key: &str, value: Node<'_>) -> OwnedJson {
+    let member = OwnedJson::build(|writer| {
+        writer.begin_object([key.as_bytes()].into_iter());
+        writer.value(value);
+        writer.end();
+    });
+    View::of(object.node())
+        .with_defaults(Defaults::Add(member.node()))
+        .to_json()
+}
+
+fn write(value: &Value, writer: &mut Writer<'_>) {
+    match value {
+        Value::Null => writer.value(Node::Null),
+        Value::Bool(boolean) => writer.value(Node::Bool(*boolean)),
+        Value::Number(number) => {
+            let image = numeric::encode(number.as_str());
+            writer.value(Node::Number(Numeric::of_image(&image)));
+        }
+        Value::String(string) => writer.value(Node::String(string.as_bytes())),
+        Value::Array(elements) => {
+            writer.begin_array(elements.len());
+            elements.iter().for_each(|element| write(element, writer));
+            writer.end();
+        }
+        Value::Object(members) => {
+            let mut members = Vec::from_iter(members);
+            members.sort_by(|a, b| key_order(a.0.as_bytes(), b.0.as_bytes()));
+            writer.begin_object(members.iter().map(|(key, _)| key.as_bytes()));
+            members.iter().for_each(|(_, value)| write(value, writer));
+            writer.end();
+        }
+    }
+}
+
+/// The elements of an array of any number of dimensions, as `unnest` returns them.
+fn flattened(array: Node<'_>) -> impl Iterator<Item = NodeDeserializer<'_>> {
+    let mut open = vec![array.children()];
+    core::iter::from_fn(move || loop {
+        match open.last_mut()?.next() {
+            Some((_, inner @ Node::Array(_))) => allocator::push(&mut open, inner.children()),
+            Some((_, element)) => return Some(NodeDeserializer(element)),
+            None => open.truncate(open.len() - 1),
+        }
+    })
+}
+
+#[derive(Clone, Copy)]
+struct NodeDeserializer<'de>(Node<'de>);
+
+impl<'de> Deserializer<'de> for NodeDeserializer<'de> {
+    type Error = Error;
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        match self.0 {
+            Node::Null => visitor.visit_unit(),
+            Node::Bool(boolean) => visitor.visit_bool(boolean),
+            Node::Number(number) => {
+                let text = number.trimmed_text();
+                match text.parse() {
+                    Ok(integer) => visitor.visit_i64(integer),
+                    Err(_) => visitor.visit_f64(text.parse().map_err(Error::custom)?),
+                }
+            }
+            Node::String(bytes) => {
+                visitor.visit_borrowed_str(str::from_utf8(bytes).map_err(Error::custom)?)
+            }
+            Node::Array(_) => visitor.visit_seq(SeqDeserializer::new(flattened(self.0))),
+            Node::Object(_) => {
+                let members = self.0.children().filter(|(_, value)| *value != Node::Null);
+                let members = members.map(|(key, value)| (Self(Node::String(key)), Self(value)));
+                visitor.visit_map(MapDeserializer::new(members))
+            }
+        }
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_some(self)
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(
+        self,
+        _name: &'static str,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        visitor.visit_newtype_struct(self)
+    }
+
+    /// Supports unit variants only.
+    fn deserialize_enum<V: Visitor<'de>>(
+        self,
+        _name: &'static str,
+        _variants: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        visitor.visit_enum(<&str>::deserialize(self)?.into_deserializer())
+    }
+
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_unit()
+    }
+
+    forward_to_deserialize_any! {
+        bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str string bytes byte_buf unit unit_struct seq tuple
+        tuple_struct map struct identifier
+    }
+}
+
+impl<'de> IntoDeserializer<'de, Error> for NodeDeserializer<'de> {
+    type Deserializer = Self;
+
+    fn into_deserializer(self) -> Self {
+        self
+    }
+}

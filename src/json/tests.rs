@@ -1,0 +1,196 @@
+//! Tests of views, and helpers for the other tests of this module.
+
+use crate::json::defaults::have_wildcard;
+use crate::json::path::Path;
+use crate::json::structures::serialize;
+use crate::json::view::{Defaults, View};
+use crate::pg::jsonb::{Node, OwnedJson};
+use serde_json::{json, Value};
+
+/// Leaks the value, so that tests need not keep it alive.
+fn leak(json: OwnedJson) -> Node<'static> {
+    Box::leak(Box::new(json)).node()
+}
+
+pub fn parse(text: &str) -> Node<'static> {
+    let value: Value = serde_json::from_str(text).expect("JSON");
+    // In an array, because serialize() omits top-level null members.
+    let array = leak(serialize(&json!([value])));
+    array.children().next().expect("an element").1
+}
+
+/// A value inside nested arrays, or inside nested objects if `key` is given.
+pub fn nested(levels: usize, key: Option<&str>, leaf: &str) -> Node<'static> {
+    leak(OwnedJson::build(|writer| {
+        for _ in 0..levels {
+            match key {
+                Some(key) => writer.begin_object([key.as_bytes()].into_iter()),
+                None => writer.begin_array(1),
+            }
+        }
+        writer.value(parse(leaf));
+        (0..levels).for_each(|_| writer.end());
+    }))
+}
+
+fn same(a: Node<'_>, b: &str) -> bool {
+    View::of(a).equals(&View::of(parse(b)))
+}
+
+fn paths(texts: &[&str]) -> Vec<Path> {
+    texts
+        .iter()
+        .map(|text| Path::parse(text).expect("a path"))
+        .collect()
+}
+
+fn removed(texts: &[&str], from: &str) -> Node<'static> {
+    leak(View::without(parse(from), &paths(texts)).to_json())
+}
+
+fn left(request: &str, defaults: &str) -> Node<'static> {
+    leak(
+        View::of(parse(request))
+            .with_defaults(Defaults::Omit(parse(defaults)))
+            .to_json(),
+    )
+}
+
+#[test]
+fn only_the_target_of_a_path_is_removed() {
+    let paths = ["/a/b", "/l/1", "/nowhere/at/all", "/l/9", "/l/00", "/l/+2"];
+    let rest = removed(&paths, r#"{"a":{"b":1,"c":2},"l":[1,2,3]}"#);
+    assert!(same(rest, r#"{"a":{"c":2},"l":[1,null,3]}"#));
+}
+
+#[test]
+fn redaction_leaves_other_values_unchanged() {
+    let value = parse(r#"{"l":[{"t":1,"n":1.50},{"t":[2]},{}],"n":100.00}"#);
+    let expected = r#"{"l":[{"t":"[redacted]","n":1.50},{"t":"[redacted]"},{}],"n":100.00}"#;
+    let redacted = View::redacted(value, &paths(&["/l/*/t"])).to_json();
+    assert_eq!(redacted, OwnedJson::copy(parse(expected)));
+}
+
+#[test]
+fn a_star_matches_every_element() {
+    for (text, from, left) in [
+        (
+            "/l/*/t",
+            r#"{"l":[{"t":1,"u":2},{"t":3},4,{}]}"#,
+            r#"{"l":[{"u":2},{},4,{}]}"#,
+        ),
+        ("/l/*", r#"{"l":[1,{"t":3}]}"#, r#"{"l":[null,null]}"#),
+        ("/*/t", r#"[{"t":1},{"t":2,"u":3}]"#, r#"[{},{"u":3}]"#),
+        ("/*/*", "[[1,2],[],[3],4]", "[[null,null],[],[null],4]"),
+        (
+            "/a/*/b/*/c",
+            r#"{"a":[{"b":[{"c":1}]},{"b":[{"c":2},{"d":3}]}]}"#,
+            r#"{"a":[{"b":[{}]},{"b":[{},{"d":3}]}]}"#,
+        ),
+        (
+            "/l/*/0",
+            r#"{"l":[[1,2],{"0":1}]}"#,
+            r#"{"l":[[null,2],{}]}"#,
+        ),
+        // An object's member of that name, and no other.
+        (
+            "/l/*/t",
+            r#"{"l":{"*":{"t":1},"x":{"t":1}}}"#,
+            r#"{"l":{"*":{},"x":{"t":1}}}"#,
+        ),
+        ("/l/*", r#"{"l":"*"}"#, r#"{"l":"*"}"#),
+        ("/l/*", r#"{"l":[]}"#, r#"{"l":[]}"#),
+    ] {
+        assert!(same(removed(&[text], from), left), "{text} of {from}");
+    }
+}
+
+#[test]
+fn equality_is_of_values() {
+    let equal = |a: &str, b| same(parse(a), b);
+    assert!(equal(r#"{"a":[1,{}],"b":""}"#, r#"{"b":"","a":[1,{}]}"#));
+    assert!(equal("[1.50,-0.0,1e4]", "[1.5,0,10000.0]"));
+    for (a, b) in [
+        ("1", "-1"),
+        ("1", "10000"),
+        ("1", "1.0001"),
+        ("[1]", "[1,1]"),
+        ("{}", "[]"),
+        ("[[]]", "[[[]]]"),
+        (r#"{"a":1}"#, r#"{"b":1}"#),
+        (r#"{"a":1}"#, r#"{"a":1,"b":1}"#),
+        ("1", "\"1\""),
+    ] {
+        assert!(!equal(a, b) && !equal(b, a), "{a} {b}");
+    }
+}
+#[test]
+fn what_equals_its_default_is_left_out_at_any_depth() {
+    let defaults = r#"{"a":{"b":1,"c":[1,{}]},"e":{},"n":7}"#;
+    for equal in [
+        "{}",
+        r#"{"a":{}}"#,
+        r#"{"a":{"b":1}}"#,
+        r#"{"a":{"c":[1,{}]},"n":7,"e":{}}"#,
+    ] {
+        assert!(same(left(equal, defaults), "{}"), "{equal}");
+    }
+    for other in [
+        r#"{"a":null}"#,
+        r#"{"a":{"b":2}}"#,
+        r#"{"a":{"c":[{},1]}}"#,
+        r#"{"e":{"x":1}}"#,
+        r#"{"e":[]}"#,
+        "[]",
+    ] {
+        assert!(same(left(other, defaults), other), "{other}");
+    }
+}
+
+#[test]
+fn a_star_is_for_every_element_and_adds_nothing() {
+    let defaults = r#"{"l":{"*":{"q":1,"m":{"*":{"z":0}}}}}"#;
+    for (request, stored) in [
+        (
+            r#"{"l":[{"q":1},{"q":2},{},3,[]]}"#,
+            r#"{"l":[{},{"q":2},{},3,[]]}"#,
+        ),
+        (r#"{"l":[{"m":[{"z":0},{}]}]}"#, r#"{"l":[{"m":[{},{}]}]}"#),
+        (r#"{"l":{"*":{"q":1},"q":1}}"#, r#"{"l":{"*":{},"q":1}}"#),
+        (r#"{"l":{}}"#, r#"{"l":{}}"#),
+        (r#"{"l":[]}"#, r#"{"l":[]}"#),
+        ("{}", "{}"),
+        (r#"[{"q":1}]"#, r#"[{"q":1}]"#),
+    ] {
+        assert!(same(left(request, defaults), stored), "{request}");
+    }
+    assert!(same(left(r#"[{"q":1}]"#, r#"{"*":{"q":1}}"#), "[{}]"));
+    // What stands beside it is added, and then so is the object.
+    assert!(same(
+        &left(r#"{"l":{"a":1}}"#, r#"{"l":{"*":{},"a":1}}"#),
+        "{}"
+    ));
+}
+
+#[test]
+fn a_star_inside_an_array_of_the_defaults_is_a_name() {
+    assert!(!have_wildcard(parse(r#"{"l":[{"*":{}}]}"#)));
+    assert!(have_wildcard(parse(r#"{"l":{"m":{"*":{}}}}"#)));
+}
+
+#[test]
+fn defaults_are_added_at_any_depth() {
+    let defaults = parse(r#"{"a":{"b":9,"c":[1,{"d":2}]},"n":7,"z":0}"#);
+    let view = View::of(parse(r#"{"a":{"b":1},"n":null}"#)).with_defaults(Defaults::Add(defaults));
+    assert!(same(
+        view.to_json().node(),
+        r#"{"a":{"b":1,"c":[1,{"d":2}]},"n":null,"z":0}"#
+    ));
+}
+
+#[test]
+fn deep_defaults_do_not_overflow() {
+    let defaults = nested(50_000, Some("a"), "1");
+    let view = View::of(defaults).with_defaults(Defaults::Omit(defaults));
+    assert!(same(view.to_json().node(), "{}"));
+}

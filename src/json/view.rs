@@ -1,0 +1,302 @@
+//! A `jsonb` value as it appears after paths and default values are applied. Nothing is copied.
+//!
+//! Traversals keep an explicit stack, so memory grows with the depth of a value only and deep values cannot overflow
+//! the call stack.
+
+use crate::json::defaults;
+use crate::json::path::{Path, PathStep, EACH};
+use crate::pg::jsonb::{self, key_order, Node, OwnedJson, Writer};
+use crate::pg::memory::allocator;
+use core::cmp::Ordering;
+use core::iter::{Enumerate, Peekable};
+
+/// Replaces a redacted value.
+const REDACTED: Node<'static> = Node::String(b"[redacted]");
+
+/// Containers are first compared bytewise, but large ones only near the top: at every level it would take quadratic
+/// time.
+const BYTEWISE_LEVELS: usize = 8;
+const BYTEWISE_BYTES: usize = 1024;
+
+#[derive(Clone)]
+pub struct View<'a> {
+    node: Node<'a>,
+    /// The remaining steps of the paths that lead into this value.
+    paths: Vec<&'a [PathStep]>,
+    /// Whether the target of a path is redacted instead of removed.
+    redacts: bool,
+    defaults: Defaults<'a>,
+}
+
+/// The default values for one position in a request, and how they are applied.
+#[derive(Clone, Copy)]
+pub enum Defaults<'a> {
+    None,
+    /// Missing members are added. `*` is an ordinary key.
+    Add(Node<'a>),
+    /// Members that equal their default are omitted. This makes the same requests equal as adding would, but cannot
+    /// inflate an array of many small elements. `*` applies to every element of an array.
+    Omit(Node<'a>),
+}
+
+impl<'a> View<'a> {
+    /// The value unchanged.
+    pub fn of(node: Node<'a>) -> Self {
+        View {
+            node,
+            paths: Vec::new(),
+            redacts: false,
+            defaults: Defaults::None,
+        }
+    }
+
+    /// The value without the targets of the paths. An array element becomes null, so the others keep their indexes.
+    pub fn without(node: Node<'a>, paths: &'a [Path]) -> Self {
+        View {
+            paths: allocator::collect(paths.iter().map(Path::steps)),
+            ..View::of(node)
+        }
+    }
+
+    /// The value with the targets of the paths replaced by `"[redacted]"`.
+    pub fn redacted(node: Node<'a>, paths: &'a [Path]) -> Self {
+        View {
+            redacts: true,
+            ..View::without(node, paths)
+        }
+    }
+
+    pub fn with_defaults(self, defaults: Defaults<'a>) -> Self {
+        View { defaults, ..self }
+    }
+
+    /// The underlying value. Its type, and the length of an array, are those of the view.
+    pub fn node(&self) -> Node<'a> {
+        self.node
+    }
+
+    /// Like [`Node::children`].
+    pub fn children(&self) -> Children<'a> {
+        let added = match (self.node, self.defaults) {
+            (Node::Object(_), Defaults::Add(defaults @ Node::Object(_))) => defaults,
+            _ => Node::Null,
+        };
+        Children {
+            parent: self.clone(),
+            nodes: Paired::new(self.node.children(), added.children()).enumerate(),
+        }
+    }
+
+    /// The value of a key that [`View::children`] has returned for this object.
+    pub fn member(&self, key: &[u8]) -> Option<View<'a>> {
+        let added = match self.defaults {
+            Defaults::Add(defaults) => defaults.member(key),
+            _ => None,
+        };
+        self.member_view(key, self.node.member(key), added)
+    }
+
+    fn member_view(
+        &self,
+        key: &[u8],
+        own: Option<Node<'a>>,
+        added: Option<Node<'a>>,
+    ) -> Option<View<'a>> {
+        let member = self.descend(own.or(added)?, |step| step.matches_key(key))?;
+        let defaults = match self.defaults {
+            Defaults::Omit(defaults) => match defaults.member(key) {
+                Some(default) if is_redundant(key, &member, default) => return None,
+                default => default.map(Defaults::Omit),
+            },
+            _ => added.map(Defaults::Add),
+        };
+        Some(member.with_defaults(defaults.unwrap_or(Defaults::None)))
+    }
+
+    fn element_view(&self, index: usize, node: Node<'a>) -> View<'a> {
+        let default = match self.defaults {
+            Defaults::Omit(defaults) => defaults.member(EACH.as_bytes()),
+            _ => None,
+        };
+        match self.descend(node, |step| step.matches_index(index)) {
+            Some(element) => element.with_defaults(default.map_or(Defaults::None, Defaults::Omit)),
+            None => View::of(Node::Null),
+        }
+    }
+
+    /// Applies the paths to a child. `None` if one of them removes it.
+    fn descend(&self, node: Node<'a>, matches: impl Fn(&PathStep) -> bool) -> Option<View<'a>> {
+        let mut child = View::of(node);
+        child.redacts = self.redacts;
+        for path in &self.paths {
+            match path {
+                [last] if matches(last) => return self.redacts.then(|| View::of(REDACTED)),
+                [step, rest @ ..] if node.container().is_some() && matches(step) => {
+                    allocator::push(&mut child.paths, rest);
+                }
+                _ => {}
+            }
+        }
+        Some(child)
+    }
+
+    /// Compares two values at nesting level `depth` without visiting their children. `None` if the children decide.
+    /// Both views must apply the same default values.
+    pub fn equals_shallowly(&self, other: &View<'_>, depth: usize) -> Option<bool> {
+        match (self.node, other.node) {
+            (Node::Array(a), Node::Array(b)) | (Node::Object(a), Node::Object(b)) => {
+                let is_cheap = depth < BYTEWISE_LEVELS || a.bytes().len() <= BYTEWISE_BYTES;
+                (is_cheap && a == b && self.paths == other.paths).then_some(true)
+            }
+            (a, b) => Some(a == b),
+        }
+    }
+
+    /// Equality as by the `jsonb` operator `=`. Stops at the first difference, so the smaller value bounds the time.
+    /// Both views must apply the same default values.
+    pub fn equals(&self, other: &View<'_>) -> bool {
+        if let Some(is_equal) = self.equals_shallowly(other, 0) {
+            return is_equal;
+        }
+        let mut open = vec![(self.children(), other.children())];
+        while let Some((left, right)) = open.last_mut() {
+            match (left.next(), right.next()) {
+                (None, None) => drop(open.pop()),
+                (Some((key, a)), Some((other_key, b))) if key == other_key => {
+                    match a.equals_shallowly(&b, open.len()) {
+                        Some(true) => {}
+                        Some(false) => return false,
+                        None => allocator::push(&mut open, (a.children(), b.children())),
+                    }
+                }
+                _ => return false,
+            }
+        }
+        true
+    }
+
+    /// Writes the value. The parts that the view does not change are copied bytewise.
+    pub fn write(&self, writer: &mut Writer<'_>) {
+        let mut open = Vec::from_iter(self.begin_writing(writer));
+        while let Some(children) = open.last_mut() {
+            let Some((_, child)) = children.next() else {
+                writer.end();
+                open.pop();
+                continue;
+            };
+            if let Some(children) = child.begin_writing(writer) {
+                allocator::push(&mut open, children);
+            }
+        }
+    }
+
+    /// Writes the whole value, or begins its container and returns the children that remain to be written.
+    fn begin_writing(&self, writer: &mut Writer<'_>) -> Option<Children<'a>> {
+        let may_change = !self.paths.is_empty() || !matches!(self.defaults, Defaults::None);
+        match self.node {
+            Node::Array(array) if may_change => writer.begin_array(array.len()),
+            Node::Object(_) if may_change => {
+                writer.begin_object(self.children().map(|(key, _)| key));
+            }
+            node => {
+                writer.value(node);
+                return None;
+            }
+        }
+        Some(self.children())
+    }
+
+    pub fn to_json(&self) -> OwnedJson {
+        OwnedJson::build(|writer| self.write(writer))
+    }
+}
+
+/// Whether a member says no more than its default value. `member` applies no defaults itself.
+fn is_redundant<'a>(key: &[u8], member: &View<'a>, default: Node<'a>) -> bool {
+    // A non-empty object is redundant if all its members are, which are then checked in turn.
+    let check = |key: &[u8], member: &View<'a>, default: Node<'a>, open: &mut Vec<_>| match (
+        member.node,
+        default,
+    ) {
+        _ if key == EACH.as_bytes() => false,
+        (Node::Object(_), Node::Object(_)) if member.children().next().is_none() => {
+            defaults::is_implied(default)
+        }
+        (Node::Object(_), Node::Object(_)) => {
+            allocator::push(open, (member.children(), default));
+            true
+        }
+        _ => member.equals(&View::of(default)),
+    };
+    let mut open = Vec::new();
+    if !check(key, member, default, &mut open) {
+        return false;
+    }
+    while let Some((members, defaults)) = open.last_mut() {
+        let Some((key, member)) = members.next() else {
+            open.pop();
+            continue;
+        };
+        let default = defaults.member(key);
+        if !default.is_some_and(|default| check(key, &member, default, &mut open)) {
+            return false;
+        }
+    }
+    true
+}
+
+/// See [`View::children`].
+#[derive(Clone)]
+pub struct Children<'a> {
+    parent: View<'a>,
+    /// The parent's own children, paired with the default values to add.
+    nodes: Enumerate<Paired<jsonb::Children<'a>>>,
+}
+
+impl<'a> Iterator for Children<'a> {
+    type Item = (&'a [u8], View<'a>);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        loop {
+            let (index, (key, own, added)) = self.nodes.next()?;
+            if let Node::Array(_) = self.parent.node {
+                return Some((key, self.parent.element_view(index, own?)));
+            }
+            if let Some(member) = self.parent.member_view(key, own, added) {
+                return Some((key, member));
+            }
+        }
+    }
+}
+
+/// Joins the members of two objects by key. Yields each key with its value on either side.
+#[derive(Clone)]
+pub struct Paired<I: Iterator<Item: Clone>>(Peekable<I>, Peekable<I>);
+
+impl<I: Iterator<Item: Clone>> Paired<I> {
+    pub fn new(left: I, right: I) -> Self {
+        Paired(left.peekable(), right.peekable())
+    }
+}
+
+impl<'a, T: Clone, I: Iterator<Item = (&'a [u8], T)>> Iterator for Paired<I> {
+    type Item = (&'a [u8], Option<T>, Option<T>);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let order = match self.1.peek() {
+            None => Ordering::Less,
+            Some((right, _)) => match self.0.peek() {
+                None => Ordering::Greater,
+                Some((left, _)) => key_order(left, right),
+            },
+        };
+        match order {
+            Ordering::Less => self.0.next().map(|(key, left)| (key, Some(left), None)),
+            Ordering::Greater => self.1.next().map(|(key, right)| (key, None, Some(right))),
+            Ordering::Equal => {
+                let ((key, left), (_, right)) = (self.0.next()?, self.1.next()?);
+                Some((key, Some(left), Some(right)))
+            }
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! Writes the binary form of `jsonb`, byte for byte as the server does.
+//!
+//! The server's builder needs a tree of 32 to 72 bytes per value. This writer runs twice instead, first to measure and
+//! then to fill a buffer of exactly that size.
+
+use crate::pg::jsonb::read::{entry, header, Node, SIZE_MASK, WORD};
+use crate::pg::memory::allocator;
+use core::fmt;
+
+/// The largest value that the format can hold, in bytes.
+pub(super) const MAX_BYTES: usize = SIZE_MASK as usize;
+
+/// Receives exactly one top-level value.
+pub struct Writer<'b> {
+    /// Zeroed at first. Empty while measuring.
+    buffer: &'b mut [u8],
+    length: usize,
+    open: Vec<OpenContainer>,
+}
+
+struct OpenContainer {
+    /// The offsets of the first entry, the first child's data and the next child's data.
+    entries: usize,
+    data: usize,
+    child: usize,
+    written: usize,
+}
+
+impl<'b> Writer<'b> {
+    /// Runs `write` on a zeroed buffer, or on an empty one to measure. Returns the size in bytes.
+    pub(super) fn run(buffer: &'b mut [u8], write: impl Fn(&mut Writer<'_>)) -> usize {
+        let mut writer = Writer {
+            buffer,
+            length: 0,
+            open: Vec::new(),
+        };
+        write(&mut writer);
+        assert!(writer.open.is_empty() && writer.length > 0);
+        assert!(writer.buffer.is_empty() || writer.buffer.len() == writer.length);
+        writer.length
+    }
+
+    /// Begins an array. Write `length` values, then call [`Writer::end`].
+    pub fn begin_array(&mut self, length: usize) {
+        self.begin(header::ARRAY | length as u32, length);
+    }
+
+    /// Begins an object with these keys, which must be in `key_order`. Write their values, then call [`Writer::end`].
+    pub fn begin_object<'k>(&mut self, keys: impl Iterator<Item = &'k [u8]> + Clone) {
+        let length = keys.clone().count();
+        self.begin(header::OBJECT | length as u32, 2 * length);
+        keys.for_each(|key| self.value(Node::String(key)));
+    }
+
+    pub fn end(&mut self) {
+        let is_full = |open: OpenContainer| open.entries + WORD * open.written == open.data;
+        assert!(self.open.pop().is_some_and(is_full));
+        self.add_entry(entry::CONTAINER);
+    }
+
+    /// Copies a value unchanged, so numbers keep their scale.
+    pub fn value(&mut self, node: Node<'_>) {
+        if self.open.is_empty() && node.container().is_none() {
+            self.begin(header::ARRAY | header::SCALAR | 1, 1);
+            self.value(node);
+            return self.end();
+        }
+        let (kind, bytes): (u32, &[u8]) = match node {
+            Node::Null => (entry::NULL, &[]),
+            Node::Bool(false) => (entry::FALSE, &[]),
+            Node::Bool(true) => (entry::TRUE, &[]),
+            Node::String(string) => (entry::STRING, string),
+            Node::Number(number) => (entry::NUMBER, number.image()),
+            Node::Array(inner) | Node::Object(inner) => (entry::CONTAINER, inner.bytes()),
+        };
+        if matches!(kind, entry::NUMBER | entry::CONTAINER) {
+            self.length = self.length.next_multiple_of(WORD);
+        }
+        self.put(self.length, bytes);
+        self.length += bytes.len();
+        self.add_entry(kind);
+    }
+
+    fn begin(&mut self, header: u32, entries: usize) {
+        let start = self.length.next_multiple_of(WORD);
+        self.put(start, &header.to_ne_bytes());
+        self.length = start + WORD * (1 + entries);
+        let container = OpenContainer {
+            entries: start + WORD,
+            data: self.length,
+            child: self.length,
+            written: 0,
+        };
+        allocator::push(&mut self.open, container);
+    }
+
+    /// Writes the entry of the child that has just ended.
+    fn add_entry(&mut self, kind: u32) {
+        let Some(parent) = self.open.last_mut() else {
+            return;
+        };
+        let size = if parent.written % entry::OFFSET_STRIDE == 0 {
+            entry::HAS_OFFSET | (self.length - parent.data) as u32
+        } else {
+            (self.length - parent.child) as u32
+        };
+        let offset = parent.entries + WORD * parent.written;
+        parent.written += 1;
+        parent.child = self.length;
+        self.put(offset, &(kind | size).to_ne_bytes());
+    }
+
+    fn put(&mut self, offset: usize, bytes: &[u8]) {
+        if !self.buffer.is_empty() {
+            self.buffer[offset..offset + bytes.len()].copy_from_slice(bytes);
+        }
+    }
+}
+
+/// A `jsonb` value that outlives memory contexts, such as the default values of a cached contract.
+#[derive(PartialEq, Eq)]
+pub struct OwnedJson(Vec<u8>);
+
+impl OwnedJson {
+    /// Calls `write` twice. The value must be smaller than 256 MiB.
+    pub fn build(write: impl Fn(&mut Writer<'_>)) -> Self {
+        let size = Writer::run(&mut [], &write);
+        assert!(size <= MAX_BYTES);
+        let mut bytes = allocator::with_capacity(size);
+        bytes.resize(size, 0);
+        Writer::run(&mut bytes, &write);
+        OwnedJson(bytes)
+    }
+
+    pub fn copy(node: Node<'_>) -> Self {
+        Self::build(|writer| writer.value(node))
+    }
+
+    pub fn node(&self) -> Node<'_> {
+        Node::of_container(&self.0)
+    }
+}
+
+impl Clone for OwnedJson {
+    fn clone(&self) -> Self {
+        Self::copy(self.node())
+    }
+}
+
+impl fmt::Debug for OwnedJson {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "OwnedJson({} bytes)", self.0.len())
+    }
+}
