@@ -21,7 +21,7 @@ pub fn tell(bench: &Bench, commit: &str) -> Result<String> {
         text.push_str(&format!(", at {commit}"));
     }
     text.push_str(
-        ". Medians of the rounds; figures are ratios within a round unless they have a unit; the spread \
+        ". Medians of the rounds; values without a unit are ratios within a round; the range \
          is the lowest and the highest round.",
     );
     Ok(text)

@@ -93,7 +93,7 @@ impl Report {
 
     /// The whole report. Its tables are aligned, so that it can be read as it stands.
     pub fn markdown(&self) -> String {
-        let mut figures = vec![row(["figure", "reach", "median", "spread", "verdict"])];
+        let mut figures = vec![row(["measurement", "target", "median", "range", "verdict"])];
         for figure in &self.figures {
             figures.push(vec![
                 figure.name.clone(),
@@ -106,7 +106,7 @@ impl Report {
         for failure in &self.failures {
             figures.push(row([failure.measure, "", "", "", "not measured"]));
         }
-        let mut rates = vec![row(["measured", "how", "median", "spread"])];
+        let mut rates = vec![row(["workload", "variant", "median", "range"])];
         for rate in &self.rates {
             rates.push(vec![
                 rate.group.to_owned(),
