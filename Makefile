@@ -22,7 +22,7 @@ BENCH = $(if $(SECONDS),--seconds '$(SECONDS)') $(if $(ROUNDS),--rounds '$(ROUND
 	$(if $(LONG),--long) $(foreach measure,$(ONLY),--only '$(measure)')
 
 # For 'make stress', which prints them with a failure, so that it runs again:
-#   SECONDS=60 SEED=number FAULTS=all|none|kill,cancel,...
+#   SECONDS=60 SEED=number FAULTS=all|none|kill,cancel,... EDITION=sql
 
 WHICH = $(if $(PG_CONFIG),--pg-config '$(PG_CONFIG)',$(if $(PG),--pg '$(PG)'))
 
@@ -42,7 +42,7 @@ help:
 	@echo 'make clients        test drivers in ten languages, installing those that are missing'
 	@echo 'make shell          open psql on a throwaway server that keeps running; END=1 removes it'
 	@echo 'make bench          measure against hand-written SQL; SECONDS=, ROUNDS=, LONG=1'
-	@echo 'make stress         run random calls under server faults; SECONDS=60, SEED=, FAULTS=kill,cancel'
+	@echo 'make stress         run random calls under server faults; SECONDS=60, SEED=, FAULTS=kill,cancel, EDITION=sql'
 	@echo 'make clean          remove everything that was built or downloaded'
 
 demo:

@@ -83,7 +83,6 @@ stress_program() {
     local seed=${SEED:-$((RANDOM * 32768 + RANDOM))}
     if [ -n "${STRESS_CLIENTS:-}" ]; then set -- "$@" --clients "$STRESS_CLIENTS"; fi
     say "  seed $seed (repeat with SEED=$seed)" >&3
-    sql -c 'CREATE EXTENSION idempotency SCHEMA public' >/dev/null || return 1
     in_root "$TARGET/stress/release/stress" "$@" --seed "$seed" \
         --host "$PGHOST" --port "$PGPORT" --user "$PGUSER" --dbname "$PGDATABASE"
 }

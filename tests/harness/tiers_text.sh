@@ -33,7 +33,7 @@ docs_chapter() {
     pages session "$1" "$OUT/$1" >"$script" || return 1
     if grep -q '^\\! python3' "$script"; then locked psycopg docs_python || return 1; fi
     if ! grep -qiE 'create extension .*idempotency' "$script"; then docs_extension || return 1; fi
-    PYTHONPATH=$TOOLS/psycopg "$PSQL" -X -e -v VERBOSITY=verbose -P pager=off -f "$script" >"$output" 2>&1 || status=$?
+    PYTHONDONTWRITEBYTECODE=1 PYTHONPATH=$TOOLS/psycopg:$ROOT/clients/python/src "$PSQL" -X -e -v VERBOSITY=verbose -P pager=off -f "$script" >"$output" 2>&1 || status=$?
     cat "$output"
     pages judge "$1" <"$output" || status=1
     return "$status"

@@ -123,8 +123,8 @@ BEGIN
         EXECUTE format('EXECUTE pay(1, %L, 1)', 'prepared ' || i % 10);
     END LOOP;
 END $$;
-SELECT debit_once($1, $2, $3) \bind 1 'extended' 1 \g
-SELECT debit_once($1, $2, $3) \bind 1 'extended' 1 \g
+\! echo 'SELECT debit_once(:one, :key, :one)' | "$CLIENT_BIN/pgbench" -n -M extended -t 2 -D one=1 -D key=extended -f - >/dev/null
+SELECT balance FROM account WHERE account_id = 1;
 SELECT count(*) FROM request_result WHERE request_key LIKE 'prepared%';
 
 -- Many calls in one statement, the same key among them: one effect a key.
