@@ -139,7 +139,7 @@ tier_isolation_spi() { TEST_SETTING=$SPI_ONLY tier_isolation; }
 
 # run_regress regress|isolation: $FILES, each in a new database, which tests/harness/launch.sh makes.
 run_regress() {
-    local program=$PG_REGRESS folders=("${FILES[@]%/*}") result reason seen=0 expected=()
+    local program=$PG_REGRESS folders=("${FILES[@]%/*}") result reason name seen=0 reported=0 expected=()
     INPUT=$ROOT/tests/$1
     if [ "$MAJOR" -ge 16 ]; then expected=(--expecteddir="$INPUT"); fi
     if [ "$1" = isolation ]; then program=$PG_ISOLATION_REGRESS; fi
@@ -149,6 +149,8 @@ run_regress() {
     fi
     # Neither program makes folders for its results.
     mkdir -p "${folders[@]/#/$OUT/results/}"
+    # Both stop at a test that has no expected file.
+    for name in ${ACCEPT:+"${FILES[@]}"}; do mkdir -p "$INPUT/expected/${name%/*}" && : >>"$INPUT/expected/$name.out"; done
     extension_template || return
     while read -r result; do
         # PostgreSQL 15 does not print TAP yet.
@@ -156,6 +158,7 @@ run_regress() {
             result="${BASH_REMATCH[2]/FAILED/not ok} 1 - ${BASH_REMATCH[1]} ${BASH_REMATCH[3]} ms"
         fi
         [[ $result =~ ^(not )?ok\ +[0-9]+\ +-\ +([^ ]+)\ +([0-9]+)\ ms$ ]] || continue
+        reported=$((reported + 1))
         set -- "${BASH_REMATCH[2]}" "$((BASH_REMATCH[3] / 1000)).$((BASH_REMATCH[3] / 100 % 10))"
         if [[ $result = ok* ]]; then
             reason=$(skip_reason "$OUT/results/$1.out")
@@ -172,6 +175,10 @@ run_regress() {
     done < <(stdbuf -oL "$program" --launcher="$ROOT/tests/harness/launch.sh" --use-existing --dbname=test \
         --bindir="$CLIENT_BIN" --host="$PGHOST" --port="$PGPORT" --user="$PGUSER" \
         --inputdir="$INPUT" "${expected[@]}" --outputdir="$OUT" "${FILES[@]}" 2>&1 </dev/null | tee "$OUT/output")
+    if [ "$reported" != ${#FILES[@]} ]; then
+        failed "${program##*/} stopped after $reported of ${#FILES[@]} tests"
+        tail -n 5 "$OUT/output"
+    fi
 }
 # With --accept a differing answer becomes the expected one: for the author, who then reads the
 # difference in the work tree. A file that did not run to its end has no answer to accept.

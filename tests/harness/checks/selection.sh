@@ -32,3 +32,7 @@ check 'a regression file is named by its folder too' 'account/first | 1' "$(ran 
 check 'and by its name alone' 'account/first | 1' "$(ran tests/run --only '^first' regress)"
 check 'one in no folder is noticed' no "$(answer "$TREE/tests/run" --only flat regress)"
 check '  which --accept does not hide' no "$(answer "$TREE/tests/run" --accept --only flat regress)"
+
+: >"$TREE/tests/regress/sql/account/second.sql"
+printf '#!/bin/sh\necho "ok 1 - account/first 5 ms"\n' >"$TREE/pg_regress"
+check 'a driver that stops early fails the run' no "$(answer "$TREE/tests/run" --only '^account/' regress)"
