@@ -1,0 +1,149 @@
+-- Argument checks. A PL/pgSQL call is expensive, so callers first test an idempotency_is_* condition, which the planner
+-- inlines, and call the function that reports the error only if the condition fails.
+
+CREATE FUNCTION @extschema@.idempotency_is_name(name text) RETURNS bool
+LANGUAGE sql IMMUTABLE
+RETURN (name <> '' AND octet_length(name) <= 255) IS TRUE;
+
+CREATE FUNCTION @extschema@.idempotency_is_scope(name text) RETURNS bool
+LANGUAGE sql IMMUTABLE
+RETURN (ltrim(name, E' \t\n\f\r') <> '' AND octet_length(name) <= 255) IS TRUE;
+
+CREATE FUNCTION @extschema@.idempotency_is_built_in(operation text) RETURNS bool
+LANGUAGE sql IMMUTABLE
+RETURN operation = ANY ('{debit:v1,consume:v1,accept:v1}');
+
+CREATE FUNCTION @extschema@.idempotency_is_operation(operation text) RETURNS bool
+LANGUAGE sql IMMUTABLE
+RETURN (octet_length(operation) <= 255 AND operation COLLATE "C" ~ '^[a-z0-9][a-z0-9_.-]*:v[0-9]+$') IS TRUE;
+
+CREATE FUNCTION @extschema@.idempotency_is_request(scope text, operation text, request_key text) RETURNS bool
+LANGUAGE sql IMMUTABLE
+RETURN @extschema@.idempotency_is_scope(scope) AND @extschema@.idempotency_is_name(request_key)
+   AND @extschema@.idempotency_is_operation(operation) AND NOT @extschema@.idempotency_is_built_in(operation);
+
+-- The account that a scope names, or NULL.
+CREATE FUNCTION @extschema@.idempotency_account_of(scope text) RETURNS int8
+LANGUAGE sql IMMUTABLE SET search_path FROM CURRENT
+RETURN CASE WHEN scope COLLATE "C" !~ '^(0|-?[1-9][0-9]{0,18})$' THEN NULL
+            WHEN scope::numeric BETWEEN -9223372036854775808 AND 9223372036854775807 THEN scope::int8 END;
+
+CREATE FUNCTION @extschema@.idempotency_require(argument text, value anyelement) RETURNS void
+LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
+BEGIN
+    IF value IS NULL THEN
+        PERFORM idempotency_invalid(argument || ' must not be null', 'Pass a value for every argument that has no default.');
+    END IF;
+END $$;
+
+CREATE FUNCTION @extschema@.idempotency_check_name(argument text, name text, max_bytes int4 DEFAULT 255) RETURNS void
+LANGUAGE plpgsql AS $$
+BEGIN
+    IF name IS NULL THEN
+        PERFORM idempotency_require(argument, name);
+    ELSIF name = '' THEN
+        PERFORM idempotency_invalid(argument || ' must not be empty', 'Pass a value that stays the same on every retry.');
+    ELSIF octet_length(name) > max_bytes THEN
+        PERFORM idempotency_invalid(format('%s is too long: %s bytes, at most %s are allowed', argument, octet_length(name), max_bytes),
+            'Use a shorter value, such as a UUID or a digest.');
+    END IF;
+END $$;
+
+CREATE FUNCTION @extschema@.idempotency_check_scope(argument text, name text) RETURNS void
+LANGUAGE plpgsql AS $$
+BEGIN
+    IF NOT idempotency_is_scope(name) THEN
+        PERFORM idempotency_check_name(argument, name);
+        PERFORM idempotency_invalid(argument || ' must not be blank', 'Pass the owner of the key, such as an account or a tenant.');
+    END IF;
+END $$;
+
+CREATE FUNCTION @extschema@.idempotency_check_operation(operation text) RETURNS void
+LANGUAGE plpgsql AS $$
+BEGIN
+    IF NOT idempotency_is_operation(operation) THEN
+        PERFORM idempotency_check_name('operation', operation);
+        PERFORM idempotency_invalid('operation must be a name and a version, as in place-order:v1',
+            'A name has lower-case letters, digits, dots, dashes and underscores, and begins with a letter or digit.');
+    END IF;
+END $$;
+
+CREATE FUNCTION @extschema@.idempotency_check_key(request_key text, contract @extschema@.operation_contract) RETURNS void
+LANGUAGE sql
+RETURN @extschema@.idempotency_check_name('request_key', request_key, COALESCE((contract).max_key_bytes, 255));
+
+CREATE FUNCTION @extschema@.idempotency_check_identity(
+    scope text, operation text, request_key text, contract @extschema@.operation_contract, allows_built_in bool DEFAULT false
+) RETURNS void
+LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM idempotency_check_name('scope', scope), idempotency_check_operation(operation);
+    -- Version 0.1.0 of the extension stored messages for blank subscribers.
+    IF operation <> 'consume:v1' THEN
+        PERFORM idempotency_check_scope('scope', scope);
+    END IF;
+    -- A key of up to 1024 bytes may have been stored under an earlier contract.
+    IF (octet_length(request_key) BETWEEN 1 AND 1024) IS NOT TRUE THEN
+        PERFORM idempotency_check_key(request_key, contract);
+    ELSIF idempotency_is_built_in(operation) AND NOT allows_built_in THEN
+        PERFORM idempotency_invalid(format('operation "%s" is built in', operation),
+            'Call debit_once(), consume_once() or accept_message(), or use a different operation name.');
+    ELSIF operation = 'debit:v1' AND idempotency_account_of(scope) IS NULL THEN
+        PERFORM idempotency_invalid('the scope of a debit must be an account''s id', 'Pass the id in digits, as account_id::text.');
+    ELSIF operation = 'consume:v1' AND request_key COLLATE "C" !~* '^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$' THEN
+        PERFORM idempotency_invalid('the request key of a consumed message must be its UUID', 'Pass the id as message_id::text.');
+    END IF;
+END $$;
+
+CREATE FUNCTION @extschema@.idempotency_is_status(http_status int4) RETURNS bool
+LANGUAGE sql IMMUTABLE
+RETURN (http_status BETWEEN 100 AND 599) IS TRUE;
+
+CREATE FUNCTION @extschema@.idempotency_check_status(http_status int4) RETURNS void
+LANGUAGE plpgsql AS $$
+BEGIN
+    IF NOT idempotency_is_status(http_status) THEN
+        PERFORM idempotency_require('http_status', http_status);
+        PERFORM idempotency_invalid(format('http_status must be between 100 and 599, not %s', http_status),
+            'Pass the HTTP status code of the response.');
+    END IF;
+END $$;
+
+CREATE FUNCTION @extschema@.idempotency_check_dimensions(argument text, elements anyarray) RETURNS void
+LANGUAGE plpgsql AS $$
+BEGIN
+    IF array_ndims(elements) > 1 THEN
+        PERFORM idempotency_invalid(format('%s must have one dimension, not %s', argument, array_ndims(elements)),
+            'Pass a one-dimensional array, as in ARRAY[''a'', ''b''].');
+    END IF;
+END $$;
+
+CREATE FUNCTION @extschema@.idempotency_check_batch(argument text, elements anyarray) RETURNS void
+LANGUAGE plpgsql AS $$
+BEGIN
+    IF (array_ndims(elements) = 1 AND cardinality(elements) <= 10000) IS NOT TRUE THEN
+        PERFORM idempotency_require(argument, elements), idempotency_check_dimensions(argument, elements);
+        PERFORM idempotency_invalid(format('%s must have 1 to 10000 elements, not %s', argument, cardinality(elements)),
+            'Split a larger batch into several calls, and skip the call for an empty batch.');
+    END IF;
+END $$;
+
+-- Only a first call is checked against the contract; a retry is replayed whatever the contract says by then.
+CREATE FUNCTION @extschema@.idempotency_is_plain_call(request_key text, request jsonb, max_key_bytes int4, max_request_bytes int4) RETURNS bool
+LANGUAGE sql STABLE
+RETURN octet_length(request_key) <= COALESCE(max_key_bytes, 255) AND @extschema@.idempotency_is_small(request, max_request_bytes)
+   AND current_setting('idempotency.unknown_operations', true) IS NULL;
+
+CREATE FUNCTION @extschema@.idempotency_check_first_call(
+    operation text, request_key text, request jsonb, contract @extschema@.operation_contract
+) RETURNS void
+LANGUAGE plpgsql AS $$
+BEGIN
+    IF contract.operation IS NULL AND NOT idempotency_is_built_in(operation)
+       AND lower(current_setting('idempotency.unknown_operations', true)) = 'refuse' THEN
+        PERFORM idempotency_invalid(format('operation "%s" is not defined', operation), 'Define it with define_operation(), or correct its spelling.');
+    ELSIF request_key IS NOT NULL THEN
+        PERFORM idempotency_check_key(request_key, contract);
+    END IF;
+    PERFORM idempotency_check_body('request', request, contract.max_request_bytes);
+END $$;

@@ -1,0 +1,250 @@
+-- Reading and changing the records of attempts. A record is changed only while its row is locked.
+
+-- The caller's role is not available inside a SECURITY DEFINER function, so the history has the role of the session.
+CREATE FUNCTION @extschema@.idempotency_add_history(r @extschema@.idempotency_record, event text, token uuid, note text DEFAULT NULL) RETURNS text
+LANGUAGE plpgsql AS $$
+BEGIN
+    INSERT INTO @extschema@.idempotency_attempt_history (scope, operation, request_key, event, attempt, token, note, role, login_role, application_name)
+    VALUES (r.scope, r.operation, r.request_key, event, COALESCE(r.attempt, 0), token, note,
+            COALESCE(NULLIF(current_setting('role'), 'none'), session_user), session_user, current_setting('application_name'));
+    RETURN idempotency_commit_synchronously();
+END $$;
+
+CREATE FUNCTION @extschema@.idempotency_history(scope text, operation text, request_key text) RETURNS SETOF @extschema@.idempotency_attempt_history
+LANGUAGE sql STABLE AS $$
+    SELECT * FROM idempotency_attempt_history AS h WHERE h.scope = $1 AND h.operation = $2 AND h.request_key = $3
+$$;
+
+-- Writes a changed record, and the event if there is one. old_token is for a change that clears the token.
+CREATE FUNCTION @extschema@.idempotency_store_attempt(
+    r @extschema@.idempotency_record, event text DEFAULT NULL, note text DEFAULT NULL, old_token uuid DEFAULT NULL
+) RETURNS text
+LANGUAGE plpgsql AS $$
+BEGIN
+    UPDATE idempotency_record AS i
+       SET state = r.state, response = r.response, http_status = r.http_status, completed_at = r.completed_at, attempt = COALESCE(r.attempt, 0),
+           token = r.token, lease_until = r.lease_until, recovery_point = r.recovery_point, recovery_data = r.recovery_data,
+           provider_key = r.provider_key
+     WHERE i.scope = r.scope AND i.operation = r.operation AND i.request_key = r.request_key;
+    IF NOT FOUND THEN
+        PERFORM idempotency_error('serialization');
+    END IF;
+    RETURN CASE WHEN event IS NOT NULL THEN idempotency_add_history(r, event, COALESCE(r.token, old_token), note) END;
+END $$;
+
+-- Waits for a transaction that is changing a record, and keeps the row lock if asked to. Returns whether the row is now
+-- locked, or NULL if the bound has passed.
+CREATE FUNCTION @extschema@.idempotency_lock_attempt(caller_timeout text, bound int4, r @extschema@.idempotency_record, keeps_lock bool) RETURNS bool
+LANGUAGE plpgsql SET lock_timeout = 0 AS $$
+DECLARE
+    is_limited bool := idempotency_limit_wait(bound, caller_timeout);
+BEGIN
+    PERFORM FROM idempotency_record AS i WHERE i.scope = r.scope AND i.operation = r.operation AND i.request_key = r.request_key FOR NO KEY UPDATE;
+    IF NOT keeps_lock THEN
+        RAISE SQLSTATE 'IDM01';
+    END IF;
+    RETURN FOUND;
+EXCEPTION
+    WHEN SQLSTATE 'IDM01' THEN
+        RETURN false;
+    WHEN serialization_failure THEN
+        PERFORM idempotency_error('serialization');
+    WHEN lock_not_available THEN
+        IF NOT is_limited THEN
+            RAISE;
+        END IF;
+        RETURN NULL;
+END $$;
+
+-- The current record of a key, or a row of NULLs. It is locked if it is open and has the token; a NULL token matches any.
+CREATE FUNCTION @extschema@.idempotency_locked_attempt(bound int4, scope text, operation text, request_key text, token uuid)
+RETURNS @extschema@.idempotency_record
+LANGUAGE plpgsql AS $$
+#variable_conflict use_variable
+DECLARE
+    r idempotency_record;
+    has_one_snapshot bool := current_setting('transaction_isolation') <> 'read committed';
+    is_read_only bool := current_setting('transaction_read_only') = 'on';
+    may_change bool;
+    is_locked bool;
+BEGIN
+    -- The usual case needs no subtransaction.
+    IF NOT (has_one_snapshot OR is_read_only) THEN
+        SELECT * INTO r FROM idempotency_record AS i
+         WHERE i.scope = scope AND i.operation = operation AND i.request_key = request_key
+           AND i.state IN ('pending', 'unknown') AND (token IS NULL OR i.token = token) FOR NO KEY UPDATE SKIP LOCKED;
+        IF FOUND THEN
+            RETURN r;
+        END IF;
+    END IF;
+    FOR round IN 1..100 LOOP
+        SELECT * INTO r FROM idempotency_record AS i WHERE i.scope = scope AND i.operation = operation AND i.request_key = request_key;
+        may_change := FOUND AND (token IS NULL OR r.token = token) IS TRUE;
+        IF is_locked OR is_read_only OR r.state NOT IN ('pending', 'unknown') OR NOT (may_change OR has_one_snapshot) THEN
+            RETURN r;
+        ELSIF NOT FOUND THEN
+            PERFORM idempotency_probe(bound, scope, operation, request_key);
+            RETURN r;
+        END IF;
+        -- Above READ COMMITTED, this also raises 40001 if the snapshot is outdated.
+        is_locked := idempotency_lock_attempt(current_setting('lock_timeout'), bound, r, may_change);
+        IF is_locked IS NULL THEN
+            PERFORM idempotency_error('in_progress');
+        ELSIF NOT may_change THEN
+            RETURN r;
+        END IF;
+    END LOOP;
+    PERFORM idempotency_error('serialization');
+END $$;
+
+CREATE FUNCTION @extschema@.idempotency_create_secret(caller_timeout text, bound int4) RETURNS uuid
+LANGUAGE plpgsql SET lock_timeout = 0 AS $$
+DECLARE
+    -- Concurrent first attempts with different keys wait for each other here, and should not fail.
+    is_limited bool := idempotency_limit_wait(int4larger(bound, 1000), caller_timeout);
+    secret uuid;
+BEGIN
+    INSERT INTO @extschema@.idempotency_provider_secret DEFAULT VALUES ON CONFLICT DO NOTHING;
+    SELECT s.secret INTO secret FROM idempotency_provider_secret AS s;
+    IF NOT FOUND THEN
+        PERFORM idempotency_error('serialization');
+    END IF;
+    RETURN secret;
+EXCEPTION WHEN lock_not_available THEN
+    IF is_limited THEN
+        PERFORM idempotency_error('in_progress');
+    END IF;
+    RAISE;
+END $$;
+
+CREATE FUNCTION @extschema@.idempotency_length_prefixed(part text) RETURNS bytea
+LANGUAGE sql STABLE
+RETURN int8send(length(convert_to(part, 'UTF8'))) || convert_to(part, 'UTF8');
+
+-- As in src/attempt/provider_key.rs: HMAC-SHA256 of the identity and the replaced key, as a version 8 UUID. It does not use
+-- pgcrypto, which may not be installed.
+CREATE FUNCTION @extschema@.idempotency_provider_key(bound int4, scope text, operation text, request_key text, replaced text DEFAULT NULL) RETURNS text
+LANGUAGE plpgsql AS $$
+DECLARE
+    secret uuid;
+    key bit(512);
+    digest bytea;
+BEGIN
+    SELECT s.secret INTO secret FROM idempotency_provider_secret AS s WHERE s.only_one;
+    IF NOT FOUND THEN
+        secret := idempotency_create_secret(current_setting('lock_timeout'), bound);
+    END IF;
+    key := ('x' || encode(uuid_send(secret), 'hex'))::bit(512);
+    -- The binary form of a bit string begins with four bytes of length.
+    digest := sha256(substr(bit_send(key # ('x' || repeat('5c', 64))::bit(512)), 5)
+           || sha256(substr(bit_send(key # ('x' || repeat('36', 64))::bit(512)), 5)
+                     || idempotency_length_prefixed(scope) || idempotency_length_prefixed(operation) || idempotency_length_prefixed(request_key)
+                     || COALESCE(idempotency_length_prefixed(replaced), '')));
+    RETURN encode(set_byte(set_byte(substr(digest, 1, 16), 6, get_byte(digest, 6) & 15 | 128), 8, get_byte(digest, 8) & 63 | 128), 'hex')::uuid;
+END $$;
+
+-- The result of an attempt function. Only the owner gets the token, the checkpoint and the provider key.
+CREATE FUNCTION @extschema@.idempotency_attempt_result(r @extschema@.idempotency_record, state text, replayed bool, retention interval, is_owner bool)
+RETURNS @extschema@.idempotency_attempt
+LANGUAGE plpgsql AS $$
+BEGIN
+    IF NOT is_owner THEN
+        r.token := NULL;
+        r.recovery_point := NULL;
+        r.recovery_data := NULL;
+        r.provider_key := NULL;
+    END IF;
+    RETURN ROW(r.scope, r.operation, r.request_key, state, replayed, r.response, r.http_status, r.sqlstate, r.message, r.detail, r.hint,
+               r.created_at, r.completed_at, CASE WHEN state IN ('completed', 'refused') THEN idempotency_after(r.completed_at, retention) END,
+               r.token, NULLIF(r.attempt, 0), NULLIF(r.lease_until, '-infinity'),
+               CASE WHEN state = 'in_progress' THEN idempotency_time_until(r.lease_until) END,
+               r.recovery_point, r.recovery_data, r.provider_key, CASE WHEN state = 'acquired' THEN r.request END)::idempotency_attempt;
+END $$;
+
+CREATE FUNCTION @extschema@.idempotency_time_until(deadline timestamptz) RETURNS interval
+LANGUAGE sql SET search_path FROM CURRENT
+RETURN make_interval(secs => GREATEST(CASE WHEN isfinite(deadline) THEN date_part('epoch', deadline - clock_timestamp()) END, 0));
+
+-- The result for the owner. It also makes the attempt the one that current_request() returns.
+CREATE FUNCTION @extschema@.idempotency_owner_result(
+    r @extschema@.idempotency_record, state text, replayed bool DEFAULT false, retention interval DEFAULT NULL
+) RETURNS @extschema@.idempotency_attempt
+LANGUAGE plpgsql AS $$
+DECLARE
+    unused text := idempotency_set_local('attempt', array_to_json(ARRAY[r.scope, r.operation, r.request_key, r.attempt::text])::text);
+BEGIN
+    RETURN idempotency_attempt_result(r, state, replayed, retention, true);
+END $$;
+
+CREATE FUNCTION @extschema@.idempotency_is_lease(lease interval) RETURNS bool
+LANGUAGE sql IMMUTABLE
+RETURN lease IS NULL OR date_part('epoch', lease) BETWEEN 0.0000005 AND 2592000;
+
+CREATE FUNCTION @extschema@.idempotency_check_lease(lease interval) RETURNS void
+LANGUAGE plpgsql AS $$
+BEGIN
+    IF NOT idempotency_is_lease(lease) THEN
+        PERFORM idempotency_invalid('lease must be greater than zero and at most 30 days',
+            'Pass the time after which another caller may take the attempt over, and extend it with renew_attempt().');
+    END IF;
+END $$;
+
+CREATE FUNCTION @extschema@.idempotency_lease_end(argument interval, configured interval) RETURNS timestamptz
+LANGUAGE sql
+RETURN clock_timestamp() + make_interval(secs => LEAST(date_part('epoch', COALESCE(argument, configured, '1 minute')), 2592000));
+
+CREATE FUNCTION @extschema@.idempotency_check_note(note text) RETURNS void
+LANGUAGE plpgsql AS $$
+BEGIN
+    IF ltrim(note, E' \t\n\f\r') = '' THEN
+        PERFORM idempotency_invalid('note must not be blank', 'Say what is known about the outcome, and how.');
+    ELSIF note IS NOT NULL THEN
+        PERFORM idempotency_check_name('note', note, 8192);
+    END IF;
+END $$;
+
+-- Rejects finishing an attempt that this transaction began: the provider was called before the record was durable.
+-- idempotency.transactional_tests allows it, and prevents the commit instead.
+CREATE FUNCTION @extschema@.idempotency_require_durable(r @extschema@.idempotency_record) RETURNS void
+LANGUAGE plpgsql AS $$
+BEGIN
+    IF NOT EXISTS (SELECT FROM idempotency_attempt_history AS h
+                    WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
+                      AND h.token = r.token AND h.event IN ('begun', 'taken_over') AND idempotency_is_own(h.xmin, h.happened_at)) THEN
+        RETURN;
+    ELSIF NULLIF(current_setting('idempotency.transactional_tests', true), '')::bool IS NOT TRUE THEN
+        PERFORM idempotency_fail('55000', 'idempotency_same_transaction', 'attempt was begun by this transaction',
+            'Commit before you perform the effect: the record must be durable before an external system is called. A test that rolls everything back can set "idempotency.transactional_tests".');
+    ELSIF idempotency_local('test') = '' THEN
+        PERFORM idempotency_prevent_commit(r, 'queued');
+    END IF;
+END $$;
+
+-- Queues the trigger below, and returns whether it could.
+CREATE FUNCTION @extschema@.idempotency_prevent_commit(r @extschema@.idempotency_record, mark text) RETURNS bool
+LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM idempotency_set_local('test', mark);
+    SET CONSTRAINTS idempotency_test_rolled_back DEFERRED;
+    UPDATE idempotency_record AS i SET request_key = i.request_key WHERE i.scope = r.scope AND i.operation = r.operation AND i.request_key = r.request_key;
+    RETURN FOUND;
+END $$;
+
+-- Like idempotency_require_finished(), it tolerates SET CONSTRAINTS ALL IMMEDIATE, which test frameworks run before they roll back.
+CREATE FUNCTION @extschema@.idempotency_require_rollback() RETURNS trigger
+LANGUAGE plpgsql @as_owner@ AS $$
+BEGIN
+    IF idempotency_local('test') <> statement_timestamp()::text THEN
+        IF idempotency_prevent_commit(NEW, statement_timestamp()::text) THEN
+            RETURN NULL;
+        END IF;
+    END IF;
+    PERFORM idempotency_fail('55000', 'idempotency_same_transaction', 'cannot commit a transaction that has finished an attempt that it began',
+        'Roll back the transaction. "idempotency.transactional_tests" is for tests that never commit; turn it off in production.');
+END $$;
+
+CREATE CONSTRAINT TRIGGER idempotency_test_rolled_back
+    AFTER UPDATE OF request_key ON @extschema@.idempotency_record DEFERRABLE INITIALLY DEFERRED
+    FOR EACH ROW WHEN (current_setting('idempotency_sql.test', true) <> '')
+    EXECUTE FUNCTION @extschema@.idempotency_require_rollback();
+ALTER TABLE @extschema@.idempotency_record ENABLE ALWAYS TRIGGER idempotency_test_rolled_back;

@@ -1,0 +1,93 @@
+-- Accepting messages by their position in a stream.
+
+-- Advances a stream to the last position, and returns false instead if it has already reached the first.
+CREATE FUNCTION @extschema@.idempotency_advance(bound int4, subscriber text, stream text, first int8, last int8) RETURNS bool
+LANGUAGE plpgsql AS $$
+#variable_conflict use_variable
+BEGIN
+    IF bound IS NOT NULL THEN
+        RETURN idempotency_advance_within(current_setting('lock_timeout'), bound, subscriber, stream, first, last);
+    END IF;
+    INSERT INTO @extschema@.accepted_position AS p (subscriber, stream, position) VALUES (subscriber, stream, last)
+        ON CONFLICT ON CONSTRAINT accepted_position_pkey DO UPDATE SET position = last, accepted_at = clock_timestamp() WHERE p.position < first;
+    RETURN FOUND;
+END $$;
+
+CREATE FUNCTION @extschema@.idempotency_advance_within(caller_timeout text, bound int4, subscriber text, stream text, first int8, last int8) RETURNS bool
+LANGUAGE plpgsql SET lock_timeout = 0 AS $$
+DECLARE
+    is_limited bool := idempotency_limit_wait(bound, caller_timeout);
+BEGIN
+    RETURN idempotency_advance(NULL, subscriber, stream, first, last);
+EXCEPTION WHEN lock_not_available THEN
+    IF is_limited THEN
+        PERFORM idempotency_error('in_progress');
+    END IF;
+    RAISE;
+END $$;
+
+CREATE FUNCTION @extschema@.idempotency_position(subscriber text, stream text, OUT reached int8)
+LANGUAGE plpgsql AS $$
+#variable_conflict use_variable
+BEGIN
+    IF NOT (idempotency_is_scope(subscriber) AND idempotency_is_name(stream)) THEN
+        PERFORM idempotency_check_scope('subscriber', subscriber), idempotency_check_name('stream', stream);
+    END IF;
+    SELECT p.position INTO reached FROM accepted_position AS p WHERE p.subscriber = subscriber AND p.stream = stream;
+END $$;
+
+CREATE FUNCTION @extschema@.find_position(subscriber text, stream text) RETURNS int8
+LANGUAGE plpgsql @as_owner@ AS $$
+BEGIN
+    RETURN idempotency_position(subscriber, stream);
+END $$;
+
+CREATE FUNCTION @extschema@.accept_position(subscriber text, stream text, "position" int8, wait_timeout interval DEFAULT NULL) RETURNS bool
+LANGUAGE plpgsql @as_owner@ AS $$
+DECLARE
+    configured interval;
+BEGIN
+    IF position IS NULL OR position < 0 OR wait_timeout < '0' THEN
+        PERFORM idempotency_require('position', position), idempotency_bound(wait_timeout, NULL);
+        PERFORM idempotency_invalid(format('position must not be negative: %s', position),
+            'Pass the message''s offset in its stream, counted from 0 or 1.');
+    END IF;
+    FOR round IN 1..100 LOOP
+        IF position <= idempotency_position(subscriber, stream) THEN
+            RETURN false;
+        END IF;
+        SELECT c.wait_timeout INTO configured FROM operation_contract AS c WHERE c.operation = 'accept:v1';
+        IF idempotency_advance(idempotency_bound(wait_timeout, configured), subscriber, stream, position, position) THEN
+            RETURN true;
+        END IF;
+    END LOOP;
+    PERFORM idempotency_error('serialization');
+END $$;
+
+CREATE FUNCTION @extschema@.accept_positions(subscriber text, stream text, positions int8[], wait_timeout interval DEFAULT NULL)
+RETURNS TABLE (ordinality int8, "position" int8, verdict text)
+LANGUAGE plpgsql ROWS 100 @as_owner@ AS $$
+DECLARE
+    configured interval;
+    bound integer;
+    reached bigint;
+    first bigint;
+    last bigint;
+BEGIN
+    PERFORM idempotency_check_batch('positions', positions);
+    SELECT c.wait_timeout INTO configured FROM operation_contract AS c WHERE c.operation = 'accept:v1';
+    bound := idempotency_bound(wait_timeout, configured);
+    FOR round IN 1..100 LOOP
+        reached := GREATEST(idempotency_position(subscriber, stream), -1);
+        SELECT (array_agg(u.p ORDER BY u.n))[1], max(u.p) INTO first, last FROM unnest(positions) WITH ORDINALITY AS u (p, n) WHERE u.p > reached;
+        IF first IS NOT NULL THEN
+            CONTINUE WHEN NOT idempotency_advance(bound, subscriber, stream, first, last);
+        END IF;
+        RETURN QUERY
+            SELECT u.n, u.p, CASE WHEN u.p > GREATEST(reached, max(u.p) OVER earlier) THEN 'accepted' WHEN u.p >= 0 THEN 'duplicate' ELSE 'failed' END
+              FROM unnest(positions) WITH ORDINALITY AS u (p, n)
+            WINDOW earlier AS (ORDER BY u.n ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) ORDER BY u.n;
+        RETURN;
+    END LOOP;
+    PERFORM idempotency_error('serialization');
+END $$;

@@ -1,0 +1,192 @@
+-- Purging and erasure. The rule (idempotency_fate) and the SQL for each table (idempotency_record_tables) are the
+-- extension's. A round of purging reads each table once in block order, and stores its position after every batch.
+
+CREATE FUNCTION @extschema@.idempotency_check_rows(argument text, rows int4) RETURNS void
+LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
+BEGIN
+    PERFORM idempotency_require(argument, rows);
+    IF rows < 1 THEN
+        PERFORM idempotency_invalid(argument || ' must be at least 1', 'Pass how many records one transaction may purge, such as 1000.');
+    END IF;
+END $$;
+
+CREATE FUNCTION @extschema@.idempotency_begin_round() RETURNS int8
+LANGUAGE plpgsql AS $$
+DECLARE
+    relations regclass[] := ARRAY(SELECT COALESCE(p.relid, t.table_name::regclass) FROM @extschema@.idempotency_record_tables() AS t
+                                    LEFT JOIN LATERAL pg_partition_tree(t.table_name::regclass) AS p ON p.isleaf);
+BEGIN
+    DELETE FROM @extschema@.idempotency_purge_state AS p WHERE p.relation <> ALL (relations);
+    INSERT INTO idempotency_purge_state (relation) SELECT unnest(relations) EXCEPT SELECT p.relation FROM idempotency_purge_state AS p ORDER BY 1
+        ON CONFLICT DO NOTHING;
+    RETURN (SELECT COALESCE(max(p.round), 0) + 1 FROM idempotency_purge_state AS p);
+END $$;
+
+-- Purges up to max_rows records between two row positions, and skips locked ones. stopped_at is the position of the last
+-- record if the limit was reached. The contracts are locked, so that no retention grows before the commit.
+CREATE FUNCTION @extschema@.idempotency_purge_range(
+    relation regclass, first tid, until tid, max_rows int4, OUT purged int8, OUT stopped_at tid, OUT has_retention bool
+)
+LANGUAGE plpgsql SET enable_tidscan = on SET synchronize_seqscans = off SET enable_memoize = off AS $function$
+DECLARE
+    t record;
+BEGIN
+    SELECT * INTO STRICT t FROM idempotency_record_tables() AS d WHERE d.table_name::regclass = COALESCE(pg_partition_root(relation), relation);
+    EXECUTE format($$
+        WITH terms AS MATERIALIZED (
+            SELECT c.operation, idempotency_before(c.retention) AS expired_before, idempotency_before(c.retention, c.tombstone_retention) AS forgotten_before
+              FROM operation_contract AS c
+             WHERE c.retention IS NOT NULL AND COALESCE(c.operation = $4, NOT idempotency_is_built_in(c.operation)) FOR SHARE SKIP LOCKED
+        ), due AS MATERIALIZED (
+            SELECT r.ctid AS place, s.completed_at, f.fate
+              FROM (SELECT r.*, r.ctid, r.xmin FROM ONLY %1$s AS r WHERE r.ctid >= $1 AND r.ctid < $2 OFFSET 0) AS r,
+                   LATERAL (SELECT * FROM terms AS t WHERE %2$s AND r.%3$I < t.expired_before OFFSET 0) AS t,
+                   LATERAL (SELECT %4$s, GREATEST(r.%3$I, CASE WHEN $5 AND %4$s <> 'gone' THEN pg_xact_commit_timestamp(r.xmin) END) OFFSET 0) AS s (state, completed_at),
+                   LATERAL (SELECT idempotency_fate(s.state, s.completed_at, t.expired_before, t.forgotten_before)) AS f (fate)
+             WHERE EXISTS (SELECT FROM terms) AND f.fate IS NOT NULL LIMIT $3
+        ), locked AS MATERIALIZED (
+            SELECT d.* FROM due AS d, LATERAL (SELECT r.ctid FROM ONLY %1$s AS r WHERE r.ctid = d.place OFFSET 0 FOR UPDATE SKIP LOCKED) AS r
+             -- A record that was updated since it was read has a new position.
+             WHERE r.ctid = d.place
+        ), deleted AS (
+            DELETE FROM ONLY %1$s AS r WHERE r.ctid = ANY (ARRAY(SELECT l.place FROM locked AS l WHERE l.fate = 'deleted')) RETURNING r.*
+        ), marked AS (
+            UPDATE ONLY %1$s AS r SET %5$s, %3$I = l.completed_at FROM locked AS l WHERE l.fate = 'gone' AND r.ctid = l.place RETURNING r.*
+        ), purged AS (
+            TABLE deleted UNION ALL TABLE marked
+        ) %6$s
+        SELECT (SELECT count(*) FROM purged), (SELECT max(d.place) FROM due AS d HAVING count(*) = $3), EXISTS (SELECT FROM terms)
+        $$, relation, t.is_of_operation, t.completed_at, replace(t.state, '{schema}.', ''), t.mark_gone,
+        CASE WHEN t.built_in IS NULL THEN $$, history AS (
+            DELETE FROM idempotency_attempt_history AS h USING purged AS r
+             WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key)$$ END)
+       INTO purged, stopped_at, has_retention
+      USING first, until, max_rows, t.built_in, current_setting('track_commit_timestamp')::bool;
+END $function$;
+
+-- Purges one batch of one table. A NULL round begins a new one; next_round is NULL when the round has ended.
+CREATE FUNCTION @extschema@.idempotency_purge_step(max_rows int4, round int8, OUT purged int8, OUT next_round int8)
+LANGUAGE plpgsql @as_owner@ AS $$
+DECLARE
+    p @extschema@.idempotency_purge_state;
+    batch pg_catalog.record;
+    until bigint;
+    busy pg_catalog.text;
+BEGIN
+    purged := 0;
+    next_round := COALESCE(round, idempotency_begin_round());
+    SELECT * INTO p FROM idempotency_purge_state AS s WHERE s.round < next_round OR s.round = next_round AND s.finished_at IS NULL
+     ORDER BY s.round < next_round, s.round, s.relation::oid LIMIT 1 FOR UPDATE SKIP LOCKED;
+    IF NOT FOUND THEN
+        SELECT string_agg(format('%I.%s', current_schema(), s.relation), ', ' ORDER BY s.relation::oid) INTO busy FROM idempotency_purge_state AS s
+         WHERE s.round < next_round OR s.round = next_round AND s.finished_at IS NULL;
+        IF busy IS NOT NULL THEN
+            RAISE NOTICE 'another purge is at work on %', busy;
+        END IF;
+        next_round := NULL;
+        RETURN;
+    ELSIF p.round < next_round THEN
+        SELECT pg_relation_size(p.relation) / current_setting('block_size')::int8, 0, 0, 0, clock_timestamp()
+          INTO p.blocks_total, p.blocks_read, p.records_purged, p.next_item, p.started_at;
+    END IF;
+    -- A round begins where the previous one stopped, and wraps around.
+    IF p.next_block >= p.blocks_total THEN
+        p.next_block := 0;
+    END IF;
+    until := p.next_block + LEAST(4096, p.blocks_total - p.blocks_read, p.blocks_total - p.next_block);
+    IF until > p.next_block THEN
+        batch := idempotency_purge_range(p.relation, format('(%s,%s)', p.next_block, p.next_item)::tid, format('(%s,0)', until)::tid, max_rows);
+        IF batch.has_retention THEN
+            purged := batch.purged;
+            until := COALESCE((batch.stopped_at::text::point)[0], until);
+            p.blocks_read := p.blocks_read + until - p.next_block;
+            p.next_block := until;
+            p.next_item := COALESCE((batch.stopped_at::text::point)[1] + 1, 0);
+        ELSE
+            p.blocks_total := p.blocks_read;
+        END IF;
+    END IF;
+    UPDATE idempotency_purge_state AS s
+       SET round = next_round, next_block = p.next_block, next_item = p.next_item, blocks_total = p.blocks_total, blocks_read = p.blocks_read,
+           records_purged = p.records_purged + purged, started_at = p.started_at,
+           finished_at = CASE WHEN p.blocks_read >= p.blocks_total THEN clock_timestamp() END
+     WHERE s.relation = p.relation;
+END $$;
+
+CREATE FUNCTION @extschema@.purge_idempotency_batch(max_rows int4) RETURNS int8
+LANGUAGE plpgsql @as_owner@ AS $$
+DECLARE
+    total integer := 0;
+    round bigint;
+BEGIN
+    PERFORM idempotency_check_rows('max_rows', max_rows);
+    LOOP
+        SELECT total + s.purged, s.next_round INTO total, round FROM idempotency_purge_step(max_rows - total, round) AS s;
+        EXIT WHEN round IS NULL OR total >= max_rows;
+    END LOOP;
+    RETURN total;
+END $$;
+
+-- commit_error is the message of a COMMIT that the procedure tried inside an exception block. It equals the message that
+-- COMMIT gives in this function if the procedure cannot commit at all.
+CREATE FUNCTION @extschema@.idempotency_check_purge(batch_size int4, max_rows int8, time_limit interval, commit_error text) RETURNS void
+LANGUAGE plpgsql @as_owner@ AS $$
+BEGIN
+    PERFORM idempotency_check_rows('batch_size', batch_size);
+    IF max_rows < 1 OR time_limit <= '0' THEN
+        PERFORM idempotency_invalid('max_rows and time_limit must be greater than zero', 'Pass NULL for no limit.');
+    END IF;
+    COMMIT;
+EXCEPTION WHEN invalid_transaction_termination THEN
+    IF commit_error = SQLERRM THEN
+        PERFORM idempotency_fail('25001', 'idempotency_in_transaction', 'purge_idempotency() cannot run inside a transaction block',
+            'The procedure commits after each batch. Call it outside a transaction block, or call purge_idempotency_batch() in your transaction.');
+    END IF;
+END $$;
+
+-- A procedure that commits can have neither SECURITY DEFINER nor a SET clause, so it qualifies every name.
+CREATE PROCEDURE @extschema@.purge_idempotency(batch_size int4 DEFAULT 1000, max_rows int8 DEFAULT NULL, time_limit interval DEFAULT NULL)
+LANGUAGE plpgsql AS $$
+DECLARE
+    started_at pg_catalog.timestamptz := pg_catalog.clock_timestamp();
+    reported_at pg_catalog.timestamptz := started_at;
+    total bigint := 0;
+    round bigint;
+BEGIN
+    BEGIN
+        COMMIT;
+    EXCEPTION WHEN invalid_transaction_termination THEN
+        PERFORM @extschema@.idempotency_check_purge(batch_size, max_rows, time_limit, SQLERRM);
+    END;
+    COMMIT;
+    LOOP
+        -- At a higher level, a concurrent change of a record would abort the purge.
+        SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
+        SELECT total OPERATOR(pg_catalog.+) s.purged, s.next_round INTO total, round
+          FROM @extschema@.idempotency_purge_step(LEAST(batch_size, max_rows OPERATOR(pg_catalog.-) total)::integer, round) AS s;
+        EXIT WHEN round IS NULL OR total OPERATOR(pg_catalog.>=) max_rows
+               OR (pg_catalog.clock_timestamp() OPERATOR(pg_catalog.-) started_at) OPERATOR(pg_catalog.>=) time_limit;
+        IF (pg_catalog.clock_timestamp() OPERATOR(pg_catalog.-) reported_at) OPERATOR(pg_catalog.>=) '10 seconds' THEN
+            RAISE NOTICE '% records purged so far', total;
+            reported_at := pg_catalog.clock_timestamp();
+        END IF;
+        COMMIT;
+    END LOOP;
+    COMMIT;
+    RAISE NOTICE '% records purged%', total, CASE WHEN round IS NULL THEN '' ELSE ', more may be left' END;
+END $$;
+
+CREATE FUNCTION @extschema@.forget_scope(scope text) RETURNS int8
+LANGUAGE plpgsql @as_owner@ AS $$
+BEGIN
+    PERFORM idempotency_check_name('scope', scope);
+    RETURN @extschema@.idempotency_forget_rows(scope, idempotency_account_of(scope));
+END $$;
+
+CREATE FUNCTION @extschema@.forget_request(scope text, operation text, request_key text) RETURNS bool
+LANGUAGE plpgsql @as_owner@ AS $$
+BEGIN
+    PERFORM idempotency_check_name('scope', scope), idempotency_check_operation(operation), idempotency_check_name('request_key', request_key, 1024),
+            idempotency_check_identity(scope, operation, request_key, NULL, allows_built_in => true);
+    RETURN idempotency_forget_rows(scope, idempotency_account_of(scope), operation, request_key) > 0;
+END $$;

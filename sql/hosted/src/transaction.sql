@@ -1,0 +1,130 @@
+-- The state of the current transaction, and the guard that keeps an unfinished reservation from committing.
+--
+-- The state is in transaction-local settings, which a rollback to a savepoint restores together with the rows:
+--
+--   idempotency_sql.effects        one entry for each running effect, the innermost last
+--   idempotency_sql.reservations   the number of open reservations; empty until the transaction inserts a pending record
+--   idempotency_sql.reservation    the entry of one open reservation
+--   idempotency_sql.attempt        the attempt that the transaction acted on last
+--   idempotency_sql.acquired       set once the transaction has begun or taken over an attempt
+--   idempotency_sql.test           set once it has finished such an attempt, after which it cannot commit
+--
+-- Further open reservations have an infinite lease, by which the index on leases finds them. The first has none, so that
+-- its completion is a HOT update.
+
+CREATE FUNCTION @extschema@.idempotency_local(name text) RETURNS text
+LANGUAGE sql STABLE
+RETURN COALESCE(current_setting('idempotency_sql.' || name, true), '');
+
+-- Callers assign the result to a variable, which is faster than PERFORM.
+CREATE FUNCTION @extschema@.idempotency_set_local(name text, value text) RETURNS text
+LANGUAGE sql
+RETURN set_config('idempotency_sql.' || name, value, true);
+
+CREATE FUNCTION @extschema@.idempotency_reservations() RETURNS int4
+LANGUAGE sql STABLE
+RETURN ('0' || @extschema@.idempotency_local('reservations'))::int4;
+
+-- An entry is one line: a JSON array of the identity and the start time.
+CREATE FUNCTION @extschema@.idempotency_entry(scope text, operation text, request_key text, started_at timestamptz) RETURNS text
+LANGUAGE sql STABLE
+RETURN E'\n' || json_build_array(ARRAY[scope, operation, request_key], started_at)::text;
+
+CREATE FUNCTION @extschema@.idempotency_has_entry(entries text, scope text, operation text, request_key text) RETURNS bool
+LANGUAGE sql STABLE
+RETURN strpos(entries COLLATE "C", array_to_json(ARRAY[scope, operation, request_key])::text) > 0;
+
+CREATE FUNCTION @extschema@.idempotency_is_running(scope text, operation text, request_key text) RETURNS bool
+LANGUAGE sql STABLE
+RETURN @extschema@.idempotency_has_entry(@extschema@.idempotency_local('effects'), scope, operation, request_key);
+
+-- Whether this transaction wrote a visible row, given its xmin and a time that was stored with it. The time excludes
+-- frozen rows, whose xmin may have been reused.
+CREATE FUNCTION @extschema@.idempotency_is_own(writer xid, written_at timestamptz) RETURNS bool
+LANGUAGE plpgsql AS $$
+DECLARE
+    top int8 := pg_current_xact_id_if_assigned()::text;
+    distance int8 := (writer::text::int8 - top) & 4294967295;
+BEGIN
+    RETURN CASE WHEN written_at >= now() - interval '1 hour' AND distance < 2147483648
+                THEN pg_xact_status((top + distance)::text::xid8) = 'in progress' ELSE false END;
+END $$;
+
+-- Whether this transaction has reserved a key or is running its effect.
+CREATE FUNCTION @extschema@.idempotency_is_held(scope text, operation text, request_key text) RETURNS bool
+LANGUAGE plpgsql AS $$
+#variable_conflict use_variable
+BEGIN
+    RETURN idempotency_is_running(scope, operation, request_key) OR idempotency_local('reservations') <> '' AND EXISTS (
+        SELECT FROM idempotency_record AS i
+         WHERE i.scope = scope AND i.operation = operation AND i.request_key = request_key
+           AND i.state = 'pending' AND i.attempt IS NULL AND idempotency_is_own(i.xmin, i.created_at));
+END $$;
+
+-- The entry of the latest open reservation, or NULL.
+CREATE FUNCTION @extschema@.idempotency_latest_reservation() RETURNS json
+LANGUAGE plpgsql AS $$
+DECLARE
+    first json := NULLIF(idempotency_local('reservation'), '');
+BEGIN
+    IF idempotency_reservations() <= num_nonnulls(first) THEN
+        RETURN first;
+    END IF;
+    RETURN COALESCE((SELECT idempotency_entry(i.scope, i.operation, i.request_key, i.created_at)::json
+                       FROM idempotency_record AS i
+                      WHERE i.lease_until = 'infinity' AND i.attempt IS NULL AND idempotency_is_own(i.xmin, i.created_at)
+                        AND (first IS NULL OR i.created_at > (first ->> 1)::timestamptz)
+                      ORDER BY i.created_at DESC LIMIT 1), first);
+END $$;
+
+CREATE FUNCTION @extschema@.current_request() RETURNS TABLE (scope text, operation text, request_key text, attempt int4)
+LANGUAGE plpgsql ROWS 1 @as_owner@ AS $$
+DECLARE
+    entry pg_catalog.json := NULLIF(split_part(idempotency_local('effects'), E'\n', -1), '');
+    reservation pg_catalog.json := idempotency_latest_reservation();
+BEGIN
+    IF entry IS NULL OR (reservation ->> 1)::timestamptz > (entry ->> 1)::timestamptz THEN
+        entry := reservation;
+    END IF;
+    entry := COALESCE(entry -> 0, NULLIF(idempotency_local('attempt'), '')::json);
+    RETURN QUERY SELECT entry ->> 0, entry ->> 1, entry ->> 2, (entry ->> 3)::int4 WHERE entry IS NOT NULL;
+END $$;
+
+-- For a result on which the client acts outside the database.
+CREATE FUNCTION @extschema@.idempotency_commit_synchronously() RETURNS text
+LANGUAGE sql
+RETURN CASE WHEN current_setting('synchronous_commit') = ANY ('{off,local,remote_write}') THEN set_config('synchronous_commit', 'on', true) END;
+
+-- SET CONSTRAINTS ALL IMMEDIATE fires this trigger before the commit. It therefore queues itself again, and raises the error
+-- only when it fires twice in one statement, as it does at the commit. A pending record has no other use for completed_at.
+CREATE FUNCTION @extschema@.idempotency_require_finished() RETURNS trigger
+LANGUAGE plpgsql @as_owner@ AS $$
+DECLARE
+    state pg_catalog.text;
+BEGIN
+    SELECT CASE WHEN i.attempt IS NULL THEN i.state ELSE 'attempt' END INTO state FROM idempotency_record AS i
+     WHERE i.scope = NEW.scope AND i.operation = NEW.operation AND i.request_key = NEW.request_key;
+    IF state <> 'pending' THEN
+        RETURN NULL;
+    ELSIF state IS NULL AND idempotency_reservations() = 0 THEN
+        RETURN NULL;
+    ELSIF idempotency_local('reservations') <> '' AND NOT current_setting('transaction_read_only')::bool THEN
+        SET CONSTRAINTS idempotency_record_finished DEFERRED;
+        UPDATE idempotency_record AS i SET created_at = i.created_at, completed_at = statement_timestamp()
+         WHERE i.scope = NEW.scope AND i.operation = NEW.operation AND i.request_key = NEW.request_key
+           AND i.completed_at IS DISTINCT FROM statement_timestamp();
+        IF FOUND THEN
+            RETURN NULL;
+        END IF;
+    END IF;
+    PERFORM idempotency_fail('55000', 'idempotency_unfinished', 'unfinished idempotency reservation',
+        'Call complete_request() or refuse_request() for each reservation before committing, or roll back.',
+        format('Reservations that are neither completed nor refused: %s.', GREATEST(idempotency_reservations(), 1)));
+END $$;
+
+-- It fires under every session_replication_role, but not for rows that a restore or a subscription inserts.
+CREATE CONSTRAINT TRIGGER idempotency_record_finished
+    AFTER INSERT OR UPDATE OF created_at ON @extschema@.idempotency_record DEFERRABLE INITIALLY DEFERRED
+    FOR EACH ROW WHEN (current_setting('idempotency_sql.reservations', true) <> '')
+    EXECUTE FUNCTION @extschema@.idempotency_require_finished();
+ALTER TABLE @extschema@.idempotency_record ENABLE ALWAYS TRIGGER idempotency_record_finished;
