@@ -9,6 +9,7 @@ use crate::once::outcome_row::columns;
 use crate::once::result::found;
 use crate::once::{unfinished, visibility};
 use crate::pg::call::FunctionCall;
+use crate::pg::citus;
 use crate::pg::probe::{self, Holder};
 use crate::record::{Outcome, Record, StoredRequest};
 use crate::value::{Text, Value};
@@ -70,12 +71,11 @@ fn look<'a>(
     let attempt = record.and_then(|record| record.attempt);
     let contract = &checked.contract;
     let expires_at = record.and_then(|record| Outcome::of(record).expires_at(contract.retention));
-    let holder = status
-        .holder
-        .transaction()
-        .map_or(Value::Null, |transaction| {
-            Value::Bigint(probe::topmost(transaction).into_inner().into())
-        });
+    let holder = match status.holder.transaction() {
+        Some(transaction) => Some(probe::topmost(transaction).into_inner().into()),
+        // A negative number is the ID of the Citus node on which the key is held.
+        None => status.holder_node.map(|node| -node),
+    };
     Ok(call.row(&[
         record.map_or(Value::Null, |record| Value::Text(record.state.name())),
         record
@@ -90,7 +90,7 @@ fn look<'a>(
         attempt.map_or(Value::Null, |attempt| Value::Int(attempt.number)),
         time(attempt.and_then(|attempt| attempt.lease_until)),
         Value::Bool(contract.repeatable),
-        holder,
+        holder.map_or(Value::Null, Value::Bigint),
         time(status.held_since),
     ]))
 }
@@ -118,6 +118,8 @@ fn find_request<'a>(checked: &CheckedRequest<'a>) -> Result<Option<Outcome<'a>>>
 pub struct KeyStatus<'a> {
     pub record: Option<Record<'a>>,
     pub holder: Holder,
+    /// The Citus node on which a transaction holds the key, if that is another node.
+    pub holder_node: Option<i64>,
     /// When the holder inserted the record, in microseconds since 2000-01-01 UTC. `None` if it has not.
     pub held_since: Option<i64>,
 }
@@ -128,6 +130,10 @@ pub fn inspect<'a>(checked: &CheckedRequest<'a>) -> Result<KeyStatus<'a>> {
     let identity = checked.identity()?;
     // Before the record, so that a holder that commits in between is not missed: its record is then found.
     let (holder, held_since) = store.holder_since(identity)?;
+    let holder_node = match holder.transaction() {
+        Some(_) => None,
+        None => node_holding_key(checked, identity)?,
+    };
     let record = store.find(identity)?;
     let is_visible = match (identity, &record) {
         (Identity::Debit { account_id, .. }, _) => visibility::is_visible(store, account_id)?,
@@ -138,15 +144,30 @@ pub fn inspect<'a>(checked: &CheckedRequest<'a>) -> Result<KeyStatus<'a>> {
         KeyStatus {
             record,
             holder,
+            holder_node,
             held_since,
         }
     } else {
         KeyStatus {
             record: None,
             holder: Holder::Nobody,
+            holder_node: None,
             held_since: None,
         }
     })
+}
+
+fn node_holding_key<'a>(
+    checked: &CheckedRequest<'a>,
+    identity: Identity<'a>,
+) -> Result<Option<i64>> {
+    let installation = checked.store.installation();
+    if !installation.is_distributed(installation.record_table(identity.table())?) {
+        return Ok(None);
+    }
+    let schema = checked.memory.text(installation.schema.as_bytes());
+    let key = checked.parts().map(|part| checked.memory.text(part));
+    Ok(citus::node_holding_key(schema, key))
 }
 
 /// Whether the caller may see a record: row security may hide its account.
