@@ -24,11 +24,8 @@ fn metrics(call: &FunctionCall<'_>) -> Result<Datum> {
     let rows = match counters::all() {
         Ok(all) => all
             .iter()
-            .map(|counted| {
-                let mut row = vec![
-                    text(counted.operation.as_deref().unwrap_or(b"(others)")),
-                    Value::Timestamp(counted.since),
-                ];
+            .map(|(operation, counted)| {
+                let mut row = vec![text(operation), Value::Timestamp(counted.since)];
                 row.extend(counted.counts.map(number));
                 row.extend([
                     number(counted.oldest_replay),

@@ -1,28 +1,26 @@
-//! How calls ended, counted for each operation in memory that all sessions share: to count is to add one to
-//! a number, so that nothing is written and nobody is waited for. A call counts what it has decided, whatever
-//! becomes of its transaction.
+//! Counts the outcomes of calls per operation in shared memory. Counting is an atomic addition: it takes no lock and
+//! writes no WAL, and it is not undone when the transaction rolls back.
 //!
-//! The memory is divided into slots. An operation of a database gets the first free one, and has it until the
-//! server restarts. Where none is left, operations are counted together in the last slot.
-//! `tests/life/counters_in_shared_memory.sh` shows that sessions side by side lose no count.
+//! The memory is divided into slots. An operation keeps its slot until the server restarts or its database is dropped.
+//! When the slots run out, further operations share one `(others)` slot per database.
 
 #[cfg(test)]
 mod tests;
 
-use crate::pg::shared::{self, Words};
+use crate::pg::shared;
 use crate::pg::transaction;
 use crate::settings;
 use core::cell::RefCell;
-use core::sync::atomic::AtomicU64;
 use core::sync::atomic::Ordering::*;
-use std::collections::HashMap;
+use core::sync::atomic::{fence, AtomicU64};
+use std::collections::{BTreeMap, HashMap};
 
-/// What is counted of a call.
+/// The outcome of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Count {
     /// It performed its effect.
     Executed,
-    /// It was answered from a record that was finished so many microseconds before.
+    /// It replayed a record of this age, in microseconds.
     Replayed(i64),
     /// Its effect ended in a refusal.
     Refused,
@@ -34,11 +32,11 @@ pub enum Count {
     Waited,
     /// Another transaction or a live attempt held its key, and it would not wait longer.
     InProgress,
-    /// It had no key, and performed its effect: counted as that, too.
+    /// It had no key. Counted in addition to `Executed` or `Refused`.
     WithoutKey,
 }
 
-/// How many kinds there are, but for the last one, which came later.
+/// The number of kinds without `WithoutKey`, which is stored separately.
 pub const KINDS: usize = 7;
 
 impl Count {
@@ -56,28 +54,38 @@ impl Count {
     }
 }
 
-/// What was counted of an operation.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The counters of one operation.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counted {
-    /// None where it is what all operations without a slot were counted as.
-    pub operation: Option<Vec<u8>>,
-    /// Since when.
+    /// Time of the first count.
     pub since: i64,
     /// By kind, in the order of [`Count`].
     pub counts: [u64; KINDS],
-    /// How old the oldest record was that answered a call, in microseconds.
+    /// Age of the oldest replayed record, in microseconds.
     pub oldest_replay: u64,
     pub without_key: u64,
 }
 
-// The numbers of a slot. Sessions of 0.1.0 may use the same memory until the last of them has ended.
-/// Zero where the slot is free, odd while it is being given to an operation.
+/// Counters by operation name.
+pub type Counters = BTreeMap<Vec<u8>, Counted>;
+
+/// Not a valid operation name.
+const OTHERS: &[u8] = b"(others)";
+
+/// Slots reserved for [`OTHERS`], so that one database cannot leave the other databases without counters.
+const RESERVED_SLOTS: usize = 63;
+
+/// After finding no slot, a session waits this many microseconds before it searches again.
+const SEARCH_INTERVAL: u64 = 1_000_000;
+
+// Word offsets within a slot. Sessions that still run an older library use the same memory.
+/// A sequence lock: zero if the slot was never used, odd while it is being assigned.
 const STATE: usize = 0;
 
-/// The database, and how long the operation's name is.
+/// The database OID in the upper half, the length of the operation name in the lower.
 const OWNER: usize = 1;
 
-/// When the slot was last used. 0.1.0 gives one that was idle to another operation.
+/// Set to [`ALWAYS_IN_USE`], because 0.1.0 reassigns slots that look idle.
 const USED_AT: usize = 2;
 
 const ALWAYS_IN_USE: u64 = i64::MAX as u64;
@@ -93,89 +101,147 @@ const NAME: usize = OLDEST_REPLAY + 1;
 /// Enough for a name of 255 bytes.
 const NAME_WORDS: usize = 32;
 
-/// Behind all that 0.1.0 has.
+/// Appended to preserve the 0.1.0 layout.
 const WITHOUT_KEY: usize = NAME + NAME_WORDS;
 
-/// Whole lines of a processor's cache.
+/// Words per slot: a multiple of the cache line size.
 const SIZE: usize = 48;
 
 const _: () = assert!(WITHOUT_KEY < SIZE);
 
-/// The slots for operations, and the one for all others.
-fn slots(memory: &[AtomicU64]) -> (impl ExactSizeIterator<Item = &[AtomicU64]>, &[AtomicU64]) {
-    let (slots, others) = memory.split_at(memory.len() - SIZE);
-    (slots.chunks_exact(SIZE), others)
+/// All slots but the last, in which older libraries mix the overflow of all databases.
+fn slots(memory: &[AtomicU64]) -> impl ExactSizeIterator<Item = &[AtomicU64]> {
+    memory[..memory.len() - SIZE].chunks_exact(SIZE)
 }
 
-/// Gives a slot to an operation, if it is free.
-fn take(slot: &[AtomicU64], database: u32, operation: &[u8]) {
-    if slot[STATE].compare_exchange(0, 1, Acquire, Relaxed).is_ok() {
-        let owner = u64::from(database) << 32 | operation.len() as u64;
-        slot[OWNER].store(owner, Relaxed);
-        for (bytes, number) in operation.chunks(8).zip(&slot[NAME..WITHOUT_KEY]) {
-            let mut word = [0; 8];
-            word[..bytes.len()].copy_from_slice(bytes);
-            number.store(u64::from_ne_bytes(word), Relaxed);
+/// Clears a slot and assigns it to an operation, unless another session has changed its state.
+fn assign(slot: &[AtomicU64], state: u64, database: u32, operation: &[u8]) {
+    if slot[STATE]
+        .compare_exchange(state, state + 1, Acquire, Relaxed)
+        .is_err()
+    {
+        return;
+    }
+    fence(Release);
+    for word in &slot[SINCE..] {
+        word.store(0, Relaxed);
+    }
+    slot[OWNER].store(u64::from(database) << 32 | operation.len() as u64, Relaxed);
+    for (bytes, number) in operation.chunks(8).zip(&slot[NAME..WITHOUT_KEY]) {
+        let mut word = [0; 8];
+        word[..bytes.len()].copy_from_slice(bytes);
+        number.store(u64::from_ne_bytes(word), Relaxed);
+    }
+    slot[USED_AT].store(ALWAYS_IN_USE, Relaxed);
+    slot[STATE].store(state + 2, Release);
+}
+
+/// A consistent copy of a slot's assignment; all zero for an unused slot.
+struct Assignment {
+    state: u64,
+    database: u32,
+    operation: Vec<u8>,
+}
+
+fn assignment(slot: &[AtomicU64]) -> Assignment {
+    loop {
+        let state = slot[STATE].load(Acquire);
+        let owner = slot[OWNER].load(Relaxed);
+        let name = slot[NAME..WITHOUT_KEY].iter();
+        let name = name.flat_map(|word| word.load(Relaxed).to_ne_bytes());
+        let operation = name.take(owner as u32 as usize).collect();
+        fence(Acquire);
+        if state.is_multiple_of(2) && slot[STATE].load(Relaxed) == state {
+            return Assignment {
+                state,
+                database: (owner >> 32) as u32,
+                operation,
+            };
         }
-        slot[USED_AT].store(ALWAYS_IN_USE, Relaxed);
-        slot[STATE].store(2, Release);
+        // `assign` cannot block or fail, so the wait is short.
+        std::thread::yield_now();
     }
 }
 
-/// The operation that has a slot, if there is one, and its database.
-fn operation_of(slot: &[AtomicU64]) -> Option<(u32, Vec<u8>)> {
-    let state = loop {
-        match slot[STATE].load(Acquire) {
-            // Whoever takes it will be done in a moment.
-            odd if !odd.is_multiple_of(2) => std::thread::yield_now(),
-            state => break state,
-        }
-    };
-    let owner = slot[OWNER].load(Relaxed);
-    let name = slot[NAME..WITHOUT_KEY].iter();
-    let name = name.flat_map(|word| word.load(Relaxed).to_ne_bytes());
-    (state != 0).then(|| {
-        (
-            (owner >> 32) as u32,
-            name.take(owner as u32 as usize).collect(),
-        )
-    })
-}
-
-/// The slots that a session has read, which are the first ones.
+/// A session's cache of the slots of its database.
 #[derive(Default)]
 struct KnownSlots {
-    /// Those of its database.
-    by_operation: HashMap<Vec<u8>, usize>,
-    read: usize,
+    /// The index of each slot, and its state when it was read.
+    by_operation: HashMap<Vec<u8>, (usize, u64)>,
+    /// When a search last found no slot.
+    full_at: Option<i64>,
 }
 
 impl KnownSlots {
-    /// The slot of an operation, which gets one if any is left.
+    /// The slot in which an operation is counted: its own, else the database's [`OTHERS`], else none.
     fn find<'m>(
         &mut self,
         memory: &'m [AtomicU64],
         database: u32,
         operation: &[u8],
-    ) -> &'m [AtomicU64] {
-        let (mut slots, others) = slots(memory);
-        if let Some(&at) = self.by_operation.get(operation) {
-            return slots.nth(at).unwrap_or(others);
+        now: i64,
+        is_dropped: impl Fn(u32) -> bool,
+    ) -> Option<&'m [AtomicU64]> {
+        if let Some(slot) = self.cached(memory, operation) {
+            return Some(slot);
         }
-        for slot in slots.skip(self.read) {
-            take(slot, database, operation);
-            slot[USED_AT].store(ALWAYS_IN_USE, Relaxed);
-            let at = self.read;
-            self.read += 1;
-            if let Some((_, name)) = operation_of(slot).filter(|(of, _)| *of == database) {
-                let is_found = name == operation;
-                self.by_operation.insert(name, at);
-                if is_found {
-                    return slot;
+        if self
+            .full_at
+            .is_some_and(|at| now.abs_diff(at) < SEARCH_INTERVAL)
+        {
+            return self.cached(memory, OTHERS);
+        }
+        // The first pass finds an existing or unused slot. The second, which reads the catalog, reclaims one.
+        let mut search = |name| {
+            self.search(memory, database, name, |_| false)
+                .or_else(|| self.search(memory, database, name, &is_dropped))
+        };
+        if let Some(slot) = search(operation) {
+            return Some(slot);
+        }
+        let others = search(OTHERS);
+        self.full_at = Some(now);
+        others
+    }
+
+    fn cached<'m>(&self, memory: &'m [AtomicU64], operation: &[u8]) -> Option<&'m [AtomicU64]> {
+        let &(index, state) = self.by_operation.get(operation)?;
+        slots(memory)
+            .nth(index)
+            .filter(|slot| slot[STATE].load(Relaxed) == state)
+    }
+
+    /// Returns the first slot that belongs to the operation or can be assigned to it.
+    fn search<'m>(
+        &mut self,
+        memory: &'m [AtomicU64],
+        database: u32,
+        operation: &[u8],
+        is_dropped: impl Fn(u32) -> bool,
+    ) -> Option<&'m [AtomicU64]> {
+        let reserved = if operation == OTHERS {
+            0
+        } else {
+            RESERVED_SLOTS
+        };
+        let usable = slots(memory).len() - reserved;
+        for (index, slot) in slots(memory).enumerate().take(usable) {
+            let mut found = assignment(slot);
+            if found.state == 0 || found.database != database && is_dropped(found.database) {
+                assign(slot, found.state, database, operation);
+                found = assignment(slot);
+            }
+            if found.database == database {
+                slot[USED_AT].store(ALWAYS_IN_USE, Relaxed);
+                let is_match = found.operation == operation;
+                self.by_operation
+                    .insert(found.operation, (index, found.state));
+                if is_match {
+                    return Some(slot);
                 }
             }
         }
-        others
+        None
     }
 }
 
@@ -186,30 +252,44 @@ fn add(slot: &[AtomicU64], count: Count, now: i64) {
     }
     if let Count::Replayed(age) = count {
         let age = u64::try_from(age).unwrap_or(0);
-        // Written only where it matters, since others read what lies beside it.
+        // Checked first, to avoid an atomic write on most replays.
         if age > slot[OLDEST_REPLAY].load(Relaxed) {
             slot[OLDEST_REPLAY].fetch_max(age, Relaxed);
         }
     }
 }
 
-/// What was counted of a database's operations, and of those without a slot.
-fn counted(memory: &[AtomicU64], database: u32) -> Vec<Counted> {
-    let (slots, others) = slots(memory);
-    slots
-        .map_while(|slot| operation_of(slot).map(|owner| (slot, owner)))
-        .filter(|(_, (of, _))| *of == database)
-        .map(|(slot, (_, name))| (slot, Some(name)))
-        .chain([(others, None)])
-        .map(|(slot, operation)| Counted {
-            operation,
-            since: slot[SINCE].load(Relaxed) as i64,
-            counts: core::array::from_fn(|kind| slot[COUNTS + kind].load(Relaxed)),
-            oldest_replay: slot[OLDEST_REPLAY].load(Relaxed),
-            without_key: slot[WITHOUT_KEY].load(Relaxed),
-        })
-        .filter(|counted| counted.since != 0)
-        .collect()
+/// The counters of a database, or the reason why it has none.
+fn counted(
+    memory: &[AtomicU64],
+    database: u32,
+    is_dropped: impl Fn(u32) -> bool,
+) -> Result<Counters, &'static str> {
+    let (mut counters, mut has_room) = (Counters::new(), false);
+    for slot in slots(memory) {
+        let found = assignment(slot);
+        has_room = has_room
+            || found.state == 0
+            || found.database == database
+            || is_dropped(found.database);
+        let since = slot[SINCE].load(Relaxed) as i64;
+        if found.database != database || since == 0 {
+            continue;
+        }
+        // Two sessions can reclaim different slots for one operation while a database is being dropped.
+        let sum = counters.entry(found.operation).or_insert(Counted {
+            since,
+            ..Counted::default()
+        });
+        for (total, count) in sum.counts.iter_mut().zip(&slot[COUNTS..]) {
+            *total += count.load(Relaxed);
+        }
+        sum.oldest_replay = sum.oldest_replay.max(slot[OLDEST_REPLAY].load(Relaxed));
+        sum.without_key += slot[WITHOUT_KEY].load(Relaxed);
+    }
+    has_room
+        .then_some(counters)
+        .ok_or("other databases use all counter slots")
 }
 
 thread_local! {
@@ -222,13 +302,25 @@ pub fn count(operation: &[u8], count: Count) {
         return;
     }
     if let Ok(memory) = shared::words() {
-        let database = shared::database();
-        let slot = KNOWN.with_borrow_mut(|known| known.find(memory, database, operation));
-        add(slot, count, transaction::statement_start());
+        let (database, now) = (shared::database(), transaction::statement_start());
+        // The other kinds can be counted while an error is being handled, when the catalog must not be read.
+        let may_reclaim = matches!(
+            count,
+            Count::Executed | Count::Replayed(_) | Count::WithoutKey
+        );
+        let is_dropped = |other| may_reclaim && !shared::database_exists(other);
+        // A catalog lookup runs no SQL, so it cannot re-enter this borrow.
+        let slot =
+            KNOWN.with_borrow_mut(|known| known.find(memory, database, operation, now, is_dropped));
+        if let Some(slot) = slot {
+            add(slot, count, now);
+        }
     }
 }
 
-/// What was counted in this database since the server has started, or why nothing was.
-pub fn all() -> Result<Vec<Counted>, &'static str> {
-    shared::words().map(|memory: &'static Words| counted(memory, shared::database()))
+/// The counters of this database since the server started, or the reason why there are none.
+pub fn all() -> Result<Counters, &'static str> {
+    counted(shared::words()?, shared::database(), |other| {
+        !shared::database_exists(other)
+    })
 }

@@ -105,10 +105,14 @@ printf '%s\n' '\q' >&"${HOLDER[1]}"
 # Operations that a client makes up.
 made_up="SELECT count(r.state) FROM generate_series(1, 1200) AS n, run_sql_once('s', 'made-up-' || n || ':v1', 'k', '1', 'SELECT 1') AS r"
 check 'a client makes 1200 operations up' '^1200$' "$(run -c "$made_up")"
-check 'those that found no slot are counted together' '^1[0-9][0-9]$' "$(run -c "SELECT executed_total FROM idempotency_metrics WHERE operation = '(others)'")"
+check 'those that found no slot are counted together' '^2[0-9][0-9]$' "$(run -c "SELECT executed_total FROM idempotency_metrics WHERE operation = '(others)'")"
 check 'none is lost, and those with a slot keep it' '^1200 2000$' "$(run -c "SELECT sum(executed_total) FILTER (WHERE operation ~ '^(made-up|.others)'), sum(executed_total) FILTER (WHERE operation = 'debit:v1') FROM idempotency_metrics")"
 run -c "SELECT debit_once(1, 'after', 1)" >/dev/null
 check 'a session that begins then counts in the same slots' '^2001 2000 0 0$' "$(totals debit:v1)"
+
+check '(others) excludes other databases' '^0$' "$(run -d other -c "SELECT count(*) FROM idempotency_metrics WHERE operation = '(others)'")"
+run -c 'DROP DATABASE other' -c "SELECT run_sql_once('s', 'reclaimed:v1', 'k', '1', 'SELECT 1')" >/dev/null
+check 'the slot of a dropped database is reused' '^1 0 0 0$' "$(totals reclaimed:v1)"
 
 # The server loses a session and begins anew; the counters do too.
 pid=""
