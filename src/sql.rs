@@ -1,4 +1,4 @@
-//! The files of `sql/`, in the order in which the install script has them. A file names only what those before it make.
+//! The files of `sql/`, in the order of the install script. A file refers only to objects that earlier files create.
 
 pgrx::extension_sql_file!("../sql/shared.sql", name = "shared", bootstrap);
 pgrx::extension_sql_file!(
@@ -7,9 +7,14 @@ pgrx::extension_sql_file!(
     requires = ["shared"]
 );
 pgrx::extension_sql_file!(
+    "../sql/maintenance/purge_summary.sql",
+    name = "purge_summary",
+    requires = ["contracts"]
+);
+pgrx::extension_sql_file!(
     "../sql/account.sql",
     name = "account",
-    requires = ["contracts"]
+    requires = ["purge_summary"]
 );
 pgrx::extension_sql_file!(
     "../sql/request.sql",
@@ -37,9 +42,14 @@ pgrx::extension_sql_file!(
     requires = ["message_import"]
 );
 pgrx::extension_sql_file!(
+    "../sql/compression.sql",
+    name = "compression",
+    requires = ["attempt"]
+);
+pgrx::extension_sql_file!(
     "../sql/maintenance/retention.sql",
     name = "retention",
-    requires = ["attempt"]
+    requires = ["compression"]
 );
 pgrx::extension_sql_file!(
     "../sql/maintenance/purge.sql",
@@ -47,9 +57,14 @@ pgrx::extension_sql_file!(
     requires = ["retention"]
 );
 pgrx::extension_sql_file!(
+    "../sql/maintenance/citus.sql",
+    name = "citus",
+    requires = ["purge"]
+);
+pgrx::extension_sql_file!(
     "../sql/maintenance/grants.sql",
     name = "grants",
-    requires = ["purge"]
+    requires = ["citus"]
 );
 pgrx::extension_sql_file!(
     "../sql/maintenance/views.sql",
@@ -62,9 +77,14 @@ pgrx::extension_sql_file!(
     requires = ["views"]
 );
 pgrx::extension_sql_file!(
+    "../sql/maintenance/citus_maintenance.sql",
+    name = "citus_maintenance",
+    requires = ["explain"]
+);
+pgrx::extension_sql_file!(
     "../sql/maintenance/verify.sql",
     name = "verify",
-    requires = ["explain"]
+    requires = ["citus_maintenance"]
 );
 pgrx::extension_sql_file!(
     "../sql/maintenance/ownership.sql",

@@ -80,6 +80,14 @@ BEGIN ATOMIC
                                        date_trunc('second', clock_timestamp() - a.state_change)::text,
                                    'wait event ' || a.wait_event))
                       WHEN v.gid IS NOT NULL THEN format('Prepared transaction %L (role %s)', v.gid, p.owner) END) AS d (who)) AS s
+     -- The caller cannot read the history, which decides whether a released attempt is unsettled.
+     CROSS JOIN LATERAL (
+               SELECT CASE WHEN l.state <> 'pending' THEN false
+                           WHEN l.lease_until = '-infinity'
+                           THEN EXISTS (SELECT FROM @extschema@.idempotency_attention AS a
+                                         WHERE a.scope = explain_request.scope COLLATE "C" AND a.operation = explain_request.operation COLLATE "C"
+                                           AND a.request_key = explain_request.request_key COLLATE "C")
+                           ELSE l.lease_until <= clock_timestamp() END) AS u (is_stale)
      CROSS JOIN LATERAL (VALUES
         (1, l.state IS NULL AND l.holder IS NULL,
             'There is no record: the key is new, its record was purged without a tombstone, or the transaction that used it was rolled back. A call with it is performed.'),
@@ -90,34 +98,33 @@ BEGIN ATOMIC
                         THEN 'Applied at %s%s. A redelivery changes nothing, %s.'
                         ELSE 'Completed at %s%s. Retries get the stored response, %s.' END, l.completed_at,
                 ', with status ' || l.http_status::text,
-                COALESCE('at least until ' || l.expires_at::text, 'for ever'))),
+                COALESCE('at least until ' || l.expires_at::text, 'indefinitely'))),
         (1, l.state = 'refused',
             format('Refused at %s, with status %s%s. Retries get the same refusal, %s.', l.completed_at, l.http_status,
                 ' and SQLSTATE ' || l.sqlstate,
-                COALESCE('at least until ' || l.expires_at::text, 'for ever'))),
+                COALESCE('at least until ' || l.expires_at::text, 'indefinitely'))),
         (1, l.state = 'abandoned',
-            format('Abandoned at %s by abandon_request(): nothing was performed, and calls with the key are refused.', COALESCE(l.completed_at, l.created_at))),
+            format('Abandoned at %s by abandon_request(): nothing was performed, and calls with the key are rejected.', COALESCE(l.completed_at, l.created_at))),
         (1, l.state = 'gone',
-            'Only a tombstone is left, because the record was purged or erased: whether the request was performed or abandoned is no longer known. A retry is refused.'),
+            'Only a tombstone is left, because the record was purged or erased: whether the request was performed or abandoned is no longer known. A retry is rejected.'),
         (1, l.state = 'pending' AND l.attempt IS NULL,
-            'The current transaction has reserved the key and not finished the request. If it has not, the record was written by hand: see verify_idempotency().'),
+            'The current transaction has reserved the key and not finished the request. If it has not, the record was modified outside the extension: see verify_idempotency().'),
         (1, l.state = 'pending' AND l.attempt IS NOT NULL AND l.lease_until IS NULL,
-            format('Attempt %s has no lease, and nobody can continue it. The record was written by hand: see verify_idempotency().', l.attempt)),
+            format('Attempt %s has no lease, and cannot be continued. The record was modified outside the extension: see verify_idempotency().', l.attempt)),
         (1, l.state = 'pending' AND l.lease_until > clock_timestamp(),
             format('Attempt %s is in progress: its lease expires at %s. Until then other callers have to wait.', l.attempt, l.lease_until)),
-        (1, l.state = 'pending' AND l.lease_until = '-infinity',
-            format('Attempt %s was released: the next caller takes it over. idempotency_attempt_history shows whether its last owner had called the provider.', l.attempt)),
-        (1, l.state = 'pending' AND l.lease_until <= clock_timestamp()
-            AND l.lease_until <> '-infinity',
-            format('The lease of attempt %s expired at %s. %s', l.attempt, l.lease_until,
-                CASE WHEN l.repeatable THEN 'The operation is repeatable: the next caller takes it over.'
+        (1, l.state = 'pending' AND l.lease_until = '-infinity' AND NOT u.is_stale,
+            format('Attempt %s was released: the next caller takes it over.', l.attempt)),
+        (1, u.is_stale,
+            format(CASE WHEN l.lease_until = '-infinity' THEN 'Attempt %s was released for a retry, and the provider may already have been called. %3$s'
+                        ELSE 'The lease of attempt %s expired at %s. %s' END, l.attempt, l.lease_until,
+                CASE WHEN l.repeatable THEN 'The operation is repeatable: the next caller takes it over, unless repeatable_for has passed.'
                      ELSE 'The operation is not repeatable: the next call sets its state to unknown.' END)),
         (1, l.state = 'unknown',
-            format('The outcome of attempt %s is unknown: the provider may have been called. Retries are refused until the outcome is set.', l.attempt)),
+            format('The outcome of attempt %s is unknown: the provider may have been called. Retries are rejected until it is reconciled.', l.attempt)),
         (2, l.state = 'unknown',
             concat('Next: ', @extschema@.idempotency_next_statement('unknown', scope, operation, request_key))),
-        (2, l.state = 'pending' AND l.lease_until <= clock_timestamp()
-            AND l.lease_until <> '-infinity',
+        (2, u.is_stale,
             concat('Next: ', @extschema@.idempotency_next_statement('stale', scope, operation, request_key))),
         (3, s.holder IS NOT NULL,
             CASE WHEN l.state IS NULL
@@ -125,11 +132,13 @@ BEGIN ATOMIC
                           ' since ' || l.held_since::text,
                           CASE WHEN h.waiting > 0 THEN format(': %s now', h.waiting) END)
                  ELSE format('%s is changing or deleting this record, and has not committed.', s.holder) END),
-        (3, l.holder IS NOT NULL AND s.holder IS NULL,
+        (3, l.holder < 0,
+            format('A transaction on Citus node %s holds the key and has not committed. Call explain_request() on that node to identify it.', -l.holder)),
+        (3, l.holder > 0 AND s.holder IS NULL,
             CASE WHEN pg_is_in_recovery() THEN 'A transaction of the primary holds the key, and has not committed.'
                  ELSE 'The transaction that held the key has just ended: call explain_request() again.' END),
         (4, s.blocker IS NOT NULL,
-            format('That session is itself blocked, at the end of the chain by this one: %s.', s.blocker)),
+            format('That session is itself blocked. The root blocker is: %s.', s.blocker)),
         (5, COALESCE(b.pid, h.pid) IS NOT NULL AND b.gid IS NULL,
             format('To end that session and roll back its transaction: SELECT pg_terminate_backend(%s);', COALESCE(b.pid, h.pid))),
         (5, COALESCE(b.gid, h.gid) IS NOT NULL,

@@ -10,6 +10,7 @@ CREATE TABLE @extschema@.idempotency_purge_state (
     records_purged int8 NOT NULL DEFAULT 0,
     started_at timestamptz,
     finished_at timestamptz,
+    blocks_skipped int8 NOT NULL DEFAULT 0,
     CONSTRAINT idempotency_purge_state_pkey PRIMARY KEY (relation)
 );
 CREATE TRIGGER idempotency_purge_state_replicated
@@ -20,39 +21,24 @@ ALTER TABLE @extschema@.idempotency_purge_state ENABLE REPLICA TRIGGER idempoten
 -- Not dumped: a restored table has other block numbers.
 COMMENT ON TABLE @extschema@.idempotency_purge_state IS 'Progress of purging in each table of records or its partitions';
 COMMENT ON COLUMN @extschema@.idempotency_purge_state.relation IS 'Table or partition';
-COMMENT ON COLUMN @extschema@.idempotency_purge_state.round IS 'Number of the latest round; each round reads the table once';
+COMMENT ON COLUMN @extschema@.idempotency_purge_state.round IS 'Number of the latest round; each round passes over the table once';
 COMMENT ON COLUMN @extschema@.idempotency_purge_state.next_block IS 'Block at which the next batch continues';
 COMMENT ON COLUMN @extschema@.idempotency_purge_state.next_item IS 'Item in that block at which the next batch continues';
-COMMENT ON COLUMN @extschema@.idempotency_purge_state.blocks_total IS 'Number of blocks that the round reads: the size of the table when it began';
-COMMENT ON COLUMN @extschema@.idempotency_purge_state.blocks_read IS 'Number of blocks that the round has read';
+COMMENT ON COLUMN @extschema@.idempotency_purge_state.blocks_total IS 'Size of the table in blocks when the round began';
+COMMENT ON COLUMN @extschema@.idempotency_purge_state.blocks_read IS 'Number of blocks that the round has read or skipped';
 COMMENT ON COLUMN @extschema@.idempotency_purge_state.records_purged IS 'Number of records that the round has purged';
 COMMENT ON COLUMN @extschema@.idempotency_purge_state.started_at IS 'Time at which the round began';
 COMMENT ON COLUMN @extschema@.idempotency_purge_state.finished_at IS 'Time at which the round ended; NULL if it has not';
+COMMENT ON COLUMN @extschema@.idempotency_purge_state.blocks_skipped IS 'Number of blocks that the round has skipped';
 COMMENT ON CONSTRAINT idempotency_purge_state_pkey ON @extschema@.idempotency_purge_state IS 'One row per table or partition';
 COMMENT ON INDEX @extschema@.idempotency_purge_state_pkey IS 'Used to look up the progress in a table';
 COMMENT ON TRIGGER idempotency_purge_state_replicated ON @extschema@.idempotency_purge_state IS
     'Skips replicated rows: block numbers are those of this server';
 
-CREATE FUNCTION @extschema@.idempotency_begin_round() RETURNS int8
+CREATE FUNCTION @extschema@.idempotency_compact_late_transactions() RETURNS void
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    -- By name, since a table may have been replaced by another, such as a partitioned one.
-    WITH relation AS (
-        SELECT COALESCE(p.relid, c.oid) AS oid
-          FROM pg_extension AS e
-          JOIN pg_class AS c ON c.relnamespace = e.extnamespace
-          JOIN @extschema@.idempotency_record_tables() AS t ON t.table_name = c.relname
-          LEFT JOIN LATERAL pg_partition_tree(c.oid) AS p ON p.isleaf
-         WHERE e.extname = 'idempotency'
-    ), dropped AS (
-        DELETE FROM @extschema@.idempotency_purge_state WHERE relation::oid <> ALL (SELECT r.oid FROM relation AS r)
-    )
-    INSERT INTO @extschema@.idempotency_purge_state (relation)
-    SELECT r.oid FROM relation AS r
-     WHERE r.oid <> ALL (SELECT p.relation::oid FROM @extschema@.idempotency_purge_state AS p)
-     ORDER BY r.oid
-        ON CONFLICT DO NOTHING;
     -- Prepared transactions that have committed are merged into one row, so that their number does not grow. Transaction
     -- IDs wrap around at 2^32: no range spans more than half of them. Rows that another purge has locked are skipped, and
     -- their records are not purged yet.
@@ -77,6 +63,33 @@ BEGIN ATOMIC
                           SELECT LEAST(min(e.expired_before), @extschema@.idempotency_before('1 year'::interval))
                             FROM @extschema@.idempotency_expiry() AS e)
                   FOR UPDATE SKIP LOCKED));
+END;
+COMMENT ON FUNCTION @extschema@.idempotency_compact_late_transactions() IS
+    'Internal: merges and deletes rows of idempotency_late_transaction, without waiting';
+
+CREATE FUNCTION @extschema@.idempotency_begin_round() RETURNS int8
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    -- By name, since a table may have been replaced by another, such as a partitioned one.
+    WITH relation AS (
+        SELECT COALESCE(p.relid, c.oid) AS oid
+          FROM pg_extension AS e
+          JOIN pg_class AS c ON c.relnamespace = e.extnamespace
+          JOIN @extschema@.idempotency_record_tables() AS t ON t.table_name = c.relname
+          LEFT JOIN LATERAL pg_partition_tree(c.oid) AS p ON p.isleaf
+         WHERE e.extname = 'idempotency'
+    ), dropped AS (
+        DELETE FROM @extschema@.idempotency_purge_state WHERE relation::oid <> ALL (SELECT r.oid FROM relation AS r)
+    ), dropped_summary AS (
+        DELETE FROM @extschema@.idempotency_purge_summary WHERE relation::oid <> ALL (SELECT r.oid FROM relation AS r)
+    )
+    INSERT INTO @extschema@.idempotency_purge_state (relation)
+    SELECT r.oid FROM relation AS r
+     WHERE r.oid <> ALL (SELECT p.relation::oid FROM @extschema@.idempotency_purge_state AS p)
+     ORDER BY r.oid
+        ON CONFLICT DO NOTHING;
+    SELECT @extschema@.idempotency_compact_late_transactions();
     SELECT COALESCE(max(p.round), 0) + 1 FROM @extschema@.idempotency_purge_state AS p;
 END;
 COMMENT ON FUNCTION @extschema@.idempotency_begin_round() IS
@@ -87,6 +100,60 @@ LANGUAGE c VOLATILE PARALLEL UNSAFE
 AS 'MODULE_PATHNAME', 'idempotency_offer_processor_0_1';
 COMMENT ON FUNCTION @extschema@.idempotency_offer_processor() IS
     'Internal: pauses a long purge for a moment, so that other sessions can run';
+
+CREATE FUNCTION @extschema@.idempotency_oldest_records(
+    records regclass,
+    columns text,
+    condition text
+) RETURNS TABLE (operation text, state text, completed_at timestamptz)
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE ROWS 10
+SET search_path = pg_catalog, pg_temp
+AS $function$
+BEGIN
+    RETURN QUERY EXECUTE pg_catalog.format('SELECT %s FROM ONLY %s AS r WHERE %s GROUP BY 1, 2', columns, records, condition);
+END
+$function$;
+COMMENT ON FUNCTION @extschema@.idempotency_oldest_records(regclass, text, text) IS
+    'Internal: earliest completion time for each operation and state, for idempotency_summarize_blocks()';
+
+CREATE FUNCTION @extschema@.idempotency_summarize_blocks(records regclass, start_block int8, end_block int8) RETURNS void
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    -- Times are seconds since the epoch, because a retention may exceed the range of timestamptz.
+    WITH source AS MATERIALIZED (
+        SELECT t.built_in, c.relnamespace::regnamespace AS schema, @extschema@.idempotency_retentions() AS retentions,
+               format('%s::text, %s, min(r.%I)', COALESCE(quote_literal(t.built_in), 'r.operation'),
+                      replace(t.state, '{schema}', c.relnamespace::regnamespace::text), t.completed_at) AS columns
+          FROM pg_class AS c
+          JOIN @extschema@.idempotency_record_tables() AS t ON t.table_name = c.relname
+         WHERE c.oid = COALESCE(pg_partition_root(records), records)
+    ), contract AS MATERIALIZED (
+        SELECT c.key AS operation, (c.value ->> 0)::float8 AS retention, (c.value ->> 1)::float8 AS tombstone_retention
+          FROM source AS s, jsonb_each(s.retentions) AS c
+         WHERE COALESCE(c.key = s.built_in, c.key <> ALL (SELECT @extschema@.idempotency_built_in_operations()))
+    ), summary AS MATERIALIZED (
+        SELECT b.block, LEAST(
+                   -- A record that is finished after this snapshot is not due before the shortest retention has passed. The
+                   -- limit of one day covers rows that are written with plain SQL or by logical replication.
+                   (SELECT date_part('epoch', now()) + LEAST(86400, min(c.retention)) FROM contract AS c),
+                   (SELECT min(date_part('epoch', o.completed_at) + c.retention + CASE WHEN o.state = 'gone' THEN c.tombstone_retention ELSE 0 END)
+                      FROM @extschema@.idempotency_oldest_records(records, s.columns, format(
+                               'r.ctid >= ''(%s,0)'' AND r.ctid < ''(%s,0)'' AND %s.idempotency_offer_processor()',
+                               b.block, b.block + 128, s.schema)) AS o
+                      JOIN contract AS c ON c.operation = o.operation
+                     WHERE o.state <> ALL (ARRAY['pending', 'unknown']))) AS due_at
+          FROM source AS s, generate_series(start_block / 128 * 128, end_block - 128, 128) AS b (block)
+    )
+    INSERT INTO @extschema@.idempotency_purge_summary (relation, first_block, valid_during, fingerprint)
+    SELECT records, m.block, tstzrange(now(), to_timestamp(m.due_at)),
+           (SELECT @extschema@.idempotency_summary_fingerprint(records, s.retentions) FROM source AS s)
+      FROM summary AS m
+     -- A range that still has a due record, such as a locked one, gets no summary.
+     WHERE m.due_at > date_part('epoch', now());
+END;
+COMMENT ON FUNCTION @extschema@.idempotency_summarize_blocks(regclass, int8, int8) IS
+    'Internal: summarizes the ranges that end within the blocks that a purge has just read';
 
 CREATE FUNCTION @extschema@.purge_idempotency_batch(max_rows int4) RETURNS int8
 LANGUAGE c VOLATILE PARALLEL UNSAFE
@@ -104,7 +171,17 @@ AS 'MODULE_PATHNAME', 'idempotency_purge_0_1';
 COMMENT ON PROCEDURE @extschema@.purge_idempotency(int4, int8, interval) IS
     'Purges all expired records, each batch in its own transaction, and continues where an interrupted call has ended. Errors: 22023 invalid argument, 25001 inside a transaction block, 42501 not granted';
 
+CREATE FUNCTION @extschema@.reset_purge_summaries() RETURNS void
+LANGUAGE c VOLATILE PARALLEL UNSAFE
+AS 'MODULE_PATHNAME', 'idempotency_reset_purge_summaries_0_3';
+COMMENT ON FUNCTION @extschema@.reset_purge_summaries() IS
+    'Makes the next purge read all blocks, for example after records were inserted or changed with plain SQL. Errors: 42501 not granted';
+
 CREATE VIEW @extschema@.idempotency_purge_progress WITH (security_barrier) AS
-    SELECT p.relation::text AS table_name, p.started_at, p.finished_at, p.blocks_total, p.blocks_read, p.records_purged
+    SELECT p.relation::text AS table_name, p.started_at, p.finished_at,
+           -- Sessions that still run the 0.2.0 library do not reset blocks_skipped.
+           GREATEST(p.blocks_total - p.blocks_skipped, 0) AS blocks_total,
+           GREATEST(p.blocks_read - p.blocks_skipped, 0) AS blocks_read,
+           p.records_purged, p.blocks_skipped
       FROM @extschema@.idempotency_purge_state AS p;
 COMMENT ON VIEW @extschema@.idempotency_purge_progress IS 'Progress of the latest round of purging in each table, updated after each batch';

@@ -234,20 +234,21 @@ BEGIN
             EXECUTE pg_catalog.format('SELECT %s.idempotency_raise($1, $2, $3, $4)', schema)
               USING CASE WHEN operation IS NULL THEN '01000' ELSE '55000' END,
                     CASE WHEN operation IS NULL THEN 'requests that are not finished were not erased' ELSE 'request is not finished' END,
-                    'Repeat the call when it is finished, or after reconcile_attempt().', 'idempotency_wrong_state';
+                    'Finish the request, then retry. To end an attempt, use reconcile_attempt() with verdict completed or refused; after a retry verdict, use begin_attempt() and refuse_attempt().',
+                    'idempotency_wrong_state';
         END IF;
     END LOOP;
     RETURN forgotten;
 END
 $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_forget_rows(text, int8, text, text) IS
-    'Internal: erases requests and replies, for forget_request() and forget_scope()';
+    'Internal: erases requests and responses, for forget_request() and forget_scope()';
 
 CREATE FUNCTION @extschema@.forget_scope(scope text) RETURNS int8
 LANGUAGE c VOLATILE PARALLEL UNSAFE
 AS 'MODULE_PATHNAME', 'idempotency_forget_scope_0_1';
 COMMENT ON FUNCTION @extschema@.forget_scope(text) IS
-    'Erases the stored requests and responses of a scope, such as an account, a tenant or a subscriber, and returns their number. Tombstones remain, which refuse duplicates. Errors: 22023 invalid argument, 42501 scope not granted';
+    'Erases the stored requests and responses of a scope, such as an account, a tenant or a subscriber, and returns their number. Tombstones remain, which reject duplicates. Errors: 22023 invalid argument, 42501 scope not granted';
 
 CREATE FUNCTION @extschema@.forget_request(
     scope text,
@@ -257,4 +258,4 @@ CREATE FUNCTION @extschema@.forget_request(
 LANGUAGE c VOLATILE PARALLEL UNSAFE
 AS 'MODULE_PATHNAME', 'idempotency_forget_request_0_1';
 COMMENT ON FUNCTION @extschema@.forget_request(text, text, text) IS
-    'Erases a stored request and its response, and returns whether there was one. A tombstone remains: a retry is refused as gone, a redelivery changes nothing. Errors: 22023 invalid argument, 42501 scope not granted, 55000 not finished';
+    'Erases a stored request and its response, and returns whether there was one. A tombstone remains: a retry is rejected as gone, a redelivery changes nothing. Errors: 22023 invalid argument, 42501 scope not granted, 55000 not finished';

@@ -48,18 +48,22 @@ SET enable_bitmapscan = off
 AS $function$
 DECLARE
     counted pg_catalog.int8[];
-    repeated pg_catalog.int8;
+    number pg_catalog.int8;
 BEGIN
-    -- All at once; but what looks another table up by itself, so that the two tables can be joined.
+    -- One scan serves all conditions except those on a second table, which need a statement each to be planned as a join.
     EXECUTE pg_catalog.format('SELECT ARRAY[%1$s] FROM %2$s AS r',
-                (SELECT pg_catalog.string_agg(pg_catalog.format(
-                            CASE WHEN pg_catalog.starts_with(c.condition, 'NOT EXISTS') THEN '(SELECT pg_catalog.count(*) FROM %2$s AS r WHERE %1$s)'
-                                 ELSE 'pg_catalog.count(*) FILTER (WHERE %1$s)' END, c.condition, records), ', ' ORDER BY c.n)
+                (SELECT pg_catalog.string_agg(pg_catalog.format('pg_catalog.count(*) FILTER (WHERE %s)',
+                            CASE WHEN pg_catalog.starts_with(c.condition, 'NOT EXISTS') THEN 'false' ELSE c.condition END), ', ' ORDER BY c.n)
                    FROM pg_catalog.unnest(conditions) WITH ORDINALITY AS c (condition, n)), records)
        INTO counted;
-    EXECUTE pg_catalog.format('SELECT pg_catalog.count(*) FROM (SELECT FROM %s GROUP BY %s HAVING pg_catalog.count(*) OPERATOR(pg_catalog.>) 1) AS k', records, key)
-       INTO repeated;
-    RETURN pg_catalog.array_append(counted, repeated);
+    FOR i IN 1 .. pg_catalog.cardinality(conditions) LOOP
+        CONTINUE WHEN NOT pg_catalog.starts_with(conditions[i], 'NOT EXISTS');
+        EXECUTE pg_catalog.format('SELECT pg_catalog.count(*) FROM %s AS r WHERE %s', records, conditions[i]) INTO number;
+        counted[i] := number;
+    END LOOP;
+    EXECUTE pg_catalog.format('SELECT pg_catalog.count(*) FROM (SELECT 1 FROM %s GROUP BY %s HAVING pg_catalog.count(*) OPERATOR(pg_catalog.>) 1) AS k', records, key)
+       INTO number;
+    RETURN pg_catalog.array_append(counted, number);
 END
 $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_count_rows(regclass, text, text[]) IS
@@ -139,7 +143,8 @@ BEGIN ATOMIC
                 'r.subscriber IS NULL OR r.message_id IS NULL OR r.account_id IS NULL OR r.processed_at IS NULL'),
                ('@extschema@.processed_message'::regclass, 2, 'the amount is negative', 'r.amount < 0'),
                ('@extschema@.processed_message'::regclass, 3, 'there is no such account',
-                format('NOT EXISTS (SELECT FROM %s AS a WHERE a.account_id = r.account_id)', '@extschema@.account'::regclass)),
+                -- With OFFSET, Citus copies the accounts to the workers; the two tables are not colocated.
+                format('NOT EXISTS (SELECT FROM (SELECT account_id FROM %s OFFSET 0) AS a WHERE a.account_id = r.account_id)', '@extschema@.account'::regclass)),
                ('@extschema@.accepted_message'::regclass, 1, 'a required column is NULL',
                 'r.subscriber IS NULL OR r.message_id IS NULL OR r.accepted_at IS NULL'),
                ('@extschema@.accepted_message'::regclass, 2, 'the comparison is neither an object nor null',
@@ -188,6 +193,7 @@ BEGIN ATOMIC
           FROM (SELECT w.records, w.key FROM whole AS w
                 UNION ALL
                 VALUES ('@extschema@.idempotency_purge_state'::regclass, 'relation'),
+                       ('@extschema@.idempotency_grant_change'::regclass, 'role'),
                        ('@extschema@.idempotency_provider_secret'::regclass, 'only_one')) AS k (records, key)
           JOIN pg_class AS c ON c.oid = k.records
     ), part (change, definition) AS (
@@ -229,9 +235,12 @@ BEGIN ATOMIC
             SELECT i.records, 2, 1, format('index %s lacks entries for existing rows', i.index), m.rows,
                    format('REINDEX INDEX CONCURRENTLY %s;', i.index), NULL
               FROM indexed AS i
-             CROSS JOIN LATERAL (SELECT count(*)
-                                   FROM (SELECT * FROM @extschema@.idempotency_places_by_table(i.records, i.condition)
-                                         EXCEPT SELECT * FROM @extschema@.idempotency_places_by_index(i.records, i.condition, i.key)) AS m) AS m (rows)
+             CROSS JOIN LATERAL (SELECT sum(n)::int8
+                                   FROM pg_extension AS e, @extschema@.idempotency_query_shards(i.records, format(
+                                            'SELECT pg_catalog.count(*) FROM (SELECT * FROM %1$s.idempotency_places_by_table(%%1$L::pg_catalog.regclass, %2$L::pg_catalog.text) '
+                                            'EXCEPT SELECT * FROM %1$s.idempotency_places_by_index(%%1$L::pg_catalog.regclass, %2$L::pg_catalog.text, %3$L::pg_catalog.text)) AS m',
+                                            replace(e.extnamespace::regnamespace::text, '%', '%%'), i.condition, i.key)) AS n
+                                  WHERE e.extname = 'idempotency') AS m (rows)
              WHERE m.rows > 0
             UNION ALL
             -- By name: the installed table may have been renamed and replaced by another. The installed one is checked
@@ -256,6 +265,19 @@ BEGIN ATOMIC
                AND c.relname = ANY (ARRAY['account', 'request_result', 'processed_message', 'accepted_message', 'accepted_position',
                        'idempotency_record', 'idempotency_attempt_history', 'idempotency_provider_secret', 'idempotency_grant', 'operation_contract'])
                AND (c.relkind = 'p' OR c.oid <> ALL (COALESCE(e.extconfig, '{}')))
+            UNION ALL
+            -- Unless it is listed, pg_temp is searched first, and a caller's temporary table would be used as the owner.
+            SELECT w.records, 5, 1, format('search_path of trigger function %s does not end with pg_temp', f.oid::regprocedure), NULL,
+                   format('ALTER FUNCTION %s SET search_path = %s;', f.oid::regprocedure, concat_ws(', ', s.others, 'pg_temp')), NULL
+              FROM keyed AS w
+              JOIN pg_proc AS f ON f.oid IN (SELECT t.tgfoid FROM pg_trigger AS t WHERE t.tgrelid = w.records)
+              JOIN unnest(f.proconfig) AS setting ON starts_with(setting, 'search_path=')
+             CROSS JOIN LATERAL (
+                       SELECT string_agg(e.name[1], ', ' ORDER BY e.n) FILTER (WHERE NOT is_temp AND e.name[1] <> '""'),
+                              min(e.n) FILTER (WHERE is_temp) = max(e.n)
+                         FROM regexp_matches(substr(setting, 13), '(?:"[^"]*")+|[^,[:space:]]+', 'g') WITH ORDINALITY AS e (name, n),
+                              LATERAL (SELECT lower(e.name[1]) = 'pg_temp' OR e.name[1] = '"pg_temp"') AS t (is_temp)) AS s (others, is_safe)
+             WHERE s.is_safe IS NOT TRUE
            ) AS p (records, part, n, problem, rows, next_statement, table_name)
       LEFT JOIN pg_class AS c ON c.oid = p.records
      ORDER BY COALESCE(c.relname::text, p.table_name) COLLATE "C", p.part, p.n, p.problem COLLATE "C";

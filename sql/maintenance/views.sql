@@ -1,7 +1,7 @@
 -- Views for monitoring: all keys, what needs attention, and metrics.
 --
 -- A view reads the tables with the privileges of its owner, and calls functions as the current user: these decide which rows
--- the user sees.
+-- the user sees. On Citus, idempotency_distribute_views() redefines them.
 
 CREATE FUNCTION @extschema@.idempotency_has_access(
     access text,
@@ -51,7 +51,7 @@ BEGIN ATOMIC
     SELECT CASE
                -- Raises an error if it is run unchanged, since an operator has to find out the outcome.
                WHEN kind = 'unknown' THEN format(
-                   'SELECT state FROM %s.reconcile_attempt(%L, %L, %L, verdict => ''completed, refused or retry'', response => ''the reply as JSON, or NULL'', note => ''who says so'', expected_token => ''the token of the attempt that you have looked at'');',
+                   'SELECT state FROM %s.reconcile_attempt(%L, %L, %L, verdict => ''completed, refused or retry'', response => ''the response as JSON, or NULL'', note => ''the evidence'', expected_token => ''the token in idempotency_keys, or NULL if it has none'');',
                    c.relnamespace::regnamespace, scope, operation, request_key)
                -- Only the worker that will perform the attempt should take it over.
                WHEN kind = 'stale' THEN format(
@@ -128,93 +128,115 @@ CREATE VIEW @extschema@.idempotency_keys WITH (security_barrier) AS
 COMMENT ON VIEW @extschema@.idempotency_keys IS
     'Keys of all tables, for the scopes that the current user may read. Requests and responses are NULL without access support or operate, tokens without operate. For a single key use explain_request(), which needs no scan';
 
--- Reads a sample of at most 8 MiB per table, always the same, so that the cost does not grow with the tables.
+-- Reads a sample of at most 8 MiB per table, always the same, so that the cost does not grow with the tables. The planner
+-- assumes a tenth of each table and thousands of operations, and JIT compilation would take longer than the query. The
+-- limits, which no sample reaches, and the array of groups keep its estimate low.
 CREATE VIEW @extschema@.idempotency_estimate WITH (security_barrier) AS
-    SELECT r.operation,
-           round(sum(r.weight))::int8 AS records,
-           round(COALESCE(sum(r.weight) FILTER (WHERE d.due_since IS NOT NULL), 0))::int8 AS expired_records,
-           min(d.due_since) AS expired_since,
-           (pg_total_relation_size(r.records)::numeric
-            * sum(r.size)
-            / sum(sum(r.size)) OVER (PARTITION BY r.records))::int8 AS size_bytes
-      FROM (
-            SELECT '@extschema@.idempotency_record'::regclass, s.operation, s.state, s.completed_at, 100 + COALESCE(pg_column_size(s.request), 0)
-                       + COALESCE(pg_column_size(s.response), 0),
-                   GREATEST(1, pg_relation_size('@extschema@.idempotency_record') / 8388608.0), s.xmin
-              FROM @extschema@.idempotency_record AS s TABLESAMPLE system
-                   (LEAST(100, 838860800.0 / GREATEST(1, pg_relation_size('@extschema@.idempotency_record')))) REPEATABLE (1)
-            UNION ALL
-            SELECT '@extschema@.request_result'::regclass, s.operation, @extschema@.idempotency_debit_state(s.request, s.response), s.created_at, 1,
-                   GREATEST(1, pg_relation_size('@extschema@.request_result') / 8388608.0), s.xmin
-              FROM @extschema@.request_result AS s TABLESAMPLE system
-                   (LEAST(100, 838860800.0 / GREATEST(1, pg_relation_size('@extschema@.request_result')))) REPEATABLE (1)
-            UNION ALL
-            SELECT '@extschema@.processed_message'::regclass, 'consume:v1'::text COLLATE "C", @extschema@.idempotency_credit_state(s.amount), s.processed_at, 1,
-                   GREATEST(1, pg_relation_size('@extschema@.processed_message') / 8388608.0), s.xmin
-              FROM @extschema@.processed_message AS s TABLESAMPLE system
-                   (LEAST(100, 838860800.0 / GREATEST(1, pg_relation_size('@extschema@.processed_message')))) REPEATABLE (1)
-            UNION ALL
-            SELECT '@extschema@.accepted_message'::regclass, 'accept:v1'::text COLLATE "C", @extschema@.idempotency_acceptance_state(s.message, s.comparison), s.accepted_at, 1,
-                   GREATEST(1, pg_relation_size('@extschema@.accepted_message') / 8388608.0), s.xmin
-              FROM @extschema@.accepted_message AS s TABLESAMPLE system
-                   (LEAST(100, 838860800.0 / GREATEST(1, pg_relation_size('@extschema@.accepted_message')))) REPEATABLE (1)
-           ) AS r (records, operation, state, completed_at, size, weight, made_by)
-      LEFT JOIN (SELECT c.operation, @extschema@.idempotency_before(c.retention) AS expired_before,
-                        @extschema@.idempotency_before(c.retention, c.tombstone_retention) AS forgotten_before
-                   FROM @extschema@.operation_contract AS c
-                  WHERE c.retention IS NOT NULL
-                 OFFSET 0) AS e ON e.operation = r.operation
-     -- Like a purge, which retains the records of late transactions for longer. A tombstone has another xmin than its record.
-     CROSS JOIN LATERAL (SELECT CASE WHEN e.operation IS NULL OR r.state = 'gone' THEN r.completed_at
-                                     ELSE GREATEST(r.completed_at,
-                                              -- On a standby the setting of the primary applies, and not its own.
-                                              CASE WHEN current_setting('track_commit_timestamp')::bool
-                                                        AND NOT pg_is_in_recovery()
-                                                   THEN pg_xact_commit_timestamp(r.made_by) END,
-                                              CASE WHEN EXISTS (SELECT FROM @extschema@.idempotency_late_transaction)
-                                                   THEN (SELECT max(COALESCE(l.seen_at, 'infinity')) FROM @extschema@.idempotency_late_transaction AS l
-                                                          WHERE l.transaction_id = r.made_by
-                                                            OR l.last_transaction_id IS NOT NULL
-                                                               AND int8range(l.transaction_id::text::int8,
-                                                                             l.last_transaction_id::text::int8, '[]')
-                                                                   @> r.made_by::text::int8) END) END) AS f (completed_at)
-     -- Time since which a purge would have removed the record: now less the time by which it exceeds the limit.
-     CROSS JOIN LATERAL (SELECT CASE WHEN r.completed_at < e.expired_before IS NOT TRUE
-                                       OR @extschema@.idempotency_fate(r.state, f.completed_at, e.expired_before, e.forgotten_before) IS NULL THEN NULL
-                                     WHEN NOT isfinite(f.completed_at) THEN e.expired_before
-                                     ELSE clock_timestamp() - make_interval(secs => EXTRACT(epoch FROM
-                                              CASE WHEN r.state = 'gone' THEN e.forgotten_before ELSE e.expired_before END
-                                              - f.completed_at)::float8) END) AS d (due_since)
-     GROUP BY r.records, r.operation;
+    WITH sample (relation, operation, state, completed_at, writer, size) AS (
+        (SELECT '@extschema@.idempotency_record'::regclass, s.operation, s.state, s.completed_at, s.xmin,
+                100 + COALESCE(pg_column_size(s.request), 0) + COALESCE(pg_column_size(s.response), 0)
+           FROM @extschema@.idempotency_record AS s TABLESAMPLE system
+                (LEAST(100, 838860800.0 / GREATEST(1, pg_relation_size('@extschema@.idempotency_record')))) REPEATABLE (1) LIMIT 200000)
+        UNION ALL
+        (SELECT '@extschema@.request_result'::regclass, s.operation, @extschema@.idempotency_debit_state(s.request, s.response), s.created_at, s.xmin, 1
+           FROM @extschema@.request_result AS s TABLESAMPLE system
+                (LEAST(100, 838860800.0 / GREATEST(1, pg_relation_size('@extschema@.request_result')))) REPEATABLE (1) LIMIT 200000)
+        UNION ALL
+        (SELECT '@extschema@.processed_message'::regclass, 'consume:v1'::text COLLATE "C", @extschema@.idempotency_credit_state(s.amount), s.processed_at, s.xmin, 1
+           FROM @extschema@.processed_message AS s TABLESAMPLE system
+                (LEAST(100, 838860800.0 / GREATEST(1, pg_relation_size('@extschema@.processed_message')))) REPEATABLE (1) LIMIT 200000)
+        UNION ALL
+        (SELECT '@extschema@.accepted_message'::regclass, 'accept:v1'::text COLLATE "C", @extschema@.idempotency_acceptance_state(s.message, s.comparison), s.accepted_at, s.xmin, 1
+           FROM @extschema@.accepted_message AS s TABLESAMPLE system
+                (LEAST(100, 838860800.0 / GREATEST(1, pg_relation_size('@extschema@.accepted_message')))) REPEATABLE (1) LIMIT 200000)
+    ), expiry AS MATERIALIZED (
+        SELECT c.operation, @extschema@.idempotency_before(c.retention) AS expired_before,
+               @extschema@.idempotency_before(c.retention, c.tombstone_retention) AS forgotten_before
+          FROM @extschema@.operation_contract AS c
+         WHERE c.retention IS NOT NULL
+    )
+    SELECT g.operation,
+           round(g.records * w.weight)::int8 AS records,
+           round(d.records * w.weight)::int8 AS expired_records,
+           clock_timestamp() - make_interval(secs => date_part('epoch', d.overdue)) AS expired_since,
+           (pg_total_relation_size(g.relation)::numeric * g.size / sum(g.size) OVER (PARTITION BY g.relation))::int8 AS size_bytes
+      FROM unnest(ARRAY(
+               SELECT ROW(s.relation, s.operation, count(*), sum(s.size),
+                          array_agg(s.state) FILTER (WHERE s.completed_at < e.expired_before),
+                          array_agg(s.completed_at) FILTER (WHERE s.completed_at < e.expired_before),
+                          array_agg(s.writer) FILTER (WHERE s.completed_at < e.expired_before))
+                 FROM sample AS s LEFT JOIN expiry AS e ON e.operation = s.operation
+                GROUP BY s.relation, s.operation))
+           AS g (relation regclass, operation text COLLATE "C", records int8, size int8, states text[], times timestamptz[], writers xid[])
+      LEFT JOIN expiry AS e ON e.operation = g.operation
+     CROSS JOIN GREATEST(1, pg_relation_size(g.relation) / 8388608.0) AS w (weight)
+     CROSS JOIN LATERAL (
+           SELECT count(*), max(CASE WHEN NOT isfinite(f.completed_at) THEN clock_timestamp() - e.expired_before
+                                     WHEN f.state = 'gone' THEN e.forgotten_before - f.completed_at
+                                     ELSE e.expired_before - f.completed_at END)
+             -- Like a purge, which retains the records of late transactions for longer. A tombstone has a new xmin.
+             FROM (SELECT r.state, CASE WHEN r.state = 'gone' THEN r.completed_at ELSE GREATEST(r.completed_at,
+                              -- On a standby, the primary's setting applies.
+                              CASE WHEN (SELECT current_setting('track_commit_timestamp')::bool AND NOT pg_is_in_recovery())
+                                   THEN pg_xact_commit_timestamp(r.writer) END,
+                              CASE WHEN EXISTS (SELECT FROM @extschema@.idempotency_late_transaction)
+                                   THEN (SELECT max(COALESCE(l.seen_at, 'infinity')) FROM @extschema@.idempotency_late_transaction AS l
+                                          WHERE l.transaction_id = r.writer
+                                             OR l.last_transaction_id IS NOT NULL
+                                                AND int8range(l.transaction_id::text::int8, l.last_transaction_id::text::int8, '[]')
+                                                    @> r.writer::text::int8) END) END
+                     FROM unnest(g.states, g.times, g.writers) AS r (state, completed_at, writer)
+                   OFFSET 0) AS f (state, completed_at)
+            WHERE @extschema@.idempotency_fate(f.state, f.completed_at, e.expired_before, e.forgotten_before) IS NOT NULL
+           ) AS d (records, overdue);
 COMMENT ON VIEW @extschema@.idempotency_estimate IS
     'Estimated number, size and expired records of each operation, from a sample; used by idempotency_attention and idempotency_metrics';
 
+CREATE VIEW @extschema@.idempotency_unfinished_attempt AS
+    SELECT r.scope, r.operation, r.request_key, r.state, r.attempt, r.recovery_point, r.lease_until = '-infinity' AS released,
+           CASE WHEN r.lease_until <> '-infinity' THEN r.lease_until
+                -- A released attempt is unsettled unless every owner since the last reconciliation called release_attempt().
+                -- Owners are also counted by attempt number, so that a truncated history does not settle it.
+                ELSE (SELECT COALESCE(max(h.happened_at), r.created_at)
+                        FROM (SELECT h.event, h.attempt, h.happened_at,
+                                     COALESCE(max(h.attempt) FILTER (WHERE h.event = 'reconciled_retry' AND h.attempt <= r.attempt)
+                                              OVER (PARTITION BY h.scope), 0) AS reconciled
+                                FROM @extschema@.idempotency_attempt_history AS h
+                               WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key) AS h
+                      HAVING r.state = 'unknown'
+                          OR count(*) FILTER (WHERE h.event = 'released' AND h.attempt > h.reconciled)
+                             < GREATEST(r.attempt - COALESCE(max(h.reconciled), 0),
+                                        count(*) FILTER (WHERE h.event = ANY (ARRAY['begun', 'taken_over']) AND h.attempt > h.reconciled)))
+           END AS unsettled_from,
+           (SELECT concat('role ', h.role, ', application ' || NULLIF(h.application_name, ''))
+              FROM @extschema@.idempotency_attempt_history AS h
+             WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
+               AND h.attempt = r.attempt AND h.event = ANY (ARRAY['begun', 'taken_over'])
+             ORDER BY h.happened_at DESC LIMIT 1) AS owner
+      FROM @extschema@.idempotency_record AS r
+     -- Finished records have no lease. The range makes the planner choose the partial index even without statistics.
+     WHERE r.lease_until IS NOT NULL AND r.lease_until >= '-infinity' AND r.lease_until <= 'infinity'
+       AND r.state = ANY (ARRAY['pending', 'unknown']);
+COMMENT ON VIEW @extschema@.idempotency_unfinished_attempt IS
+    'Internal: pending and unknown attempts of all scopes; unsettled_from is the time from which an attempt needs attention, NULL if it was safely released';
+
 CREATE VIEW @extschema@.idempotency_attention WITH (security_barrier) AS
-    SELECT a.kind, r.scope, r.operation, r.request_key, r.lease_until AS since,
+    SELECT a.kind, r.scope, r.operation, r.request_key, r.unsettled_from AS since,
            concat(
                format(
-                   CASE WHEN a.kind = 'unknown' THEN 'The outcome of attempt %s is unknown, and retries are refused.'
-                               ELSE 'The lease of attempt %s has expired: its owner may have failed before or after it called the provider.' END,
+                   CASE WHEN a.kind = 'unknown' THEN 'The outcome of attempt %s is unknown, and retries are rejected.'
+                        WHEN r.released THEN 'Attempt %s was released for a retry, and the provider may already have been called.'
+                        ELSE 'The lease of attempt %s has expired: its owner may have failed before or after it called the provider.' END,
                    r.attempt),
                ' Its last checkpoint was ' || quote_literal(r.recovery_point) || '.',
-               (SELECT format(' Its owner was role %s%s.', o.role, CASE WHEN o.application_name <> '' THEN ', application ' || o.application_name END)
-                  FROM @extschema@.idempotency_attempt_history AS o
-                 WHERE o.scope = r.scope AND o.operation = r.operation
-                   AND o.request_key = r.request_key
-                   AND o.attempt = r.attempt AND o.event = ANY (ARRAY['begun', 'taken_over'])
-                 ORDER BY o.happened_at DESC LIMIT 1),
+               ' Its owner was ' || r.owner || '.',
                CASE WHEN a.kind = 'unknown' THEN ' Ask the provider for the outcome, with the provider_key that idempotency_keys shows, and record it.'
-                    ELSE ' Check that the worker is running that takes over such attempts with claim_stale_attempts().' END
+                    ELSE ' Check that a worker is calling claim_stale_attempts().' END
            ) AS situation,
            @extschema@.idempotency_next_statement(a.kind, r.scope, r.operation, r.request_key) AS next_statement
-      FROM @extschema@.idempotency_record AS r
+      FROM @extschema@.idempotency_unfinished_attempt AS r
      CROSS JOIN LATERAL (SELECT CASE WHEN r.state = 'unknown' THEN 'unknown' ELSE 'stale' END) AS a (kind)
-     -- Finished records have no lease; the condition makes the partial index usable.
-     WHERE r.lease_until IS NOT NULL
-       AND (r.state = 'unknown'
-            OR r.state = 'pending' AND r.lease_until <= clock_timestamp()
-               -- A released attempt needs no attention: the next caller takes it over.
-               AND r.lease_until <> '-infinity')
+     WHERE (r.state = 'unknown' OR r.unsettled_from <= clock_timestamp())
        AND ((SELECT @extschema@.idempotency_has_access('read'))
             OR @extschema@.idempotency_has_access('read', r.scope))
     UNION ALL
@@ -258,13 +280,11 @@ CREATE VIEW @extschema@.idempotency_metrics WITH (security_barrier) AS
         SELECT * FROM @extschema@.idempotency_estimate
     ), attempt AS (
         SELECT r.operation,
-               count(*) FILTER (WHERE r.state = 'pending' AND r.lease_until > clock_timestamp()) AS running,
-               count(*) FILTER (WHERE r.state = 'pending' AND r.lease_until <= clock_timestamp()) AS stale,
+               count(*) FILTER (WHERE r.state = 'pending' AND r.unsettled_from > clock_timestamp()) AS running,
+               count(*) FILTER (WHERE r.state = 'pending' AND r.unsettled_from <= clock_timestamp()) AS stale,
                count(*) FILTER (WHERE r.state = 'unknown') AS unknown,
-               min(r.lease_until) FILTER (WHERE r.state = 'unknown' OR r.lease_until <= clock_timestamp()) AS unsettled_since
-          FROM @extschema@.idempotency_record AS r
-         WHERE r.lease_until IS NOT NULL
-           AND r.lease_until <> '-infinity'
+               min(r.unsettled_from) FILTER (WHERE r.state = 'unknown' OR r.unsettled_from <= clock_timestamp()) AS unsettled_since
+          FROM (SELECT u.operation, u.state, u.unsettled_from FROM @extschema@.idempotency_unfinished_attempt AS u OFFSET 0) AS r
          GROUP BY r.operation
     )
     SELECT o.operation,
@@ -292,6 +312,8 @@ CREATE VIEW @extschema@.idempotency_metrics WITH (security_barrier) AS
            CASE WHEN b.reason IS NULL THEN COALESCE(c.not_counted_because::int8, 0) END AS without_key
       FROM (SELECT c.operation COLLATE "C" FROM counter AS c WHERE c.operation IS NOT NULL
             UNION SELECT k.operation FROM @extschema@.operation_contract AS k
+            -- The sample can miss an operation that has few records.
+            UNION SELECT a.operation FROM attempt AS a
             UNION SELECT e.operation FROM estimate AS e) AS o (operation)
      CROSS JOIN absence AS b
       LEFT JOIN counter AS c ON c.operation = o.operation
@@ -305,18 +327,18 @@ COMMENT ON COLUMN @extschema@.idempotency_metrics.operation IS 'Operation; (othe
 COMMENT ON COLUMN @extschema@.idempotency_metrics.executed_total IS 'Calls that performed their effect';
 COMMENT ON COLUMN @extschema@.idempotency_metrics.replayed_total IS 'Retries that got the stored response';
 COMMENT ON COLUMN @extschema@.idempotency_metrics.refused_total IS 'Calls that ended in a business refusal: a stored one, or insufficient balance';
-COMMENT ON COLUMN @extschema@.idempotency_metrics.mismatched_total IS 'Calls refused because their key was reused with a different request';
-COMMENT ON COLUMN @extschema@.idempotency_metrics.gone_total IS 'Calls refused because their key was abandoned or its record purged';
+COMMENT ON COLUMN @extschema@.idempotency_metrics.mismatched_total IS 'Calls rejected because their key was reused with a different request';
+COMMENT ON COLUMN @extschema@.idempotency_metrics.gone_total IS 'Calls rejected because their key was abandoned or its record purged';
 COMMENT ON COLUMN @extschema@.idempotency_metrics.waited_total IS 'Calls that waited for another transaction holding their key';
 COMMENT ON COLUMN @extschema@.idempotency_metrics.in_progress_total IS
-    'Calls refused because another transaction or attempt held their key for longer than they would wait';
+    'Calls rejected because another transaction or attempt held their key for longer than they would wait';
 COMMENT ON COLUMN @extschema@.idempotency_metrics.replay_age_seconds IS
     'Age of the oldest record that was replayed; if it comes near the retention, that is too short';
-COMMENT ON COLUMN @extschema@.idempotency_metrics.retention_seconds IS 'Retention of the operation; NULL means for ever';
+COMMENT ON COLUMN @extschema@.idempotency_metrics.retention_seconds IS 'Retention of the operation; NULL means indefinitely';
 COMMENT ON COLUMN @extschema@.idempotency_metrics.running_attempts IS 'Attempts with a valid lease';
-COMMENT ON COLUMN @extschema@.idempotency_metrics.stale_attempts IS 'Attempts whose lease has expired';
+COMMENT ON COLUMN @extschema@.idempotency_metrics.stale_attempts IS 'Attempts whose lease has expired, or that were released although the provider may have been called';
 COMMENT ON COLUMN @extschema@.idempotency_metrics.unknown_attempts IS 'Attempts whose outcome is unknown';
-COMMENT ON COLUMN @extschema@.idempotency_metrics.unsettled_age_seconds IS 'Time since the oldest lease of a stale or unknown attempt has expired';
+COMMENT ON COLUMN @extschema@.idempotency_metrics.unsettled_age_seconds IS 'Time for which the oldest stale or unknown attempt has been unsettled';
 COMMENT ON COLUMN @extschema@.idempotency_metrics.records IS 'Estimated number of records';
 COMMENT ON COLUMN @extschema@.idempotency_metrics.expired_records IS 'Estimated number of expired records that are not purged';
 COMMENT ON COLUMN @extschema@.idempotency_metrics.expired_age_seconds IS 'Time since the oldest of them has expired';

@@ -6,7 +6,7 @@ use crate::identity::{self, Operation};
 use crate::limits::CONTRACT_KEY_LIMIT;
 use crate::once::permission;
 use crate::pg::call::FunctionCall;
-use crate::pg::{errors, processor, transaction};
+use crate::pg::{errors, throttle, transaction};
 use crate::store::Store;
 use crate::value::{Text, Value};
 use pgrx::pg_sys::Datum;
@@ -14,6 +14,7 @@ use pgrx::pg_sys::Datum;
 sql_functions! {
     idempotency_purge_0_1(Int, Bigint, Interval) = purge;
     idempotency_purge_batch_0_1(Int) = purge_batch;
+    idempotency_reset_purge_summaries_0_3() = reset_summaries;
     idempotency_offer_processor_0_1() = offer_processor;
     idempotency_forget_scope_0_1(Text) = forget_scope;
     idempotency_forget_request_0_1(Text, Text, Text) = forget_request;
@@ -22,8 +23,8 @@ sql_functions! {
 /// The time between two progress notices of a purge, in microseconds.
 const PROGRESS_INTERVAL: i64 = 10_000_000;
 
-/// Purges all expired records, one transaction a batch. After a commit no statement looks a name up: the owner of the
-/// tables could have redefined it, and would get the caller's rights.
+/// Purges all expired records, one transaction per batch. After a commit no statement looks a name up: the owner of the
+/// tables could have redefined it, and would get the caller's privileges.
 fn purge(
     call: &FunctionCall<'_>,
     batch_size: Option<i32>,
@@ -83,7 +84,7 @@ fn purge_once(
 
 /// Called for each record of a purge, so that it yields the processor to other sessions.
 fn offer_processor(call: &FunctionCall<'_>) -> Result<Datum> {
-    processor::offer();
+    throttle::yield_cpu();
     Ok(call.value(Value::Bool(true)))
 }
 
@@ -99,6 +100,11 @@ fn purge_batch(call: &FunctionCall<'_>, max_rows: Option<i32>) -> Result<Datum> 
             return Ok(call.value(Value::Bigint(i64::from(max_rows - left))));
         }
     }
+}
+
+fn reset_summaries(call: &FunctionCall<'_>) -> Result<Datum> {
+    operate(call, None)?.reset_purge_summaries()?;
+    Ok(call.nothing())
 }
 
 fn forget_scope<'a>(call: &FunctionCall<'a>, scope: Option<Text<'a>>) -> Result<Datum> {

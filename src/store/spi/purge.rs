@@ -1,92 +1,70 @@
-//! Purging: a table is walked in ranges of blocks, so that no index is needed and a round costs one
-//! sequential read, however it is cut into transactions.
+//! Purges a table in block order, so that no index is needed. A round passes over each block once, however many
+//! transactions it takes, and skips the ranges that have a summary (`sql/maintenance/purge_summary.sql`).
+
+mod progress;
 
 use crate::error::{Error, Result};
 use crate::pg::spi::{self, NamedTable, StatementRun};
-use crate::pg::{errors, extension, locks, roles, setting};
-use crate::store::plans::{self, Rights};
+use crate::pg::{errors, extension, locks, roles, setting, transaction};
+use crate::store::plans::{self, RunAs};
 use crate::store::spi::UNREADABLE;
-use crate::store::statements::purge::{self, Purged, CLAIMED};
+use crate::store::statements::purge::{self, Features, Purged, CLAIMED};
 use crate::store::statements::{quoted, Action, OnPurge, Statement};
 use crate::store::Store;
 use crate::value::{ColumnType, Row, Text, Value};
 use core::ffi::CStr;
 use pgrx::pg_sys::Oid;
+use progress::{Batch, Progress};
 
-/// No more blocks are read before the caller can commit: 32 MB, which takes less than a second from a slow
-/// disk too.
-const MOST_BLOCKS: i64 = 4096;
+/// Blocks that one batch reads at most: 32 MB, which takes less than a second even from a slow disk.
+const MAX_BLOCKS: i64 = 4096;
+
+/// The same for each shard of a distributed table, of which Citus creates 32 by default.
+const MAX_SHARD_BLOCKS: i64 = 128;
+
+/// Blocks that one summary covers, as in `sql/maintenance/purge_summary.sql`.
+const RANGE_BLOCKS: i64 = 128;
+
+/// Tables with fewer blocks are always read in full.
+const MIN_SUMMARIZED_BLOCKS: i64 = 4096;
 
 const SETTINGS: [(&CStr, &CStr); 5] = [
-    // The same for all callers, so that a plan is kept from one to the next.
+    // The same for all callers, so that cached plans stay valid.
     (c"search_path", c"pg_catalog, pg_temp"),
-    // A scan of a whole table would else begin where another one is.
+    // A synchronized scan would not start at the first block.
     (c"synchronize_seqscans", c"off"),
     (c"enable_tidscan", c"on"),
-    // Few records have the same time.
+    // The cache key would be a record's time, which rarely repeats.
     (c"enable_memoize", c"off"),
-    // To compile a batch's statement takes longer than to run it.
+    // Compiling a batch's statement takes longer than running it.
     (c"jit", c"off"),
 ];
 
-/// A table that this purge has claimed, and how far the round has come with it.
-struct Claimed<'a> {
+/// A table or partition whose progress row this transaction has locked.
+struct Claimed {
     relation: Oid,
     table: Purged,
-    next_block: i64,
-    next_item: i32,
-    blocks_total: i64,
-    blocks_read: i64,
-    records_purged: i64,
-    started_at: Value<'a>,
+    progress: Progress,
+    /// `None` if this is the round's first batch on the table.
+    started_at: Option<i64>,
+    /// Whether the database has the SQL objects of 0.3.0.
+    is_updated: bool,
 }
 
-/// What a batch came to.
-struct PurgeBatch {
-    purged: i64,
-    /// The block and the item of the last record, where as many were found as were wanted.
-    stopped_at: Option<(i64, i32)>,
-    /// Whether a record of the table may ever go.
-    has_terms: bool,
-}
-
-impl Claimed<'_> {
-    /// How many blocks the next batch may read. A round begins where the last one has ended.
-    fn blocks(&mut self) -> i64 {
-        if self.next_block >= self.blocks_total {
-            self.next_block = 0;
-        }
-        MOST_BLOCKS
-            .min(self.blocks_total - self.blocks_read)
-            .min(self.blocks_total - self.next_block)
-    }
-
-    fn advance(&mut self, blocks: i64, batch: &PurgeBatch) {
-        if !batch.has_terms {
-            // Nothing was read.
-            self.blocks_total = self.blocks_read;
-            return;
-        }
-        // Always on from the last record, whether it could be had or not: so the round ends, whatever comes
-        // behind.
-        let (next_block, next_item) = match batch.stopped_at {
-            Some((block, item)) => (block, item + 1),
-            None => (self.next_block + blocks, 0),
-        };
-        self.blocks_read += next_block - self.next_block;
-        self.next_block = next_block;
-        self.next_item = next_item;
-        self.records_purged += batch.purged;
+impl Claimed {
+    /// The table's OID as a statement argument.
+    fn id(&self) -> Value<'static> {
+        Value::Bigint(i64::from(self.relation.to_u32()))
     }
 }
 
 impl<'a> Store<'a> {
-    /// Purges a batch of one table, in a round or a new one. Answers how many records, and the round to go
-    /// on with until it is over.
+    /// Purges one batch from one table, in the given round or a new one. Returns the number of records purged, and the
+    /// round to continue with unless it has ended.
     pub fn purge(&self, max_rows: i32, round: Option<i64>) -> Result<(i64, Option<i64>)> {
         let contracts = self.installation.contracts()?;
         locks::while_unchanged(contracts.oid, || {
-            // Its statements call functions that name the tables, and would say that one is not there by a number.
+            // After a concurrent DROP, the SQL functions would fail with an internal error about an OID.
             if !self.installation.is_still(contracts) {
                 return Err(Error::SerializationFailure);
             }
@@ -96,58 +74,99 @@ impl<'a> Store<'a> {
         })
     }
 
+    /// Makes the next round read all blocks of all record tables.
+    pub fn reset_purge_summaries(&self) -> Result<()> {
+        let action = Action::Purge(OnPurge::ResetSummaries);
+        self.as_owner(self.installation.contracts()?, action, &[], &[])
+            .map(drop)
+    }
+
     fn purge_as_owner(&self, max_rows: i32, round: Option<i64>) -> Result<(i64, Option<i64>)> {
         let round = match round {
             Some(round) => round,
-            None => match self.on_progress(OnPurge::BeginRound, &[], &[ColumnType::Bigint])?[..] {
-                [Value::Bigint(round)] => round,
-                _ => return Err(UNREADABLE),
-            },
+            None => self.numbers::<1>(OnPurge::BeginRound, &[])?[0],
         };
         let Some(mut claimed) = self.claim(round)? else {
             let busy =
                 self.on_progress(OnPurge::Busy, &[Value::Bigint(round)], &[ColumnType::Text])?;
             if let [Value::Text(tables)] = busy[..] {
-                errors::notice(&format!("another purge is at work on {}", string(tables)));
+                errors::notice(&format!("another purge is running on {}", string(tables)));
             }
             return Ok((0, None));
         };
-        if claimed.blocks_total == 0 {
-            let rows = purge::rows(&claimed.table);
-            if !self
-                .on_claimed(&claimed, &rows, &[], &[ColumnType::Int])?
-                .is_empty()
-            {
-                let Purged { schema, name, .. } = &claimed.table;
-                errors::warning(&format!(
-                    "{schema}.{name} was not purged: its rows are kept elsewhere"
-                ));
-            }
-        }
-        let blocks = claimed.blocks();
-        let mut purged = 0;
-        if blocks > 0 {
-            let batch = self.purge_blocks(&claimed, blocks, max_rows)?;
-            claimed.advance(blocks, &batch);
-            purged = batch.purged;
-        }
+        let started_at = claimed.started_at.unwrap_or_else(transaction::clock);
+        let purged = self.purge_claimed(&mut claimed, max_rows)?;
         let progress = [
-            Value::Bigint(i64::from(claimed.relation.to_u32())),
+            claimed.id(),
             Value::Bigint(round),
-            Value::Bigint(claimed.next_block),
-            Value::Int(claimed.next_item),
-            Value::Bigint(claimed.blocks_total),
-            Value::Bigint(claimed.blocks_read),
-            Value::Bigint(claimed.records_purged),
-            claimed.started_at,
+            Value::Bigint(claimed.progress.next_block),
+            Value::Int(claimed.progress.next_item),
+            Value::Bigint(claimed.progress.blocks_total),
+            Value::Bigint(claimed.progress.blocks_passed),
+            Value::Bigint(claimed.progress.records_purged),
+            Value::Timestamp(started_at),
         ];
         self.on_progress(OnPurge::Advance, &progress, &[])?;
         Ok((purged, Some(round)))
     }
 
-    fn claim(&self, round: i64) -> Result<Option<Claimed<'a>>> {
+    /// Purges the next run of blocks, advances the progress, and returns the number of records purged.
+    fn purge_claimed(&self, claimed: &mut Claimed, max_rows: i32) -> Result<i64> {
+        let (id, is_updated) = (claimed.id(), claimed.is_updated);
+        let is_sharded = is_updated
+            && setting::is_defined(c"citus.version")
+            && self.numbers(OnPurge::IsSharded, &[id])? == [1];
+        if is_updated && claimed.started_at.is_none() {
+            self.on_progress(OnPurge::ExpireSummaries, &[id], &[])?;
+            if is_sharded {
+                [claimed.progress.blocks_total] = self.numbers(OnPurge::BeginShardRound, &[id])?;
+            }
+        }
+        if claimed.progress.blocks_total == 0 && !is_sharded {
+            self.warn_if_not_empty(claimed)?;
+        }
+        let summaries = is_updated && claimed.progress.blocks_total >= MIN_SUMMARIZED_BLOCKS;
+        let [mut start, mut end] = claimed.progress.remaining();
+        if summaries {
+            let blocks = [id, Value::Bigint(start), Value::Bigint(end)];
+            [start, end] = self.numbers(OnPurge::SkipBlocks, &blocks)?;
+            claimed.progress.skip_to(start);
+        }
+        if start >= end {
+            return Ok(0);
+        }
+        let batch = if is_sharded {
+            self.purge_shards(claimed, end.min(start + MAX_SHARD_BLOCKS), max_rows)?
+        } else {
+            self.purge_blocks(claimed, end.min(start + MAX_BLOCKS), max_rows, summaries)?
+        };
+        let Some(batch) = batch else {
+            claimed.progress.finish();
+            return Ok(0);
+        };
+        claimed.progress.advance(&batch);
+        if summaries && batch.next_block / RANGE_BLOCKS > start / RANGE_BLOCKS {
+            let blocks = [id, Value::Bigint(start), Value::Bigint(batch.next_block)];
+            self.on_progress(OnPurge::SummarizeBlocks, &blocks, &[])?;
+        }
+        Ok(batch.purged)
+    }
+
+    fn warn_if_not_empty(&self, claimed: &Claimed) -> Result<()> {
+        let rows = purge::rows(&claimed.table);
+        let found = self.on_claimed(claimed, &rows, &[], &[ColumnType::Int])?;
+        if !found.is_empty() {
+            let Purged { schema, name, .. } = &claimed.table;
+            errors::warning(&format!(
+                "{schema}.{name} was not purged: its rows are not stored on this server"
+            ));
+        }
+        Ok(())
+    }
+
+    fn claim(&self, round: i64) -> Result<Option<Claimed>> {
         let row = self.on_progress(OnPurge::Claim, &[Value::Bigint(round)], &CLAIMED)?;
-        let [Value::Bigint(relation), ref parts @ .., Value::Bigint(next_block), Value::Int(next_item), Value::Bigint(blocks_total), Value::Bigint(blocks_read), Value::Bigint(records_purged), started_at] =
+        let [Value::Bigint(relation), Value::Bigint(state_table), ref parts @ .., Value::Bigint(next_block), Value::Int(next_item), Value::Bigint(blocks_total), Value::Bigint(blocks_passed), Value::Bigint(records_purged), started_at] =
             row[..]
         else {
             return Ok(None);
@@ -161,8 +180,10 @@ impl<'a> Store<'a> {
             return Err(UNREADABLE);
         };
         let needed = |part| text(part).ok_or(UNREADABLE);
+        let oid = |number| Oid::from(u32::try_from(number).unwrap_or_default());
         Ok(Some(Claimed {
-            relation: Oid::from(u32::try_from(relation).unwrap_or_default()),
+            relation: oid(relation),
+            is_updated: extension::has_column(oid(state_table), c"blocks_skipped"),
             table: Purged {
                 schema: needed(schema)?,
                 name: needed(name)?,
@@ -172,51 +193,99 @@ impl<'a> Store<'a> {
                 completed_at: needed(completed_at)?,
                 mark_gone: needed(mark_gone)?,
             },
-            next_block,
-            next_item,
-            blocks_total,
-            blocks_read,
-            records_purged,
-            started_at,
+            progress: Progress {
+                next_block,
+                next_item,
+                blocks_total,
+                blocks_passed,
+                records_purged,
+            },
+            started_at: match started_at {
+                Value::Timestamp(time) => Some(time),
+                _ => None,
+            },
         }))
     }
 
+    /// Purges a local table up to block `end`. Returns `None` if no retention applies to it.
     fn purge_blocks(
         &self,
-        claimed: &Claimed<'a>,
-        blocks: i64,
+        claimed: &Claimed,
+        end: i64,
         max_rows: i32,
-    ) -> Result<PurgeBatch> {
-        let place = |block: i64, item: i32| {
+        summaries: bool,
+    ) -> Result<Option<Batch>> {
+        let ctid = |block: i64, item: i32| {
             Value::Text(self.memory.text(format!("({block},{item})").as_bytes()))
         };
         let arguments = [
-            place(claimed.next_block, claimed.next_item),
-            place(claimed.next_block + blocks, 0),
+            ctid(claimed.progress.next_block, claimed.progress.next_item),
+            ctid(end, 0),
             Value::Int(max_rows),
         ];
-        let tracks_commits =
-            setting::value(c"track_commit_timestamp").is_some_and(|on| on == b"on");
-        let has_ranges = purge::has_ranges(self.installation.late_transactions()?.oid);
-        let schema = &self.installation.schema;
-        let step = purge::step(&claimed.table, schema, tracks_commits, has_ranges);
-        let answer = [ColumnType::Bigint; 5];
-        let row = self.on_claimed(claimed, &step, &arguments, &answer)?;
-        let [Value::Bigint(purged), Value::Bigint(found), block, item, Value::Bigint(terms)] =
+        let features = Features {
+            commit_timestamps: setting::value(c"track_commit_timestamp")
+                .is_some_and(|on| on == b"on"),
+            late_ranges: purge::has_ranges(self.installation.late_transactions()?.oid),
+            summaries,
+        };
+        let step = purge::step(&claimed.table, &self.installation.schema, features);
+        let row = self.on_claimed(claimed, &step, &arguments, &[ColumnType::Bigint; 5])?;
+        let [Value::Bigint(purged), Value::Bigint(found), block, item, Value::Bigint(retentions)] =
             row[..]
         else {
             return Err(UNREADABLE);
         };
-        Ok(PurgeBatch {
+        // Continues after the last record found, even if that was locked, so that the round always ends.
+        let (next_block, next_item) = match (block, item) {
+            (Value::Bigint(block), Value::Bigint(item)) if found == i64::from(max_rows) => {
+                (block, i32::try_from(item + 1).unwrap_or(i32::MAX))
+            }
+            _ => (end, 0),
+        };
+        Ok((retentions > 0).then_some(Batch {
             purged,
-            stopped_at: match (block, item) {
-                (Value::Bigint(block), Value::Bigint(item)) if found == i64::from(max_rows) => {
-                    Some((block, i32::try_from(item).unwrap_or(i32::MAX - 1)))
-                }
-                _ => None,
-            },
-            has_terms: terms > 0,
-        })
+            next_block,
+            next_item,
+        }))
+    }
+
+    /// The same for all shards of a distributed table.
+    fn purge_shards(&self, claimed: &Claimed, end: i64, max_rows: i32) -> Result<Option<Batch>> {
+        let start = claimed.progress.next_block;
+        let arguments = [
+            claimed.id(),
+            Value::Bigint(start),
+            Value::Bigint(end),
+            Value::Int(max_rows),
+            Value::Int(claimed.progress.next_item),
+        ];
+        let columns = [ColumnType::Bigint, ColumnType::Int];
+        let row = self.on_progress(OnPurge::PurgeShards, &arguments, &columns)?;
+        let (purged, next_block, next_item) = match row[..] {
+            [Value::Bigint(purged), Value::Int(unavailable)] => (purged, start, unavailable),
+            [Value::Bigint(purged), _] => (purged, end, 0),
+            _ => return Ok(None),
+        };
+        Ok(Some(Batch {
+            purged,
+            next_block,
+            next_item,
+        }))
+    }
+
+    /// Runs a statement that returns one row of `N` bigints.
+    fn numbers<const N: usize>(
+        &self,
+        action: OnPurge,
+        arguments: &[Value<'a>],
+    ) -> Result<[i64; N]> {
+        let row = self.on_progress(action, arguments, &[ColumnType::Bigint; N])?;
+        let numbers = row.iter().filter_map(|value| match value {
+            Value::Bigint(number) => Some(*number),
+            _ => None,
+        });
+        numbers.collect::<Vec<_>>().try_into().or(Err(UNREADABLE))
     }
 
     fn on_progress(
@@ -226,14 +295,14 @@ impl<'a> Store<'a> {
         answer: &[ColumnType],
     ) -> Result<Row<'a>> {
         let (table, action) = (self.installation.contracts()?, Action::Purge(action));
-        let rows = self.run(table, action, Rights::Owner, arguments, answer)?;
+        let rows = self.run(table, action, RunAs::Owner, arguments, answer)?;
         Ok(rows.into_iter().next().unwrap_or_default())
     }
 
-    /// Runs a statement on a claimed table, and answers its row.
+    /// Runs a statement on a claimed table, and returns its row.
     fn on_claimed(
         &self,
-        claimed: &Claimed<'a>,
+        claimed: &Claimed,
         statement: &Statement,
         arguments: &[Value<'a>],
         answer: &[ColumnType],
@@ -257,57 +326,4 @@ impl<'a> Store<'a> {
 
 fn string(text: Text<'_>) -> String {
     String::from_utf8_lossy(text.bytes()).into_owned()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn claimed(next_block: i64, blocks_total: i64) -> Claimed<'static> {
-        Claimed {
-            relation: Oid::INVALID,
-            table: Purged::default(),
-            next_block,
-            next_item: 0,
-            blocks_total,
-            blocks_read: 0,
-            records_purged: 0,
-            started_at: Value::Null,
-        }
-    }
-
-    #[test]
-    fn a_round_reads_each_block_once_from_where_the_last_one_has_ended() {
-        let mut table = claimed(3, 5);
-        let whole = PurgeBatch {
-            purged: 1,
-            stopped_at: None,
-            has_terms: true,
-        };
-        assert_eq!(table.blocks(), 2);
-        table.advance(2, &whole);
-        assert_eq!(table.blocks(), 3);
-        assert_eq!(table.next_block, 0);
-        let cut = PurgeBatch {
-            stopped_at: Some((1, 7)),
-            ..whole
-        };
-        table.advance(3, &cut);
-        assert_eq!((table.next_block, table.next_item), (1, 8));
-        assert_eq!((table.blocks(), table.blocks_read), (2, 3));
-    }
-
-    #[test]
-    fn what_may_never_go_is_read_no_further() {
-        let mut table = claimed(0, MOST_BLOCKS * 2);
-        let blocks = table.blocks();
-        assert_eq!(blocks, MOST_BLOCKS);
-        let nothing = PurgeBatch {
-            purged: 0,
-            stopped_at: None,
-            has_terms: false,
-        };
-        table.advance(blocks, &nothing);
-        assert_eq!(table.blocks(), 0);
-    }
 }

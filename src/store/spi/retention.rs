@@ -1,14 +1,15 @@
-//! Maintenance that is SQL of its own: forgetting, by `sql/maintenance/retention.sql`, and privileges, by
-//! `sql/maintenance/grants.sql`.
+//! Calls the maintenance functions that are written in SQL (`sql/maintenance`), as the table owner.
 
 use crate::error::Result;
-use crate::store::statements::Action;
-use crate::store::Store;
+use crate::pg::roles;
+use crate::pg::spi::{self, StatementRun};
+use crate::store::statements::{quoted, Action, Statement};
+use crate::store::{plans, Store};
 use crate::value::{ColumnType, Row, Text, Value};
+use std::ffi::CString;
 
 impl<'a> Store<'a> {
-    /// Erases what is stored of one request of a scope, by operation and key, or of all. Answers of
-    /// how many.
+    /// Erases the stored bodies of one request (operation and key) or of a whole scope. Returns the number of records.
     pub fn erase(
         &self,
         scope: Text<'a>,
@@ -29,14 +30,51 @@ impl<'a> Store<'a> {
         })
     }
 
-    /// Gives and takes privileges so that they follow the grants, also that to name what is in the schema, which
-    /// a restore without privileges leaves out as well.
+    /// Makes privileges match `idempotency_grant`, including USAGE on the schema, which a restore without privileges
+    /// also omits.
     pub fn sync_grants(&self) -> Result<()> {
         self.maintain(Action::SyncGrants, &[], &[ColumnType::Bigint])
             .map(drop)
     }
 
-    /// Runs a function of the extension's own that answers one row, as the owner of the tables.
+    /// Calls `run` as the table owner with the queries that read `source` on Citus. `scopes` are the caller's scopes for
+    /// the access levels read, support and operate: each a `text[]`, or NULL for all.
+    pub fn with_distributed_queries<T>(
+        &self,
+        source: Text<'a>,
+        scopes: [Value<'a>; 3],
+        run: impl FnOnce(&[CString]) -> T,
+    ) -> Result<T> {
+        use ColumnType::{Text, Texts};
+        let table = self.installation.contracts()?;
+        // The owner cannot evaluate the caller's policies, so under row security the keys of all accounts are hidden.
+        let shows_accounts = !self.has_row_security();
+        let statement = Statement {
+            text: format!(
+                "SELECT {}.idempotency_distributed_queries($1, $2, $3, $4, {shows_accounts})",
+                quoted(&self.installation.schema)
+            ),
+            parameters: vec![Text, Texts, Texts, Texts],
+        };
+        let listing = StatementRun {
+            arguments: &[Value::Text(source), scopes[0], scopes[1], scopes[2]],
+            answer: &[Text],
+            table: self.installation.named(table),
+        };
+        let plan = |connection: &_| plans::of_statement(connection, &self.installation, &statement);
+        roles::as_owner(table.owner, || {
+            let rows = spi::execute(self.memory, plan, &listing)?;
+            let queries = rows.iter().filter_map(|row| match row[..] {
+                [Value::Text(query)] => CString::new(query.bytes()).ok(),
+                _ => None,
+            });
+            Ok(roles::without_search_path(|| {
+                run(&queries.collect::<Vec<_>>())
+            }))
+        })
+    }
+
+    /// Runs a statement that returns one row.
     fn maintain(
         &self,
         action: Action,

@@ -1,4 +1,4 @@
-//! The statements of a purge, which carry out `idempotency_fate()`.
+//! The statements of a purge, which apply `idempotency_fate()`.
 
 use crate::pg::extension;
 use crate::store::layout::{CONTRACT, HISTORY, LATE, PROGRESS};
@@ -9,20 +9,30 @@ use pgrx::pg_sys::Oid;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum OnPurge {
     BeginRound,
-    /// Locks the progress of a table that is to be read, and tells how such a table's records are read.
+    /// Locks the progress row of the next table to read, and returns [`CLAIMED`].
     Claim,
-    /// Names what is left to be read and locked by another purge.
+    /// Lists the unfinished tables, which other purges have locked.
     Busy,
     Advance,
+    // The following need the SQL objects of 0.3.0.
+    ExpireSummaries,
+    /// Returns the next run of blocks to read, and counts the blocks before it as skipped.
+    SkipBlocks,
+    SummarizeBlocks,
+    ResetSummaries,
+    IsSharded,
+    BeginShardRound,
+    PurgeShards,
 }
 
-/// What [`OnPurge::Claim`] answers: which table it is, the parts of its statements, and its progress.
-pub const CLAIMED: [ColumnType; 14] = [
-    Bigint, Text, Text, Text, Text, Text, Text, Text, Bigint, Int, Bigint, Bigint, Bigint,
+/// Result of [`OnPurge::Claim`]: the OIDs of the table and of `idempotency_purge_state`, the table's SQL fragments and
+/// its progress. The start time is NULL in a new round.
+pub const CLAIMED: [ColumnType; 15] = [
+    Bigint, Bigint, Text, Text, Text, Text, Text, Text, Text, Bigint, Int, Bigint, Bigint, Bigint,
     Timestamp,
 ];
 
-/// A table of records or a partition of one, and what `idempotency_record_tables()` says of it.
+/// A record table or partition, with its row of `idempotency_record_tables()`.
 #[derive(Debug, Default)]
 pub struct Purged {
     pub schema: String,
@@ -37,23 +47,24 @@ pub struct Purged {
 pub fn of(action: OnPurge, schema: &str) -> Statement {
     let is_left = "(p.round OPERATOR(pg_catalog.<) $1 \
                     OR p.round OPERATOR(pg_catalog.=) $1 AND p.finished_at IS NULL)";
+    let relation = "$1::pg_catalog.regclass";
     match action {
         OnPurge::BeginRound => Statement {
             text: format!("SELECT {schema}.idempotency_begin_round()"),
             parameters: vec![],
         },
-        // First the table whose round is under way, then the one that has waited longest, of which nothing is
-        // read yet. What another purge is at work on is left to it.
+        // Prefers the table that this round has started, then the one that has waited longest.
         OnPurge::Claim => Statement {
             text: format!(
-                "SELECT p.relation::pg_catalog.oid::pg_catalog.int8, n.nspname::pg_catalog.text, \
+                "SELECT p.relation::pg_catalog.oid::pg_catalog.int8, p.tableoid::pg_catalog.int8, \
+                 n.nspname::pg_catalog.text, \
                  c.relname::pg_catalog.text, t.built_in, t.is_of_operation, t.state, t.completed_at, \
                  t.mark_gone, p.next_block, CASE WHEN b.is_new THEN 0 ELSE p.next_item END, \
                  CASE WHEN b.is_new THEN pg_catalog.pg_relation_size(p.relation) OPERATOR(pg_catalog./) \
                  pg_catalog.current_setting('block_size')::pg_catalog.int8 ELSE p.blocks_total END, \
                  CASE WHEN b.is_new THEN 0 ELSE p.blocks_read END, \
                  CASE WHEN b.is_new THEN 0 ELSE p.records_purged END, \
-                 CASE WHEN b.is_new THEN pg_catalog.clock_timestamp() ELSE p.started_at END \
+                 CASE WHEN b.is_new THEN NULL ELSE p.started_at END \
                  FROM {schema}.{PROGRESS} AS p \
                  CROSS JOIN LATERAL (SELECT p.round OPERATOR(pg_catalog.<) $1) AS b (is_new) \
                  JOIN pg_catalog.pg_class AS c ON c.oid OPERATOR(pg_catalog.=) p.relation \
@@ -84,20 +95,68 @@ pub fn of(action: OnPurge, schema: &str) -> Statement {
             ),
             parameters: vec![Bigint, Bigint, Bigint, Int, Bigint, Bigint, Bigint, Timestamp],
         },
+        OnPurge::ExpireSummaries => Statement {
+            text: format!(
+                "WITH reset AS (UPDATE {schema}.{PROGRESS} SET blocks_skipped = 0 \
+                 WHERE relation OPERATOR(pg_catalog.=) {relation} AND blocks_skipped OPERATOR(pg_catalog.>) 0) \
+                 SELECT FROM {schema}.idempotency_expire_summaries({relation})"
+            ),
+            parameters: vec![Bigint],
+        },
+        OnPurge::SkipBlocks => Statement {
+            text: format!(
+                "UPDATE {schema}.{PROGRESS} \
+                 SET blocks_skipped = blocks_skipped OPERATOR(pg_catalog.+) n.start_block OPERATOR(pg_catalog.-) $2 \
+                 FROM {schema}.idempotency_next_blocks({relation}, $2, $3) AS n \
+                 WHERE relation OPERATOR(pg_catalog.=) {relation} RETURNING n.start_block, n.end_block"
+            ),
+            parameters: vec![Bigint; 3],
+        },
+        OnPurge::SummarizeBlocks => Statement {
+            text: format!("SELECT FROM {schema}.idempotency_summarize_blocks({relation}, $2, $3)"),
+            parameters: vec![Bigint; 3],
+        },
+        OnPurge::ResetSummaries => Statement {
+            text: format!(
+                "SELECT FROM {schema}.idempotency_record_tables() AS t, \
+                 {schema}.idempotency_reset_summaries(t.table_name)"
+            ),
+            parameters: vec![],
+        },
+        OnPurge::IsSharded => Statement {
+            text: format!("SELECT pg_catalog.count(*) WHERE {schema}.idempotency_is_distributed({relation})"),
+            parameters: vec![Bigint],
+        },
+        OnPurge::BeginShardRound => Statement {
+            text: format!("SELECT {schema}.idempotency_begin_shard_round({relation})"),
+            parameters: vec![Bigint],
+        },
+        OnPurge::PurgeShards => Statement {
+            text: format!(
+                "SELECT purged, unavailable FROM {schema}.idempotency_purge_shards({relation}, $2, $3, $4, $5)"
+            ),
+            parameters: vec![Bigint, Bigint, Bigint, Int, Int],
+        },
     }
 }
 
-/// Purges what is due from one place of a table to another, up to so many records. Answers how many were,
-/// how many were found, the block and the item of the last one, and of how many operations records may
-/// ever go.
+/// What the server and the installed version of the extension provide.
+#[derive(Clone, Copy)]
+pub struct Features {
+    pub commit_timestamps: bool,
+    /// See [`has_ranges`].
+    pub late_ranges: bool,
+    pub summaries: bool,
+}
+
+/// Purges up to `$3` due records with a ctid from `$1` up to, but not including, `$2`. Returns the numbers of records
+/// purged and found, the block and item of the last one found, and the number of operations with a retention.
 ///
-/// The contracts are locked, so that none changes before what it lets go is gone; one that is being changed
-/// says nothing now. What is due is found first; then it is locked, without waiting for anybody; and what nobody has changed
-/// since is purged. The table is read in the order of its places and no further than the limit asks. So the
-/// operations' terms are looked up for each record, where no index of anybody's can serve them, and
-/// nothing is sorted. Of a record that a late transaction has made the time is corrected, since its mark
-/// will not tell who has made it.
-pub fn step(table: &Purged, schema: &str, tracks_commits: bool, has_ranges: bool) -> Statement {
+/// The contracts are locked until the batch commits, so that a retention cannot be extended meanwhile; one that is being
+/// changed is skipped. Due records are found, locked without waiting, and purged if they are unchanged. The scan must
+/// follow ctid order and stop at the limit, so `OFFSET 0` keeps the planner from using an index that a DBA has added.
+/// A tombstone gets the commit time of a late transaction, because the update replaces its xmin.
+pub fn step(table: &Purged, schema: &str, features: Features) -> Statement {
     let schema = quoted(schema);
     let relation = relation(table);
     let Purged {
@@ -114,13 +173,13 @@ pub fn step(table: &Purged, schema: &str, tracks_commits: bool, has_ranges: bool
             "c.operation OPERATOR(pg_catalog.<>) ALL (SELECT {schema}.idempotency_built_in_operations())"
         ),
     };
-    let committed_at = if tracks_commits {
+    let committed_at = if features.commit_timestamps {
         "pg_catalog.pg_xact_commit_timestamp(r.xmin)"
     } else {
         "NULL"
     };
-    // As its index has it.
-    let or_within = if has_ranges {
+    // Must match the expression of the GiST index.
+    let or_within = if features.late_ranges {
         " OR l.last_transaction_id IS NOT NULL \
           AND pg_catalog.int8range(l.transaction_id::pg_catalog.text::pg_catalog.int8, \
                                    l.last_transaction_id::pg_catalog.text::pg_catalog.int8, '[]') \
@@ -131,7 +190,16 @@ pub fn step(table: &Purged, schema: &str, tracks_commits: bool, has_ranges: bool
     let fate = format!(
         "{schema}.idempotency_fate(c.state, c.completed_at, c.expired_before, c.forgotten_before)"
     );
-    // What was done to attempts goes with their record.
+    // A tombstone keeps its record's time, but can be written to any block.
+    let drop_summaries = if features.summaries {
+        format!(
+            ", {schema}.idempotency_drop_summaries((SELECT m.tableoid FROM marked AS m LIMIT 1), \
+             ARRAY(SELECT m.ctid FROM marked AS m))"
+        )
+    } else {
+        String::new()
+    };
+    // The history of an attempt is deleted with its record.
     let history = match built_in {
         Some(_) => String::new(),
         None => format!(
@@ -184,14 +252,14 @@ pub fn step(table: &Purged, schema: &str, tracks_commits: bool, has_ranges: bool
          ), marked AS (\
            UPDATE ONLY {relation} AS r SET {mark_gone}, {completed_at} = u.completed_at FROM unchanged AS u \
             WHERE u.fate OPERATOR(pg_catalog.=) 'gone' AND r.ctid OPERATOR(pg_catalog.=) u.place \
-           RETURNING {schema}.idempotency_offer_processor()\
+           RETURNING r.tableoid, r.ctid, {schema}.idempotency_offer_processor()\
          ){history} \
          SELECT (SELECT pg_catalog.count(*) FROM deleted) OPERATOR(pg_catalog.+) \
                 (SELECT pg_catalog.count(*) FROM marked), d.found, d.place[1], d.place[2], \
                 (SELECT pg_catalog.count(*) FROM terms) \
            FROM (SELECT pg_catalog.count(*), pg_catalog.string_to_array(pg_catalog.btrim(\
                         pg_catalog.max(d.place)::pg_catalog.text, '()'), ',')::pg_catalog.int8[] \
-                   FROM due AS d) AS d (found, place)"
+                   FROM due AS d) AS d (found, place){drop_summaries}"
     );
     Statement {
         text,
@@ -199,14 +267,13 @@ pub fn step(table: &Purged, schema: &str, tracks_commits: bool, has_ranges: bool
     }
 }
 
-/// Whether a row of the table of late transactions may tell of several. Those of 0.1.0 tell of one each, until
-/// the extension is updated.
+/// Whether `idempotency_late_transaction` can store ranges of transaction IDs; in 0.1.0 it cannot.
 pub fn has_ranges(late_transactions: Oid) -> bool {
     extension::has_column(late_transactions, c"last_transaction_id")
 }
 
-/// Notes a transaction: the numbers of it and of its subtransactions, and when its records can be seen. One row,
-/// or two where its numbers reach across the half of what there are: they begin anew after 2^32.
+/// Records a late transaction: the range of its transaction and subtransaction IDs, and when its records became
+/// visible. The range is split at multiples of 2^31, so that none spans a wraparound.
 pub fn note_late(schema: &str) -> Statement {
     let schema = quoted(schema);
     Statement {
@@ -222,7 +289,7 @@ pub fn note_late(schema: &str) -> Statement {
     }
 }
 
-/// Whether a table has rows, wherever they are kept.
+/// Whether a table has rows, even if they are not stored in local blocks.
 pub fn rows(table: &Purged) -> Statement {
     Statement {
         text: format!("SELECT 1 FROM {} LIMIT 1", relation(table)),

@@ -14,7 +14,10 @@ setup
     ALTER EXTENSION idempotency DROP VIEW idempotency_estimate;
     ALTER EXTENSION idempotency DROP VIEW idempotency_attention;
     ALTER EXTENSION idempotency DROP VIEW idempotency_metrics;
-    DROP VIEW idempotency_keys, idempotency_estimate, idempotency_attention, idempotency_metrics;
+    ALTER EXTENSION idempotency DROP VIEW idempotency_unfinished_attempt;
+    ALTER EXTENSION idempotency DROP FUNCTION explain_request;
+    DROP FUNCTION explain_request;
+    DROP VIEW idempotency_keys, idempotency_estimate, idempotency_attention, idempotency_metrics, idempotency_unfinished_attempt;
 }
 setup
 {

@@ -53,6 +53,8 @@ VALUES ('shop', 'charge:v1', 'live', 'pending', 1, gen_random_uuid(), now() + '1
        ('it''s', 'charge:v1', 'unknown', 'unknown', 2, gen_random_uuid(), now() - interval '1 hour', NULL),
        ('shop', 'charge:v1', 'given back', 'pending', 1, NULL, '-infinity', NULL),
        ('shop', 'charge:v1', 'by hand', 'pending', 1, NULL, NULL, NULL);
+INSERT INTO idempotency_attempt_history (scope, operation, request_key, event, attempt, role, login_role)
+VALUES ('shop', 'charge:v1', 'given back', 'released', 1, 'cashier', 'cashier');
 INSERT INTO idempotency_attempt_history (scope, operation, request_key, event, attempt, role, login_role, application_name)
 VALUES ('shop', 'charge:v1', 'stale', 'begun', 1, 'cashier', 'cashier', 'till 7'), ('shop', 'mail:v1', 'stale', 'begun', 1, 'postman', 'postman', NULL),
        ('shop', 'mail:v1', 'stale', 'taken_over', 3, 'deputy', 'deputy', NULL);

@@ -1,0 +1,53 @@
+//! Supplies the rows of the monitoring views on Citus, where a view cannot read tables with its owner's privileges.
+
+use crate::error::Result;
+use crate::grant::{self, Access, Scopes};
+use crate::identity;
+use crate::pg::call::FunctionCall;
+use crate::pg::memory::Memory;
+use crate::pg::{arrays, forward, setting};
+use crate::store::grants::CallerGrants;
+use crate::store::Store;
+use crate::value::{Text, Value};
+use pgrx::pg_sys::Datum;
+
+sql_functions! {
+    idempotency_read_distributed_0_3(Text) = read;
+}
+
+/// Readers can call this function directly, so it applies their grants itself.
+fn read<'a>(call: &FunctionCall<'a>, source: Option<Text<'a>>) -> Result<Datum> {
+    let source = identity::required("source", source)?;
+    let store = Store::open(call.function(), call.memory())?;
+    let caller = CallerGrants::of_current_user(store.installation(), call.memory())?;
+    let scopes = [Access::Read, Access::Support, Access::Operate]
+        .map(|access| granted_scopes(&caller, access, call.memory()));
+    store.with_distributed_queries(source, scopes, |queries| forward::rows_of(call, queries))
+}
+
+/// The scopes to which the caller has an access, as a `text[]`, or NULL for all.
+fn granted_scopes<'a>(caller: &CallerGrants, access: Access, memory: Memory<'a>) -> Value<'a> {
+    if caller.free || grant::permits_all(&caller.grants, access) {
+        return Value::Null;
+    }
+    // `arrays::texts` needs an element. The empty string grants nothing.
+    let mut scopes = vec![memory.text(b"")];
+    for grant in &caller.grants {
+        let scope = match &grant.scopes {
+            Scopes::Every => continue,
+            Scopes::One(scope) => scope.to_vec(),
+            Scopes::Setting(name) => setting::value(name).unwrap_or_default(),
+        };
+        if grant::permit(
+            core::slice::from_ref(grant),
+            access,
+            || scope.clone(),
+            setting::value,
+        )
+        .is_ok()
+        {
+            scopes.push(memory.text(&scope));
+        }
+    }
+    Value::Texts(arrays::texts(memory, &scopes))
+}

@@ -1,0 +1,78 @@
+//! The position of a round in one table. A round starts where the previous one stopped, and wraps around.
+
+/// The counters in a row of `idempotency_purge_state`.
+#[derive(Default)]
+pub struct Progress {
+    pub next_block: i64,
+    /// In a distributed table: how many due records in the current blocks could not be purged.
+    pub next_item: i32,
+    pub blocks_total: i64,
+    /// Blocks that were read or skipped.
+    pub blocks_passed: i64,
+    pub records_purged: i64,
+}
+
+/// The result of a batch, and where the next one starts.
+pub struct Batch {
+    pub purged: i64,
+    pub next_block: i64,
+    pub next_item: i32,
+}
+
+impl Progress {
+    /// Start and end of the blocks that remain before the round ends or wraps around.
+    pub fn remaining(&mut self) -> [i64; 2] {
+        if self.next_block >= self.blocks_total {
+            self.next_block = 0;
+        }
+        let end = self.next_block + self.blocks_total - self.blocks_passed;
+        [self.next_block, end.min(self.blocks_total)]
+    }
+
+    pub fn skip_to(&mut self, block: i64) {
+        if block > self.next_block {
+            self.blocks_passed += block - self.next_block;
+            self.next_block = block;
+            self.next_item = 0;
+        }
+    }
+
+    pub fn advance(&mut self, batch: &Batch) {
+        self.skip_to(batch.next_block);
+        self.next_item = batch.next_item;
+        self.records_purged += batch.purged;
+    }
+
+    /// Ends the round without reading the remaining blocks.
+    pub fn finish(&mut self) {
+        self.blocks_total = self.blocks_passed;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_round_passes_each_block_once_from_where_the_previous_one_stopped() {
+        let mut progress = Progress {
+            next_block: 3,
+            blocks_total: 5,
+            ..Progress::default()
+        };
+        assert_eq!(progress.remaining(), [3, 5]);
+        progress.skip_to(5);
+        assert_eq!(progress.remaining(), [0, 3]);
+        progress.advance(&Batch {
+            purged: 1,
+            next_block: 1,
+            next_item: 8,
+        });
+        progress.skip_to(1);
+        assert_eq!((progress.remaining(), progress.next_item), ([1, 3], 8));
+        progress.skip_to(2);
+        assert_eq!((progress.remaining(), progress.next_item), ([2, 3], 0));
+        progress.finish();
+        assert_eq!(progress.remaining(), [2, 2]);
+    }
+}
