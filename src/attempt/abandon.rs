@@ -1,7 +1,7 @@
 //! `abandon_request` for a key that has an attempt.
 
 use crate::attempt::change::{AttemptStore, Change};
-use crate::attempt::lease::LeaseState;
+use crate::attempt::state_machine::AttemptState;
 use crate::error::{Error, Result};
 use crate::once::arguments::CheckedRequest;
 use crate::once::result::performed;
@@ -27,7 +27,7 @@ pub fn abandon<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Result<O
         }
         let history = attempts.store.history(attempts.identity)?;
         let has_checkpoint = found.details.recovery_point.is_some();
-        let Some(abandoned) = LeaseState::of(&found).abandon(has_checkpoint, &history) else {
+        let Some(abandoned) = AttemptState::of(&found).abandon(has_checkpoint, &history) else {
             return Ok(Outcome {
                 state: ReportedState::Of(RecordState::Unknown),
                 ..outcome

@@ -3,7 +3,7 @@
 use crate::attempt::answer::{pack, AttemptAnswer};
 use crate::attempt::change::{set_current, AttemptStore, Change};
 use crate::attempt::checks;
-use crate::attempt::lease::{BeginDecision, LeaseState};
+use crate::attempt::state_machine::{AttemptState, BeginDecision};
 use crate::attempt::this_transaction;
 use crate::error::{Error, Result};
 use crate::grant::Access;
@@ -99,7 +99,7 @@ fn begin_or_find<'a>(
             if !attempts.require_unused(options.token, None)? {
                 continue;
             }
-            match attempts.insert(&call, LeaseState::first(token, until))? {
+            match attempts.insert(&call, AttemptState::first(token, until))? {
                 Some(answer) => return Ok(answer),
                 None => continue,
             }
@@ -113,7 +113,7 @@ fn begin_or_find<'a>(
             }
         }
         let is_repeatable = checked.contract.repeatable;
-        let answer = match LeaseState::of(&found).begin(token, until, is_repeatable, now) {
+        let answer = match AttemptState::of(&found).begin(token, until, is_repeatable, now) {
             BeginDecision::Unknown => Some(unknown(&found)),
             BeginDecision::InProgress => Some(in_progress(&found, now)),
             _ if !is_current => Some(in_progress(&found, now)),
@@ -169,7 +169,11 @@ impl<'a> AttemptStore<'_, 'a> {
     }
 
     /// Inserts the record of a first attempt. `None` if another transaction has inserted one.
-    fn insert(&self, call: &KeyedCall<'a>, lease: LeaseState) -> Result<Option<AttemptAnswer<'a>>> {
+    fn insert(
+        &self,
+        call: &KeyedCall<'a>,
+        lease: AttemptState,
+    ) -> Result<Option<AttemptAnswer<'a>>> {
         // Before the insert: a transaction that held a record while it waited for the secret to be created could
         // deadlock.
         let provider_key = self.provider_key(None, false)?;
@@ -211,7 +215,7 @@ impl<'a> AttemptStore<'_, 'a> {
     pub(super) fn take_over(
         &self,
         found: &AttemptRecord<'a>,
-        next: LeaseState,
+        next: AttemptState,
     ) -> Result<Option<AttemptAnswer<'a>>> {
         let mut change = Change::of(found, next).with_event(AttemptEvent::TakenOver, None);
         let key = self.provider_key(found.details.provider_key, false)?;
@@ -224,7 +228,7 @@ impl<'a> AttemptStore<'_, 'a> {
     pub(super) fn expire(
         &self,
         found: &AttemptRecord<'a>,
-        next: LeaseState,
+        next: AttemptState,
     ) -> Result<Option<AttemptAnswer<'a>>> {
         let change = Change::of(found, next).with_event(AttemptEvent::Expired, None);
         let changed = self.update(found, &change)?;

@@ -1,7 +1,7 @@
 //! Changes the record of an attempt by compare-and-set, and writes the history of its key.
 
 use crate::attempt::answer::AttemptAnswer;
-use crate::attempt::lease::LeaseState;
+use crate::attempt::state_machine::AttemptState;
 use crate::attempt::{provider_key, this_transaction};
 use crate::error::{Error, Result};
 use crate::identity::Identity;
@@ -35,7 +35,7 @@ pub(super) struct Change<'a> {
 
 impl<'a> Change<'a> {
     /// The attempt with another state of its lease.
-    pub fn of(found: &AttemptRecord<'a>, next: LeaseState) -> Self {
+    pub fn of(found: &AttemptRecord<'a>, next: AttemptState) -> Self {
         Change {
             result: RecordResult {
                 state: next.state,

@@ -3,7 +3,7 @@
 use crate::attempt::answer::{columns, AttemptAnswer};
 use crate::attempt::change::AttemptStore;
 use crate::attempt::checks;
-use crate::attempt::lease::{BeginDecision, LeaseState};
+use crate::attempt::state_machine::{AttemptState, BeginDecision};
 use crate::contract::Contract;
 use crate::error::{Error, Result};
 use crate::grant::{permit, Access, Scopes};
@@ -122,7 +122,7 @@ fn take_over<'a>(
             deadline,
         };
         let until = now.saturating_add(lease.unwrap_or(contract.lease));
-        let state = LeaseState::of(&found);
+        let state = AttemptState::of(&found);
         let answer = match state.begin(random::uuid(), until, contract.repeatable, now) {
             BeginDecision::TakenOver(next) => attempts.take_over(&found, next)?,
             BeginDecision::Expired(next) => attempts.expire(&found, next)?,

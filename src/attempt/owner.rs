@@ -6,7 +6,7 @@ use crate::attempt::change::{
     released, repeat_end, set_current, AttemptStore, Change, Decision, ENDED_DIFFERENTLY,
 };
 use crate::attempt::checks;
-use crate::attempt::lease::{LeaseState, Transition};
+use crate::attempt::state_machine::{AttemptState, Transition};
 use crate::error::{Error, Result};
 use crate::grant::Access;
 use crate::identity;
@@ -167,7 +167,7 @@ impl<'a> AttemptOwner<'_, 'a> {
     /// Extends the lease to `lease` microseconds from now. A stale token is no error: the answer then has the state.
     fn renew(&self, lease: i64) -> Result<AttemptAnswer<'a>> {
         let answer = self.attempts.decide(Some(self.token), |found| {
-            let (state, now) = (LeaseState::of(found), self.now());
+            let (state, now) = (AttemptState::of(found), self.now());
             if let Some(next) = state.renew(self.token, now.saturating_add(lease)) {
                 let outcome = Outcome::acquired(found.record.created_at);
                 return Ok(Decision::Change(Change::of(found, next), outcome));
@@ -197,7 +197,7 @@ impl<'a> AttemptOwner<'_, 'a> {
         transaction::force_synchronous_commit();
         self.decide(|found| {
             let until = self.now().saturating_add(lease);
-            let next = LeaseState::of(found).checkpoint(self.token, until)?;
+            let next = AttemptState::of(found).checkpoint(self.token, until)?;
             let mut change = Change::of(found, next);
             change.details.recovery_point = Some(recovery_point);
             change.details.recovery_data = recovery_data;
@@ -222,7 +222,7 @@ impl<'a> AttemptOwner<'_, 'a> {
         let result = finished(state, response, http_status, self.now());
         let answer =
             self.decide(
-                |found| match LeaseState::of(found).finish(self.token, state)? {
+                |found| match AttemptState::of(found).finish(self.token, state)? {
                     Transition::Becomes(next, event) => {
                         self.attempts.require_durable(self.token)?;
                         arguments::response(contract, response)?;
@@ -245,7 +245,7 @@ impl<'a> AttemptOwner<'_, 'a> {
     /// Stores that the outcome is unknown. Repeated with an equal note, it answers the same again.
     fn mark_unknown(&self, note: Option<Text<'a>>) -> Result<AttemptAnswer<'a>> {
         self.decide(|found| {
-            let next = LeaseState::of(found).mark_unknown(self.token, self.now())?;
+            let next = AttemptState::of(found).mark_unknown(self.token, self.now())?;
             self.attempts.require_durable(self.token)?;
             let change = Change::of(found, next).with_event(AttemptEvent::MarkedUnknown, note);
             let outcome = performed(change.result, Some(found.record.created_at));
@@ -271,7 +271,7 @@ impl<'a> AttemptOwner<'_, 'a> {
     /// `Retried`, because the provider deduplicates.
     fn release(&self, event: AttemptEvent, note: Option<Text<'a>>) -> Result<AttemptAnswer<'a>> {
         self.decide(|found| {
-            let next = LeaseState::of(found).release(self.token)?;
+            let next = AttemptState::of(found).release(self.token)?;
             if event == AttemptEvent::Retried {
                 if !self.checked.contract.repeatable {
                     return Err(NOT_REPEATABLE);

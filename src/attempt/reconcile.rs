@@ -3,7 +3,7 @@
 use crate::attempt::answer::{pack, AttemptAnswer};
 use crate::attempt::change::{released, repeat_end, AttemptStore, Change, Decision};
 use crate::attempt::checks;
-use crate::attempt::lease::{LeaseState, ReconcileVerdict, Transition};
+use crate::attempt::state_machine::{AttemptState, ReconcileVerdict, Transition};
 use crate::error::{Error, Result};
 use crate::grant::Access;
 use crate::identity;
@@ -112,7 +112,7 @@ fn reconcile_attempt<'a>(
         completed_at: Some(now()),
     };
     let answer = attempts.decide(None, |found| {
-        let transition = LeaseState::of(found).reconcile(
+        let transition = AttemptState::of(found).reconcile(
             reconciliation.verdict,
             reconciliation.expected,
             now(),

@@ -2,7 +2,7 @@
 
 use crate::error::Result;
 use crate::pg::call::FunctionCall;
-use crate::store::{self, Store};
+use crate::store::{access_path, Store};
 use crate::value::Value;
 use pgrx::pg_sys::Datum;
 
@@ -15,14 +15,14 @@ sql_functions! {
 /// The access path of the last call in this session.
 fn last(call: &FunctionCall<'_>) -> Result<Datum> {
     let text = |text: &str| Value::Text(call.memory().text(text.as_bytes()));
-    Ok(call.value(store::last_table_access().map_or(Value::Null, text)))
+    Ok(call.value(access_path::last_table_access().map_or(Value::Null, text)))
 }
 
 /// One row per table: the access path that a call in this transaction would take, and why not the direct one.
 fn access_paths(call: &FunctionCall<'_>) -> Result<Datum> {
     let text = |text: &str| Value::Text(call.memory().text(text.as_bytes()));
     let store = Store::open(call.function(), call.memory())?;
-    let rows: Vec<_> = store::ways(&store)?
+    let rows: Vec<_> = access_path::of_tables(&store)?
         .into_iter()
         .map(|path| {
             let access = if path.obstacle.is_none() {
@@ -41,7 +41,7 @@ fn access_paths(call: &FunctionCall<'_>) -> Result<Datum> {
 fn changes(call: &FunctionCall<'_>) -> Result<Datum> {
     let text = |text: &str| Value::Text(call.memory().text(text.as_bytes()));
     let store = Store::open(call.function(), call.memory())?;
-    let rows: Vec<_> = store::changes(&store)?
+    let rows: Vec<_> = access_path::changes(&store)?
         .into_iter()
         .map(|(table, change)| vec![text(table), text(&change)])
         .collect();

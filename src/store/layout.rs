@@ -5,9 +5,9 @@
 //! compared on every retry; and gets a result, which answers the retry. What a record's codec reads
 //! is in the order of [`Layout::read`].
 
-mod plain;
+mod auxiliary;
 
-pub use plain::{entry, parts_of_plain, HISTORY, POSITIONS};
+pub use auxiliary::{entry, parts_of_auxiliary, HISTORY, POSITIONS};
 
 use crate::identity::RecordTable;
 use crate::pg::catalog::Part;

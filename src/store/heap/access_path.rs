@@ -3,7 +3,7 @@
 use crate::error::Result;
 use crate::pg::roles;
 use crate::settings;
-use crate::store::heap::installed::{self, TableState, TableStates};
+use crate::store::heap::eligibility::{self, TableState, TableStates};
 use crate::store::installation::TableRef;
 use crate::store::layout::{self, ACCOUNT, HISTORY, LAYOUTS, POSITIONS};
 use crate::store::Store;
@@ -33,14 +33,14 @@ pub struct AccessPath {
 }
 
 /// The ways to all tables.
-pub fn ways(store: &Store<'_>) -> Result<Vec<AccessPath>> {
+pub fn of_tables(store: &Store<'_>) -> Result<Vec<AccessPath>> {
     let installation = store.installation();
     let states = TableStates::of(installation);
     let everywhere = obstacle();
     let row_security = store
         .row_security_applies()
         .then_some("row security on account applies to the caller");
-    let way = |table, state: &TableState, is_of_account: bool| {
+    let path = |table, state: &TableState, is_of_account: bool| {
         let altered = match state {
             TableState::AsInstalled(_) => None,
             TableState::Extended(what) | TableState::Altered(what) => Some(what.clone()),
@@ -51,12 +51,12 @@ pub fn ways(store: &Store<'_>) -> Result<Vec<AccessPath>> {
             obstacle: general.map(str::to_owned).or(altered),
         }
     };
-    let mut ways = vec![way(ACCOUNT, states.account(installation)?, true)];
+    let mut paths = vec![path(ACCOUNT, states.account(installation)?, true)];
     for layout in LAYOUTS {
         let state = states.record(installation, layout.table)?;
-        ways.push(way(layout.name, state, layout.account_key.is_some()));
+        paths.push(path(layout.name, state, layout.account_key.is_some()));
     }
-    Ok(ways)
+    Ok(paths)
 }
 
 /// What was changed of each table since it was installed, for a person.
@@ -75,10 +75,10 @@ pub fn changes(store: &Store<'_>) -> Result<Vec<(&'static str, String)>> {
         (installation.positions()?, &POSITIONS),
         (installation.history()?, &HISTORY),
     ] {
-        tables.push((relation, None, layout::parts_of_plain(table)));
+        tables.push((relation, None, layout::parts_of_auxiliary(table)));
     }
     let changes = |(relation, own_key, installed): &(TableRef, _, Vec<_>)| {
-        let changes = installed::changes(*relation, *own_key, installed);
+        let changes = eligibility::changes(*relation, *own_key, installed);
         let name = relation.name;
         changes.into_iter().map(move |what| (name, what))
     };

@@ -3,7 +3,7 @@
 use crate::balance::Direction;
 use crate::error::Result;
 use crate::pg::{locks, roles, transaction};
-use crate::store::heap::installed::TableState;
+use crate::store::heap::eligibility::TableState;
 use crate::store::heap::relation::{Handle, OpenTable};
 use crate::store::heap::write::{self, UpdateResult};
 use crate::store::Store;

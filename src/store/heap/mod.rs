@@ -8,7 +8,7 @@ use crate::identity::{Identity, RecordTable};
 use crate::pg::transaction;
 use crate::record::{self, Record, RecordResult, RecordState};
 use crate::store::heap::account::SeenAccount;
-use crate::store::heap::installed::{ColumnNumbers, TableState, TableStates};
+use crate::store::heap::eligibility::{ColumnNumbers, TableState, TableStates};
 use crate::store::heap::relation::{Handle, IndexLookup, OpenTable};
 use crate::store::heap::write::UpdateResult;
 use crate::store::installation::{Installation, TableRef};
@@ -21,7 +21,7 @@ use std::rc::Rc;
 
 pub mod access_path;
 mod account;
-mod installed;
+mod eligibility;
 mod messages;
 mod relation;
 mod write;
@@ -138,7 +138,7 @@ impl<'a> Store<'a> {
                 let layout = LAYOUTS
                     .into_iter()
                     .find(|layout| layout.name == relation.name);
-                match installed::read(relation, layout) {
+                match eligibility::read(relation, layout) {
                     TableState::AsInstalled(found) => found == *columns,
                     TableState::Extended(_) | TableState::Altered(_) => false,
                 }

@@ -4,7 +4,7 @@ use crate::identity::KeyValues;
 use crate::pg::memory::Memory;
 use crate::pg::probe::Keys;
 use crate::pg::{unguarded, versions};
-use crate::store::heap::installed::ColumnNumbers;
+use crate::store::heap::eligibility::ColumnNumbers;
 use crate::value::{Row, Value};
 use pgrx::pg_sys::{self, Oid};
 

@@ -3,7 +3,7 @@
 use crate::pg::probe::MAX_KEY_COLUMNS;
 use crate::pg::{unguarded, values, versions};
 use crate::store::heap::relation::OpenTable;
-use crate::store::late;
+use crate::store::late_commit;
 use crate::value::Value;
 use pgrx::pg_sys::{self, Datum, IndexUniqueCheck, ItemPointerData, TupleTableSlot};
 
@@ -55,7 +55,7 @@ pub fn insert_at_once(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>) -> In
 /// others can wait for, enter the row into the index of the primary key, and either confirm it or
 /// take it back. The row is in no other index: see [`Open::is_in_key_only`].
 fn speculate(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>) -> Option<ItemPointerData> {
-    late::note_write();
+    late_commit::note_write();
     let (table, index) = (open.table(), open.index());
     // SAFETY: the table is locked for writing, and its index becomes so; the slot has the table's
     // descriptor. The steps are taken behind one boundary, with nothing on the stack that would
@@ -183,7 +183,7 @@ pub unsafe fn update(
     from: *mut TupleTableSlot,
     columns: ColumnValues<'_, '_>,
 ) -> UpdateResult {
-    late::note_write();
+    late_commit::note_write();
     let (table, index) = (open.table(), open.index());
     // SAFETY: the caller's promise. The steps are taken behind one boundary, with nothing on the
     // stack that would have to be dropped.

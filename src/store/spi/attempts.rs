@@ -8,10 +8,10 @@ use crate::record::{self, AttemptDetails, AttemptRecord, HistoryEntry, RecordRes
 use crate::store::heap::access_path;
 use crate::store::installation::TableRef;
 use crate::store::layout::{self, Layout};
-use crate::store::plans::{self, Rights};
+use crate::store::plans::{self, RunAs};
 use crate::store::spi::NOT_THERE;
 use crate::store::statements::{attempt_columns, Action, OnAttempts};
-use crate::store::{late, Deadline, NewRecord, StaleAttemptQuery, Store};
+use crate::store::{late_commit, Deadline, NewRecord, StaleAttemptQuery, Store};
 use crate::value::{ColumnType, Row, Value};
 
 /// A way to run a statement on one of the tables.
@@ -45,7 +45,7 @@ impl<'a> Store<'a> {
     ) -> Result<Vec<Row<'a>>> {
         let installation = self.installation();
         let action = Action::Attempt(action);
-        let plan = |connection: &_| plans::of(connection, installation, action, Rights::Owner);
+        let plan = |connection: &_| plans::of(connection, installation, action, RunAs::Owner);
         let run = StatementRun {
             arguments,
             answer,
@@ -143,7 +143,7 @@ impl<'a> Store<'a> {
         details: &AttemptDetails<'a>,
         deadline: Deadline,
     ) -> Result<bool> {
-        late::note_write();
+        late_commit::note_write();
         let layout = Self::layout();
         let relation = self.installation().record_table(layout.table)?;
         let before = self.details(&found.details);

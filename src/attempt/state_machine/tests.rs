@@ -9,8 +9,8 @@ const OWN: FencingToken = [1; 16];
 const OTHER: FencingToken = [2; 16];
 
 /// An attempt held by the token `OWN`. The tests' time is 100.
-fn lease(state: RecordState, lease_until: Option<i64>) -> LeaseState {
-    LeaseState {
+fn lease(state: RecordState, lease_until: Option<i64>) -> AttemptState {
+    AttemptState {
         state,
         number: 1,
         token: Some(OWN),
@@ -18,29 +18,29 @@ fn lease(state: RecordState, lease_until: Option<i64>) -> LeaseState {
     }
 }
 
-fn live() -> LeaseState {
+fn live() -> AttemptState {
     lease(RecordState::Pending, Some(101))
 }
 
-fn expired() -> LeaseState {
+fn expired() -> AttemptState {
     lease(RecordState::Pending, Some(100))
 }
 
-fn unknown() -> LeaseState {
+fn unknown() -> AttemptState {
     lease(RecordState::Unknown, Some(100))
 }
 
-fn ends() -> [LeaseState; 2] {
+fn ends() -> [AttemptState; 2] {
     [RecordState::Completed, RecordState::Refused].map(|state| lease(state, None))
 }
 
 #[test]
 fn an_attempt_is_taken_over_only_after_its_lease() {
-    let begin = |lease: LeaseState, is_repeatable| lease.begin(OTHER, 200, is_repeatable, 100);
+    let begin = |lease: AttemptState, is_repeatable| lease.begin(OTHER, 200, is_repeatable, 100);
     assert_eq!(begin(live(), true), BeginDecision::InProgress);
-    let next = LeaseState {
+    let next = AttemptState {
         number: 2,
-        ..LeaseState::first(OTHER, 200)
+        ..AttemptState::first(OTHER, 200)
     };
     assert_eq!(begin(expired(), true), BeginDecision::TakenOver(next));
     assert_eq!(begin(expired(), false), BeginDecision::Expired(unknown()));
@@ -70,7 +70,7 @@ fn only_the_current_token_may_act() {
         }
     }
     for lease in [live(), expired()] {
-        let again = BeginDecision::Repeated(LeaseState {
+        let again = BeginDecision::Repeated(AttemptState {
             lease_until: Some(200),
             ..lease
         });
@@ -113,7 +113,7 @@ fn an_ended_attempt_does_not_change() {
 
 #[test]
 fn an_attempt_is_reconciled_only_after_its_lease() {
-    let reconcile = |lease: LeaseState, expected| {
+    let reconcile = |lease: AttemptState, expected| {
         let step = lease.reconcile(ReconcileVerdict::Retry, expected, 100);
         matches!(step, Ok(Transition::Becomes(next, _)) if next.token.is_none())
     };
@@ -136,7 +136,7 @@ fn an_attempt_is_reconciled_only_after_its_lease() {
 #[test]
 fn a_record_that_no_call_has_written_becomes_unknown() {
     let no_lease = lease(RecordState::Pending, None);
-    let no_token = LeaseState {
+    let no_token = AttemptState {
         token: None,
         ..expired()
     };
@@ -212,7 +212,7 @@ fn no_sequence_of_calls_lets_two_owners_act() {
         let mut now = 100;
         // Every token that was issued; the last one may be the current one.
         let mut issued: Vec<FencingToken> = vec![[1; 16]];
-        let mut lease = LeaseState::first([1; 16], now + 10);
+        let mut lease = AttemptState::first([1; 16], now + 10);
         for step in 0..200 {
             now += random.below(8) as i64;
             let shown = issued[random.below(issued.len() as u64) as usize];

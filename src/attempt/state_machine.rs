@@ -13,7 +13,7 @@ use crate::record::{
 
 /// The part of an attempt that transitions depend on and change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct LeaseState {
+pub(super) struct AttemptState {
     pub state: RecordState,
     /// Counts the attempts of the key, from 1.
     pub number: i32,
@@ -26,7 +26,7 @@ pub(super) struct LeaseState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Transition {
     /// The new state, and its event for the history.
-    Becomes(LeaseState, AttemptEvent),
+    Becomes(AttemptState, AttemptEvent),
     /// It had already ended, in this state or in another.
     HasEnded,
 }
@@ -35,12 +35,12 @@ pub(super) enum Transition {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BeginDecision {
     /// The caller holds it already: an earlier answer was lost.
-    Repeated(LeaseState),
-    TakenOver(LeaseState),
+    Repeated(AttemptState),
+    TakenOver(AttemptState),
     /// The lease of another owner has not expired.
     InProgress,
     /// Its lease has expired and it may not be repeated: the outcome becomes unknown.
-    Expired(LeaseState),
+    Expired(AttemptState),
     /// The outcome is unknown already.
     Unknown,
 }
@@ -64,9 +64,9 @@ const ENDED: Error = Error::WrongState {
     hint: "Get the stored response with find_attempt() or find_request().",
 };
 
-impl LeaseState {
+impl AttemptState {
     pub fn of(attempt: &AttemptRecord<'_>) -> Self {
-        LeaseState {
+        AttemptState {
             state: attempt.record.state,
             number: attempt.details.number,
             token: attempt.details.token,
@@ -76,7 +76,7 @@ impl LeaseState {
 
     /// The first attempt of a key.
     pub fn first(token: FencingToken, until: i64) -> Self {
-        LeaseState {
+        AttemptState {
             state: RecordState::Pending,
             number: 1,
             token: Some(token),
@@ -85,21 +85,21 @@ impl LeaseState {
     }
 
     fn next(self, token: FencingToken, until: i64) -> Self {
-        LeaseState {
+        AttemptState {
             number: self.number.saturating_add(1),
-            ..LeaseState::first(token, until)
+            ..AttemptState::first(token, until)
         }
     }
 
     fn until(self, until: i64) -> Self {
-        LeaseState {
+        AttemptState {
             lease_until: Some(until),
             ..self
         }
     }
 
     fn ended(self, state: RecordState) -> Self {
-        LeaseState {
+        AttemptState {
             state,
             lease_until: None,
             ..self
@@ -107,7 +107,7 @@ impl LeaseState {
     }
 
     fn unknown(self, now: i64) -> Self {
-        LeaseState {
+        AttemptState {
             state: RecordState::Unknown,
             // An expired lease keeps its time.
             lease_until: Some(self.lease_until.map_or(now, |until| until.min(now))),
@@ -117,7 +117,7 @@ impl LeaseState {
 
     /// Without an owner: the token is no longer valid.
     fn released(self) -> Self {
-        LeaseState {
+        AttemptState {
             state: RecordState::Pending,
             token: None,
             lease_until: Some(GIVEN_BACK),

@@ -5,7 +5,7 @@ use crate::value::{column, Column, ColumnType};
 
 /// One of them.
 #[derive(Debug)]
-pub struct Plain {
+pub struct AuxiliaryTable {
     pub name: &'static str,
     pub primary_key: &'static str,
     /// The primary key's columns, in its order.
@@ -16,7 +16,7 @@ pub struct Plain {
 }
 
 /// Positions in logs: the last one that a subscriber has accepted of a stream, and when.
-pub static POSITIONS: Plain = Plain {
+pub static POSITIONS: AuxiliaryTable = AuxiliaryTable {
     name: "accepted_position",
     primary_key: "accepted_position_pkey",
     key: &[
@@ -31,7 +31,7 @@ pub static POSITIONS: Plain = Plain {
 };
 
 /// What was done to attempts.
-pub static HISTORY: Plain = Plain {
+pub static HISTORY: AuxiliaryTable = AuxiliaryTable {
     name: "idempotency_attempt_history",
     primary_key: "idempotency_attempt_history_pkey",
     key: &[
@@ -62,7 +62,7 @@ pub fn entry() -> &'static [Column] {
 }
 
 /// What there is of such a table that is as installed.
-pub fn parts_of_plain(table: &Plain) -> Vec<Part> {
+pub fn parts_of_auxiliary(table: &AuxiliaryTable) -> Vec<Part> {
     let columns = table.key.iter().chain(table.rest);
     let mut parts = super::keyed(columns, table.primary_key, table.key);
     let triggers = table.triggers.iter();
