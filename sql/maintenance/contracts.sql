@@ -214,26 +214,68 @@ AS 'MODULE_PATHNAME', 'idempotency_contract_defaults_0_1';
 COMMENT ON FUNCTION @extschema@.idempotency_contract_defaults() IS
     'Internal: default settings of a contract, by name';
 
+-- The next three functions use only statements that Citus accepts on a reference table. They take the table's name from
+-- the type of their first argument, so that the schema can be renamed.
+
+CREATE FUNCTION @extschema@.idempotency_insert_contract(contract @extschema@.operation_contract)
+RETURNS @extschema@.operation_contract
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+SET intervalstyle = postgres
+AS $function$
+DECLARE
+    stored contract%TYPE;
+BEGIN
+    FOR round IN 1..3 LOOP
+        FOR stored IN EXECUTE format('SELECT * FROM %s WHERE operation = $1', pg_typeof(contract)) USING contract.operation LOOP
+            RETURN stored;
+        END LOOP;
+        EXECUTE format('INSERT INTO %s VALUES (($1).*) ON CONFLICT DO NOTHING', pg_typeof(contract)) USING contract;
+    END LOOP;
+    RAISE serialization_failure USING MESSAGE = 'operation was dropped concurrently', HINT = 'Retry the transaction.';
+END
+$function$;
+COMMENT ON FUNCTION @extschema@.idempotency_insert_contract(@extschema@.operation_contract) IS
+    'Internal: inserts a contract unless its operation has one, and returns the stored contract';
+
+CREATE FUNCTION @extschema@.idempotency_update_contract(contract @extschema@.operation_contract, operation text, changes jsonb)
+RETURNS bool
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+SET intervalstyle = postgres
+AS $function$
+BEGIN
+    EXECUTE format('SELECT * FROM %s WHERE operation = $1 FOR UPDATE', pg_typeof(contract)) INTO contract USING operation;
+    IF contract.operation IS NULL THEN
+        RETURN false;
+    END IF;
+    EXECUTE format('UPDATE %s SET %s WHERE operation = $1', pg_typeof(contract),
+                   (SELECT string_agg(format('%1$I = ($2).%1$I', s), ', ') FROM jsonb_object_keys(to_jsonb(contract) - 'operation') AS s))
+      USING operation, jsonb_populate_record(contract, changes);
+    RETURN true;
+END
+$function$;
+COMMENT ON FUNCTION @extschema@.idempotency_update_contract(@extschema@.operation_contract, text, jsonb) IS
+    'Internal: implements idempotency_change_contract()';
+
+CREATE FUNCTION @extschema@.idempotency_delete_contract(contract @extschema@.operation_contract, operation text) RETURNS bool
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $function$
+BEGIN
+    EXECUTE format('DELETE FROM %s WHERE operation = $1 RETURNING *', pg_typeof(contract)) INTO contract USING operation;
+    RETURN contract.operation IS NOT NULL;
+END
+$function$;
+COMMENT ON FUNCTION @extschema@.idempotency_delete_contract(@extschema@.operation_contract, text) IS
+    'Internal: deletes a contract, and returns whether it existed';
+
 CREATE FUNCTION @extschema@.idempotency_change_contract(operation text, changes jsonb) RETURNS bool
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 SET intervalstyle = postgres
 BEGIN ATOMIC
-    WITH changed AS (
-        UPDATE @extschema@.operation_contract AS c
-           SET (retention, tombstone_retention, retry_window, save_refusals, refusal_sqlstates, transient_statuses,
-                key_required, max_key_bytes, max_request_bytes, max_response_bytes, lease, repeatable, ignored_paths,
-                default_values, keep_request, redacted_request_paths, keep_response, redacted_response_paths,
-                repeatable_for, wait_timeout)
-             = (SELECT retention, tombstone_retention, retry_window, save_refusals, refusal_sqlstates,
-                       transient_statuses, key_required, max_key_bytes, max_request_bytes, max_response_bytes, lease,
-                       repeatable, ignored_paths, default_values, keep_request, redacted_request_paths, keep_response,
-                       redacted_response_paths, repeatable_for, wait_timeout
-                  FROM jsonb_populate_record(c, changes))
-         WHERE c.operation = idempotency_change_contract.operation
-        RETURNING true
-    )
-    SELECT EXISTS (SELECT FROM changed);
+    SELECT @extschema@.idempotency_update_contract(NULL, operation, changes);
 END;
 COMMENT ON FUNCTION @extschema@.idempotency_change_contract(text, jsonb) IS
     'Internal: changes settings of a contract, and returns whether it exists';
@@ -296,19 +338,16 @@ BEGIN ATOMIC
     SELECT @extschema@.idempotency_raise('22023', 'operation must not be null', 'Pass a name and a version, as in place-order:v1.')
      WHERE is_new AND (given).operation IS NULL;
     -- An existing contract is not changed, so that a migration can be repeated.
-    INSERT INTO @extschema@.operation_contract SELECT (given).*
-     WHERE is_new AND NOT EXISTS (SELECT FROM @extschema@.operation_contract AS c WHERE c.operation = (given).operation)
-        ON CONFLICT (operation) DO NOTHING;
     SELECT @extschema@.idempotency_raise('42710', format('operation is already defined with other settings: %s', d.names),
                'Change it with alter_operation(), or define a new version.')
       FROM (SELECT string_agg(s.key, ', ' ORDER BY s.key COLLATE "C") AS names
-              FROM @extschema@.operation_contract AS c
-             CROSS JOIN LATERAL jsonb_each(@extschema@.idempotency_comparable_settings(c)) AS s
-             WHERE is_new AND c.operation = (given).operation
-               AND s.key = ANY (@extschema@.idempotency_argument_settings())
+              FROM jsonb_each(CASE WHEN is_new THEN
+                       @extschema@.idempotency_comparable_settings(@extschema@.idempotency_insert_contract(given)) END) AS s
+             WHERE s.key = ANY (@extschema@.idempotency_argument_settings())
                AND s.value <> (SELECT @extschema@.idempotency_comparable_settings(given)) -> s.key) AS d
      WHERE d.names IS NOT NULL;
-    SELECT @extschema@.idempotency_raise('42704', 'operation is not defined', 'Define it with define_operation().')
+    SELECT @extschema@.idempotency_raise('42704', format('operation "%s" is not defined', left((given).operation, 255)),
+               'Define it with define_operation().')
      WHERE CASE WHEN NOT is_new THEN NOT @extschema@.idempotency_change_contract((given).operation,
                COALESCE((SELECT jsonb_object_agg(r, NULL::text) FROM unnest(reset) AS r), '{}')
                || @extschema@.idempotency_contract_settings(given)
@@ -447,8 +486,8 @@ BEGIN ATOMIC
     SELECT @extschema@.idempotency_raise('22023', p.problem, p.advice)
       FROM @extschema@.idempotency_settings_problem(NULL, settings) AS p
      WHERE p.problem IS NOT NULL;
-    INSERT INTO @extschema@.operation_contract (operation) VALUES (configure_operation.operation)
-        ON CONFLICT DO NOTHING;
+    SELECT @extschema@.idempotency_insert_contract(
+               jsonb_populate_record(NULL::@extschema@.operation_contract, jsonb_build_object('operation', operation)));
     SELECT @extschema@.idempotency_raise('40001', 'operation was dropped concurrently', 'Retry the transaction.', NULL)
      WHERE NOT @extschema@.idempotency_change_contract(operation, settings);
 END;
@@ -460,13 +499,9 @@ LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_require_owner();
-    WITH dropped AS (
-        DELETE FROM @extschema@.operation_contract AS c
-         WHERE c.operation = drop_operation.operation
-        RETURNING true
-    )
-    SELECT @extschema@.idempotency_raise('42704', 'operation is not defined', 'The view idempotency_operations lists the defined operations.')
-     WHERE NOT EXISTS (SELECT FROM dropped);
+    SELECT @extschema@.idempotency_raise('42704', format('operation "%s" is not defined', left(operation, 255)),
+               'The view idempotency_operations lists the defined operations.')
+     WHERE NOT @extschema@.idempotency_delete_contract(NULL, operation);
 END;
 COMMENT ON FUNCTION @extschema@.drop_operation(text) IS
     'Resets an operation to the default settings; its records remain. Errors: 42704 not defined, 42501 not the owner';

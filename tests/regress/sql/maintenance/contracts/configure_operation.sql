@@ -34,9 +34,8 @@ SELECT count(configure_operation(o, '{"wait_timeout": 0}')) FROM idempotency_bui
 SELECT operation, wait_timeout FROM idempotency_operations WHERE built_in ORDER BY operation;
 SELECT code FROM t.attempt($$SELECT configure_operation('debit:v1', '{"repeatable_for": "1 day"}')$$);
 
--- The CHECK, the UPDATE and the view name every column, the CHECK in the table's order.
+-- The CHECK and the view name every column, the CHECK in the table's order.
 SELECT strpos(pg_get_constraintdef(k.oid), format('ROW(operation, %s)', c.settings)) > 0 AS checked,
-       strpos(pg_get_functiondef('idempotency_change_contract'::regproc), format('SET (%s)', c.settings)) > 0 AS updated,
        (SELECT COALESCE(code, '') = '' FROM t.attempt(format('SELECT ROW(%s) FROM idempotency_operations LIMIT 1', c.settings))) AS shown
   FROM pg_constraint AS k,
        LATERAL (SELECT string_agg(quote_ident(attname), ', ' ORDER BY attnum) FROM pg_attribute

@@ -178,7 +178,7 @@ SELECT operation, setting, a.code, a.reason, a.message FROM (VALUES
  ORDER BY place, n;
 SELECT DISTINCT a.code, a.reason, a.message FROM unnest('{debit:v1,consume:v1,accept:v1}'::text[]) AS o (operation), unnest(ARRAY[
     $$SELECT state FROM run_sql_once('s', %L, 'k', '1', 'SELECT 1')$$, $$SELECT state FROM run_once('s', %L, 'k', '1', 'pay(jsonb)')$$,
-    $$SELECT state FROM reserve_request('s', %L, 'k', '1')$$]) AS c (call), t.attempt(format(call, operation)) AS a;
+    $$SELECT state FROM reserve_request('s', %L, 'k', '1')$$]) AS c (call), t.attempt(format(call, operation)) AS a ORDER BY a.message;
 SELECT define_operation('consume:v1', retention => '7 days'), define_operation('accept:v1', retention => '8 days');
 SELECT a.code, a.reason FROM t.attempt($$SELECT alter_operation('consume:v1', max_key_bytes => 10)$$) AS a;
 SELECT a.code, a.reason FROM t.attempt($$INSERT INTO operation_contract (operation, lease) VALUES ('debit:v1', '1 hour')$$) AS a;
