@@ -31,7 +31,7 @@ COMMENT ON COLUMN @extschema@.idempotency_attempt.scope IS 'Scope of the key, su
 COMMENT ON COLUMN @extschema@.idempotency_attempt.operation IS 'Name and version of the operation';
 COMMENT ON COLUMN @extschema@.idempotency_attempt.request_key IS 'Idempotency key that the client has chosen for the request';
 COMMENT ON COLUMN @extschema@.idempotency_attempt.state IS
-    'acquired: the caller performs the attempt; in_progress: another owner has a valid lease; expired: the lease has expired; released: the next caller takes it over; unknown: its outcome is unknown; completed, refused: finished; abandoned: the key was abandoned before it was used; gone: only a tombstone is left';
+    'acquired: the caller performs the attempt; in_progress: another owner has a valid lease; expired: the lease has expired; released: it has no owner; unknown: its outcome is unknown; completed, refused: finished; abandoned: the key was abandoned before it was used; gone: only a tombstone is left';
 COMMENT ON COLUMN @extschema@.idempotency_attempt.replayed IS 'Whether the attempt had ended before this call';
 COMMENT ON COLUMN @extschema@.idempotency_attempt.response IS 'Stored response';
 COMMENT ON COLUMN @extschema@.idempotency_attempt.http_status IS 'HTTP status of the response, 100 to 599';
@@ -78,7 +78,7 @@ COMMENT ON COLUMN @extschema@.idempotency_attempt_history.request_key IS 'Idempo
 COMMENT ON COLUMN @extschema@.idempotency_attempt_history.entry_id IS 'Distinguishes the entries of a key';
 COMMENT ON COLUMN @extschema@.idempotency_attempt_history.happened_at IS 'Time of the event';
 COMMENT ON COLUMN @extschema@.idempotency_attempt_history.event IS
-    'begun, taken_over, expired, marked_unknown, released, retried, completed, refused, abandoned; by reconcile_attempt(): reconciled_completed, reconciled_refused, reconciled_retry';
+    'begun, taken_over, expired, marked_unknown, released, retried, completed, refused, abandoned; by reconcile_attempt(): reconciled_completed, reconciled_refused, reconciled_retry, provider_key_replaced';
 COMMENT ON COLUMN @extschema@.idempotency_attempt_history.attempt IS 'Number of the attempt, from 1';
 COMMENT ON COLUMN @extschema@.idempotency_attempt_history.token IS 'Fencing token of the attempt at that time; never issued again';
 COMMENT ON COLUMN @extschema@.idempotency_attempt_history.note IS 'Note of the caller';
@@ -93,10 +93,10 @@ LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $function$
 BEGIN
-    -- By itself, since it runs as whoever changes the table: he need not have the right to call anything.
+    -- Does not call idempotency_raise(), which the role that updates the table may not be allowed to execute.
     RAISE EXCEPTION USING ERRCODE = '55000', MESSAGE = 'the history of attempts cannot be changed',
         CONSTRAINT = 'idempotency_wrong_state', DETAIL = 'Reason: idempotency_wrong_state.',
-        HINT = 'An entry is only ever added, or deleted with its record.';
+        HINT = 'History entries can only be inserted, or deleted with their record.';
 END
 $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_refuse_change() IS
@@ -240,7 +240,7 @@ LANGUAGE c VOLATILE PARALLEL UNSAFE
 AS 'MODULE_PATHNAME', 'idempotency_retry_attempt_0_2';
 
 COMMENT ON FUNCTION @extschema@.retry_attempt(text, text, text, uuid, text) IS
-    'Releases an attempt that got no response from a provider that honours idempotency keys: the next caller takes it over at once with the same provider_key, and the token becomes invalid. Errors: 22023 invalid argument or stale token, 42501 scope not granted, 55000 the operation is not repeatable, the attempt has ended, or its outcome is unknown';
+    'Releases an attempt that got no response from a provider that honours idempotency keys: the next caller takes it over with the same provider_key while it is repeatable, and the token becomes invalid. Errors: 22023 invalid argument or stale token, 42501 scope not granted, 55000 the operation is not repeatable, the attempt has ended, or its outcome is unknown';
 
 CREATE FUNCTION @extschema@.find_attempt(
     scope text,
@@ -251,7 +251,7 @@ LANGUAGE c VOLATILE PARALLEL UNSAFE ROWS 1
 AS 'MODULE_PATHNAME', 'idempotency_find_attempt_0_1';
 
 COMMENT ON FUNCTION @extschema@.find_attempt(text, text, text) IS
-    'Returns an attempt, or no row if there is none; reads only and never waits. Access read shows neither token nor request and response. Errors: 22023 invalid argument, 42501 scope not granted';
+    'Returns an attempt, or no row if there is none; reads only and never waits. Access support hides the token; access read also hides the response and the recovery data. Errors: 22023 invalid argument, 42501 scope not granted';
 
 CREATE FUNCTION @extschema@.reconcile_attempt(
     scope text,
@@ -268,7 +268,7 @@ LANGUAGE c VOLATILE PARALLEL UNSAFE
 AS 'MODULE_PATHNAME', 'idempotency_reconcile_attempt_0_1';
 
 COMMENT ON FUNCTION @extschema@.reconcile_attempt(text, text, text, text, text, jsonb, int4, uuid, bool) IS
-    'Sets the outcome of an attempt whose outcome is unknown: completed, refused, or retry, by which it can be performed once more. Errors: 22023 invalid argument, or not the expected attempt, 42501 scope not granted, 55000 the attempt''s lease has not expired, or it was reconciled with a different result';
+    'Records a verdict on an unknown, expired or released attempt: completed, refused, or retry, which permits one more acquisition. Errors: 22023 invalid argument, or not the expected attempt, 42501 scope not granted, 55000 the attempt''s lease has not expired, or it was reconciled with a different result';
 
 CREATE FUNCTION @extschema@.claim_stale_attempts(
     max_rows int4,
@@ -279,4 +279,4 @@ LANGUAGE c VOLATILE PARALLEL UNSAFE ROWS 100
 AS 'MODULE_PATHNAME', 'idempotency_claim_stale_attempts_0_1';
 
 COMMENT ON FUNCTION @extschema@.claim_stale_attempts(int4, text, interval) IS
-    'Takes over attempts whose lease has expired, for a worker that completes them, and skips those that other transactions hold; those that are not repeatable get the state unknown. Errors: 22023 invalid argument, 42501 no scope granted';
+    'Takes over expired and released attempts, skipping locked rows; an unsettled attempt that is not repeatable becomes unknown. Errors: 22023 invalid argument, 42501 no scope granted';

@@ -23,11 +23,12 @@ pub fn abandon<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Result<O
         match outcome.state {
             ReportedState::InProgress => return Err(Error::HeldByAttempt { is_live: true }),
             ReportedState::Expired | ReportedState::Released => {}
-            _ => return Ok(outcome),
+            _ => return attempts.wait_until_durable(&found).map(|()| outcome),
         }
-        let history = attempts.store.history(attempts.identity)?;
+        let state = AttemptState::of(&found);
+        let history = attempts.history_if(state.is_released())?;
         let has_checkpoint = found.details.recovery_point.is_some();
-        let Some(abandoned) = AttemptState::of(&found).abandon(has_checkpoint, &history) else {
+        let Some(abandoned) = state.abandon(has_checkpoint, &history) else {
             return Ok(Outcome {
                 state: ReportedState::Of(RecordState::Unknown),
                 ..outcome

@@ -5,17 +5,17 @@ use crate::attempt::change::{set_current, AttemptStore, Change};
 use crate::attempt::checks;
 use crate::attempt::state_machine::{AttemptState, BeginDecision};
 use crate::attempt::this_transaction;
+use crate::contract::Contract;
 use crate::error::{Error, Result};
 use crate::grant::Access;
 use crate::identity;
-use crate::json::StorageMode;
 use crate::once::arguments::{self, CheckedRequest};
 use crate::once::{count, first_call, KeyedCall, ROUNDS};
 use crate::pg::call::FunctionCall;
-use crate::pg::{random, transaction};
+use crate::pg::{jsonb, random, transaction};
 use crate::record::{
     replay, AttemptDetails, AttemptEvent, AttemptRecord, AttemptSummary, FencingToken, Outcome,
-    Record, RecordResult, RecordState, ReplayVerdict, Reply, ReportedState,
+    Record, RecordResult, RecordState, ReplayVerdict, Reply, ReportedState, StoredRequest,
 };
 use crate::store::{Deadline, NewRecord};
 use crate::value::{Json, Text};
@@ -41,7 +41,7 @@ fn begin<'a>(
         request: identity::required("request", request)?,
         lease: checks::lease(&checked.contract, lease)?,
         token: token.copied(),
-        deadline: arguments::deadline(wait_timeout)?,
+        deadline: arguments::deadline_for(&checked.contract, wait_timeout)?,
     };
     pack(call, &checked, &begin_attempt(&checked, &options)?)
 }
@@ -68,11 +68,8 @@ fn begin_attempt<'a>(
         });
     }
     set_current(checked, &answer)?;
-    // The provider is sent the request of the first attempt, unless the contract stores less than all of it.
-    let is_stored = checked.contract.keep_request == StorageMode::Whole;
-    let stored = answer.request.filter(|_| is_stored);
     Ok(AttemptAnswer {
-        request: Some(stored.unwrap_or(options.request)),
+        request: answer.request.or(Some(options.request)),
         ..answer
     })
 }
@@ -100,7 +97,12 @@ fn begin_or_find<'a>(
                 continue;
             }
             match attempts.insert(&call, AttemptState::first(token, until))? {
-                Some(answer) => return Ok(answer),
+                Some(answer) => {
+                    return Ok(AttemptAnswer {
+                        request: Some(options.request),
+                        ..answer
+                    })
+                }
                 None => continue,
             }
         };
@@ -108,13 +110,21 @@ fn begin_or_find<'a>(
         match replay(&found.record, &call.incoming, now) {
             ReplayVerdict::InProgress | ReplayVerdict::Unsettled | ReplayVerdict::OwnEffect => {}
             verdict => {
+                if !matches!(
+                    verdict,
+                    ReplayVerdict::Mismatch(_) | ReplayVerdict::Incomparable(_)
+                ) {
+                    attempts.wait_until_durable(&found)?;
+                }
                 count::judged(call.identity, &found.record, &verdict, now);
                 return Ok(AttemptAnswer::to_other(verdict.settle()?, &found, now));
             }
         }
-        let is_repeatable = checked.contract.repeatable;
-        let answer = match AttemptState::of(&found).begin(token, until, is_repeatable, now) {
-            BeginDecision::Unknown => Some(unknown(&found)),
+        let answer = match attempts.decide_begin(&found, &checked.contract, token, until, now)? {
+            BeginDecision::Unknown => {
+                attempts.wait_until_durable(&found)?;
+                Some(unknown(&found))
+            }
             BeginDecision::InProgress => Some(in_progress(&found, now)),
             _ if !is_current => Some(in_progress(&found, now)),
             BeginDecision::Repeated(next) => {
@@ -141,13 +151,44 @@ fn begin_or_find<'a>(
             if answer.outcome.state == ReportedState::InProgress {
                 count::in_progress(checked.operation);
             }
-            return Ok(answer);
+            // The provider is sent the request of the first attempt, unless that was redacted.
+            let request = answer
+                .request
+                .filter(|_| !is_redacted(&found.record.request));
+            return Ok(AttemptAnswer { request, ..answer });
         }
     }
     Err(Error::SerializationFailure)
 }
 
+/// Whether a request was stored in part, whatever the current contract says. Such a request is compared by digest.
+fn is_redacted(request: &StoredRequest<'_>) -> bool {
+    matches!(*request, StoredRequest::Body { comparison: Some(rules), .. } if jsonb::has_member(rules, "digest"))
+}
+
 impl<'a> AttemptStore<'_, 'a> {
+    /// Decides whether the caller with `token` acquires an existing attempt, with a lease that ends at `until`.
+    pub(super) fn decide_begin(
+        &self,
+        found: &AttemptRecord<'a>,
+        contract: &Contract,
+        token: FencingToken,
+        until: i64,
+        now: i64,
+    ) -> Result<BeginDecision> {
+        let is_repeatable = |key_issued_at: i64| {
+            let age = now.saturating_sub(key_issued_at);
+            contract.repeatable && contract.repeatable_for.is_none_or(|limit| age < limit)
+        };
+        let (state, created_at) = (AttemptState::of(found), found.record.created_at);
+        // The history can only permit a takeover: the attempt may be settled, or its provider key may be newer.
+        let history = self.history_if(
+            !is_repeatable(created_at) && (state.is_released() || contract.repeatable),
+        )?;
+        let key_issued_at = history.provider_key_replaced_at().unwrap_or(created_at);
+        Ok(state.begin(token, until, is_repeatable(key_issued_at), &history, now))
+    }
+
     /// Refuses a token chosen by the caller that the key has had before: an owner that was replaced may still use it.
     /// `false` if the record is no longer as it was found: the same token may have come to the key only since then.
     fn require_unused(
@@ -207,7 +248,11 @@ impl<'a> AttemptStore<'_, 'a> {
             created_at,
             completed_at: None,
         };
-        Ok(Some(self.acquired(&AttemptRecord { record, details })))
+        Ok(Some(self.acquired(&AttemptRecord {
+            record,
+            details,
+            xmin: 0,
+        })))
     }
 
     /// Gives an attempt that was released, or whose lease has expired, to a new owner. `None` if another transaction
@@ -224,7 +269,7 @@ impl<'a> AttemptStore<'_, 'a> {
         Ok(changed.map(|changed| self.acquired(&changed)))
     }
 
-    /// Stores that the outcome of an expired attempt is unknown. `None` if another transaction has changed the record.
+    /// Stores that the outcome of an unsettled attempt is unknown. `None` if another transaction has changed the record.
     pub(super) fn expire(
         &self,
         found: &AttemptRecord<'a>,

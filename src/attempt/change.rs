@@ -1,17 +1,19 @@
 //! Changes the record of an attempt by compare-and-set, and writes the history of its key.
 
 use crate::attempt::answer::AttemptAnswer;
+use crate::attempt::history::History;
 use crate::attempt::state_machine::AttemptState;
 use crate::attempt::{provider_key, this_transaction};
 use crate::error::{Error, Result};
 use crate::identity::Identity;
 use crate::once::arguments::CheckedRequest;
+use crate::once::replay::{self, Durability};
 use crate::once::{count, result, unfinished, ROUNDS};
 use crate::pg::memory::Memory;
 use crate::pg::{transaction, waiting};
 use crate::record::{
     AttemptDetails, AttemptEvent, AttemptRecord, FencingToken, HistoryEntry, Outcome, RecordResult,
-    ReportedState,
+    RecordState, ReportedState,
 };
 use crate::store::{Deadline, Store};
 use crate::value::Text;
@@ -106,7 +108,10 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
                 found.record.is_open() && (owner.is_none() || owner == found.details.token)
             });
             // Before the decision, which reads the clock: a new lease must not lose the time of the wait.
-            if may_change && !transaction::is_read_only() {
+            if may_change
+                && !transaction::is_read_only()
+                && self.store.is_being_changed(self.identity)?
+            {
                 if !self.wait()? {
                     return Err(count::too_long(self.identity.operation()));
                 }
@@ -117,7 +122,10 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
                 return Ok(None);
             };
             match decide(&found)? {
-                Decision::Answer(answer) => return Ok(Some(answer)),
+                Decision::Answer(answer) => {
+                    self.wait_until_durable(&found)?;
+                    return Ok(Some(answer));
+                }
                 Decision::Change(change, outcome) => {
                     if let Some(changed) = self.update(&found, &change)? {
                         return Ok(Some(AttemptAnswer::to_owner(outcome, &changed)));
@@ -134,21 +142,23 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
         &self,
         checked: &CheckedRequest<'a>,
     ) -> Result<(Option<AttemptRecord<'a>>, bool)> {
-        let found = self.store.find_attempt(self.identity)?;
+        let mut found = self.store.find_attempt(self.identity)?;
         if found.is_some_and(|found| !found.record.is_open()) {
             return Ok((found, true));
         }
         // Before the wait, which would be for nothing in a read-only transaction.
         checked.store.prevent_if_read_only();
-        let has_ended = if self.deadline.is_bounded() {
-            waiting::and_going_on(|| self.wait())?
-        } else {
-            self.wait()?
-        };
-        if !has_ended {
-            return Ok((found, false));
+        if self.store.is_being_changed(self.identity)? {
+            let has_ended = if self.deadline.is_bounded() {
+                waiting::and_going_on(|| self.wait())?
+            } else {
+                self.wait()?
+            };
+            if !has_ended {
+                return Ok((found, false));
+            }
+            found = self.store.find_attempt(self.identity)?;
         }
-        let found = self.store.find_attempt(self.identity)?;
         self.store.require_current(self.identity, found.as_ref())?;
         Ok((found, true))
     }
@@ -156,6 +166,29 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
     /// Waits for a transaction that is inserting or changing the record. `false` if the deadline has passed.
     fn wait(&self) -> Result<bool> {
         self.store.wait_for_change(self.identity, self.deadline)
+    }
+
+    /// Waits until a stored outcome is durable, before it is reported. A pending attempt has no outcome.
+    pub fn wait_until_durable(&self, found: &AttemptRecord<'a>) -> Result<()> {
+        if found.record.state == RecordState::Pending {
+            return Ok(());
+        }
+        let operation = self.identity.operation();
+        replay::wait_until_durable(
+            self.store,
+            operation,
+            self.deadline,
+            Durability::Synchronous,
+        )
+    }
+
+    /// Reads the history if a decision needs it, and otherwise returns an empty one. Every entry is committed with a
+    /// new version of the record, so an update that is based on an outdated history fails.
+    pub fn history_if(&self, is_needed: bool) -> Result<History<'a>> {
+        if !is_needed {
+            return Ok(History::default());
+        }
+        self.store.history(self.identity).map(History)
     }
 
     /// Changes the record and adds the event to the history. `None` if the record is no longer as it was found.
@@ -195,8 +228,9 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
             number,
             token,
             note,
+            happened_at: transaction::clock(),
         };
-        self.store.note(self.identity, &entry)
+        self.store.add_history(self.identity, &entry)
     }
 
     /// The idempotency key for the provider: the stored one, or a new one if there is none or `is_replaced`.

@@ -45,7 +45,7 @@ pub(super) fn note(note: Option<Text<'_>>) -> Result<Option<Text<'_>>> {
     if note.bytes().iter().all(u8::is_ascii_whitespace) {
         return Err(Error::argument(
             "note must not be blank",
-            "Say what is known about the outcome, and how.",
+            "Describe the outcome and the evidence for it.",
         ));
     }
     identity::within("note", note, MAX_NOTE_BYTES).map(Some)

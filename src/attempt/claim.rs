@@ -3,7 +3,7 @@
 use crate::attempt::answer::{columns, AttemptAnswer};
 use crate::attempt::change::AttemptStore;
 use crate::attempt::checks;
-use crate::attempt::state_machine::{AttemptState, BeginDecision};
+use crate::attempt::state_machine::BeginDecision;
 use crate::contract::Contract;
 use crate::error::{Error, Result};
 use crate::grant::{permit, Access, Scopes};
@@ -11,11 +11,11 @@ use crate::identity::{self, Identity, Operation};
 use crate::limits::MAX_CLAIMED;
 use crate::once::arguments;
 use crate::pg::call::FunctionCall;
-use crate::pg::memory::Memory;
+use crate::pg::memory::{allocator, Memory};
 use crate::pg::{random, setting, transaction};
 use crate::store::grants::CallerGrants;
-use crate::store::{contracts, Deadline, StaleAttemptQuery, Store};
-use crate::value::{Text, Value};
+use crate::store::{contracts, StaleAttemptQuery, Store};
+use crate::value::Text;
 use pgrx::pg_sys::Datum;
 use std::rc::Rc;
 
@@ -35,7 +35,6 @@ fn claim<'a>(
     let memory = call.memory();
     let store = Store::open(call.function(), memory)?;
     let scopes = operated_scopes(&store, memory)?;
-    let deadline = arguments::deadline(None)?;
     let now = transaction::clock();
     let query = StaleAttemptQuery {
         now,
@@ -43,11 +42,12 @@ fn claim<'a>(
         scopes: scopes.as_deref(),
         most: i64::from(max_rows),
     };
-    let claimed = take_over(&store, &query, memory, lease, deadline)?;
-    let rows: Vec<Vec<Value<'a>>> = claimed
-        .iter()
-        .map(|(identity, answer, contract)| columns(call, *identity, answer, contract))
-        .collect();
+    let claimed = take_over(&store, &query, memory, lease)?;
+    let rows = allocator::collect(
+        claimed
+            .iter()
+            .map(|(identity, answer, contract)| columns(call, *identity, answer, contract)),
+    );
     Ok(call.rows(rows.iter().map(Vec::as_slice)))
 }
 
@@ -63,9 +63,13 @@ fn max_rows_checked(max_rows: Option<i32>) -> Result<i32> {
 }
 
 fn check_operation(operation: Option<Text<'_>>) -> Result<()> {
-    if operation.is_some() && Operation::parse(operation)?.is_built_in() {
+    if operation.is_none() {
+        return Ok(());
+    }
+    let operation = Operation::parse(operation)?;
+    if operation.is_built_in() {
         return Err(Error::argument(
-            "operation is a built-in one",
+            format!("operation \"{operation}\" is built in"),
             "Name an operation whose effect is outside the database.",
         ));
     }
@@ -81,7 +85,7 @@ fn operated_scopes<'a>(store: &Store<'a>, memory: Memory<'a>) -> Result<Option<V
     {
         return Ok(None);
     }
-    let mut scopes = Vec::new();
+    let mut scopes = allocator::with_capacity(caller.grants.len());
     for grant in &caller.grants {
         let scope = match &grant.scopes {
             _ if grant.access != Access::Operate => None,
@@ -105,11 +109,10 @@ fn take_over<'a>(
     query: &StaleAttemptQuery<'_, 'a>,
     memory: Memory<'a>,
     lease: Option<i64>,
-    deadline: Deadline,
 ) -> Result<Vec<(Identity<'a>, AttemptAnswer<'a>, Rc<Contract>)>> {
     let now = query.now;
     let stale = store.stale_attempts(query)?;
-    let mut answers = Vec::with_capacity(stale.len());
+    let mut answers = allocator::with_capacity(stale.len());
     for (identity, found) in stale {
         let Identity::Request { operation, .. } = identity else {
             continue;
@@ -119,11 +122,10 @@ fn take_over<'a>(
             store,
             identity,
             memory,
-            deadline,
+            deadline: arguments::deadline_for(&contract, None)?,
         };
         let until = now.saturating_add(lease.unwrap_or(contract.lease));
-        let state = AttemptState::of(&found);
-        let answer = match state.begin(random::uuid(), until, contract.repeatable, now) {
+        let answer = match attempts.decide_begin(&found, &contract, random::uuid(), until, now)? {
             BeginDecision::TakenOver(next) => attempts.take_over(&found, next)?,
             BeginDecision::Expired(next) => attempts.expire(&found, next)?,
             BeginDecision::Repeated(_) | BeginDecision::InProgress | BeginDecision::Unknown => None,

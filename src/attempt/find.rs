@@ -23,34 +23,33 @@ fn find<'a>(
     operation: Option<Text<'a>>,
     request_key: Option<Text<'a>>,
 ) -> Result<Datum> {
-    let (checked, sees_all) = check(call, scope, operation, request_key)?;
+    let (checked, access) = check(call, scope, operation, request_key)?;
     let identity = checked.identity()?;
-    let answer = find_attempt(&checked, sees_all)?;
+    let answer = find_attempt(&checked, access)?;
     let row = answer.map(|answer| columns(call, identity, &answer, &checked.contract));
     Ok(call.rows(row.as_deref()))
 }
 
-/// Checks the arguments and the caller's access. `true` beside them for access `use` or `operate`, which also sees
-/// the bodies and the token; `read` does not.
+/// Checks the arguments, and returns the caller's widest access to the scope.
 fn check<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,
     operation: Option<Text<'a>>,
     request_key: Option<Text<'a>>,
-) -> Result<(CheckedRequest<'a>, bool)> {
-    for access in [Access::Use, Access::Operate] {
+) -> Result<(CheckedRequest<'a>, Access)> {
+    for access in [Access::Use, Access::Operate, Access::Support] {
         match checks::attempt(call, access, scope, operation, request_key) {
             Err(Error::Scope) => {}
-            checked => return checked.map(|checked| (checked, true)),
+            checked => return checked.map(|checked| (checked, access)),
         }
     }
     let checked = checks::attempt(call, Access::Read, scope, operation, request_key)?;
-    Ok((checked, false))
+    Ok((checked, Access::Read))
 }
 
 fn find_attempt<'a>(
     checked: &CheckedRequest<'a>,
-    sees_all: bool,
+    access: Access,
 ) -> Result<Option<AttemptAnswer<'a>>> {
     let attempts = AttemptStore::of(checked, Deadline::NEVER)?;
     let Some(found) = attempts.store.find_attempt(attempts.identity)? else {
@@ -60,8 +59,10 @@ fn find_attempt<'a>(
     let outcome = result::found(attempts.identity, &found.record, now);
     let mut answer = AttemptAnswer::to_other(outcome, &found, now);
     answer.details = found.details;
-    if !sees_all {
+    if matches!(access, Access::Support | Access::Read) {
         answer.details.token = None;
+    }
+    if access == Access::Read {
         answer.details.recovery_data = None;
         answer.outcome.reply = Reply {
             http_status: outcome.reply.http_status,

@@ -10,6 +10,7 @@ mod change;
 mod checks;
 pub mod claim;
 pub mod find;
+mod history;
 pub mod owner;
 mod provider_key;
 pub mod reconcile;

@@ -147,7 +147,7 @@ fn by_owner<'a>(
     let owner = AttemptOwner {
         checked: &checked,
         token: *identity::required("token", token)?,
-        attempts: AttemptStore::of(&checked, arguments::deadline(None)?)?,
+        attempts: AttemptStore::of(&checked, arguments::deadline_for(&checked.contract, None)?)?,
     };
     pack(call, &checked, &act(&owner)?)
 }
@@ -300,5 +300,5 @@ const TRANSIENT: &str =
 
 const NOT_REPEATABLE: Error = Error::WrongState {
     detail: "The operation's contract does not set repeatable.",
-    hint: "Call mark_attempt_unknown(). If the provider deduplicates by the provider key, set repeatable => true with define_operation() or alter_operation().",
+    hint: "Call mark_attempt_unknown(). If the provider deduplicates by the provider key, set repeatable and repeatable_for with configure_operation().",
 };

@@ -10,7 +10,7 @@ use crate::identity;
 use crate::once::arguments::{self, CheckedRequest};
 use crate::once::result::{self, performed};
 use crate::pg::call::FunctionCall;
-use crate::record::{FencingToken, RecordResult, RecordState, Reply, GIVEN_BACK};
+use crate::record::{AttemptEvent, FencingToken, RecordResult, RecordState, Reply};
 use crate::store::Deadline;
 use crate::value::{Json, Text};
 use pgrx::pg_sys::Datum;
@@ -33,19 +33,23 @@ fn reconcile<'a>(
     new_provider_key: Option<bool>,
 ) -> Result<Datum> {
     let checked = checks::attempt(call, Access::Operate, scope, operation, request_key)?;
+    let new_provider_key = new_provider_key.unwrap_or(false);
     let (verdict, default_status) = match identity::required("verdict", verdict)?.bytes() {
         b"completed" => (ReconcileVerdict::Completed, 200),
         b"refused" => (ReconcileVerdict::Refused, 422),
+        b"retry" if new_provider_key => (ReconcileVerdict::RetryWithNewKey, 200),
         b"retry" => (ReconcileVerdict::Retry, 200),
         _ => {
             return Err(Error::argument(
                 "verdict must be completed, refused or retry",
-                "Pass how the attempt has ended, or retry to have it performed again.",
+                "Pass the outcome of the attempt, or retry to permit another attempt.",
             ))
         }
     };
-    let new_provider_key = new_provider_key.unwrap_or(false);
-    let is_retry = verdict == ReconcileVerdict::Retry;
+    let is_retry = matches!(
+        verdict,
+        ReconcileVerdict::Retry | ReconcileVerdict::RetryWithNewKey
+    );
     if is_retry && (response.is_some() || http_status.is_some()) {
         return Err(Error::argument(
             "verdict retry takes neither response nor http_status",
@@ -64,8 +68,7 @@ fn reconcile<'a>(
         response,
         http_status: arguments::http_status(Some(http_status.unwrap_or(default_status)))?,
         expected: expected_token.copied(),
-        new_provider_key,
-        deadline: arguments::deadline(None)?,
+        deadline: arguments::deadline_for(&checked.contract, None)?,
     };
     pack(
         call,
@@ -74,8 +77,7 @@ fn reconcile<'a>(
     )
 }
 
-const TRANSIENT: &str =
-    "Use verdict retry to have it performed again, or pass a status that is final.";
+const TRANSIENT: &str = "Pass a final http_status, or use verdict retry to permit another attempt.";
 
 /// An operator's decision on an attempt.
 struct Reconciliation<'a> {
@@ -85,8 +87,6 @@ struct Reconciliation<'a> {
     http_status: i32,
     /// The token of the attempt that the operator has looked at, so that no later one is settled.
     expected: Option<FencingToken>,
-    /// Whether the provider is to treat a retry as a new request.
-    new_provider_key: bool,
     deadline: Deadline,
 }
 
@@ -99,7 +99,7 @@ fn reconcile_attempt<'a>(
     let state = match reconciliation.verdict {
         ReconcileVerdict::Completed => RecordState::Completed,
         ReconcileVerdict::Refused => RecordState::Refused,
-        ReconcileVerdict::Retry => RecordState::Pending,
+        ReconcileVerdict::Retry | ReconcileVerdict::RetryWithNewKey => RecordState::Pending,
     };
     attempts.require_not_reserved()?;
     let result = RecordResult {
@@ -111,19 +111,20 @@ fn reconcile_attempt<'a>(
         },
         completed_at: Some(now()),
     };
+    let replaces_key = reconciliation.verdict == ReconcileVerdict::RetryWithNewKey;
     let answer = attempts.decide(None, |found| {
         let transition = AttemptState::of(found).reconcile(
             reconciliation.verdict,
             reconciliation.expected,
+            &attempts.history_if(found.details.token.is_none())?,
             now(),
         )?;
         let Transition::Becomes(next, event) = transition else {
             return repeat_end(found, checked, result);
         };
         let mut change = Change::of(found, next).with_event(event, Some(reconciliation.note));
-        if next.lease_until == Some(GIVEN_BACK) {
-            let key = attempts
-                .provider_key(found.details.provider_key, reconciliation.new_provider_key)?;
+        if next.is_released() {
+            let key = attempts.provider_key(found.details.provider_key, replaces_key)?;
             change.details.provider_key = Some(key);
             return Ok(Decision::Change(change, released(found)));
         }
@@ -140,8 +141,17 @@ fn reconcile_attempt<'a>(
             outcome,
         ))
     })?;
-    answer.ok_or(Error::WrongState {
+    let answer = answer.ok_or(Error::WrongState {
         detail: "The key has no attempt.",
         hint: "Check scope, operation and request_key.",
-    })
+    })?;
+    if replaces_key {
+        attempts.add_history(
+            AttemptEvent::ProviderKeyReplaced,
+            answer.details.number,
+            None,
+            None,
+        )?;
+    }
+    Ok(answer)
 }

@@ -6,10 +6,9 @@
 //!
 //! Times are microseconds since 2000-01-01 UTC.
 
+use crate::attempt::history::History;
 use crate::error::{Error, Result};
-use crate::record::{
-    AttemptEvent, AttemptRecord, FencingToken, HistoryEntry, Lease, RecordState, GIVEN_BACK,
-};
+use crate::record::{AttemptEvent, AttemptRecord, FencingToken, Lease, RecordState, GIVEN_BACK};
 
 /// The part of an attempt that transitions depend on and change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +38,7 @@ pub(super) enum BeginDecision {
     TakenOver(AttemptState),
     /// The lease of another owner has not expired.
     InProgress,
-    /// Its lease has expired and it may not be repeated: the outcome becomes unknown.
+    /// The attempt is unsettled and not repeatable: its outcome becomes unknown.
     Expired(AttemptState),
     /// The outcome is unknown already.
     Unknown,
@@ -52,11 +51,18 @@ pub(super) enum ReconcileVerdict {
     Refused,
     /// It may be performed again.
     Retry,
+    /// It may be performed again, as a new request to the provider.
+    RetryWithNewKey,
 }
 
 const UNKNOWN: Error = Error::WrongState {
     detail: "The outcome of the attempt is unknown.",
     hint: "Complete or refuse it if you know the outcome, or settle it with reconcile_attempt().",
+};
+
+const RELEASED: Error = Error::WrongState {
+    detail: "The attempt was released: the next caller can begin it.",
+    hint: "Call begin_attempt(), and complete or refuse it.",
 };
 
 const ENDED: Error = Error::WrongState {
@@ -125,6 +131,10 @@ impl AttemptState {
         }
     }
 
+    pub fn is_released(self) -> bool {
+        self.state == RecordState::Pending && self.lease_until == Some(GIVEN_BACK)
+    }
+
     pub fn is_held_by(self, token: FencingToken) -> bool {
         self.token == Some(token)
     }
@@ -137,12 +147,14 @@ impl AttemptState {
         }
     }
 
-    /// Begins an attempt that has not ended, with a lease `until` and this token.
+    /// Begins an attempt that has not ended, with a lease `until` and this token. `history` is used only if the
+    /// attempt was released.
     pub fn begin(
         self,
         token: FencingToken,
         until: i64,
         is_repeatable: bool,
+        history: &History<'_>,
         now: i64,
     ) -> BeginDecision {
         if self.state != RecordState::Pending {
@@ -153,6 +165,11 @@ impl AttemptState {
         }
         match Lease::at(self.lease_until, now) {
             Lease::Runs(_) => BeginDecision::InProgress,
+            Lease::GivenBack if !is_repeatable && history.is_unsettled(self.number) => {
+                // Monitoring reports lease_until as the time since which the attempt needs attention.
+                let released_at = history.last_event_at().unwrap_or(now);
+                BeginDecision::Expired(self.until(released_at).unknown(now))
+            }
             Lease::GivenBack => BeginDecision::TakenOver(self.next(token, until)),
             // Without a token the record was not written by the extension.
             Lease::HasRunOut if is_repeatable && self.token.is_some() => {
@@ -212,14 +229,18 @@ impl AttemptState {
         }
     }
 
-    /// Applies an operator's decision. `expected` is the token of the attempt that the operator has looked at.
+    /// Applies an operator's verdict. `expected` is the token of the attempt that the operator has examined.
+    /// `history` is used only if the attempt has no token.
     pub fn reconcile(
         self,
         verdict: ReconcileVerdict,
         expected: Option<FencingToken>,
+        history: &History<'_>,
         now: i64,
     ) -> Result<Transition> {
-        if expected.is_some() && expected != self.token {
+        let is_unsettled = history.is_unsettled(self.number);
+        let token = self.token.or(history.last_owner().filter(|_| is_unsettled));
+        if expected.is_some() && expected != token {
             return Err(Error::StaleAttempt);
         }
         match (self.state, Lease::at(self.lease_until, now)) {
@@ -231,10 +252,11 @@ impl AttemptState {
                 })
             }
             (RecordState::Pending, Lease::GivenBack) => {
-                return Err(Error::WrongState {
-                    detail: "The attempt was released: the next caller can begin it.",
-                    hint: "Call begin_attempt(), and complete or refuse it.",
-                })
+                // Of two operators who examine the same attempt, only the first may decide.
+                let has_verdict = history.last_reconciled(self.number) == Some(self.number);
+                if has_verdict || verdict == ReconcileVerdict::Retry && !is_unsettled {
+                    return Err(RELEASED);
+                }
             }
             _ => return Ok(Transition::HasEnded),
         }
@@ -247,7 +269,7 @@ impl AttemptState {
                 self.ended(RecordState::Refused),
                 AttemptEvent::ReconciledRefused,
             ),
-            ReconcileVerdict::Retry => {
+            ReconcileVerdict::Retry | ReconcileVerdict::RetryWithNewKey => {
                 Transition::Becomes(self.released(), AttemptEvent::ReconciledRetry)
             }
         })
@@ -255,22 +277,8 @@ impl AttemptState {
 
     /// Abandons the key. `None` if a provider may have been called: there is a recovery point, or an owner in the
     /// history that has not released its attempt.
-    pub fn abandon(self, has_checkpoint: bool, history: &[HistoryEntry<'_>]) -> Option<Self> {
-        let is_released =
-            self.state == RecordState::Pending && self.lease_until == Some(GIVEN_BACK);
-        let owners = || {
-            let begins = |entry: &&HistoryEntry<'_>| {
-                matches!(entry.event, AttemptEvent::Begun | AttemptEvent::TakenOver)
-            };
-            history.iter().filter(begins)
-        };
-        let has_released = |owner: &HistoryEntry<'_>| {
-            let mut events = history.iter();
-            events.any(|entry| entry.event == AttemptEvent::Released && entry.token == owner.token)
-        };
-        // The history may have been deleted in part.
-        let is_complete = i32::try_from(owners().count()).is_ok_and(|owners| owners >= self.number);
-        (is_released && !has_checkpoint && is_complete && owners().all(has_released))
+    pub fn abandon(self, has_checkpoint: bool, history: &History<'_>) -> Option<Self> {
+        (self.is_released() && !has_checkpoint && history.all_released(0, self.number))
             .then(|| self.ended(RecordState::Abandoned))
     }
 }

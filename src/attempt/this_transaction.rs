@@ -6,6 +6,7 @@
 use crate::error::{Error, Result};
 use crate::identity::OwnedIdentity;
 use crate::once::unfinished::SubTransactionId;
+use crate::pg::memory::allocator;
 use crate::record::FencingToken;
 use core::cell::RefCell;
 use std::collections::HashSet;
@@ -28,7 +29,7 @@ thread_local! {
 impl TransactionAttempts {
     fn prevent_commit(&mut self, subtransaction: SubTransactionId) {
         if self.prevent_commit.last() != Some(&subtransaction) {
-            self.prevent_commit.push(subtransaction);
+            allocator::push(&mut self.prevent_commit, subtransaction);
         }
     }
 
@@ -41,7 +42,7 @@ impl TransactionAttempts {
         // A transaction may act on thousands, of which only the last is asked for.
         self.current
             .pop_if(|(made_in, ..)| *made_in == subtransaction);
-        self.current.push((subtransaction, identity, number));
+        allocator::push(&mut self.current, (subtransaction, identity, number));
     }
 
     /// The subtransaction that ends is the innermost one, whose entries are the last.
@@ -62,7 +63,10 @@ impl TransactionAttempts {
 
 /// Notes that this transaction has begun an attempt or taken it over.
 pub(super) fn add_begun(identity: OwnedIdentity, token: FencingToken) {
-    ATTEMPTS.with_borrow_mut(|attempts| attempts.begun.insert((identity, token)));
+    ATTEMPTS.with_borrow_mut(|attempts| {
+        allocator::reserve(|| attempts.begun.try_reserve(1));
+        attempts.begun.insert((identity, token));
+    });
 }
 
 pub(super) fn has_begun(identity: OwnedIdentity, token: FencingToken) -> bool {

@@ -1,4 +1,4 @@
-//! What `idempotency_record` stores of an effect outside the database, and the history of it.
+//! The attempt columns of `idempotency_record`, and history entries. Times are microseconds since 2000-01-01 UTC.
 
 use crate::identity::RecordTable;
 use crate::limits::stored;
@@ -6,31 +6,30 @@ use crate::record::state::RecordState;
 use crate::record::{json, or_null, Record, RecordResult};
 use crate::value::{Json, Row, Text, Value};
 
-/// A lease that was released: as `timestamptz` counts, `-infinity`.
+/// The `lease_until` of a released attempt: `-infinity`.
 pub const GIVEN_BACK: i64 = i64::MIN;
 
 /// A fencing token.
 pub type FencingToken = [u8; 16];
 
-/// A pending record that is committed on purpose, because its effect is outside the database: as much
-/// of it as every look-up reads.
+/// The attempt columns that every lookup reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AttemptSummary {
-    /// Which one it is, for people.
+    /// Counts the owners of the key, from 1.
     pub number: i32,
-    /// Until when its owner may act, where that is said.
+    /// The end of the owner's lease.
     pub lease_until: Option<i64>,
 }
 
-/// How a lease stands.
+/// The state of a lease at a given time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lease {
-    /// An owner may act, for so many microseconds more.
+    /// Valid for this many more microseconds.
     Runs(i64),
     HasRunOut,
-    /// Nobody's: whoever asks next gets the attempt.
+    /// The attempt was released and has no owner.
     GivenBack,
-    /// None that a call gives: whoever shows the token may go on, and nobody else gets the attempt.
+    /// Absent or implausibly long. The token holder may continue, but the attempt is never taken over.
     Missing,
 }
 
@@ -42,39 +41,44 @@ impl Lease {
             Some(until) => match until.saturating_sub(now) {
                 ..=0 => Lease::HasRunOut,
                 left @ 1..=stored::LEASE => Lease::Runs(left),
-                // The clock was set back, or the record was made by hand.
+                // The clock was set back, or the record was modified outside the extension.
                 _ => Lease::Missing,
             },
         }
     }
 }
 
-/// All that is stored of an attempt.
+/// All attempt columns.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AttemptDetails<'a> {
     pub number: i32,
     pub lease_until: Option<i64>,
-    /// Whoever shows it may go on with the attempt. None where nobody may.
+    /// The owner's token; `None` if there is no owner.
     pub token: Option<FencingToken>,
-    /// How far it came, and what is needed to go on.
+    /// The last checkpoint.
     pub recovery_point: Option<Text<'a>>,
     pub recovery_data: Option<Json<'a>>,
-    /// By which the provider knows a retry.
+    /// The idempotency key for the provider.
     pub provider_key: Option<Text<'a>>,
 }
 
-/// A record with all that is stored of its attempt.
+/// A record with its attempt columns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AttemptRecord<'a> {
     pub record: Record<'a>,
     pub details: AttemptDetails<'a>,
+    /// Identifies the row version that was read; 0 for a version that this call has written.
+    pub xmin: u32,
 }
 
 impl<'a> AttemptRecord<'a> {
-    /// The record that a row is: what every look-up reads, and what is only read of an attempt.
+    /// Decodes the columns of every lookup, followed by the remaining attempt columns and `xmin`.
     pub fn read(row: &[Value<'a>]) -> Option<Self> {
-        let (rest, &[token, recovery_point, recovery_data, provider_key]) =
-            row.split_last_chunk()?;
+        let (rest, &[token, recovery_point, recovery_data, provider_key, Value::Bigint(xmin)]) =
+            row.split_last_chunk()?
+        else {
+            return None;
+        };
         let record = super::read(RecordTable::Requests, rest)?;
         let text = |value| match value {
             Value::Text(text) => Some(text),
@@ -82,6 +86,7 @@ impl<'a> AttemptRecord<'a> {
         };
         Some(AttemptRecord {
             record,
+            xmin: u32::try_from(xmin).ok()?,
             details: AttemptDetails {
                 number: record.attempt.map_or(0, |attempt| attempt.number),
                 lease_until: record.attempt.and_then(|attempt| attempt.lease_until),
@@ -93,7 +98,7 @@ impl<'a> AttemptRecord<'a> {
         })
     }
 
-    /// The same after a change.
+    /// The record after an update.
     pub fn with(&self, result: &RecordResult<'a>, details: &AttemptDetails<'a>) -> Self {
         AttemptRecord {
             record: Record {
@@ -107,11 +112,12 @@ impl<'a> AttemptRecord<'a> {
                 ..self.record
             },
             details: *details,
+            xmin: 0,
         }
     }
 }
 
-/// The values of the columns that are there for attempts.
+/// Encodes the attempt columns.
 pub fn attempt_columns<'a>(
     details: &AttemptDetails<'a>,
     token: Option<&'a FencingToken>,
@@ -126,28 +132,30 @@ pub fn attempt_columns<'a>(
     ]
 }
 
-/// What the history of an attempt tells.
+/// The event of a history entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AttemptEvent {
     Begun,
     TakenOver,
-    /// Its lease ran out, and it may not be repeated.
+    /// The attempt was unsettled and not repeatable, so its outcome became unknown.
     Expired,
     MarkedUnknown,
     Released,
-    /// No answer came, and the provider may be asked again.
+    /// The provider did not respond, and may be called again.
     Retried,
     Completed,
     Refused,
-    /// By a person's word.
+    /// Recorded by `reconcile_attempt`, like the next two.
     ReconciledCompleted,
     ReconciledRefused,
     ReconciledRetry,
+    /// Restarts `repeatable_for`.
+    ProviderKeyReplaced,
     Abandoned,
 }
 
 impl AttemptEvent {
-    const ALL: [AttemptEvent; 12] = [
+    const ALL: [AttemptEvent; 13] = [
         AttemptEvent::Begun,
         AttemptEvent::TakenOver,
         AttemptEvent::Expired,
@@ -159,6 +167,7 @@ impl AttemptEvent {
         AttemptEvent::ReconciledCompleted,
         AttemptEvent::ReconciledRefused,
         AttemptEvent::ReconciledRetry,
+        AttemptEvent::ProviderKeyReplaced,
         AttemptEvent::Abandoned,
     ];
 
@@ -175,6 +184,7 @@ impl AttemptEvent {
             AttemptEvent::ReconciledCompleted => constant_text!("reconciled_completed"),
             AttemptEvent::ReconciledRefused => constant_text!("reconciled_refused"),
             AttemptEvent::ReconciledRetry => constant_text!("reconciled_retry"),
+            AttemptEvent::ProviderKeyReplaced => constant_text!("provider_key_replaced"),
             AttemptEvent::Abandoned => constant_text!("abandoned"),
         }
     }
@@ -191,20 +201,24 @@ impl AttemptEvent {
 pub struct HistoryEntry<'a> {
     pub event: AttemptEvent,
     pub number: i32,
-    /// The token that the attempt was held by, before it was released.
+    /// The owner's token; for a release, the token that became invalid.
     pub token: Option<FencingToken>,
     pub note: Option<Text<'a>>,
+    pub happened_at: i64,
 }
 
 impl<'a> HistoryEntry<'a> {
-    /// The entry that a row is. Of an event that a later version has written nothing is known.
+    /// Decodes a row. Returns `None` for an event that a later version has written.
     pub fn read(row: &[Value<'a>]) -> Option<Self> {
-        let &[Value::Text(event), Value::Int(number), token, note] = row else {
+        let &[Value::Text(event), Value::Int(number), token, note, Value::Timestamp(happened_at)] =
+            row
+        else {
             return None;
         };
         Some(HistoryEntry {
             event: AttemptEvent::named(event.bytes())?,
             number,
+            happened_at,
             token: uuid(token),
             note: match note {
                 Value::Text(note) => Some(note),
@@ -222,8 +236,68 @@ fn uuid(value: Value<'_>) -> Option<FencingToken> {
 }
 
 impl Record<'_> {
-    /// Whether something may still come of it.
+    /// Whether the record has no outcome yet.
     pub fn is_open(&self) -> bool {
         matches!(self.state, RecordState::Pending | RecordState::Unknown)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::record::{request_columns, result_columns, StoredRequest};
+    use crate::value::tests::text;
+
+    const TOKEN: FencingToken = [3; 16];
+
+    #[test]
+    fn attempt_columns_round_trip() {
+        let details = AttemptDetails {
+            number: 2,
+            lease_until: Some(50),
+            token: Some(TOKEN),
+            recovery_point: Some(text("sent")),
+            recovery_data: Some(Json::null()),
+            provider_key: Some(text("p")),
+        };
+        let mut row = request_columns(RecordTable::Requests, &StoredRequest::NOTHING);
+        row.extend(result_columns(
+            RecordTable::Requests,
+            &RecordResult::PENDING,
+        ));
+        row.extend(attempt_columns(&details, Some(&TOKEN)));
+        row.insert(row.len() - 4, Value::Timestamp(7));
+        row.push(Value::Bigint(u32::MAX.into()));
+        let found = AttemptRecord::read(&row).expect("an attempt");
+        assert_eq!((found.details, found.xmin), (details, u32::MAX));
+        let ended = AttemptDetails {
+            lease_until: None,
+            ..details
+        };
+        let changed = found.with(&RecordResult::PRESENT, &ended);
+        assert!(found.record.is_open() && !changed.record.is_open());
+        assert_eq!((changed.details, changed.record.created_at), (ended, 7));
+    }
+
+    #[test]
+    fn every_event_round_trips() {
+        for event in AttemptEvent::ALL {
+            let entry = HistoryEntry {
+                event,
+                number: 2,
+                token: Some(TOKEN),
+                note: Some(text("why")),
+                happened_at: 7,
+            };
+            let [name, note] = [event.name(), text("why")].map(Value::Text);
+            let row = [
+                name,
+                Value::Int(2),
+                Value::Uuid(&TOKEN),
+                note,
+                Value::Timestamp(7),
+            ];
+            assert_eq!(HistoryEntry::read(&row), Some(entry));
+        }
     }
 }

@@ -1,9 +1,7 @@
-//! What the tables look like: one description of each, from which the numbers of its columns and the
-//! check whether it is as installed are made.
+//! The installed definition of each table, used to find its columns and to detect changes.
 //!
-//! A record is found by its key, which is the table's primary key; keeps a request, which is
-//! compared on every retry; and gets a result, which answers the retry. What a record's codec reads
-//! is in the order of [`Layout::read`].
+//! A record has a key (the primary key), a request that is compared with each retry, and a result that is replayed.
+//! The codecs read columns in the order of [`Layout::read`].
 
 mod auxiliary;
 
@@ -19,7 +17,7 @@ use crate::value::{column, Column, ColumnType};
 pub struct Layout {
     pub table: RecordTable,
     pub name: &'static str,
-    /// The constraint that arbitrates.
+    /// The constraint that arbitrates between concurrent calls.
     pub primary_key: &'static str,
     /// The foreign key to `account`, where there is one.
     pub account_key: Option<&'static str>,
@@ -27,25 +25,24 @@ pub struct Layout {
     pub key: &'static [Column],
     pub request: &'static [Column],
     pub result: &'static [Column],
-    /// What every look-up reads of a committed attempt.
+    /// The attempt columns that every lookup reads.
     pub attempt: &'static [Column],
-    /// Filled in by a default when the record is made.
+    /// Set by its default when the record is inserted.
     pub created_at: Column,
-    /// What only the functions of attempts read and write.
+    /// The columns that only the attempt functions use.
     pub others: &'static [Column],
-    pub other_index: Option<OtherIndex>,
-    /// Its checks, by name, as the server prints them.
+    pub lease_index: Option<LeaseIndex>,
+    /// The name and the deparsed expression of each CHECK constraint.
     pub checks: &'static [(&'static str, &'static str)],
 }
 
-/// An index besides the primary key's, that takes in the rows where one column is not NULL. No new
-/// record and no result has that column.
+/// The partial index of unfinished attempts. It contains the rows whose last indexed column is not NULL.
 #[derive(Debug)]
-pub struct OtherIndex {
+pub struct LeaseIndex {
     pub name: &'static str,
-    /// Its columns, and the rows that it takes in, as the server prints them.
+    /// Its columns and its deparsed predicate.
     pub facts: &'static str,
-    pub column: &'static str,
+    pub columns: [&'static str; 2],
 }
 
 /// Requests against one account, by operation and key: `debit_once`.
@@ -64,7 +61,7 @@ static DEBITS: Layout = Layout {
     attempt: &[],
     created_at: column("created_at", ColumnType::Timestamp).that("not null = clock_timestamp()"),
     others: &[],
-    other_index: None,
+    lease_index: None,
     checks: &[],
 };
 
@@ -87,7 +84,7 @@ static MESSAGES: Layout = Layout {
     attempt: &[],
     created_at: column("processed_at", ColumnType::Timestamp).that("not null = clock_timestamp()"),
     others: &[],
-    other_index: None,
+    lease_index: None,
     checks: &[],
 };
 
@@ -109,7 +106,7 @@ static ACCEPTED: Layout = Layout {
     attempt: &[],
     created_at: column("accepted_at", ColumnType::Timestamp).that("not null = clock_timestamp()"),
     others: &[],
-    other_index: None,
+    lease_index: None,
     checks: &[],
 };
 
@@ -149,10 +146,10 @@ static REQUESTS: Layout = Layout {
         column("recovery_data", ColumnType::Json),
         column("provider_key", ColumnType::Text),
     ],
-    other_index: Some(OtherIndex {
+    lease_index: Some(LeaseIndex {
         name: "idempotency_record_unfinished_idx",
         facts: "operation, lease_until where (lease_until IS NOT NULL)",
-        column: "lease_until",
+        columns: ["operation", "lease_until"],
     }),
     checks: &[(
         "idempotency_record_state_check",
@@ -177,7 +174,7 @@ pub fn of(table: RecordTable) -> &'static Layout {
 /// The table of balances.
 pub const ACCOUNT: &str = "account";
 
-/// Its columns: the key, and what is kept under it.
+/// The columns of `account`, key first.
 pub static ACCOUNT_COLUMNS: [Column; 2] = [
     column("account_id", ColumnType::Bigint).that("not null"),
     column("balance", ColumnType::Bigint).that("not null"),
@@ -189,17 +186,21 @@ pub const GRANT: &str = "idempotency_grant";
 /// The table of contracts.
 pub const CONTRACT: &str = "operation_contract";
 
-/// The table of the secret by which providers' keys are made.
+/// The table of the secret from which provider keys are derived.
 pub const SECRET: &str = "idempotency_provider_secret";
 
-/// The table of transactions that have ended late.
+/// The column that holds the provider secret.
+pub static SECRET_COLUMN: Column =
+    column("secret", ColumnType::Uuid).that("not null = gen_random_uuid()");
+
+/// The table of transactions that committed long after writing a record.
 pub const LATE: &str = "idempotency_late_transaction";
 
-/// The table that tells how far each table was purged.
+/// The table of purge progress.
 pub const PROGRESS: &str = "idempotency_purge_state";
 
 impl Layout {
-    /// What a look-up reads, in this order.
+    /// The columns that a lookup reads, in order.
     pub fn read(&self) -> impl Iterator<Item = &Column> {
         self.request
             .iter()
@@ -207,21 +208,25 @@ impl Layout {
             .chain(self.attempt)
             .chain(core::iter::once(&self.created_at))
     }
+
+    /// The columns that the attempt functions read, in order.
+    pub fn read_attempt(&self) -> impl Iterator<Item = &Column> {
+        self.read().chain(self.others)
+    }
 }
 
-/// Whether a constraint name means a table's primary key, or the twin that stands beside it while the
-/// index is rebuilt concurrently.
+/// Whether a constraint is the primary key, or its temporary copy during REINDEX CONCURRENTLY.
 pub fn is_arbiter(primary_key: &str, constraint: &str) -> bool {
     constraint.strip_prefix(primary_key).is_some_and(|rest| {
         rest.is_empty() || rest.starts_with("_ccnew") || rest.starts_with("_ccold")
     })
 }
 
-/// What there is of a table of records that is as installed.
+/// The installed columns, indexes and constraints of a record table.
 pub fn parts_of_record(layout: &Layout) -> Vec<Part> {
     let columns = layout.key.iter().chain(layout.read()).chain(layout.others);
     let mut parts = keyed(columns, layout.primary_key, layout.key);
-    let index = layout.other_index.iter();
+    let index = layout.lease_index.iter();
     parts.extend(index.map(|index| Part::new("index", index.name, index.facts)));
     let key = layout.account_key.iter();
     parts.extend(key.map(|name| Part::new("constraint", *name, "account_id of account")));
@@ -230,7 +235,7 @@ pub fn parts_of_record(layout: &Layout) -> Vec<Part> {
     parts
 }
 
-/// The same of `account`.
+/// The installed columns, index and constraint of `account`.
 pub fn parts_of_account() -> Vec<Part> {
     let key = &ACCOUNT_COLUMNS[..1];
     let mut parts = keyed(ACCOUNT_COLUMNS.iter(), "account_pkey", key);
@@ -256,8 +261,8 @@ fn keyed<'c>(
     columns.map(part).chain([index]).collect()
 }
 
-/// A column: the number of its type, its collation, and what else is so of it.
-fn part(column: &Column) -> Part {
+/// Describes a column by type OID, collation, nullability and default.
+pub fn part(column: &Column) -> Part {
     let type_ = values::type_of(column.kind).to_u32();
     let collation = match column.kind {
         ColumnType::Text | ColumnType::Texts => " C",
@@ -267,7 +272,7 @@ fn part(column: &Column) -> Part {
     Part::new("column", column.name, facts.trim_end())
 }
 
-/// Where what is found differs from what was installed, for a person.
+/// One message for each part that is missing, changed or added.
 pub fn differences(found: &[Part], installed: &[Part]) -> Vec<String> {
     fn named<'p>(parts: &'p [Part], part: &Part) -> Option<&'p Part> {
         let mut parts = parts.iter();

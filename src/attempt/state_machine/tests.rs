@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::error::Error;
+use crate::record::AttemptEvent::{Begun, ReconciledRetry, Released, Retried, TakenOver};
 use crate::record::{AttemptEvent, FencingToken, HistoryEntry, Lease, RecordState};
 
 const OWN: FencingToken = [1; 16];
@@ -36,7 +37,9 @@ fn ends() -> [AttemptState; 2] {
 
 #[test]
 fn an_attempt_is_taken_over_only_after_its_lease() {
-    let begin = |lease: AttemptState, is_repeatable| lease.begin(OTHER, 200, is_repeatable, 100);
+    let begin = |lease: AttemptState, is_repeatable| {
+        lease.begin(OTHER, 200, is_repeatable, &History::default(), 100)
+    };
     assert_eq!(begin(live(), true), BeginDecision::InProgress);
     let next = AttemptState {
         number: 2,
@@ -47,7 +50,7 @@ fn an_attempt_is_taken_over_only_after_its_lease() {
     assert_eq!(begin(unknown(), true), BeginDecision::Unknown);
     let released = live().release(OWN);
     assert_eq!(
-        released.map(|it| begin(it, false)),
+        released.map(|it| begin(it, true)),
         Ok(BeginDecision::TakenOver(next))
     );
 }
@@ -74,7 +77,10 @@ fn only_the_current_token_may_act() {
             lease_until: Some(200),
             ..lease
         });
-        assert_eq!(lease.begin(OWN, 200, false, 100), again);
+        assert_eq!(
+            lease.begin(OWN, 200, false, &History::default(), 100),
+            again
+        );
     }
 }
 
@@ -102,7 +108,7 @@ fn an_ended_attempt_does_not_change() {
             lease.finish(OWN, RecordState::Completed),
             Ok(Transition::HasEnded)
         );
-        let reconciled = lease.reconcile(ReconcileVerdict::Retry, None, 100);
+        let reconciled = lease.reconcile(ReconcileVerdict::Retry, None, &History::default(), 100);
         assert_eq!(reconciled, Ok(Transition::HasEnded));
         assert!(lease.checkpoint(OWN, 200).is_err());
         assert!(lease.mark_unknown(OWN, 100).is_err());
@@ -114,20 +120,25 @@ fn an_ended_attempt_does_not_change() {
 #[test]
 fn an_attempt_is_reconciled_only_after_its_lease() {
     let reconcile = |lease: AttemptState, expected| {
-        let step = lease.reconcile(ReconcileVerdict::Retry, expected, 100);
+        let step = lease.reconcile(ReconcileVerdict::Retry, expected, &History::default(), 100);
         matches!(step, Ok(Transition::Becomes(next, _)) if next.token.is_none())
     };
     assert!(reconcile(unknown(), None));
     assert!(reconcile(unknown(), Some(OWN)));
     assert!(reconcile(expired(), None));
     assert!(!reconcile(live(), None));
-    let too_early = live().reconcile(ReconcileVerdict::Retry, None, 100);
+    let too_early = live().reconcile(ReconcileVerdict::Retry, None, &History::default(), 100);
     assert!(too_early.is_err());
     assert!(!reconcile(unknown(), Some(OTHER)));
     let twice = unknown()
-        .reconcile(ReconcileVerdict::Retry, None, 100)
+        .reconcile(ReconcileVerdict::Retry, None, &History::default(), 100)
         .and_then(|step| match step {
-            Transition::Becomes(next, _) => next.reconcile(ReconcileVerdict::Completed, None, 100),
+            Transition::Becomes(next, _) => next.reconcile(
+                ReconcileVerdict::Completed,
+                None,
+                &history(&[Begun, ReconciledRetry]),
+                100,
+            ),
             Transition::HasEnded => Ok(step),
         });
     assert!(twice.is_err(), "two operators cannot both win");
@@ -142,7 +153,7 @@ fn a_record_that_no_call_has_written_becomes_unknown() {
     };
     let for_ever = lease(RecordState::Pending, Some(i64::MAX));
     for broken in [no_lease, no_token, for_ever] {
-        let begun = broken.begin(OTHER, 200, true, 100);
+        let begun = broken.begin(OTHER, 200, true, &History::default(), 100);
         assert!(
             matches!(begun, BeginDecision::Expired(next) if next.state == RecordState::Unknown)
         );
@@ -152,42 +163,72 @@ fn a_record_that_no_call_has_written_becomes_unknown() {
     }
 }
 
-fn entry(event: AttemptEvent, token: FencingToken) -> HistoryEntry<'static> {
-    HistoryEntry {
-        event,
-        number: 1,
-        token: Some(token),
-        note: None,
-    }
+/// The owner of attempt `n` has the token `[n; 16]`.
+fn history(events: &[AttemptEvent]) -> History<'static> {
+    let mut number = 0;
+    let entry = |&event| {
+        number += i32::from(event == Begun || event == TakenOver);
+        HistoryEntry {
+            event,
+            number,
+            token: Some([number as u8; 16]),
+            note: None,
+            happened_at: 90,
+        }
+    };
+    History(events.iter().map(entry).collect())
 }
 
 #[test]
-fn a_key_is_abandoned_only_if_nobody_can_have_performed_the_request() {
-    let Ok(released) = live().release(OWN) else {
-        panic!("not released");
-    };
-    let (begun, release) = (
-        entry(AttemptEvent::Begun, OWN),
-        entry(AttemptEvent::Released, OWN),
-    );
-    let abandoned = released.abandon(false, &[begun, release]);
-    assert_eq!(abandoned.map(|it| it.state), Some(RecordState::Abandoned));
-    let checkpointed = released.abandon(true, &[begun, release]);
-    assert_eq!(checkpointed, None, "it has a recovery point");
-    assert_eq!(live().abandon(false, &[begun, release]), None);
-    assert_eq!(released.abandon(false, &[]), None, "without a history");
-    assert_eq!(
-        released.abandon(false, &[begun]),
-        None,
-        "released by an operator"
-    );
-    let taken_over = entry(AttemptEvent::TakenOver, OTHER);
-    let late = [begun, taken_over, entry(AttemptEvent::Released, OTHER)];
-    assert_eq!(
-        released.abandon(false, &late),
-        None,
-        "the first owner may have performed it"
-    );
+fn a_released_attempt_depends_on_its_earlier_owners() {
+    for (events, number, is_unsettled, may_abandon) in [
+        (&[Begun, Released][..], 1, false, true),
+        (&[Begun, Released, TakenOver, Released], 2, false, true),
+        (&[Begun, Retried], 1, true, false),
+        (&[Begun, TakenOver, Released], 2, true, false),
+        (&[Begun, Retried, TakenOver, Released], 2, true, false),
+        (&[Begun, ReconciledRetry], 1, false, false),
+        (
+            &[Begun, ReconciledRetry, TakenOver, Released],
+            2,
+            false,
+            false,
+        ),
+        (
+            &[Begun, ReconciledRetry, TakenOver, Retried],
+            2,
+            true,
+            false,
+        ),
+        // The history was deleted.
+        (&[], 1, true, false),
+        // The record was restored from a backup.
+        (&[Begun, Released, TakenOver], 1, true, false),
+    ] {
+        let (history, released) = (
+            history(events),
+            AttemptState {
+                number,
+                ..live().released()
+            },
+        );
+        let begun = released.begin(OTHER, 200, false, &history, 100);
+        assert_eq!(
+            matches!(begun, BeginDecision::TakenOver(_)),
+            !is_unsettled,
+            "{events:?}"
+        );
+        let retried =
+            released.reconcile(ReconcileVerdict::Retry, history.last_owner(), &history, 100);
+        assert_eq!(retried.is_ok(), is_unsettled, "{events:?}");
+        assert_eq!(
+            released.abandon(false, &history).is_some(),
+            may_abandon,
+            "{events:?}"
+        );
+        assert_eq!(released.abandon(true, &history), None);
+        assert_eq!(live().abandon(false, &history), None);
+    }
 }
 
 /// A pseudorandom number generator (xorshift), seeded so that a run can be repeated.
@@ -220,7 +261,7 @@ fn no_sequence_of_calls_lets_two_owners_act() {
             let fresh = [issued.len() as u8 + 1; 16];
             let action = random.below(9);
             let next = match action {
-                0 | 1 => match lease.begin(fresh, until, is_repeatable, now) {
+                0 | 1 => match lease.begin(fresh, until, is_repeatable, &History::default(), now) {
                     BeginDecision::TakenOver(next) => {
                         issued.push(fresh);
                         Some(next)
@@ -236,7 +277,8 @@ fn no_sequence_of_calls_lets_two_owners_act() {
                 },
                 5 => lease.mark_unknown(shown, now).ok(),
                 6 => lease.release(shown).ok(),
-                _ => match lease.reconcile(ReconcileVerdict::Retry, None, now) {
+                _ => match lease.reconcile(ReconcileVerdict::Retry, None, &History::default(), now)
+                {
                     Ok(Transition::Becomes(next, _)) => Some(next),
                     _ => None,
                 },

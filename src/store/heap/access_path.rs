@@ -1,4 +1,4 @@
-//! Which way calls take to the tables, and why.
+//! Reports the access path that calls use for each table, and the reason.
 
 use crate::error::Result;
 use crate::pg::roles;
@@ -11,28 +11,28 @@ use core::cell::Cell;
 use pgrx::pg_sys;
 
 thread_local! {
-    /// The way that the last call took, to be asked for.
+    /// The result of `idempotency_last_table_access()`.
     static LAST: Cell<Option<&'static str>> = const { Cell::new(None) };
 }
 
-/// Remembers the way of a call.
+/// Records the access path of the current call.
 pub fn set_last(is_direct: bool) {
     LAST.set(Some(if is_direct { "direct" } else { "spi" }));
 }
 
-/// The way that the last call of this session took.
+/// The access path of this session's last call.
 pub fn last_table_access() -> Option<&'static str> {
     LAST.get()
 }
 
-/// The way that a call in this transaction would take to a table.
+/// The access path that a call in this transaction would use for a table.
 pub struct AccessPath {
     pub table: &'static str,
-    /// Why it is not the direct one.
+    /// The reason why direct access is not used, if any.
     pub obstacle: Option<String>,
 }
 
-/// The ways to all tables.
+/// The access paths of `account` and the record tables.
 pub fn of_tables(store: &Store<'_>) -> Result<Vec<AccessPath>> {
     let installation = store.installation();
     let states = TableStates::of(installation);
@@ -59,7 +59,7 @@ pub fn of_tables(store: &Store<'_>) -> Result<Vec<AccessPath>> {
     Ok(paths)
 }
 
-/// What was changed of each table since it was installed, for a person.
+/// Describes each table's differences from its installed definition.
 pub fn changes(store: &Store<'_>) -> Result<Vec<(&'static str, String)>> {
     let installation = store.installation();
     let mut tables = vec![(installation.account()?, None, layout::parts_of_account())];
@@ -85,7 +85,7 @@ pub fn changes(store: &Store<'_>) -> Result<Vec<(&'static str, String)>> {
     Ok(tables.iter().flat_map(changes).collect())
 }
 
-/// Why a call cannot take this way, whatever its tables are.
+/// The reason why this session cannot use direct access for any table, if there is one.
 pub fn obstacle() -> Option<&'static str> {
     // SAFETY: reads variables of the backend.
     unsafe {

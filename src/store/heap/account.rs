@@ -1,4 +1,4 @@
-//! The account: seen without being locked, and moved by one update.
+//! Direct access to `account`: reads a balance without locking the row, and changes it with one update.
 
 use crate::balance::Direction;
 use crate::error::Result;
@@ -10,7 +10,7 @@ use crate::store::Store;
 use crate::value::Value;
 use pgrx::pg_sys::{self, ItemPointerData, TupleTableSlot};
 
-/// A row of `account` as it was last seen.
+/// A row version of `account` that this call has read.
 #[derive(Clone, Copy)]
 pub struct SeenAccount {
     account_id: i64,
@@ -19,17 +19,17 @@ pub struct SeenAccount {
 }
 
 impl Store<'_> {
-    /// Reads the account as it is now. Its write lock is asked for where it is updated, after that of the
-    /// record's table: calls on both ways take them in one order, and whoever waits holds its key.
-    fn see(&self, account_id: i64) -> Option<Option<SeenAccount>> {
+    /// Reads an account; the outer `None` means that the call must use SQL. The table's write lock is taken only for
+    /// the update, so that both access paths lock the record table first.
+    fn read_account(&self, account_id: i64) -> Option<Option<SeenAccount>> {
         let open = self.open_account(pg_sys::AccessShareLock)?;
-        let seen = self.look(&open, account_id);
+        let seen = self.fetch_account(&open, account_id);
         self.heap.account.set(Some(open.handle));
         self.heap.seen.set(seen);
         Some(seen)
     }
 
-    fn look(&self, open: &OpenTable<'_>, account_id: i64) -> Option<SeenAccount> {
+    fn fetch_account(&self, open: &OpenTable<'_>, account_id: i64) -> Option<SeenAccount> {
         let found = open.fetch(&[Value::Bigint(account_id)], |slot| {
             // SAFETY: the slot holds a row of this table.
             unsafe { self.seen_in(open, slot, account_id) }
@@ -45,7 +45,7 @@ impl Store<'_> {
         slot: *mut TupleTableSlot,
         account_id: i64,
     ) -> SeenAccount {
-        // SAFETY: the caller's promise.
+        // SAFETY: guaranteed by the caller.
         unsafe {
             let balance = match open.read(self.memory, slot)[..] {
                 [Value::Bigint(balance)] => balance,
@@ -59,54 +59,57 @@ impl Store<'_> {
         }
     }
 
-    /// Whether this account was seen, now or before.
+    /// Whether direct access has found this account, reading it if necessary.
     pub(super) fn has_seen(&self, account_id: i64) -> bool {
         let is_it =
             |seen: Option<SeenAccount>| seen.is_some_and(|seen| seen.account_id == account_id);
-        is_it(self.heap.seen.get()) || is_it(self.see(account_id).flatten())
+        is_it(self.heap.seen.get()) || is_it(self.read_account(account_id).flatten())
     }
 
-    /// What an account's balance would become, as far as that can be told without waiting.
+    /// Predicts the new balance from the visible row, without waiting for concurrent updates.
     pub fn predict(
         &self,
         account_id: i64,
         amount: i64,
         direction: Direction,
     ) -> Result<Option<i64>> {
-        // Whoever changes a record and its account locks the tables in this order.
+        // Every call locks the record table before `account`.
         let table = self.heap.table;
         let balance = match table.and_then(|t| self.open_record(t, pg_sys::RowExclusiveLock)) {
             Some(open) => {
                 self.heap.record.set(Some(open.handle));
-                self.see(account_id).flatten().map(|seen| seen.balance)
+                self.read_account(account_id)
+                    .flatten()
+                    .map(|seen| seen.balance)
             }
             None => self.balance_for_prediction(account_id)?,
         };
         balance.map_or(Ok(None), |balance| direction.apply(balance, amount))
     }
 
-    /// The account's balance for a call that writes by SQL, where its record may be stored with a reply that is still to
-    /// come: where nobody's trigger, check or index can see it before that. Read without a statement, since the balance
-    /// that counts is the one that the UPDATE returns.
+    /// Reads the balance for a prediction on the SQL access path. Returns `None` if an added trigger, constraint or
+    /// index could observe a predicted response. The read may bypass SQL because the balance that the UPDATE returns
+    /// is authoritative.
     fn balance_for_prediction(&self, account_id: i64) -> Result<Option<i64>> {
         let Some(table) = self.heap.table else {
             return Ok(None);
         };
         let installation = self.installation();
         let account = installation.account()?.oid;
-        // Whoever changes a record and its account locks the tables in this order.
+        // Every call locks the record table before `account`.
         locks::lock_for_writing(installation.record_table(table)?.oid);
         locks::lock_for_reading(account);
         if !installation.is_current() || !self.heap.are_as_installed(installation, table)? {
             return Ok(None);
         }
         match self.heap.states.account(installation)? {
-            // A module that checks permissions is to see every read.
+            // An ExecutorCheckPerms hook must see every read.
             TableState::AsInstalled(columns) if !roles::has_permission_hook() => {
                 let handle = Handle::open(account, pg_sys::AccessShareLock, None)
                     .map(|opened| opened.handle);
-                let seen =
-                    handle.and_then(|handle| self.look(&OpenTable { handle, columns }, account_id));
+                let seen = handle.and_then(|handle| {
+                    self.fetch_account(&OpenTable { handle, columns }, account_id)
+                });
                 Ok(seen.map(|seen| seen.balance))
             }
             _ => self.balance_by_sql(account_id),
@@ -115,21 +118,21 @@ impl Store<'_> {
 
     /// The account's balance, if the account exists and the caller may see it.
     pub fn balance(&self, account_id: i64) -> Result<Option<i64>> {
-        match self.see(account_id) {
+        match self.read_account(account_id) {
             Some(seen) => Ok(seen.map(|seen| seen.balance)),
             None => self.balance_by_sql(account_id),
         }
     }
 
-    /// Moves an amount, waiting for others that hold the account. Answers the new balance, or
-    /// nothing where no row was changed.
+    /// Debits or credits an account, waiting for its row lock. Returns the new balance, or `None` if no row was
+    /// updated.
     pub fn move_balance(
         &self,
         account_id: i64,
         amount: i64,
         direction: Direction,
     ) -> Result<Option<i64>> {
-        // An account that is not there to be seen is not there to be locked either.
+        // Without a visible row there is no TID to update.
         if !self.has_seen(account_id) {
             return self.move_balance_by_sql(account_id, amount, direction);
         }
@@ -141,13 +144,13 @@ impl Store<'_> {
             .heap
             .seen
             .take()
-            .or_else(|| self.look(&open, account_id));
+            .or_else(|| self.fetch_account(&open, account_id));
         let Some(mut seen) = seen else {
             self.heap.account.set(Some(open.handle));
             return Ok(None);
         };
         let (key, balance) = (open.columns.key[0], open.columns.read[0].0);
-        let answer = loop {
+        let result = loop {
             let Some(after) = direction.apply(seen.balance, amount)? else {
                 break Ok(None);
             };
@@ -182,7 +185,7 @@ impl Store<'_> {
             }
         };
         self.heap.account.set(Some(open.handle));
-        answer
+        result
     }
 
     /// Whether row security on `account` applies to the caller.

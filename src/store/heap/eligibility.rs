@@ -1,52 +1,52 @@
-//! Whether a table is as installed: only then is direct access provably the same as SQL.
+//! Decides whether a table is eligible for direct access, which equals SQL only if the table is as installed.
 //!
-//! Read from the catalog, once for each change of a table. What is compared is everything that
-//! could make a statement do more than store the row: kind, columns, defaults, indexes,
-//! constraints, triggers, rules, policies, children, and the owner's own privileges. Names alone would not do: a
-//! check that was made stricter under its old name would be passed over, and a balance fall below what it allows.
-//! `tests/regress/sql/maintenance/tables` shows each change in `path_to_the_tables`, and that it is honoured in
-//! `additions_are_honoured`. `verify_idempotency()` reports the same differences.
+//! The catalog is read again after each invalidation. The comparison covers everything that could make a statement do
+//! more than store a row: relation kind, columns, defaults, indexes, constraints, triggers, rules, row security,
+//! inheritance and the owner's privileges. Definitions are compared as well as names, because a CHECK constraint can
+//! be tightened under its old name. The regression tests `path_to_the_tables` and `additions_are_honoured` try each
+//! change, and `verify_idempotency()` reports the same differences.
 
 use crate::error::Result;
 use crate::identity::RecordTable;
 use crate::pg::catalog::{CatalogTable, Part};
-use crate::pg::{locks, roles, setting};
+use crate::pg::{locks, roles, setting, syscache};
 use crate::record;
 use crate::store::installation::{Installation, TableRef};
-use crate::store::layout::{self, Layout, ACCOUNT_COLUMNS};
+use crate::store::layout::{
+    self, Layout, ACCOUNT_COLUMNS, HISTORY, LAYOUTS, SECRET, SECRET_COLUMN,
+};
 use crate::store::NewRecord;
 use crate::value::{Column, ColumnType, Row, Value};
 use core::cell::{OnceCell, RefCell};
 use core::ffi::CStr;
+use pgrx::pg_sys::{self, Oid};
 use std::ffi::CString;
 use std::rc::Rc;
 
-/// Where a table's columns are: their numbers, in the order of its layout.
+/// The attribute numbers of a table's columns, in the order of its layout.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct ColumnNumbers {
     pub key: Vec<i16>,
     pub request: Vec<i16>,
     pub result: Vec<i16>,
-    /// What a look-up reads. Of `account`, that is the balance.
+    /// The columns that a lookup reads; for `account`, the balance.
     pub read: Vec<(i16, ColumnType)>,
     pub created_at: i16,
-    /// Where this is not NULL, the row is in another index as well.
-    pub also_indexed: Option<i16>,
+    /// The columns that the attempt functions read.
+    pub read_attempt: Vec<(i16, ColumnType)>,
+    /// The attempt columns, which only those functions write.
+    pub attempt: Vec<i16>,
+    /// The OID and the columns of the [`layout::LeaseIndex`], a B-tree.
+    pub lease_index: Option<(Oid, [i16; 2])>,
 }
 
 impl ColumnNumbers {
-    /// The highest number that is read.
-    pub fn last(&self) -> i16 {
-        let numbers = self.read.iter().map(|(number, _)| *number);
-        numbers.max().unwrap_or(0)
-    }
-
     /// The columns of a new record, by number.
     pub fn of_new<'a>(&self, new: &NewRecord<'_, 'a>, created_at: i64) -> Vec<(i16, Value<'a>)> {
         let table = new.identity.table();
         let key = new.identity.key();
         let request = record::request_columns(table, new.request);
-        let mut row = Vec::with_capacity(16);
+        let mut row = Vec::with_capacity(20);
         row.extend(pairs(&self.key, key.values()));
         row.extend(pairs(&self.request, &request));
         row.extend(self.of_result(&record::result_columns(table, new.result)));
@@ -60,29 +60,32 @@ impl ColumnNumbers {
     }
 }
 
-fn pairs<'r, 'a>(
+/// Pairs attribute numbers with their values.
+pub fn pairs<'r, 'a>(
     numbers: &'r [i16],
     values: &'r [Value<'a>],
 ) -> impl Iterator<Item = (i16, Value<'a>)> + use<'r, 'a> {
     numbers.iter().copied().zip(values.iter().copied())
 }
 
-/// What became of a table.
+/// How a table compares with its installed definition. The strings describe the first difference.
 #[derive(Debug, PartialEq, Eq)]
 pub enum TableState {
     AsInstalled(ColumnNumbers),
-    /// Its rows are where they were, but storing one may do more. What differs, for a person.
+    /// Reads are unaffected; writes may have side effects.
     Extended(String),
-    /// Something may come between a statement and its rows: this, for a person.
+    /// Even a read may differ from SQL, for example because of row security or inheritance.
     Altered(String),
 }
 
-/// What the tables of an installation are like, each looked up when it is asked for.
+/// The states of an installation's tables, each read at first use.
 #[derive(Debug)]
 pub struct TableStates {
     epoch: u64,
     memberships: u64,
     account: OnceCell<TableState>,
+    history: OnceCell<TableState>,
+    secret: OnceCell<TableState>,
     records: [OnceCell<TableState>; 4],
 }
 
@@ -91,8 +94,7 @@ thread_local! {
 }
 
 impl TableStates {
-    /// What is known of an installation's tables, forgotten whenever one of them, or what their
-    /// owner may do, may have changed.
+    /// The cached states. They are discarded when a table or a role membership may have changed.
     pub fn of(installation: &Installation) -> Rc<TableStates> {
         let (epoch, memberships) = (installation.epoch(), roles::memberships_epoch());
         STATES.with_borrow_mut(|states| {
@@ -105,6 +107,8 @@ impl TableStates {
                     epoch,
                     memberships,
                     account: OnceCell::new(),
+                    history: OnceCell::new(),
+                    secret: OnceCell::new(),
                     records: Default::default(),
                 }))),
             }
@@ -112,7 +116,15 @@ impl TableStates {
     }
 
     pub fn account(&self, installation: &Installation) -> Result<&TableState> {
-        look_up(&self.account, installation.account()?, None)
+        Ok(cached(&self.account, installation.account()?))
+    }
+
+    /// The state of the attempt history or of the provider secret.
+    pub fn auxiliary(&self, table: TableRef) -> &TableState {
+        match table.name {
+            SECRET => cached(&self.secret, table),
+            _ => cached(&self.history, table),
+        }
     }
 
     pub fn record(&self, installation: &Installation, table: RecordTable) -> Result<&TableState> {
@@ -123,42 +135,41 @@ impl TableStates {
             RecordTable::Accepted => 2,
             RecordTable::Requests => 3,
         };
-        let layout = layout::of(table);
-        look_up(&self.records[place], relation, Some(layout))
+        Ok(cached(&self.records[place], relation))
     }
 }
 
-fn look_up<'s>(
-    known: &'s OnceCell<TableState>,
-    relation: TableRef,
-    layout: Option<&Layout>,
-) -> Result<&'s TableState> {
+fn cached(known: &OnceCell<TableState>, relation: TableRef) -> &TableState {
     if let Some(known) = known.get() {
-        return Ok(known);
+        return known;
     }
-    let found = read(relation, layout);
-    Ok(known.get_or_init(|| found))
+    let found = read(relation);
+    known.get_or_init(|| found)
 }
 
-/// Reads what a table is like now; of the account where no layout of records is given.
-pub fn read(relation: TableRef, layout: Option<&Layout>) -> TableState {
-    let own_key = layout.and_then(|layout| layout.account_key);
-    let installed = layout.map_or_else(layout::parts_of_account, layout::parts_of_record);
-    let found = look(relation, |table| {
+/// Reads the current state of a record table, `account`, the attempt history or the provider secret.
+pub fn read(relation: TableRef) -> TableState {
+    let layout = LAYOUTS
+        .into_iter()
+        .find(|layout| layout.name == relation.name);
+    let found = inspect(relation, |table| {
         if let Some(what) = table.obstacles().into_iter().next() {
             return TableState::Altered(what);
         }
-        match changed_parts(table, own_key, &installed).into_iter().next() {
-            Some(what) => TableState::Extended(what),
-            None => TableState::AsInstalled(numbers(table, layout)),
-        }
+        let numbers = match layout {
+            Some(layout) => of_records(table, relation.oid, layout),
+            None if relation.name == HISTORY.name => of_history(table),
+            None if relation.name == SECRET => of_secret(table),
+            None => of_account(table),
+        };
+        numbers.map_or_else(TableState::Extended, TableState::AsInstalled)
     });
     found.unwrap_or_else(|| TableState::Altered("it is gone".to_owned()))
 }
 
-/// All that was changed of a table since it was installed with these parts, for a person.
+/// Describes every difference between a table and its installed parts.
 pub fn changes(relation: TableRef, own_key: Option<&str>, installed: &[Part]) -> Vec<String> {
-    let changes = look(relation, |table| {
+    let changes = inspect(relation, |table| {
         let mut changes = table.obstacles();
         changes.extend(changed_parts(table, own_key, installed));
         changes
@@ -170,39 +181,104 @@ fn changed_parts(table: &CatalogTable, own_key: Option<&str>, installed: &[Part]
     layout::differences(&table.parts(own_key.unwrap_or_default()), installed)
 }
 
-/// So that expressions are printed in the same words whatever the session has set.
-const PRINTED: [(&CStr, &CStr); 2] = [
+/// Makes deparsed expressions independent of the session's settings.
+const DEPARSE_SETTINGS: [(&CStr, &CStr); 2] = [
     (c"search_path", c"pg_catalog, pg_temp"),
     (c"quote_all_identifiers", c"off"),
 ];
 
-fn look<T>(relation: TableRef, see: impl FnOnce(&CatalogTable) -> T) -> Option<T> {
-    // What is read is not taken away while it is looked at. Locked for longer, it would stand before the
-    // table that a call is to lock first.
+fn inspect<T>(relation: TableRef, see: impl FnOnce(&CatalogTable) -> T) -> Option<T> {
+    // The lock blocks concurrent DDL. It is released afterwards, because keeping it could violate the order in which
+    // a call locks its tables.
     locks::while_unchanged(relation.oid, || {
-        setting::with(&PRINTED, || {
+        setting::with(&DEPARSE_SETTINGS, || {
             CatalogTable::open(relation.oid).map(|table| see(&table))
         })
     })
 }
 
-fn numbers(table: &CatalogTable, layout: Option<&Layout>) -> ColumnNumbers {
-    let at = |name: &str| CString::new(name).map_or(0, |name| table.number(&name));
-    let all = |columns: &[Column]| columns.iter().map(|column| at(column.name)).collect();
-    let read = |column: &Column| (at(column.name), column.kind);
-    match layout {
-        Some(layout) => ColumnNumbers {
-            key: all(layout.key),
-            request: all(layout.request),
-            result: all(layout.result),
-            read: layout.read().map(read).collect(),
-            created_at: at(layout.created_at.name),
-            also_indexed: layout.other_index.as_ref().map(|index| at(index.column)),
-        },
-        None => ColumnNumbers {
-            key: all(&ACCOUNT_COLUMNS[..1]),
-            read: ACCOUNT_COLUMNS[1..].iter().map(read).collect(),
-            ..ColumnNumbers::default()
-        },
+/// The error describes the first difference from the installed definition.
+type Eligible<T> = core::result::Result<T, String>;
+
+fn require_parts(table: &CatalogTable, own_key: Option<&str>, installed: &[Part]) -> Eligible<()> {
+    let changes = changed_parts(table, own_key, installed);
+    changes.into_iter().next().map_or(Ok(()), Err)
+}
+
+fn of_records(table: &CatalogTable, oid: Oid, layout: &Layout) -> Eligible<ColumnNumbers> {
+    require_parts(table, layout.account_key, &layout::parts_of_record(layout))?;
+    let lease_index = layout.lease_index.as_ref().map(|index| {
+        let columns = index.columns.map(|name| number(table, name));
+        let found = btree_index(oid, index.name).map(|oid| (oid, columns));
+        found.ok_or_else(|| format!("index \"{}\" was changed", index.name))
+    });
+    Ok(ColumnNumbers {
+        key: numbers(table, layout.key),
+        request: numbers(table, layout.request),
+        result: numbers(table, layout.result),
+        read: typed(table, layout.read()),
+        created_at: number(table, layout.created_at.name),
+        read_attempt: typed(table, layout.read_attempt()),
+        attempt: numbers(table, layout.attempt.iter().chain(layout.others)),
+        lease_index: lease_index.transpose()?,
+    })
+}
+
+fn of_account(table: &CatalogTable) -> Eligible<ColumnNumbers> {
+    require_parts(table, None, &layout::parts_of_account())?;
+    Ok(ColumnNumbers {
+        key: numbers(table, &ACCOUNT_COLUMNS[..1]),
+        read: typed(table, &ACCOUNT_COLUMNS[1..]),
+        ..ColumnNumbers::default()
+    })
+}
+
+fn of_history(table: &CatalogTable) -> Eligible<ColumnNumbers> {
+    require_parts(table, None, &layout::parts_of_auxiliary(&HISTORY))?;
+    Ok(ColumnNumbers {
+        key: numbers(table, HISTORY.key),
+        result: numbers(table, HISTORY.rest),
+        ..ColumnNumbers::default()
+    })
+}
+
+/// The secret is never written directly, so only the column that is read must be unchanged.
+fn of_secret(table: &CatalogTable) -> Eligible<ColumnNumbers> {
+    if !table.parts("").contains(&layout::part(&SECRET_COLUMN)) {
+        return Err(format!("column \"{}\" was changed", SECRET_COLUMN.name));
     }
+    Ok(ColumnNumbers {
+        read: typed(table, [&SECRET_COLUMN]),
+        ..ColumnNumbers::default()
+    })
+}
+
+/// The OID of a table's index, if it is a B-tree. Other access methods need executor state to insert an entry.
+fn btree_index(table: Oid, name: &str) -> Option<Oid> {
+    let name = CString::new(name).ok()?;
+    // SAFETY: the name is NUL-terminated, and the fixed part of a RELOID cache row is a Form_pg_class.
+    unsafe {
+        let index = pg_sys::get_relname_relid(name.as_ptr(), pg_sys::get_rel_namespace(table));
+        let method = syscache::with_row(pg_sys::SysCacheIdentifier::RELOID, index, |row| {
+            (*pg_sys::heap_tuple_get_struct::<pg_sys::FormData_pg_class>(row)).relam
+        });
+        (method? == pg_sys::BTREE_AM_OID).then_some(index)
+    }
+}
+
+fn number(table: &CatalogTable, name: &str) -> i16 {
+    CString::new(name).map_or(0, |name| table.number(&name))
+}
+
+fn numbers<'c>(table: &CatalogTable, columns: impl IntoIterator<Item = &'c Column>) -> Vec<i16> {
+    let number = |column: &Column| number(table, column.name);
+    columns.into_iter().map(number).collect()
+}
+
+fn typed<'c>(
+    table: &CatalogTable,
+    columns: impl IntoIterator<Item = &'c Column>,
+) -> Vec<(i16, ColumnType)> {
+    let typed = |column: &Column| (number(table, column.name), column.kind);
+    columns.into_iter().map(typed).collect()
 }

@@ -1,8 +1,9 @@
-//! Many messages, one after the other, in the order of their ids, with the table open throughout.
+//! Direct access for batches of messages, in the order of their IDs, opening the table once.
 
 use crate::error::Result;
 use crate::identity::{Identity, RecordTable};
-use crate::pg::transaction;
+use crate::pg::memory::allocator;
+use crate::pg::{durability, transaction};
 use crate::record::{Record, RecordResult};
 use crate::store::heap::relation::IndexLookup;
 use crate::store::heap::write;
@@ -11,7 +12,7 @@ use crate::value::Text;
 use pgrx::pg_sys;
 
 impl<'a> Store<'a> {
-    /// Reads the records of several messages with a new snapshot, as [`Store::find`] does; one answer an id.
+    /// Reads one optional record for each message ID, with the same snapshot as [`Store::find`].
     pub fn find_many(
         &self,
         subscriber: Text<'a>,
@@ -28,37 +29,40 @@ impl<'a> Store<'a> {
             };
             identity.key()
         };
-        let keys: Vec<_> = message_ids.iter().map(key).collect();
+        let keys = allocator::collect(message_ids.iter().map(key));
         // SAFETY: the slot holds a row of this table.
-        let found = open.fetch_many(&keys, |slot| unsafe { open.read(self.memory, slot) });
+        let found = open.fetch_many(&keys, |slot| unsafe {
+            self.note_xmin(durability::xmin(slot));
+            open.read(self.memory, slot)
+        });
         let mut are_free = self.heap.are_free.borrow_mut();
-        are_free.clear();
-        let mut answer = Vec::with_capacity(message_ids.len());
+        *are_free = allocator::with_capacity(message_ids.len());
+        let mut results = allocator::with_capacity(message_ids.len());
         for (message_id, found) in message_ids.iter().zip(found) {
             if matches!(found, IndexLookup::NoEntry) {
                 are_free.push(message_id.bytes());
             }
             let record = found.row().map(|row| spi::read(layout, &row));
-            answer.push(record.transpose()?);
+            results.push(record.transpose()?);
         }
-        // For what is to follow; where there is nothing to reserve, an effect may be next, which must not
-        // meet a table held open.
-        if answer.iter().any(Option::is_none) {
+        // Keeps the table open only if inserts follow. Otherwise an effect may run next, whose DDL would fail on an
+        // open table.
+        if results.iter().any(Option::is_none) {
             self.heap.record.set(Some(open.handle));
         }
-        Ok(answer)
+        Ok(results)
     }
 
-    /// Inserts the records of several messages, after waiting for whoever else is inserting one. Answers for
-    /// each whether it was won; those that are missing at the end were not come to.
+    /// Inserts the records of several messages, and returns whether each was inserted. With a bounded deadline it
+    /// stops at the first conflict, so the result may be shorter than the batch.
     pub fn reserve_many(&self, new: &NewMessages<'_, 'a>) -> Result<Vec<bool>> {
         transaction::prevent_if_read_only(c"INSERT");
         let Some(open) = self.open_record(RecordTable::Accepted, pg_sys::RowExclusiveLock) else {
             return self.reserve_many_by_sql(new);
         };
-        // Both are in the order of the ids.
+        // Both lists are sorted by message ID.
         let mut are_free = self.heap.are_free.take().into_iter().peekable();
-        let mut answer = Vec::with_capacity(new.messages.len());
+        let mut results = allocator::with_capacity(new.messages.len());
         for message in new.messages {
             let record = NewRecord {
                 identity: Identity::Accepted {
@@ -79,13 +83,13 @@ impl<'a> Store<'a> {
                 write::insert(&open, &row, are_free.next_if_eq(&id).is_some())
             };
             let is_won = inserted.place.is_some();
-            answer.push(is_won);
-            // Its holder is to be waited for before a later key is taken.
+            results.push(is_won);
+            // The caller must wait for this key before taking a later one, to preserve the lock order.
             if !is_won && new.deadline.is_bounded() {
                 break;
             }
         }
         self.release(RecordTable::Accepted, open);
-        Ok(answer)
+        Ok(results)
     }
 }

@@ -1,18 +1,19 @@
-//! Heap access: the table access method and the primary key's index, without the executor.
+//! The direct access path: the table access method and the primary key index, without the executor.
 //!
-//! Taken only where it is provably the same as plain SQL, and given up for the rest of a call as
-//! soon as something is not as installed. SQL then does what is left.
+//! It is used only where it is equivalent to SQL. If a table turns out to have changed, the rest of the call uses
+//! SQL. An "FFI guard" in this module is `pg_guard_ffi_boundary`: a PostgreSQL error jumps to it without running the
+//! destructors inside.
 
 use crate::error::Result;
 use crate::identity::{Identity, RecordTable};
-use crate::pg::transaction;
+use crate::pg::{durability, transaction};
 use crate::record::{self, Record, RecordResult, RecordState};
 use crate::store::heap::account::SeenAccount;
 use crate::store::heap::eligibility::{ColumnNumbers, TableState, TableStates};
 use crate::store::heap::relation::{Handle, IndexLookup, OpenTable};
 use crate::store::heap::write::UpdateResult;
 use crate::store::installation::{Installation, TableRef};
-use crate::store::layout::{self, LAYOUTS};
+use crate::store::layout;
 use crate::store::spi;
 use crate::store::{Deadline, NewRecord, Store};
 use core::cell::{Cell, RefCell};
@@ -21,33 +22,38 @@ use std::rc::Rc;
 
 pub mod access_path;
 mod account;
+mod attempts;
 mod eligibility;
 mod messages;
 mod relation;
 mod write;
 
-/// What a call that may go past SQL knows and has open.
+/// The direct access state of one call.
 pub struct HeapAccess<'a> {
     states: Rc<TableStates>,
-    /// The table of records that the call is on.
+    /// The record table that the call uses.
     pub table: Option<RecordTable>,
     /// SQL is used for the rest of the call: the tables are not as installed, or have changed since it began.
     given_up: Cell<bool>,
-    /// Forgotten as soon as the call has waited: the place may be another row's by then.
+    /// The account row that was last read. Cleared after any wait, during which its TID may be reused.
     seen: Cell<Option<SeenAccount>>,
-    /// The key of the call had no entry when it was last looked up.
+    /// The call's key had no index entry at the last lookup.
     pub is_free: Cell<bool>,
-    /// The same of the messages of a batch: those that had no entry, in their order.
+    /// The message IDs of a batch that had no index entry, sorted.
     are_free: RefCell<Vec<&'a [u8]>>,
-    /// Where the record is that the call has inserted.
+    /// The TID of the record that the call has inserted.
     inserted: Cell<Option<ItemPointerData>>,
-    /// What stays open between two operations.
+    /// The TID of the attempt that was last looked up.
+    attempt: Cell<Option<ItemPointerData>>,
+    /// That lookup found no trace of a concurrent writer.
+    is_uncontended: Cell<bool>,
+    /// The record table and `account`, if they were left open for the next step of the call.
     record: Cell<Option<Handle>>,
     account: Cell<Option<Handle>>,
 }
 
 impl HeapAccess<'_> {
-    /// For a call that uses SQL alone.
+    /// The state of a call that uses only SQL.
     pub fn none(installation: &Installation) -> Self {
         HeapAccess {
             states: TableStates::of(installation),
@@ -57,12 +63,14 @@ impl HeapAccess<'_> {
             is_free: Cell::new(false),
             are_free: RefCell::default(),
             inserted: Cell::new(None),
+            attempt: Cell::new(None),
+            is_uncontended: Cell::new(false),
             record: Cell::new(None),
             account: Cell::new(None),
         }
     }
 
-    /// For a call on a table of records, if that and `account` are as installed.
+    /// The state of a call on a record table, with direct access if the session and the tables are eligible.
     pub fn to(installation: &Installation, table: RecordTable) -> Result<Self> {
         let access = HeapAccess::none(installation);
         let is_direct =
@@ -75,7 +83,7 @@ impl HeapAccess<'_> {
         })
     }
 
-    /// Whether a table of records is as installed, and `account` where they belong to accounts.
+    /// Whether a record table is as installed, and also `account` if the table references it.
     pub fn are_as_installed(
         &self,
         installation: &Installation,
@@ -87,13 +95,13 @@ impl HeapAccess<'_> {
                 || as_installed(self.states.account(installation)?)))
     }
 
-    /// Whether the rows of a table of records are all in it, and nothing stands before them.
+    /// Whether an index lookup in a record table finds the same rows as SQL.
     pub fn is_plain(&self, installation: &Installation, table: RecordTable) -> bool {
         let state = self.states.record(installation, table);
         state.is_ok_and(|state| !matches!(state, TableState::Altered(_)))
     }
 
-    /// Whether the records that the call is on belong to accounts.
+    /// Whether the call's record table references `account`.
     fn is_over_account(&self) -> bool {
         self.table
             .is_some_and(|table| layout::of(table).account_key.is_some())
@@ -101,7 +109,7 @@ impl HeapAccess<'_> {
 }
 
 impl<'a> Store<'a> {
-    /// Locks and opens a table, and gives heap access up if it has changed by then.
+    /// Locks and opens a table. If it has changed, returns `None` and switches the call to SQL.
     fn open_table<'s>(
         &self,
         place: &Cell<Option<Handle>>,
@@ -117,7 +125,7 @@ impl<'a> Store<'a> {
             self.heap.seen.set(None);
         }
         match opened {
-            // What others have committed before they let go of their locks is known by now.
+            // Acquiring the lock has processed the invalidations of concurrent DDL.
             Some(opened) if self.is_unchanged(relation, columns) => Some(OpenTable {
                 handle: opened.handle,
                 columns,
@@ -130,19 +138,12 @@ impl<'a> Store<'a> {
         }
     }
 
-    /// Whether a table that is locked is still what this call took it for.
+    /// Whether a locked table is still eligible, with the same attribute numbers.
     fn is_unchanged(&self, relation: TableRef, columns: &ColumnNumbers) -> bool {
         let installation = self.installation();
         installation.is_current()
-            || installation.is_still(relation) && {
-                let layout = LAYOUTS
-                    .into_iter()
-                    .find(|layout| layout.name == relation.name);
-                match eligibility::read(relation, layout) {
-                    TableState::AsInstalled(found) => found == *columns,
-                    TableState::Extended(_) | TableState::Altered(_) => false,
-                }
-            }
+            || installation.is_still(relation)
+                && matches!(eligibility::read(relation), TableState::AsInstalled(found) if found == *columns)
     }
 
     fn open_record(&self, table: RecordTable, lock: u32) -> Option<OpenTable<'_>> {
@@ -164,21 +165,21 @@ impl<'a> Store<'a> {
         self.open_table(&self.heap.account, relation, columns, lock)
     }
 
-    /// Done with writing to a record table. It stays open for the rest of the call where no code of
-    /// the caller's can follow; an effect of its own must not meet a table held open.
+    /// Ends a write to a record table. Only the tables of account operations stay open: other calls may run a user's
+    /// effect next, whose DDL would fail on an open table.
     fn release(&self, table: RecordTable, open: OpenTable<'_>) {
         if layout::of(table).account_key.is_some() {
             self.heap.record.set(Some(open.handle));
         }
     }
 
-    /// Lets go of what a look-up has left open, which locks indexes.
+    /// Closes the tables that were left open, releasing the index locks of lookups.
     pub fn close(&self) {
         relation::close([self.heap.record.take(), self.heap.account.take()]);
     }
 
-    /// Gives a record that stands at its key, or at a place that this call has put it in, another
-    /// result. Answers when it was made; nothing where SQL has to do it.
+    /// Updates the result of a record, found by TID or else by key. Returns its `created_at`, or `None` if the caller
+    /// must use SQL.
     fn change(
         &self,
         identity: Identity<'a>,
@@ -200,7 +201,7 @@ impl<'a> Store<'a> {
                     record::read(table, &row).is_some_and(|record| record.state == expected)
                 });
                 let created_at = open.created_at(slot);
-                let update = if is_expected && open.is_in_key_only(slot) {
+                let update = if is_expected {
                     write::update(&open, &mut (*slot).tts_tid, slot, &columns)
                 } else {
                     UpdateResult::Unsupported
@@ -209,7 +210,7 @@ impl<'a> Store<'a> {
             }
         };
         let done = match place {
-            Some(place) => write::fetch_own(&open, &place, update),
+            Some(place) => write::fetch_version(&open, &place, update),
             None => open.fetch(identity.key().values(), update).row(),
         };
         self.release(table, open);
@@ -219,8 +220,8 @@ impl<'a> Store<'a> {
         }
     }
 
-    /// Reads a record with a new snapshot (the transaction's, above READ COMMITTED). Writes
-    /// nothing and waits for nobody.
+    /// Reads a record with a new snapshot, or the transaction's snapshot above READ COMMITTED. Does not write or wait
+    /// for the key's holder.
     pub fn find(&self, identity: Identity<'a>) -> Result<Option<Record<'a>>> {
         let table = identity.table();
         let Some(open) = self.open_record(table, pg_sys::AccessShareLock) else {
@@ -228,6 +229,7 @@ impl<'a> Store<'a> {
         };
         // SAFETY: the slot holds a row of this table.
         let found = open.fetch(identity.key().values(), |slot| unsafe {
+            self.note_xmin(durability::xmin(slot));
             open.read(self.memory, slot)
         });
         self.heap.record.set(Some(open.handle));
@@ -237,29 +239,29 @@ impl<'a> Store<'a> {
             .transpose()
     }
 
-    /// Waits for another transaction that has inserted the key or is deleting it, after a look-up that found
-    /// no record. Answers false where it would have to wait longer than until the deadline; the caller
-    /// then ends the call.
+    /// After a lookup that found no record, waits for a transaction that is inserting or deleting the key. Returns
+    /// false if the deadline passes; the caller must then raise an error.
     pub fn wait_for_holder(&self, identity: Identity<'a>, deadline: Deadline) -> Result<bool> {
         self.heap.seen.set(None);
-        // Whoever holds the key may wait for who rebuilds the account's index.
+        // Releases the lock on the index of `account`: the key's holder may be waiting behind a REINDEX that needs
+        // it.
         relation::close([None, self.heap.account.take()]);
         self.wait_until_settled(identity, deadline)
     }
 
-    /// Inserts a record, after waiting for whoever else is inserting it; a deadline that passes meanwhile
-    /// ends the call. Answers when it was created; nothing where the key is taken.
+    /// Inserts a record, waiting for concurrent inserts of its key no longer than the deadline. Returns its
+    /// `created_at`, or `None` if the key is taken.
     pub fn reserve(&self, new: &NewRecord<'_, 'a>) -> Result<Option<i64>> {
         transaction::prevent_if_read_only(c"INSERT");
         let table = new.identity.table();
         let Some(open) = self.open_record(table, pg_sys::RowExclusiveLock) else {
             return self.reserve_by_sql(new);
         };
-        // Where nothing follows that would lock the account, the foreign key has to; and without the
-        // account it has something to say, in its own words.
+        // Direct access skips the foreign key check. That is safe only if the account exists and this call will lock
+        // it by updating its balance.
         if self.heap.is_over_account() && !new.moved_account.is_some_and(|id| self.has_seen(id)) {
             drop(open);
-            // Which locks the tables anew, and before their indexes.
+            // The statement must lock the tables before their indexes.
             self.close();
             return self.reserve_by_sql(new);
         }
@@ -271,7 +273,8 @@ impl<'a> Store<'a> {
         } else {
             if !is_free {
                 self.count_wait_for(new.identity)?;
-                // Whoever holds the key may wait for who rebuilds the account's index.
+                // Releases the lock on the index of `account`: the key's holder may be waiting behind a REINDEX that
+                // needs it.
                 relation::close([None, self.heap.account.take()]);
             }
             write::insert(&open, &row, is_free)
@@ -287,9 +290,9 @@ impl<'a> Store<'a> {
         Ok(inserted.place.map(|_| created_at))
     }
 
-    /// Gives the record that this call has reserved its result, or fails where that changes no row.
+    /// Stores the result of the record that this call has reserved. Fails if no row is updated.
     pub fn finish(&self, identity: Identity<'a>, result: &RecordResult<'a>) -> Result<()> {
-        // Where the effect has rewritten the table, each of its rows has another place.
+        // The effect may have rewritten the table, which changes every TID.
         let is_there = self.installation.is_current();
         let place = self.heap.inserted.take().filter(|_| is_there);
         match self.change(identity, place, None, result) {
@@ -298,8 +301,7 @@ impl<'a> Store<'a> {
         }
     }
 
-    /// Gives a record in an expected state another one, or fails where it is not in that state.
-    /// Answers when the record was created.
+    /// Stores the result of a record and returns its `created_at`. Fails unless the record is in state `expected`.
     pub fn transition(
         &self,
         identity: Identity<'a>,

@@ -1,38 +1,38 @@
-//! A table and its primary key's index, open for one operation after the other.
+//! Opens a table with its primary key index, and looks up rows.
 
 use crate::identity::KeyValues;
-use crate::pg::memory::Memory;
+use crate::pg::memory::{allocator, Memory};
 use crate::pg::probe::Keys;
 use crate::pg::{unguarded, versions};
 use crate::store::heap::eligibility::ColumnNumbers;
-use crate::value::{Row, Value};
+use crate::value::{ColumnType, Row, Value};
 use pgrx::pg_sys::{self, Oid};
 
-/// A table and its index that are open.
+/// An open table and its open primary key index.
 #[derive(Clone, Copy)]
 struct Pair {
     table: pg_sys::Relation,
     index: pg_sys::Relation,
 }
 
-/// The same, to be closed once, by [`close`] or when it is dropped.
+/// Owns a [`Pair`], which is closed by [`close`] or on drop.
 pub struct Handle {
     pair: Pair,
-    /// The strongest lock that was asked for on the table.
+    /// The strongest lock mode that was requested on the table.
     lock: u32,
 }
 
 impl Drop for Handle {
     fn drop(&mut self) {
-        // While an error unwinds, the end of the (sub)transaction closes them.
+        // After an error, the abort of the (sub)transaction closes the relations.
         if !std::thread::panicking() {
-            // SAFETY: opened by `open`, and closed nowhere else: `close` forgets what it closes.
+            // SAFETY: the pair is still open, because `close` forgets the handles that it closes.
             unsafe { pg_sys::ffi::pg_guard_ffi_boundary(|| self.pair.close(self.lock)) };
         }
     }
 }
 
-/// Closes what is open, behind one boundary.
+/// Closes both handles inside a single FFI guard.
 pub fn close(handles: [Option<Handle>; 2]) {
     let pairs = handles.map(|handle| {
         handle.map(|handle| {
@@ -54,21 +54,20 @@ pub fn close(handles: [Option<Handle>; 2]) {
     }
 }
 
-/// What came of opening a table.
+/// The result of opening a table.
 pub struct Opened {
     pub handle: Handle,
-    /// Whether a lock was waited for.
+    /// Whether the call had to wait for the table lock.
     pub waited: bool,
 }
 
 impl Pair {
-    /// Closes both. The lock on the table stays until the transaction ends. So does that on the index
-    /// where the table is locked for writing, so that a statement of many calls takes it once. After a
-    /// look-up it does not: whoever rebuilds an index locks its table first, and so would wait for it in
-    /// a circle with a call that goes on to write.
+    /// Closes both relations. The table stays locked until the transaction ends. After a write the index does too, so
+    /// that repeated calls acquire its lock only once. After a lookup the index lock is released: REINDEX locks the
+    /// table before the index, and would deadlock with a call that holds the index lock and then writes.
     ///
     /// # Safety
-    /// Called behind a boundary, once.
+    /// Called once, inside an FFI guard.
     unsafe fn close(self, lock: u32) {
         let release = if lock < pg_sys::RowExclusiveLock {
             pg_sys::AccessShareLock
@@ -84,8 +83,8 @@ impl Pair {
 }
 
 impl Handle {
-    /// Locks a table and opens it with its primary key, or does what is missing of that. Answers
-    /// nothing where it is gone or has no primary key.
+    /// Locks and opens a table with its primary key index, reusing `stored` if possible. Returns `None` if the table
+    /// was dropped or has no primary key.
     pub fn open(oid: Oid, lock: u32, stored: Option<Self>) -> Option<Opened> {
         let stored = match stored {
             Some(handle) if handle.lock >= lock => {
@@ -101,9 +100,8 @@ impl Handle {
             }
             None => None,
         };
-        // SAFETY: the table is locked before it is opened; both are closed by `close`, or by the
-        // end of the (sub)transaction. The steps are taken behind one boundary, with nothing on the
-        // stack that would have to be dropped.
+        // SAFETY: the table is locked before it is opened, and is closed by the handle or by the abort of the
+        // (sub)transaction. The guarded closure owns nothing that needs dropping.
         let opened =
             unsafe { pg_sys::ffi::pg_guard_ffi_boundary(|| Pair::open(oid, lock, stored)) };
         opened.map(|(pair, waited)| Opened {
@@ -115,11 +113,10 @@ impl Handle {
 
 impl Pair {
     /// # Safety
-    /// Called behind a boundary; `kept` is this table, open with a weaker lock, and is not used
-    /// afterwards.
+    /// Called inside an FFI guard. `stored` is this table, open with a weaker lock, and is not used afterwards.
     unsafe fn open(oid: Oid, lock: u32, stored: Option<Self>) -> Option<(Self, bool)> {
         let (access_share, no_lock) = (pg_sys::AccessShareLock as i32, pg_sys::NoLock as i32);
-        // SAFETY: the caller's promise.
+        // SAFETY: guaranteed by the caller.
         unsafe {
             let at_once = unguarded::ConditionalLockRelationOid(oid, lock as i32);
             if let Some(pair) = stored.filter(|_| at_once) {
@@ -131,7 +128,7 @@ impl Pair {
                 }
                 unguarded::LockRelationOid(oid, lock as i32);
             }
-            // Who has dropped it may have committed before the lock was had.
+            // The table may have been dropped before the lock was granted.
             let table = unguarded::try_relation_open(oid, no_lock);
             if table.is_null() {
                 return None;
@@ -147,18 +144,18 @@ impl Pair {
     }
 }
 
-/// An open table, and where its columns are.
+/// An open table with its attribute numbers.
 pub struct OpenTable<'s> {
     pub handle: Handle,
     pub columns: &'s ColumnNumbers,
 }
 
-/// What a look-up found.
+/// The result of an index lookup.
 pub enum IndexLookup<T> {
     Row(T),
-    /// No row that the look-up may see, though some version of one may be there.
+    /// The index has an entry, but no row version is visible.
     NotSeen,
-    /// Not even an entry in the index.
+    /// The index has no entry for the key.
     NoEntry,
 }
 
@@ -180,30 +177,28 @@ impl OpenTable<'_> {
         self.handle.pair.index
     }
 
-    /// Looks a row up by the primary key, with a snapshot of now, and gives it to `read`.
+    /// Passes the first row that matches the primary key, or a prefix of it, to `read`. Takes a new snapshot.
     pub fn fetch<T>(
         &self,
         key: &[Value<'_>],
         read: impl FnOnce(*mut pg_sys::TupleTableSlot) -> T,
     ) -> IndexLookup<T> {
         let Pair { table, index } = self.handle.pair;
-        // SAFETY: the snapshot is active until everything that refers to it is gone; the scan is
-        // ended before it, and the slot, which keeps its page pinned, after the row was read; the
-        // keys name the primary key's columns in its order. The scan's steps are taken behind one
-        // boundary, with nothing on the stack that would have to be dropped. An error leaves all of
-        // it to the end of the (sub)transaction.
+        // SAFETY: the snapshot stays active until the scan and the slot are freed, and the slot pins its page while
+        // `read` runs. The keys are in the order of the index columns. The guarded closures own nothing that needs
+        // dropping; after an error, the abort of the (sub)transaction frees the resources.
         unsafe {
             let (slot, found) = pg_sys::ffi::pg_guard_ffi_boundary(|| {
-                // What an earlier part of the same statement has written is to be seen.
+                // Makes earlier writes of the same statement visible.
                 unguarded::CommandCounterIncrement();
                 unguarded::PushActiveSnapshot(unguarded::GetTransactionSnapshot());
                 let slot = unguarded::table_slot_create(table, core::ptr::null_mut());
                 let scan = Keys::of(key).begin(table, index, unguarded::GetActiveSnapshot());
-                let found = look(scan, slot);
+                let found = first_visible(scan, slot);
                 unguarded::index_endscan(scan);
                 (slot, found)
             });
-            let answer = match found {
+            let result = match found {
                 IndexLookup::Row(()) => IndexLookup::Row(read(slot)),
                 IndexLookup::NotSeen => IndexLookup::NotSeen,
                 IndexLookup::NoEntry => IndexLookup::NoEntry,
@@ -212,11 +207,11 @@ impl OpenTable<'_> {
                 unguarded::ExecDropSingleTupleTableSlot(slot);
                 unguarded::PopActiveSnapshot();
             });
-            answer
+            result
         }
     }
 
-    /// The same for many keys, with one snapshot and one scan.
+    /// Like [`Self::fetch`] for several keys, with one snapshot and one scan.
     pub fn fetch_many<T>(
         &self,
         keys: &[KeyValues<'_>],
@@ -226,8 +221,7 @@ impl OpenTable<'_> {
         let Some(first) = keys.first() else {
             return vec![];
         };
-        // SAFETY: as in `fetch`: each row is read before the scan goes on, and everything that refers to
-        // the snapshot is gone before it.
+        // SAFETY: as in `fetch`. Each row is read before the next rescan.
         unsafe {
             let (slot, scan, mut scan_keys) = pg_sys::ffi::pg_guard_ffi_boundary(|| {
                 unguarded::CommandCounterIncrement();
@@ -242,7 +236,7 @@ impl OpenTable<'_> {
                 scan_keys.set(key.values());
                 let found = pg_sys::ffi::pg_guard_ffi_boundary(|| {
                     scan_keys.rescan(scan);
-                    look(scan, slot)
+                    first_visible(scan, slot)
                 });
                 match found {
                     IndexLookup::Row(()) => IndexLookup::Row(read(slot)),
@@ -250,17 +244,17 @@ impl OpenTable<'_> {
                     IndexLookup::NoEntry => IndexLookup::NoEntry,
                 }
             };
-            let answer = keys.iter().map(fetch).collect();
+            let result = allocator::collect(keys.iter().map(fetch));
             pg_sys::ffi::pg_guard_ffi_boundary(|| {
                 unguarded::index_endscan(scan);
                 unguarded::ExecDropSingleTupleTableSlot(slot);
                 unguarded::PopActiveSnapshot();
             });
-            answer
+            result
         }
     }
 
-    /// The columns that a look-up reads, of a fetched row, copied.
+    /// Copies the columns that a lookup reads from a fetched row.
     ///
     /// # Safety
     /// The slot holds a row of this table.
@@ -269,29 +263,14 @@ impl OpenTable<'_> {
         memory: Memory<'a>,
         slot: *mut pg_sys::TupleTableSlot,
     ) -> Row<'a> {
-        // SAFETY: the columns' numbers and kinds were read from the catalog, and are not beyond
-        // what is deformed here.
-        unsafe {
-            deform(slot, self.columns.last());
-            self.columns
-                .read
-                .iter()
-                .map(|&(number, kind)| {
-                    let place = number as usize - 1;
-                    if *(*slot).tts_isnull.add(place) {
-                        Value::Null
-                    } else {
-                        memory.copied(kind, *(*slot).tts_values.add(place))
-                    }
-                })
-                .collect()
-        }
+        // SAFETY: the columns were read from this table's catalog entry.
+        unsafe { read(memory, slot, &self.columns.read) }
     }
 
-    /// When a fetched record was made.
+    /// The creation time of a fetched record.
     ///
     /// # Safety
-    /// The slot holds a row of this table, and the table is one of records.
+    /// The slot holds a row of this table, which is a record table.
     pub unsafe fn created_at(&self, slot: *mut pg_sys::TupleTableSlot) -> i64 {
         // SAFETY: the column's number was read from the catalog; it is a timestamp, and not null.
         unsafe {
@@ -301,7 +280,7 @@ impl OpenTable<'_> {
         }
     }
 
-    /// Whether a row of `account` is still this account's.
+    /// Whether a row of `account` has this `account_id`.
     ///
     /// # Safety
     /// The slot holds a row of this table, and the table is `account`.
@@ -313,29 +292,59 @@ impl OpenTable<'_> {
             (*(*slot).tts_values.add(number as usize - 1)).value() as i64 == account_id
         }
     }
+}
 
-    /// Whether a fetched row is in no index but the primary key's.
-    ///
-    /// # Safety
-    /// The slot holds a row of this table.
-    pub unsafe fn is_in_key_only(&self, slot: *mut pg_sys::TupleTableSlot) -> bool {
-        // SAFETY: the column's number was read from the catalog.
-        unsafe {
-            self.columns.also_indexed.is_none_or(|number| {
-                deform(slot, number);
-                *(*slot).tts_isnull.add(number as usize - 1)
-            })
-        }
+/// Copies and detoasts columns of a fetched row.
+///
+/// # Safety
+/// The slot holds a row that has columns with these numbers and types.
+pub unsafe fn read<'a>(
+    memory: Memory<'a>,
+    slot: *mut pg_sys::TupleTableSlot,
+    columns: &[(i16, ColumnType)],
+) -> Row<'a> {
+    // SAFETY: the row is deformed up to the highest column that is read.
+    unsafe {
+        deform(
+            slot,
+            columns.iter().map(|column| column.0).max().unwrap_or(0),
+        );
+        let value = |&(number, kind): &(i16, ColumnType)| {
+            let index = number as usize - 1;
+            if *(*slot).tts_isnull.add(index) {
+                Value::Null
+            } else {
+                memory.copied(kind, *(*slot).tts_values.add(index))
+            }
+        };
+        allocator::collect(columns.iter().map(value))
     }
 }
 
-/// Puts the row that a scan for a whole key finds into the slot.
+/// Whether any transaction has locked, updated or deleted a row version. The buffer is not locked, so the result may
+/// be outdated immediately.
 ///
 /// # Safety
-/// Called behind a boundary; the scan has just begun, and the slot is of its table.
-unsafe fn look(scan: pg_sys::IndexScanDesc, slot: *mut pg_sys::TupleTableSlot) -> IndexLookup<()> {
+/// The slot holds a row that was fetched from a heap table.
+pub unsafe fn has_xmax(slot: *mut pg_sys::TupleTableSlot) -> bool {
+    // SAFETY: such a slot begins with a HeapTupleTableSlot, and its buffer pin keeps the tuple in place.
+    unsafe {
+        let header = (*(*slot.cast::<pg_sys::HeapTupleTableSlot>()).tuple).t_data;
+        (&raw const (*header).t_choice.t_heap.t_xmax).read_volatile()
+            != pg_sys::InvalidTransactionId
+    }
+}
+
+/// Stores the first visible row of an index scan in the slot.
+///
+/// # Safety
+/// Called inside an FFI guard. The scan has just started, and the slot belongs to its table.
+unsafe fn first_visible(
+    scan: pg_sys::IndexScanDesc,
+    slot: *mut pg_sys::TupleTableSlot,
+) -> IndexLookup<()> {
     let forward = pg_sys::ScanDirection::ForwardScanDirection;
-    // SAFETY: the caller's promise.
+    // SAFETY: guaranteed by the caller.
     unsafe {
         if unguarded::index_getnext_tid(scan, forward).is_null() {
             IndexLookup::NoEntry
@@ -349,12 +358,12 @@ unsafe fn look(scan: pg_sys::IndexScanDesc, slot: *mut pg_sys::TupleTableSlot) -
     }
 }
 
-/// Makes a row's columns readable up to this one.
+/// Deforms a row up to attribute `last`.
 ///
 /// # Safety
 /// The slot holds a row, and has this column.
 unsafe fn deform(slot: *mut pg_sys::TupleTableSlot, last: i16) {
-    // SAFETY: the caller's promise.
+    // SAFETY: guaranteed by the caller.
     unsafe {
         if (*slot).tts_nvalid < last {
             pg_sys::slot_getsomeattrs_int(slot, i32::from(last));

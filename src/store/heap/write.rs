@@ -1,25 +1,27 @@
-//! Inserting and updating rows through the table access method, as the executor does it.
+//! Inserts and updates rows through the table access method, with the same steps as the executor.
 
-use crate::pg::probe::MAX_KEY_COLUMNS;
 use crate::pg::{unguarded, values, versions};
 use crate::store::heap::relation::OpenTable;
 use crate::store::late_commit;
 use crate::value::Value;
 use pgrx::pg_sys::{self, Datum, IndexUniqueCheck, ItemPointerData, TupleTableSlot};
 
-/// Columns of a row, by number.
+/// The widest index is the primary key of the attempt history.
+const MAX_INDEX_COLUMNS: usize = 4;
+
+/// Column values by attribute number.
 pub type ColumnValues<'c, 'a> = &'c [(i16, Value<'a>)];
 
 /// How an insert ended.
 pub struct Inserted {
-    /// Where the row is; nothing where its key is taken.
+    /// The TID of the new row; `None` if its key is taken.
     pub place: Option<ItemPointerData>,
-    /// Whether another was waited for.
+    /// Whether the insert may have waited for another transaction.
     pub waited: bool,
 }
 
-/// Inserts a row unless its key is taken, after waiting for whoever else is inserting it. `is_free`
-/// tells that the key had no entry when it was last looked up.
+/// Inserts a row unless its key is taken, after waiting for concurrent inserts of the key. `is_free` skips the first
+/// conflict check, for a key that had no index entry at the last lookup.
 pub fn insert(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>, is_free: bool) -> Inserted {
     let mut waited = false;
     let mut is_free = is_free;
@@ -40,7 +42,7 @@ pub fn insert(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>, is_free: bool
     }
 }
 
-/// The same without waiting: a key that another is inserting is as good as taken.
+/// Like [`insert`], but never waits: a concurrent insert of the key counts as a conflict.
 pub fn insert_at_once(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>) -> Inserted {
     pg_sys::check_for_interrupts!();
     Inserted {
@@ -49,17 +51,15 @@ pub fn insert_at_once(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>) -> In
     }
 }
 
-/// Inserts a row, and takes it back where another was faster with its key.
+/// Inserts a row speculatively, and returns its TID unless its key conflicts.
 ///
-/// As in the executor's INSERT ... ON CONFLICT DO NOTHING: insert speculatively under a token that
-/// others can wait for, enter the row into the index of the primary key, and either confirm it or
-/// take it back. The row is in no other index: see [`Open::is_in_key_only`].
+/// As in INSERT ... ON CONFLICT DO NOTHING: insert the row under a token that other transactions can wait for, add it
+/// to the primary key index, and then confirm or abort the insertion.
 fn speculate(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>) -> Option<ItemPointerData> {
     late_commit::note_write();
     let (table, index) = (open.table(), open.index());
-    // SAFETY: the table is locked for writing, and its index becomes so; the slot has the table's
-    // descriptor. The steps are taken behind one boundary, with nothing on the stack that would
-    // have to be dropped.
+    // SAFETY: the table is locked for writing, the index is locked first, and the slot has the table's descriptor.
+    // The guarded closure owns nothing that needs dropping.
     unsafe {
         let access = (*table).rd_tableam;
         let insert = (*access).tuple_insert_speculative?;
@@ -71,31 +71,59 @@ fn speculate(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>) -> Option<Item
             let token = unguarded::SpeculativeInsertionLockAcquire(transaction);
             let command = unguarded::GetCurrentCommandId(true);
             insert(table, slot, command, 0, core::ptr::null_mut(), token);
-            let won = enter(open, slot, IndexUniqueCheck::UNIQUE_CHECK_PARTIAL, false);
+            let won = insert_entry(
+                table,
+                index,
+                &open.columns.key,
+                slot,
+                IndexUniqueCheck::UNIQUE_CHECK_PARTIAL,
+                false,
+            );
             complete(table, slot, token, won);
             unguarded::SpeculativeInsertionLockRelease(transaction);
+            if won {
+                insert_lease_entry(open, slot);
+            }
             let place = (*slot).tts_tid;
             unguarded::ExecDropSingleTupleTableSlot(slot);
-            // What was written becomes visible to the next look.
+            // Makes the row visible to the next lookup.
             unguarded::CommandCounterIncrement();
             won.then_some(place)
         })
     }
 }
 
-/// A row of the table with these columns, the others as in `from`, or NULL where that is null. To
-/// be dropped by the caller, and used no longer than `from`.
+/// Inserts a row as a plain INSERT does: a duplicate key raises an error.
+pub fn insert_unique(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>) {
+    let (table, index) = (open.table(), open.index());
+    // SAFETY: the table is locked for writing, and the slot has its descriptor. The guarded closures own nothing
+    // that needs dropping.
+    unsafe {
+        pg_sys::LockRelationOid((*index).rd_id, pg_sys::RowExclusiveLock as i32);
+        let slot =
+            pg_sys::ffi::pg_guard_ffi_boundary(|| row(table, core::ptr::null_mut(), columns));
+        pg_sys::simple_table_tuple_insert(table, slot);
+        pg_sys::ffi::pg_guard_ffi_boundary(|| {
+            let check = IndexUniqueCheck::UNIQUE_CHECK_YES;
+            insert_entry(table, index, &open.columns.key, slot, check, false);
+            unguarded::ExecDropSingleTupleTableSlot(slot);
+            unguarded::CommandCounterIncrement();
+        });
+    }
+}
+
+/// Builds a virtual slot with these columns. The other columns are copied from `from`, or are NULL if `from` is null.
+/// The caller drops the slot before `from`.
 ///
 /// # Safety
-/// Called behind a boundary. The table is open; `from` is null or holds a row of it; what the
-/// columns borrow outlives the row.
+/// Called inside an FFI guard. The table is open, `from` is null or holds one of its rows, and the column values
+/// outlive the slot.
 unsafe fn row(
     table: pg_sys::Relation,
     from: *mut TupleTableSlot,
     columns: ColumnValues<'_, '_>,
 ) -> *mut TupleTableSlot {
-    // SAFETY: a fresh slot has room for every column of the table's descriptor; what a dropped one
-    // holds is read by nobody.
+    // SAFETY: a new slot has room for every attribute of the descriptor, including dropped ones.
     unsafe {
         let descriptor = (*table).rd_att;
         let count = (*descriptor).natts;
@@ -126,24 +154,24 @@ unsafe fn row(
     }
 }
 
-/// Enters a row into the index of the primary key; answers whether its key is the only one there.
+/// Adds a row to an index. With UNIQUE_CHECK_PARTIAL, returns false if the key may conflict.
 ///
 /// # Safety
-/// Called behind a boundary. The table and its index are locked for writing; the slot holds a row
-/// that has a place in the table.
-unsafe fn enter(
-    open: &OpenTable<'_>,
+/// Called inside an FFI guard. The table and its B-tree index on `columns` are locked for writing. The slot holds a
+/// row that was stored in the table, and none of `columns` is NULL.
+unsafe fn insert_entry(
+    table: pg_sys::Relation,
+    index: pg_sys::Relation,
+    columns: &[i16],
     slot: *mut TupleTableSlot,
     check: IndexUniqueCheck::Type,
     is_unchanged: bool,
 ) -> bool {
-    let (table, index) = (open.table(), open.index());
-    let mut datums = [Datum::null(); MAX_KEY_COLUMNS];
-    let mut nulls = [false; MAX_KEY_COLUMNS];
-    // SAFETY: the columns are the key's, in its order. No index of a B-tree asks for the
-    // description of it.
+    let mut datums = [Datum::null(); MAX_INDEX_COLUMNS];
+    let mut nulls = [false; MAX_INDEX_COLUMNS];
+    // SAFETY: guaranteed by the caller. A B-tree does not read the IndexInfo argument, so it may be null.
     unsafe {
-        for (datum, number) in datums.iter_mut().zip(&open.columns.key) {
+        for (datum, number) in datums.iter_mut().zip(columns) {
             *datum = *(*slot).tts_values.add(*number as usize - 1);
         }
         unguarded::index_insert(
@@ -159,20 +187,40 @@ unsafe fn enter(
     }
 }
 
+/// Adds a row to the index of unfinished attempts if it has a lease.
+///
+/// # Safety
+/// Called inside an FFI guard. The table is locked for writing, and the slot holds a row that was stored in it.
+unsafe fn insert_lease_entry(open: &OpenTable<'_>, slot: *mut TupleTableSlot) {
+    let Some((index, columns @ [_, lease_until])) = open.columns.lease_index else {
+        return;
+    };
+    // SAFETY: the index was validated under the table lock, for which DROP INDEX and REINDEX wait even when they run
+    // concurrently. Its first column is NOT NULL.
+    unsafe {
+        if !*(*slot).tts_isnull.add(lease_until as usize - 1) {
+            let index = unguarded::index_open(index, pg_sys::RowExclusiveLock as i32);
+            let check = IndexUniqueCheck::UNIQUE_CHECK_NO;
+            insert_entry(open.table(), index, &columns, slot, check, false);
+            unguarded::index_close(index, pg_sys::NoLock as i32);
+        }
+    }
+}
+
 /// How an update ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UpdateResult {
     Done,
-    /// Another transaction has changed the row; it needed this lock.
+    /// Another transaction has updated the row. Contains the tuple lock mode that this update needs.
     ConcurrentlyUpdated(pg_sys::LockTupleMode::Type),
     /// Another transaction has deleted it.
     Deleted,
-    /// Not to be had in this way.
+    /// The access method returned a result that direct access does not handle.
     Unsupported,
 }
 
-/// Updates the row at `tid`, after waiting for whoever else is at it: these columns are new, the
-/// others stay as in `from`, or become NULL where that is null. The primary key stays.
+/// Updates the row at `tid`, after waiting for transactions that have locked it. Columns that are not given are
+/// copied from `from`, or become NULL if `from` is null. The primary key must not change.
 ///
 /// # Safety
 /// `tid` was read from this table in this transaction; `from` is null or holds a row of it; the
@@ -185,8 +233,7 @@ pub unsafe fn update(
 ) -> UpdateResult {
     late_commit::note_write();
     let (table, index) = (open.table(), open.index());
-    // SAFETY: the caller's promise. The steps are taken behind one boundary, with nothing on the
-    // stack that would have to be dropped.
+    // SAFETY: guaranteed by the caller. The guarded closure owns nothing that needs dropping.
     unsafe {
         pg_sys::ffi::pg_guard_ffi_boundary(|| {
             unguarded::CheckCmdReplicaIdentity(table, pg_sys::CmdType::CMD_UPDATE);
@@ -196,7 +243,15 @@ pub unsafe fn update(
             if updated.result == pg_sys::TM_Result::TM_Ok {
                 if updated.enter {
                     unguarded::LockRelationOid((*index).rd_id, pg_sys::RowExclusiveLock as i32);
-                    enter(open, slot, IndexUniqueCheck::UNIQUE_CHECK_YES, true);
+                    insert_entry(
+                        table,
+                        index,
+                        &open.columns.key,
+                        slot,
+                        IndexUniqueCheck::UNIQUE_CHECK_YES,
+                        true,
+                    );
+                    insert_lease_entry(open, slot);
                 }
                 unguarded::CommandCounterIncrement();
             }
@@ -211,8 +266,8 @@ pub unsafe fn update(
     }
 }
 
-/// Locks the latest version of a row that was concurrently updated and gives it to `read`; nothing where it
-/// was deleted.
+/// Locks the latest version of a concurrently updated row and passes it to `read`. Returns `None` if the row was
+/// deleted.
 pub fn lock_latest<T>(
     open: &OpenTable<'_>,
     tid: &ItemPointerData,
@@ -221,9 +276,8 @@ pub fn lock_latest<T>(
 ) -> Option<T> {
     let table = open.table();
     let mut at = *tid;
-    // SAFETY: `tid` was read from this table; the slot is of the kind that the access method asks
-    // for. The steps are taken behind one boundary, with nothing on the stack that would have to be
-    // dropped.
+    // SAFETY: `tid` was read from this table, and the slot has the type that the access method requires. The guarded
+    // closure owns nothing that needs dropping.
     unsafe {
         let lock = (*(*table).rd_tableam).tuple_lock?;
         let (slot, result) = pg_sys::ffi::pg_guard_ffi_boundary(|| {
@@ -245,49 +299,48 @@ pub fn lock_latest<T>(
             unguarded::PopActiveSnapshot();
             (slot, result)
         });
-        let answer = (result == pg_sys::TM_Result::TM_Ok).then(|| read(slot));
+        let value = (result == pg_sys::TM_Result::TM_Ok).then(|| read(slot));
         pg_sys::ExecDropSingleTupleTableSlot(slot);
-        answer
+        value
     }
 }
 
-/// Gives a row that this transaction has inserted to `read`, by its place; nothing where it has
-/// replaced or deleted it since.
-pub fn fetch_own<T>(
+/// Passes the row version at `tid` to `read`. Returns `None` if this transaction or a committed one has updated or
+/// deleted it. The table must have been locked, and not rewritten, since `tid` was obtained.
+pub fn fetch_version<T>(
     open: &OpenTable<'_>,
     tid: &ItemPointerData,
     read: impl FnOnce(*mut TupleTableSlot) -> T,
 ) -> Option<T> {
     let table = open.table();
     let mut at = *tid;
-    // SAFETY: a row of an open transaction stays in its place. The steps are taken behind one
-    // boundary, with nothing on the stack that would have to be dropped.
+    // SAFETY: the table lock prevents truncation, so the block exists; the access method checks the offset. The
+    // guarded closure owns nothing that needs dropping.
     unsafe {
         let fetch = (*(*table).rd_tableam).tuple_fetch_row_version?;
         let (slot, found) = pg_sys::ffi::pg_guard_ffi_boundary(|| {
             let slot = unguarded::table_slot_create(table, core::ptr::null_mut());
-            // Not a version that the effect itself has replaced or deleted: to update that one
-            // would be an error.
+            // SnapshotSelf hides a version that this transaction has replaced; updating it would be an error.
             let own = &raw mut pg_sys::SnapshotSelfData;
             let found = fetch(table, &mut at, own, slot);
             (slot, found)
         });
-        let answer = found.then(|| read(slot));
+        let value = found.then(|| read(slot));
         pg_sys::ExecDropSingleTupleTableSlot(slot);
-        answer
+        value
     }
 }
 
-/// Waiting for whoever holds a key, as the executor does it.
+/// Waits for the transaction that holds a key, using the executor's conflict check.
 mod contention {
     use super::*;
 
     /// Whether no other row holds the key; waits for one that is being inserted.
     pub fn is_key_free(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>) -> bool {
         let table = open.table();
-        // SAFETY: the executor's state owns what is made here and is freed below, or with its memory
-        // context by the end of the (sub)transaction. A zeroed node with its tag is what makeNode
-        // makes. The table is locked for writing.
+        // SAFETY: the allocations belong to the executor state, which is freed below or by the abort of the
+        // (sub)transaction. A zeroed node with its tag equals the result of makeNode. The table is locked for
+        // writing.
         unsafe {
             let slot =
                 pg_sys::ffi::pg_guard_ffi_boundary(|| row(table, core::ptr::null_mut(), columns));

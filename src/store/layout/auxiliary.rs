@@ -1,9 +1,9 @@
-//! The tables of which calls read and write single columns, and that hold no records.
+//! The layouts of tables that hold no idempotency records.
 
 use crate::pg::catalog::Part;
 use crate::value::{column, Column, ColumnType};
 
-/// One of them.
+/// The installed definition of such a table.
 #[derive(Debug)]
 pub struct AuxiliaryTable {
     pub name: &'static str,
@@ -11,11 +11,11 @@ pub struct AuxiliaryTable {
     /// The primary key's columns, in its order.
     pub key: &'static [Column],
     pub rest: &'static [Column],
-    /// Its triggers, each with its function.
+    /// The name and the function of each trigger.
     pub triggers: &'static [(&'static str, &'static str)],
 }
 
-/// Positions in logs: the last one that a subscriber has accepted of a stream, and when.
+/// The last position that each subscriber has accepted from each stream.
 pub static POSITIONS: AuxiliaryTable = AuxiliaryTable {
     name: "accepted_position",
     primary_key: "accepted_position_pkey",
@@ -30,7 +30,7 @@ pub static POSITIONS: AuxiliaryTable = AuxiliaryTable {
     triggers: &[],
 };
 
-/// What was done to attempts.
+/// The history of attempts.
 pub static HISTORY: AuxiliaryTable = AuxiliaryTable {
     name: "idempotency_attempt_history",
     primary_key: "idempotency_attempt_history_pkey",
@@ -45,10 +45,10 @@ pub static HISTORY: AuxiliaryTable = AuxiliaryTable {
         column("attempt", ColumnType::Int).that("not null"),
         column("token", ColumnType::Uuid),
         column("note", ColumnType::Text),
+        column("happened_at", ColumnType::Timestamp).that("not null = clock_timestamp()"),
         column("role", ColumnType::Text).that("not null"),
         column("login_role", ColumnType::Text).that("not null"),
         column("application_name", ColumnType::Text),
-        column("happened_at", ColumnType::Timestamp).that("not null = clock_timestamp()"),
     ],
     triggers: &[(
         "idempotency_attempt_history_changed",
@@ -56,12 +56,12 @@ pub static HISTORY: AuxiliaryTable = AuxiliaryTable {
     )],
 };
 
-/// What an entry of the history says, which is read.
+/// The history columns that calls read.
 pub fn entry() -> &'static [Column] {
-    &HISTORY.rest[..4]
+    &HISTORY.rest[..5]
 }
 
-/// What there is of such a table that is as installed.
+/// The installed columns, index and triggers of a table.
 pub fn parts_of_auxiliary(table: &AuxiliaryTable) -> Vec<Part> {
     let columns = table.key.iter().chain(table.rest);
     let mut parts = super::keyed(columns, table.primary_key, table.key);

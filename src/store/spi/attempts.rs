@@ -1,20 +1,23 @@
-//! Attempts at effects outside the database. There are few of them, so that this one way is enough.
+//! Attempts through SQL. The functions ending in `_by_sql` are documented with their callers in `heap/attempts.rs`.
 
 use crate::error::{Error, Result};
 use crate::identity::{Identity, RecordTable};
+use crate::pg::memory::allocator;
 use crate::pg::spi::{self, StatementRun};
 use crate::pg::{arrays, locks, roles, setting, transaction, waiting};
-use crate::record::{self, AttemptDetails, AttemptRecord, HistoryEntry, RecordResult};
+use crate::record::{
+    self, AttemptDetails, AttemptRecord, FencingToken, HistoryEntry, RecordResult,
+};
 use crate::store::heap::access_path;
 use crate::store::installation::TableRef;
 use crate::store::layout::{self, Layout};
 use crate::store::plans::{self, RunAs};
-use crate::store::spi::NOT_THERE;
-use crate::store::statements::{attempt_columns, Action, OnAttempts};
+use crate::store::statements::{Action, OnAttempts};
 use crate::store::{late_commit, Deadline, NewRecord, StaleAttemptQuery, Store};
 use crate::value::{ColumnType, Row, Value};
+use std::collections::HashSet;
 
-/// A way to run a statement on one of the tables.
+/// Runs a statement with the transaction's snapshot or with the latest one.
 type StatementRunner<'a> =
     fn(&Store<'a>, TableRef, OnAttempts, &[Value<'a>], &[ColumnType]) -> Result<Vec<Row<'a>>>;
 
@@ -23,7 +26,7 @@ impl<'a> Store<'a> {
         layout::of(RecordTable::Requests)
     }
 
-    /// Runs a statement on one of the tables, in its owner's name.
+    /// Runs a statement as the table's owner.
     fn on_attempts(
         &self,
         relation: TableRef,
@@ -31,11 +34,10 @@ impl<'a> Store<'a> {
         arguments: &[Value<'a>],
         answer: &[ColumnType],
     ) -> Result<Vec<Row<'a>>> {
-        access_path::set_last(false);
         self.as_owner(relation, Action::Attempt(action), arguments, answer)
     }
 
-    /// The same for a reading statement, with what is committed now.
+    /// Runs a query as the table's owner, with the latest snapshot at any isolation level.
     fn latest(
         &self,
         relation: TableRef,
@@ -62,38 +64,47 @@ impl<'a> Store<'a> {
         by: StatementRunner<'a>,
     ) -> Result<Option<AttemptRecord<'a>>> {
         let relation = self.installation().record_table(RecordTable::Requests)?;
-        let columns = attempt_columns(Self::layout());
-        let kinds: Vec<ColumnType> = columns.map(|column| column.kind).collect();
+        let kinds = Self::attempt_types();
         let key = identity.key();
         let rows = locks::without_index_locks(relation.oid, || {
             by(self, relation, OnAttempts::Find, key.values(), &kinds)
         })?;
-        rows.first().map(|row| read(row)).transpose()
+        rows.first().map(|row| self.read_attempt(row)).transpose()
     }
 
-    fn details(&self, details: &AttemptDetails<'a>) -> Row<'a> {
+    /// The values of the attempt columns.
+    pub(in crate::store) fn attempt_values(&self, details: &AttemptDetails<'a>) -> Row<'a> {
         let token = details.token.map(|token| self.memory().uuid(token));
         record::attempt_columns(details, token)
     }
-}
 
-fn read<'a>(row: &[Value<'a>]) -> Result<AttemptRecord<'a>> {
-    AttemptRecord::read(row).ok_or(super::UNREADABLE)
-}
+    /// The types of the columns that [`AttemptRecord::read`] decodes.
+    fn attempt_types() -> Vec<ColumnType> {
+        let types = Self::layout().read_attempt().map(|column| column.kind);
+        types.chain([ColumnType::Bigint]).collect()
+    }
 
-impl<'a> Store<'a> {
-    /// Reads a record with all that is stored of its attempt, as [`Store::find`] does.
-    pub fn find_attempt(&self, identity: Identity<'a>) -> Result<Option<AttemptRecord<'a>>> {
+    pub(in crate::store) fn read_attempt(&self, row: &[Value<'a>]) -> Result<AttemptRecord<'a>> {
+        let found = AttemptRecord::read(row).ok_or(super::UNREADABLE)?;
+        self.note_xmin(found.xmin);
+        Ok(found)
+    }
+
+    pub(in crate::store) fn find_attempt_by_sql(
+        &self,
+        identity: Identity<'a>,
+    ) -> Result<Option<AttemptRecord<'a>>> {
         self.look_up(identity, Self::on_attempts)
     }
 
-    /// Waits for another transaction that is inserting the record or changing it. Answers false where that
-    /// takes longer than until the deadline; the caller then ends the call, or is within `and_going_on`.
+    /// Waits for a transaction that is inserting or changing the record. Returns false if the deadline passes; the
+    /// caller must then raise an error, unless the wait ran in a subtransaction.
     pub fn wait_for_change(&self, identity: Identity<'a>, deadline: Deadline) -> Result<bool> {
         Ok(self.settled(identity, deadline)?.is_some())
     }
 
-    /// Fails where what was found is no longer what is committed, as can be above READ COMMITTED.
+    /// Fails with 40001 if the transaction's snapshot shows an outdated record, which is possible above READ
+    /// COMMITTED.
     pub fn require_current(
         &self,
         identity: Identity<'a>,
@@ -107,8 +118,7 @@ impl<'a> Store<'a> {
         Ok(())
     }
 
-    /// Inserts the record of a first attempt, and answers when that was; nothing where the key is taken.
-    pub fn reserve_attempt(
+    pub(in crate::store) fn reserve_attempt_by_sql(
         &self,
         new: &NewRecord<'_, 'a>,
         details: &AttemptDetails<'a>,
@@ -119,12 +129,12 @@ impl<'a> Store<'a> {
             new.identity.key().values(),
             &record::request_columns(layout.table, new.request),
             &record::result_columns(layout.table, new.result),
-            &self.details(details),
+            &self.attempt_values(details),
         ]
         .concat();
         let time = [ColumnType::Timestamp];
         let insert = || self.on_attempts(relation, OnAttempts::Reserve, &arguments, &time);
-        Ok(made_at(&self.inserting(
+        Ok(returned_time(&self.inserting(
             new.identity.operation(),
             layout.name,
             layout.primary_key,
@@ -133,116 +143,155 @@ impl<'a> Store<'a> {
         )?))
     }
 
-    /// Changes an attempt, after waiting for whoever else is changing it, unless its state, token,
-    /// lease or recovery point are no longer those that were found; answers whether it did.
-    pub fn change_attempt(
+    pub(in crate::store) fn change_attempt_by_sql(
         &self,
         identity: Identity<'a>,
         found: &AttemptRecord<'a>,
         result: &RecordResult<'a>,
         details: &AttemptDetails<'a>,
-        deadline: Deadline,
     ) -> Result<bool> {
         late_commit::note_write();
         let layout = Self::layout();
         let relation = self.installation().record_table(layout.table)?;
-        let before = self.details(&found.details);
-        let [_, lease_until, token, recovery_point, recovery_data, ..] = before[..] else {
-            return Err(NOT_THERE);
-        };
-        let state = Value::Text(found.record.state.name());
         let arguments = [
             identity.key().values(),
-            &[state, token, lease_until, recovery_point, recovery_data],
+            &[
+                Value::Bigint(found.xmin.into()),
+                self.token_value(found.details.token),
+            ],
             &record::result_columns(layout.table, result),
-            &self.details(details),
+            &self.attempt_values(details),
         ]
         .concat();
         let time = [ColumnType::Timestamp];
-        let change = || self.on_attempts(relation, OnAttempts::Change, &arguments, &time);
-        let too_long = || Self::too_long(identity.operation());
-        Ok(made_at(&until(deadline, change, too_long)?).is_some())
+        let changed = self.on_attempts(relation, OnAttempts::Change, &arguments, &time)?;
+        Ok(!changed.is_empty())
     }
 
-    /// Locks pending attempts whose lease has expired, the longest of them first and those that were
-    /// given back last, and passes over those that somebody else has locked.
+    /// Locks and returns expired attempts, oldest first, and then released ones. Skips locked rows.
+    ///
+    /// Lists the candidates first and locks them by key, because Citus cannot lock rows on several shards in one
+    /// statement.
     pub fn stale_attempts(
         &self,
         stale: &StaleAttemptQuery<'_, 'a>,
     ) -> Result<Vec<(Identity<'a>, AttemptRecord<'a>)>> {
-        let layout = Self::layout();
-        let relation = self.installation().record_table(layout.table)?;
+        access_path::set_last(false);
+        transaction::prevent_if_read_only(c"SELECT FOR UPDATE");
+        let relation = self.installation().record_table(RecordTable::Requests)?;
+        let kinds = Self::attempt_types();
+        locks::without_index_locks(relation.oid, || {
+            let (mut locked, mut tried) = (Vec::new(), HashSet::new());
+            let mut limit = stale.most;
+            loop {
+                // Concurrent workers lock the first candidates.
+                limit = limit.saturating_mul(4);
+                let candidates = self.list_stale(relation, stale, limit)?;
+                allocator::reserve(|| tried.try_reserve(candidates.len()));
+                for &identity in candidates
+                    .iter()
+                    .filter(|&&key| tried.insert(key.to_owned()))
+                {
+                    let arguments =
+                        [identity.key().values(), &[Value::Timestamp(stale.now)]].concat();
+                    if let Some(row) = self
+                        .on_attempts(relation, OnAttempts::LockStale, &arguments, &kinds)?
+                        .pop()
+                    {
+                        allocator::push(&mut locked, (identity, self.read_attempt(&row)?));
+                    }
+                    if locked.len() as i64 == stale.most {
+                        return Ok(locked);
+                    }
+                }
+                if (candidates.len() as i64) < limit {
+                    return Ok(locked);
+                }
+            }
+        })
+    }
+
+    fn list_stale(
+        &self,
+        relation: TableRef,
+        stale: &StaleAttemptQuery<'_, 'a>,
+        limit: i64,
+    ) -> Result<Vec<Identity<'a>>> {
         let arguments = [
             Value::Timestamp(stale.now),
             stale.operation.map_or(Value::Null, Value::Text),
             stale.scopes.map_or(Value::Null, |scopes| {
                 Value::Texts(arrays::texts(self.memory(), scopes))
             }),
-            Value::Bigint(stale.most),
+            Value::Bigint(limit),
         ];
-        let columns = layout.key.iter().chain(attempt_columns(layout));
-        let kinds: Vec<ColumnType> = columns.map(|column| column.kind).collect();
-        let rows = locks::without_index_locks(relation.oid, || {
-            self.on_attempts(relation, OnAttempts::Stale, &arguments, &kinds)
-        })?;
-        rows.iter()
-            .map(|row| match row.as_slice() {
-                &[Value::Text(scope), Value::Text(operation), Value::Text(request_key), ref rest @ ..] =>
-                {
-                    let identity = Identity::Request {
-                        scope,
-                        operation,
-                        request_key,
-                    };
-                    Ok((identity, read(rest)?))
-                }
-                _ => Err(super::UNREADABLE),
-            })
-            .collect()
+        let rows = self.on_attempts(
+            relation,
+            OnAttempts::ListStale,
+            &arguments,
+            &[ColumnType::Text; 3],
+        )?;
+        let identity = |row: &Row<'a>| match row[..] {
+            [Value::Text(scope), Value::Text(operation), Value::Text(request_key)] => {
+                Some(Identity::Request {
+                    scope,
+                    operation,
+                    request_key,
+                })
+            }
+            _ => None,
+        };
+        Ok(allocator::collect(rows.iter().filter_map(identity)))
     }
 
-    /// What was done to a key's attempts, in the order of time.
-    pub fn history(&self, identity: Identity<'a>) -> Result<Vec<HistoryEntry<'a>>> {
+    pub(in crate::store) fn history_by_sql(
+        &self,
+        identity: Identity<'a>,
+    ) -> Result<Vec<HistoryEntry<'a>>> {
         let history = self.installation().history()?;
         let kinds: Vec<ColumnType> = layout::entry().iter().map(|column| column.kind).collect();
         let key = identity.key();
         let rows = locks::without_index_locks(history.oid, || {
             self.on_attempts(history, OnAttempts::History, key.values(), &kinds)
         })?;
-        Ok(rows
-            .iter()
-            .filter_map(|row| HistoryEntry::read(row))
-            .collect())
+        Ok(allocator::collect(
+            rows.iter().filter_map(|row| HistoryEntry::read(row)),
+        ))
     }
 
-    /// Adds to it.
-    pub fn note(&self, identity: Identity<'a>, entry: &HistoryEntry<'a>) -> Result<()> {
-        let history = self.installation().history()?;
-        let memory = self.memory();
-        let text = |text: Vec<u8>| Value::Text(memory.text(&text));
+    fn token_value(&self, token: Option<FencingToken>) -> Value<'a> {
+        token.map_or(Value::Null, |token| Value::Uuid(self.memory.uuid(token)))
+    }
+
+    /// The non-key columns of a new history row, in the order of [`layout::HISTORY`].
+    pub(in crate::store) fn history_values(&self, entry: &HistoryEntry<'a>) -> [Value<'a>; 8] {
+        let text = |text: Vec<u8>| Value::Text(self.memory.text(&text));
         let [role, login_role] = roles::names_of_callers();
-        let application = setting::value(c"application_name");
-        let arguments = [
-            identity.key().values(),
-            &[
-                Value::Text(entry.event.name()),
-                Value::Int(entry.number),
-                entry
-                    .token
-                    .map_or(Value::Null, |token| Value::Uuid(memory.uuid(token))),
-                entry.note.map_or(Value::Null, Value::Text),
-                text(role),
-                text(login_role),
-                application.map_or(Value::Null, text),
-            ],
+        [
+            Value::Text(entry.event.name()),
+            Value::Int(entry.number),
+            self.token_value(entry.token),
+            entry.note.map_or(Value::Null, Value::Text),
+            Value::Timestamp(entry.happened_at),
+            text(role),
+            text(login_role),
+            setting::value(c"application_name").map_or(Value::Null, text),
         ]
-        .concat();
-        self.on_attempts(history, OnAttempts::Note, &arguments, &[])?;
+    }
+
+    pub(in crate::store) fn add_history_by_sql(
+        &self,
+        identity: Identity<'a>,
+        values: &[Value<'a>],
+    ) -> Result<()> {
+        access_path::set_last(false);
+        let history = self.installation().history()?;
+        let arguments = [identity.key().values(), values].concat();
+        self.on_attempts(history, OnAttempts::AddHistory, &arguments, &[])?;
         Ok(())
     }
 
-    /// The secret by which providers' keys are made, which comes to be when it is first asked for.
-    pub fn secret(&self, deadline: Deadline) -> Result<[u8; 16]> {
+    pub(in crate::store) fn secret_by_sql(&self, deadline: Deadline) -> Result<[u8; 16]> {
         let secret = self.installation().secret()?;
         for _ in 0..2 {
             let rows = locks::without_index_locks(secret.oid, || {
@@ -251,28 +300,28 @@ impl<'a> Store<'a> {
             if let Some([Value::Uuid(found)]) = rows.first().map(Vec::as_slice) {
                 return Ok(**found);
             }
-            // The first one to ask makes it; who asks meanwhile waits for him.
+            // The first caller inserts the secret, and concurrent callers wait for its transaction.
             let make = || self.on_attempts(secret, OnAttempts::MakeSecret, &[], &[]);
-            until(deadline, make, || Error::InProgress)?;
+            Self::until(deadline, make, || Error::InProgress)?;
         }
         Err(Error::SerializationFailure)
     }
-}
 
-/// Runs a statement that may wait for another transaction, no longer than until the deadline.
-fn until<T>(
-    deadline: Deadline,
-    statement: impl FnOnce() -> Result<T>,
-    too_long: impl Fn() -> Error,
-) -> Result<T> {
-    match deadline.left() {
-        None => statement(),
-        Some(limit) => waiting::limited(limit, statement, too_long),
+    /// Runs a write whose waits for other transactions end at the deadline.
+    pub(in crate::store) fn until<T>(
+        deadline: Deadline,
+        statement: impl FnOnce() -> Result<T>,
+        too_long: impl Fn() -> Error,
+    ) -> Result<T> {
+        match deadline.left() {
+            None => statement(),
+            Some(limit) => waiting::limited(limit, statement, too_long),
+        }
     }
 }
 
-/// What a statement answers that says when the record was made.
-fn made_at(rows: &[Row<'_>]) -> Option<i64> {
+/// The value of `RETURNING created_at`, if a row was written.
+fn returned_time(rows: &[Row<'_>]) -> Option<i64> {
     match rows.first().map(Vec::as_slice) {
         Some(&[Value::Timestamp(created_at)]) => Some(created_at),
         _ => None,

@@ -1,0 +1,30 @@
+-- The bodies that the attempt functions return.
+\i tests/regress/helpers/start.psql
+\i tests/regress/helpers/attempts.psql
+-- A new owner receives the first request if it was stored whole, and otherwise its own, whatever the contract says now.
+\set redact 'SELECT alter_operation(''sync:v1'', keep_request => ''redacted'', redacted_request_paths => ''{/card}'', ignored_paths => ''{/try}'')'
+:redact;
+SELECT request FROM begin_attempt('s', 'sync:v1', 'redacted', '{"card": "4242", "try": 1}', token => :a);
+SELECT state FROM retry_attempt('s', 'sync:v1', 'redacted', :a);
+SELECT alter_operation('sync:v1', reset => '{keep_request,redacted_request_paths}');
+SELECT request FROM begin_attempt('s', 'sync:v1', 'redacted', '{"card": "4242", "try": 2}', token => :b);
+SELECT request FROM begin_attempt('s', 'sync:v1', 'redacted', '{"card": "4242", "try": 3}', token => :b);
+SELECT request FROM begin_attempt('s', 'sync:v1', 'whole', '{"card": "4242", "try": 1}', :now);
+:redact;
+SELECT request FROM begin_attempt('s', 'sync:v1', 'whole', '{"card": "4242", "try": 2}', token => :b);
+
+-- find_attempt() shows bodies to every access except read, and the token only to use and operate.
+SELECT state FROM checkpoint_attempt('s', 'sync:v1', 'whole', :b, 'sent', '{"step": 1}');
+SELECT state FROM complete_attempt('s', 'sync:v1', 'redacted', :b, '{"charge": 1}');
+CREATE ROLE idempotency_test_app;
+CREATE FUNCTION t.found(access text) RETURNS SETOF idempotency_attempt LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM grant_idempotency('idempotency_test_app', access, scopes => '{s}');
+    SET ROLE idempotency_test_app;
+    RETURN QUERY SELECT a.* FROM unnest('{whole,redacted}'::text[]) AS key, find_attempt('s', 'sync:v1', key) AS a;
+    RESET ROLE;
+    PERFORM revoke_idempotency('idempotency_test_app');
+END $$;
+SELECT access, state, response, recovery_data, token IS NOT NULL AS token
+  FROM unnest('{read,support,use,operate}'::text[]) AS access, t.found(access);
+DROP ROLE idempotency_test_app;
