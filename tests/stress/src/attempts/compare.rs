@@ -177,8 +177,8 @@ impl Known {
 }
 
 /// The events of a key as the table has them.
-pub fn history(events: &[(Event, Option<Token>)]) -> String {
-    let names = events.iter().map(|(event, _)| match event {
+pub fn history(events: &[(Event, Option<Token>, i32)]) -> String {
+    let names = events.iter().map(|(event, ..)| match event {
         Event::Begun => "begun".to_owned(),
         Event::TakenOver => "taken_over".to_owned(),
         Event::Expired => "expired".to_owned(),
@@ -190,6 +190,7 @@ pub fn history(events: &[(Event, Option<Token>)]) -> String {
         Event::Reconciled(Verdict::Completed) => "reconciled_completed".to_owned(),
         Event::Reconciled(Verdict::Refused) => "reconciled_refused".to_owned(),
         Event::Reconciled(Verdict::Retry) => "reconciled_retry".to_owned(),
+        Event::ProviderKeyReplaced => "provider_key_replaced".to_owned(),
         Event::Abandoned => "abandoned".to_owned(),
     });
     names.collect::<Vec<_>>().join(", ")

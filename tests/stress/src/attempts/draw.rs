@@ -81,7 +81,7 @@ fn call(rng: &mut StdRng, world: &World, key: usize, steps: &[Step]) -> Call {
     let token = token(rng, world, key);
     let small = rng.random_range(0..2);
     let is_there = world.key(key).record.is_some();
-    match rng.random_range(0..100) {
+    match rng.random_range(0..110) {
         _ if !is_there && rng.random_bool(0.6) => begin(rng, lease),
         0..18 => begin(rng, lease),
         18..24 => Call::Renew(token, lease),
@@ -101,6 +101,8 @@ fn call(rng: &mut StdRng, world: &World, key: usize, steps: &[Step]) -> Call {
         69..73 => Call::Abandon,
         73..75 => Call::RunOnce(small),
         75..81 => Call::RunOut,
+        100..106 => Call::Age,
+        106..110 => Call::Retry(token),
         81..82 => Call::Delete,
         82..84 => Call::Purge,
         84..87 => Call::Save,
@@ -135,7 +137,7 @@ fn token(rng: &mut StdRng, world: &World, key: usize) -> Token {
         _ => {
             let keys = [world.key(0), world.key(1)];
             let history = keys.iter().flat_map(|key| &key.history);
-            let seen: Vec<Token> = history.filter_map(|(_, token)| *token).collect();
+            let seen: Vec<Token> = history.filter_map(|entry| entry.1).collect();
             match seen.choose(rng) {
                 Some(token) => *token,
                 None => Token::Chosen(9),

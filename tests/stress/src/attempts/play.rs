@@ -31,7 +31,8 @@ impl Player {
         client
             .batch_execute(&format!(
                 "SET client_min_messages = warning;
-                 SELECT define_operation('{}'), define_operation('{}', repeatable => true);
+                 SELECT define_operation('{}'),
+                        configure_operation('{}', jsonb_build_object('repeatable', true, 'repeatable_for', '1 day'));
                  CREATE TEMP TABLE saved (step int, request_key text, row idempotency_record);
                  CREATE INDEX ON saved (request_key)",
                 operations[0], operations[1]

@@ -49,7 +49,8 @@ impl World {
     }
 
     fn note(&mut self, key: usize, event: Event, token: Option<Token>) {
-        self.now.keys[key].history.push((event, token));
+        let number = self.key(key).number();
+        self.now.keys[key].history.push((event, token, number));
     }
 
     fn require_durable(&self, key: usize, token: Option<Token>) -> Result<(), Refusal> {
@@ -61,13 +62,14 @@ impl World {
 
     /// Somebody gets the attempt, under a token that the key has never seen.
     fn acquire(&mut self, key: usize, next: Record, event: Event) -> Result<Told, Refusal> {
-        let mut seen = self.key(key).history.iter().map(|(_, token)| *token);
+        let mut seen = self.key(key).history.iter().map(|entry| entry.1);
         if seen.any(|token| token == next.token) {
             return Err(STALE);
         }
+        self.put(key, next);
         self.note(key, event, next.token);
         self.now.begun.extend(next.token.map(|token| (key, token)));
-        Ok(self.put(key, next).to_owner(key, "acquired"))
+        Ok(next.to_owner(key, "acquired"))
     }
 
     fn begin(
@@ -115,7 +117,9 @@ impl World {
         if found.state != State::Pending || found.lease == Lease::Runs {
             return None;
         }
-        if found.lease == Lease::GivenBack || self.is_repeatable {
+        let is_settled = found.lease == Lease::GivenBack && !self.key(key).is_unsettled();
+        let has_new_key = self.key(key).numbers(&[Event::ProviderKeyReplaced]).count() > 0;
+        if is_settled || self.is_repeatable && (!found.is_old || has_new_key) {
             let next = Record {
                 number: found.number.map(|number| number + 1),
                 token: Some(token),
@@ -214,12 +218,12 @@ impl World {
             return Err(WRONG_STATE);
         }
         self.require_durable(key, Some(token))?;
-        let marks = |entry: &&(Event, Option<Token>)| {
+        let marks = |entry: &&(Event, Option<Token>, i32)| {
             matches!(entry.0, Event::MarkedUnknown(_)) && entry.1 == Some(token)
         };
         let marked = self.key(key).history.iter().rfind(marks).copied();
         match marked {
-            Some((marked, _)) if found.state == State::Unknown => {
+            Some((marked, ..)) if found.state == State::Unknown => {
                 if marked != Event::MarkedUnknown(note) {
                     return Err(WRONG_STATE);
                 }
@@ -264,7 +268,9 @@ impl World {
         is_new_to_provider: bool,
     ) -> Result<Told, Refusal> {
         let found = self.key(key).record.ok_or(WRONG_STATE)?;
-        if expected.is_some() && expected != found.token {
+        let is_unsettled = self.key(key).is_unsettled();
+        let last_owner = self.key(key).last_owner().filter(|_| is_unsettled);
+        if expected.is_some() && expected != found.token.or(last_owner) {
             return Err(STALE);
         }
         let state = match verdict {
@@ -275,13 +281,22 @@ impl World {
         if found.has_ended() {
             return answered_again(key, found, state, reply);
         }
-        if found.state == State::Pending && found.lease != Lease::HasRunOut {
+        let is_redundant = verdict == Verdict::Retry && !is_unsettled && !is_new_to_provider;
+        let is_rejected = match found.lease {
+            Lease::Runs => true,
+            Lease::HasRunOut => false,
+            Lease::GivenBack => is_redundant || found.number == Some(self.key(key).reconciled()),
+        };
+        if found.state == State::Pending && is_rejected {
             return Err(WRONG_STATE);
         }
         if verdict != Verdict::Retry {
             self.require_durable(key, found.token)?;
         }
         self.note(key, Event::Reconciled(verdict), found.token);
+        if is_new_to_provider {
+            self.note(key, Event::ProviderKeyReplaced, None);
+        }
         if verdict == Verdict::Retry {
             let provider_key = found.provider_key.map(|n| n + u8::from(is_new_to_provider));
             let found = Record {
@@ -318,13 +333,9 @@ impl World {
         if found.state == State::Pending && found.lease == Lease::Runs {
             return Err(HELD);
         }
-        let history = &self.key(key).history;
-        let is_owner = |event| matches!(event, Event::Begun | Event::TakenOver);
-        let mut owners = history.iter().filter(|(event, _)| is_owner(*event));
-        let is_performed = found.lease != Lease::GivenBack
+        let is_performed = found.told() != "released"
             || found.point.is_some()
-            || found.number > i32::try_from(owners.clone().count()).ok()
-            || owners.any(|(_, owner)| !history.contains(&(Event::Released, *owner)));
+            || self.key(key).may_have_called_after(0);
         if is_performed {
             return Ok(Told {
                 state: "unknown",
@@ -373,6 +384,10 @@ impl World {
                     record.lease = Lease::HasRunOut;
                 }
             }
+            Call::Age => key
+                .record
+                .iter_mut()
+                .for_each(|record| record.is_old = true),
             Call::Delete => key.record = None,
             Call::Purge => {
                 key.record = None;

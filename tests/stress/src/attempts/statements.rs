@@ -26,6 +26,7 @@ pub enum Statement {
     Abandon,
     Run,
     RunOut,
+    Age,
     Delete,
     Purge,
     Save,
@@ -33,7 +34,7 @@ pub enum Statement {
 }
 
 impl Statement {
-    pub const ALL: [Statement; 19] = [
+    pub const ALL: [Statement; 20] = [
         Self::Begin,
         Self::Renew,
         Self::Checkpoint,
@@ -49,6 +50,7 @@ impl Statement {
         Self::Abandon,
         Self::Run,
         Self::RunOut,
+        Self::Age,
         Self::Delete,
         Self::Purge,
         Self::Save,
@@ -84,6 +86,7 @@ impl Statement {
                 "UPDATE idempotency_record SET lease_until = clock_timestamp()
                   WHERE {KEY} AND state = 'pending' AND lease_until > clock_timestamp()"
             ),
+            Self::Age => format!("UPDATE idempotency_record SET created_at = created_at - interval '3 days' WHERE {KEY}"),
             Self::Delete => format!("DELETE FROM idempotency_record WHERE {KEY}"),
             Self::Purge => format!("DELETE FROM idempotency_attempt_history WHERE {KEY}"),
             Self::Save => format!("INSERT INTO saved SELECT $4::int, request_key, r FROM idempotency_record AS r WHERE {KEY}"),
@@ -152,6 +155,7 @@ pub fn of(
         Call::Abandon => one(Statement::Abandon, &[]),
         Call::RunOnce(request) => one(Statement::Run, &[json("n", request)]),
         Call::RunOut => one(Statement::RunOut, &[]),
+        Call::Age => one(Statement::Age, &[]),
         Call::Delete => one(Statement::Delete, &[]),
         Call::Purge => vec![
             (Statement::Delete, with(&[])),

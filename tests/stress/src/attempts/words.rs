@@ -53,6 +53,8 @@ pub enum Call {
     RunOnce(u8),
     /// What no call does: time passes, records are lost and come back.
     RunOut,
+    /// The record becomes older than `repeatable_for`.
+    Age,
     Delete,
     Purge,
     Save,
@@ -79,6 +81,8 @@ pub struct Record {
     pub reply: Option<u8>,
     /// Which of the provider's keys it has.
     pub provider_key: Option<u8>,
+    /// Created longer ago than `repeatable_for`.
+    pub is_old: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,15 +96,58 @@ pub enum Event {
     Completed,
     Refused,
     Reconciled(Verdict),
+    ProviderKeyReplaced,
     Abandoned,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Key {
     pub record: Option<Record>,
-    pub history: Vec<(Event, Option<Token>)>,
+    /// Each event with its token and its attempt number.
+    pub history: Vec<(Event, Option<Token>, i32)>,
     pub saved: Vec<(usize, Option<Record>)>,
 }
+
+impl Key {
+    /// The attempt numbers of the entries with one of these events.
+    pub fn numbers<'k>(&'k self, events: &'k [Event]) -> impl Iterator<Item = i32> + 'k {
+        let entries = self
+            .history
+            .iter()
+            .filter(|entry| events.contains(&entry.0));
+        entries.map(|entry| entry.2)
+    }
+
+    /// The number of the current attempt, or 0.
+    pub fn number(&self) -> i32 {
+        self.record.and_then(|record| record.number).unwrap_or(0)
+    }
+
+    /// The last attempt, up to the current one, that an operator allowed to be retried, or 0.
+    pub fn reconciled(&self) -> i32 {
+        let verdicts = self.numbers(&[Event::Reconciled(Verdict::Retry)]);
+        verdicts.filter(|&n| n <= self.number()).max().unwrap_or(0)
+    }
+
+    /// Whether an owner after that attempt may have called the provider.
+    pub fn may_have_called_after(&self, attempt: i32) -> bool {
+        let count = |events| self.numbers(events).filter(|&n| n > attempt).count() as i32;
+        count(&[Event::Released]) < count(&OWNERS).max(self.number() - attempt)
+    }
+
+    pub fn is_unsettled(&self) -> bool {
+        self.may_have_called_after(self.reconciled())
+    }
+
+    pub fn last_owner(&self) -> Option<Token> {
+        self.history
+            .iter()
+            .rfind(|entry| OWNERS.contains(&entry.0))?
+            .1
+    }
+}
+
+const OWNERS: [Event; 2] = [Event::Begun, Event::TakenOver];
 
 /// How an attempt stands, as a call is told.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -137,6 +184,7 @@ impl Record {
         point: None,
         reply: None,
         provider_key: None,
+        is_old: false,
     };
 
     /// The state as everybody is told it.
