@@ -179,6 +179,25 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_sync_owner() IS
     'Gives a new owner of the tables the privilege to call and grant the functions, and revokes it from the previous one; for a superuser. Errors: 42501 not a superuser';
 
+CREATE FUNCTION @extschema@.idempotency_store_grant(role regrole, access text, scopes text[], scope_setting text) RETURNS void
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    -- Serialized, since all grants update the same rows of the system catalog.
+    SELECT @extschema@.idempotency_execute(ARRAY[format('LOCK TABLE %s IN SHARE ROW EXCLUSIVE MODE',
+        '@extschema@.idempotency_grant'::regclass)]);
+    DELETE FROM @extschema@.idempotency_grant AS g
+     WHERE idempotency_store_grant.scopes IS NULL AND idempotency_store_grant.scope_setting IS NULL
+       AND g.role = idempotency_store_grant.role
+       AND (idempotency_store_grant.access IS NULL OR g.access = idempotency_store_grant.access);
+    INSERT INTO @extschema@.idempotency_grant
+    SELECT role, access, scopes, scope_setting WHERE scopes IS NOT NULL OR scope_setting IS NOT NULL
+        ON CONFLICT (role, access) DO UPDATE SET scopes = EXCLUDED.scopes, scope_setting = EXCLUDED.scope_setting;
+    SELECT @extschema@.idempotency_sync_privileges(role);
+END;
+COMMENT ON FUNCTION @extschema@.idempotency_store_grant(regrole, text, text[], text) IS
+    'Internal: stores a grant on this server, or revokes it if scopes and scope_setting are both NULL';
+
 CREATE FUNCTION @extschema@.grant_idempotency(
     role regrole,
     access text,
@@ -219,12 +238,8 @@ BEGIN ATOMIC
              WHERE v.is_so
              ORDER BY v.n
              LIMIT 1) AS p;
-    -- Serialized, since all grants update the same rows of the system catalog.
-    SELECT @extschema@.idempotency_execute(ARRAY[format('LOCK TABLE %s IN SHARE ROW EXCLUSIVE MODE',
-        '@extschema@.idempotency_grant'::regclass)]);
-    INSERT INTO @extschema@.idempotency_grant VALUES (role, access, scopes, scope_setting)
-        ON CONFLICT (role, access) DO UPDATE SET scopes = EXCLUDED.scopes, scope_setting = EXCLUDED.scope_setting;
-    SELECT @extschema@.idempotency_sync_privileges(role);
+    SELECT @extschema@.idempotency_store_grant(role, access, scopes, scope_setting)
+     WHERE NOT @extschema@.idempotency_propagate_grant(role, access, scopes, scope_setting);
 END;
 COMMENT ON FUNCTION @extschema@.grant_idempotency(regrole, text, text[], text) IS
     'Grants a role access use, read, support or operate to the given scopes, or to the scope that a configuration parameter contains at the time of a call; replaces an earlier grant of the same access. Errors: 22023 invalid argument, 42501 not the owner';
@@ -241,13 +256,8 @@ BEGIN ATOMIC
                CASE WHEN role IS NULL THEN 'role must not be null' ELSE 'access must be use, read, support or operate' END,
                'Pass an existing role and the access level to revoke. Omit access to revoke all levels.')
      WHERE role IS NULL OR access <> ALL (ARRAY['use', 'read', 'support', 'operate']);
-    -- Serialized, since all grants update the same rows of the system catalog.
-    SELECT @extschema@.idempotency_execute(ARRAY[format('LOCK TABLE %s IN SHARE ROW EXCLUSIVE MODE',
-        '@extschema@.idempotency_grant'::regclass)]);
-    DELETE FROM @extschema@.idempotency_grant AS g
-     WHERE g.role = revoke_idempotency.role
-       AND (revoke_idempotency.access IS NULL OR g.access = revoke_idempotency.access);
-    SELECT @extschema@.idempotency_sync_privileges(role);
+    SELECT @extschema@.idempotency_store_grant(role, access, NULL, NULL)
+     WHERE NOT @extschema@.idempotency_propagate_grant(role, access, NULL, NULL);
 END;
 COMMENT ON FUNCTION @extschema@.revoke_idempotency(regrole, text) IS
     'Revokes one access, or every access, from a role. Errors: 22023 invalid argument, 42501 not the owner';
