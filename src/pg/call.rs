@@ -12,6 +12,8 @@ use pgrx::pg_sys::{self, Datum};
 pub struct FunctionCall<'a> {
     pub(super) frame: pg_sys::FunctionCallInfo,
     memory: Memory<'a>,
+    /// The error context stack on entry, without this library's own entries.
+    error_context: *const pg_sys::ErrorContextCallback,
     lifetime: PhantomData<&'a ()>,
 }
 
@@ -28,6 +30,8 @@ pub unsafe fn answer<E: Into<errors::ErrorReport>>(
         frame,
         // SAFETY: the caller keeps the current memory context until it has used the result.
         memory: unsafe { Memory::current() },
+        // SAFETY: reads a backend-local variable.
+        error_context: unsafe { pg_sys::error_context_stack },
         lifetime: PhantomData,
     };
     if !is_utf8() {
@@ -122,6 +126,7 @@ impl<'a> FunctionCall<'a> {
             f(&FunctionCall {
                 frame,
                 memory,
+                error_context: self.error_context,
                 lifetime: PhantomData,
             })
         })
@@ -238,9 +243,10 @@ pub mod argument {
         // SAFETY: declared as uuid, which is a pointer to 16 bytes.
         unsafe { &*datum.cast_mut_ptr::<[u8; 16]>().cast_const() }
     });
-    argument!(SupportRequest: pg_sys::INTERNALOID => Option<PlannedCall<'a>>, |_call, datum| {
-        // SAFETY: only the planner can pass a value of type internal to a support function.
-        unsafe { PlannedCall::of_support_request(datum) }
+    argument!(SupportRequest: pg_sys::INTERNALOID => Option<PlannedCall<'a>>, |call, datum| {
+        // SAFETY: only the planner can pass a value of type internal to a support function. The error context is
+        // null or on the C stack of a caller.
+        unsafe { PlannedCall::of_support_request(datum, call.error_context.as_ref()) }
     });
     // In microseconds, with months of 30 days and days of 24 hours.
     argument!(Interval: pg_sys::INTERVALOID => i128, |_call, datum| {

@@ -5,7 +5,6 @@ set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/../cluster/nodes.sh"
 join
 distribute
-distribute_functions
 run <<'SQL'
 CREATE ROLE bench LOGIN;
 CREATE SCHEMA bare;
@@ -14,4 +13,4 @@ SELECT create_distributed_table('bare.account', 'account_id', shard_count => 8);
 GRANT USAGE ON SCHEMA bare TO bench;
 GRANT SELECT, UPDATE ON bare.account TO bench;
 SQL
-recommended 'A grant' | sed "s/'shop'/'bench'/" | as_keeper
+as_keeper -c "SELECT grant_idempotency('bench', 'use', scopes => '{*}')"

@@ -4,8 +4,8 @@ set -euo pipefail
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/nodes.sh"
 join
-distribute
-PGUSER=keeper on_every_node -c "SELECT define_operation('charge:v1', repeatable => true)" >/dev/null
+distribute_tables
+PGUSER=keeper setup -c "SELECT define_operation('charge:v1', repeatable => true)"
 
 # call NODE FUNCTION KEY [ARGUMENTS [COLUMNS]]: on the node of that number; the state, or the reason of the error.
 call() {
@@ -29,6 +29,7 @@ check '  the first owner is fenced' idempotency_stale_attempt "$(call 1 complete
 check '  completed' completed "$(call 2 complete_attempt a "$second, '8'")"
 check '  replayed' 'completed|t|8' "$(call 1 begin_attempt a "'1'" 'state, replayed, response')"
 
+distribute
 for key in refused released unknown; do call 0 begin_attempt $key "'1', token => $first" >/dev/null; done
 check 'refused' refused "$(call 1 refuse_attempt refused "$first, '0'")"
 check 'released' released "$(call 1 release_attempt released "$first")"
@@ -37,9 +38,7 @@ check 'unknown' unknown "$(call 1 mark_attempt_unknown unknown "$first")"
 
 call 0 begin_attempt expired "'1', lease => '1 ms'" >/dev/null
 run -c 'SELECT pg_sleep(0.01)' >/dev/null
-check 'KNOWN LIMIT: stale attempts cannot be claimed' 0A000 "$(state_of "${NODES[0]}" 'SELECT state FROM claim_stale_attempts(10)')"
-check '  they are listed as docs/citus.md says' 'shop|charge:v1|expired|pending|1
-shop|charge:v1|unknown|unknown|1' "$(recommended 'Unfinished attempts' | as_keeper | sort)"
+check 'unsettled attempts need attention' 'expired unknown' "$(as_keeper -c 'SELECT request_key FROM idempotency_attention WHERE request_key IS NOT NULL ORDER BY 1' | xargs)"
 check '  reconciled' completed "$(call 2 reconcile_attempt unknown "'completed', 'asked the provider', '9'")"
 
 for key in expired new; do
@@ -47,4 +46,11 @@ for key in expired new; do
     wait
     check "of twelve at once, one gets the attempt: $key" '1 acquired 11 in_progress' "$(sort "$WORK/$key".* | uniq -c | xargs)"
 done
+
+setup -c "SELECT begin_attempt('shop ' || n, 'charge:v1', 'stale', '1', lease => '1 ms') FROM generate_series(1, 20) AS n" -c 'SELECT pg_sleep(0.01)'
+claim() { printf "SELECT count(*) FROM claim_stale_attempts(%s, lease => '1 hour') WHERE state = 'acquired'" "$1"; }
+hold "$(claim 5)"
+check 'a claim skips the attempts that another claim has locked' 15 "$(on "${WORKERS[0]}" -c "$(claim 100)")"
+release
+check '  and finds them after its rollback' 5 "$(run -c "$(claim 100)")"
 echo ok

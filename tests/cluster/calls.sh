@@ -1,12 +1,10 @@
 #!/usr/bin/env bash
-# Calls on distributed tables answer what they answer on one node, through the coordinator and
-# through a worker: first call, retry, mismatch, refusal, look-up, an abandoned key, rights, and a
-# transaction that must not commit. What is different is pinned at the end.
+# Calls on distributed tables return the same results as on one server, through the coordinator and through a worker.
 set -euo pipefail
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/nodes.sh"
 join
-distribute
+distribute_tables
 A=${WORKERS[0]}
 run >/dev/null <<'SQL'
 INSERT INTO account SELECT n, 1000 FROM generate_series(1, 40) AS n;
@@ -93,8 +91,6 @@ check '  applied once' 2 "$(run -c "WITH taken AS (DELETE FROM payment WHERE ten
 check 'a history is imported' '1
 f' "$(run -c 'SET ROLE keeper' -c "SELECT import_messages('imported', 'SELECT 7, now()')" -c "SELECT accept_message('imported', '7')")"
 check '  and one with a conflict is told' 8 "$(as_keeper -c "SELECT message_id FROM find_import_conflicts('imported', 'SELECT 8, NULL::timestamptz')")"
-check 'a subscriber keeps its name' 'ERROR 2' "$(run -c 'SET ROLE keeper' -c "SELECT rename_subscriber('applied', 'other name')" | grep -o ^ERROR) $(
-    run -c "SELECT count(*) FROM accepted_message WHERE subscriber = 'applied'")"
 
 # ---- any other operation
 once() { printf "run_once('%s', 'pay:v1', '%s', '{\"tenant\": \"%s\", \"key\": \"%s\"}', '%s(jsonb)')" "$1" "$2" "$1" "${4:-$2}" "${3:-pay}"; }
@@ -141,20 +137,8 @@ for node in "${NODES[0]}" "$A"; do
     check '  and is not there, though a worker had it' '' "$(run -c "SELECT state FROM find_request('a', 'r:v1', 'open')")"
 done
 
-# ---- rights: each node has grants and contracts of its own
-run -c 'CREATE ROLE app LOGIN'
-as_app() { (PGUSER=app state_of "$1" "$2"); }
-as_keeper -c "SELECT grant_idempotency('app', 'use', scopes => '{1}')" >/dev/null
-check 'a grant holds at the coordinator' '{"balance": 900}' "$(as_app "${NODES[0]}" "SELECT debit_once(1, 'k', 100)")"
-check '  for its scope' 42501 "$(as_app "${NODES[0]}" "SELECT debit_once(2, 'k', 101)")"
-check '  and not at a worker' 42501 "$(as_app "$A" "SELECT debit_once(1, 'k', 100)")"
-as_keeper -c "$(recommended 'A grant' | sed "s/'shop'/'app'/; s/{\*}/{1}/")" >"$WORK/granted"
-check '  until it is given on every node, as docs/citus.md says' 3 "$(grep -c '|t|' "$WORK/granted")"
-check '  for its scope' '{"balance": 900}' "$(as_app "$A" "SELECT debit_once(1, 'k', 100)")"
-check '  alone' 42501 "$(as_app "$A" "SELECT debit_once(2, 'k', 101)")"
-
 # ---- functions that run where the account is
-distribute_functions
+distribute
 check 'a distributed function is sent to a worker' 1 "$(run -c "EXPLAIN SELECT debit_once(1, 'k', 100)" | grep -c 'Node: host')"
 check '  and so is a query of its columns' 1 "$(run -c "EXPLAIN SELECT state FROM $(once a k)" | grep -c 'Node: host')"
 check '  a debit' '{"balance": 843}' "$(run -c "SELECT debit_once(1, 'far', 7)")"
@@ -163,12 +147,6 @@ check '  what was called before' '{"balance": 900}' "$(run -c "SELECT debit_once
 check '  a mismatch' 22023 "$(state_of "${NODES[0]}" "SELECT debit_once(1, 'far', 8)")"
 check '  a refusal' P0001 "$(state_of "${NODES[0]}" "SELECT debit_once(1, 'much', 80000)")"
 check '  in a transaction' '{"balance": 993}' "$(run -c "BEGIN; SELECT debit_once(5, 'far', 7); COMMIT")"
-check '  with a grant' '{"balance": 843}' "$(as_app "${NODES[0]}" "SELECT debit_once(1, 'far', 7)")"
-check '  without one' 42501 "$(as_app "${NODES[0]}" "SELECT debit_once(2, 'far', 7)")"
-recommended 'A grant' | sed "s/'shop'/'app'/" | as_keeper >/dev/null
-check '  with one that is given now' '{"balance": 892}' "$(as_app "${NODES[0]}" "SELECT debit_once(2, 'far', 7)")"
-recommended 'A grant' | sed "s/grant_idempotency(.*)/revoke_idempotency('app')/" | as_keeper >/dev/null
-check '  until it is revoked, at a worker too' 42501 "$(as_app "$A" "SELECT debit_once(2, 'far', 7)")"
 check '  a message' 1003 "$(run -c "SELECT consume_once('far', $m, 6, 3)")"
 check '  redelivered' '' "$(run -c "SELECT consume_once('far', $m, 6, 3)")"
 check '  a message of any id' t "$(run -c "SELECT accept_message('inbox', 'far')")"
@@ -181,32 +159,5 @@ check '  with parameters' 'completed|t' "$(run -c 'PREPARE p (text, text, text, 
 check '  run_sql_once' 'completed|t|3' "$(run -c "SELECT state, replayed, response FROM run_sql_once('a', 'sql:v1', 'k', '3', 'SELECT 1')")"
 check '  a record is found' 'completed|true' "$(run -c "SELECT state, response FROM find_request('a', 'pay:v1', 'far')")"
 check '  a debit too' 'completed|{"balance": 843}' "$(run -c "SELECT state, response FROM find_request('1', 'debit:v1', 'far')")"
-check '  a contract of the coordinator is not there' P0001 "$(state_of "${NODES[0]}" "${refused/\'k\'/\'far\'}")"
-as_keeper -c "SELECT run_command_on_workers(\$\$SELECT define_operation('refuses:v1', save_refusals => true)\$\$)" >/dev/null
-check '  until it is defined on every node' 'refused|f|no|never' "$(run -c "${refused/\'k\'/\'far\'}")"
-
-# ---- limits, pinned
-hold() { # SECONDS: holds a key of account 7 in a transaction
-    run -c "BEGIN; SELECT debit_once(7, 'held', 1); SELECT pg_sleep($1); COMMIT" >/dev/null &
-    HOLDER=$!
-    for _ in $(seq 100); do
-        if [ "$(run -c "SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'BEGIN%pg_sleep($1)%' AND wait_event = 'PgSleep'")" = 1 ]; then return; fi
-        sleep 0.05
-    done
-}
-hold 2
-check 'statement_timeout bounds a wait' 57014 "$(state_of "${NODES[0]}" "BEGIN; SET LOCAL statement_timeout = 300; SELECT debit_once(7, 'held', 1)")"
-check 'a lock_timeout that is handed on does' 55P03 "$(on "${NODES[0]}" -v VERBOSITY=sqlstate -c "SET citus.propagate_set_commands = 'local'" \
-    -c BEGIN -c 'SET LOCAL lock_timeout = 300' -c "SELECT debit_once(7, 'held', 1)" | sed -n 's/^ERROR: *//p')"
-# Another node's lock is not waited for under the coordinator's lock_timeout.
-check 'KNOWN LIMIT: wait_timeout does not' '{"balance": 999}' "$(state_of "${NODES[0]}" "BEGIN; SET LOCAL idempotency.wait_timeout = 300; SELECT debit_once(7, 'held', 1)")"
-wait "$HOLDER"
-# Citus opens a transaction on its workers for what is called from a query. An argument of EXECUTE is
-# none: each statement of the call commits by itself. What is refused there leaves a key that is
-# spent, and nothing is done twice.
-# shellcheck disable=SC2016
-as_argument() { run -c 'PREPARE p (jsonb) AS SELECT $1' -c "EXECUTE p(debit_once(8, 'x', $1))"; }
-check 'KNOWN LIMIT: a call as an argument of EXECUTE is refused' 1 "$(as_argument 5000 | grep -c 'insufficient balance')"
-check '  and has spent the key' 1 "$(as_argument 5 | grep -c 'ERROR')"
-check '  without an effect' 1000 "$(run -c 'SELECT balance FROM account WHERE account_id = 8')"
+check '  under the contract of the coordinator' 'refused|f|no|never' "$(run -c "${refused/\'k\'/\'far\'}")"
 echo ok

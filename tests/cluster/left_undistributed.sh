@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
-# A table of the extension that is not distributed is one of each node by itself. Calls through the
-# coordinator alone are right; what it knows is new to a worker, as docs/citus.md warns.
+# While the tables are partly distributed, a worker rejects calls that would use its local copy of a table.
 set -euo pipefail
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/nodes.sh"
@@ -17,14 +16,17 @@ check '  its retry through a worker' '{"balance": 990}' "$(on "$A" -c "SELECT de
 check 'a message, beside its foreign key' 995 "$(run -c "SELECT consume_once('s', $m, 1, 5)")"
 check '  its redelivery' '' "$(run -c "SELECT consume_once('s', $m, 1, 5)")"
 check '  one for no such account' 23503 "$(state_of "${NODES[0]}" "SELECT consume_once('s', md5('x')::uuid, 99, 5)")"
-check 'WARNED OF: through a worker it is another message' 1000 "$(on "$A" -c "SELECT consume_once('s', $m, 1, 5)")"
 check 'a key of run_sql_once' 'completed|f' "$(run -c "SELECT state, replayed FROM run_sql_once('s', 'sql:v1', 'k', '1', 'SELECT 1')")"
 check '  its retry' 'completed|t' "$(run -c "SELECT state, replayed FROM run_sql_once('s', 'sql:v1', 'k', '1', 'SELECT 1')")"
-check 'WARNED OF: through a worker it is another key' 'completed|f' "$(on "$A" -c "SELECT state, replayed FROM run_sql_once('s', 'sql:v1', 'k', '1', 'SELECT 1')")"
-# Citus does not let a message be where its account is, nor beside the foreign key to it.
-check 'a message cannot be distributed by its account' 1 "$(run -c "SELECT create_distributed_table('processed_message', 'account_id')" | grep -c 'do not include the partition column')"
-check '  nor by another column while there is the foreign key' 1 "$(run -c "SELECT create_distributed_table('processed_message', 'message_id')" | grep -c 'cannot create foreign key constraint')"
-for table in operation_contract idempotency_grant; do
-    check "  nor is $table for Citus to copy" 1 "$(run -c "SELECT create_reference_table('$table')" | grep -c 'because it has triggers')"
+for call in "consume_once('s', $m, 1, 5)" "run_sql_once('s', 'sql:v1', 'k', '1', 'SELECT 1')" "find_request('s', 'sql:v1', 'k')" \
+    "reserve_request('s', 'sql:v1', 'k', '1')" "abandon_request('s', 'sql:v1', 'k')" "begin_attempt('s', 'sql:v1', 'k', '1')" \
+    "accept_message('s', 'm')" "accept_messages('s', '{m}')" "accept_position('s', 'log', 1)" "claim_stale_attempts(1)" "forget_scope('s')"; do
+    check "a worker rejects $call" 1 "$(on "$A" -c "SELECT $call" | grep -c '^HINT: .*distribute_idempotency')"
 done
+setup -c "SELECT create_distributed_table('idempotency_record', 'scope')"
+check 'with records distributed, the worker replays' t "$(on "$A" -c "SELECT replayed FROM run_sql_once('s', 'sql:v1', 'k', '1', 'SELECT 1')")"
+check '  but rejects attempts, whose history and secret are local' 55000 "$(state_of "$A" "SELECT begin_attempt('s', 'sql:v1', 'a', '1')")"
+distribute
+check 'distribute_idempotency() completes the set-up' '|acquired' \
+    "$(on "$A" -c "SELECT consume_once('s', $m, 1, 5), state FROM begin_attempt('s', 'sql:v1', 'a', '1')")"
 echo ok

@@ -1,64 +1,76 @@
 #!/usr/bin/env bash
-# What a DBA calls works on distributed tables, or fails without a change as docs/citus.md says.
+# Imports, monitoring, purging, renaming and erasure work on distributed tables.
 set -euo pipefail
-HERE=$(dirname "${BASH_SOURCE[0]}")
 # shellcheck source=/dev/null
-. "$HERE/nodes.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/nodes.sh"
 join
-# Of import_requests, for a key.
-arguments() { printf "'place-order:v1', \$\$VALUES ('shop', '%s', '1', %s, 200, now() - interval '100 days')\$\$" "$1" "${2:-"'2'"}"; }
-records() { run -c "SELECT string_agg(request_key || ' ' || state, ', ' ORDER BY request_key) FROM idempotency_record"; }
-fails() { check "KNOWN LIMIT: $1" ERROR "$(as_keeper -c "$1" | grep -o ^ERROR)"; }
-
-check 'requests are imported before the tables are distributed' 1 "$(as_keeper -c "SELECT import_requests($(arguments old))")"
 distribute
-as_keeper >/dev/null <<'SQL'
-INSERT INTO account VALUES (1, 1000);
-SELECT debit_once(1, 'k', 1), consume_once('shop', gen_random_uuid(), 1, 1), accept_message('shop', 'm', '1');
-SELECT token FROM begin_attempt('shop', 'place-order:v1', 'new', '1') \gset
-SELECT complete_attempt('shop', 'place-order:v1', 'new', :'token', '2');
-SELECT define_operation('place-order:v1'), alter_operation('place-order:v1', retention => '90 days');
+setup -c 'CREATE ROLE monitor LOGIN' -c 'CREATE ROLE helpdesk LOGIN' -c 'CREATE ROLE janitor LOGIN'
+export PGUSER=keeper
+setup <<'SQL'
+SELECT grant_idempotency('monitor', 'read', '{*}'), grant_idempotency('helpdesk', 'support', '{shop}'), grant_idempotency('janitor', 'operate', '{*}');
+INSERT INTO account SELECT n, 1000 FROM generate_series(1, 10) AS n;
+SELECT debit_once(n, 'k', 1), consume_once('shop', gen_random_uuid(), n, 1), accept_message('inbox', n::text) FROM generate_series(1, 10) AS n;
+SELECT accept_position('inbox', 'log', 7);
+SELECT begin_attempt('shop', 'order:v1', key, '1', '1 hour', md5('')::uuid) FROM unnest('{new, old, unknown}'::text[]) AS key;
+SELECT complete_attempt('shop', 'order:v1', key, md5('')::uuid, '2') FROM unnest('{new, old}'::text[]) AS key;
+SELECT mark_attempt_unknown('shop', 'order:v1', 'unknown', md5('')::uuid);
+CREATE TABLE legacy AS
+    SELECT 'tenant ' || n AS scope, 'k' AS key, '1' AS request, '2' AS response, 200 AS status, now() - (n * 10 + 5) * interval '1 day' AS at
+      FROM generate_series(1, 30) AS n;
 SQL
-retention="SELECT retention FROM idempotency_operations WHERE operation = 'place-order:v1'"
-check 'a contract' '90 days' "$(as_keeper -c "$retention")"
-check 'a record is explained' Completed "$(run -c "SELECT explain_request('shop', 'place-order:v1', 'old')" | cut -d' ' -f1)"
-check 'KNOWN LIMIT: the holder of a key is not' 1 "$(run <<SQL | grep -c '^There is no record'
-BEGIN;
-SELECT debit_once(1, 'held', 1);
-\\! "$PSQL" -XAt -d spread -c "SELECT explain_request('1', 'debit:v1', 'held')"
-SQL
-)"
-check 'conflicts of an import' 'shop|open|it has no response' "$(as_keeper -c "SELECT * FROM find_request_import_conflicts($(arguments open NULL))")"
-fails "SELECT import_requests($(arguments later))"
-fails 'SELECT * FROM verify_idempotency()'
-for view in idempotency_keys idempotency_attention idempotency_metrics idempotency_estimate; do fails "TABLE $view"; done
 
-# An error as long as the coordinator still has the rows from before the distribution.
-fails 'CALL purge_idempotency()'
-run -c "SELECT truncate_local_data_after_distributing_table('idempotency_record')" >/dev/null
-for purge in 'CALL purge_idempotency()' 'SELECT purge_idempotency_batch(10)'; do
-    check "KNOWN LIMIT: $purge warns of each table" 4 "$(as_keeper -c "$purge" | grep -c '^WARNING: .* was not purged')"
+check 'requests are imported from a local table' 10 "$(run -c "SELECT import_requests('order:v1', 'TABLE legacy LIMIT 10')")"
+setup -c "SELECT create_distributed_table('legacy', 'scope')"
+check '  and in batches from a distributed one' 20 "$(run -c "CALL import_all_requests('order:v1', 'TABLE legacy', 7)" | grep -v ^NOTICE)"
+check '  only once' 0 "$(run -c "SELECT import_requests('order:v1', 'TABLE legacy')")"
+check '  and are replayed' 't|2' "$(run -c "SELECT replayed, response FROM run_sql_once('tenant 30', 'order:v1', 'k', '1', 'SELECT 3')")"
+check '  conflicts are listed' open "$(run -c "SELECT request_key FROM find_request_import_conflicts('order:v1', \$\$VALUES ('shop', 'open', '1', NULL, 200, now())\$\$)")"
+setup -c "SELECT rename_subscriber('inbox', 'mailbox')"
+check 'a renamed subscriber keeps its messages and positions' 'f|7|' \
+    "$(run -c "SELECT accept_message('mailbox', '3'), find_position('mailbox', 'log'), find_position('inbox', 'log')")"
+
+setup -c "SELECT define_operation(o, retention => '100 days', tombstone_retention => '100 days') FROM unnest('{order:v1, debit:v1, consume:v1, accept:v1}'::text[]) AS o"
+for node in "${NODES[0]}" "${WORKERS[0]}"; do
+    keys='SELECT count(*), count(response), count(token) FROM idempotency_keys'
+    check 'access read shows keys without bodies' '63|0|0' "$(PGUSER=monitor on "$node" -c "$keys")"
+    check '  support shows bodies, in its scopes' '13|2|0' "$(PGUSER=helpdesk on "$node" -c "$keys")"
+    check '  attention' unknown "$(PGUSER=helpdesk on "$node" -c 'SELECT request_key FROM idempotency_attention')"
+    check '  contracts' '100 days' "$(PGUSER=monitor on "$node" -c 'SELECT DISTINCT retention FROM idempotency_operations')"
+    check '  metrics' '33|1' "$(PGUSER=monitor on "$node" -c "SELECT records, unknown FROM idempotency_metrics WHERE operation = 'order:v1'")"
+    check '  estimates' 63 "$(on "$node" -c 'SELECT sum(records) FROM idempotency_estimate')"
+    check '  verification finds nothing' '' "$(on "$node" -c 'SELECT * FROM verify_idempotency()')"
 done
-check '  and nothing has changed' '0: new completed, old completed' "$(run -c 'SELECT sum(records_purged) FROM idempotency_purge_progress'): $(records)"
-recommended 'Old records' | as_keeper
-check '  old records are deleted as docs/citus.md says' 'new completed' "$(records)"
+check 'verification finds a damaged record' 1 "$(run -c BEGIN -c "INSERT INTO idempotency_record VALUES ('shop', 'order:v1', 'damaged')" \
+    -c 'SELECT count(*) FROM verify_idempotency()')"
 
-check 'a request is erased' t "$(as_keeper -c "SELECT forget_request('1', 'debit:v1', 'k')")"
-check '  and its retry refused' 22023 "$(state_of "${WORKERS[0]}" "SELECT debit_once(1, 'k', 1)")"
-check 'a scope is erased' 3 "$(as_keeper -c "SELECT forget_scope('shop')")"
-check '  with the history of its attempts' '0: new gone' "$(run -c 'SELECT count(*) FROM idempotency_attempt_history'): $(records)"
-check 'a contract is dropped' '' "$(as_keeper -c "SELECT drop_operation('place-order:v1')" -c "$retention")"
+setup <<'SQL'
+UPDATE idempotency_record SET completed_at = '2000-01-01' WHERE request_key = 'old';
+UPDATE request_result SET created_at = '2000-01-01' WHERE account_id > 1;
+UPDATE processed_message SET processed_at = '2000-01-01' WHERE account_id > 2;
+UPDATE accepted_message SET accepted_at = '2000-01-01' WHERE message_id::int > 3;
+SQL
+# On a slow machine, the set-up counts as a late commit.
+on_every_node -c 'DELETE FROM idempotency_late_transaction'
+states() { run -c 'SELECT operation, state, count(*) FROM idempotency_keys GROUP BY 1, 2 ORDER BY 1, 2' | xargs; }
+hold "SELECT FROM idempotency_record WHERE scope = 'tenant 30' FOR UPDATE"
+check 'a purge batch respects its limit' 5 "$(PGUSER=janitor run -c 'SELECT purge_idempotency_batch(5)')"
+PGUSER=janitor setup -c 'CALL purge_idempotency(batch_size => 4)'
+built_in='accept:v1|completed|3 consume:v1|completed|2 debit:v1|completed|1'
+check 'a purge deletes records, leaves tombstones and skips a locked row' "$built_in order:v1|completed|11 order:v1|gone|10 order:v1|unknown|1" "$(states)"
+release
+PGUSER=janitor setup -c 'SELECT reset_purge_summaries()' -c 'CALL purge_idempotency()'
+check '  which the next purge deletes' 1 "$(run -c 'SELECT sum(records_purged) FROM idempotency_purge_progress')"
+check '  history is deleted with its record' 'new unknown' "$(run -c 'SELECT DISTINCT request_key FROM idempotency_attempt_history ORDER BY 1' | xargs)"
 
-run -c 'CREATE ROLE app LOGIN'
-as_keeper -c "SELECT grant_idempotency('app', 'use', scopes => '{*}')" -c 'SELECT idempotency_sync_grants()' >/dev/null
-run -c 'SELECT idempotency_sync_owner()' >/dev/null
-check 'a grant holds after it was repeated' '{"balance": 999}' "$(PGUSER=app run -c "SELECT debit_once(1, 'app', 1)")"
-as_keeper -c "SELECT revoke_idempotency('app')" >/dev/null
-check '  until it is revoked' 42501 "$(PGUSER=app state_of "${NODES[0]}" "SELECT debit_once(1, 'app', 1)")"
+check 'a request is erased' t "$(PGUSER=janitor run -c "SELECT forget_request('1', 'debit:v1', 'k')")"
+check '  and its retry rejected' 22023 "$(state_of "${WORKERS[0]}" "SELECT debit_once(1, 'k', 1)")"
+setup -c "SELECT reconcile_attempt('shop', 'order:v1', 'unknown', 'completed', 'confirmed', '2')"
+check 'a scope is erased' 4 "$(PGUSER=janitor run -c "SELECT forget_scope('shop')")"
+check '  with the history of its attempts' 0 "$(run -c 'SELECT count(*) FROM idempotency_attempt_history')"
 
-# The page says that all works which it does not name.
 names=$(run -c "SELECT proname FROM pg_proc WHERE pronamespace = 'idempotency'::regnamespace AND obj_description(oid, 'pg_proc') !~ '^Internal: '
-    UNION SELECT viewname FROM pg_views WHERE schemaname = 'idempotency'")
-check "each of $(wc -w <<<"$names") public functions and views is tried in this folder" '' \
-    "$(for name in $names; do grep -qw "$name" "$HERE"/*.sh || echo "$name"; done)"
+    UNION SELECT relname FROM pg_class WHERE relnamespace = 'idempotency'::regnamespace AND relkind = 'v' AND obj_description(oid, 'pg_class') !~ '^Internal: '")
+check "each of $(wc -w <<<"$names") public functions and views is tested in this folder" '' \
+    "$(for name in $names; do grep -qw "$name" "$(dirname "${BASH_SOURCE[0]}")"/*.sh || echo "$name"; done)"
 echo ok

@@ -1,6 +1,5 @@
 # shellcheck shell=bash
-# Words for the scripts of this folder: which node is which, how to speak to one, and a database
-# whose tables are distributed as docs/citus.md says. Sourced, never run.
+# Helpers for the scripts of this folder: connecting to nodes, setting up the cluster, and checking the ledger.
 
 # shellcheck disable=SC2206
 NODES=(${NODES:?three Citus nodes are needed: run this by tests/run cluster})
@@ -48,46 +47,63 @@ start() {
     exit 1
 }
 
-# Three nodes that know one another, and the extension on each in a schema of its own, which a role that
-# is no superuser installs and owns: keeper.
-join() {
+# join_nodes WORKER...: creates the database on all nodes, and a cluster of the coordinator and the given workers.
+# The role keeper, which is not a superuser, will own the extension.
+join_nodes() {
     local node
     for node in "${NODES[@]}"; do
         PGHOST=$node/socket "$PSQL" -X -q -d postgres -c 'CREATE DATABASE spread TEMPLATE template0'
-        on "$node" -c 'CREATE EXTENSION citus' -c 'ALTER DATABASE spread SET search_path = public, idempotency'
+        on "$node" -c 'CREATE EXTENSION citus' -c 'ALTER DATABASE spread SET search_path = public, idempotency' \
+            -c 'ALTER DATABASE spread SET citus.shard_count = 8'
     done
-    run -c "SELECT citus_set_coordinator_host('${NODES[0]}/socket', 5432)" >/dev/null
-    for node in "${WORKERS[@]}"; do
-        run -c "SELECT citus_add_node('$node/socket', 5432)" >/dev/null
-    done
-    run -c 'CREATE ROLE keeper LOGIN' -c 'GRANT CREATE ON DATABASE spread TO keeper' -c 'GRANT CREATE ON SCHEMA public TO keeper'
-    as_keeper -c 'CREATE SCHEMA idempotency' -c 'GRANT USAGE ON SCHEMA idempotency TO PUBLIC' \
-        -c 'CREATE EXTENSION idempotency SCHEMA idempotency'
+    setup -c "SELECT citus_set_coordinator_host('${NODES[0]}/socket', 5432)"
+    for node in "$@"; do setup -c "SELECT citus_add_node('$node/socket', 5432)"; done
+    setup -c 'CREATE ROLE keeper LOGIN' -c 'CREATE ROLE app LOGIN' \
+        -c 'GRANT CREATE ON DATABASE spread TO keeper' -c 'GRANT CREATE ON SCHEMA public TO keeper'
+    PGUSER=keeper setup -c 'CREATE SCHEMA idempotency' -c 'GRANT USAGE ON SCHEMA idempotency TO PUBLIC'
+}
+create_extension() { PGUSER=keeper setup -c 'CREATE EXTENSION idempotency SCHEMA idempotency'; }
+join() {
+    join_nodes "${WORKERS[@]}"
+    create_extension
 }
 as_keeper() { (PGUSER=keeper run "$@"); }
+# setup ARGUMENT...: psql on the coordinator; prints its output only if it fails.
+setup() { run "$@" >"$WORK/setup" || check 'set-up' '' "$(cat "$WORK/setup")"; }
 
-# recommended WHAT: the SQL of docs/citus.md, the block that begins with this comment.
+# recommended WHAT: the SQL block of docs/citus.md that begins with this comment.
 recommended() {
     awk -v what="-- $1" '/^```/ { inside = /^```pgsql/; first = 1; next }
         inside && first { here = index($0, what) == 1; first = 0 }
         inside && here { print }' "$(dirname "${BASH_SOURCE[0]}")/../../docs/citus.md"
 }
-# Few shards, on both workers.
-distribute() {
-    { echo 'SET citus.shard_count = 8;'; recommended 'The tables'; } | as_keeper >"$WORK/distribute"
-    recommended 'The attempts' | run >/dev/null
-    check 'the tables are distributed as docs/citus.md says' 8 "$(run -c 'SELECT count(*) FROM pg_dist_partition')"
-    check '  and no foreign key of messages is left' 3 "$(grep -c 'ALTER TABLE' "$WORK/distribute")"
+distribute() { recommended 'Distribute' | setup; }
+distribute_tables() { setup -c 'CALL distribute_idempotency(delegate_calls => false)'; }
+
+# worker_of TABLE VALUE: the folder of the worker that stores this value of the distribution column.
+worker_of() {
+    dirname "$(run -c "SELECT nodename FROM pg_dist_shard_placement WHERE shardid = get_shard_id_for_distribution_column('$1', '$2')")"
 }
-distribute_functions() {
-    recommended 'The functions' | run >/dev/null
-    check 'the functions are distributed as docs/citus.md says' 8 "$(run -c 'SELECT count(*) FROM pg_dist_object WHERE distribution_argument_index IS NOT NULL')"
+# hold STATEMENT: runs it on the coordinator, in a transaction that stays open until release.
+hold() {
+    local line
+    coproc HOLDER { run; }
+    printf '%s\n' "BEGIN; $1;" '\echo held' >&"${HOLDER[1]}"
+    while read -r line <&"${HOLDER[0]}"; do
+        if [ "$line" = held ]; then return; fi
+    done
+    check "holding $1" held "$line"
+}
+release() {
+    local pid=$HOLDER_PID
+    echo 'ROLLBACK; \q' >&"${HOLDER[1]}"
+    wait "$pid"
 }
 
 # What debits, messages and the effects of run_once are checked against: the effect's table, which
 # is where the record is and belongs to its owner, and accounts on both workers. TOTAL is the money that there is.
 ledger() {
-    as_keeper >/dev/null <<'SQL'
+    PGUSER=keeper setup <<'SQL'
 INSERT INTO account SELECT n, 1000000 FROM generate_series(1, 80) AS n;
 CREATE TABLE effect (scope text COLLATE "C", key text, n bigint GENERATED ALWAYS AS IDENTITY, PRIMARY KEY (scope, n));
 SELECT create_distributed_table('effect', 'scope', colocate_with => 'idempotency_record');

@@ -7,7 +7,7 @@ set -euo pipefail
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/nodes.sh"
 join
-distribute
+distribute_tables
 ledger
 
 # at_once CALL: what sixty-four sessions are told, the SQLSTATE of an error, with how many times.
@@ -32,7 +32,7 @@ storm() { # HOW ACCOUNT
     check "$1: a mismatch among them has no effect" '64 22023' "$(at_once "SELECT debit_once($2, 'storm', 101)")"
 }
 storm plain 1
-distribute_functions
+distribute
 storm distributed 2
 ledger_holds 'after the storm'
 

@@ -11,7 +11,7 @@ for node in "${NODES[@]}"; do
     on "$node" -c "ALTER SYSTEM SET citus.recover_2pc_interval = '500ms'" -c 'SELECT pg_reload_conf()' -d postgres >/dev/null
 done
 join
-distribute
+distribute_tables
 ledger
 
 # Clients end with the script, however it ends.

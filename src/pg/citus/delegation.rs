@@ -12,19 +12,28 @@ extern "C-unwind" {
 }
 
 /// A function call that the planner is simplifying.
-pub struct PlannedCall<'a>(&'a pg_sys::FuncExpr);
+pub struct PlannedCall<'a> {
+    expression: &'a pg_sys::FuncExpr,
+    /// The planner's innermost error context.
+    error_context: Option<&'a pg_sys::ErrorContextCallback>,
+}
 
-impl PlannedCall<'_> {
+impl<'a> PlannedCall<'a> {
     /// Returns `None` for other kinds of support request.
     ///
     /// # Safety
     /// `request` is the argument of a planner support function, and outlives the result.
-    pub unsafe fn of_support_request(request: Datum) -> Option<Self> {
+    pub unsafe fn of_support_request(
+        request: Datum,
+        error_context: Option<&'a pg_sys::ErrorContextCallback>,
+    ) -> Option<Self> {
         let request = request.cast_mut_ptr::<pg_sys::SupportRequestSimplify>();
         // SAFETY: every request starts with its node tag, and this kind always has a call.
         unsafe {
-            ((*request).type_ == NodeTag::T_SupportRequestSimplify)
-                .then(|| PlannedCall(&*(*request).fcall))
+            ((*request).type_ == NodeTag::T_SupportRequestSimplify).then(|| PlannedCall {
+                expression: &*(*request).fcall,
+                error_context,
+            })
         }
     }
 
@@ -32,8 +41,7 @@ impl PlannedCall<'_> {
     pub fn is_top_level(&self) -> bool {
         // SPI and SQL functions push an error context while they plan. The client's statement has none, except the one
         // that reports the parameters of a Bind message.
-        // SAFETY: the pointer is null or refers to an entry on the C stack of a caller.
-        unsafe { pg_sys::error_context_stack.as_ref() }.is_none_or(|context| {
+        self.error_context.is_none_or(|context| {
             let callback = context.callback.map(|function| function as *const ());
             context.previous.is_null() && callback == Some(ParamsErrorCallback as *const ())
         })
@@ -44,8 +52,8 @@ impl PlannedCall<'_> {
         // SAFETY: changes only a copy of the call. Its arguments are a list of `length` expressions, or NIL. All new
         // nodes are allocated in the planner's memory context.
         unsafe {
-            let call =
-                pg_sys::copyObjectImpl((&raw const *self.0).cast()).cast::<pg_sys::FuncExpr>();
+            let call = pg_sys::copyObjectImpl((&raw const *self.expression).cast())
+                .cast::<pg_sys::FuncExpr>();
             if let Some(arguments) = (*call).args.as_ref() {
                 for cell in
                     core::slice::from_raw_parts_mut(arguments.elements, arguments.length as usize)

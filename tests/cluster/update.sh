@@ -1,0 +1,40 @@
+#!/usr/bin/env bash
+# A cluster that was set up by hand at an earlier release works before and after the update, and can be converted.
+set -euo pipefail
+# shellcheck source=/dev/null
+. "$(dirname "${BASH_SOURCE[0]}")/nodes.sh"
+HERE=$(dirname "${BASH_SOURCE[0]}")
+join_nodes "${WORKERS[@]}"
+SCRIPTS=$(run -c "SELECT setting FROM pg_config WHERE name = 'SHAREDIR'")/extension
+COPIED=()
+trap 'rm -rf "$WORK" "${COPIED[@]}"' EXIT
+
+works() { # WHEN
+    for node in "${NODES[@]}"; do
+        check "$release, $1: calls work" '{"balance": 900} completed acquired' "$(PGUSER=app on "$node" -c "SELECT debit_once(1, 'k', 100)" \
+            -c "SELECT state FROM run_sql_once('s', 'op:v1', '$1', '1', 'SELECT 1')" \
+            -c "SELECT state FROM begin_attempt('s', 'op:v1', '$1 $node', '1')" | paste -sd ' ')"
+    done
+}
+for release in 0.2.0 0.1.0; do
+    script=idempotency--$release.sql
+    if [ ! -e "$SCRIPTS/$script" ]; then
+        COPIED+=("$SCRIPTS/$script")
+        install -m 644 "$HERE/../upgrade/$release/$script" "$SCRIPTS"
+    fi
+    PGUSER=keeper setup -c "CREATE EXTENSION idempotency SCHEMA idempotency VERSION '$release'"
+    setup -f "$HERE/manual_setup.sql" -c 'INSERT INTO account VALUES (1, 1000)'
+    PGUSER=keeper on_every_node -c "SELECT define_operation('op:v1', retention => '30 days')" >/dev/null
+    works 'before the update'
+    if [ $release = 0.1.0 ]; then recommended 'Update from 0.1.0' | setup; fi
+    PGUSER=keeper setup -c 'ALTER EXTENSION idempotency UPDATE' -c 'SELECT idempotency_sync_grants()'
+    check "$release: all nodes are updated" 't t t' \
+        "$(on_every_node -c "SELECT installed_version = default_version FROM pg_available_extensions WHERE name = 'idempotency'" | xargs)"
+    works 'after the update'
+    check '  the earlier recipe for grants works' 3 "$(tail -n 4 "$HERE/manual_setup.sql" | as_keeper | grep -c '|t|')"
+    check '  a revocation that would miss the workers fails' 55000 "$(PGUSER=keeper state_of "${NODES[0]}" "SELECT revoke_idempotency('app')")"
+    distribute
+    works 'after distribute_idempotency()'
+    setup -c 'DROP EXTENSION idempotency'
+done
+echo ok
