@@ -1,5 +1,5 @@
 -- What docs/reference.md has to tell, as JSON: one object for each public function, view, composite type, table and
--- setting. A function that is commented as internal serves the extension itself: a page may name it, and need not.
+-- setting. An object that is commented as internal serves the extension itself: a page may name it, and need not.
 LOAD 'idempotency';
 -- So that its types are told without the schema.
 SET search_path = idempotency, public;
@@ -23,6 +23,7 @@ WITH member AS (
            END
       FROM pg_class AS c
      WHERE c.relkind IN ('v', 'r', 'c')
+       AND COALESCE(obj_description(c.oid, 'pg_class'), '') NOT LIKE 'Internal: %'
        AND (EXISTS (SELECT FROM member AS m WHERE m.classid = 'pg_class'::regclass AND m.objid = c.oid)
             OR EXISTS (SELECT FROM member AS m WHERE m.classid = 'pg_type'::regclass AND m.objid = c.reltype))
     UNION ALL

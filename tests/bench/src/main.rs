@@ -24,7 +24,7 @@ use anyhow::{bail, Context, Result};
 use clap::Parser;
 
 use crate::load::{Length, Load};
-use crate::measures::MEASURES;
+use crate::measures::{MEASURES, STEADY};
 use crate::report::{Failure, Report};
 use crate::server::Server;
 
@@ -131,6 +131,9 @@ fn run() -> Result<bool> {
     {
         bail!("no measure '{unknown}'; --list tells them");
     }
+    if options.only.len() > 1 && options.only.iter().any(|name| name == STEADY) {
+        bail!("run '{STEADY}' alone: its server settings would distort the other measures");
+    }
     if options.rounds == 0 || options.seconds == 0 || options.clients == 0 || options.accounts == 0
     {
         bail!("seconds, clients, rounds and accounts must be positive");
@@ -167,7 +170,9 @@ fn run() -> Result<bool> {
         database::check_ways(&bench.server, DATABASE)
     })?;
     for measure in MEASURES {
-        if !options.only.is_empty() && !options.only.iter().any(|name| name == measure.name) {
+        let is_named = options.only.iter().any(|name| name == measure.name);
+        let is_default = options.only.is_empty() && measure.name != STEADY;
+        if !is_named && !is_default {
             continue;
         }
         if let Err(error) = step(measure.title, || (measure.run)(&bench, &mut report)) {

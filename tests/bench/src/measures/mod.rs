@@ -13,9 +13,12 @@ mod pooler;
 mod positions;
 mod profile;
 mod purge;
+mod purge_scale;
 mod replication;
 mod silence;
+mod steady;
 mod throughput;
+mod views;
 
 use anyhow::Result;
 
@@ -35,6 +38,9 @@ const fn measure(
 ) -> Measure {
     Measure { name, title, run }
 }
+
+/// The measure that needs its own server settings, and is therefore not part of a complete run.
+pub const STEADY: &str = "steady";
 
 pub const MEASURES: &[Measure] = &[
     measure(
@@ -80,6 +86,17 @@ pub const MEASURES: &[Measure] = &[
         "purge",
         "purging, alone and under eight writers",
         purge::run,
+    ),
+    measure("purge_scale", "blocks that a purge reads", purge_scale::run),
+    measure(
+        "views",
+        "monitoring views at three million records",
+        views::run,
+    ),
+    measure(
+        STEADY,
+        "20 minutes of writes and purging (runs only when named)",
+        steady::run,
     ),
     measure("import", "importing ten times the rows", import::run),
     measure("memory", "memory that a backend keeps", memory::run),

@@ -106,6 +106,10 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
 /// Adds records of that age.
 fn fill(bench: &Bench, records: u64, created_at: &str) -> Result<()> {
     database::add_debits(bench, DATABASE, records, database::RANDOM_KEY, created_at)?;
+    // The summaries cannot know about rows that plain SQL has backdated.
+    bench
+        .server
+        .run(DATABASE, "SELECT reset_purge_summaries()")?;
     bench.server.settle(DATABASE)
 }
 
