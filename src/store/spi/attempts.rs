@@ -225,12 +225,12 @@ impl<'a> Store<'a> {
             }),
             Value::Bigint(limit),
         ];
-        let rows = self.on_attempts(
-            relation,
-            OnAttempts::ListStale,
-            &arguments,
-            &[ColumnType::Text; 3],
-        )?;
+        let action = if self.installation().is_distributed(relation) {
+            OnAttempts::ListStaleOnShards
+        } else {
+            OnAttempts::ListStale
+        };
+        let rows = self.on_attempts(relation, action, &arguments, &[ColumnType::Text; 3])?;
         let identity = |row: &Row<'a>| match row[..] {
             [Value::Text(scope), Value::Text(operation), Value::Text(request_key)] => {
                 Some(Identity::Request {

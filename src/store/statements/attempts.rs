@@ -11,6 +11,8 @@ pub enum OnAttempts {
     Change,
     /// Lists expired and released attempts without locking them.
     ListStale,
+    /// The same statement, planned with its parameter values, as Citus requires for a query on several shards.
+    ListStaleOnShards,
     /// Locks and reads an attempt if it is still stale and not locked.
     LockStale,
     History,
@@ -57,7 +59,7 @@ pub fn of(action: OnAttempts) -> Constant {
                 Int, Timestamp, Uuid, Text, Json, Text,
             ],
         ),
-        OnAttempts::ListStale => (
+        OnAttempts::ListStale | OnAttempts::ListStaleOnShards => (
             "SELECT scope, operation, request_key
                FROM {schema}.idempotency_record
               WHERE state OPERATOR(pg_catalog.=) 'pending' AND lease_until OPERATOR(pg_catalog.<=) $1

@@ -26,7 +26,7 @@ SELECT n, k, t.short(format('SELECT * FROM reconcile_attempt(%L, %L, %L, %L, %L)
 SELECT count(*) FROM payment;
 -- A completer finds those that have a lease, and gives none of them to anybody that had no token.
 SELECT request_key, state FROM claim_stale_attempts(100) WHERE scope = 'client' ORDER BY 1;
--- Given back by hand, and without a history: it is whoever's comes next, and cannot be burnt.
+-- A released attempt without a history is unsettled: it is neither abandoned nor repeated.
 INSERT INTO idempotency_record (scope, operation, request_key, request, attempt, lease_until) VALUES ('s', 'charge:v1', 'k', '{}', 1, '-infinity');
 SELECT state FROM abandon_request('s', 'charge:v1', 'k');
 SELECT state, attempt FROM begin_attempt('s', 'charge:v1', 'k', '{}');
