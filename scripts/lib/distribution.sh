@@ -47,7 +47,9 @@ source_build_packages() {
 }
 
 # conda_create DIR PACKAGE
-conda_create() { "$(conda_program)" create --yes --quiet --prefix "$1" --override-channels --channel conda-forge "$2"; }
+conda_create() {
+    locked conda "$(conda_program)" create --yes --quiet --prefix "$1" --override-channels --channel conda-forge "$2"
+}
 server_from_conda() { conda_create "$2" "postgresql=$1"; }
 
 # PostgreSQL finds its files relative to its programs, so a copy is an independent installation.

@@ -117,3 +117,30 @@ server_pg_config() {
     local debian=$SERVERS/$1/lib/postgresql/$1/bin/pg_config
     if [ -e "$debian" ]; then say "$debian"; else say "$SERVERS/$1/bin/pg_config"; fi
 }
+
+# copy_installation DIR: copies the selected server with the extension, and sets INSTALLATION to the copy's pg_config.
+# Files may be hard links, so replace them instead of writing to them.
+copy_installation() {
+    local part bin parts=("$(realpath "$SERVERS/$MAJOR")")
+    bin=$("$PG_CONFIG" --bindir)
+    rm -rf "$1"
+    if [ -d "$bin/../conda-meta" ]; then
+        # conda writes the prefix into the programs, so a plain copy would use the original's directories.
+        conda_program >/dev/null || die "copying a conda server needs micromamba, mamba or conda on the PATH"
+        logged "copy-$MAJOR" server_from_conda "$("$PG_CONFIG" --version | cut -d' ' -f2)" "$1"
+        INSTALLATION=$1/bin/pg_config
+        cp "$(installed_library "$PG_CONFIG")" "$(installed_library "$INSTALLATION")"
+        cp "$("$PG_CONFIG" --sharedir)"/extension/idempotency* "$("$INSTALLATION" --sharedir)/extension"
+    else
+        if [ -n "$OWN_PG_CONFIG" ]; then parts=("$bin" "$("$PG_CONFIG" --pkglibdir)" "$("$PG_CONFIG" --sharedir)"); fi
+        for part in "${parts[@]}"; do
+            if [ -e "$1$part" ]; then continue; fi
+            mkdir -p "$(dirname "$1$part")"
+            cp -al "$part" "$1$part" 2>/dev/null || { rm -rf "$1$part" && cp -a "$part" "$1$part"; }
+        done
+        INSTALLATION=$1$bin/pg_config
+    fi
+    chmod -R a+rX "$1"
+    [ "$("$INSTALLATION" --sharedir)" != "$("$PG_CONFIG" --sharedir)" ] ||
+        die "this tier needs a copy of the server, but $bin is not relocatable; run it without PG_CONFIG"
+}

@@ -49,22 +49,6 @@ tier_upgrade() {
     rm -rf "$copy"
 }
 
-# Sets INSTALLATION. Postgres finds its files relative to its programs, so that a copy is a server of its own. By
-# links where that can be: whoever changes a file there replaces it.
-copy_installation() {
-    local part bin parts=("$(realpath "$SERVERS/$MAJOR")")
-    bin=$("$PG_CONFIG" --bindir)
-    if [ -n "$OWN_PG_CONFIG" ]; then parts=("$bin" "$("$PG_CONFIG" --pkglibdir)" "$("$PG_CONFIG" --sharedir)"); fi
-    rm -rf "$1"
-    for part in "${parts[@]}"; do
-        if [ -e "$1$part" ]; then continue; fi
-        mkdir -p "$(dirname "$1$part")"
-        cp -al "$part" "$1$part" 2>/dev/null || { rm -rf "$1$part" && cp -a "$part" "$1$part"; }
-    done
-    chmod -R a+rX "$1"
-    INSTALLATION=$1$bin/pg_config
-}
-
 # released_library RELEASE: prints where the library is that its commit makes, built once a server. Of all that it needs
 # the builds of today's library are taken, so that one crate is compiled.
 released_library() {

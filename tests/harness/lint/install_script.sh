@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# The install script sets a search_path without schemas of others, the upgrade scripts qualify every name and operator.
-# Both set the search_path of every function that needs one, and replace nothing but what the release has that they start
+# Each script sets a search_path without schemas of others, or qualifies every name and operator.
+# All set the search_path of every function that needs one, and replace nothing but what the release has that they start
 # from: pgspot has nothing to say about them. That pgspot would say something is tried first: on the same scripts with one
 # careless statement more, and on the install script without its search_path.
 set -euo pipefail
@@ -28,6 +28,8 @@ WITHOUT_SEARCH_PATH=(
     'idempotency_debit_state(request pg_catalog.jsonb,response pg_catalog.jsonb)'
     'idempotency_credit_state(amount bigint)'
     'idempotency_acceptance_state(message pg_catalog.jsonb,comparison pg_catalog.jsonb)'
+    # Procedures that commit cannot have a SET clause; they set the path in each transaction.
+    'distribute_idempotency(delegate_calls bool)'
     # The same as the install script writes them.
     'idempotency_fate(state text,completed_at timestamptz,expired_before timestamptz,forgotten_before timestamptz)'
     'idempotency_debit_state(request jsonb,response jsonb)'
@@ -78,7 +80,7 @@ would_notice() {
     printf -- '- it would be noticed: %s\n' "$1"
 }
 # SQL that runs when the extension is updated.
-careless() { { whole "$UPGRADE"; printf '%s\n' "$1"; } | would_notice "$1"; }
+careless() { { whole "$UPGRADE"; printf '%s\n' 'RESET search_path;' "$1"; } | would_notice "$1"; }
 careless 'CREATE OR REPLACE FUNCTION @extschema@.f() RETURNS pg_catalog.int4 LANGUAGE sql AS $$ SELECT 1 $$;'
 careless 'SELECT count(1);'
 careless 'CREATE TABLE IF NOT EXISTS @extschema@.t (n pg_catalog.int4);'
