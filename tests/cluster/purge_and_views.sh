@@ -1,0 +1,76 @@
+#!/usr/bin/env bash
+# Purging, the monitoring views and verify_idempotency() on distributed tables.
+set -euo pipefail
+# shellcheck source=/dev/null
+. "$(dirname "${BASH_SOURCE[0]}")/nodes.sh"
+join
+distribute_tables
+run -c 'CREATE ROLE operator LOGIN' -c 'CREATE ROLE reader LOGIN'
+as_operator() { PGUSER=operator run "$@"; }
+states() { as_operator -c "SELECT string_agg(concat(state, ' ', n), ', ' ORDER BY state) FROM (SELECT state, count(*) FROM idempotency_keys GROUP BY 1) AS k (state, n)"; }
+
+# Each table gets ten records that are retained, ten that become tombstones and ten that are deleted.
+PGUSER=keeper setup <<'SQL'
+SELECT grant_idempotency('operator', 'operate', scopes => '{*}');
+SELECT grant_idempotency('reader', 'read', scopes => '{1}');
+SELECT define_operation(name, retention => '30 days', tombstone_retention => '30 days') FROM unnest('{debit:v1,consume:v1,accept:v1,pay:v1}'::text[]) AS name;
+SELECT alter_operation('pay:v1', repeatable => true);
+CREATE TABLE seed AS SELECT n, days, now() - make_interval(days => days) AS at FROM generate_series(1, 10) AS n, unnest('{1,40,70}'::int[]) AS days;
+INSERT INTO account SELECT DISTINCT n, 100 FROM seed;
+INSERT INTO request_result SELECT n, 'debit:v1', days, '{"amount": 1}', '{"balance": 1}', at FROM seed;
+INSERT INTO processed_message SELECT n, gen_random_uuid(), n, 1, NULL, at FROM seed;
+INSERT INTO accepted_message SELECT n, days, '1', NULL, at FROM seed;
+INSERT INTO idempotency_record (scope, operation, request_key, state, request, response, completed_at) SELECT n, 'pay:v1', days, 'completed', '1', '1', at FROM seed;
+INSERT INTO idempotency_attempt_history (scope, operation, request_key, event, attempt, role, login_role) SELECT n, 'pay:v1', days, 'begun', 1, '', '' FROM seed;
+SELECT token FROM begin_attempt('1', 'pay:v1', 'retried', '1') \gset
+SELECT retry_attempt('1', 'pay:v1', 'retried', :'token');
+SELECT token FROM begin_attempt('1', 'pay:v1', 'released', '1') \gset
+SELECT release_attempt('1', 'pay:v1', 'released', :'token');
+SELECT begin_attempt('2', 'pay:v1', 'expired', '1', lease => '1 ms');
+SQL
+
+check 'idempotency_keys lists all tables' 'completed 120, pending 3' "$(states)"
+check '  and applies grants, on a worker too' '14|0' "$(PGUSER=reader on "${WORKERS[0]}" -c 'SELECT count(*), count(request) FROM idempotency_keys')"
+check 'idempotency_operations' 4 "$(PGUSER=reader run -c "SELECT count(*) FROM idempotency_operations WHERE retention = '30 days'")"
+check 'idempotency_metrics' '123|80|40|2|t' "$(as_operator -c 'SELECT sum(records), sum(expired_records), round(min(expired_age_seconds) / 86400),
+    sum(stale_attempts), min(size_bytes) > 0 FROM idempotency_metrics')"
+attention="SELECT string_agg(COALESCE(request_key, kind), ' ' ORDER BY kind, request_key) FROM idempotency_attention"
+check 'idempotency_attention' 'purge purge purge purge expired retried' "$(as_operator -c "$attention")"
+check '  applies grants' retried "$(PGUSER=reader run -c "$attention")"
+check 'an unsettled attempt is explained' 'Attempt 1 was released for a retry' \
+    "$(PGUSER=reader run -c "SELECT split_part(line, ',', 1) FROM explain_request('1', 'pay:v1', 'retried') AS line LIMIT 1")"
+
+check 'a batch purges max_rows records' 57 "$(as_operator -c BEGIN -c 'SELECT purge_idempotency_batch(57)' -c ROLLBACK)"
+check '  and rolls back on all nodes' 'completed 120, pending 3' "$(states)"
+hold "UPDATE idempotency_record SET hint = NULL WHERE scope IN ('1', '2', '3')"
+check 'more locked records than a batch holds are skipped' 'NOTICE:  74 records purged' "$(as_operator -c 'CALL purge_idempotency(3)')"
+release
+check '  and purged later, from any node' 'NOTICE:  6 records purged' "$(PGUSER=operator on "${WORKERS[1]}" -c 'CALL purge_idempotency()')"
+check 'retained records and tombstones remain' 'completed 40, gone 40, pending 3' "$(states)"
+check '  and the history of retained records' 10 "$(run -c "SELECT count(*) FROM idempotency_attempt_history WHERE role = ''")"
+
+# A prepared transaction on the worker, as the extension records it.
+on "$(worker_of accepted_message late)" -c "INSERT INTO accepted_message VALUES ('late', 'm', '1', NULL, now() - interval '70 days');
+    INSERT INTO idempotency_late_transaction VALUES (pg_current_xact_id()::xid)"
+check 'retention counts from a late commit on a worker' 0 "$(as_operator -c 'SELECT purge_idempotency_batch(10)')"
+on_every_node -c "UPDATE idempotency_late_transaction SET seen_at = seen_at - interval '31 days'"
+check '  and its tombstone gets that time' $'1\n31' "$(as_operator -c 'SELECT purge_idempotency_batch(10)' \
+    -c "SELECT date_part('day', now() - completed_at) FROM idempotency_keys WHERE scope = 'late'")"
+
+problems="SELECT table_name, problem, rows FROM verify_idempotency()"
+check 'verify_idempotency() finds nothing in an intact cluster' '' "$(as_keeper -c "$problems")"
+run -c "INSERT INTO processed_message VALUES ('s', gen_random_uuid(), 999, 1)"
+# An index that is not ready gets no entries.
+worker=$(worker_of account 500)
+index=account_pkey_$(run -c "SELECT get_shard_id_for_distribution_column('account', 500)")
+on "$worker" -c "UPDATE pg_index SET indisready = false WHERE indexrelid = '$index'::regclass" -c 'INSERT INTO account VALUES (500, 1)' \
+    -c "UPDATE pg_index SET indisready = true WHERE indexrelid = '$index'::regclass"
+check '  and finds problems in shards' \
+    $'account|index idempotency.account_pkey lacks entries for existing rows|1\nprocessed_message|there is no such account|1' "$(as_keeper -c "$problems")"
+
+# One row per block.
+as_keeper -c 'ALTER TABLE accepted_message SET (fillfactor = 10)' -c "INSERT INTO accepted_message
+    SELECT 'large', n, to_jsonb(repeat('x', 700)), NULL, now() - (n % 1000 = 0)::int * interval '70 days' FROM generate_series(1, 4200) AS n"
+check 'blocks of a large shard are skipped' $'4\n0\n4096' "$(as_operator -c 'SELECT purge_idempotency_batch(10)' -c 'SELECT purge_idempotency_batch(10)' \
+    -c 'SELECT sum(blocks_skipped) FROM idempotency_purge_progress')"
+echo ok
