@@ -137,9 +137,11 @@ AS 'MODULE_PATHNAME', 'idempotency_sync_grants_0_1';
 COMMENT ON FUNCTION @extschema@.idempotency_sync_grants() IS
     'Restores the privileges of all roles in idempotency_grant, as after a restore without privileges or an update of the extension; for the owner of the tables';
 
+-- Local to a Citus node: forwarded over the connections of two roles, its grants would deadlock with each other.
 CREATE FUNCTION @extschema@.idempotency_sync_owner() RETURNS void
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
+SET citus.enable_ddl_propagation = off
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_raise('42501', 'must be superuser to transfer extension "idempotency" to another owner',
                'Only the owner of the functions can give the grant option on them.', NULL)

@@ -37,15 +37,15 @@ pub unsafe fn answer<E: Into<errors::ErrorReport>>(
     if !is_utf8() {
         errors::raise(errors::encoding());
     }
-    let run = || memory::allocator::with_spare_block(|| body(&call));
-    let result = if citus::is_installed() && call.is_volatile_function() {
+    // Raised before leaving the executor: the body may have caught a server error, which only an abort cleans up.
+    let run = || {
+        memory::allocator::with_spare_block(|| body(&call))
+            .unwrap_or_else(|error| errors::raise(error.into()))
+    };
+    if citus::is_installed() && call.is_volatile_function() {
         citus::atomically(run)
     } else {
         run()
-    };
-    match result {
-        Ok(datum) => datum,
-        Err(error) => errors::raise(error.into()),
     }
 }
 

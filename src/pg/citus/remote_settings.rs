@@ -3,8 +3,8 @@
 use crate::pg::citus::metadata::is_installed;
 use crate::pg::citus::transaction::atomically;
 use crate::pg::errors::{self, RaisedError};
-use crate::pg::setting;
 use crate::pg::spi::Connection;
+use crate::pg::{setting, shared};
 use core::time::Duration;
 use pgrx::pg_sys;
 use std::ffi::CString;
@@ -44,8 +44,13 @@ pub fn limit_remote_waits<T, E>(
         timeout = timeout.min(session_timeout);
         previous = session_timeout.to_string();
     }
+    // `timed_out` counts the call. Attaching the counters starts a subtransaction, which is fatal once a remote
+    // statement has failed. If they cannot be attached now, the remote error passes through unchanged.
+    let may_translate = shared::words().is_ok();
     set_remotely("lock_timeout", &timeout.to_string());
-    let result = errors::translating(f, |error| is_remote_timeout(error).then(&timed_out))?;
+    let result = errors::translating(f, |error| {
+        (may_translate && is_remote_timeout(error)).then(&timed_out)
+    })?;
     set_remotely("lock_timeout", &previous);
     Ok(result)
 }
