@@ -1097,6 +1097,7 @@ END;
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_sync_owner() RETURNS void
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
+SET citus.enable_ddl_propagation = off
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_raise('42501', 'must be superuser to transfer extension "idempotency" to another owner',
                'Only the owner of the functions can give the grant option on them.', NULL)
@@ -2007,6 +2008,10 @@ BEGIN ATOMIC
             -- above.
             SELECT NULL, 3, 1, t.change, NULL, m.definition, t.table_name
               FROM (SELECT c.table_name, c.change FROM @extschema@.idempotency_table_changes() AS c
+                     -- These changes are expected on Citus.
+                     WHERE c.change <> 'extension "citus" is installed'
+                       AND NOT (c.change ~ '^(trigger "truncate_trigger_[0-9]+" was added|constraint "processed_message_account_id_fkey" is missing)$'
+                                AND c.table_name IN (SELECT k.name FROM keyed AS k WHERE @extschema@.idempotency_is_distributed(k.records)))
                     UNION
                     SELECT k.name, format('index "%s_pkey" is missing', k.name)
                       FROM keyed AS k

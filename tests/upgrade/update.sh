@@ -41,13 +41,14 @@ update() { # DATABASE WHO OWNER
     fi
     PGUSER=$3 sql -d "$1" <<<"SELECT format('SELECT %s.idempotency_sync_grants()', extnamespace::regnamespace) FROM pg_extension WHERE extname = 'idempotency' \\gexec" >/dev/null
 }
-# What each role gets, of functions and views.
+# What each role gets, of functions and views. 0.2.0 wrongly omitted the retried attempt from idempotency_attention.
 as_roles() { # DATABASE
     sql -d "$1" <<'SQL'
 SET ROLE app;
 SELECT debit_once(1, 'checkout-42', 100);
 SET ROLE ops;
-SELECT (SELECT count(*) FROM idempotency_keys), (SELECT count(*) FROM idempotency_attention), (SELECT count(*) FROM idempotency_metrics),
+SELECT (SELECT count(*) FROM idempotency_keys), (SELECT count(*) FROM idempotency_attention WHERE request_key IS DISTINCT FROM 'a-retried'),
+       (SELECT count(*) FROM idempotency_metrics),
        (SELECT count(*) FROM idempotency_operations), (SELECT count(*) FROM explain_request('shop', 'plain:v1', 'p-1'));
 SQL
 }

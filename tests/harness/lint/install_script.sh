@@ -52,7 +52,7 @@ done
 # those of the script's own statements are: so they are shown to it as such.
 plain() { sed 's/^BEGIN ATOMIC$/AS $$ SELECT 1 $$;/; /^END;$/d' "$1"; }
 # whole SCRIPT: an upgrade script after the install script that it starts from, so that what it replaces is known, but not
-# with that script's search_path. Of a view pgspot never takes that as known.
+# with that script's search_path. pgspot does not remember views, or functions that were created by dynamic SQL.
 whole() {
     local from=${1##*/idempotency--}
     from=${from%.sql}
@@ -64,7 +64,9 @@ whole() {
     awk 'FNR == NR && /^CREATE VIEW / { released[$3] }
          FNR != NR && FNR == 1 { print "RESET search_path;" }
          FNR != NR && /^CREATE OR REPLACE VIEW / && $5 in released { sub(/OR REPLACE /, "") }
-         { print }' "$ROOT/tests/upgrade/$from/idempotency--$from.sql" "$1"
+         FNR == NR && generated && /^CREATE FUNCTION / { split($3, name, "("); released[name[1]] }
+         FNR != NR && /^CREATE OR REPLACE FUNCTION / && split($5, name, "(") && name[1] in released { sub(/OR REPLACE /, "") }
+         { generated = /[$]statement[$]$/; print }' "$ROOT/tests/upgrade/$from/idempotency--$from.sql" "$1"
 }
 
 # would_notice WHAT: of the script that it reads.
