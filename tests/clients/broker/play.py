@@ -17,12 +17,23 @@ import nats
 import psycopg
 from nats.js.api import AckPolicy, ConsumerConfig
 
-HERE = pathlib.Path(__file__).parent
+EXAMPLE = pathlib.Path(__file__).resolve().parents[3] / "examples" / "consumer"
 TIMES = 10 if os.environ.get("LONG") else 1
 ORDERS, TWICE, KILLS, CONSUMERS = 800 * TIMES, 80 * TIMES, 12 * TIMES, 3
 BAD = 100  # one order in so many has no weight, which its effect refuses
 AGAIN_AFTER = 0.5  # seconds until what was not acknowledged is delivered again
 PATIENCE = 120 * TIMES  # of a machine that has other work to do
+# Headers and bodies that cannot be passed to consume_batch() as they are.
+MALFORMED = [
+    ({"Message-Id": "nul"}, rb'{"order": 0, "grams": 1, "note": "\u0000"}'),
+    ({"Message-Id": "surrogate"}, rb'{"order": 0, "grams": 1, "note": "\ud800"}'),
+    ({"Message-Id": "number"}, b'{"order": 0, "grams": 1e999999}'),
+    ({"Message-Id": "deep"}, b"[" * 200_000 + b"]" * 200_000),
+    ({"Message-Id": "binary"}, b"\xff\x00"),
+    ({"Message-Id": "empty"}, b""),
+    ({"Message-Id": "a\0b"}, b'{"order": 0, "grams": 2}'),
+    (None, b'{"order": 0, "grams": 3}'),
+]
 
 
 def order(number):
@@ -38,6 +49,8 @@ async def publish(stream):
         headers = {"Message-Id": f"orders-{number}"}
         return stream.publish("orders", json.dumps(order(number)).encode(), headers=headers)
 
+    for headers, body in MALFORMED:
+        await stream.publish("orders", body, headers=headers)
     for first in range(0, len(numbers), 100):
         await asyncio.gather(*map(publication, numbers[first : first + 100]))
 
@@ -46,7 +59,7 @@ async def consume(url, state):
     """Keeps one consumer running, and kills it now and then."""
     while not state["is_over"]:
         consumer = await asyncio.create_subprocess_exec(
-            sys.executable, HERE / "consumer.py", url, stdout=asyncio.subprocess.PIPE
+            sys.executable, EXAMPLE / "consumer.py", url, stdout=asyncio.subprocess.PIPE
         )
         state["running"].add(consumer)
         async for line in consumer.stdout:
@@ -71,7 +84,7 @@ async def is_empty(stream):
 
 async def main(url):
     database = psycopg.connect(autocommit=True)
-    database.execute((HERE / "projection.sql").read_text())
+    database.execute((EXAMPLE / "projection.sql").read_text())
     broker = await nats.connect(url)
     stream = broker.jetstream()
     await stream.add_stream(name="ORDERS", subjects=["orders"])
@@ -104,6 +117,9 @@ async def main(url):
     ).fetchone()
     print(f"{state['kills']} consumers killed; of the deliveries that were committed: {dict(state['verdicts'])}")
     print(f"parcels, different ones, their weight, marks: {got}, and {wanted} is exact")
+    rejected = {body for _, body in MALFORMED} | {json.dumps(order(n)).encode() for n in range(BAD, ORDERS + 1, BAD)}
+    if {body for (body,) in database.execute("SELECT body FROM dead_letter")} != rejected:
+        raise SystemExit("FAILED: dead_letter does not hold exactly the rejected messages")
     # How often it comes to a kill is left to chance, within limits.
     if got != wanted or state["kills"] < KILLS // 4 or not state["verdicts"]["duplicate"]:
         raise SystemExit("FAILED")

@@ -7,14 +7,12 @@ It may be killed at any moment: what was not acknowledged is delivered again, an
 """
 
 import asyncio
-import json
 import sys
 
 import nats
 import psycopg
-from psycopg.types.json import Jsonb
 
-CONSUME = "SELECT verdict FROM consume_batch('warehouse', %s, %s, 'take_order(jsonb)') ORDER BY ordinality"
+CONSUME = "SELECT take_orders(%s::bigint[], %s::bytea[], %s::bytea[])"
 
 
 async def main(url):
@@ -28,15 +26,15 @@ async def main(url):
         except nats.errors.TimeoutError:
             continue
         # The id is the producer's: it stays when the producer, too, sends a message again.
-        ids = [message.headers["Message-Id"] for message in batch]
-        contents = [Jsonb(json.loads(message.data)) for message in batch]
-        verdicts = [verdict for (verdict,) in database.execute(CONSUME, (ids, contents))]
+        ids = [(message.headers or {}).get("Message-Id", "").encode(errors="surrogateescape") for message in batch]
+        # The database parses each message separately, so a malformed one cannot fail the batch.
+        contents = [message.data for message in batch]
+        sequences = [message.metadata.sequence.stream for message in batch]
+        verdicts = [verdict for (verdict,) in database.execute(CONSUME, (sequences, ids, contents))]
         print("committed", *verdicts, flush=True)
-        for message, verdict in zip(batch, verdicts):
-            if verdict in ("failed", "mismatch"):
-                await message.term()  # not again: this is where a dead-letter queue would get it
-            else:
-                await message.ack()
+        # Failed messages are acknowledged too: they were committed to dead_letter.
+        for message in batch:
+            await message.ack()
 
 
 if __name__ == "__main__":
