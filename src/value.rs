@@ -191,7 +191,7 @@ pub mod tests {
 
     /// A varlena image, leaked.
     fn image(content: &[u8]) -> &'static [u8] {
-        let header = Image::<VARLENA_HEADER>::of(&[]).0;
+        let header = varlena_header(VARLENA_HEADER + content.len());
         let image = [&header, content].concat();
         Box::leak(image.into_boxed_slice())
     }
@@ -201,13 +201,12 @@ pub mod tests {
         Text(image(content.as_bytes()))
     }
 
-    /// A value that is not null and equal only to itself; not a valid `jsonb` number.
+    /// A `jsonb` number for tests without a server.
     pub fn json_number(number: i64) -> Json<'static> {
+        let number = crate::pg::numeric::encode(&number.to_string());
         let scalar = 0x5000_0001_u32.to_ne_bytes();
-        let entry = 0x1000_0008_u32.to_ne_bytes();
-        Json(image(
-            &[&scalar[..], &entry, &number.to_ne_bytes()].concat(),
-        ))
+        let entry = (0x9000_0000 | number.len() as u32).to_ne_bytes();
+        Json(image(&[&scalar[..], &entry, &number].concat()))
     }
 
     #[test]

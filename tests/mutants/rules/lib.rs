@@ -17,8 +17,9 @@ mod limits;
 mod record;
 
 mod attempt {
-    mod lease;
+    mod history;
     mod provider_key;
+    mod state_machine;
     mod this_transaction;
 }
 mod message {

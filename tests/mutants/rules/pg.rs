@@ -1,6 +1,8 @@
 //! What the pure rules name of `src/pg`, as far as their unit tests need it.
 
 mod error_report;
+pub mod numeric;
+pub mod printed;
 
 pub mod errors {
     pub use super::error_report::ErrorReport;
@@ -33,42 +35,33 @@ pub mod memory {
             tests::text(&String::from_utf8_lossy(content))
         }
     }
+
+    pub mod allocator {
+        pub fn reserve<T>(_try_reserve: impl FnOnce() -> T) {}
+
+        pub fn with_capacity<T>(capacity: usize) -> Vec<T> {
+            Vec::with_capacity(capacity)
+        }
+
+        pub fn push<T>(vector: &mut Vec<T>, element: T) {
+            vector.push(element);
+        }
+
+        pub fn collect<T>(elements: impl IntoIterator<Item = T>) -> Vec<T> {
+            Vec::from_iter(elements)
+        }
+    }
 }
 
-pub mod printed {
-    use crate::value::Json;
-
-    pub struct Printed {
-        pub bytes: usize,
-        pub levels: usize,
-    }
-
-    pub fn surely_fits(_json: Json<'_>, _most: Printed) -> bool {
-        true
-    }
-
-    pub fn printed(_json: Json<'_>) -> Option<Printed> {
-        None
-    }
-}
-
-/// The values that `value::tests::json_number` and `Json::null` make.
 pub mod jsonb {
+    mod read;
+    mod write;
+
+    pub use read::{key_order, Children, Node};
+    pub use write::{OwnedJson, Writer};
+
     use crate::pg::memory::Memory;
     use crate::value::Json;
-    use core::marker::PhantomData;
-
-    pub enum JsonbEvent<'e> {
-        Null,
-        Bool(bool),
-        Number(&'e str),
-        String(&'e str),
-        BeginArray,
-        EndArray,
-        BeginObject,
-        Name(&'e str),
-        EndObject,
-    }
 
     pub fn equal(a: Json<'_>, b: Json<'_>) -> bool {
         a == b
@@ -78,29 +71,16 @@ pub mod jsonb {
         json == Json::null()
     }
 
-    pub fn walk(json: Json<'_>, mut visit: impl FnMut(JsonbEvent<'_>)) {
-        match json
-            .bytes()
-            .get(8..)
-            .and_then(|number| number.try_into().ok())
-        {
-            Some(number) => visit(JsonbEvent::Number(&i64::from_ne_bytes(number).to_string())),
-            None => visit(JsonbEvent::Null),
-        }
+    pub fn has_member(json: Json<'_>, key: &str) -> bool {
+        Node::of(json).member(key.as_bytes()).is_some()
     }
 
-    pub struct Builder<'e>(PhantomData<&'e ()>);
+    pub fn build(_memory: Memory<'_>, _write: impl Fn(&mut Writer<'_>)) -> Json<'_> {
+        Json::null()
+    }
 
-    impl<'e> Builder<'e> {
-        pub fn new() -> Self {
-            Builder(PhantomData)
-        }
-
-        pub fn add(&mut self, _event: JsonbEvent<'e>) {}
-
-        pub fn finish(self, _memory: Memory<'_>) -> Json<'_> {
-            Json::null()
-        }
+    pub fn copy<'a>(_memory: Memory<'a>, _json: &OwnedJson) -> Json<'a> {
+        Json::null()
     }
 }
 
