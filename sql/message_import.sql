@@ -17,7 +17,7 @@ BEGIN ATOMIC
                'Pass the name that its consumers pass.')
      WHERE NOT COALESCE(octet_length(name) <= 255 AND name ~ '[^ \t\n\f\r]', false);
     SELECT @extschema@.idempotency_raise('55000', 'the history of a subscriber can only be changed at isolation level READ COMMITTED',
-               'An older snapshot lacks the messages that its consumers have applied since, which would be applied again.', 'idempotency_wrong_state')
+               'Use READ COMMITTED. An older snapshot could miss recently accepted messages, which would then be applied again.', 'idempotency_wrong_state')
      WHERE current_setting('transaction_isolation') = ANY (ARRAY['repeatable read', 'serializable']);
 END;
 COMMENT ON FUNCTION @extschema@.idempotency_require_subscriber(text, text, text) IS
@@ -39,22 +39,21 @@ DECLARE
     schema CONSTANT pg_catalog.text := (
         SELECT e.extnamespace::pg_catalog.regnamespace FROM pg_catalog.pg_extension AS e WHERE e.extname OPERATOR(pg_catalog.=) 'idempotency');
 BEGIN
-    -- The query is the caller's own, and so are the names in it. Everything else is qualified, and the path is
-    -- set back with the function's end.
+    -- Names in the query are resolved with the caller's path, so all other names are qualified. The SET clause
+    -- restores the path on return.
     PERFORM pg_catalog.set_config('search_path', query_path, true);
     RETURN QUERY EXECUTE pg_catalog.format($statement$
-        WITH history (message_id, accepted_at) AS MATERIALIZED (
-            SELECT q.message_id::pg_catalog.text COLLATE pg_catalog."C", q.accepted_at::pg_catalog.timestamptz
-              FROM (%s
-                   ) AS q (message_id, accepted_at)
+        WITH history AS MATERIALIZED (
+            %s
         )
         SELECT h.message_id, h.accepted_at, a.message_id IS NOT NULL,
-               CASE WHEN COALESCE(h.message_id, '') OPERATOR(pg_catalog.=) '' THEN 'it has no id'
+               CASE WHEN h.invalid IS NOT NULL THEN h.invalid
+                    WHEN COALESCE(h.message_id, '') OPERATOR(pg_catalog.=) '' THEN 'it has no id'
                     WHEN pg_catalog.octet_length(h.message_id) OPERATOR(pg_catalog.>) 255 THEN 'its id is longer than 255 bytes'
                     WHEN NOT COALESCE(pg_catalog.isfinite(h.accepted_at)
                                       AND h.accepted_at OPERATOR(pg_catalog.<=) pg_catalog.clock_timestamp(), false)
-                         THEN 'its time is missing or has not come'
-                    WHEN pg_catalog.count(*) OVER (PARTITION BY h.message_id) OPERATOR(pg_catalog.>) 1 THEN 'its id comes more than once'
+                         THEN 'its time is null, infinite or in the future'
+                    WHEN pg_catalog.count(*) OVER (PARTITION BY h.message_id) OPERATOR(pg_catalog.>) 1 THEN 'its id appears more than once'
                     WHEN a.accepted_at OPERATOR(pg_catalog.<>) h.accepted_at THEN 'it was accepted here at another time' END
           FROM history AS h
           LEFT JOIN %s.accepted_message AS a
@@ -80,7 +79,7 @@ DECLARE
     schema CONSTANT pg_catalog.text := (
         SELECT e.extnamespace::pg_catalog.regnamespace FROM pg_catalog.pg_extension AS e WHERE e.extname OPERATOR(pg_catalog.=) 'idempotency');
 BEGIN
-    -- What the messages held is not known: as under a contract that keeps nothing, a redelivery is not compared.
+    -- The content of the messages is unknown, so redeliveries are not compared, as with keep_request = nothing.
     EXECUTE pg_catalog.format($statement$
         WITH history AS MATERIALIZED (
             SELECT h.message_id, h.accepted_at, h.is_known, h.conflict
@@ -98,6 +97,9 @@ BEGIN
                (SELECT pg_catalog.count(*) FROM history AS h WHERE NOT h.is_known),
                (SELECT pg_catalog.count(*) FROM written)
     $statement$, schema) INTO conflicts, new, written USING subscriber, query, query_path;
+    IF written > 0 THEN
+        EXECUTE format('SELECT %s.idempotency_reset_summaries($1)', schema) USING 'accepted_message';
+    END IF;
 END
 $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_import_history(text, text, text) IS
@@ -115,9 +117,10 @@ LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_require_subscriber(subscriber, query, 'query must not be null');
-    SELECT @extschema@.idempotency_require_columns(query, query_path, ARRAY['message_id::pg_catalog.text', 'accepted_at::pg_catalog.timestamptz']);
+    SELECT @extschema@.idempotency_require_columns(query, query_path, ARRAY['message_id::pg_catalog.text', 'accepted_at::pg_catalog.timestamptz'], 0);
     SELECT h.message_id, h.conflict
-      FROM @extschema@.idempotency_read_history(subscriber, query, query_path) AS h
+      FROM @extschema@.idempotency_read_history(subscriber,
+               @extschema@.idempotency_import_source(query, query_path, '{message_id,accepted_at}', '{text,timestamptz}'), query_path) AS h
      WHERE h.conflict IS NOT NULL
      ORDER BY h.message_id COLLATE "C", h.conflict COLLATE "C";
 END;
@@ -133,9 +136,10 @@ LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_require_subscriber(subscriber, query, 'query must not be null');
-    SELECT @extschema@.idempotency_require_columns(query, query_path, ARRAY['message_id::pg_catalog.text', 'accepted_at::pg_catalog.timestamptz']);
+    SELECT @extschema@.idempotency_require_columns(query, query_path, ARRAY['message_id::pg_catalog.text', 'accepted_at::pg_catalog.timestamptz'], 0);
     SELECT i.written
-      FROM @extschema@.idempotency_import_history(subscriber, query, query_path) AS i
+      FROM @extschema@.idempotency_import_history(subscriber,
+               @extschema@.idempotency_import_source(query, query_path, '{message_id,accepted_at}', '{text,timestamptz}'), query_path) AS i
      WHERE (SELECT @extschema@.idempotency_raise('22023',
                        format('no message was imported: %s of them cannot be imported', i.conflicts),
                        'find_import_conflicts() lists them, with the reason.')
@@ -160,16 +164,19 @@ DECLARE
     tables CONSTANT pg_catalog.text[] := ARRAY['processed_message', 'accepted_message', 'accepted_position'];
     table_name pg_catalog.text;
     is_taken pg_catalog.bool;
+    relation pg_catalog.regclass;
+    is_distributed pg_catalog.bool;
+    statement pg_catalog.text;
     renamed pg_catalog.int8;
     total pg_catalog.int8 := 0;
 BEGIN
     IF pg_catalog.current_setting('transaction_read_only')::pg_catalog.bool THEN
-        -- Before any wait, in the server's own words.
+        -- Fail before waiting for locks, with the server's message.
         EXECUTE pg_catalog.format('SELECT %s.idempotency_raise($1, $2, $3, NULL)', schema)
           USING '25006', 'cannot execute UPDATE in a read-only transaction', 'Rename the subscriber on the primary.';
     END IF;
-    -- What is being applied in its name at this moment goes with it, and so does what waits for that: a call
-    -- that has only looked yet would find the old name free.
+    -- Wait for running calls and block new ones. With a weaker lock, a call that has only read the table could still
+    -- insert under the old name.
     FOREACH table_name IN ARRAY tables LOOP
         EXECUTE pg_catalog.format('LOCK TABLE %s.%I IN ACCESS EXCLUSIVE MODE', schema, table_name);
     END LOOP;
@@ -181,24 +188,39 @@ BEGIN
         END IF;
     END LOOP;
     FOREACH table_name IN ARRAY tables LOOP
-        EXECUTE pg_catalog.format('UPDATE %s.%I AS r SET subscriber = $2%s WHERE r.subscriber OPERATOR(pg_catalog.=) $1', schema, table_name,
-            -- The name went into a digest, and what that was made of is not there any more.
-            COALESCE(CASE table_name WHEN 'accepted_message' THEN $set$, comparison =
-                CASE WHEN r.comparison OPERATOR(pg_catalog.?) 'digest' AND NOT r.comparison OPERATOR(pg_catalog.?) 'digest_scope'
-                     THEN r.comparison OPERATOR(pg_catalog.||) pg_catalog.jsonb_build_object('digest_scope', r.subscriber)
-                     ELSE r.comparison END$set$ END, '')
-            -- The row will not tell any more that a late transaction has made it.
-            OPERATOR(pg_catalog.||) pg_catalog.format($set$, %1$I = GREATEST(r.%1$I, (
-                SELECT pg_catalog.max(COALESCE(l.seen_at, pg_catalog.clock_timestamp()))
-                  FROM %2$s.idempotency_late_transaction AS l
-                 WHERE l.transaction_id OPERATOR(pg_catalog.=) r.xmin
-                    OR l.last_transaction_id IS NOT NULL
-                   AND pg_catalog.int8range(l.transaction_id::pg_catalog.text::pg_catalog.int8, l.last_transaction_id::pg_catalog.text::pg_catalog.int8, '[]')
-                       OPERATOR(pg_catalog.@>) r.xmin::pg_catalog.text::pg_catalog.int8))$set$,
-                CASE table_name WHEN 'processed_message' THEN 'processed_at' ELSE 'accepted_at' END, schema))
-          USING subscriber, new_name;
+        relation := format('%s.%I', schema, table_name);
+        EXECUTE format('SELECT %s.idempotency_is_distributed($1)', schema) INTO is_distributed USING relation;
+        -- Citus cannot update a distribution column, so the rows are copied and then deleted.
+        SELECT CASE WHEN is_distributed
+                    THEN format('INSERT INTO %1$s (%2$s) SELECT %3$s FROM %1$s AS r WHERE r.subscriber = $1', relation,
+                                string_agg(quote_ident(a.attname), ', '), string_agg(COALESCE(c.new_value, format('r.%I', a.attname)), ', '))
+                    ELSE format('UPDATE %s AS r SET %s WHERE r.subscriber = $1', relation,
+                                string_agg(quote_ident(a.attname) || ' = ' || c.new_value, ', ')) END
+          INTO statement
+          FROM pg_attribute AS a, LATERAL (SELECT CASE
+                   WHEN a.attname = 'subscriber' THEN '$2'
+                   -- A digest covers the old name and cannot be recomputed.
+                   WHEN a.attname = 'comparison' AND table_name = 'accepted_message' THEN $value$
+                       CASE WHEN r.comparison ? 'digest' AND NOT r.comparison ? 'digest_scope' THEN r.comparison || $3 ELSE r.comparison END$value$
+                   WHEN a.attname <> CASE table_name WHEN 'processed_message' THEN 'processed_at' ELSE 'accepted_at' END THEN NULL
+                   -- Retention counts from the commit of a late transaction, which only the old row's xmin identifies.
+                   -- Citus does not expose xmin, so there the retention starts again.
+                   WHEN is_distributed THEN '$4'
+                   ELSE format($value$GREATEST(r.%I, (
+                       SELECT max(COALESCE(l.seen_at, $4))
+                         FROM %s.idempotency_late_transaction AS l
+                        WHERE l.transaction_id = r.xmin
+                           OR r.xmin::text::int8 BETWEEN l.transaction_id::text::int8 AND l.last_transaction_id::text::int8))$value$, a.attname, schema)
+               END) AS c (new_value)
+         WHERE a.attrelid = relation AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = '';
+        EXECUTE statement USING subscriber, new_name, jsonb_build_object('digest_scope', subscriber), clock_timestamp();
         GET DIAGNOSTICS renamed = ROW_COUNT;
-        total := total OPERATOR(pg_catalog.+) renamed;
+        total := total + renamed;
+        IF is_distributed THEN
+            EXECUTE format('DELETE FROM %s AS r WHERE r.subscriber = $1', relation) USING subscriber;
+        ELSIF renamed > 0 AND table_name <> 'accepted_position' THEN
+            EXECUTE format('SELECT %s.idempotency_reset_summaries($1)', schema) USING table_name;
+        END IF;
     END LOOP;
     RETURN total;
 END

@@ -88,12 +88,11 @@ holds 'a crash in the middle'
 PHASE=3
 moves 'back to the old version' old
 moves 'forward again' both
-page import_requests >"$WORK/copy"
+page import_all_requests >"$WORK/copy"
 calls both &
 load=$!
 run -f "$WORK/copy" >"$WORK/copied" || { cat "$WORK/copied"; exit 1; }
 wait "$load" || { cat "$WORK/load"; echo 'FAILED: calls beside the copy'; exit 1; }
-run -f "$WORK/copy" >/dev/null
 holds 'the old keys are copied under load'
 check 'none is missing' 0 "$(run -c "SELECT count(*) FROM idempotency_keys AS k WHERE NOT EXISTS (
     SELECT FROM idempotency.find_request(k.tenant, 'place-order:v1', k.key))")"

@@ -1,4 +1,4 @@
-# An import waits for no key: what somebody is at work on is left for the next call, and skipped there if it was finished.
+# An import skips held keys at first, and waits for them when no others remain. It never ends while a key lacks a record.
 
 setup {
     CREATE TABLE old_key AS SELECT 's' AS scope, 'k' || n AS key, to_jsonb(n) AS request, to_jsonb(n * 10) AS response, 200 AS status, now() AS at
@@ -9,7 +9,7 @@ setup {
         RETURN true;
     END $$;
 }
-teardown { DROP TABLE old_key; DROP FUNCTION is_old; DELETE FROM idempotency_record; }
+teardown { DROP TABLE old_key; DROP FUNCTION is_old; DELETE FROM idempotency_record; DELETE FROM operation_contract; }
 
 session one
 step a_begin { BEGIN; }
@@ -25,9 +25,14 @@ step a_rollback { ROLLBACK; }
 session two
 step b_import { SELECT import_requests('pay:v1', 'TABLE old_key'); }
 step b_one { SELECT import_requests('pay:v1', 'SELECT * FROM old_key WHERE is_old(key)', 1); }
+step b_all { CALL import_all_requests('pay:v1', 'TABLE old_key', 2); }
+step b_no_wait { SET idempotency.wait_timeout = 0; }
+step b_contract { SELECT FROM configure_operation('pay:v1', jsonb_build_object('wait_timeout', '10 ms')); }
+step b_serializable { SET default_transaction_isolation = serializable; }
 step b_begin { BEGIN; }
 step b_commit { COMMIT; }
 step b_rollback { ROLLBACK; }
+teardown { RESET idempotency.wait_timeout; RESET default_transaction_isolation; }
 
 session three
 step c_retry { SELECT state, replayed, response FROM run_sql_once('s', 'pay:v1', 'k3', '3', 'SELECT ''performed now'''); }
@@ -38,12 +43,21 @@ step total { SELECT request_key, response FROM idempotency_record ORDER BY 1; }
 
 permutation a_begin a_reserve b_import total a_complete a_commit b_import total
 permutation a_begin a_reserve b_import total a_rollback b_import total
+# Only a held key remains.
+permutation a_begin a_reserve b_import b_import a_rollback b_import total
+permutation a_begin a_reserve b_import b_import a_complete a_commit total
+permutation a_begin a_reserve b_import b_no_wait b_import(*) b_begin b_commit a_rollback
+permutation a_begin a_reserve b_import b_contract b_import(*) b_begin b_commit a_rollback
+# The procedure commits all other keys before it waits.
+permutation a_begin a_reserve b_all total a_rollback total
+permutation a_begin a_reserve b_serializable b_all a_complete a_commit total
 # A retry that comes meanwhile waits for the import, and is answered from it.
 permutation b_begin b_import c_retry b_commit total
 permutation b_begin b_import c_retry b_rollback b_import total
-# Two imports at once: neither waits.
+# Two imports at once: the second waits, because the first may roll back.
 permutation b_begin b_import a_import b_commit a_import total
-# A lock on the table, as of an ALTER TABLE, is waited for in rounds of a tenth of a second, ten at the most.
-permutation a_begin a_lock b_import(*) a_commit b_import
+permutation b_begin b_import a_import b_rollback a_import total
+# A lock on the table is waited for.
+permutation a_begin a_lock b_import a_commit b_import
 # All that an import has looked at is recorded by a call before it writes: it goes on to the next.
 permutation a_hold b_one c_first a_let total

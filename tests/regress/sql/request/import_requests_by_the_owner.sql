@@ -14,6 +14,7 @@ CREATE FUNCTION count(bigint) RETURNS bigint LANGUAGE sql AS 'SELECT 1/0::bigint
 SELECT * FROM idempotency.find_request_import_conflicts('pay:v1', 'TABLE old_key');
 SELECT idempotency.import_requests('pay:v1', 'TABLE old_key');
 SELECT state, replayed, response FROM idempotency.run_sql_once('shop', 'pay:v1', 'k2', '{"n": 2}', 'SELECT 1/0');
+CALL idempotency.import_all_requests('other:v1', 'TABLE old_key');
 RESET search_path;
 -- No setting stays behind.
 SHOW lock_timeout;
