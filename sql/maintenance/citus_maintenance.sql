@@ -1,5 +1,5 @@
 -- Purging and monitoring of tables that Citus has distributed. The statements are built at run time, so that this file
--- installs without Citus.
+-- installs without Citus. DateStyle is set because Citus sends times to the workers in the session's format.
 
 CREATE FUNCTION @extschema@.idempotency_table_sizes(records regclass, OUT heap_bytes int8, OUT total_bytes int8) RETURNS record
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
@@ -23,7 +23,6 @@ SET search_path = pg_catalog, pg_temp
 AS $function$
 DECLARE
     shard record;
-    number int8;
 BEGIN
     IF to_regclass('pg_catalog.pg_dist_partition') IS NOT NULL THEN
         -- One shard at a time: in parallel, each would need a connection.
@@ -33,12 +32,11 @@ BEGIN
                 RAISE EXCEPTION USING ERRCODE = '58000', DETAIL = shard.result,
                     MESSAGE = format('could not read shard %s of table %s on node %s:%s', shard.shardid, records, shard.nodename, shard.nodeport);
             END IF;
-            RETURN NEXT shard.result::int8;
+            RETURN QUERY SELECT shard.result::int8;
         END LOOP;
     END IF;
     IF NOT FOUND THEN
-        EXECUTE format(query, records) INTO number;
-        RETURN NEXT number;
+        RETURN QUERY EXECUTE format(query, records);
     END IF;
 END
 $function$;
@@ -199,6 +197,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_purge_shards(regclass, int8, int8, i
 -- A view reads tables as its owner, but Citus reads shards as the current user. So on a cluster the views call this function.
 CREATE FUNCTION @extschema@.idempotency_read_distributed(source text) RETURNS SETOF record
 LANGUAGE c VOLATILE PARALLEL UNSAFE
+SET DateStyle = ISO
 AS 'MODULE_PATHNAME', 'idempotency_read_distributed_0_3';
 COMMENT ON FUNCTION @extschema@.idempotency_read_distributed(text) IS
     'Internal: runs idempotency_distributed_queries() as the table owner, with the scopes that the current user was granted';

@@ -190,6 +190,8 @@ CREATE FUNCTION @extschema@.idempotency_forget_rows(
 ) RETURNS int8
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
+-- Citus sends times to the workers in this format.
+SET DateStyle = ISO
 AS $function$
 DECLARE
     schema CONSTANT pg_catalog.text := (

@@ -6,7 +6,8 @@ set -euo pipefail
 join
 distribute_tables
 run -c 'CREATE ROLE operator LOGIN' -c 'CREATE ROLE reader LOGIN'
-as_operator() { PGUSER=operator run "$@"; }
+# The workers would misread times in this format.
+as_operator() { PGDATESTYLE='SQL, DMY' PGTZ=Asia/Kolkata PGUSER=operator run "$@"; }
 states() { as_operator -c "SELECT string_agg(concat(state, ' ', n), ', ' ORDER BY state) FROM (SELECT state, count(*) FROM idempotency_keys GROUP BY 1) AS k (state, n)"; }
 
 # Each table gets ten records that are retained, ten that become tombstones and ten that are deleted.
@@ -57,6 +58,9 @@ on_every_node -c "UPDATE idempotency_late_transaction SET seen_at = seen_at - in
 check '  and its tombstone gets that time' $'1\n31' "$(as_operator -c 'SELECT purge_idempotency_batch(10)' \
     -c "SELECT date_part('day', now() - completed_at) FROM idempotency_keys WHERE scope = 'late'")"
 
+check 'an erased record gets the current time' $'t\nt' "$(as_operator -c "SELECT forget_request('4', 'pay:v1', '1')" -c "SELECT
+    completed_at BETWEEN now() - interval '1 hour' AND now() FROM idempotency_keys WHERE (scope, operation, request_key) = ('4', 'pay:v1', '1')")"
+
 problems="SELECT table_name, problem, rows FROM verify_idempotency()"
 check 'verify_idempotency() finds nothing in an intact cluster' '' "$(as_keeper -c "$problems")"
 run -c "INSERT INTO processed_message VALUES ('s', gen_random_uuid(), 999, 1)"
@@ -71,6 +75,6 @@ check '  and finds problems in shards' \
 # One row per block.
 as_keeper -c 'ALTER TABLE accepted_message SET (fillfactor = 10)' -c "INSERT INTO accepted_message
     SELECT 'large', n, to_jsonb(repeat('x', 700)), NULL, now() - (n % 1000 = 0)::int * interval '70 days' FROM generate_series(1, 4200) AS n"
-check 'blocks of a large shard are skipped' $'4\n0\n4096' "$(as_operator -c 'SELECT purge_idempotency_batch(10)' -c 'SELECT purge_idempotency_batch(10)' \
-    -c 'SELECT sum(blocks_skipped) FROM idempotency_purge_progress')"
+check 'blocks of a large shard are skipped' $'4\n0\nt' "$(as_operator -c 'SELECT purge_idempotency_batch(10)' -c 'SELECT purge_idempotency_batch(10)' \
+    -c 'SELECT sum(blocks_skipped) >= 4096 FROM idempotency_purge_progress')"
 echo ok

@@ -97,6 +97,10 @@ CALL purge_idempotency(2);
 SELECT count(*) FROM idempotency_record WHERE operation = 'long:v1' AND completed_at < now() - interval '90 days';
 SELECT t.purge();
 
+-- Imported records can be due at once.
+SELECT import_requests('long:v1', $$VALUES ('s', 'imported', '1', '2', 200, now() - interval '80 days')$$);
+SELECT read > 4000 AS full_scan FROM t.purge();
+
 -- A rewrite moves the records.
 VACUUM FULL idempotency_record;
 SELECT t.purge(), t.purge();
