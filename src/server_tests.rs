@@ -76,6 +76,7 @@ mod tests {
         crate::attempt::owner::SIGNATURES,
         crate::attempt::reconcile::SIGNATURES,
         crate::maintenance::contracts::SIGNATURES,
+        crate::maintenance::distributed_views::SIGNATURES,
         crate::maintenance::grants::SIGNATURES,
         crate::maintenance::metrics::SIGNATURES,
         crate::maintenance::retention::SIGNATURES,

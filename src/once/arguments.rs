@@ -184,10 +184,6 @@ pub fn final_status(contract: &Contract, http_status: i32, hint: &'static str) -
     Ok(())
 }
 
-pub fn deadline(wait_timeout: Option<i128>) -> Result<Deadline> {
-    deadline_for(&Contract::default(), wait_timeout)
-}
-
 /// The deadline for a call's waits. It comes from the `wait_timeout` argument (in microseconds), or else from the
 /// contract, or else from `idempotency.wait_timeout`.
 pub fn deadline_for(contract: &Contract, wait_timeout: Option<i128>) -> Result<Deadline> {

@@ -26,9 +26,6 @@ pub mod printed;
 #[cfg(any(test, feature = "pg_test"))]
 mod printed_tests;
 pub mod probe;
-pub mod processor {
-    pub use super::throttle::yield_cpu as offer;
-}
 pub mod random;
 pub mod roles;
 pub mod setting;

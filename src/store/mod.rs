@@ -15,8 +15,7 @@ mod plans;
 mod spi;
 mod statements;
 
-pub use heap::access_path::{self, *};
-pub use late_commit as late;
+pub use heap::access_path;
 
 use crate::error::Result;
 use crate::identity::{Identity, RecordTable};

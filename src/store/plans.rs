@@ -2,7 +2,7 @@
 
 use crate::pg::spi::{Connection, PreparedPlan};
 use crate::store::installation::Installation;
-use crate::store::statements::{self, Action, Statement};
+use crate::store::statements::{self, Action, OnAttempts, Statement};
 use core::cell::RefCell;
 use std::collections::HashMap;
 
@@ -14,8 +14,6 @@ pub enum RunAs {
     /// The caller, who may also be the owner.
     Caller,
 }
-
-pub use RunAs as Rights;
 
 struct StatementPlans {
     /// The schema name in the cached statements.
@@ -48,7 +46,9 @@ pub fn of(
     stored(installation, StatementKey::Action(action, run_as), || {
         let statement = statements::of(action, &installation.schema);
         match action {
-            Action::ReserveMessages => connection.prepare(&statement.text, &statement.parameters),
+            Action::ReserveMessages | Action::Attempt(OnAttempts::ListStaleOnShards) => {
+                connection.prepare(&statement.text, &statement.parameters)
+            }
             _ => connection.prepare_by_index(&statement.text, &statement.parameters),
         }
     })

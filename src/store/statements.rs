@@ -8,7 +8,7 @@
 mod attempts;
 pub mod purge;
 
-pub use attempts::*;
+pub use attempts::OnAttempts;
 pub use purge::OnPurge;
 
 use crate::identity::RecordTable;
