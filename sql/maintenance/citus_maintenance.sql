@@ -150,7 +150,9 @@ BEGIN
         WITH due AS MATERIALIZED (
             SELECT r.%2$I AS key, r.ctid AS item FROM %1$s AS r WHERE r.ctid >= '(%3$s,0)' AND r.ctid < '(%4$s,0)' AND %5$s IS NOT NULL LIMIT %6$s)
         SELECT array_agg(DISTINCT key)::text AS keys, array_agg(item) AS items FROM due GROUP BY get_shard_id_for_distribution_column(%1$L, key)
-        $$, records, shard_key, start_block, end_block, sql.fate, wanted)
+        $$, records, shard_key, start_block, end_block,
+        -- Looking up late commits is slow, so the list ignores them until a batch finds records that it cannot purge.
+        CASE WHEN unavailable = 0 THEN sql.stored_fate ELSE sql.fate END, wanted)
     LOOP
         listed := listed + cardinality(shard.items);
         EXECUTE format($$
