@@ -73,8 +73,6 @@ BEGIN
     IF NOT FOUND THEN
         RETURN false;
     END IF;
-    -- Makes all nodes apply concurrent changes in the same order.
-    EXECUTE format('LOCK TABLE %s IN EXCLUSIVE MODE', changes);
     SELECT min(format('%s:%s', n.nodename, n.nodeport)) INTO node
       FROM pg_dist_node AS n
      WHERE n.isactive AND n.noderole = 'primary'
@@ -84,6 +82,8 @@ BEGIN
         RAISE object_not_in_prerequisite_state USING MESSAGE = format('cannot change grants on Citus node %s', node),
             HINT = 'Run CALL distribute_idempotency() on the coordinator first.';
     END IF;
+    -- Makes all nodes apply concurrent changes in the same order.
+    EXECUTE format('LOCK TABLE %s IN EXCLUSIVE MODE', changes);
     EXECUTE format('INSERT INTO %s VALUES (%L, %L, %L, %L)', changes, role_name, access, scopes, scope_setting);
     RETURN true;
 END

@@ -41,6 +41,10 @@ pub fn open<'a>(
     if !permit.free {
         grant::permit(&permit.grants, access, scope, setting::value)?;
     }
+    if access == Access::Operate {
+        // Purging and erasure reach the tables through SQL functions, which do not check this.
+        store.installation().require_shared_records()?;
+    }
     Ok(store)
 }
 

@@ -246,6 +246,19 @@ impl Installation {
         self.distributed.contains(&table.oid)
     }
 
+    /// Fails on a Citus worker unless all tables that hold records or history are distributed.
+    pub fn require_shared_records(&self) -> Result<()> {
+        use ExtensionTable::{History, Positions, Records};
+        if self.is_cluster_worker {
+            for member in TABLES {
+                if matches!(member, Records(_) | History | Positions) {
+                    self.shared_table(member)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// A table that all nodes of a cluster must share: a worker's local copy would let a key run again.
     fn shared_table(&self, member: ExtensionTable) -> Result<TableRef> {
         let table = self.table(member)?;

@@ -53,4 +53,11 @@ hold "$(claim 5)"
 check 'a claim skips the attempts that another claim has locked' 15 "$(on "${WORKERS[0]}" -c "$(claim 100)")"
 release
 check '  and finds them after its rollback' 5 "$(run -c "$(claim 100)")"
+
+# The leases end on the 13th or later at least once, where a swapped date is invalid.
+for lease in '1 day' '15 days'; do
+    check "DateStyle does not change a lease of $lease" t "$(run -c "SET DateStyle = 'SQL, DMY'" -c BEGIN \
+        -c "SELECT begin_attempt('shop', 'charge:v1', 'dmy', '1', '$lease')" \
+        -c "SELECT lease_until - '$lease'::interval BETWEEN now() AND clock_timestamp() FROM find_attempt('shop', 'charge:v1', 'dmy')" | tail -n 1)"
+done
 echo ok

@@ -26,7 +26,7 @@ for node in "${NODES[@]}"; do
     changes "$node" 4242 "drop_operation('pay:v1')"
 done
 owner_calls() { PGUSER=keeper state_of "${NODES[0]}" "SELECT $1"; }
-check 'a definition can be repeated' 8 "$(owner_calls "count(define_operation('pay:v1', lease => '1 hour')) FROM generate_series(1, 8)")"
+check 'a definition can be repeated' 8 "$(owner_calls "count(define_operation('pay:v1', lease => '1 hour') IS NULL) FROM generate_series(1, 8)")"
 check '  but not with other settings' 42710 "$(owner_calls "define_operation('pay:v1', lease => '2 hours')")"
 check 'an invalid setting is rejected' 22023 "$(owner_calls "alter_operation('pay:v1', max_key_bytes => 0)")"
 check '  as is an undefined operation' '42704 42704' "$(owner_calls "alter_operation('none:v1')") $(owner_calls "drop_operation('none:v1')")"

@@ -20,8 +20,10 @@ check 'a key of run_sql_once' 'completed|f' "$(run -c "SELECT state, replayed FR
 check '  its retry' 'completed|t' "$(run -c "SELECT state, replayed FROM run_sql_once('s', 'sql:v1', 'k', '1', 'SELECT 1')")"
 for call in "consume_once('s', $m, 1, 5)" "run_sql_once('s', 'sql:v1', 'k', '1', 'SELECT 1')" "find_request('s', 'sql:v1', 'k')" \
     "reserve_request('s', 'sql:v1', 'k', '1')" "abandon_request('s', 'sql:v1', 'k')" "begin_attempt('s', 'sql:v1', 'k', '1')" \
-    "accept_message('s', 'm')" "accept_messages('s', '{m}')" "accept_position('s', 'log', 1)" "claim_stale_attempts(1)" "forget_scope('s')"; do
-    check "a worker rejects $call" 1 "$(on "$A" -c "SELECT $call" | grep -c '^HINT: .*distribute_idempotency')"
+    "accept_message('s', 'm')" "accept_messages('s', '{m}')" "accept_position('s', 'log', 1)" "claim_stale_attempts(1)" "forget_scope('s')" \
+    "purge_idempotency_batch(1)" "import_messages('s', 'SELECT 1, now()')" "rename_subscriber('s', 't')" \
+    "import_requests('sql:v1', 'SELECT 1, 1, to_jsonb(1), to_jsonb(1), 200, now()')"; do
+    check "a worker rejects $call" 1 "$(PGUSER=keeper on "$A" -c "SELECT $call" | grep -c '^HINT: .*distribute_idempotency')"
 done
 setup -c "SELECT create_distributed_table('idempotency_record', 'scope')"
 check 'with records distributed, the worker replays' t "$(on "$A" -c "SELECT replayed FROM run_sql_once('s', 'sql:v1', 'k', '1', 'SELECT 1')")"

@@ -35,6 +35,6 @@ for release in 0.2.0 0.1.0; do
     check '  a revocation that would miss the workers fails' 55000 "$(PGUSER=keeper state_of "${NODES[0]}" "SELECT revoke_idempotency('app')")"
     distribute
     works 'after distribute_idempotency()'
-    setup -c 'DROP EXTENSION idempotency'
+    setup -c 'DROP EXTENSION idempotency CASCADE'
 done
 echo ok

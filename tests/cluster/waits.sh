@@ -21,6 +21,13 @@ for node in "${NODES[@]}"; do
     check 'the argument bounds a delegated call' in_progress "$(reason "$node" -c "SELECT accept_message('s', 'm', wait_timeout => '20 ms')")"
     check '  and a call in a transaction block' in_progress "$(reason "$node" -c BEGIN -c "SELECT reserve_request('s', 'op:v1', 'k', '1', '20 ms')")"
 done
+check 'the setting bounds an import' in_progress "$(PGUSER=keeper reason "${NODES[0]}" -c 'SET idempotency.wait_timeout = 0' \
+    -c "SELECT import_requests('op:v1', \$\$VALUES ('s', 'k', '1', '1', 200, now())\$\$)")"
+check '  which skips a held key while others remain' 1 \
+    "$(as_keeper -c "SELECT import_requests('op:v1', \$\$SELECT 's', unnest(ARRAY['k', 'free']), '1', '1', 200, now()\$\$)")"
+check 'a transaction continues after a timeout' t "$(run -c BEGIN \
+    -c "DO \$\$BEGIN PERFORM accept_message('s', 'm', wait_timeout => '0'); EXCEPTION WHEN lock_not_available THEN END\$\$" \
+    -c "SELECT accept_message('s', 'next')")"
 
 explain="SELECT explain_request('s', 'op:v1', 'k')"
 worker=$(worker_of idempotency_record s)

@@ -1,4 +1,4 @@
-//! Applies timeouts and commit durability to the other nodes of a distributed transaction.
+//! Handles the settings that affect statements on other nodes: commit durability, timeouts and date format.
 
 use crate::pg::citus::metadata::is_installed;
 use crate::pg::citus::transaction::atomically;
@@ -72,4 +72,15 @@ fn set_remotely(name: &str, value: &str) {
             unsafe { pg_sys::SPI_execute(command.as_ptr(), false, 0) };
         });
     });
+}
+
+/// Runs `f` with ISO date output. Citus sends timestamps as text in the session's `DateStyle`, and another node could
+/// read them with day and month swapped.
+pub fn with_iso_dates<T>(f: impl FnOnce() -> T) -> T {
+    // SAFETY: reads a backend-local variable.
+    if unsafe { pg_sys::DateStyle } as u32 != pg_sys::USE_ISO_DATES && is_installed() {
+        setting::with_own(&[(c"DateStyle", c"ISO")], f)
+    } else {
+        f()
+    }
 }
