@@ -54,5 +54,12 @@ known_answer() {
     fi
     diff "$recorded" "$OUT/results/$1.difference"
 }
-# Removes the padding of tables, so that one different value changes only its own row.
-unaligned() { sed -E '/^[-+]+$/d; s/ *\| */|/g; s/^ +//; s/ +$//' "$1"; }
+# Removes the padding of tables, so that one different value changes only its own row, and error contexts,
+# which name PL/pgSQL functions here.
+unaligned() { sed -E '/^[-+]+$/d; s/ *\| */|/g; s/^ +//; s/ +$//; /^\|{6}[^|]+$/d; s/\|(SQL statement|PL\/pgSQL function) .*//' "$1"; }
+
+# ---- migrations: the SQL edition's file in migration tools, on the first version of a run ----
+
+tier_migrations_files() { if [ "$MAJOR" = "${VERSIONS[0]}" ]; then printf '%s\n' alembic django knex node-pg-migrate pglite; fi; }
+tier_migrations() { serve_tier each_file migration_tool; }
+migration_tool() { CLIENTS_INSTALL=1 "$ROOT/tests/hosted/migrations/run" "$1"; }

@@ -93,7 +93,7 @@ BEGIN
     IF http_status = ANY (contract.transient_statuses) THEN
         PERFORM idempotency_transient_status(http_status,
             CASE WHEN note IS NULL THEN 'Call release_attempt() if nothing was performed, or call the provider again.'
-                 ELSE 'Use verdict retry to have it performed again, or pass a status that is final.' END);
+                 ELSE 'Pass a final http_status, or use verdict retry to permit another attempt.' END);
     END IF;
     r.state := state;
     r.response := response;
@@ -173,7 +173,7 @@ BEGIN
             'Complete or refuse it if you know the outcome, or settle it with reconcile_attempt().');
     ELSIF event = 'retried' AND contract.repeatable IS NOT TRUE THEN
         PERFORM idempotency_wrong_state('The operation''s contract does not set repeatable.',
-            'Call mark_attempt_unknown(). If the provider deduplicates by the provider key, set repeatable => true with define_operation() or alter_operation().');
+            'Call mark_attempt_unknown(). If the provider deduplicates by the provider key, set repeatable and repeatable_for with configure_operation().');
     ELSIF event = 'retried' AND idempotency_local('acquired') <> '' THEN
         PERFORM idempotency_require_durable(r);
     END IF;
@@ -215,7 +215,7 @@ BEGIN
     SELECT * INTO contract FROM operation_contract AS c WHERE c.operation = operation;
     PERFORM idempotency_check_identity(scope, operation, request_key, contract), idempotency_require('verdict', verdict);
     IF verdict NOT IN ('completed', 'refused', 'retry') THEN
-        PERFORM idempotency_invalid('verdict must be completed, refused or retry', 'Pass how the attempt has ended, or retry to have it performed again.');
+        PERFORM idempotency_invalid('verdict must be completed, refused or retry', 'Pass the outcome of the attempt, or retry to permit another attempt.');
     ELSIF verdict = 'retry' AND num_nonnulls(response, http_status) > 0 THEN
         PERFORM idempotency_invalid('verdict retry takes neither response nor http_status', 'The response is stored when the request has been performed again.');
     ELSIF verdict <> 'retry' AND new_provider_key THEN

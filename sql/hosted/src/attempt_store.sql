@@ -197,7 +197,7 @@ CREATE FUNCTION @extschema@.idempotency_check_note(note text) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN
     IF ltrim(note, E' \t\n\f\r') = '' THEN
-        PERFORM idempotency_invalid('note must not be blank', 'Say what is known about the outcome, and how.');
+        PERFORM idempotency_invalid('note must not be blank', 'Describe the outcome and the evidence for it.');
     ELSIF note IS NOT NULL THEN
         PERFORM idempotency_check_name('note', note, 8192);
     END IF;

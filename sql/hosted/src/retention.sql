@@ -81,7 +81,7 @@ BEGIN
         SELECT string_agg(format('%I.%s', current_schema(), s.relation), ', ' ORDER BY s.relation::oid) INTO busy FROM idempotency_purge_state AS s
          WHERE s.round < next_round OR s.round = next_round AND s.finished_at IS NULL;
         IF busy IS NOT NULL THEN
-            RAISE NOTICE 'another purge is at work on %', busy;
+            RAISE NOTICE 'another purge is running on %', busy;
         END IF;
         next_round := NULL;
         RETURN;

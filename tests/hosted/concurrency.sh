@@ -1,0 +1,63 @@
+#!/usr/bin/env bash
+# Bounded waits, and batches that race with a delete. Prepared transactions hold the locks.
+# shellcheck source=/dev/null
+. "$(dirname "${BASH_SOURCE[0]}")/lib/checks.sh"
+
+is 'it installs' "$(install)" ''
+export PGOPTIONS='-c search_path=idempotency -c statement_timeout=60s'
+as tenant <<'SQL'
+INSERT INTO account VALUES (1, 1000), (2, 1000);
+CREATE FUNCTION error_of(call text) RETURNS text LANGUAGE plpgsql AS $$
+DECLARE
+    reason text;
+BEGIN
+    EXECUTE 'SELECT ' || call;
+    RETURN 'none';
+EXCEPTION WHEN OTHERS THEN
+    GET STACKED DIAGNOSTICS reason = CONSTRAINT_NAME;
+    RETURN COALESCE(NULLIF(reason, ''), SQLSTATE);
+END $$;
+BEGIN;
+SELECT FROM debit_once(1, 'k', 1), accept_message('s', 'm'), accept_position('s', 't', 1), run_sql_once('s', 'a:v1', 'k', '1', 'SELECT 1');
+SELECT FROM account WHERE account_id = 2 FOR UPDATE;
+PREPARE TRANSACTION 'holder';
+SQL
+# error_of WAIT_TIMEOUT LOCK_TIMEOUT CALL
+error_of() { output tenant -c "SET idempotency.wait_timeout = '$1'; SET lock_timeout = '$2'" -c "SELECT error_of(\$\$$3\$\$)"; }
+await_lock() {
+    for _ in $(seq 600); do
+        if [ "$(as tenant -c 'SELECT count(*) FROM pg_locks WHERE NOT granted')" != 0 ]; then return; fi
+        sleep 0.1
+    done
+    die 'no session is waiting'
+}
+
+for call in "debit_once(1, 'k', 1)" "accept_message('s', 'm')" "accept_messages('s', '{m}')" "accept_position('s', 't', 1)" "reserve_request('s', 'a:v1', 'k', '1')"; do
+    is "a bare number is milliseconds: $call" "$(error_of 2.5 2s "$call")" idempotency_in_progress
+    is "a shorter lock_timeout applies: $call" "$(error_of 1h 10ms "$call")" 55P03
+done
+is 'a locked account is not a key in progress' "$(error_of 0 20ms "debit_once(2, 'k', 1)")" 55P03
+error_of 0 0 "debit_once(2, 'k', 1)" >"$WORK/debit" &
+await_lock
+as tenant -c "ROLLBACK PREPARED 'holder'"
+wait
+is 'the debit waits for the account' "$(cat "$WORK/debit")" none
+
+# The batch finds a, loses b, and waits for c. Meanwhile a and b are deleted.
+as tenant -c "SELECT accept_message('s', 'a')" -c "BEGIN; SELECT accept_message('s', 'b'); PREPARE TRANSACTION 'b'" \
+    -c "BEGIN; SELECT accept_message('s', 'c'); PREPARE TRANSACTION 'c'"
+output tenant -c "SELECT verdict FROM accept_messages('s', '{a,b,c}')" >"$WORK/batch" &
+await_lock
+as tenant -c "COMMIT PREPARED 'b'"
+await_lock
+as tenant -c 'DELETE FROM accepted_message' -c "COMMIT PREPARED 'c'"
+wait
+is 'messages that are deleted during a batch are accepted again' "$(cat "$WORK/batch")" 'accepted accepted duplicate'
+
+BEGIN_ATTEMPT="SELECT state, attempt FROM begin_attempt('s', 'b:v1', 'k', '1', token => 'aaaaaaaa-0000-4000-8000-000000000000')"
+as tenant -c "BEGIN; $BEGIN_ATTEMPT; PREPARE TRANSACTION 'attempt'"
+output tenant -c "$BEGIN_ATTEMPT" >"$WORK/attempt" &
+await_lock
+as tenant -c "COMMIT PREPARED 'attempt'"
+wait
+is 'concurrent calls with one token get the same attempt' "$(cat "$WORK/attempt")" 'acquired|1'
