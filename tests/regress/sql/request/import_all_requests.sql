@@ -23,6 +23,13 @@ CREATE VIEW large AS SELECT 's', n, NULL AS request, to_jsonb(repeat('x', 300000
 CALL import_all_requests('large:v1', 'TABLE large');
 SELECT import_requests('large:v2', 'TABLE large');
 
+-- A key that is taken between the check and the insert is isolated and imported last. The trigger simulates its holder.
+CREATE FUNCTION time_out() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE lock_not_available; END $$;
+CREATE TRIGGER held BEFORE INSERT ON idempotency_record FOR EACH ROW
+    WHEN (NEW.request_key = 'k15' AND current_setting('lock_timeout') <> '2min') EXECUTE FUNCTION time_out();
+CALL import_all_requests('held:v1', 'TABLE old_key', 10);
+DROP TRIGGER held ON idempotency_record;
+
 -- Every unusable row is listed by its key, and nothing is imported.
 UPDATE old_key SET response = '' WHERE key = 'k6';
 UPDATE old_key SET request = '"\u0000"' WHERE key = 'k7';
