@@ -1,0 +1,79 @@
+"""The parts of attempt() that the synchronous and asynchronous versions share."""
+
+import json
+import logging
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import Any
+from uuid import uuid4
+
+from ._sql import OUTCOME, Call, Key, Outcome, Result, Row, interval, jsonb, text
+from .errors import InProgressError, NotPerformedError, OutcomeUnknownError
+
+DEFAULT_LEASE = 30.0
+TRANSACTIONAL_TESTS = "SELECT nullif(current_setting('idempotency.transactional_tests', true), '')::boolean"
+OPEN_TRANSACTION = (
+    "attempt() cannot run inside a transaction, because its record must commit before the provider is called; "
+    "commit first, or under ATOMIC_REQUESTS use transaction.non_atomic_requests"
+)
+
+
+@dataclass
+class Attempt:
+    """The argument of the function that calls the provider."""
+
+    provider_key: str
+    """The idempotency key to send to the provider. It is the same on every retry."""
+    request: Any
+    """The request as the first caller passed it."""
+    number: int
+    """Counts the owners of this key, from 1."""
+    lease_lost: bool = False
+    """Becomes true if a renewal finds that the lease was lost. Start no further provider calls then."""
+
+
+class Lease:
+    """Builds the calls of one owner of an attempt."""
+
+    def __init__(self, key: Key, seconds: float) -> None:
+        self.key, self.duration = key, interval(seconds)
+        self.token = "?::text::uuid", str(uuid4())
+        # The lease survives one failed renewal.
+        self.renewal_interval = seconds / 3
+
+    def begin(self, request: object, wait_timeout: float | None) -> Call:
+        arguments = jsonb(request), self.duration, self.token, interval(wait_timeout)
+        return self.key.call("begin_attempt", f"{OUTCOME}, provider_key, request::text, attempt", *arguments)
+
+    def renew(self) -> Call:
+        return self.key.call("renew_attempt", "state", self.token, self.duration)
+
+    def finish(self, result: Result) -> Call:
+        return self.key.finish(result, token=self.token)
+
+    def give_up(self, error: Exception, *, returned: bool) -> list[Call]:
+        """Lists the calls to try in order. retry_attempt fails unless the operation is repeatable."""
+        released = isinstance(error, NotPerformedError) and not returned
+        functions = ["release_attempt"] if released else ["retry_attempt", "mark_attempt_unknown"]
+        # The note omits the message, which may contain request data.
+        return [self.key.call(function, "state", self.token, text(type(error).__name__)) for function in functions]
+
+
+def begun(row: Row) -> Attempt | Outcome:
+    if row[0] == "acquired":
+        return Attempt(row[4], json.loads(row[5]), row[6])
+    if row[0] in ("completed", "refused"):
+        return Outcome.of(row)
+    if row[0] == "in_progress":
+        raise InProgressError("a request with this idempotency key is in progress")
+    raise OutcomeUnknownError("the outcome of the request with this idempotency key is not known yet")
+
+
+@contextmanager
+def best_effort(action: str) -> Iterator[None]:
+    """Logs a failure. At worst the lease expires, which is safe."""
+    try:
+        yield
+    except Exception:
+        logging.getLogger("pg_idempotency").warning("could not %s", action, exc_info=True)

@@ -1,0 +1,198 @@
+"""A common interface to the supported connections. No driver is imported unless the application uses it."""
+
+import sys
+from abc import ABC, abstractmethod
+from collections.abc import Iterator
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, closing, contextmanager
+from typing import Any, cast
+
+from ._sql import Call, Placeholder, Row
+from .errors import translated
+
+Values = tuple[str | None, ...]
+
+
+class _Base(ABC):
+    def __init__(self, connection: Any) -> None:
+        self.connection = connection
+
+    def placeholder(self) -> Placeholder:
+        return "%s"
+
+    @abstractmethod
+    def in_transaction(self) -> bool: ...
+
+
+class Driver(_Base):
+    @abstractmethod
+    def transaction(self) -> AbstractContextManager[object]:
+        """Begins a transaction, or a savepoint if one is open."""
+
+    @abstractmethod
+    def execute(self, sql: str, values: Values = ()) -> Any:
+        """Returns the first row, or None."""
+
+    def call(self, call: Call) -> Row:
+        with translated():
+            return cast(Row, self.execute(*call.render(self.placeholder())))
+
+    def commit(self, call: Call) -> Row:
+        with self.transaction():
+            return self.call(call)
+
+    @contextmanager
+    def background(self) -> Iterator["Driver"]:
+        """Provides a second connection if the driver can open one, and otherwise this one."""
+        yield self
+
+
+class AsyncDriver(_Base):
+    @abstractmethod
+    def transaction(self) -> AbstractAsyncContextManager[object]: ...
+
+    @abstractmethod
+    async def execute(self, sql: str, values: Values = ()) -> Any: ...
+
+    async def call(self, call: Call) -> Row:
+        with translated():
+            return cast(Row, await self.execute(*call.render(self.placeholder())))
+
+    async def commit(self, call: Call) -> Row:
+        async with self.transaction():
+            return await self.call(call)
+
+    def background(self) -> "AsyncDriver":
+        return self
+
+
+class _PsycopgBase(_Base):
+    def in_transaction(self) -> bool:
+        return self.connection.info.transaction_status.name not in ("IDLE", "UNKNOWN")
+
+    def transaction(self) -> Any:
+        return self.connection.transaction()
+
+
+class Psycopg(_PsycopgBase, Driver):
+    def execute(self, sql: str, values: Values = ()) -> Any:
+        from psycopg import Cursor, rows
+
+        with Cursor(self.connection, row_factory=rows.tuple_row) as cursor:
+            cursor.execute(sql, values or None)
+            return cursor.fetchone() if cursor.description else None
+
+
+class AsyncPsycopg(_PsycopgBase, AsyncDriver):
+    async def execute(self, sql: str, values: Values = ()) -> Any:
+        from psycopg import AsyncCursor, rows
+
+        async with AsyncCursor(self.connection, row_factory=rows.tuple_row) as cursor:
+            await cursor.execute(sql, values or None)
+            return await cursor.fetchone() if cursor.description else None
+
+
+class Asyncpg(AsyncDriver):
+    def placeholder(self) -> Placeholder:
+        return "$n"
+
+    def in_transaction(self) -> bool:
+        return bool(self.connection.is_in_transaction())
+
+    def transaction(self) -> Any:
+        return self.connection.transaction()
+
+    async def execute(self, sql: str, values: Values = ()) -> Any:
+        return await self.connection.fetchrow(sql, *values)
+
+
+class Django(Driver):
+    def in_transaction(self) -> bool:
+        return not self.connection.get_autocommit()
+
+    def transaction(self) -> Any:
+        from django.db import transaction
+
+        return transaction.atomic(self.connection.alias)
+
+    def execute(self, sql: str, values: Values = ()) -> Any:
+        with self.connection.cursor() as cursor:
+            cursor.execute(sql, values or None)
+            return cursor.fetchone() if cursor.description else None
+
+    @contextmanager
+    def background(self) -> Iterator[Driver]:
+        from django.db import connections
+
+        with closing(connections[self.connection.alias]) as connection:  # Each thread has its own.
+            yield Django(connection)
+
+
+class _SqlAlchemyBase(_Base):
+    """A Connection or a Session."""
+
+    def bind(self) -> Any:
+        return self.connection.get_bind() if hasattr(self.connection, "get_bind") else self.connection
+
+    def placeholder(self) -> Placeholder:
+        return "$n" if self.bind().dialect.paramstyle == "numeric_dollar" else "%s"
+
+    def in_transaction(self) -> bool:
+        bind = self.bind()
+        return bool(self.connection.in_transaction() or (hasattr(bind, "in_transaction") and bind.in_transaction()))
+
+    def transaction(self) -> Any:
+        return self.connection.begin_nested() if self.connection.in_transaction() else self.connection.begin()
+
+
+class SqlAlchemy(_SqlAlchemyBase, Driver):
+    def execute(self, sql: str, values: Values = ()) -> Any:
+        connection = self.connection.connection() if hasattr(self.connection, "get_bind") else self.connection
+        result = connection.exec_driver_sql(sql, values)
+        return result.first() if result.returns_rows else None
+
+    @contextmanager
+    def background(self) -> Iterator[Driver]:
+        with self.bind().engine.connect() as connection:
+            yield SqlAlchemy(connection)
+
+
+class AsyncSqlAlchemy(_SqlAlchemyBase, AsyncDriver):
+    async def execute(self, sql: str, values: Values = ()) -> Any:
+        return await self.connection.run_sync(lambda connection: SqlAlchemy(connection).execute(sql, values))
+
+    def background(self) -> AsyncDriver:
+        from sqlalchemy.ext.asyncio import AsyncEngine, AsyncSession
+
+        bind = getattr(self.connection, "bind", self.connection)
+        # A session holds a connection only during a transaction.
+        return AsyncSqlAlchemy(AsyncSession(bind if isinstance(bind, AsyncEngine) else bind.engine))
+
+
+def _is(connection: object, module: str, name: str) -> bool:
+    return isinstance(connection, getattr(sys.modules.get(module), name, ()))
+
+
+def driver(connection: object) -> Driver:
+    if _is(connection, "psycopg", "Connection"):
+        return Psycopg(connection)
+    if _is(connection, "sqlalchemy", "Connection") or _is(connection, "sqlalchemy.orm", "Session"):
+        return SqlAlchemy(connection)
+    if hasattr(connection, "in_atomic_block"):
+        return Django(connection)
+    raise TypeError(
+        f"expected a psycopg 3, SQLAlchemy or Django connection or a Session, not {type(connection).__name__}; "
+        "for an asynchronous connection, use pg_idempotency.aio"
+    )
+
+
+def async_driver(connection: object) -> AsyncDriver:
+    if _is(connection, "psycopg", "AsyncConnection"):
+        return AsyncPsycopg(connection)
+    if _is(connection, "asyncpg", "Connection"):
+        return Asyncpg(connection)
+    if any(_is(connection, "sqlalchemy.ext.asyncio", name) for name in ("AsyncConnection", "AsyncSession")):
+        return AsyncSqlAlchemy(connection)
+    raise TypeError(
+        "expected an asynchronous psycopg 3, asyncpg or SQLAlchemy connection or an AsyncSession, "
+        f"not {type(connection).__name__}"
+    )

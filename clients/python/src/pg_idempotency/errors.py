@@ -1,0 +1,189 @@
+"""One exception class per error reason, and the translation of driver errors to them."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import ClassVar
+
+
+class IdempotencyError(Exception):
+    """Base class. If the database reported the error, the driver's exception is `__cause__`."""
+
+    reason: ClassVar[str] = "idempotency_error"
+    http_status: ClassVar[int] = 500
+
+
+class InvalidArgumentError(IdempotencyError):
+    """An argument is missing, malformed, too long or out of range."""
+
+    reason, http_status = "idempotency_invalid_argument", 400
+
+
+class RequestMismatchError(IdempotencyError):
+    """The key was used for a different request."""
+
+    reason, http_status = "idempotency_request_mismatch", 422
+
+
+class AbandonedError(IdempotencyError):
+    """The key was canceled."""
+
+    reason, http_status = "idempotency_abandoned", 410
+
+
+class GoneError(IdempotencyError):
+    """The key was used, but its response is no longer stored."""
+
+    reason, http_status = "idempotency_gone", 410
+
+
+class InProgressError(IdempotencyError):
+    """Another transaction or attempt holds the key. Retry later with the same key."""
+
+    reason, http_status = "idempotency_in_progress", 409
+
+
+class StaleAttemptError(IdempotencyError):
+    """Another worker has taken over the attempt."""
+
+    reason, http_status = "idempotency_stale_attempt", 409
+
+
+class ScopeError(IdempotencyError):
+    """The database role has no grant for the scope."""
+
+    reason, http_status = "idempotency_scope", 403
+
+
+class InsufficientBalanceError(IdempotencyError):
+    """The account's balance is less than the amount."""
+
+    reason, http_status = "idempotency_insufficient_balance", 403
+
+
+class UnfinishedError(IdempotencyError):
+    """The transaction tried to commit an unfinished reservation."""
+
+    reason = "idempotency_unfinished"
+
+
+class WrongStateError(IdempotencyError):
+    """The record's state does not permit the call."""
+
+    reason = "idempotency_wrong_state"
+
+
+class SameTransactionError(IdempotencyError):
+    """An attempt was finished in the transaction that began it."""
+
+    reason = "idempotency_same_transaction"
+
+
+class TransientStatusError(IdempotencyError):
+    """The contract does not allow a response with this status to be stored."""
+
+    reason, http_status = "idempotency_transient_status", 503
+
+
+class InTransactionError(IdempotencyError):
+    """The call is not allowed inside a transaction."""
+
+    reason = "idempotency_in_transaction"
+
+
+class OutcomeUnknownError(IdempotencyError):
+    """The provider may have performed the attempt. An operator must reconcile it."""
+
+    reason, http_status = "idempotency_outcome_unknown", 409
+
+
+class NotPerformedError(IdempotencyError):
+    """Raise this in an attempt only if the provider certainly did nothing. It releases the attempt."""
+
+    reason, http_status = "idempotency_not_performed", 503
+
+
+class InvalidKeyError(IdempotencyError):
+    """The Idempotency-Key header is missing, malformed or repeated."""
+
+    reason, http_status = "idempotency_invalid_key", 400
+
+
+class RequestTooLargeError(IdempotencyError):
+    """The request body exceeds the limit."""
+
+    reason, http_status = "idempotency_request_too_large", 413
+
+
+class ResponseNotStoredError(IdempotencyError):
+    """The request was rolled back because its response could not be stored."""
+
+    reason = "idempotency_response_not_stored"
+
+
+class UnavailableError(IdempotencyError):
+    """The database failed temporarily. Retry with the same key."""
+
+    reason, http_status = "idempotency_unavailable", 503
+
+
+class ConfigurationError(IdempotencyError):
+    """The application or the operation's contract is set up incorrectly."""
+
+    reason = "idempotency_configuration"
+
+
+_BY_REASON = {error.reason: error for error in IdempotencyError.__subclasses__()}
+_DRIVERS = ("psycopg", "asyncpg", "sqlalchemy", "django.db")
+# Connection failures, shutdown, serialization failure, deadlock, lock timeout, too many connections, read-only server.
+_TEMPORARY = ("08", "57P", "25P03", "40001", "40P01", "55P03", "53300", "25006")
+
+
+def _driver_errors(error: BaseException | None) -> Iterator[BaseException]:
+    """Unwraps ORM errors. An application's own exception is not unwrapped: it has already chosen a response."""
+    while error is not None and type(error).__module__.startswith(_DRIVERS):
+        yield error
+        error = error.__cause__
+
+
+def sqlstate(error: BaseException) -> str:
+    """Returns the SQLSTATE of a driver or ORM error, or an empty string."""
+    for cause in _driver_errors(error):
+        if code := getattr(getattr(cause, "diag", cause), "sqlstate", None):
+            return str(code)
+    return ""
+
+
+def _by_reason(error: BaseException) -> IdempotencyError | None:
+    for cause in _driver_errors(error):
+        fields = getattr(cause, "diag", cause)
+        if known := _BY_REASON.get(getattr(fields, "constraint_name", "")):
+            return known(getattr(fields, "message_primary", None) or getattr(fields, "message", ""))
+    return None
+
+
+def classify(error: BaseException) -> IdempotencyError | None:
+    """Recognizes error reasons, invalid data (class 22) and temporary failures. Returns None for any other error."""
+    if isinstance(error, IdempotencyError):
+        return error
+    if known := _by_reason(error):
+        return known
+    code = sqlstate(error)
+    # Errors that the driver detects have no SQLSTATE.
+    names = set() if code else {type(cause).__name__ for cause in _driver_errors(error)}
+    if code.startswith("22") or "DataError" in names:
+        return InvalidArgumentError("the request contains a value that the database cannot accept")
+    lost = getattr(error, "connection_invalidated", False) or names & {"OperationalError", "TimeoutError"}
+    if lost or code.startswith(_TEMPORARY):
+        return UnavailableError("the database could not complete the request; retry with the same key")
+    return None
+
+
+@contextmanager
+def translated() -> Iterator[None]:
+    """Raises errors that have a reason as their class. Other errors pass through unchanged."""
+    try:
+        yield
+    except Exception as error:
+        if known := _by_reason(error):
+            raise known from error
+        raise

@@ -1,0 +1,124 @@
+// The driver interface, and its implementation for node-postgres.
+import { randomUUID } from 'node:crypto';
+import type { ClientBase, Pool, PoolClient } from 'pg';
+import { markConnectionError } from './classify.js';
+
+export type Row = Record<string, unknown>;
+/** Runs a statement with the placeholders $1, $2, ... and returns its rows. */
+export type Query = (text: string, values: (string | null)[]) => Promise<Row[]>;
+
+/** Adapts any PostgreSQL driver or ORM. `Tx` is the object that the application's callback receives. */
+export interface Driver<Tx> {
+  /** Runs `work` in a transaction, or in a savepoint if one is open. Rolls back if `work` rejects. */
+  transaction<T>(work: (tx: Tx, query: Query) => Promise<T>): Promise<T>;
+}
+
+export type Database<Tx> = Driver<Tx> | Pool | ClientBase;
+
+export const isPool = (database: object): database is Pool => 'totalCount' in database;
+export const ignore = (): void => {};
+
+const guarded = new WeakSet<object>();
+const lost = new WeakSet<object>();
+
+/** Adds error listeners. Without them, a lost connection terminates the process. */
+export function guard(pool: Pool): void {
+  if (pool.listeners('acquire').includes(guardClient)) return;
+  pool.on('error', ignore).on('acquire', guardClient);
+}
+
+function guardClient(client: PoolClient): void {
+  if (guarded.has(client)) return;
+  guarded.add(client);
+  client.on('error', (error) => {
+    lost.add(client);
+    markConnectionError(error);
+  });
+}
+
+export async function connect(pool: Pool): Promise<PoolClient> {
+  try {
+    return await pool.connect();
+  } catch (error) {
+    throw markConnectionError(error);
+  }
+}
+
+/** Marks a statement's error if the client's connection was lost. */
+export const queryError = (client: ClientBase, error: unknown): unknown =>
+  lost.has(client) ? markConnectionError(error) : error;
+
+export const queryOf =
+  (client: ClientBase): Query =>
+  async (text, values) => {
+    try {
+      return (await client.query<Row>(text, values)).rows;
+    } catch (error) {
+      throw queryError(client, error);
+    }
+  };
+
+/** 'I' if idle. Older releases of node-postgres do not report the status. */
+export const transactionStatus = (client: ClientBase): unknown =>
+  (client as { getTransactionStatus?: () => unknown }).getTransactionStatus?.();
+
+/** Detects an open transaction without causing an error: only there does a local setting outlast the query. */
+export async function inTransaction(query: Query): Promise<boolean> {
+  const mark = randomUUID();
+  await query("SELECT set_config('pg_idempotency.probe', $1, true)", [mark]);
+  return (await query("SELECT current_setting('pg_idempotency.probe', true) AS mark", []))[0].mark === mark;
+}
+
+export function toDriver<Tx>(database: Database<Tx>): Driver<Tx> {
+  if ('transaction' in database) {
+    if ('dialect' in database) throw new TypeError('pass fromDrizzle(db), or a Driver for another ORM');
+    return database;
+  }
+  return (isPool(database) ? poolDriver(database) : clientDriver(database)) as Driver<Tx>;
+}
+
+function poolDriver(pool: Pool): Driver<ClientBase> {
+  guard(pool);
+  return {
+    async transaction(work) {
+      const client = await connect(pool);
+      let broken = false;
+      try {
+        return await transact(client, TRANSACTION, work, () => (broken = true));
+      } finally {
+        client.release(broken);
+      }
+    },
+  };
+}
+
+function clientDriver(client: ClientBase): Driver<ClientBase> {
+  return {
+    async transaction(work) {
+      const status = transactionStatus(client);
+      const open = status ? status !== 'I' : await inTransaction(queryOf(client));
+      return transact(client, open ? SAVEPOINT : TRANSACTION, work, ignore);
+    },
+  };
+}
+
+const TRANSACTION = ['BEGIN', 'COMMIT', 'ROLLBACK'];
+const SAVEPOINT = ['SAVEPOINT once', 'RELEASE once', 'ROLLBACK TO once; RELEASE once'];
+
+async function transact<T>(
+  client: ClientBase,
+  [begin, commit, rollback]: string[],
+  work: (tx: ClientBase, query: Query) => Promise<T>,
+  onRollbackFailure: () => void,
+): Promise<T> {
+  const query = queryOf(client);
+  await query(begin, []);
+  try {
+    const result = await work(client, query);
+    await query(commit, []);
+    return result;
+  } catch (error) {
+    await query(rollback, []).catch(onRollbackFailure);
+    throw error;
+  }
+}

@@ -1,0 +1,23 @@
+import { type SQL, sql } from 'drizzle-orm';
+import { type Driver, guard, isPool, type Row } from './driver.js';
+
+interface Executor {
+  execute(query: SQL): PromiseLike<unknown>;
+}
+
+/** Adapts a Drizzle database or transaction for `once`, `consume` and `attempt`. Callbacks receive its transaction. */
+export function fromDrizzle<Tx extends Executor>(db: {
+  transaction<T>(work: (tx: Tx) => Promise<T>): Promise<T>;
+  $client?: object;
+}): Driver<Tx> {
+  if (db.$client && isPool(db.$client)) guard(db.$client);
+  return { transaction: (work) => db.transaction((tx) => work(tx, (text, values) => execute(tx, text, values))) };
+}
+
+async function execute(tx: Executor, text: string, values: (string | null)[]): Promise<Row[]> {
+  // Quoted identifiers are split off whole, because a schema name may contain "$1".
+  const pieces = values.length ? text.split(/("[^"]*"|\$\d+)/) : [text];
+  const chunks = pieces.map((piece) => (/^\$\d+$/.test(piece) ? sql`${values[+piece.slice(1) - 1]}` : sql.raw(piece)));
+  const result = (await tx.execute(sql.join(chunks))) as Row[] | { rows: Row[] };
+  return Array.isArray(result) ? result : result.rows;
+}

@@ -1,0 +1,7 @@
+export { type Attempt, attempt, type AttemptOptions } from './attempt.js';
+export type { Database, Driver, Query, Row } from './driver.js';
+export * from './errors.js';
+export { installSql } from './install.js';
+export { consume, once, type Options } from './once.js';
+export { transactionalPool } from './pool.js';
+export { type Outcome, Result } from './sql.js';

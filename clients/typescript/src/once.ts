@@ -1,0 +1,54 @@
+// Work inside the database: requests and messages.
+import type { ClientBase } from 'pg';
+import { type Database, toDriver } from './driver.js';
+import { type Argument, Call, interval, jsonb, Key, type Outcome, type Result, text, toOutcome, toResult } from './sql.js';
+
+export interface Options {
+  /** How long to wait for a transaction that holds the key. `null` uses the database's setting. */
+  waitTimeoutMs?: number | null;
+  /** The schema of the extension or the SQL edition. Default: `idempotency`. */
+  schema?: string;
+}
+
+/**
+ * Runs `fn` once per key and stores its result, a JSON value or a `Result`.
+ * Commits, unless a transaction is already open. An error rolls back the work and frees the key.
+ */
+export async function once<T, Tx = ClientBase>(
+  database: Database<Tx>,
+  scope: string,
+  operation: string,
+  key: string,
+  request: unknown,
+  fn: (tx: Tx) => T | Result<T> | PromiseLike<T | Result<T>>,
+  options: Options = {},
+): Promise<Outcome<T>> {
+  const record = new Key(options.schema, scope, operation, key);
+  return toDriver(database).transaction(async (tx, query) => {
+    const row = await record.reserve(request, options.waitTimeoutMs).run(query);
+    return toOutcome<T>(row.state === 'acquired' ? await record.finish(toResult(await fn(tx))).run(query) : row);
+  });
+}
+
+/**
+ * Runs `fn` for the first delivery of a message. Returns false for a duplicate.
+ * Commits, unless a transaction is already open. Acknowledge the message only after the commit.
+ */
+export async function consume<Tx = ClientBase>(
+  database: Database<Tx>,
+  subscriber: string,
+  messageId: string,
+  message: unknown,
+  fn: (tx: Tx) => unknown,
+  options: Options = {},
+): Promise<boolean> {
+  const content: Argument = message == null ? ['jsonb', null] : jsonb(message);
+  const args = [text(subscriber), text(messageId), content, interval(options.waitTimeoutMs)];
+  return toDriver(database).transaction(async (tx, query) => {
+    const { first } = await new Call(options.schema, 'accept_message', 'accept_message AS first', args).run(query);
+    if (!first) return false;
+    await fn(tx);
+    await query('SELECT 1', []); // Fails if fn caught a database error; COMMIT would roll back silently.
+    return true;
+  });
+}

@@ -1,0 +1,108 @@
+// The statements that the package sends, and their results.
+import { translate } from './classify.js';
+import type { Query, Row } from './driver.js';
+
+export const DEFAULT_SCHEMA = 'idempotency';
+export const OUTCOME = 'state, replayed, response::text AS response, http_status AS status';
+
+/** Return this instead of a plain response to set the status (100 to 599) or to store a refusal. */
+export class Result<T> {
+  readonly httpStatus: number;
+  readonly refused: boolean;
+
+  constructor(
+    readonly response: T,
+    { httpStatus = 200, refused = false } = {},
+  ) {
+    this.httpStatus = httpStatus;
+    this.refused = refused;
+  }
+}
+
+/** A finished request. `response` is decoded from JSON, on the first call as well as on a replay. */
+export interface Outcome<T> {
+  state: 'completed' | 'refused';
+  replayed: boolean;
+  response: T;
+  httpStatus: number;
+}
+
+export function toResult<T>(value: T | Result<T>): Result<T> {
+  return value instanceof Result ? value : new Result(value);
+}
+
+export function toOutcome<T>(row: Row): Outcome<T> {
+  return {
+    state: row.state as Outcome<T>['state'],
+    replayed: row.replayed as boolean,
+    response: JSON.parse((row.response as string | null) ?? 'null') as T,
+    httpStatus: Number(row.status),
+  };
+}
+
+/** Values are sent as text and cast by the server, so custom driver codecs cannot change them. */
+export type Argument = [type: string, value: string | null];
+
+export const text = (value: string): Argument => ['text', value];
+export const interval = (ms?: number | null): Argument => ['interval', ms == null ? null : `${ms.toFixed(3)} ms`];
+export const jsonb = (value: unknown): Argument => [
+  'jsonb',
+  JSON.stringify(value ?? null, (_, member: unknown) => (typeof member === 'bigint' ? String(member) : member)),
+];
+
+/** Quotes a string constant. It is correct under either value of standard_conforming_strings. */
+export const literal = (value: string): string => `E'${value.replace(/['\\]/g, '$&$&')}'`;
+
+export class Call {
+  constructor(
+    private readonly schema: string | undefined,
+    private readonly name: string,
+    private readonly columns: string,
+    private readonly args: Argument[],
+  ) {}
+
+  async run(query: Query): Promise<Row> {
+    const statement = this.select(this.args.map(([type], index) => `$${index + 1}::text::${type}`));
+    const values = this.args.map(([, value]) => value);
+    try {
+      return (await query(statement, values))[0];
+    } catch (error) {
+      throw translate(error);
+    }
+  }
+
+  /** The statement with constants instead of parameters, so that it can share a round trip with others. */
+  inline(): string {
+    return this.select(this.args.map(([type, value]) => `${value === null ? 'NULL' : literal(value)}::${type}`));
+  }
+
+  private select(args: string[]): string {
+    const schema = (this.schema ?? DEFAULT_SCHEMA).replaceAll('"', '""');
+    return `SELECT ${this.columns} FROM "${schema}".${this.name}(${args.join(', ')})`;
+  }
+}
+
+/** Builds the calls for one record. */
+export class Key {
+  constructor(
+    private readonly schema: string | undefined,
+    readonly scope: string,
+    private readonly operation: string,
+    private readonly key: string,
+  ) {}
+
+  call(name: string, columns: string, ...args: Argument[]): Call {
+    return new Call(this.schema, name, columns, [text(this.scope), text(this.operation), text(this.key), ...args]);
+  }
+
+  reserve(request: unknown, waitTimeoutMs?: number | null): Call {
+    return this.call('reserve_request', OUTCOME, jsonb(request), interval(waitTimeoutMs));
+  }
+
+  finish(result: Result<unknown>, { token, columns = OUTCOME }: { token?: Argument; columns?: string } = {}): Call {
+    const verb = result.refused ? 'refuse' : 'complete';
+    const values: Argument[] = [jsonb(result.response), ['integer', String(result.httpStatus)]];
+    if (token) return this.call(`${verb}_attempt`, columns, token, ...values);
+    return this.call(`${verb}_request`, columns, ...values);
+  }
+}
