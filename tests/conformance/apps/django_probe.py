@@ -1,0 +1,76 @@
+import json
+import logging
+import os
+import uuid
+from contextlib import suppress
+
+from django_app import Order, app, urlpatterns  # noqa: F401
+
+# isort: split
+from django.db import DatabaseError, connection, transaction
+from django.http import HttpResponse, StreamingHttpResponse
+from django.urls import path
+from pg_idempotency import attempt
+from pg_idempotency.django import idempotent
+from probe import BODIES, HEADERS, VARIANTS
+from rest_framework.exceptions import APIException
+from rest_framework.response import Response
+from rest_framework.views import APIView
+
+logging.basicConfig()
+connection.settings_dict["ATOMIC_REQUESTS"] = os.environ["APP"] == "django_atomic"
+
+
+def step(kind, sql):
+    with connection.cursor() as cursor:
+        if kind == "attempt":
+            attempt(connection, "s", "charge:v1", "k", {}, lambda _: os.abort())
+        elif kind in ("commit", "rollback", "durable"):
+            with transaction.atomic(durable=kind == "durable"):
+                cursor.execute(sql)
+                transaction.set_rollback(kind == "rollback")
+        elif kind == "caught orm":
+            with suppress(DatabaseError):
+                Order.objects.create(customer=None)
+        else:
+            with suppress(DatabaseError if kind == "caught" else ()):
+                cursor.execute(sql)
+
+
+def handle(request):
+    plan = json.loads(request.headers["X-Plan"])
+    for kind, sql in plan["steps"]:
+        step(kind, sql)
+    if plan["raise"]:
+        raise type("Raised", (APIException,), {"status_code": plan["raise"]})
+    body = request.body if plan["body"] == "echo" else BODIES[plan["body"]]()
+    response = HttpResponse if isinstance(body, bytes) else StreamingHttpResponse
+    return response(body, status=plan["status"], headers=HEADERS)
+
+
+def add(route, handler, scope=lambda request: request.user.pk, **options):
+    class View(APIView):
+        @idempotent(scope=scope, **options)
+        def post(self, request, **_):
+            return handler(request)
+
+        get = put = post
+
+        def dispatch(self, *args, **kwargs):
+            response = super().dispatch(*args, **kwargs)
+            response["X-Request-Id"] = uuid.uuid4().hex
+            return response
+
+    urlpatterns.append(path(route, View.as_view()))
+
+
+def create_customer(request):
+    return Response({"id": str(Order.objects.create(customer=request.user.pk, item=request.data["name"]).pk)})
+
+
+for name, options in VARIANTS.items():
+    add(f"probe/{name}/<name>", handle, **options)
+add("probe/unscoped/<name>", handle, scope=lambda request: request.GET.get("scope"))
+add("upload", lambda request: HttpResponse(request.data["file"].read()))
+add("v1/customers", create_customer)
+urlpatterns.append(path("probe/without_drf/<name>", idempotent(scope=lambda _: "everyone")(lambda r, name: handle(r))))

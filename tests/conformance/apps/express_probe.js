@@ -1,0 +1,35 @@
+import { randomUUID } from 'node:crypto';
+import { buffer } from 'node:stream/consumers';
+import { pipeline } from 'node:stream/promises';
+import { TransactionRollbackError } from 'drizzle-orm';
+import express from 'express';
+import multer from 'multer';
+import { app, db, idempotent, pool } from '../../../examples/http/dist/express_app.js';
+import { createCustomer, follow, HEADERS, VARIANTS } from './probe.js';
+
+async function transaction(sql, end) {
+  try {
+    await db.transaction(async (tx) => {
+      await tx.execute(sql);
+      if (end === 'rollback') tx.rollback();
+    });
+  } catch (error) {
+    if (!(error instanceof TransactionRollbackError)) throw error;
+  }
+}
+
+async function handle(req, res) {
+  const { status, body } = await follow(req, { pool, transaction, readBody: () => buffer(req) });
+  res.status(status).set(HEADERS);
+  if (Buffer.isBuffer(body)) res.send(body);
+  else await pipeline(body, res);
+}
+
+app.use((req, res, next) => {
+  res.set('X-Request-Id', randomUUID());
+  next();
+});
+for (const [name, options] of Object.entries(VARIANTS)) app.all(`/probe/${name}/:name`, idempotent(handle, options));
+app.post('/upload', multer().single('file'), idempotent((req, res) => res.send(req.file.buffer)));
+app.post('/v1/customers', express.urlencoded(), idempotent(async (req, res) => res.json(await createCustomer(pool, req))));
+app.listen(Number(process.env.PORT), '127.0.0.1');

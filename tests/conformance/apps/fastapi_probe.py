@@ -1,0 +1,101 @@
+import json
+import os
+import uuid
+from contextlib import suppress
+from typing import Annotated, Any
+
+import fastapi_app
+from fastapi import BackgroundTasks, Depends, Form, HTTPException, Request, Response, UploadFile
+from fastapi.concurrency import run_in_threadpool
+from fastapi.responses import StreamingResponse
+from fastapi_app import Customer, Order, app
+from pg_idempotency import attempt
+from pg_idempotency.fastapi import Idempotency
+from probe import BODIES, HEADERS, VARIANTS
+from sqlalchemy import create_engine, orm, text
+from sqlalchemy.exc import DBAPIError
+
+sessions = orm.sessionmaker(create_engine("postgresql+psycopg://", pool_size=5, max_overflow=0))
+
+
+def sync_session():
+    with sessions() as session:
+        yield session
+
+
+async def session_in_block():
+    async with fastapi_app.AsyncSession(fastapi_app.engine) as session, session.begin():
+        yield session
+
+
+get_session = sync_session if os.environ["APP"] == "fastapi_sync" else fastapi_app.get_session
+Session = Annotated[Any, Depends(get_session)]
+idempotent = Idempotency(session=get_session, scope=fastapi_app.current_customer)
+
+
+async def run(session, function, *arguments):
+    if isinstance(session, orm.Session):
+        return await run_in_threadpool(function, session, *arguments)
+    return await session.run_sync(function, *arguments)
+
+
+def step(session, kind, sql):
+    if kind == "attempt":
+        attempt(session, "s", "charge:v1", "k", {}, lambda _: os.abort())
+    with suppress(DBAPIError if kind.startswith("caught") else ()):
+        if kind == "caught orm":
+            session.add(Order())
+            session.flush()
+        session.execute(text(sql))
+    if kind in ("commit", "rollback"):
+        getattr(session, kind)()
+
+
+async def handle(request: Request, session: Session, tasks: BackgroundTasks):
+    plan = json.loads(request.headers["X-Plan"])
+    for kind, sql in plan["steps"]:
+        if kind == "later":
+            tasks.add_task(run, session, step, "commit", sql)
+        else:
+            await run(session, step, kind, sql)
+    if plan["raise"]:
+        raise HTTPException(plan["raise"])
+    body = await request.body() if plan["body"] == "echo" else BODIES[plan["body"]]()
+    return (Response if isinstance(body, bytes) else StreamingResponse)(body, plan["status"], HEADERS)
+
+
+async def handle_in_block(request: Request, session: Annotated[Any, Depends(session_in_block)], tasks: BackgroundTasks):
+    return await handle(request, session, tasks)
+
+
+async def customer_from_database(customer: Customer, session: Session):
+    await run(session, step, "plain", "SELECT 1")
+    return customer
+
+
+def add(name, dependency, handler=handle):
+    app.api_route(f"/probe/{name}/{{name}}", methods=["GET", "POST", "PUT"], dependencies=[dependency])(handler)
+
+
+for name, options in VARIANTS.items():
+    add(name, idempotent(**options))
+add("unscoped", Idempotency(session=get_session, scope=lambda scope=None: scope)())
+add("lookup", Idempotency(session=get_session, scope=customer_from_database)())
+add("block", Idempotency(session=session_in_block, scope=fastapi_app.current_customer)(), handle_in_block)
+
+
+@app.post("/upload", dependencies=[idempotent()])
+async def upload(file: UploadFile):
+    return Response(await file.read())
+
+
+@app.post("/v1/customers", dependencies=[fastapi_app.idempotent()])
+async def create_customer(name: Annotated[str, Form()], customer: Customer, session: fastapi_app.Session):
+    return {"id": str((await fastapi_app.create_order(name, customer, session))["id"])}
+
+
+@app.middleware("http")
+async def request_id(request, call_next):
+    response = await call_next(request)
+    response.headers.append("X-Request-Id", uuid.uuid4().hex)
+    return response

@@ -1,0 +1,55 @@
+// The routes that probe.py describes, for Node.
+import { randomBytes } from 'node:crypto';
+import { Readable } from 'node:stream';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { attempt } from 'pg-idempotency';
+
+export const VARIANTS = {
+  default: {},
+  required: { required: true },
+  waiting: { waitTimeoutMs: 60_000 },
+  rollback: { rollbackClientErrors: true },
+  small: { maxRequestBytes: 1000, maxResponseBytes: 1000 },
+  impatient: { responseTimeoutMs: 200 },
+  strict: { operation: 'strict:v1' },
+  partial: { operation: 'partial:v1' },
+  tenant: { scopeSetting: 'app.tenant' },
+  unscoped: { scope: (request) => request.query.scope },
+};
+export const HEADERS = { Location: '/a: b', 'Set-Cookie': 'session=secret', 'Content-Type': 'application/octet-stream' };
+
+const BODIES = {
+  binary: () => Buffer.concat([Buffer.from([0, 255]), randomBytes(16)]),
+  empty: () => Buffer.alloc(0),
+  large: () => randomBytes(3_000_000),
+  stream: () => [Buffer.from([0, 255]), randomBytes(16)],
+  *endless() {
+    for (;;) yield Buffer.alloc(65536);
+  },
+  async *slow() {
+    for (;;) yield await sleep(20, 'x');
+  },
+  async *broken() {
+    yield 'x';
+    await sleep(1);
+    throw new Error('the stream failed');
+  },
+};
+
+export async function follow(request, { pool, transaction, readBody }) {
+  const plan = JSON.parse(request.headers['x-plan']);
+  for (const [kind, sql] of plan.steps) {
+    if (kind === 'attempt') await attempt(pool, 's', 'charge:v1', 'k', {}, () => process.abort());
+    else if (kind === 'plain') await (request.transaction ?? pool).query(sql);
+    else if (kind.startsWith('caught')) await pool.query(sql).catch(() => {});
+    else await transaction(sql, kind);
+  }
+  if (plan.raise) throw Object.assign(new Error('raised'), { statusCode: plan.raise });
+  const body = plan.body === 'echo' ? await readBody() : BODIES[plan.body]();
+  return { status: plan.status, body: Buffer.isBuffer(body) ? body : Readable.from(body) };
+}
+
+export async function createCustomer(pool, { customer, body }) {
+  const insert = 'INSERT INTO orders (customer, item) VALUES ($1, $2) RETURNING id::text';
+  return (await pool.query(insert, [customer, body.name])).rows[0];
+}

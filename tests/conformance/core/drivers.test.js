@@ -1,0 +1,101 @@
+// once, consume and attempt on every supported Node database object.
+import assert from 'node:assert/strict';
+import { randomUUID } from 'node:crypto';
+import { after, test } from 'node:test';
+import { drizzle } from 'drizzle-orm/node-postgres';
+import pg from 'pg';
+import { attempt, consume, installSql, NotPerformedError, once, RequestMismatchError, Result } from 'pg-idempotency';
+import { fromDrizzle } from 'pg-idempotency/drizzle';
+import { admin, count, insert, select, until } from './support.js';
+
+const pool = new pg.Pool({ user: 'shop' });
+const schema = 'Node "$1" %s :a ?';
+await admin.query(`GRANT CREATE ON DATABASE ${process.env.PGDATABASE} TO shop`);
+await pool.query(installSql({ schema }));
+
+const [client, olderClient] = [await pool.connect(), await pool.connect()];
+olderClient.getTransactionStatus = undefined;
+after(() => {
+  client.release();
+  olderClient.release();
+  return pool.end();
+});
+
+const never = () => assert.fail('the callback must not run');
+const run = (tx, sql) => (tx.execute ? tx.execute(sql) : tx.query(sql));
+
+for (const [kind, db] of Object.entries({ pool, client, olderClient, drizzle: fromDrizzle(drizzle(pool)) })) {
+  let scope;
+  const check = (name, body) => test(`${kind}: ${name}`, () => body((scope = randomUUID())));
+  const write = (tx) => run(tx, insert(scope)).then(() => [2n ** 64n]);
+  const writeAndFail = (tx) => write(tx).then(() => Promise.reject(new RangeError()));
+  const work = (fn, options) => once(db, scope, 'work:v1', 'k', {}, fn, options);
+  const call = (operation, fn, options) => attempt(db, scope, operation, 'k', { cents: 5 }, fn, options);
+
+  check('once', async () => {
+    const outcome = { state: 'completed', response: ['18446744073709551616'], httpStatus: 200 };
+    await assert.rejects(work(writeAndFail), RangeError);
+    assert.deepEqual(await work(write), { ...outcome, replayed: false });
+    assert.deepEqual(await work(never), { ...outcome, replayed: true });
+    await assert.rejects(once(db, scope, 'work:v1', 'k', { other: 1 }, never), RequestMismatchError);
+    assert.equal(await count(scope), 1);
+  });
+
+  check('a refusal in a quoted schema', async () => {
+    await work(() => new Result('no', { httpStatus: 402, refused: true }), { schema });
+    assert.deepEqual(await work(never, { schema }), { state: 'refused', replayed: true, response: 'no', httpStatus: 402 });
+    assert.equal((await work(write)).replayed, false);
+  });
+
+  check('an open transaction is joined', async () => {
+    await work(async (tx) => {
+      const inner = tx.execute ? fromDrizzle(tx) : tx;
+      await assert.rejects(once(inner, scope, 'work:v1', 'inner', {}, writeAndFail), RangeError);
+      await once(inner, scope, 'work:v1', 'inner', {}, write);
+      await assert.rejects(attempt(inner, scope, 'charge:v1', 'k', {}, never), { name: 'InTransactionError' });
+      await assert.rejects(once(pool, scope, 'work:v1', 'k', {}, never, { waitTimeoutMs: 0 }), { httpStatus: 409 });
+      assert.equal(await count(scope), 0);
+    });
+    assert.equal(await count(scope), 1);
+  });
+
+  check('consume', async () => {
+    await assert.rejects(consume(db, scope, 'm', null, (tx) => run(tx, 'SELECT 1 / 0').catch(() => {})));
+    assert.equal(await consume(db, scope, 'm', null, write), true);
+    assert.equal(await consume(db, scope, 'm', null, never), false);
+    await assert.rejects(consume(db, scope, 'm', { other: 1 }, never), RequestMismatchError);
+    assert.equal(await count(scope), 1);
+  });
+
+  check('a failed record keeps the provider key', async () => {
+    const seen = [];
+    await assert.rejects(call('charge:v1', (current) => seen.push(current), { record: writeAndFail }), RangeError);
+    await call('charge:v1', (current) => seen.push(current), { record: write });
+    assert.equal((await call('charge:v1', never, { record: never })).response, 2);
+    assert.deepEqual(seen[1], { providerKey: seen[0].providerKey, request: { cents: 5 }, number: 2, leaseLost: false });
+    assert.equal(await count(scope), 1);
+  });
+
+  check('only NotPerformedError from the provider call releases an attempt', async () => {
+    for (const type of [NotPerformedError, RangeError]) {
+      await assert.rejects(call('book:v1', () => Promise.reject(new type())), type);
+    }
+    await assert.rejects(call('book:v2', () => 1, { record: () => Promise.reject(new NotPerformedError()) }));
+    for (const operation of ['book:v1', 'book:v2']) {
+      await assert.rejects(call(operation, never), { name: 'OutcomeUnknownError' });
+    }
+  });
+
+  check('the lease is renewed until it is lost', async () => {
+    const found = (what) => select(`SELECT ${what} FROM idempotency.find_attempt($1, 'charge:v1', 'k')`, scope);
+    async function slow(current) {
+      const first = await found('lease_until');
+      await until(async () => (await found('lease_until')) > first);
+      assert.equal(current.leaseLost, false);
+      await found('idempotency.retry_attempt(scope, operation, request_key, token)');
+      await until(() => current.leaseLost);
+    }
+    await assert.rejects(call('charge:v1', slow, { leaseMs: 100, record: write }), { name: 'StaleAttemptError' });
+    assert.equal(await count(scope), 0);
+  });
+}

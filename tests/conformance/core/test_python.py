@@ -1,0 +1,250 @@
+"""once, consume and attempt on every supported Python connection."""
+
+import asyncio
+import os
+import uuid
+from decimal import Decimal
+
+import asyncpg
+import django.conf
+import django.db
+import pg_idempotency as package
+import psycopg
+import pytest
+import sqlalchemy
+from django.views import View
+from pg_idempotency import Outcome, Result, aio
+from pg_idempotency.django import idempotent, migration
+from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
+from sqlalchemy.orm import Session
+from sqlalchemy.util import await_only, greenlet_spawn
+
+DATABASE = {"ENGINE": "django.db.backends.postgresql", "NAME": os.environ["PGDATABASE"], "USER": "shop"}
+django.conf.settings.configure(DATABASES={"default": DATABASE})
+django.setup()
+ODD_SCHEMA = 'Keys "$1" %s :a ?'
+
+
+def engine():
+    return sqlalchemy.create_engine("postgresql+psycopg://shop@", poolclass=sqlalchemy.NullPool)
+
+
+def async_engine(driver):
+    return create_async_engine(f"postgresql+{driver}://shop@", poolclass=sqlalchemy.NullPool)
+
+
+CONNECTIONS = {
+    "psycopg": lambda: psycopg.connect(user="shop", row_factory=psycopg.rows.dict_row),
+    "django": lambda: django.db.connection,
+    "sqlalchemy": lambda: engine().connect(),
+    "sqlalchemy session": lambda: Session(engine()),
+    "async psycopg": lambda: psycopg.AsyncConnection.connect(user="shop", autocommit=True),
+    "asyncpg": lambda: asyncpg.connect(user="shop"),
+    "async sqlalchemy": lambda: async_engine("psycopg").connect().start(),
+    "async sqlalchemy session": lambda: AsyncSession(async_engine("asyncpg")),
+}
+
+
+class Subject:
+    """Gives synchronous and asynchronous connections one blocking interface."""
+
+    def __init__(self, kind, database, runner):
+        self.kind, self.database, self.runner, self.scope = kind, database, runner, uuid.uuid4().hex
+        self.connection = self.wait(CONNECTIONS[kind]())
+
+    def wait(self, value):
+        if not asyncio.iscoroutine(value):
+            return value
+        return await_only(value) if self.runner.get_loop().is_running() else self.runner.run(value)
+
+    def call(self, name, *arguments, **options):
+        if "async" not in self.kind:
+            return getattr(package, name)(self.connection, self.scope, *arguments, **options)
+
+        def adapt(value):
+            return (lambda *values: greenlet_spawn(value, *values)) if callable(value) else value
+
+        options = {option: adapt(value) for option, value in options.items()}
+        return self.wait(getattr(aio, name)(self.connection, self.scope, *map(adapt, arguments), **options))
+
+    def once(self, fn, request=None, key="k", **options):
+        return self.call("once", "work:v1", key, request, fn, **options)
+
+    def attempt(self, fn, operation="charge:v1", **options):
+        return self.call("attempt", operation, "k", {"cents": 5}, fn, **options)
+
+    def execute(self, sql):
+        target = self.connection.cursor() if self.kind == "django" else self.connection
+        self.wait(target.execute(sqlalchemy.text(sql) if "sqlalchemy" in self.kind else sql))
+
+    def write(self, *_):
+        self.execute(f"INSERT INTO orders VALUES (DEFAULT, '{self.scope}', '')")
+        return {"n": 2**70, "price": Decimal("1.50")}
+
+    def write_and_fail(self, *_):
+        self.write()
+        raise LookupError
+
+    def select(self, sql):
+        return self.database.execute(sql, [self.scope]).fetchone()[0]
+
+    def count(self):
+        return self.select("SELECT count(*) FROM orders WHERE customer = %s")
+
+    def until(self, condition):
+        for _ in range(3000):
+            if condition():
+                return
+            self.wait(asyncio.sleep(0.02))
+        pytest.fail("timed out")
+
+
+@pytest.fixture(params=CONNECTIONS)
+def subject(request, database):
+    with asyncio.Runner() as runner:
+        subject = Subject(request.param, database, runner)
+        yield subject
+        subject.wait(subject.connection.close())
+
+
+def never(*_):
+    pytest.fail("the callback must not run")
+
+
+def raising(error):
+    def callback(*_):
+        raise error
+
+    return callback
+
+
+def test_once(subject):
+    with pytest.raises(LookupError):
+        subject.once(subject.write_and_fail)
+    assert subject.once(subject.write) == Outcome("completed", False, {"n": 2**70, "price": "1.50"}, 200)
+    assert subject.once(never) == Outcome("completed", True, {"n": 2**70, "price": "1.50"}, 200)
+    with pytest.raises(package.RequestMismatchError, match="^idempotency key reused with different request$"):
+        subject.once(never, {"other": 1})
+    assert subject.count() == 1
+
+
+def test_refusal(subject):
+    subject.once(lambda _: Result("no", 402, refused=True))
+    assert subject.once(never) == Outcome("refused", True, "no", 402)
+
+
+def test_key_in_progress(subject, database):
+    with database.transaction(force_rollback=True), pytest.raises(package.InProgressError):
+        subject.select("SELECT idempotency.reserve_request(%s, 'work:v1', 'k', 'null')")
+        subject.once(never, wait_timeout=0)
+
+
+def test_open_transaction_is_joined(subject):
+    def outer(_):
+        with pytest.raises(LookupError):
+            subject.once(subject.write_and_fail, key="inner")
+        subject.once(subject.write, key="inner")
+        with pytest.raises(package.InTransactionError):
+            subject.attempt(never)
+        assert subject.count() == 0
+
+    subject.once(outer)
+    assert subject.count() == 1
+
+
+def test_consume(subject):
+    def swallow(_):
+        with pytest.raises(Exception, match="division by zero"):
+            subject.execute("SELECT 1 / 0")
+
+    with pytest.raises(Exception, match="transaction is aborted"):
+        subject.call("consume", "m", None, swallow)
+    assert [subject.call("consume", "m", None, subject.write) for _ in range(2)] == [True, False]
+    with pytest.raises(package.RequestMismatchError):
+        subject.call("consume", "m", {"other": 1}, never)
+    assert subject.count() == 1
+
+
+def test_failed_record_keeps_the_provider_key(subject):
+    seen = []
+    with pytest.raises(LookupError):
+        subject.attempt(seen.append, record=subject.write_and_fail)
+    assert not subject.attempt(seen.append, record=subject.write).replayed
+    assert subject.attempt(never, record=never).replayed
+    assert seen == [package.Attempt(seen[0].provider_key, {"cents": 5}, number) for number in (1, 2)]
+    assert subject.count() == 1
+
+
+def test_only_not_performed_releases_an_attempt(subject):
+    for error in (package.NotPerformedError, TimeoutError):
+        with pytest.raises(error):
+            subject.attempt(raising(error), "book:v1")
+    with pytest.raises(package.OutcomeUnknownError):
+        subject.attempt(never, "book:v1")
+
+
+def test_record_cannot_release_an_attempt(subject):
+    with pytest.raises(package.NotPerformedError):
+        subject.attempt(lambda _: 1, "book:v1", record=raising(package.NotPerformedError))
+    assert subject.select("SELECT state FROM idempotency.find_attempt(%s, 'book:v1', 'k')") == "unknown"
+
+
+def test_result_commits_after_a_query_in_the_provider_callback(subject):
+    subject.attempt(lambda _: subject.execute("SELECT 1"))
+    assert subject.select("SELECT state FROM idempotency.find_attempt(%s, 'charge:v1', 'k')") == "completed"
+
+
+def test_lease_is_renewed_until_it_is_lost(subject):
+    found = "FROM idempotency.find_attempt(%s, 'charge:v1', 'k')"
+
+    def call(current):
+        first = subject.select(f"SELECT lease_until {found}")
+        subject.until(lambda: subject.select(f"SELECT lease_until {found}") > first)
+        assert not current.lease_lost
+        take_away = f"SELECT idempotency.retry_attempt(scope, operation, request_key, token) {found}"
+        subject.wait(asyncio.to_thread(subject.select, take_away))
+        subject.until(lambda: current.lease_lost)
+
+    with pytest.raises(package.StaleAttemptError):
+        subject.attempt(call, lease=0.1, record=subject.write)
+    assert subject.count() == 0
+
+
+def test_attempt_in_transactional_tests(subject):
+    def test(_):
+        subject.execute("SET LOCAL idempotency.transactional_tests = on")
+        assert subject.attempt(lambda _: 1).response == 1
+        subject.write_and_fail()
+
+    with pytest.raises(LookupError):
+        subject.once(test)
+    assert subject.attempt(lambda _: 2).response == 2
+
+
+def test_install_into_a_quoted_schema(subject, database):
+    database.execute(f"GRANT CREATE ON DATABASE {database.info.dbname} TO shop")
+    subject.wait((aio if "async" in subject.kind else package).install(subject.connection, schema=ODD_SCHEMA))
+    assert [subject.once(subject.write, schema=ODD_SCHEMA).replayed for _ in range(2)] == [False, True]
+    assert not subject.once(subject.write).replayed
+
+
+def test_django_migration(database):
+    database.execute(f"GRANT CREATE ON DATABASE {database.info.dbname} TO shop")
+    with django.db.connection.schema_editor() as editor:
+        migration(schema="migrated").database_forwards("app", editor, django.db.migrations.state.ProjectState(), None)
+    assert package.once(django.db.connection, "s", "work:v1", "k", {}, lambda _: 1, schema="migrated").response == 1
+
+
+def test_misuse_is_reported(database):
+    async def coroutine(_):
+        pass
+
+    with pytest.raises(TypeError, match="asynchronous"):
+        package.consume(database, "s", "m", None, coroutine)
+    with pytest.raises(TypeError, match="not Engine"):
+        package.once(engine(), "s", "work:v1", "k", {}, never)
+    for view in (coroutine, View, View.dispatch):
+        with pytest.raises(package.ConfigurationError):
+            idempotent(scope=never)(view)
+    with pytest.raises(package.ConfigurationError, match="version"):
+        idempotent(scope=never, operation="orders")

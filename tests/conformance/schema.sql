@@ -1,0 +1,25 @@
+-- What the tests need in addition to examples/http/schema.sql.
+GRANT USAGE ON SCHEMA idempotency TO shop;
+SELECT idempotency.grant_idempotency('shop', 'use', scopes => '{*}');
+GRANT SELECT, INSERT ON orders, payments TO shop;
+
+SELECT idempotency.configure_operation('strict:v1', '{"transient_statuses": [423], "max_response_bytes": 2000}');
+
+CREATE FUNCTION fail(code text) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    RAISE 'secret detail' USING ERRCODE = code;
+END $$;
+
+-- An order for one of these items fails at COMMIT, or waits while a test holds the advisory lock.
+CREATE FUNCTION interrupt() RETURNS trigger LANGUAGE plpgsql AS $$
+BEGIN
+    IF NEW.item LIKE 'commit fails %' THEN
+        PERFORM fail(right(NEW.item, 5));
+    END IF;
+    PERFORM pg_advisory_xact_lock_shared(1);
+    RETURN NULL;
+END $$;
+CREATE TRIGGER at_insert AFTER INSERT ON orders
+    FOR EACH ROW WHEN (NEW.item = 'insert waits') EXECUTE FUNCTION interrupt();
+CREATE CONSTRAINT TRIGGER at_commit AFTER INSERT ON orders INITIALLY DEFERRED
+    FOR EACH ROW WHEN (NEW.item LIKE 'commit %') EXECUTE FUNCTION interrupt();

@@ -1,0 +1,196 @@
+"""Keys, scopes and fingerprints."""
+
+import json
+import random
+from hashlib import sha256
+
+import pytest
+from support import FRAMEWORKS, Client, multipart
+
+FORM, BINARY = "application/x-www-form-urlencoded", "application/octet-stream"
+NOTE, FILE = ("noté", None, "a é".encode()), ("file", "é.png", b"\0\xff\r\n--x")
+
+
+def bodies(media, *texts):
+    return [{"data": text if isinstance(text, bytes) else text.encode(), "media": media} for text in texts]
+
+
+def documents(*texts):
+    return bodies("application/json", *texts)
+
+
+def paths(*suffixes):
+    return [{"path": f"/probe/default/{suffix}"} for suffix in suffixes]
+
+
+# A request, an equivalent one, and different ones.
+REQUESTS = {
+    "method": [{}, {}, {"method": "PUT"}],
+    "path": paths("%C3%A9~1", "%c3%a9%7E1", "%C3%A9~2"),
+    "query": paths("1?a=1&a=2&b=x+y", "1?b=x%20y&a=1&a=2", "1?a=2&a=1&b=x+y", "1"),
+    "members": documents('{"a":[1,2],"b":null}', '{ "b": null,\n"a": [1, 2] }', '{"a":[2,1],"b":null}'),
+    "integers": documents("[9007199254740993]", " [9007199254740993]", "[9007199254740992]", '["9007199254740993"]'),
+    "decimals": documents("[0.1,1e999]", "[0.1, 1e999]", "[0.10000000000000000001,1e999]", "[0.1,1e998]"),
+    "escapes": documents(r'["\u0000\ud800é/"]', r'["\u0000\uD800\u00e9\/"]', r'["\u0000\ud801é/"]'),
+    "deep": documents(*("[" * 2000 + digit + "]" * 2000 for digit in "112")),
+    "form": bodies(FORM, "a=1&b=%00+%ff", "b=%00%20%FF&a=1", "a=1&b=%00+%fe", "a=1%26b%3D%00+%ff"),
+    "binary": bodies(BINARY, b"\0\xff", b"\0\xff", b"\0\xfe", b""),
+    "empty": [*bodies(None, b"", b""), {}],
+    "multipart": [
+        multipart("one", NOTE, FILE),
+        multipart("two", FILE, NOTE),
+        multipart("one", FILE),
+        multipart("one", NOTE, ("file", "é.png", b"other")),
+        multipart("one", NOTE, ("file", "other.png", FILE[2])),
+    ],
+}
+
+
+@pytest.mark.parametrize("case", REQUESTS)
+def test_every_framework_replays_equivalent_requests_only(client, apps, case):
+    request, equivalent, *different = REQUESTS[case]
+    first = client.send(**request)
+    assert (first.status, first.replayed) == (201, False)
+    for other in different:
+        assert client.send(**other).problem == (422, "request_mismatch")
+    for name in FRAMEWORKS:
+        client.app = apps(name)
+        replay = client.send(**equivalent)
+        assert (name, replay.status, replay.replayed, replay.body) == (name, 201, True, first.body)
+        assert replay.headers["Location"] == "/a: b"
+    assert client.count() == 1
+
+
+def test_languages_agree_on_generated_json(apps, database):
+    generator = random.Random(1)
+
+    def string():
+        return "".join(generator.choices('asn10-e"\\/ \0\b\n\x7fé\u2028\uffff😀', k=generator.randrange(4)))
+
+    def value(depth):
+        scalars = [string(), generator.getrandbits(80), -generator.random() * 1e-20, None, True]
+        if depth == 0:
+            return generator.choice(scalars)
+        return generator.choice([[*scalars, value(depth - 1)], {string(): value(depth - 1) for _ in range(5)}])
+
+    for _ in range(30):
+        client, document = Client(apps("django"), database), value(3)
+        client.send(data=json.dumps(document, ensure_ascii=False).encode())
+        client.app = apps("express")
+        assert client.send(data=json.dumps(document, sort_keys=True, indent=1).encode()).replayed, document
+
+
+def test_stored_format(client, database):
+    client.send("/probe/default/a%20b?z=1&token=a+b", '{"pin": 1.50, "a": "é"}'.encode(), body="empty")
+    query = "SELECT request, response, http_status FROM idempotency.idempotency_record WHERE scope = %s"
+    request, response, status = database.execute(query, [client.name]).fetchone()
+    assert request == {
+        "method": "POST",
+        "path": "/probe/default/a%20b",
+        "query": "form:" + sha256(b"token=a%20b&z=1").hexdigest(),
+        "body": "json:" + sha256(rb'{"a":"\u00e9","pin":1.50}').hexdigest(),
+    }
+    headers = {line for line in response.pop("headers") if not line.startswith(("allow:", "etag:"))}
+    assert headers == {"location: /a: b", "content-type: application/octet-stream"}
+    assert (response, status) == ({"version": 1, "body": ""}, 201)
+
+
+def test_handler_can_still_read_the_body(client):
+    content = random.Random(1).randbytes(3_000_000)
+    assert client.send(data=content[:500_000], media=BINARY, body="echo", key="raw").body == content[:500_000]
+    for boundary in ("first", "retry"):
+        response = client.send("/upload", **multipart(boundary, NOTE, ("file", "a.png", content)))
+        assert (response.status, response.body == content, response.replayed) == (200, True, boundary == "retry")
+    changed = multipart("first", NOTE, ("file", "a.png", content + b"x"))
+    assert client.send("/upload", **changed).problem == (422, "request_mismatch")
+
+
+def test_parsed_form_is_replayed_by_every_framework(client, apps):
+    first = client.send("/v1/customers", b"name=%C3%A9+a&x=&y=1&y=2", media=FORM)
+    for name in FRAMEWORKS:
+        client.app = apps(name)
+        assert client.send("/v1/customers", b"y=1&x=&name=%C3%A9%20a&y=2", media=FORM).body == first.body
+    assert client.count() == 1
+
+
+@pytest.mark.only("fastapi", "express", "fastify")
+def test_chunked_body(client):
+    assert client.send("small", [b"x" * 600] * 2, media=BINARY).problem == (413, "request_too_large")
+    assert client.send("small", [b"a", b"b"], media=BINARY, body="echo").body == b"ab"
+    assert client.send("small", b"ab", media=BINARY).replayed
+    assert client.send("small", [], media=BINARY, key="empty").status == 201
+
+
+def test_oversized_request(client):
+    assert client.send("small", b"x" * 1001, media=BINARY).problem == (413, "request_too_large")
+    assert client.send("small", b"x" * 1000, media=BINARY).status == 201
+    assert client.count() == 1
+
+
+def test_malformed_multipart(client):
+    assert client.send(data=b"x", media="multipart/form-data").status == 400
+    whole = multipart("b", FILE)
+    for length in (0, 3, 20, 95, len(whole["data"]) - 8):  # Some parsers accept a truncated form.
+        assert client.send(data=whole["data"][:length], media=whole["media"], key=str(length)).status in (201, 400)
+
+
+@pytest.mark.parametrize(("bare", "quoted"), [("a-1", '"a-1"'), (r"it's \ $1 %s", r'''"it's \\ $1 %s"''')])
+def test_quoted_and_bare_keys_are_the_same(client, database, bare, quoted):
+    assert [client.send(key=key).replayed for key in (quoted, bare)] == [False, True]
+    assert database.execute("SELECT 1 FROM idempotency.find_request(%s, 'http:v1', %s)", [client.name, bare]).fetchone()
+
+
+def test_invalid_keys(client):
+    for key in ["", '""', '"a', 'a"b', "a,b", "é", ["a", "a"], ['"a', 'b"'], ["a", ""]]:
+        assert client.send(key=key).problem == (400, "invalid_key"), key
+    assert client.send(key="k" * 256).problem == (400, "invalid_argument")
+    assert client.count() == 0
+
+
+def test_missing_key(client):
+    assert client.send("required", key=None).problem == (400, "invalid_key")
+    assert [client.send(key=None).status for _ in range(2)] == [201, 201]
+    assert client.count() == 2
+
+
+def test_safe_methods_pass_through(client):
+    for key in ("k", "k", None):
+        client.send("required", b"", media=None, method="GET", key=key)
+    assert client.count() == 3
+
+
+def test_customers_do_not_share_keys(client, app, database):
+    other = Client(app, database)
+    first, second, retry = (each.send("/orders", {"item": "lamp"}) for each in (client, other, client))
+    assert second.body != first.body == retry.body and json.loads(first.body)["id"]
+    assert (retry.status, retry.headers["Content-Type"]) == (201, first.headers["Content-Type"])
+    assert (client.count(), other.count()) == (1, 1)
+    client.name = None
+    assert client.send("/orders", {"item": "lamp"}).status == 401
+
+
+def test_missing_scope_is_an_error(client):
+    for query in ("", "?scope=", "?scope=+"):
+        assert client.send(f"/probe/unscoped/1{query}").problem == (500, "configuration")
+    assert client.count() == 0
+
+
+def test_scope_setting(client):
+    client.send("tenant", steps=[("commit", "INSERT INTO orders VALUES (DEFAULT, current_setting('app.tenant'), '')")])
+    assert client.count() == 1
+
+
+def test_cancelled_and_forgotten_keys(client, database):
+    database.execute("SELECT idempotency.abandon_request(%s, 'http:v1', 'cancelled')", [client.name])
+    assert client.send(key="cancelled").problem == (410, "abandoned")
+    client.send()
+    database.execute("SELECT idempotency.forget_request(%s, 'http:v1', 'k')", [client.name])
+    assert client.send().problem == (410, "gone")
+
+
+@pytest.mark.only("django")
+@pytest.mark.parametrize("method", ["POST", "PUT"])
+def test_view_without_rest_framework(client, method):
+    responses = [client.send("without_drf", key=client.name, method=method, **each) for each in REQUESTS["multipart"]]
+    assert [response.status for response in responses] == [201, 201, 422, 422, 422]
+    assert client.count() == 1

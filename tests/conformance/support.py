@@ -1,0 +1,181 @@
+"""Application processes, an HTTP client, and a proxy that can lose responses. Everything listens on loopback."""
+
+import http.client
+import json
+import os
+import select
+import signal
+import socket
+import socketserver
+import subprocess
+import sys
+import threading
+import time
+import uuid
+from contextlib import closing, contextmanager, suppress
+from pathlib import Path
+from typing import NamedTuple
+
+HERE = Path(__file__).parent
+FRAMEWORKS = ["django", "fastapi", "express", "fastify"]
+
+
+def until(condition):
+    deadline = time.monotonic() + 120
+    while not (result := condition()):
+        assert time.monotonic() < deadline, "timed out"
+        time.sleep(0.02)
+    return result
+
+
+class App:
+    def __init__(self, name, module=None, folder=HERE / "apps", **environment):
+        self.name, self.framework, self.folder = name, name.partition("_")[0], folder
+        self.module = module or f"{self.framework}_probe"
+        self.environment = os.environ | {"APP": name, "PGUSER": "shop"} | environment
+        self.start()
+
+    def start(self):
+        with socket.create_server(("127.0.0.1", 0)) as free:
+            self.port = free.getsockname()[1]
+        server = {
+            "django": f"gunicorn --threads 10 --no-control-socket --bind 127.0.0.1:{self.port}",
+            "fastapi": f"uvicorn --host 127.0.0.1 --port {self.port}",
+        }.get(self.framework)
+        command = ["node", f"{self.module}.js"]
+        if server:
+            command = [sys.executable, "-m", *server.split(), "--log-level", "warning", f"{self.module}:app"]
+        environment = self.environment | {"PORT": str(self.port)}
+        self.process = subprocess.Popen(command, cwd=self.folder, env=environment, process_group=0)
+        until(self.is_listening)
+
+    def is_listening(self):
+        assert self.process.poll() is None, f"{self.name} has exited"
+        with socket.socket() as probe:
+            return probe.connect_ex(("127.0.0.1", self.port)) == 0
+
+    def close(self):
+        with suppress(ProcessLookupError):
+            os.killpg(self.process.pid, signal.SIGKILL)
+        self.process.wait()
+
+
+class Response(NamedTuple):
+    status: int
+    headers: http.client.HTTPMessage
+    body: bytes
+
+    @property
+    def replayed(self):
+        return self.headers["Idempotent-Replayed"] == "true"
+
+    @property
+    def problem(self):
+        """The status and reason of a well-formed problem response."""
+        assert self.headers["Content-Type"] == "application/problem+json", self
+        assert (self.headers["Retry-After"] == "1") == (self.status in (409, 503))
+        assert b"secret" not in self.body and "Set-Cookie" not in self.headers and "Location" not in self.headers
+        body = json.loads(self.body)
+        assert body["status"] == self.status and body["title"] and body["error"]["message"] and body["error"]["type"]
+        return self.status, body["error"]["code"].removeprefix("idempotency_")
+
+
+def receive(connection):
+    with closing(connection):
+        response = connection.getresponse()
+        return Response(response.status, response.headers, response.read())
+
+
+class Client:
+    """A new customer. By default, a request has the key "k" and its handler commits one order."""
+
+    def __init__(self, app, database):
+        self.app, self.database, self.name = app, database, uuid.uuid4().hex
+
+    def insert(self, item="lamp"):
+        return f"INSERT INTO orders (customer, item) VALUES ('{self.name}', '{item}')"
+
+    def start(self, path="default", data=b"{}", *, key="k", method="POST", media="application/json", **plan):
+        steps = [("commit", self.insert()), *plan.pop("then", [])]
+        plan = {"steps": steps, "raise": plan.pop("raises", None), "status": 201, "body": "binary"} | plan
+        data = json.dumps(data).encode() if isinstance(data, dict) else data
+        chunked = not isinstance(data, bytes)
+        connection = http.client.HTTPConnection("127.0.0.1", self.app.port, timeout=120)
+        connection.putrequest(method, path if path.startswith("/") else f"/probe/{path}/1")
+        headers = [("Authorization", self.name and f"Bearer {self.name}"), ("Content-Type", media)]
+        headers += [("Idempotency-Key", value) for value in (key if isinstance(key, list) else [key])]
+        headers += [("Transfer-Encoding", "chunked") if chunked else ("Content-Length", len(data))]
+        for name, value in [*headers, ("X-Plan", json.dumps(plan))]:
+            if value is not None:
+                connection.putheader(name, value)
+        connection.endheaders(data, encode_chunked=chunked)
+        return connection
+
+    def send(self, *arguments, **options):
+        return receive(self.start(*arguments, **options))
+
+    def retry(self, *arguments, **options):
+        """Follows Retry-After. The server needs a moment to notice that a connection was closed."""
+        return until(lambda: "Retry-After" not in (response := self.send(*arguments, **options)).headers and response)
+
+    def count(self, table="orders"):
+        return self.database.execute(f"SELECT count(*) FROM {table} WHERE customer = %s", [self.name]).fetchone()[0]
+
+    def assert_rolled_back(self, *arguments):
+        assert self.count() == 0
+        retry = self.retry(*arguments)
+        assert (retry.status, retry.replayed, self.count()) == (201, False, 1)
+
+
+@contextmanager
+def paused(database):
+    """Makes orders for "insert waits" and "commit waits" wait."""
+    database.execute("SELECT pg_advisory_lock(1)")
+    try:
+        yield
+    finally:
+        database.execute("SELECT pg_advisory_unlock(1)")
+
+
+def waiting_backend(database, lock="advisory"):
+    query = "SELECT pid FROM pg_locks WHERE locktype = %s AND NOT granted"
+    return until(lambda: database.execute(query, [lock]).fetchone())[0]
+
+
+@contextmanager
+def serving(handler):
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), handler) as server:
+        server.daemon_threads, server.port = True, server.server_address[1]
+        threading.Thread(target=server.serve_forever, args=[0.02], daemon=True).start()
+        try:
+            yield server
+        finally:
+            server.shutdown()
+
+
+def proxy(address, forward):
+    """Relays to a local address. Closes the connection when `forward(response bytes)` is false."""
+
+    class Relay(socketserver.BaseRequestHandler):
+        def handle(self):
+            with socket.socket(socket.AF_UNIX if isinstance(address, str) else socket.AF_INET) as server:
+                server.connect(address)
+                with suppress(ConnectionError):
+                    while True:
+                        source = select.select([self.request, server], [], [])[0][0]
+                        data = source.recv(65536)
+                        if not data or (source is server and not forward(data)):
+                            return
+                        (self.request if source is server else server).sendall(data)
+
+    return serving(Relay)
+
+
+def multipart(boundary, *parts):
+    """Returns the arguments of a request with these (name, file name, content) parts."""
+    data = b""
+    for name, filename, content in parts:
+        file = f'; filename="{filename}"\r\nContent-Type: image/png' if filename else ""
+        data += f'--{boundary}\r\nContent-Disposition: form-data; name="{name}"{file}\r\n\r\n'.encode()
+        data += content + b"\r\n"
+    return {"data": data + f"--{boundary}--\r\n".encode(), "media": f"multipart/form-data; boundary={boundary}"}

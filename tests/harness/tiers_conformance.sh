@@ -1,0 +1,52 @@
+# shellcheck shell=bash
+# ---- conformance: the packages of clients/ and the applications of examples/http ----------------
+#
+# One suite runs on the extension, on the SQL edition and behind PgBouncer. Tests that do not depend on the server run
+# on the first version only. KILLS= sets the kills per application; PYTEST_ADDOPTS='-k NAME' selects tests.
+
+# shellcheck source=tests/conformance/environment.sh
+. "$ROOT/tests/conformance/environment.sh"
+
+tier_conformance_files() {
+    printf '%s\n' {extension,sql_edition}/{http,python,typescript}
+    if [ "$MAJOR" = "${VERSIONS[0]}" ]; then printf '%s\n' extension/pgbouncer install/{python,typescript} manual; fi
+}
+tier_conformance() { with_web_environment serve_tier each_file conformance_one; }
+
+with_web_environment() {
+    if ! have_node; then
+        skipped packages "Node.js 20 or later and npm are required"
+    elif judged packages web_environment; then
+        "$@"
+    fi
+}
+
+conformance_one() {
+    case $1 in
+    install/*) "$ROOT/tests/conformance/install.sh" "${1#*/}" ;;
+    manual) conformance_manual ;;
+    *) web_database "${1%/*}" && "conformance_${1#*/}" "${1%/*}" ;;
+    esac
+}
+conformance_run() { (cd "$WEB_TREE/tests/conformance" && in_web timeout -k 10 "${TEST_TIMEOUT:-600}" "$@" 3>&-); }
+conformance_python() { conformance_run pytest core; }
+conformance_typescript() { conformance_run node --test --test-reporter=dot core/{drivers,handlers}.test.js; }
+conformance_http() {
+    local marks=() extra=""
+    if [ "$1" = sql_edition ]; then marks+=("not extension and not direct"); fi
+    if [ "$MAJOR" != "${VERSIONS[0]}" ]; then marks+=("${marks:+and }not slow"); fi
+    if [ ${#marks[@]} = 0 ]; then extra="django_atomic fastapi_sync"; fi
+    EXTRA_APPS=$extra conformance_run pytest suite -m "${marks[*]}"
+}
+conformance_pgbouncer() {
+    CLIENTS_INSTALL=1 conformance_run "$ROOT/tests/clients/pgbouncer/pooled" pytest suite -m 'not direct' \
+        --ignore suite/test_stripe.py
+}
+
+# The manual's "py" and "ts" blocks are excerpts from the examples. An import may name fewer symbols.
+conformance_manual() {
+    local excerpts
+    # shellcheck disable=SC2016
+    excerpts=$(sed -nE '/^```(py|ts)$/,/^```$/{/^(```|from |import |$)/!s/^ *//p}' "$ROOT"/{README,docs/python,docs/typescript}.md)
+    [ -n "$excerpts" ] && ! grep -vxFf <(sed 's/^ *//' "$ROOT"/examples/http/*.{py,ts}) <<<"$excerpts"
+}

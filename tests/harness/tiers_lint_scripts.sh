@@ -1,0 +1,31 @@
+# shellcheck shell=bash
+# ---- lint_scripts: Python, JavaScript and TypeScript --------------------------------------------
+#
+# The linters check every file, and the type checkers those outside tests/. The tools are pinned in tests/conformance.
+
+tier_lint_scripts_files() { if [ "$MAJOR" = "${VERSIONS[0]}" ]; then printf '%s\n' ruff mypy eslint tsc; fi; }
+tier_lint_scripts() { with_web_environment each_script_check; }
+each_script_check() {
+    local name
+    for name in "${FILES[@]}"; do judged "$name" in_web "check_$name" || true; done
+}
+
+# script_files SUFFIX_PATTERN
+script_files() {
+    find "$ROOT" -mindepth 1 \( -name target -o -name '.?*' -o -name node_modules -o -name dist \) -prune -o -type f -printf '%P\n' |
+        grep -E "\.($1)\$" | grep -vxFf "$ROOT/tests/harness/lint/unchecked_scripts.txt"
+}
+script_sources() { script_files "$1" | grep -v '^tests/'; }
+
+check_ruff() (cd "$ROOT" && script_files py | xargs ruff check --no-cache --config tests/harness/lint/ruff.toml)
+check_mypy() (cd "$ROOT" && script_sources py | xargs mypy --strict --cache-dir "$WEB/mypy")
+check_eslint() (
+    # The configuration imports from node_modules.
+    cp "$ROOT/tests/harness/lint/eslint.config.js" "$WEB/node" && cd "$ROOT" &&
+        script_files '[cm]?[jt]s' | xargs eslint --max-warnings 0 --config "$WEB/node/eslint.config.js"
+)
+# Building the package and the examples has already checked the TypeScript files in strict mode.
+check_tsc() (
+    cd "$ROOT" && script_sources '[cm]?js' | xargs tsc --noEmit --strict --allowJs --checkJs --module nodenext \
+        --skipLibCheck --types node --typeRoots "$WEB/node/node_modules/@types"
+)
