@@ -167,7 +167,7 @@ fn a_star_is_for_every_element_and_adds_nothing() {
     assert!(same(left(r#"[{"q":1}]"#, r#"{"*":{"q":1}}"#), "[{}]"));
     // What stands beside it is added, and then so is the object.
     assert!(same(
-        &left(r#"{"l":{"a":1}}"#, r#"{"l":{"*":{},"a":1}}"#),
+        left(r#"{"l":{"a":1}}"#, r#"{"l":{"*":{},"a":1}}"#),
         "{}"
     ));
 }
