@@ -106,7 +106,7 @@ CREATE FUNCTION @extschema@.idempotency_citus_tables() RETURNS TABLE (
 LANGUAGE sql STABLE PARALLEL UNSAFE ROWS 10
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    -- Not in the default colocation group: Citus rejects a transaction in which two roles change colocated tables.
+    -- Not colocated with the application's tables: Citus rejects a transaction in which two roles change colocated tables.
     SELECT format('%s.%I', e.extnamespace::regnamespace, t.name)::regclass, t.distribution_column,
            COALESCE(e.extnamespace::regnamespace::text || '.' || t.colocate_with, 'none'),
            ARRAY(SELECT p.oid::regprocedure

@@ -40,7 +40,7 @@ fn sync_grants(call: &FunctionCall<'_>) -> Result<Datum> {
     Ok(call.nothing())
 }
 
-/// Keeps Citus from delegating a call that is part of a larger statement, or that needs settings of this session.
+/// Keeps Citus from delegating a call that is part of a larger statement, has no scope, or needs this session's settings.
 fn plan_call<'a>(
     call: &FunctionCall<'a>,
     request: Option<Option<PlannedCall<'a>>>,
@@ -49,6 +49,7 @@ fn plan_call<'a>(
         return Ok(call.nothing());
     };
     let must_run_here = !planned.is_top_level()
+        || planned.has_null_scope()
         || settings::wait_timeout().is_some()
         || permission::depends_on_setting(call)?;
     Ok(if must_run_here {

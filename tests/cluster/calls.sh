@@ -146,6 +146,10 @@ check '  its retry' '{"balance": 843}' "$(run -c "SELECT debit_once(1, 'far', 7)
 check '  what was called before' '{"balance": 900}' "$(run -c "SELECT debit_once(1, 'k', 100)")"
 check '  a mismatch' 22023 "$(state_of "${NODES[0]}" "SELECT debit_once(1, 'far', 8)")"
 check '  a refusal' P0001 "$(state_of "${NODES[0]}" "SELECT debit_once(1, 'much', 80000)")"
+for call in "debit_once(NULL, 'k', 1)" "consume_once('s', $m, NULL, 1)" "accept_message(NULL, 'm')" \
+    "* FROM find_request(request_key => 'k', operation => 'pay:v1', scope => NULL::varchar)"; do
+    check "  a null scope: $call" 22023 "$(state_of "${NODES[0]}" "SELECT $call")"
+done
 check '  in a transaction' '{"balance": 993}' "$(run -c "BEGIN; SELECT debit_once(5, 'far', 7); COMMIT")"
 check '  a message' 1003 "$(run -c "SELECT consume_once('far', $m, 6, 3)")"
 check '  redelivered' '' "$(run -c "SELECT consume_once('far', $m, 6, 3)")"

@@ -37,7 +37,7 @@ for node in "${NODES[0]}" "${WORKERS[0]}"; do
     check '  support shows bodies, in its scopes' '13|2|0' "$(PGUSER=helpdesk on "$node" -c "$keys")"
     check '  attention' unknown "$(PGUSER=helpdesk on "$node" -c 'SELECT request_key FROM idempotency_attention')"
     check '  contracts' '100 days' "$(PGUSER=monitor on "$node" -c 'SELECT DISTINCT retention FROM idempotency_operations')"
-    check '  metrics' '33|1' "$(PGUSER=monitor on "$node" -c "SELECT records, unknown FROM idempotency_metrics WHERE operation = 'order:v1'")"
+    check '  metrics' '33|1' "$(PGUSER=monitor on "$node" -c "SELECT records, unknown_attempts FROM idempotency_metrics WHERE operation = 'order:v1'")"
     check '  estimates' 63 "$(on "$node" -c 'SELECT sum(records) FROM idempotency_estimate')"
     check '  verification finds nothing' '' "$(on "$node" -c 'SELECT * FROM verify_idempotency()')"
 done

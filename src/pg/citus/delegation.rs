@@ -47,6 +47,19 @@ impl<'a> PlannedCall<'a> {
         })
     }
 
+    /// Whether the first argument, which is the scope, is a NULL constant. Citus 14.0.1 hashes the distribution
+    /// argument without checking for NULL, and crashes the server if its type is text.
+    pub fn has_null_scope(&self) -> bool {
+        // SAFETY: a list that is not NIL has a first element. It is read as a Const only if its tag says so.
+        unsafe {
+            self.expression.args.as_ref().is_some_and(|arguments| {
+                let first =
+                    pg_sys::strip_implicit_coercions((*arguments.elements).ptr_value.cast());
+                (*first).type_ == NodeTag::T_Const && (*first.cast::<pg_sys::Const>()).constisnull
+            })
+        }
+    }
+
     /// An equivalent expression that Citus does not delegate, as the result of the support function.
     pub fn without_delegation(&self) -> Datum {
         // SAFETY: changes only a copy of the call. Its arguments are a list of `length` expressions, or NIL. All new
