@@ -6,6 +6,7 @@ use crate::identity;
 use crate::once::permission;
 use crate::pg::call::FunctionCall;
 use crate::pg::citus::PlannedCall;
+use crate::pg::transaction;
 use crate::settings;
 use crate::store::Store;
 use crate::value::{Text, Value};
@@ -50,6 +51,8 @@ fn plan_call<'a>(
     };
     let must_run_here = !planned.is_top_level()
         || planned.has_null_scope()
+        || transaction::is_read_only()
+        || transaction::has_one_snapshot()
         || settings::wait_timeout().is_some()
         || permission::depends_on_setting(call)?;
     Ok(if must_run_here {

@@ -150,6 +150,7 @@ for call in "debit_once(NULL, 'k', 1)" "consume_once('s', $m, NULL, 1)" "accept_
     "* FROM find_request(request_key => 'k', operation => 'pay:v1', scope => NULL::varchar)"; do
     check "  a null scope: $call" 22023 "$(state_of "${NODES[0]}" "SELECT $call")"
 done
+check '  in a read-only session' 25006 "$(PGOPTIONS='-c default_transaction_read_only=on' state_of "${NODES[0]}" "SELECT debit_once(1, 'ro', 1)")"
 check '  in a transaction' '{"balance": 993}' "$(run -c "BEGIN; SELECT debit_once(5, 'far', 7); COMMIT")"
 check '  a message' 1003 "$(run -c "SELECT consume_once('far', $m, 6, 3)")"
 check '  redelivered' '' "$(run -c "SELECT consume_once('far', $m, 6, 3)")"
