@@ -9,7 +9,7 @@ use crate::once::replay::Durability;
 use crate::once::result::performed;
 use crate::once::{unfinished, KeyedCall, Reservation};
 use crate::pg::call::FunctionCall;
-use crate::pg::transaction;
+use crate::pg::{citus, transaction};
 use crate::record::{IncomingRequest, Outcome, RecordResult, RecordState};
 use crate::request::find::is_visible;
 use crate::store::Deadline;
@@ -39,6 +39,9 @@ fn abandon_request<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Resu
     // that this transaction has written becomes so at commit.
     if transaction::has_id() {
         transaction::force_synchronous_commit();
+    } else {
+        // A write on another Citus node assigns no local transaction ID.
+        citus::force_synchronous_commit();
     }
     Ok(outcome)
 }

@@ -14,7 +14,7 @@ use crate::identity::{Identity, Operation, RecordTable};
 use crate::pg::errors::{self, RaisedError};
 use crate::pg::probe::Holder;
 use crate::pg::spi::{self, StatementRun};
-use crate::pg::{locks, roles, transaction, waiting};
+use crate::pg::{citus, locks, roles, transaction, waiting};
 use crate::record::{self, Record, RecordResult, RecordState};
 use crate::store::installation::TableRef;
 use crate::store::layout::{self, Layout};
@@ -131,7 +131,9 @@ impl<'a> Store<'a> {
             table: self.installation.named(relation),
         };
         let plan = |connection: &_| plans::of(connection, &self.installation, action, run_as);
-        Ok(spi::execute(self.memory, plan, &run)?)
+        Ok(citus::with_iso_dates(|| {
+            spi::execute(self.memory, plan, &run)
+        })?)
     }
 
     /// Runs an insert, which waits for concurrent inserts of the same key until the deadline.
