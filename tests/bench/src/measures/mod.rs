@@ -6,6 +6,7 @@ pub mod calls;
 mod cluster;
 mod footprint;
 mod growth;
+mod hosted;
 mod import;
 mod memory;
 mod multixacts;
@@ -78,6 +79,7 @@ pub const MEASURES: &[Measure] = &[
     ),
     measure("batches", "messages by the batch", batches::run),
     measure("positions", "a long log in one transaction", positions::run),
+    measure("hosted", "the SQL edition", hosted::run),
     measure("pooler", "10,000 clients behind a pooler", pooler::run),
     measure("cluster", "three Citus nodes", cluster::run),
     measure("footprint", "WAL and space of a debit", footprint::run),
