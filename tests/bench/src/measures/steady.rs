@@ -16,9 +16,9 @@ const DATABASE: &str = "steady";
 /// Time between samples, and between purges.
 const INTERVAL: Duration = Duration::from_secs(20);
 const SAMPLES: u32 = 60;
-const WRITERS: u32 = 8;
+const WRITERS: u32 = 20;
 /// Time between two calls of one writer.
-const PACE: Duration = Duration::from_millis(10);
+const PACE: Duration = Duration::from_millis(40);
 
 const SETUP: &str = "
     SELECT define_operation(name, retention => '3 minutes') FROM unnest('{pay:v1,accept:v1}'::text[]) AS name;
