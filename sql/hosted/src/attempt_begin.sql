@@ -98,7 +98,7 @@ BEGIN
             unused := idempotency_add_history(r, 'begun', r.token);
             unused := idempotency_set_local('acquired', 'on');
             -- The insert has waited for a transaction that rolled back; the lease must not lose that time.
-            IF clock_timestamp() > r.created_at + interval '10 ms' THEN
+            IF clock_timestamp() > r.created_at + interval '100 ms' THEN
                 r.state := 'pending';
                 r.lease_until := idempotency_lease_end(lease, contract.lease);
                 unused := idempotency_store_attempt(r);

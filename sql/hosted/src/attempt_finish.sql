@@ -108,14 +108,29 @@ END $$;
 CREATE FUNCTION @extschema@.idempotency_finish_attempt(scope text, operation text, request_key text, token uuid, state text, response jsonb, http_status int4)
 RETURNS @extschema@.idempotency_attempt
 LANGUAGE plpgsql AS $$
+#variable_conflict use_variable
 DECLARE
     contract @extschema@.operation_contract := idempotency_owner_contract(scope, operation, request_key, token);
+    bound int4 := idempotency_bound(NULL, contract.wait_timeout);
     r @extschema@.idempotency_record;
+    unused text;
 BEGIN
     IF response IS NULL OR NOT idempotency_is_status(http_status) THEN
         PERFORM idempotency_require('response', response), idempotency_check_status(http_status);
+    -- If nothing else needs checking, a single statement locks and ends the attempt.
+    ELSIF bound IS NULL AND idempotency_local('acquired') = '' AND idempotency_is_small(response, contract.max_response_bytes)
+          AND (http_status = ANY (contract.transient_statuses)) IS NOT TRUE
+          AND current_setting('transaction_isolation') = 'read committed' AND current_setting('transaction_read_only') = 'off' THEN
+        UPDATE idempotency_record AS i
+           SET state = state, response = response, http_status = http_status, completed_at = clock_timestamp(), lease_until = NULL, recovery_data = NULL
+         WHERE i.scope = scope AND i.operation = operation AND i.request_key = request_key AND i.token = token AND i.state = 'pending'
+        RETURNING * INTO r;
+        IF FOUND THEN
+            unused := idempotency_add_history(r, state, token);
+            RETURN idempotency_owner_result(r, state, false, contract.retention);
+        END IF;
     END IF;
-    r := idempotency_locked_attempt(idempotency_bound(NULL, contract.wait_timeout), scope, operation, request_key, token);
+    r := idempotency_locked_attempt(bound, scope, operation, request_key, token);
     IF r.token IS DISTINCT FROM token THEN
         PERFORM idempotency_error('stale_token');
     END IF;

@@ -185,9 +185,10 @@ BEGIN
     CLOSE rows;
     IF has_row IS NULL THEN
         RETURN;
-    ELSIF pg_catalog.pg_column_size(last) OPERATOR(pg_catalog.>) 16384 THEN
-        -- A row that is too long to print is returned whole, and the size check rejects it.
-        response := pg_catalog.to_jsonb(last);
+    END IF;
+    -- A row that is too long to print is returned whole, and the size check rejects it.
+    response := pg_catalog.to_jsonb(last);
+    IF pg_catalog.pg_column_size(response) OPERATOR(pg_catalog.>) 16384 THEN
         IF @extschema@.idempotency_digits(response) OPERATOR(pg_catalog.>) 209715200 THEN
             RETURN;
         END IF;

@@ -2,7 +2,7 @@
 -- extension's. A round of purging reads each table once in block order, and stores its position after every batch.
 
 CREATE FUNCTION @extschema@.idempotency_check_rows(argument text, rows int4) RETURNS void
-LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
+LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM idempotency_require(argument, rows);
     IF rows < 1 THEN

@@ -32,6 +32,6 @@ if (tool === 'knex') {
   const { PGlite } = await import('@electric-sql/pglite');
   const db = new PGlite();
   for (const statement of statements) await db.query(statement);
-  process.stdout.write((await db.query(process.env.CHECK)).rows[0].result);
+  process.stdout.write((await db.exec(process.env.CHECK)).at(-1).rows[0].result);
   await db.close();
 }
