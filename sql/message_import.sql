@@ -7,7 +7,7 @@ CREATE FUNCTION @extschema@.idempotency_require_subscriber(
     other text,
     problem text
 ) RETURNS void
-LANGUAGE sql STABLE PARALLEL UNSAFE
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_require_owner();
@@ -16,6 +16,8 @@ BEGIN ATOMIC
     SELECT @extschema@.idempotency_raise('22023', 'the name of a subscriber must have 1 to 255 bytes and must not be blank',
                'Pass the name that its consumers pass.')
      WHERE NOT COALESCE(octet_length(name) <= 255 AND name ~ '[^ \t\n\f\r]', false);
+    -- On a Citus worker, this look-up raises an error if the table is not distributed.
+    SELECT FROM pg_extension AS e WHERE CASE WHEN e.extname = 'citus' THEN EXISTS (SELECT FROM @extschema@.find_request(name, 'accept:v1', '-')) END;
     SELECT @extschema@.idempotency_raise('55000', 'the history of a subscriber can only be changed at isolation level READ COMMITTED',
                'Use READ COMMITTED. An older snapshot could miss recently accepted messages, which would then be applied again.', 'idempotency_wrong_state')
      WHERE current_setting('transaction_isolation') = ANY (ARRAY['repeatable read', 'serializable']);
@@ -181,7 +183,7 @@ BEGIN
         EXECUTE pg_catalog.format('LOCK TABLE %s.%I IN ACCESS EXCLUSIVE MODE', schema, table_name);
     END LOOP;
     FOREACH table_name IN ARRAY tables LOOP
-        EXECUTE pg_catalog.format('SELECT EXISTS (SELECT FROM %s.%I AS r WHERE r.subscriber OPERATOR(pg_catalog.=) $1)', schema, table_name)
+        EXECUTE pg_catalog.format('SELECT EXISTS (SELECT 1 FROM %s.%I AS r WHERE r.subscriber OPERATOR(pg_catalog.=) $1)', schema, table_name)
            INTO is_taken USING new_name;
         IF is_taken THEN
             RETURN NULL;
