@@ -13,7 +13,7 @@ PGUSER=keeper setup -c "SELECT grant_idempotency('app', 'use', '{*}'), define_op
 # client NUMBER NODE: sends the same sequence of keys as the other clients, and logs each response.
 client() {
     local n=0
-    while [ -e "$WORK/on" ] && [ $n -lt 20000 ]; do
+    while [ -e "$WORK/on" ] && [ "$n" -lt 20000 ]; do
         for n in $(seq $((n + 1)) $((n + 10))); do
             echo "SELECT 'debit', $n, response FROM debit_request($((n % 32 + 1)), '$n', 3);
                   SELECT consume_once('load', md5('$n')::uuid, $((n % 32 + 1)), 2) \\g /dev/null
