@@ -1,5 +1,8 @@
 """A Django REST framework project in one file."""
 
+# For brevity, the views index request.data without validating it in a serializer.
+# mypy: disable-error-code="call-overload"
+
 import os
 from dataclasses import dataclass
 

@@ -18,6 +18,7 @@ from typing import NamedTuple
 
 HERE = Path(__file__).parent
 FRAMEWORKS = ["django", "fastapi", "express", "fastify"]
+WORKERS = {"django": "--threads 10", "fastapi": "--worker-class uvicorn.workers.UvicornWorker"}
 
 
 def until(condition):
@@ -38,13 +39,10 @@ class App:
     def start(self):
         with socket.create_server(("127.0.0.1", 0)) as free:
             self.port = free.getsockname()[1]
-        server = {
-            "django": f"gunicorn --threads 10 --no-control-socket --bind 127.0.0.1:{self.port}",
-            "fastapi": f"uvicorn --host 127.0.0.1 --port {self.port}",
-        }.get(self.framework)
         command = ["node", f"{self.module}.js"]
-        if server:
-            command = [sys.executable, "-m", *server.split(), "--log-level", "warning", f"{self.module}:app"]
+        if worker := WORKERS.get(self.framework):
+            server = f"gunicorn {worker} --preload --no-control-socket --log-level warning --bind 127.0.0.1:{self.port}"
+            command = [sys.executable, "-m", *server.split(), f"{self.module}:app"]
         environment = self.environment | {"PORT": str(self.port)}
         self.process = subprocess.Popen(command, cwd=self.folder, env=environment, process_group=0)
         until(self.is_listening)
@@ -53,6 +51,14 @@ class App:
         assert self.process.poll() is None, f"{self.name} has exited"
         with socket.socket() as probe:
             return probe.connect_ex(("127.0.0.1", self.port)) == 0
+
+    def kill_and_restart(self):
+        """Sends SIGKILL to the process that serves requests. Gunicorn replaces its worker itself."""
+        if self.framework in WORKERS:
+            os.kill(int(subprocess.check_output(["pgrep", "-P", str(self.process.pid)])), signal.SIGKILL)
+        else:
+            self.close()
+            self.start()
 
     def close(self):
         with suppress(ProcessLookupError):

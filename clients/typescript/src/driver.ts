@@ -1,5 +1,4 @@
 // The driver interface, and its implementation for node-postgres.
-import { randomUUID } from 'node:crypto';
 import type { ClientBase, Pool, PoolClient } from 'pg';
 import { markConnectionError } from './classify.js';
 
@@ -64,9 +63,8 @@ export const transactionStatus = (client: ClientBase): unknown =>
 
 /** Detects an open transaction without causing an error: only there does a local setting outlast the query. */
 export async function inTransaction(query: Query): Promise<boolean> {
-  const mark = randomUUID();
-  await query("SELECT set_config('pg_idempotency.probe', $1, true)", [mark]);
-  return (await query("SELECT current_setting('pg_idempotency.probe', true) AS mark", []))[0].mark === mark;
+  await query("SELECT set_config('pg_idempotency.probe', 'on', true)", []);
+  return (await query("SELECT current_setting('pg_idempotency.probe', true) AS mark", []))[0].mark === 'on';
 }
 
 export function toDriver<Tx>(database: Database<Tx>): Driver<Tx> {

@@ -5,7 +5,7 @@ from contextlib import suppress
 from typing import Annotated, Any
 
 import fastapi_app
-from fastapi import BackgroundTasks, Depends, Form, HTTPException, Request, Response, UploadFile
+from fastapi import APIRouter, BackgroundTasks, Depends, Form, HTTPException, Request, Response, UploadFile
 from fastapi.concurrency import run_in_threadpool
 from fastapi.responses import StreamingResponse
 from fastapi_app import Customer, Order, app
@@ -82,6 +82,11 @@ for name, options in VARIANTS.items():
 add("unscoped", Idempotency(session=get_session, scope=lambda scope=None: scope)())
 add("lookup", Idempotency(session=get_session, scope=customer_from_database)())
 add("block", Idempotency(session=session_in_block, scope=fastapi_app.current_customer)(), handle_in_block)
+add("second_session", idempotent(), lambda session=Depends(get_session, use_cache=False): None)  # noqa: B008
+
+router = APIRouter(dependencies=[idempotent()])
+router.post("/router/{name}")(handle)
+app.include_router(router, prefix="/probe")
 
 
 @app.post("/upload", dependencies=[idempotent()])

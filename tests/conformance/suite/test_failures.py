@@ -71,9 +71,9 @@ def test_backend_is_terminated(client, database):
 
 @pytest.mark.slow
 def test_killed_application(app, database):
-    """Kills before COMMIT, after COMMIT was sent, and with KILLS above 2 also at random moments."""
+    """Kills before COMMIT, after COMMIT was sent, and at a random moment among ten requests, in turn."""
     generator = random.Random(1)
-    for kill in range(int(os.environ.get("KILLS") or 2)):
+    for kill in range(int(os.environ.get("KILLS") or 3)):
         client, order = Client(app, database), {"item": ["insert waits", "commit waits", "lamp"][kill % 3]}
         keys = [str(key) for key in range(10 if order["item"] == "lamp" else 1)]
         with paused(database):
@@ -83,8 +83,7 @@ def test_killed_application(app, database):
                 time.sleep(generator.uniform(0, 0.005))
             else:
                 waiting_backend(database)
-            app.close()
-        app.start()
+            app.kill_and_restart()
         for key, connection in zip(keys, connections, strict=True):
             connection.close()
             retry = client.retry("/orders", order, key=key)

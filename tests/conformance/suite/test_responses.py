@@ -125,3 +125,14 @@ def test_session_in_a_begin_block(client):
         assert client.send("block", steps=[(end, client.insert())]).status == 500
     assert [client.send("block", steps=steps).replayed for _ in range(2)] == [False, True]
     assert client.count() == 1
+
+
+@pytest.mark.only("fastapi")
+def test_second_session_is_rejected(client):
+    assert client.send("second_session").problem == (500, "configuration")
+
+
+@pytest.mark.only("fastapi")
+def test_dependency_on_a_router(client):
+    assert client.send("router", status=429).status == 429
+    client.assert_rolled_back("router")

@@ -9,6 +9,7 @@ from urllib.parse import unquote_to_bytes
 
 import anyio
 from fastapi import Depends, FastAPI, Header, Request, params
+from fastapi.dependencies.models import Dependant
 from sqlalchemy.exc import SQLAlchemyError
 from sqlalchemy.ext.asyncio import AsyncSession
 from sqlalchemy.orm import Session
@@ -62,6 +63,7 @@ class Idempotency:
                 yield
                 return
             try:
+                self._check_single_session(request.scope["route"].dependant)
                 key = route.key(owner, _header(request))
                 identity = await fingerprint(request, route.max_request_bytes)
                 reservation = Reservation(getattr(session, "sync_session", session), route, key)
@@ -77,6 +79,13 @@ class Idempotency:
                 await exchange.close()
 
         return params.Depends(idempotent)
+
+    def _check_single_session(self, dependant: Dependant) -> None:
+        """FastAPI creates a second session for these forms, and its work would commit without the key."""
+        for child in dependant.dependencies:
+            if child.call is self._session and (not child.use_cache or getattr(child, "scope", None) == "function"):
+                raise ConfigurationError('the session dependency must not use scope="function" or use_cache=False')
+            self._check_single_session(child)
 
 
 def request_key(request: Request) -> str:
