@@ -1,6 +1,9 @@
 #!/usr/bin/env bash
 # Makes a standby of the server that the harness has started, lets the server die, and promotes the standby in its
 # place. Whatever a client was told is on the standby by then.
+#
+# promote.sh DATABASE ACCOUNT stops the standby first, terminates a debit on a new account while its commit waits, and
+# fails if the retry is acknowledged. After the promotion that debit must run again, exactly once.
 set -euo pipefail
 : "${HARNESS_CLUSTER:?is set by the harness}"
 HERE=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd -P)
@@ -17,7 +20,10 @@ standby=$data.standby
 options=()
 if [ "$wal" != "$data/pg_wal" ]; then options=(--waldir "$wal.standby"); fi
 
-ask() { PGOPTIONS='-c statement_timeout=0 -c lock_timeout=0' sql -d postgres "$@"; }
+database=${1:-postgres} account=${2:-}
+debit="SELECT replayed, response FROM debit_request($account, 'unreplicated', 100)"
+
+ask() { PGOPTIONS='-c statement_timeout=0 -c lock_timeout=0' sql -d "$database" "$@"; }
 on_standby() {
     as_server_user env -i PATH=/usr/bin:/bin LC_ALL=C "$CLUSTER_BIN/pg_ctl" --pgdata "$standby" "$@" \
         >>"$CLUSTER/pg_ctl.log" 2>&1 </dev/null
@@ -38,8 +44,20 @@ give_up() {
 }
 on_exit give_up
 
+retry_unreplicated_debit() {
+    local first retry waiting="FROM pg_stat_activity WHERE application_name = 'unreplicated' AND wait_event = 'SyncRep'"
+    PGAPPNAME=unreplicated ask -c "$debit" >&2 &
+    first=$!
+    await "SELECT count(*) = 1 $waiting"
+    ask -c "SELECT pg_terminate_backend(pid, 10000) $waiting" >/dev/null
+    wait "$first" || true
+    retry=$(ask -c 'SET idempotency.wait_timeout = 0' -c "$debit" 2>&1) || true
+    [[ $retry = *'waiting for synchronous replication'* ]] || die "the retry of an unreplicated debit returned: $retry"
+}
+
 # The fault before this one may have left it recovering.
 await 'SELECT true'
+if [ -n "$account" ]; then ask -c "INSERT INTO account VALUES ($account, 1000)"; fi
 as_server_user env -i PATH=/usr/bin:/bin LC_ALL=C "$CLUSTER_BIN/pg_basebackup" --host "$PGHOST" --port "$PGPORT" \
     --username "$PGUSER" --pgdata "$standby" --write-recovery-conf --checkpoint fast --no-sync "${options[@]}" >&2
 # Nobody is let in before it is promoted: a client would be told that it can only read.
@@ -51,8 +69,14 @@ sleep 0.1
 await "SELECT flush_lsn >= '$(ask -c 'SELECT pg_current_wal_lsn()')' FROM pg_stat_replication"
 sleep 0.3
 
-cluster_ctl stop -m immediate -w -t 30
-on_standby stop -m fast -w -t 30
+if [ -n "$account" ]; then
+    on_standby stop -m fast -w -t 30
+    retry_unreplicated_debit
+    cluster_ctl stop -m immediate -w -t 30
+else
+    cluster_ctl stop -m immediate -w -t 30
+    on_standby stop -m fast -w -t 30
+fi
 rm -rf "$data" "$wal"
 mv "$standby" "$data"
 if [ ${#options[@]} -gt 0 ]; then
@@ -61,3 +85,8 @@ if [ ${#options[@]} -gt 0 ]; then
 fi
 cluster_ctl start -w -t 60 --log "$CLUSTER/server.log" -o '-c hot_standby=off'
 cluster_ctl promote -w -t 60
+if [ -n "$account" ]; then
+    await 'SELECT true'
+    result=$(ask -c "$debit")
+    [ "$result" = 'f|{"balance": 900}' ] || die "after the failover the debit returned: $result"
+fi

@@ -9,6 +9,7 @@ mod bad_input;
 mod call;
 mod consumers;
 mod counts;
+mod edition;
 mod faults;
 mod history;
 mod maintenance;
@@ -30,6 +31,7 @@ use std::time::Duration;
 use anyhow::{bail, Context, Result};
 use clap::{Parser, ValueEnum};
 
+use crate::edition::Edition;
 use crate::faults::{Faults, Server};
 use crate::mixed::{Length, USUAL_CALLS};
 use crate::session::{Session, Target};
@@ -39,6 +41,9 @@ use crate::session::{Session, Target};
 struct Options {
     /// What to run; everything if none is given.
     mode: Option<Mode>,
+    /// The edition to install and test.
+    #[arg(long, env = "EDITION", default_value = "extension")]
+    edition: Edition,
     /// Host name, or the folder of a Unix socket.
     #[arg(long, env = "PGHOST", default_value = "/tmp")]
     host: String,
@@ -120,7 +125,13 @@ async fn run() -> Result<()> {
     let options = Options::parse();
     let seed = options.seed.unwrap_or_else(|| rand::random::<u32>().into());
     println!("seed {seed} (repeat with --seed {seed})");
-    let target = Target::new(&options.host, options.port, &options.user, &options.dbname);
+    let target = Target::new(
+        &options.host,
+        options.port,
+        &options.user,
+        &options.dbname,
+        options.edition,
+    );
     prepare(&target).await?;
 
     let modes = match options.mode {
@@ -146,7 +157,7 @@ async fn run() -> Result<()> {
         seed,
         seconds: options.seconds.unwrap_or(60),
         clients: options.clients,
-        faults: options.faults,
+        faults: options.faults.supported_by(options.edition),
         server: options.cluster.map(|folder| Server {
             folder,
             restart: options.restart,
@@ -204,7 +215,7 @@ async fn prepare(target: &Target) -> Result<()> {
     target
         .install("")
         .await
-        .context("cannot connect and create the extension")?;
+        .context("cannot connect and install")?;
     let session = Session::open(target).await?;
     if session.number("SELECT count(*) FROM account").await? != 0 {
         bail!("table account is not empty: this needs a database of its own");

@@ -3,42 +3,56 @@
 use rand::rngs::StdRng;
 use rand::Rng;
 
+use crate::edition::Edition;
 use crate::session::{Failure, Session};
 
 pub const MAINTENANCE: &str = "maintenance calls";
 
 /// `{n}` is the client's number, `{k}` a random one. What stands in one line is one transaction.
-const CALLS: [&str; 18] = [
-    "SELECT explain_request('owner-1', 'deposit:v1', 'key-{k}')",
+const CALLS: &[&str] = &[
     "SELECT kind, situation FROM idempotency_attention",
-    "SELECT operation, executed_total, records FROM idempotency_metrics",
     "SELECT operation, retention FROM idempotency_operations",
-    "SELECT table_name, blocks_read FROM idempotency_purge_progress",
-    "SELECT table_name, access, reason FROM idempotency_table_access(); SELECT idempotency_last_table_access()",
     "SELECT scope FROM current_request()",
     "SELECT define_operation('client-{n}:v1', max_key_bytes => 100); \
      SELECT alter_operation('client-{n}:v1', max_key_bytes => 200); SELECT drop_operation('client-{n}:v1')",
-    "SELECT grant_idempotency('stress_reader', 'read', scopes => '{{n},{k}}'); SELECT revoke_idempotency('stress_reader')",
-    "SELECT idempotency_sync_grants()",
     "SELECT purge_idempotency_batch(10)",
-    "SELECT import_requests('imported:v1', $$VALUES ('client-{n}', '{k}', '1', '2', 200, now())$$)",
-    "SELECT scope FROM find_request_import_conflicts('imported:v1', $$VALUES ('client-{n}', '{k}', '1', '2', 200, now())$$)",
-    "SELECT import_messages('client-{n}', $$VALUES ('{k}', now())$$)",
-    "SELECT message_id FROM find_import_conflicts('client-{n}', $$VALUES ('{k}', now())$$)",
-    "SELECT accept_message('before-{n}-{k}', 'm'); SELECT rename_subscriber('before-{n}-{k}', 'after-{n}-{k}-' || txid_current())",
     "SELECT run_sql_once('forgotten-{n}', 'forgotten:v1', '{k} ' || txid_current(), '1', 'SELECT 1'); SELECT forget_scope('forgotten-{n}')",
     "SELECT run_sql_once('forgotten-{n}', 'forgotten:v1', 'latest', '1', 'SELECT 1') \
       WHERE NOT EXISTS (SELECT FROM find_request('forgotten-{n}', 'forgotten:v1', 'latest')); \
      SELECT forget_request('forgotten-{n}', 'forgotten:v1', 'latest')",
 ];
 
+const EXTENSION_CALLS: &[&str] = &[
+    "SELECT explain_request('owner-1', 'deposit:v1', 'key-{k}')",
+    "SELECT operation, executed_total, records FROM idempotency_metrics",
+    "SELECT table_name, blocks_read FROM idempotency_purge_progress",
+    "SELECT table_name, access, reason FROM idempotency_table_access(); SELECT idempotency_last_table_access()",
+    "SELECT grant_idempotency('stress_reader', 'read', scopes => '{{n},{k}}'); SELECT revoke_idempotency('stress_reader')",
+    "SELECT idempotency_sync_grants()",
+    "SELECT import_requests('imported:v1', $$VALUES ('client-{n}', '{k}', '1', '2', 200, now())$$)",
+    "SELECT scope FROM find_request_import_conflicts('imported:v1', $$VALUES ('client-{n}', '{k}', '1', '2', 200, now())$$)",
+    "SELECT import_messages('client-{n}', $$VALUES ('{k}', now())$$)",
+    "SELECT message_id FROM find_import_conflicts('client-{n}', $$VALUES ('{k}', now())$$)",
+    "SELECT accept_message('before-{n}-{k}', 'm'); SELECT rename_subscriber('before-{n}-{k}', 'after-{n}-{k}-' || txid_current())",
+];
+
+const SQL_EDITION_CALLS: &[&str] = &["SELECT grant_idempotency('stress_reader', 'read', scopes => '{*}'); SELECT revoke_idempotency('stress_reader')"];
+
 /// What they need.
 pub const ROLE: &str =
     "DO $$ BEGIN CREATE ROLE stress_reader; EXCEPTION WHEN duplicate_object THEN END $$";
 
-pub async fn send(session: &Session, client: usize, rng: &mut StdRng) -> Result<(), Failure> {
-    let call = CALLS[rng.random_range(0..CALLS.len())];
-    let call = call
+pub async fn send(
+    session: &Session,
+    edition: Edition,
+    client: usize,
+    rng: &mut StdRng,
+) -> Result<(), Failure> {
+    let calls = match edition {
+        Edition::Extension => [CALLS, EXTENSION_CALLS].concat(),
+        Edition::Sql => [CALLS, SQL_EDITION_CALLS].concat(),
+    };
+    let call = calls[rng.random_range(0..calls.len())]
         .replace("{n}", &client.to_string())
         .replace("{k}", &rng.random_range(0..1000).to_string());
     match session.batch(&call).await {

@@ -158,7 +158,15 @@ pub async fn play(load: Load) -> Result<Vec<String>> {
     // The one from before may have been ended.
     let control = Session::open(&target).await?;
     wait_for_the_abandoned(&control).await?;
-    oracle::check(&control, &ACCOUNTS, &history, &counts, is_purged).await
+    oracle::check(
+        &control,
+        &ACCOUNTS,
+        &history,
+        &counts,
+        is_purged,
+        target.edition,
+    )
+    .await
 }
 
 /// Ends backends at random moments until it is told that all is over; answers how many.

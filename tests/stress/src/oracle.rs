@@ -8,6 +8,7 @@ use anyhow::Result;
 use crate::attempts::Act;
 use crate::call::{Call, Function, Identity, Kind};
 use crate::counts::Counts;
+use crate::edition::Edition;
 use crate::history::{Event, Fate, History, Violation};
 use crate::session::{Failure, Session};
 use crate::stream::Reading;
@@ -52,6 +53,7 @@ pub async fn check(
     history: &History,
     counts: &Counts,
     is_purged: bool,
+    edition: Edition,
 ) -> Result<Vec<String>> {
     let records = records(session).await?;
     let mut violations = history.violations();
@@ -78,8 +80,10 @@ pub async fn check(
     }
     // An index of that name is left by a REINDEX CONCURRENTLY that was interrupted, and rightly reported.
     let verified = r"SELECT concat_ws(': ', table_name, problem, rows) FROM verify_idempotency() WHERE problem !~ '_cc(new|old)\d*\y'";
-    for problem in session.send(verified, &[]).await? {
-        violations.push(format!("verify_idempotency: {problem:?}"));
+    if edition == Edition::Extension {
+        for problem in session.send(verified, &[]).await? {
+            violations.push(format!("verify_idempotency: {problem:?}"));
+        }
     }
     // Nothing has moved by the retries.
     violations.extend(balances(session, accounts, &records).await?);

@@ -11,15 +11,19 @@ use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Config, Connection, Error, NoTls, Socket, Statement};
 
 use crate::call::{Call, Reply};
+use crate::edition::Edition;
 
 /// How long a server may be away: it recovers, or all its slots are taken.
 const AWAY: Duration = Duration::from_secs(60);
 
 #[derive(Clone)]
-pub struct Target(Config);
+pub struct Target {
+    config: Config,
+    pub edition: Edition,
+}
 
 impl Target {
-    pub fn new(host: &str, port: u16, user: &str, dbname: &str) -> Self {
+    pub fn new(host: &str, port: u16, user: &str, dbname: &str, edition: Edition) -> Self {
         let mut config = Config::new();
         config
             .host(host)
@@ -29,13 +33,17 @@ impl Target {
             .application_name("stress");
         // Deadlocks are part of the workload; waiting a second for each is not.
         config.options("-c deadlock_timeout=20ms");
-        Self(config)
+        Self { config, edition }
     }
 
     pub fn in_database(&self, dbname: &str) -> Self {
-        let mut config = self.0.clone();
+        let mut config = self.config.clone();
         config.dbname(dbname);
-        Self(config)
+        Self { config, ..*self }
+    }
+
+    pub fn database(&self) -> &str {
+        self.config.get_dbname().unwrap_or_default()
     }
 
     /// A bare connection, without the statements of a session.
@@ -48,7 +56,7 @@ impl Target {
 
     /// Once, for whoever wants to know why not.
     pub async fn try_connect(&self) -> Result<Client, Error> {
-        let (client, connection) = self.0.connect(NoTls).await?;
+        let (client, connection) = self.config.connect(NoTls).await?;
         tokio::spawn(connection);
         Ok(client)
     }
@@ -57,7 +65,7 @@ impl Target {
     async fn reach(&self) -> Result<(Client, Connection<Socket, NoTlsStream>)> {
         let deadline = Instant::now() + AWAY;
         loop {
-            match self.0.connect(NoTls).await {
+            match self.config.connect(NoTls).await {
                 Ok(pair) => return Ok(pair),
                 Err(error) if Instant::now() > deadline => bail!("{}", describe(&error)),
                 Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
@@ -65,17 +73,15 @@ impl Target {
         }
     }
 
-    /// Makes the extension, if it is not there, and what the sessions' statements need beside it.
+    /// Installs the edition, and the workload's tables and functions.
     /// `version` is empty or a clause of CREATE EXTENSION.
     pub async fn install(&self, version: &str) -> Result<()> {
-        let (client, connection) = self.0.connect(NoTls).await?;
+        let (client, connection) = self.config.connect(NoTls).await?;
         let driver = tokio::spawn(connection);
         client
-            .batch_execute(&format!(
-                "SET client_min_messages = warning; CREATE EXTENSION IF NOT EXISTS idempotency {version}"
-            ))
+            .batch_execute(&self.edition.install_script(version)?)
             .await?;
-        client.batch_execute(include_str!("effects.sql")).await?;
+        client.batch_execute(self.edition.workload_script()).await?;
         drop(client);
         Ok(driver.await??)
     }

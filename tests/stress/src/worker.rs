@@ -11,6 +11,7 @@ use rand::{Rng, SeedableRng};
 
 use crate::bad_input::{self, BAD_INPUTS};
 use crate::counts::Counts;
+use crate::edition::Edition;
 use crate::faults::{Fault, Faults, FAULT};
 use crate::history::{Event, Fate, History};
 use crate::maintenance::{self, MAINTENANCE};
@@ -134,6 +135,11 @@ impl Worker {
         }
     }
 
+    /// Whether the database starts at the extension's first release.
+    fn may_lack_functions(&self) -> bool {
+        self.target.edition == Edition::Extension && self.faults.contains(Fault::Update)
+    }
+
     fn remember(&mut self, event: &Event) {
         if let (Work::Attempt(act), Some(Ok(rows))) = (&event.work, &event.told) {
             let held = rows
@@ -151,12 +157,12 @@ impl Worker {
         let sent = if name == BAD_INPUTS {
             bad_input::send(&session, rng).await
         } else {
-            maintenance::send(&session, self.number, rng).await
+            maintenance::send(&session, self.target.edition, self.number, rng).await
         };
         match sent {
             Ok(()) => self.counts.add(name),
             Err(Failure::Refused(refusal))
-                if refusal.sqlstate == "42883" && self.faults.contains(Fault::Update) => {}
+                if refusal.sqlstate == "42883" && self.may_lack_functions() => {}
             Err(Failure::Refused(refusal)) => self.history.violation(refusal.to_string()),
             Err(Failure::Lost) => return,
             Err(_) => {}
@@ -246,7 +252,7 @@ impl Worker {
             }
             Failure::Absent => {
                 self.counts.add("functions that came with an update");
-                if !self.faults.contains(Fault::Update) {
+                if !self.may_lack_functions() {
                     self.history
                         .violation(format!("no such function: {plan:?}"));
                 }

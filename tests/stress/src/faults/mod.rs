@@ -14,6 +14,8 @@ use std::str::FromStr;
 use anyhow::{anyhow, Result};
 use clap::ValueEnum;
 
+use crate::edition::Edition;
+
 pub use self::inject::{inject, Scene};
 pub use self::run::{run, Options, FAULT};
 pub use self::server::Server;
@@ -54,7 +56,9 @@ pub enum Fault {
     Disk,
     /// The server dies, and its standby is promoted.
     Promote,
-    /// The library is replaced, and the extension updated from its first release.
+    /// The synchronous standby misses a commit, the client retries, and then the standby is promoted.
+    Unreplicated,
+    /// The library is replaced, and the extension updated from its first release; or the SQL edition is rerun.
     Update,
 }
 
@@ -78,6 +82,7 @@ impl Fault {
             Self::Columns => "columns",
             Self::Disk => "disk",
             Self::Promote => "promote",
+            Self::Unreplicated => "unreplicated",
             Self::Update => "update",
         }
     }
@@ -103,6 +108,13 @@ pub struct Faults(Vec<Fault>);
 impl Faults {
     pub fn new(faults: &[Fault]) -> Self {
         Self(faults.to_vec())
+    }
+
+    /// The SQL edition does not promise that a replay waits for the standbys.
+    pub fn supported_by(mut self, edition: Edition) -> Self {
+        self.0
+            .retain(|&fault| edition == Edition::Extension || fault != Fault::Unreplicated);
+        self
     }
 
     pub fn contains(&self, fault: Fault) -> bool {

@@ -8,14 +8,29 @@ use tokio_postgres::Client;
 
 use super::ddl::insist;
 use super::Scene;
+use crate::edition::Edition;
+
+const FIRST_UNREPLICATED_ACCOUNT: usize = 10_000;
 
 pub async fn promote(scene: &mut Scene) -> Result<u64> {
-    scene.server.promote().await?;
+    scene.server.promote(vec![]).await?;
+    Ok(1)
+}
+
+/// Uses a dedicated account: the workload also calls `find_request`, which may see records that a failover then loses.
+pub async fn unreplicated(scene: &mut Scene) -> Result<u64> {
+    let account = FIRST_UNREPLICATED_ACCOUNT + scene.number;
+    let arguments = vec![scene.target.database().to_owned(), account.to_string()];
+    scene.server.promote(arguments).await?;
     Ok(1)
 }
 
 /// As a package does it: the library by rename, so that sessions keep theirs, then the extension, once a database.
-pub async fn update(client: &Client) -> Result<u64> {
+pub async fn update(edition: Edition, client: &Client) -> Result<u64> {
+    if edition == Edition::Sql {
+        insist(client, &edition.install_script("")?).await?;
+        return Ok(1);
+    }
     if !has_first_release(client).await? {
         return Ok(0);
     }

@@ -11,6 +11,7 @@ use super::replace::has_first_release;
 use super::{Fault, Faults, Server};
 use crate::bad_input::BAD_INPUTS;
 use crate::counts::Counts;
+use crate::edition::Edition;
 use crate::maintenance::MAINTENANCE;
 use crate::mixed::{self, Length, Load};
 use crate::oracle::{DOUBLE_EFFECTS, KEYS, LOST_RECORDS};
@@ -84,9 +85,13 @@ async fn play_rounds(
         if !violations.is_empty() {
             let version = admin.query_one("SHOW server_version", &[]).await?;
             let version: &str = version.get(0);
+            let edition = match target.edition {
+                Edition::Extension => "",
+                Edition::Sql => " EDITION=sql",
+            };
             println!(
                 "\n  on PostgreSQL {version}, after {round} rounds without a violation; this one again:\n  \
-                 make stress SEED={seed} SECONDS={seconds} FAULTS={} PG={}",
+                 make stress SEED={seed} SECONDS={seconds} FAULTS={} PG={}{edition}",
                 options.faults,
                 version.split('.').next().unwrap_or_default()
             );

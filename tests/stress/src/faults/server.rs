@@ -43,11 +43,13 @@ impl Server {
         Ok(ended.status.success())
     }
 
-    pub async fn promote(&self) -> Result<()> {
+    pub async fn promote(&self, arguments: Vec<String>) -> Result<()> {
         let program = self.promote.clone();
-        let done = tokio::task::spawn_blocking(move || Command::new(program).output()).await??;
+        let done =
+            tokio::task::spawn_blocking(move || Command::new(program).args(arguments).output())
+                .await??;
         if !done.status.success() {
-            bail!("the standby does not take over: {done:?}");
+            bail!("the failover failed: {done:?}");
         }
         Ok(())
     }
