@@ -13,6 +13,9 @@ use horizon::Horizon;
 use pgrx::pg_sys::{self, SyncCommitLevel, XLogRecPtr};
 use standbys::Confirmation;
 
+/// Stands for an `xmin` that could not be read. The wait then covers all WAL written so far.
+pub const UNKNOWN_XMIN: u32 = 0;
+
 /// The durability that a caller requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
@@ -108,10 +111,28 @@ impl Cache {
 /// Waits for the commits of the transactions in `xmins`, which wrote rows that the caller has read. The current
 /// transaction is ignored. Returns false if the standbys have not confirmed them within `limit`; raises an error if
 /// the statement is canceled.
-pub fn wait(mut xmins: Vec<u32>, durability: Durability, limit: Option<Duration>) -> bool {
+pub fn wait(xmins: Vec<u32>, durability: Durability, limit: Option<Duration>) -> bool {
     let Some(level) = Level::of(durability) else {
         return true;
     };
+    let Some(last_commit) = last_commit_to_wait_for(xmins, level) else {
+        return true;
+    };
+    // Synchronous commits were flushed before they became visible, so the flush position now covers every commit.
+    wal::flush(last_commit);
+    match level {
+        Level::LocalFlush => true,
+        Level::Standbys(confirmation) => {
+            standbys::wait(confirmation, wal::flush_partial_record(), limit)
+        }
+    }
+}
+
+/// The position to flush for the commits in `xmins`, or `None` if all are known to be durable.
+fn last_commit_to_wait_for(mut xmins: Vec<u32>, level: Level) -> Option<XLogRecPtr> {
+    if xmins.contains(&UNKNOWN_XMIN) {
+        return Some(wal::insert_position());
+    }
     // SAFETY: reads shared memory under its lock.
     let next_xid = unsafe { pg_sys::ReadNextFullTransactionId() }.value;
     let is_durable = |cache: &Cache, xid| cache.durable.contains(horizon::widen(xid, next_xid));
@@ -128,17 +149,7 @@ pub fn wait(mut xmins: Vec<u32>, durability: Durability, limit: Option<Duration>
     let commits = xmins
         .iter()
         .map(|&xid| wal::async_commit_position(xid, next_xid));
-    let Some(last_commit) = commits.max() else {
-        return true;
-    };
-    // Synchronous commits were flushed before they became visible, so the flush position now covers every commit.
-    wal::flush(last_commit);
-    match level {
-        Level::LocalFlush => true,
-        Level::Standbys(confirmation) => {
-            standbys::wait(confirmation, wal::flush_partial_record(), limit)
-        }
-    }
+    commits.max()
 }
 
 fn is_current(xid: u32) -> bool {

@@ -1,5 +1,6 @@
 //! The session's cache of prepared plans for the SQL access path.
 
+use crate::pg::durability::UNKNOWN_XMIN;
 use crate::pg::spi::{Connection, PreparedPlan};
 use crate::store::installation::Installation;
 use crate::store::statements::{self, Action, OnAttempts, Statement};
@@ -11,6 +12,8 @@ use std::collections::HashMap;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum RunAs {
     Owner,
+    /// An owner with only column-level SELECT privileges, which do not cover `xmin`.
+    OwnerWithoutXmin,
     /// The caller, who may also be the owner.
     Caller,
 }
@@ -44,7 +47,11 @@ pub fn of(
     run_as: RunAs,
 ) -> PreparedPlan {
     stored(installation, StatementKey::Action(action, run_as), || {
-        let statement = statements::of(action, &installation.schema);
+        let mut statement = statements::of(action, &installation.schema);
+        if run_as == RunAs::OwnerWithoutXmin {
+            let unknown = format!("{UNKNOWN_XMIN}::pg_catalog.int8");
+            statement.text = statement.text.replacen(statements::XMIN, &unknown, 1);
+        }
         match action {
             Action::ReserveMessages | Action::Attempt(OnAttempts::ListStaleOnShards) => {
                 connection.prepare(&statement.text, &statement.parameters)

@@ -49,7 +49,7 @@ pub struct Statement {
 type Constant = (&'static str, &'static [ColumnType]);
 
 /// The last column of every lookup. Type `xid` has no direct cast to an integer.
-const XMIN: &str = "xmin::pg_catalog.text::pg_catalog.int8";
+pub const XMIN: &str = "xmin::pg_catalog.text::pg_catalog.int8";
 
 /// A statement on the tables of a schema.
 pub fn of(action: Action, schema: &str) -> Statement {

@@ -164,6 +164,9 @@ for access in auto spi; do
     done
     for pid in "${pids[@]}"; do wait "$pid"; done
 done
+check 'an owner who cannot read xmin waits too' "$TIMED_OUT" "$(run "$NO_WAIT" BEGIN 'CREATE ROLE restricted' \
+    'ALTER TABLE accepted_position OWNER TO restricted' 'REVOKE SELECT ON accepted_position FROM restricted' \
+    'GRANT SELECT (subscriber, stream, position) ON accepted_position TO restricted' "SELECT accept_position('s', 'log', 5)")"
 check 'local does not wait' 'done$' "$(run "$NO_WAIT" 'SET synchronous_commit = local' "${CALLS[@]}" "SELECT 'done'")"
 check 'lookups do not wait' $'^completed\ncompleted\n5$' "$(run "$NO_WAIT" "SELECT state FROM find_request('1', 'debit:v1', 'k')" \
     "SELECT state FROM find_attempt('s', 'pay:v1', 'completed')" "SELECT find_position('s', 'log')")"
