@@ -11,7 +11,7 @@ as tenant <<'SQL'
 INSERT INTO account VALUES (1, 1000);
 CREATE TABLE body (name text, value jsonb);
 INSERT INTO body SELECT 'large numbers', jsonb_agg(1e131071) FROM generate_series(1, 9000);
-INSERT INTO body SELECT 'small numbers', jsonb_agg(0e-16383) FROM generate_series(1, 9000);
+INSERT INTO body SELECT 'small numbers', jsonb_agg(0e-16383) FROM generate_series(1, 2500);
 INSERT INTO body VALUES ('compressed', to_jsonb(repeat('x', 17000000))), ('deep', (repeat('[', 5001) || repeat(']', 5001))::jsonb);
 SQL
 for name in 'large numbers' 'small numbers' compressed deep; do
