@@ -251,7 +251,7 @@ LANGUAGE c VOLATILE PARALLEL UNSAFE ROWS 1
 AS 'MODULE_PATHNAME', 'idempotency_find_attempt_0_1';
 
 COMMENT ON FUNCTION @extschema@.find_attempt(text, text, text) IS
-    'Returns an attempt, or no row if there is none; reads only and never waits. Access support hides the token; access read also hides the response and the recovery data. Errors: 22023 invalid argument, 42501 scope not granted';
+    'Returns an attempt, or no row if there is none; reads only and never waits. Only access support and operate show the request. Access support hides the token; access read also hides the response and the recovery data. Errors: 22023 invalid argument, 42501 scope not granted';
 
 CREATE FUNCTION @extschema@.reconcile_attempt(
     scope text,

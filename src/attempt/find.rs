@@ -6,9 +6,9 @@ use crate::attempt::checks;
 use crate::error::{Error, Result};
 use crate::grant::Access;
 use crate::once::arguments::CheckedRequest;
-use crate::once::result;
+use crate::once::{permission, result};
 use crate::pg::call::FunctionCall;
-use crate::record::Reply;
+use crate::record::{Reply, StoredRequest};
 use crate::store::Deadline;
 use crate::value::Text;
 use pgrx::pg_sys::Datum;
@@ -25,7 +25,8 @@ fn find<'a>(
 ) -> Result<Datum> {
     let (checked, access) = check(call, scope, operation, request_key)?;
     let identity = checked.identity()?;
-    let answer = find_attempt(&checked, access)?;
+    let sees_request = permission::has_access(call, Access::Support, scope)?;
+    let answer = find_attempt(&checked, access, sees_request)?;
     let row = answer.map(|answer| columns(call, identity, &answer, &checked.contract));
     Ok(call.rows(row.as_deref()))
 }
@@ -50,6 +51,7 @@ fn check<'a>(
 fn find_attempt<'a>(
     checked: &CheckedRequest<'a>,
     access: Access,
+    sees_request: bool,
 ) -> Result<Option<AttemptAnswer<'a>>> {
     let attempts = AttemptStore::of(checked, Deadline::NEVER)?;
     let Some(found) = attempts.store.find_attempt(attempts.identity)? else {
@@ -59,6 +61,9 @@ fn find_attempt<'a>(
     let outcome = result::found(attempts.identity, &found.record, now);
     let mut answer = AttemptAnswer::to_other(outcome, &found, now);
     answer.details = found.details;
+    if let StoredRequest::Body { request, .. } = found.record.request {
+        answer.request = request.filter(|_| sees_request);
+    }
     if matches!(access, Access::Support | Access::Read) {
         answer.details.token = None;
     }

@@ -136,8 +136,8 @@ impl<'a> Store<'a> {
     pub fn secret(&self, deadline: Deadline) -> Result<[u8; 16]> {
         let row = self
             .open_auxiliary(self.installation.secret()?, pg_sys::AccessShareLock)
-            // SAFETY: the slot holds a row of this table.
             .and_then(|open| {
+                // SAFETY: the slot holds a row of this table.
                 open.fetch(&[], |slot| unsafe { open.read(self.memory, slot) })
                     .row()
             });

@@ -16,6 +16,7 @@ use crate::store::installation::{Installation, TableRef};
 use crate::store::layout;
 use crate::store::spi;
 use crate::store::{Deadline, NewRecord, Store};
+use crate::value::{ColumnType, Value};
 use core::cell::{Cell, RefCell};
 use pgrx::pg_sys::{self, ItemPointerData, TupleTableSlot};
 use std::rc::Rc;
@@ -197,8 +198,13 @@ impl<'a> Store<'a> {
             // SAFETY: the slot holds a row of this table, and outlives the update.
             unsafe {
                 let is_expected = expected.is_none_or(|expected| {
-                    let row = open.read(self.memory, slot);
-                    record::read(table, &row).is_some_and(|record| record.state == expected)
+                    // Only this table has a state column, which is the first of its result.
+                    table == RecordTable::Requests
+                        && relation::read(
+                            self.memory,
+                            slot,
+                            &[(open.columns.result[0], ColumnType::Text)],
+                        ) == [Value::Text(expected.name())]
                 });
                 let created_at = open.created_at(slot);
                 let update = if is_expected {
@@ -242,6 +248,10 @@ impl<'a> Store<'a> {
     /// After a lookup that found no record, waits for a transaction that is inserting or deleting the key. Returns
     /// false if the deadline passes; the caller must then raise an error.
     pub fn wait_for_holder(&self, identity: Identity<'a>, deadline: Deadline) -> Result<bool> {
+        // The insert detects a transaction that has taken the key since the lookup.
+        if self.heap.is_free.get() {
+            return Ok(true);
+        }
         self.heap.seen.set(None);
         // Releases the lock on the index of `account`: the key's holder may be waiting behind a REINDEX that needs
         // it.

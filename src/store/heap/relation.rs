@@ -67,7 +67,7 @@ impl Pair {
     /// table before the index, and would deadlock with a call that holds the index lock and then writes.
     ///
     /// # Safety
-    /// Called once, inside an FFI guard.
+    /// Called inside `pg_guard_ffi_boundary`, once.
     unsafe fn close(self, lock: u32) {
         let release = if lock < pg_sys::RowExclusiveLock {
             pg_sys::AccessShareLock
@@ -113,7 +113,7 @@ impl Handle {
 
 impl Pair {
     /// # Safety
-    /// Called inside an FFI guard. `stored` is this table, open with a weaker lock, and is not used afterwards.
+    /// Called inside `pg_guard_ffi_boundary`. `stored` is this table, open with a weaker lock, and is not used afterwards.
     unsafe fn open(oid: Oid, lock: u32, stored: Option<Self>) -> Option<(Self, bool)> {
         let (access_share, no_lock) = (pg_sys::AccessShareLock as i32, pg_sys::NoLock as i32);
         // SAFETY: guaranteed by the caller.
@@ -338,7 +338,7 @@ pub unsafe fn has_xmax(slot: *mut pg_sys::TupleTableSlot) -> bool {
 /// Stores the first visible row of an index scan in the slot.
 ///
 /// # Safety
-/// Called inside an FFI guard. The scan has just started, and the slot belongs to its table.
+/// Called inside `pg_guard_ffi_boundary`. The scan has just started, and the slot belongs to its table.
 unsafe fn first_visible(
     scan: pg_sys::IndexScanDesc,
     slot: *mut pg_sys::TupleTableSlot,

@@ -116,7 +116,7 @@ pub fn insert_unique(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>) {
 /// The caller drops the slot before `from`.
 ///
 /// # Safety
-/// Called inside an FFI guard. The table is open, `from` is null or holds one of its rows, and the column values
+/// Called inside `pg_guard_ffi_boundary`. The table is open, `from` is null or holds one of its rows, and the column values
 /// outlive the slot.
 unsafe fn row(
     table: pg_sys::Relation,
@@ -157,7 +157,7 @@ unsafe fn row(
 /// Adds a row to an index. With UNIQUE_CHECK_PARTIAL, returns false if the key may conflict.
 ///
 /// # Safety
-/// Called inside an FFI guard. The table and its B-tree index on `columns` are locked for writing. The slot holds a
+/// Called inside `pg_guard_ffi_boundary`. The table and its B-tree index on `columns` are locked for writing. The slot holds a
 /// row that was stored in the table, and none of `columns` is NULL.
 unsafe fn insert_entry(
     table: pg_sys::Relation,
@@ -190,7 +190,7 @@ unsafe fn insert_entry(
 /// Adds a row to the index of unfinished attempts if it has a lease.
 ///
 /// # Safety
-/// Called inside an FFI guard. The table is locked for writing, and the slot holds a row that was stored in it.
+/// Called inside `pg_guard_ffi_boundary`. The table is locked for writing, and the slot holds a row that was stored in it.
 unsafe fn insert_lease_entry(open: &OpenTable<'_>, slot: *mut TupleTableSlot) {
     let Some((index, columns @ [_, lease_until])) = open.columns.lease_index else {
         return;

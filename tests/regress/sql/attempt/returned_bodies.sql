@@ -13,7 +13,7 @@ SELECT request FROM begin_attempt('s', 'sync:v1', 'whole', '{"card": "4242", "tr
 :redact;
 SELECT request FROM begin_attempt('s', 'sync:v1', 'whole', '{"card": "4242", "try": 2}', token => :b);
 
--- find_attempt() shows bodies to every access except read, and the token only to use and operate.
+-- find_attempt() shows the request to support and operate, the token to use and operate, and no body to read.
 SELECT state FROM checkpoint_attempt('s', 'sync:v1', 'whole', :b, 'sent', '{"step": 1}');
 SELECT state FROM complete_attempt('s', 'sync:v1', 'redacted', :b, '{"charge": 1}');
 CREATE ROLE idempotency_test_app;
@@ -25,6 +25,6 @@ BEGIN
     RESET ROLE;
     PERFORM revoke_idempotency('idempotency_test_app');
 END $$;
-SELECT access, state, response, recovery_data, token IS NOT NULL AS token
+SELECT access, state, request, response, recovery_data, token IS NOT NULL AS token
   FROM unnest('{read,support,use,operate}'::text[]) AS access, t.found(access);
 DROP ROLE idempotency_test_app;
