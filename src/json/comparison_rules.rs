@@ -49,7 +49,7 @@ pub(super) struct ComparisonColumn {
 }
 
 /// How requests are compared.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Comparison {
     rules: ComparisonRules,
     ignored: Vec<Path>,

@@ -119,7 +119,7 @@ impl<'a> Recorded<'a> {
         let (own, whole, merged) = (&self.record.comparison, self.whole, &self.current);
         let current = current
             .into_iter()
-            .filter(|current| !current.is_plain())
+            .filter(move |current| !current.is_plain() && *current != own)
             .map(|current| merged.get_or_init(|| current.after(own)));
         core::iter::once(own)
             .chain(current)
