@@ -4,10 +4,8 @@ use crate::error::{Error, Result};
 use crate::identity::{Identity, RecordTable};
 use crate::pg::memory::allocator;
 use crate::pg::spi::{self, StatementRun};
-use crate::pg::{arrays, locks, roles, setting, transaction, waiting};
-use crate::record::{
-    self, AttemptDetails, AttemptRecord, FencingToken, HistoryEntry, RecordResult,
-};
+use crate::pg::{arrays, extension, locks, roles, setting, transaction, waiting};
+use crate::record::{self, AttemptDetails, AttemptRecord, HistoryEntry, RecordResult};
 use crate::store::heap::access_path;
 use crate::store::installation::TableRef;
 use crate::store::layout::{self, Layout};
@@ -15,6 +13,7 @@ use crate::store::plans::{self, RunAs};
 use crate::store::statements::{Action, OnAttempts};
 use crate::store::{late_commit, Deadline, NewRecord, StaleAttemptQuery, Store};
 use crate::value::{ColumnType, Row, Value};
+use pgrx::pg_sys::ACL_SELECT;
 use std::collections::HashSet;
 
 /// Runs a statement with the transaction's snapshot or with the latest one.
@@ -34,7 +33,10 @@ impl<'a> Store<'a> {
         arguments: &[Value<'a>],
         answer: &[ColumnType],
     ) -> Result<Vec<Row<'a>>> {
-        self.as_owner(relation, Action::Attempt(action), arguments, answer)
+        let run_as = run_as(relation);
+        roles::as_owner(relation.owner, || {
+            self.run(relation, Action::Attempt(action), run_as, arguments, answer)
+        })
     }
 
     /// Runs a query as the table's owner, with the latest snapshot at any isolation level.
@@ -47,7 +49,7 @@ impl<'a> Store<'a> {
     ) -> Result<Vec<Row<'a>>> {
         let installation = self.installation();
         let action = Action::Attempt(action);
-        let plan = |connection: &_| plans::of(connection, installation, action, RunAs::Owner);
+        let plan = |connection: &_| plans::of(connection, installation, action, run_as(relation));
         let run = StatementRun {
             arguments,
             answer,
@@ -157,8 +159,9 @@ impl<'a> Store<'a> {
             identity.key().values(),
             &[
                 Value::Bigint(found.xmin.into()),
-                self.token_value(found.details.token),
+                Value::Text(found.record.state.name()),
             ],
+            &self.attempt_values(&found.details),
             &record::result_columns(layout.table, result),
             &self.attempt_values(details),
         ]
@@ -259,10 +262,6 @@ impl<'a> Store<'a> {
         ))
     }
 
-    fn token_value(&self, token: Option<FencingToken>) -> Value<'a> {
-        token.map_or(Value::Null, |token| Value::Uuid(self.memory.uuid(token)))
-    }
-
     /// The non-key columns of a new history row, in the order of [`layout::HISTORY`].
     pub(in crate::store) fn history_values(&self, entry: &HistoryEntry<'a>) -> [Value<'a>; 8] {
         let text = |text: Vec<u8>| Value::Text(self.memory.text(&text));
@@ -270,7 +269,9 @@ impl<'a> Store<'a> {
         [
             Value::Text(entry.event.name()),
             Value::Int(entry.number),
-            self.token_value(entry.token),
+            entry
+                .token
+                .map_or(Value::Null, |token| Value::Uuid(self.memory.uuid(token))),
             entry.note.map_or(Value::Null, Value::Text),
             Value::Timestamp(entry.happened_at),
             text(role),
@@ -317,6 +318,16 @@ impl<'a> Store<'a> {
             None => statement(),
             Some(limit) => waiting::limited(limit, statement, too_long),
         }
+    }
+}
+
+/// Selects the plan variant for a statement that may read `xmin`, which requires SELECT on the whole table.
+pub(super) fn run_as(relation: TableRef) -> RunAs {
+    match extension::owner_of(relation.oid) {
+        Some(owner) if !roles::may_use_table(owner, relation.oid, ACL_SELECT) => {
+            RunAs::OwnerWithoutXmin
+        }
+        _ => RunAs::Owner,
     }
 }
 

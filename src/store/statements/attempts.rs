@@ -44,19 +44,25 @@ pub fn of(action: OnAttempts) -> Constant {
                 Int, Timestamp, Uuid, Text, Json, Text,
             ],
         ),
-        // Compares xmin, because a verdict on a released attempt changes its history but none of its columns.
+        // Compares xmin, because a verdict on a released attempt changes its history but none of its columns. The
+        // columns are compared too, for an owner that may not read xmin.
         OnAttempts::Change => (
             "UPDATE {schema}.idempotency_record
-                SET state = $6, response = $7, http_status = $8, sqlstate = $9, message = $10, detail = $11,
-                    hint = $12, completed_at = $13, attempt = $14, lease_until = $15, token = $16,
-                    recovery_point = $17, recovery_data = $18, provider_key = $19
+                SET state = $12, response = $13, http_status = $14, sqlstate = $15, message = $16, detail = $17,
+                    hint = $18, completed_at = $19, attempt = $20, lease_until = $21, token = $22,
+                    recovery_point = $23, recovery_data = $24, provider_key = $25
               WHERE scope OPERATOR(pg_catalog.=) $1 AND operation OPERATOR(pg_catalog.=) $2
                 AND request_key OPERATOR(pg_catalog.=) $3 AND {xmin} OPERATOR(pg_catalog.=) $4
-                AND (token OPERATOR(pg_catalog.=) $5 OR token IS NULL AND $5 IS NULL)
+                AND state OPERATOR(pg_catalog.=) $5 AND COALESCE(attempt, 0) OPERATOR(pg_catalog.=) $6
+                AND (lease_until OPERATOR(pg_catalog.=) $7 OR lease_until IS NULL AND $7 IS NULL)
+                AND (token OPERATOR(pg_catalog.=) $8 OR token IS NULL AND $8 IS NULL)
+                AND (recovery_point OPERATOR(pg_catalog.=) $9 OR recovery_point IS NULL AND $9 IS NULL)
+                AND (recovery_data OPERATOR(pg_catalog.=) $10 OR recovery_data IS NULL AND $10 IS NULL)
+                AND (provider_key OPERATOR(pg_catalog.=) $11 OR provider_key IS NULL AND $11 IS NULL)
              RETURNING created_at",
             &[
-                Text, Text, Text, Bigint, Uuid, Text, Json, Int, Text, Text, Text, Text, Timestamp,
-                Int, Timestamp, Uuid, Text, Json, Text,
+                Text, Text, Text, Bigint, Text, Int, Timestamp, Uuid, Text, Json, Text, Text, Json,
+                Int, Text, Text, Text, Text, Timestamp, Int, Timestamp, Uuid, Text, Json, Text,
             ],
         ),
         OnAttempts::ListStale | OnAttempts::ListStaleOnShards => (

@@ -36,4 +36,9 @@ SELECT what, t.after(change) FROM (VALUES
         BEFORE INSERT ON idempotency_attempt_history FOR EACH ROW EXECUTE FUNCTION idempotency_refuse_change()'),
     ('secret of another type', 'ALTER TABLE idempotency_provider_secret ALTER secret DROP DEFAULT, ALTER secret TYPE int USING 1'),
     ('secret without a key', 'ALTER TABLE idempotency_provider_secret DROP CONSTRAINT idempotency_provider_secret_pkey'),
+    ('owner that may not read xmin', (SELECT format('CREATE ROLE idempotency_test_owner;
+        ALTER TABLE idempotency_record OWNER TO idempotency_test_owner;
+        REVOKE SELECT ON idempotency_record FROM idempotency_test_owner;
+        GRANT SELECT (%s) ON idempotency_record TO idempotency_test_owner', string_agg(attname, ', '))
+        FROM pg_attribute WHERE attrelid = 'idempotency_record'::regclass AND attnum > 0)),
     ('no secret', 'DELETE FROM idempotency_provider_secret')) AS v (what, change);
