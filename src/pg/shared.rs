@@ -7,7 +7,7 @@ use core::cell::{Cell, OnceCell};
 use pgrx::pg_sys;
 use std::time::{Duration, Instant};
 
-pub use segment::{reserve, Words, WORDS};
+pub use segment::{reserve, Words};
 
 /// The delay before retrying a failed allocation, which is too expensive to repeat on every call.
 const PAUSE: Duration = Duration::from_secs(1);

@@ -14,7 +14,7 @@ use crate::identity::{Identity, Operation, RecordTable};
 use crate::pg::errors::{self, RaisedError};
 use crate::pg::probe::Holder;
 use crate::pg::spi::{self, StatementRun};
-use crate::pg::{citus, extension, locks, roles, transaction, waiting};
+use crate::pg::{citus, locks, roles, transaction, waiting};
 use crate::record::{self, Record, RecordResult, RecordState};
 use crate::store::installation::TableRef;
 use crate::store::layout::{self, Layout};
@@ -22,7 +22,6 @@ use crate::store::plans::{self, RunAs};
 use crate::store::statements::Action;
 use crate::store::{late_commit, Deadline, NewRecord, Store};
 use crate::value::{ColumnType, Row, Value};
-use pgrx::pg_sys::ACL_SELECT;
 
 /// Decodes a row into a record.
 pub fn read<'a>(layout: &Layout, row: &[Value<'a>]) -> Result<Record<'a>> {
@@ -68,15 +67,9 @@ impl<'a> Store<'a> {
         arguments: &[Value<'a>],
         answer: &[ColumnType],
     ) -> Result<Vec<Row<'a>>> {
-        let lacks_xmin = matches!(
-            action,
-            Action::Find(_) | Action::FindMessages | Action::Position
-        ) && extension::owner_of(relation.oid)
-            .is_some_and(|owner| !roles::may_use_table(owner, relation.oid, ACL_SELECT));
-        let run_as = if lacks_xmin {
-            RunAs::OwnerWithoutXmin
-        } else {
-            RunAs::Owner
+        let run_as = match action {
+            Action::Find(_) | Action::FindMessages | Action::Position => attempts::run_as(relation),
+            _ => RunAs::Owner,
         };
         roles::as_owner(relation.owner, || {
             self.run(relation, action, run_as, arguments, answer)

@@ -7,7 +7,7 @@ use core::sync::atomic::AtomicU64;
 use pgrx::pg_sys;
 
 /// The length of the array: 384 KiB.
-pub const WORDS: usize = 48 * 1024;
+const WORDS: usize = 48 * 1024;
 
 /// The contents of the segment.
 pub type Words = [AtomicU64; WORDS];
