@@ -35,7 +35,8 @@ pub(super) fn columns<'a>(
     let text = |text| Option::map_or(text, Value::Null, Value::Text);
     let json = |json| Option::map_or(json, Value::Null, Value::Json);
     let interval = |time| Value::Interval(memory.interval(time));
-    let mut columns = identity.key().values().to_vec();
+    let mut columns = Vec::with_capacity(22);
+    columns.extend_from_slice(identity.key().values());
     columns.extend(outcome_row::columns(&answer.outcome, contract));
     columns.extend([
         details

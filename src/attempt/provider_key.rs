@@ -11,7 +11,7 @@ const BLOCK: usize = 64;
 /// The provider key of an identity, given as scope, operation and request key. `replaced` is the key that a new one
 /// must differ from.
 pub(super) fn of(secret: &[u8; 16], identity: &[&[u8]], replaced: Option<&[u8]>) -> String {
-    let mut message = Vec::new();
+    let mut message = Vec::with_capacity(2 * BLOCK);
     for part in identity.iter().copied().chain(replaced) {
         // With its length before each part, two identities cannot give the same message.
         message.extend((part.len() as u64).to_be_bytes());
@@ -23,7 +23,7 @@ pub(super) fn of(secret: &[u8; 16], identity: &[&[u8]], replaced: Option<&[u8]>)
     // Version 8 (custom) and the variant of RFC 9562.
     uuid[6] = uuid[6] & 0x0F | 0x80;
     uuid[8] = uuid[8] & 0x3F | 0x80;
-    let hex: String = uuid.iter().map(|byte| format!("{byte:02x}")).collect();
+    let hex = format!("{:032x}", u128::from_be_bytes(uuid));
     [
         &hex[..8],
         &hex[8..12],

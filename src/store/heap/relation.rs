@@ -317,7 +317,10 @@ pub unsafe fn read<'a>(
                 memory.copied(kind, *(*slot).tts_values.add(index))
             }
         };
-        allocator::collect(columns.iter().map(value))
+        // Leaves room for xmin.
+        let mut row = allocator::with_capacity(columns.len() + 1);
+        row.extend(columns.iter().map(value));
+        row
     }
 }
 
