@@ -74,7 +74,10 @@ unsafe extern "C-unwind" fn finish(query: *mut QueryDesc) {
     }
 }
 
-/// Calls the previous hook. The Rust frames up to the nearest error boundary must own nothing that needs dropping.
+/// Calls the previous hook.
+///
+/// # Safety
+/// Called inside `pg_guard_ffi_boundary`, or by the server through Rust frames that own nothing that needs dropping.
 unsafe fn finish_next(query: *mut QueryDesc) {
     // SAFETY: `query` is the server's argument to the hook.
     unsafe {
