@@ -178,6 +178,7 @@ DECLARE
     contract @extschema@.operation_contract;
     r @extschema@.idempotency_record;
     outcome @extschema@.idempotency_outcome;
+    result @extschema@.idempotency_attempt;
 BEGIN
     SELECT * INTO contract FROM operation_contract AS c WHERE c.operation = operation;
     IF NOT idempotency_is_request(scope, operation, request_key) THEN
@@ -185,9 +186,10 @@ BEGIN
     END IF;
     SELECT * INTO r FROM idempotency_record AS i WHERE i.scope = scope AND i.operation = operation AND i.request_key = request_key;
     IF FOUND THEN
-        r.request := NULL;
         outcome := idempotency_outcome_of(r, NULL);
-        RETURN NEXT idempotency_attempt_result(r, outcome.state, outcome.replayed, contract.retention, true);
+        result := idempotency_attempt_result(r, outcome.state, outcome.replayed, contract.retention, true);
+        result.request := CASE WHEN has_function_privilege(idempotency_session_role(), 'idempotency_access_operate'::regproc, 'EXECUTE') THEN r.request END;
+        RETURN NEXT result;
     ELSE
         PERFORM idempotency_check_key(request_key, contract);
     END IF;

@@ -1,12 +1,16 @@
 -- Reading and changing the records of attempts. A record is changed only while its row is locked.
 
--- The caller's role is not available inside a SECURITY DEFINER function, so the history has the role of the session.
+-- It stands in for the caller's role, which is not available inside a SECURITY DEFINER function.
+CREATE FUNCTION @extschema@.idempotency_session_role() RETURNS text
+LANGUAGE sql STABLE
+RETURN COALESCE(NULLIF(current_setting('role'), 'none'), session_user);
+
 CREATE FUNCTION @extschema@.idempotency_add_history(r @extschema@.idempotency_record, event text, token uuid, note text DEFAULT NULL) RETURNS text
 LANGUAGE plpgsql AS $$
 BEGIN
     INSERT INTO @extschema@.idempotency_attempt_history (scope, operation, request_key, event, attempt, token, note, role, login_role, application_name)
     VALUES (r.scope, r.operation, r.request_key, event, COALESCE(r.attempt, 0), token, note,
-            COALESCE(NULLIF(current_setting('role'), 'none'), session_user), session_user, current_setting('application_name'));
+            idempotency_session_role(), session_user, current_setting('application_name'));
     RETURN idempotency_commit_synchronously();
 END $$;
 

@@ -16,7 +16,7 @@ CREATE VIEW @extschema@.idempotency_grant AS
 
 -- For the views. Every grant covers all scopes.
 CREATE FUNCTION @extschema@.idempotency_has_access(access text, scope text DEFAULT NULL) RETURNS bool
-LANGUAGE sql STABLE
+LANGUAGE sql STABLE SET search_path FROM CURRENT
 RETURN access = 'use' AND has_function_privilege('@extschema@.idempotency_access_use'::regproc, 'EXECUTE')
     OR access = 'read' AND has_function_privilege('@extschema@.idempotency_access_read'::regproc, 'EXECUTE')
     OR access IN ('read', 'support') AND has_function_privilege('@extschema@.idempotency_access_support'::regproc, 'EXECUTE')
