@@ -79,7 +79,7 @@ impl<'a> Memory<'a> {
     /// Like [`Memory::zeroed`], without pgrx's error guard.
     ///
     /// # Safety
-    /// Called behind a boundary: inside `pg_guard_ffi_boundary`.
+    /// Called inside `pg_guard_ffi_boundary`.
     pub unsafe fn zeroed_raw(self, size: usize) -> *mut u8 {
         // SAFETY: the caller provides the error guard.
         unsafe { unguarded::MemoryContextAllocZero(self.context, size).cast() }
