@@ -550,6 +550,666 @@ BEGIN ATOMIC
                       LIMIT 1), end_block) AS f (block);
 END;
 
+CREATE FUNCTION @extschema@.idempotency_import_cast(value anycompatible, INOUT result anyelement)
+LANGUAGE plpgsql STABLE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $function$
+BEGIN
+    result := value;
+EXCEPTION WHEN data_exception OR program_limit_exceeded THEN
+    result := NULL;
+END
+$function$;
+
+CREATE FUNCTION @extschema@.idempotency_import_source(query text, query_path text, names text[], types text[]) RETURNS text
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $function$
+DECLARE
+    schema CONSTANT text := (SELECT e.extnamespace::regnamespace FROM pg_extension AS e WHERE e.extname = 'idempotency');
+    source CONSTANT text := format(E'(%s\n) AS q (%s)', query, array_to_string(names, ', '));
+    statement text;
+    source_types regtype[];
+    collations oid[];
+    expression text;
+    columns text[];
+    checks text := 'WHEN false THEN NULL';
+BEGIN
+    -- The outer join yields a row without running the query. COALESCE reduces a domain to its base type.
+    SELECT format('SELECT ARRAY[%s], ARRAY[%s] FROM (SELECT) AS one LEFT JOIN (SELECT * FROM %s LIMIT 0) AS q ON true',
+                  string_agg(format('pg_catalog.pg_typeof(COALESCE(q.%s, NULL))', n), ', '),
+                  string_agg(format('pg_catalog.to_regcollation(pg_catalog.pg_collation_for(q.%s::pg_catalog.text))', n), ', '), source)
+      INTO statement FROM unnest(names) AS n;
+    PERFORM set_config('search_path', query_path, true);
+    EXECUTE statement INTO source_types, collations;
+    PERFORM pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true);
+
+    FOR i IN 1 .. cardinality(names) LOOP
+        expression := format('q.%s::pg_catalog.%s', names[i], types[i]);
+        -- The text columns are those that identify a record.
+        IF types[i] = 'text' THEN
+            expression := expression || ' COLLATE pg_catalog."C"';
+            IF source_types[i] <> ALL ('{text,varchar,name,int2,int4,int8}'::regtype[])
+               AND NOT EXISTS (SELECT FROM pg_enum AS e WHERE e.enumtypid = source_types[i]) THEN
+                RAISE WARNING '% is imported from type %, which does not compare like text', names[i], source_types[i]
+                    USING DETAIL = 'A retry that spells the value differently, for example in upper case, would run again.',
+                          HINT = 'Convert the value to text in the same way in this query and in your calls, as in key::uuid::text or lower(key).';
+            ELSIF EXISTS (SELECT FROM pg_collation AS c WHERE c.oid = collations[i] AND NOT c.collisdeterministic) THEN
+                RAISE WARNING '% is imported from a column with a nondeterministic collation', names[i]
+                    USING DETAIL = 'A retry that spells the value differently, for example in upper case, would run again.',
+                          HINT = 'Normalize the value in the same way in this query and in your calls, as in lower(key) COLLATE "C".';
+            END IF;
+        ELSIF source_types[i] <> types[i]::regtype THEN
+            expression := format('%s.idempotency_import_cast(q.%s, NULL::pg_catalog.%s)', schema, names[i], types[i]);
+            checks := checks || format(' WHEN q.%s IS NOT NULL AND %s IS NULL THEN %L', names[i], expression,
+                                       format('%s cannot be converted to %s', names[i], types[i]::regtype));
+        END IF;
+        columns := columns || format('%s AS %s', expression, names[i]);
+    END LOOP;
+    RETURN format('SELECT %s, CASE %s END AS invalid FROM %s', array_to_string(columns, ', '), checks, source);
+END
+$function$;
+
+CREATE FUNCTION @extschema@.idempotency_import_has_record(scope text, operation text, request_key text) RETURNS bool
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $function$
+DECLARE
+    schema CONSTANT text := (SELECT e.extnamespace::regnamespace FROM pg_extension AS e WHERE e.extname = 'idempotency');
+    has_record bool;
+BEGIN
+    EXECUTE format('SELECT true FROM %s.idempotency_record AS r WHERE r.scope = $1 AND r.operation = $2 AND r.request_key = $3', schema)
+       INTO has_record USING scope, operation, request_key;
+    RETURN has_record IS NOT NULL;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_read_requests(
+    operation text,
+    query text,
+    query_path text,
+    max_rows int4,
+    OUT scope text,
+    OUT request_key text,
+    OUT request jsonb,
+    OUT comparison jsonb,
+    OUT response jsonb,
+    OUT http_status int4,
+    OUT created_at timestamptz,
+    OUT conflict text
+) RETURNS SETOF record
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $function$
+DECLARE
+    schema CONSTANT text := (SELECT e.extnamespace::regnamespace FROM pg_extension AS e WHERE e.extname = 'idempotency');
+    is_distributed bool;
+    statement text;
+BEGIN
+    EXECUTE format('SELECT %s.idempotency_is_distributed($1)', schema) INTO is_distributed USING (schema || '.idempotency_record')::regclass;
+    statement := format($statement$
+        WITH given AS %s (
+            %s
+        ), repeated AS MATERIALIZED (
+            SELECT g.scope, g.request_key FROM given AS g GROUP BY g.scope, g.request_key HAVING pg_catalog.count(*) OPERATOR(pg_catalog.>) 1
+        )
+        SELECT g.scope, g.request_key, i.kept_request,
+               -- An unknown request is not compared, as with keep_request = nothing.
+               CASE WHEN g.request IS NULL THEN '{"version": 1, "nothing": true}' ELSE i.comparison END,
+               i.kept_response, COALESCE(g.http_status, 200), g.created_at,
+               CASE WHEN g.invalid IS NOT NULL THEN g.invalid
+                    WHEN g.response IS NULL THEN 'it has no response'
+                    WHEN i.conflict IS NOT NULL THEN i.conflict
+                    WHEN EXISTS (SELECT FROM repeated AS r WHERE r.scope OPERATOR(pg_catalog.=) g.scope AND r.request_key OPERATOR(pg_catalog.=) g.request_key)
+                         THEN 'its key appears more than once'
+                    WHEN NOT COALESCE(pg_catalog.isfinite(g.created_at)
+                                      AND g.created_at OPERATOR(pg_catalog.<=) pg_catalog.clock_timestamp(), false)
+                         THEN 'its time is null, infinite or in the future' END
+          FROM (SELECT o.* FROM given AS o WHERE NOT %s OFFSET 0) AS g
+         CROSS JOIN LATERAL %s.idempotency_imported(g.scope, $1, g.request_key, g.request, g.response, COALESCE(g.http_status, 200)) AS i
+         WHERE $2 IS NULL OR g.invalid IS NOT NULL OR NOT (g.response IS NULL OR COALESCE(i.is_held, false))
+         LIMIT $2
+    $statement$,
+        -- With a limit it is cheaper to run the query twice: for all keys, to find duplicates, and for a few bodies.
+        CASE WHEN max_rows IS NULL OR is_distributed THEN 'MATERIALIZED' ELSE 'NOT MATERIALIZED' END,
+        query,
+        format(CASE WHEN is_distributed THEN '%s.idempotency_import_has_record(o.scope, $1, o.request_key)'
+                    ELSE 'EXISTS (SELECT FROM %s.idempotency_record AS r
+                                   WHERE r.scope OPERATOR(pg_catalog.=) o.scope AND r.operation OPERATOR(pg_catalog.=) $1
+                                     AND r.request_key OPERATOR(pg_catalog.=) o.request_key)' END, schema),
+        schema);
+    PERFORM set_config('search_path', query_path, true);
+    RETURN QUERY EXECUTE statement USING operation, max_rows;
+END
+$function$;
+
+CREATE FUNCTION @extschema@.idempotency_import_batches(operation text, query text, query_path text, max_rows int4, batch_size int4)
+RETURNS TABLE (scopes text[], keys text[], requests jsonb[], comparisons jsonb[], responses jsonb[], statuses int4[], times timestamptz[])
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $function$
+DECLARE
+    schema CONSTANT text := (SELECT e.extnamespace::regnamespace FROM pg_extension AS e WHERE e.extname = 'idempotency');
+    -- Bounds memory, and keeps the arrays far below their limit of 1 GB.
+    max_bytes CONSTANT int4 := 8 * 1024 * 1024;
+    r record;
+    size int4 := 0;
+    bytes int8 := 0;
+    conflicts int8 := 0;
+    unfinished int8 := 0;
+BEGIN
+    FOR r IN EXECUTE format('SELECT r.*, pg_column_size(r.*) AS bytes FROM %s.idempotency_read_requests($1, $2, $3, $4) AS r
+                              ORDER BY r.scope COLLATE "C", r.request_key COLLATE "C"', schema)
+             USING operation, query, query_path, max_rows LOOP
+        IF r.conflict = 'it has no response' THEN
+            unfinished := unfinished + 1;
+        ELSIF r.conflict IS NOT NULL THEN
+            conflicts := conflicts + 1;
+        ELSE
+            size := size + 1;
+            bytes := bytes + r.bytes;
+            scopes[size] := r.scope;
+            keys[size] := r.request_key;
+            requests[size] := r.request;
+            comparisons[size] := r.comparison;
+            responses[size] := r.response;
+            statuses[size] := r.http_status;
+            times[size] := r.created_at;
+            IF size = batch_size OR bytes >= max_bytes THEN
+                RETURN NEXT;
+                SELECT 0, 0, NULL, NULL, NULL, NULL, NULL, NULL, NULL INTO size, bytes, scopes, keys, requests, comparisons, responses, statuses, times;
+            END IF;
+        END IF;
+    END LOOP;
+    IF size > 0 THEN
+        RETURN NEXT;
+    END IF;
+    IF conflicts > 0 THEN
+        EXECUTE format('SELECT %s.idempotency_raise($1, $2, $3)', schema)
+          USING '22023', format('no request was imported: %s of them cannot be imported', conflicts),
+                'find_request_import_conflicts() lists them, with the reason.';
+    ELSIF unfinished > 0 THEN
+        RAISE WARNING 'requests skipped because they have no response: %', unfinished
+            USING HINT = 'Import again when they have finished. find_request_import_conflicts() lists them.';
+    END IF;
+END
+$function$;
+
+CREATE FUNCTION @extschema@.idempotency_import_set_lock_timeout(milliseconds int4) RETURNS void
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $function$
+DECLARE
+    propagation CONSTANT text := current_setting('citus.propagate_set_commands', true);
+BEGIN
+    PERFORM set_config('citus.propagate_set_commands', 'local', true) WHERE propagation IS NOT NULL;
+    EXECUTE format('SET LOCAL lock_timeout = %s', milliseconds);
+    PERFORM set_config('citus.propagate_set_commands', propagation, true) WHERE propagation IS NOT NULL;
+END
+$function$;
+
+CREATE FUNCTION @extschema@.idempotency_import_batch(
+    operation text,
+    may_wait bool,
+    INOUT scopes text[],
+    INOUT keys text[],
+    INOUT requests jsonb[],
+    INOUT comparisons jsonb[],
+    INOUT responses jsonb[],
+    INOUT statuses int4[],
+    INOUT times timestamptz[],
+    OUT written int8
+) RETURNS record
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $function$
+DECLARE
+    schema CONSTANT text := (SELECT e.extnamespace::regnamespace FROM pg_extension AS e WHERE e.extname = 'idempotency');
+    -- Inserts the rows whose positions are listed in $9.
+    insert_rows CONSTANT text := format($statement$
+        INSERT INTO %s.idempotency_record (scope, operation, request_key, state, request, comparison, response, http_status, created_at, completed_at)
+        SELECT b.scope, $1, b.key, 'completed', b.request, b.comparison, b.response, b.status, b.time, b.time
+          FROM unnest($2, $3, $4, $5, $6, $7, $8) WITH ORDINALITY AS b (scope, key, request, comparison, response, status, time, n)
+         WHERE b.n = ANY ($9)
+            ON CONFLICT (scope, operation, request_key) DO NOTHING
+    $statement$, schema);
+    set_timeout CONSTANT text := format('SELECT %s.idempotency_import_set_lock_timeout($1)', schema);
+    session_timeout CONSTANT int4 := 1000 * EXTRACT(epoch FROM current_setting('lock_timeout')::interval);
+    wait_timeout int4;
+    free int8[];
+    held int8[];
+    step int4 := cardinality(keys);
+    inserted int8;
+BEGIN
+    written := 0;
+    -- Taken first, so that the timeouts below can only come from held keys.
+    EXECUTE format('LOCK TABLE %s.idempotency_record IN ROW EXCLUSIVE MODE', schema);
+    EXECUTE format($statement$
+        SELECT array_agg(b.n) FILTER (WHERE i.is_held IS NOT TRUE), array_agg(b.n) FILTER (WHERE i.is_held)
+          FROM unnest($2, $3) WITH ORDINALITY AS b (scope, key, n), %s.idempotency_imported(b.scope, $1, b.key, NULL, '0', 200) AS i
+    $statement$, schema) INTO free, held USING operation, scopes, keys;
+
+    -- Waiting while holding inserted keys would block their retries and could deadlock. The check above misses keys
+    -- that are taken after it or on another Citus node; a short timeout and bisection find those.
+    EXECUTE set_timeout USING 100;
+    WHILE cardinality(free) > 0 LOOP
+        BEGIN
+            EXECUTE insert_rows USING operation, scopes, keys, requests, comparisons, responses, statuses, times, free[:step];
+            GET DIAGNOSTICS inserted = ROW_COUNT;
+            written := written + inserted;
+            free := free[step + 1:];
+            step := LEAST(2 * step, cardinality(free));
+        EXCEPTION WHEN lock_not_available THEN
+            IF step = 1 THEN
+                held := held || free[1];
+                free := free[2:];
+            END IF;
+            step := (step + 1) / 2;
+        END;
+    END LOOP;
+
+    IF may_wait AND written = 0 AND held IS NOT NULL THEN
+        EXECUTE format('SELECT LEAST(1000 * EXTRACT(epoch FROM c.wait_timeout), 2147483647) FROM %s.operation_contract AS c
+                         WHERE c.operation = $1 AND c.wait_timeout IS NOT NULL', schema) INTO wait_timeout USING operation;
+        wait_timeout := COALESCE(wait_timeout, (SELECT s.setting::int4 FROM pg_settings AS s WHERE s.name = 'idempotency.wait_timeout'));
+        -- No limit is -1 for wait_timeout, but 0 for lock_timeout.
+        EXECUTE set_timeout USING CASE WHEN wait_timeout < 0 THEN session_timeout ELSE LEAST(GREATEST(wait_timeout, 1), NULLIF(session_timeout, 0)) END;
+        BEGIN
+            EXECUTE insert_rows USING operation, scopes, keys, requests, comparisons, responses, statuses, times, held[:1];
+            GET DIAGNOSTICS written = ROW_COUNT;
+            held := held[2:];
+        EXCEPTION WHEN lock_not_available THEN
+            EXECUTE format('SELECT %s.idempotency_raise($1, $2, $3, $4)', schema)
+              USING '55P03', 'another transaction holds a key that is not imported yet',
+                    'The import is incomplete. Run it again, or increase wait_timeout.', 'idempotency_in_progress';
+        END;
+    END IF;
+    EXECUTE set_timeout USING session_timeout;
+
+    IF written > 0 THEN
+        EXECUTE format('SELECT %s.idempotency_reset_summaries($1)', schema) USING 'idempotency_record';
+    END IF;
+    SELECT array_agg(scopes[n]), array_agg(keys[n]), array_agg(requests[n]), array_agg(comparisons[n]), array_agg(responses[n]),
+           array_agg(statuses[n]), array_agg(times[n])
+      INTO scopes, keys, requests, comparisons, responses, statuses, times
+      FROM unnest(held) AS n;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_write_requests(
+    operation text,
+    query text,
+    max_rows int4,
+    query_path text,
+    OUT conflicts int8,
+    OUT written int8
+) RETURNS record
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $function$
+DECLARE
+    schema CONSTANT text := (SELECT e.extnamespace::regnamespace FROM pg_extension AS e WHERE e.extname = 'idempotency');
+    row_limit int4;
+    b record;
+BEGIN
+    conflicts := 0;
+    written := 0;
+    -- The first pass skips held keys. If it inserts nothing, the second reads all remaining keys and waits for them,
+    -- so that a result of 0 means that every key has a record.
+    FOREACH row_limit IN ARRAY ARRAY[max_rows, NULL] LOOP
+        FOR b IN EXECUTE format('SELECT * FROM %s.idempotency_import_batches($1, $2, $3, $4, $5)', schema)
+                 USING operation, query, query_path, row_limit, max_rows LOOP
+            LOOP
+                EXECUTE format('SELECT * FROM %s.idempotency_import_batch($1, $2, $3, $4, $5, $6, $7, $8, $9)', schema) INTO b
+                  USING operation, row_limit IS NULL, b.scopes, b.keys, b.requests, b.comparisons, b.responses, b.statuses, b.times;
+                written := written + b.written;
+                EXIT WHEN row_limit IS NOT NULL OR written > 0 OR b.keys IS NULL;
+            END LOOP;
+            EXIT WHEN row_limit IS NULL AND written > 0;
+        END LOOP;
+        EXIT WHEN written > 0;
+    END LOOP;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_require_import(
+    operation text,
+    query text,
+    query_path text,
+    max_rows int4
+) RETURNS void
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT @extschema@.idempotency_require_owner();
+    SELECT @extschema@.idempotency_raise('22023', 'query must not be null', 'Pass a value for every argument.')
+     WHERE query IS NULL;
+    -- With a valid request, so that a conflict can only come from the operation.
+    SELECT @extschema@.idempotency_raise('22023', i.conflict, 'Pass the name of your operation, as in place-order:v1.')
+      FROM @extschema@.idempotency_imported('-', operation, '-', NULL, '0', 200) AS i
+     WHERE i.conflict IS NOT NULL;
+    SELECT @extschema@.idempotency_require_columns(query, query_path, ARRAY['scope::pg_catalog.text', 'request_key::pg_catalog.text',
+        'request::pg_catalog.jsonb', 'response::pg_catalog.jsonb', 'http_status::pg_catalog.int4', 'created_at::pg_catalog.timestamptz'], max_rows);
+END;
+
+CREATE FUNCTION @extschema@.idempotency_request_import_source(operation text, query text, query_path text) RETURNS text
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT @extschema@.idempotency_require_import(operation, query, query_path, 0);
+    SELECT @extschema@.idempotency_import_source(query, query_path,
+        '{scope,request_key,request,response,http_status,created_at}', '{text,text,jsonb,jsonb,int4,timestamptz}');
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.find_request_import_conflicts(
+    operation text,
+    query text,
+    query_path text DEFAULT current_setting('search_path')
+) RETURNS TABLE (
+    scope text,
+    request_key text,
+    conflict text
+)
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT r.scope, r.request_key, r.conflict
+      FROM @extschema@.idempotency_read_requests(operation, @extschema@.idempotency_request_import_source(operation, query, query_path), query_path, NULL) AS r
+     WHERE r.conflict IS NOT NULL
+     ORDER BY r.scope COLLATE "C", r.request_key COLLATE "C", r.conflict COLLATE "C";
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.import_requests(
+    operation text,
+    query text,
+    max_rows int4 DEFAULT 10000,
+    query_path text DEFAULT current_setting('search_path')
+) RETURNS int8
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT @extschema@.idempotency_raise('22023', 'max_rows must be at least 1', 'Pass the number of records to import per call, such as 10000.')
+     WHERE COALESCE(max_rows, 0) < 1;
+    SELECT w.written
+      FROM @extschema@.idempotency_write_requests(operation, @extschema@.idempotency_request_import_source(operation, query, query_path), max_rows, query_path) AS w;
+END;
+
+CREATE PROCEDURE @extschema@.import_all_requests(
+    operation text,
+    query text,
+    batch_size int4 DEFAULT 10000,
+    query_path text DEFAULT current_setting('search_path'),
+    INOUT imported int8 DEFAULT NULL
+)
+LANGUAGE plpgsql
+AS $procedure$
+DECLARE
+    schema CONSTANT pg_catalog.text := (
+        SELECT e.extnamespace::pg_catalog.regnamespace FROM pg_catalog.pg_extension AS e WHERE e.extname OPERATOR(pg_catalog.=) 'idempotency');
+    import_batch CONSTANT pg_catalog.text := pg_catalog.format('SELECT * FROM %s.idempotency_import_batch($1, $2, $3, $4, $5, $6, $7, $8, $9)', schema);
+    b pg_catalog.record;
+    held pg_catalog.record;
+    remaining pg_catalog.int8;
+BEGIN
+    IF COALESCE(batch_size, 0) OPERATOR(pg_catalog.<) 1 THEN
+        EXECUTE pg_catalog.format('SELECT %s.idempotency_raise($1, $2, $3)', schema)
+          USING '22023', 'batch_size must be at least 1', 'Pass the number of records to import per transaction, such as 10000.';
+    END IF;
+    -- Inside a transaction block this fails, before any work is done. At a stricter isolation level, a concurrent call
+    -- with an old key would cause a serialization failure.
+    COMMIT;
+    SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
+    EXECUTE pg_catalog.format('SELECT %s.idempotency_request_import_source($1, $2, $3)', schema) INTO query USING operation, query, query_path;
+    -- Gives the record its columns, all NULL.
+    EXECUTE pg_catalog.format('SELECT * FROM %s.idempotency_import_batches(NULL, NULL, NULL, NULL, NULL) LIMIT 0', schema) INTO held;
+    imported := 0;
+
+    -- The first COMMIT turns the loop's cursor into a holdable one, which keeps the batches in a temporary file.
+    FOR b IN EXECUTE pg_catalog.format('SELECT b.*, pg_catalog.sum(pg_catalog.cardinality(b.keys)) OVER () AS total
+                                          FROM %s.idempotency_import_batches($1, $2, $3, NULL, $4) AS b', schema)
+             USING operation, query, query_path, batch_size LOOP
+        IF remaining IS NULL THEN
+            remaining := b.total;
+            -- That takes time, so it happens before any key is inserted.
+            COMMIT AND CHAIN;
+        END IF;
+        -- Held keys are tried again with each batch.
+        EXECUTE import_batch INTO held
+          USING operation, false, pg_catalog.array_cat(held.scopes, b.scopes), pg_catalog.array_cat(held.keys, b.keys),
+                pg_catalog.array_cat(held.requests, b.requests), pg_catalog.array_cat(held.comparisons, b.comparisons),
+                pg_catalog.array_cat(held.responses, b.responses), pg_catalog.array_cat(held.statuses, b.statuses),
+                pg_catalog.array_cat(held.times, b.times);
+        remaining := remaining OPERATOR(pg_catalog.-) pg_catalog.cardinality(b.keys);
+        LOOP
+            COMMIT AND CHAIN;
+            imported := imported OPERATOR(pg_catalog.+) held.written;
+            RAISE NOTICE 'imported % of % requests', imported, b.total;
+            -- Wait for held keys after the last batch, or when there are too many to carry along.
+            EXIT WHEN held.keys IS NULL
+                   OR remaining OPERATOR(pg_catalog.>) 0 AND pg_catalog.cardinality(held.keys) OPERATOR(pg_catalog.<=) pg_catalog.cardinality(b.keys);
+            EXECUTE import_batch INTO held
+              USING operation, true, held.scopes, held.keys, held.requests, held.comparisons, held.responses, held.statuses, held.times;
+        END LOOP;
+    END LOOP;
+END
+$procedure$;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_require_subscriber(
+    name text,
+    other text,
+    problem text
+) RETURNS void
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT @extschema@.idempotency_require_owner();
+    SELECT @extschema@.idempotency_raise('22023', problem, 'Pass a value for every argument.')
+     WHERE other IS NULL;
+    SELECT @extschema@.idempotency_raise('22023', 'the name of a subscriber must have 1 to 255 bytes and must not be blank',
+               'Pass the name that its consumers pass.')
+     WHERE NOT COALESCE(octet_length(name) <= 255 AND name ~ '[^ \t\n\f\r]', false);
+    -- On a Citus worker, this look-up raises an error if the table is not distributed.
+    SELECT FROM pg_extension AS e WHERE CASE WHEN e.extname = 'citus' THEN EXISTS (SELECT FROM @extschema@.find_request(name, 'accept:v1', '-')) END;
+    SELECT @extschema@.idempotency_raise('55000', 'the history of a subscriber can only be changed at isolation level READ COMMITTED',
+               'Use READ COMMITTED. An older snapshot could miss recently accepted messages, which would then be applied again.', 'idempotency_wrong_state')
+     WHERE current_setting('transaction_isolation') = ANY (ARRAY['repeatable read', 'serializable']);
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_read_history(
+    subscriber text,
+    query text,
+    query_path text,
+    OUT message_id text,
+    OUT accepted_at timestamptz,
+    OUT is_known bool,
+    OUT conflict text
+) RETURNS SETOF record
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $function$
+DECLARE
+    schema CONSTANT pg_catalog.text := (
+        SELECT e.extnamespace::pg_catalog.regnamespace FROM pg_catalog.pg_extension AS e WHERE e.extname OPERATOR(pg_catalog.=) 'idempotency');
+BEGIN
+    -- Names in the query are resolved with the caller's path, so all other names are qualified. The SET clause
+    -- restores the path on return.
+    PERFORM pg_catalog.set_config('search_path', query_path, true);
+    RETURN QUERY EXECUTE pg_catalog.format($statement$
+        WITH history AS MATERIALIZED (
+            %s
+        )
+        SELECT h.message_id, h.accepted_at, a.message_id IS NOT NULL,
+               CASE WHEN h.invalid IS NOT NULL THEN h.invalid
+                    WHEN COALESCE(h.message_id, '') OPERATOR(pg_catalog.=) '' THEN 'it has no id'
+                    WHEN pg_catalog.octet_length(h.message_id) OPERATOR(pg_catalog.>) 255 THEN 'its id is longer than 255 bytes'
+                    WHEN NOT COALESCE(pg_catalog.isfinite(h.accepted_at)
+                                      AND h.accepted_at OPERATOR(pg_catalog.<=) pg_catalog.clock_timestamp(), false)
+                         THEN 'its time is null, infinite or in the future'
+                    WHEN pg_catalog.count(*) OVER (PARTITION BY h.message_id) OPERATOR(pg_catalog.>) 1 THEN 'its id appears more than once'
+                    WHEN a.accepted_at OPERATOR(pg_catalog.<>) h.accepted_at THEN 'it was accepted here at another time' END
+          FROM history AS h
+          LEFT JOIN %s.accepted_message AS a
+            ON a.subscriber OPERATOR(pg_catalog.=) $1 AND a.message_id OPERATOR(pg_catalog.=) h.message_id
+    $statement$, query, schema) USING subscriber;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_import_history(
+    subscriber text,
+    query text,
+    query_path text,
+    OUT conflicts int8,
+    OUT new int8,
+    OUT written int8
+) RETURNS record
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $function$
+DECLARE
+    schema CONSTANT pg_catalog.text := (
+        SELECT e.extnamespace::pg_catalog.regnamespace FROM pg_catalog.pg_extension AS e WHERE e.extname OPERATOR(pg_catalog.=) 'idempotency');
+BEGIN
+    -- The content of the messages is unknown, so redeliveries are not compared, as with keep_request = nothing.
+    EXECUTE pg_catalog.format($statement$
+        WITH history AS MATERIALIZED (
+            SELECT h.message_id, h.accepted_at, h.is_known, h.conflict
+              FROM %1$s.idempotency_read_history($1, $2, $3) AS h
+        ), written AS (
+            INSERT INTO %1$s.accepted_message (subscriber, message_id, comparison, accepted_at)
+            SELECT $1, h.message_id, '{"version": 1, "nothing": true}', h.accepted_at
+              FROM history AS h
+             WHERE NOT h.is_known AND NOT EXISTS (SELECT FROM history AS c WHERE c.conflict IS NOT NULL)
+             ORDER BY h.message_id
+                ON CONFLICT (subscriber, message_id) DO NOTHING
+            RETURNING true
+        )
+        SELECT (SELECT pg_catalog.count(*) FROM history AS h WHERE h.conflict IS NOT NULL),
+               (SELECT pg_catalog.count(*) FROM history AS h WHERE NOT h.is_known),
+               (SELECT pg_catalog.count(*) FROM written)
+    $statement$, schema) INTO conflicts, new, written USING subscriber, query, query_path;
+    IF written > 0 THEN
+        EXECUTE format('SELECT %s.idempotency_reset_summaries($1)', schema) USING 'accepted_message';
+    END IF;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION @extschema@.find_import_conflicts(
+    subscriber text,
+    query text,
+    query_path text DEFAULT current_setting('search_path')
+) RETURNS TABLE (
+    message_id text,
+    conflict text
+)
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT @extschema@.idempotency_require_subscriber(subscriber, query, 'query must not be null');
+    SELECT @extschema@.idempotency_require_columns(query, query_path, ARRAY['message_id::pg_catalog.text', 'accepted_at::pg_catalog.timestamptz'], 0);
+    SELECT h.message_id, h.conflict
+      FROM @extschema@.idempotency_read_history(subscriber,
+               @extschema@.idempotency_import_source(query, query_path, '{message_id,accepted_at}', '{text,timestamptz}'), query_path) AS h
+     WHERE h.conflict IS NOT NULL
+     ORDER BY h.message_id COLLATE "C", h.conflict COLLATE "C";
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.import_messages(
+    subscriber text,
+    query text,
+    query_path text DEFAULT current_setting('search_path')
+) RETURNS int8
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT @extschema@.idempotency_require_subscriber(subscriber, query, 'query must not be null');
+    SELECT @extschema@.idempotency_require_columns(query, query_path, ARRAY['message_id::pg_catalog.text', 'accepted_at::pg_catalog.timestamptz'], 0);
+    SELECT i.written
+      FROM @extschema@.idempotency_import_history(subscriber,
+               @extschema@.idempotency_import_source(query, query_path, '{message_id,accepted_at}', '{text,timestamptz}'), query_path) AS i
+     WHERE (SELECT @extschema@.idempotency_raise('22023',
+                       format('no message was imported: %s of them cannot be imported', i.conflicts),
+                       'find_import_conflicts() lists them, with the reason.')
+             WHERE i.conflicts > 0) IS NULL
+       AND (SELECT @extschema@.idempotency_raise('40001', 'a message was accepted during the import',
+                       'Stop the consumers of this subscriber, and import again.', NULL)
+             WHERE i.conflicts = 0 AND i.written < i.new) IS NULL;
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_rename_history(
+    subscriber text,
+    new_name text
+) RETURNS int8
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $function$
+DECLARE
+    schema CONSTANT pg_catalog.text := (
+        SELECT e.extnamespace::pg_catalog.regnamespace FROM pg_catalog.pg_extension AS e WHERE e.extname OPERATOR(pg_catalog.=) 'idempotency');
+    tables CONSTANT pg_catalog.text[] := ARRAY['processed_message', 'accepted_message', 'accepted_position'];
+    table_name pg_catalog.text;
+    is_taken pg_catalog.bool;
+    relation pg_catalog.regclass;
+    is_distributed pg_catalog.bool;
+    statement pg_catalog.text;
+    renamed pg_catalog.int8;
+    total pg_catalog.int8 := 0;
+BEGIN
+    IF pg_catalog.current_setting('transaction_read_only')::pg_catalog.bool THEN
+        -- Fail before waiting for locks, with the server's message.
+        EXECUTE pg_catalog.format('SELECT %s.idempotency_raise($1, $2, $3, NULL)', schema)
+          USING '25006', 'cannot execute UPDATE in a read-only transaction', 'Rename the subscriber on the primary.';
+    END IF;
+    -- Wait for running calls and block new ones. With a weaker lock, a call that has only read the table could still
+    -- insert under the old name.
+    FOREACH table_name IN ARRAY tables LOOP
+        EXECUTE pg_catalog.format('LOCK TABLE %s.%I IN ACCESS EXCLUSIVE MODE', schema, table_name);
+    END LOOP;
+    FOREACH table_name IN ARRAY tables LOOP
+        EXECUTE pg_catalog.format('SELECT EXISTS (SELECT 1 FROM %s.%I AS r WHERE r.subscriber OPERATOR(pg_catalog.=) $1)', schema, table_name)
+           INTO is_taken USING new_name;
+        IF is_taken THEN
+            RETURN NULL;
+        END IF;
+    END LOOP;
+    FOREACH table_name IN ARRAY tables LOOP
+        relation := format('%s.%I', schema, table_name);
+        EXECUTE format('SELECT %s.idempotency_is_distributed($1)', schema) INTO is_distributed USING relation;
+        -- Citus cannot update a distribution column, so the rows are copied and then deleted.
+        SELECT CASE WHEN is_distributed
+                    THEN format('INSERT INTO %1$s (%2$s) SELECT %3$s FROM %1$s AS r WHERE r.subscriber = $1', relation,
+                                string_agg(quote_ident(a.attname), ', '), string_agg(COALESCE(c.new_value, format('r.%I', a.attname)), ', '))
+                    ELSE format('UPDATE %s AS r SET %s WHERE r.subscriber = $1', relation,
+                                string_agg(quote_ident(a.attname) || ' = ' || c.new_value, ', ')) END
+          INTO statement
+          FROM pg_attribute AS a, LATERAL (SELECT CASE
+                   WHEN a.attname = 'subscriber' THEN '$2'
+                   -- A digest covers the old name and cannot be recomputed.
+                   WHEN a.attname = 'comparison' AND table_name = 'accepted_message' THEN $value$
+                       CASE WHEN r.comparison ? 'digest' AND NOT r.comparison ? 'digest_scope' THEN r.comparison || $3 ELSE r.comparison END$value$
+                   WHEN a.attname <> CASE table_name WHEN 'processed_message' THEN 'processed_at' ELSE 'accepted_at' END THEN NULL
+                   -- Retention counts from the commit of a late transaction, which only the old row's xmin identifies.
+                   -- Citus does not expose xmin, so there the retention starts again.
+                   WHEN is_distributed THEN '$4'
+                   ELSE format($value$GREATEST(r.%I, (
+                       SELECT max(COALESCE(l.seen_at, $4))
+                         FROM %s.idempotency_late_transaction AS l
+                        WHERE l.transaction_id = r.xmin
+                           OR r.xmin::text::int8 BETWEEN l.transaction_id::text::int8 AND l.last_transaction_id::text::int8))$value$, a.attname, schema)
+               END) AS c (new_value)
+         WHERE a.attrelid = relation AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = '';
+        EXECUTE statement USING subscriber, new_name, jsonb_build_object('digest_scope', subscriber), clock_timestamp();
+        GET DIAGNOSTICS renamed = ROW_COUNT;
+        total := total + renamed;
+        IF is_distributed THEN
+            EXECUTE format('DELETE FROM %s AS r WHERE r.subscriber = $1', relation) USING subscriber;
+        ELSIF renamed > 0 AND table_name <> 'accepted_position' THEN
+            EXECUTE format('SELECT %s.idempotency_reset_summaries($1)', schema) USING table_name;
+        END IF;
+    END LOOP;
+    RETURN total;
+END
+$function$;
+
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_refuse_change() RETURNS trigger
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -570,6 +1230,8 @@ CREATE OR REPLACE FUNCTION @extschema@.idempotency_forget_rows(
 ) RETURNS int8
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
+-- Citus sends times to the workers in this format.
+SET DateStyle = ISO
 AS $function$
 DECLARE
     schema CONSTANT pg_catalog.text := (
@@ -786,8 +1448,6 @@ BEGIN
     IF NOT FOUND THEN
         RETURN false;
     END IF;
-    -- Makes all nodes apply concurrent changes in the same order.
-    EXECUTE format('LOCK TABLE %s IN EXCLUSIVE MODE', changes);
     SELECT min(format('%s:%s', n.nodename, n.nodeport)) INTO node
       FROM pg_dist_node AS n
      WHERE n.isactive AND n.noderole = 'primary'
@@ -797,6 +1457,8 @@ BEGIN
         RAISE object_not_in_prerequisite_state USING MESSAGE = format('cannot change grants on Citus node %s', node),
             HINT = 'Run CALL distribute_idempotency() on the coordinator first.';
     END IF;
+    -- Makes all nodes apply concurrent changes in the same order.
+    EXECUTE format('LOCK TABLE %s IN EXCLUSIVE MODE', changes);
     EXECUTE format('INSERT INTO %s VALUES (%L, %L, %L, %L)', changes, role_name, access, scopes, scope_setting);
     RETURN true;
 END
@@ -815,7 +1477,7 @@ CREATE FUNCTION @extschema@.idempotency_citus_tables() RETURNS TABLE (
 LANGUAGE sql STABLE PARALLEL UNSAFE ROWS 10
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    -- Not in the default colocation group: Citus rejects a transaction in which two roles change colocated tables.
+    -- Not colocated with the application's tables: Citus rejects a transaction in which two roles change colocated tables.
     SELECT format('%s.%I', e.extnamespace::regnamespace, t.name)::regclass, t.distribution_column,
            COALESCE(e.extnamespace::regnamespace::text || '.' || t.colocate_with, 'none'),
            ARRAY(SELECT p.oid::regprocedure
@@ -1566,7 +2228,6 @@ SET search_path = pg_catalog, pg_temp
 AS $function$
 DECLARE
     shard record;
-    number int8;
 BEGIN
     IF to_regclass('pg_catalog.pg_dist_partition') IS NOT NULL THEN
         -- One shard at a time: in parallel, each would need a connection.
@@ -1576,12 +2237,11 @@ BEGIN
                 RAISE EXCEPTION USING ERRCODE = '58000', DETAIL = shard.result,
                     MESSAGE = format('could not read shard %s of table %s on node %s:%s', shard.shardid, records, shard.nodename, shard.nodeport);
             END IF;
-            RETURN NEXT shard.result::int8;
+            RETURN QUERY SELECT shard.result::int8;
         END LOOP;
     END IF;
     IF NOT FOUND THEN
-        EXECUTE format(query, records) INTO number;
-        RETURN NEXT number;
+        RETURN QUERY EXECUTE format(query, records);
     END IF;
 END
 $function$;
@@ -1684,7 +2344,9 @@ BEGIN
         WITH due AS MATERIALIZED (
             SELECT r.%2$I AS key, r.ctid AS item FROM %1$s AS r WHERE r.ctid >= '(%3$s,0)' AND r.ctid < '(%4$s,0)' AND %5$s IS NOT NULL LIMIT %6$s)
         SELECT array_agg(DISTINCT key)::text AS keys, array_agg(item) AS items FROM due GROUP BY get_shard_id_for_distribution_column(%1$L, key)
-        $$, records, shard_key, start_block, end_block, sql.fate, wanted)
+        $$, records, shard_key, start_block, end_block,
+        -- Looking up late commits is slow, so the list ignores them until a batch finds records that it cannot purge.
+        CASE WHEN unavailable = 0 THEN sql.stored_fate ELSE sql.fate END, wanted)
     LOOP
         listed := listed + cardinality(shard.items);
         EXECUTE format($$
@@ -1728,6 +2390,7 @@ $function$;
 
 CREATE FUNCTION @extschema@.idempotency_read_distributed(source text) RETURNS SETOF record
 LANGUAGE c VOLATILE PARALLEL UNSAFE
+SET DateStyle = ISO
 AS 'MODULE_PATHNAME', 'idempotency_read_distributed_0_3';
 
 CREATE FUNCTION @extschema@.idempotency_distributed_queries(
@@ -2115,6 +2778,28 @@ COMMENT ON FUNCTION @extschema@.idempotency_drop_summaries(regclass, tid[]) IS
     'Internal: deletes the summaries of the ranges into which a purge has written tombstones';
 COMMENT ON FUNCTION @extschema@.idempotency_next_blocks(regclass, int8, int8) IS
     'Internal: first run of blocks without a summary from start_block up to, but not including, end_block';
+COMMENT ON FUNCTION @extschema@.idempotency_import_cast(anycompatible, anyelement) IS
+    'Internal: converts a value to the type of the second argument, or returns NULL if it is not valid for that type';
+COMMENT ON FUNCTION @extschema@.idempotency_import_source(text, text, text[], text[]) IS
+    'Internal: wraps the query of an import so that it returns the given columns, plus a column that names any value that could not be converted. Warns about identity columns that do not compare like text';
+COMMENT ON FUNCTION @extschema@.idempotency_import_has_record(text, text, text) IS
+    'Internal: whether a key has a record. Used on Citus, which cannot join an arbitrary query with a distributed table';
+COMMENT ON FUNCTION @extschema@.idempotency_read_requests(text, text, text, int4) IS
+    'Internal: validates the rows of an import source that have no record, and returns them as they would be stored. With max_rows, skips held keys and rows without a response';
+COMMENT ON FUNCTION @extschema@.idempotency_import_batches(text, text, text, int4, int4) IS
+    'Internal: groups the rows of idempotency_read_requests() into batches in key order. Fails before returning any if one is unusable';
+COMMENT ON FUNCTION @extschema@.idempotency_import_set_lock_timeout(int4) IS
+    'Internal: sets lock_timeout for the current transaction, including its connections to Citus workers';
+COMMENT ON FUNCTION @extschema@.idempotency_import_batch(text, bool, text[], text[], jsonb[], jsonb[], jsonb[], int4[], timestamptz[]) IS
+    'Internal: inserts a batch and returns the rows whose keys are held, or NULLs. With may_wait, waits for one held key if nothing else could be inserted';
+COMMENT ON FUNCTION @extschema@.idempotency_write_requests(text, text, int4, text) IS
+    'Internal: inserts up to max_rows records of an import source, for import_requests(). Conflicts raise an error';
+COMMENT ON FUNCTION @extschema@.idempotency_request_import_source(text, text, text) IS
+    'Internal: validates the arguments of a request import and returns its source query';
+COMMENT ON FUNCTION @extschema@.import_requests(text, text, int4, text) IS
+    'Imports completed requests from a query that returns scope, request key, request, response, HTTP status and time. Imports at most max_rows that have no record yet and returns their number; 0 means that none remain. Waits if only held keys remain. Errors: 22023 invalid argument, or conflicts, 42501 not the owner, 55P03 key held by another transaction';
+COMMENT ON PROCEDURE @extschema@.import_all_requests(text, text, int4, text, int8) IS
+    'Like import_requests(), but reads the query once and imports all its rows, with a commit and a progress notice after each batch. Errors: those of import_requests(), 2D000 called inside a transaction block';
 COMMENT ON COLUMN @extschema@.idempotency_attempt.state IS
     'acquired: the caller performs the attempt; in_progress: another owner has a valid lease; expired: the lease has expired; released: it has no owner; unknown: its outcome is unknown; completed, refused: finished; abandoned: the key was abandoned before it was used; gone: only a tombstone is left';
 COMMENT ON COLUMN @extschema@.idempotency_attempt_history.event IS
@@ -2122,7 +2807,7 @@ COMMENT ON COLUMN @extschema@.idempotency_attempt_history.event IS
 COMMENT ON FUNCTION @extschema@.retry_attempt(text, text, text, uuid, text) IS
     'Releases an attempt that got no response from a provider that honours idempotency keys: the next caller takes it over with the same provider_key while it is repeatable, and the token becomes invalid. Errors: 22023 invalid argument or stale token, 42501 scope not granted, 55000 the operation is not repeatable, the attempt has ended, or its outcome is unknown';
 COMMENT ON FUNCTION @extschema@.find_attempt(text, text, text) IS
-    'Returns an attempt, or no row if there is none; reads only and never waits. Access support hides the token; access read also hides the response and the recovery data. Errors: 22023 invalid argument, 42501 scope not granted';
+    'Returns an attempt, or no row if there is none; reads only and never waits. Only access support and operate show the request. Access support hides the token; access read also hides the response and the recovery data. Errors: 22023 invalid argument, 42501 scope not granted';
 COMMENT ON FUNCTION @extschema@.reconcile_attempt(text, text, text, text, text, jsonb, int4, uuid, bool) IS
     'Records a verdict on an unknown, expired or released attempt: completed, refused, or retry, which permits one more acquisition. Errors: 22023 invalid argument, or not the expected attempt, 42501 scope not granted, 55000 the attempt''s lease has not expired, or it was reconciled with a different result';
 COMMENT ON FUNCTION @extschema@.claim_stale_attempts(int4, text, interval) IS
@@ -2234,10 +2919,13 @@ DECLARE
         'idempotency_argument_settings', 'idempotency_comparable_settings', 'idempotency_settings_problem',
         'configure_operation', 'idempotency_purge_summary', 'idempotency_reset_summaries', 'idempotency_retentions',
         'idempotency_summary_fingerprint', 'idempotency_expire_summaries', 'idempotency_drop_summaries',
-        'idempotency_next_blocks', 'idempotency_compact_late_transactions', 'idempotency_oldest_records',
-        'idempotency_summarize_blocks', 'reset_purge_summaries', 'idempotency_grant_change',
-        'idempotency_apply_grant_change', 'idempotency_is_distributed', 'idempotency_propagate_grant',
-        'idempotency_plan_call', 'idempotency_citus_tables', 'idempotency_query_nodes', 'idempotency_row_digests',
+        'idempotency_next_blocks', 'idempotency_import_cast', 'idempotency_import_source',
+        'idempotency_import_has_record', 'idempotency_import_batches', 'idempotency_import_set_lock_timeout',
+        'idempotency_import_batch', 'idempotency_request_import_source', 'import_all_requests',
+        'idempotency_compact_late_transactions', 'idempotency_oldest_records', 'idempotency_summarize_blocks',
+        'reset_purge_summaries', 'idempotency_grant_change', 'idempotency_apply_grant_change',
+        'idempotency_is_distributed', 'idempotency_propagate_grant', 'idempotency_plan_call',
+        'idempotency_citus_tables', 'idempotency_query_nodes', 'idempotency_row_digests',
         'idempotency_check_worker_rows', 'idempotency_prepare_node', 'idempotency_distribute_tables',
         'idempotency_copy_grants', 'distribute_idempotency', 'idempotency_store_grant',
         'idempotency_unfinished_attempt', 'idempotency_table_sizes', 'idempotency_query_shards',

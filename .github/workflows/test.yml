@@ -32,6 +32,9 @@ jobs:
           apt-get update -q
           apt-get install -y -q postgresql-common gnupg
           /usr/share/postgresql-common/pgdg/apt.postgresql.org.sh -y
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 20
       - run: .ci/run
         env:
           PG: ${{ matrix.pg }}

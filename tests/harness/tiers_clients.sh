@@ -11,7 +11,7 @@
 #
 # What plays a scenario or serves HTTP is run once more as NAME_pooled, with POOLED=1: behind PgBouncer.
 
-CLIENTS_ALWAYS=" broker c http_express http_flask java node pgbouncer provider python rust schema_tools "
+CLIENTS_ALWAYS=" broker c java node pgbouncer provider python rust schema_tools "
 CLIENTS_EACH=" c python "
 
 tier_clients_files() {

@@ -54,7 +54,7 @@ file src/pg/a.rs <<'RS'
 ///
 /// # Safety
 /// Called
-/// behind a boundary.
+/// inside `pg_guard_ffi_boundary`.
 #[inline]
 pub unsafe fn inner(at: usize) -> usize {
     // SAFETY: { as said
@@ -68,7 +68,7 @@ fn outer() {
 RS
 check 'raw functions behind a boundary' '' "$(found boundary)"
 file src/pg/b.rs <<'RS'
-/// Called behind a boundary, it says, and is not unsafe.
+/// Called inside `pg_guard_ffi_boundary`, it says, and is not unsafe.
 pub fn safe() { unsafe { unguarded::open(1) }; }
 pub unsafe fn silent() { unsafe { unguarded::open(2) } }
 fn after() { pg_guard_ffi_boundary(|| one()); unguarded::close(3) }

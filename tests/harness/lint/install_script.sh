@@ -30,6 +30,7 @@ WITHOUT_SEARCH_PATH=(
     'idempotency_acceptance_state(message pg_catalog.jsonb,comparison pg_catalog.jsonb)'
     # Procedures that commit cannot have a SET clause; they set the path in each transaction.
     'distribute_idempotency(delegate_calls bool)'
+    'import_all_requests(operation text,query text,batch_size int4,query_path text,INOUT imported int8)'
     # The same as the install script writes them.
     'idempotency_fate(state text,completed_at timestamptz,expired_before timestamptz,forgotten_before timestamptz)'
     'idempotency_debit_state(request jsonb,response jsonb)'

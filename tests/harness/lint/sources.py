@@ -5,7 +5,7 @@
 
 unsafe     'unsafe' is written only below src/pg and src/store/heap.
 boundary   A function of pg::unguarded is called only inside pg_guard_ffi_boundary, or in an 'unsafe fn' whose
-           documentation says 'Called behind a boundary'; one whose own says 'Raises no error', anywhere.
+           documentation says 'Called inside `pg_guard_ffi_boundary`'; one whose own says 'Raises no error', anywhere.
 length     No file of src/ has more than 400 lines.
 imports    No room imports one that is above it. Tests may.
 
@@ -94,7 +94,7 @@ def inside_boundaries(code):
 def documented(source):
     """The bodies of the functions that are unsafe and say that they are called behind a boundary."""
     for found in re.finditer(r"\bunsafe\s+(?:extern\s+)?fn\s+\w+", source.code):
-        if "called behind a boundary" in documentation(source, found.start()):
+        if "called inside `pg_guard_ffi_boundary`" in documentation(source, found.start()):
             opened = source.code.find("{", found.end())
             yield opened, closing(source.code, opened)
 
