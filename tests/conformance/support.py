@@ -45,7 +45,11 @@ class App:
             command = [sys.executable, "-m", *server.split(), f"{self.module}:app"]
         environment = self.environment | {"PORT": str(self.port)}
         self.process = subprocess.Popen(command, cwd=self.folder, env=environment, process_group=0)
-        until(self.is_listening)
+        try:
+            until(self.is_listening)
+        except BaseException:
+            self.close()
+            raise
 
     def is_listening(self):
         assert self.process.poll() is None, f"{self.name} has exited"
@@ -144,7 +148,7 @@ def paused(database):
 
 
 def waiting_backend(database, lock="advisory"):
-    query = "SELECT pid FROM pg_locks WHERE locktype = %s AND NOT granted"
+    query = "SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND wait_event = %s"
     return until(lambda: database.execute(query, [lock]).fetchone())[0]
 
 
