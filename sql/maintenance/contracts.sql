@@ -224,7 +224,7 @@ SET search_path = pg_catalog, pg_temp
 SET intervalstyle = postgres
 AS $function$
 DECLARE
-    stored contract%TYPE;
+    stored record;
 BEGIN
     FOR round IN 1..3 LOOP
         FOR stored IN EXECUTE format('SELECT * FROM %s WHERE operation = $1', pg_typeof(contract)) USING contract.operation LOOP
