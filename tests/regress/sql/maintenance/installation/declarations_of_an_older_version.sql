@@ -48,7 +48,7 @@ DECLARE
 BEGIN
     FOR f IN SELECT p.* FROM pg_proc AS p JOIN pg_depend AS d ON d.classid = 'pg_proc'::regclass AND d.objid = p.oid AND d.deptype = 'e'
               WHERE d.refobjid = (SELECT oid FROM pg_extension WHERE extname = 'idempotency')
-                AND p.prolang = (SELECT oid FROM pg_language WHERE lanname = 'c') AND p.prorettype <> 'trigger'::regtype AND p.prokind = 'f' LOOP
+                AND p.prolang = (SELECT oid FROM pg_language WHERE lanname = 'c') AND p.prorettype NOT IN ('trigger'::regtype, 'internal'::regtype) AND p.prokind = 'f' LOOP
         FOR declared IN 0 .. f.pronargs - 1 LOOP
             PERFORM t.declare(f.oid::regproc, declared);
             SELECT COALESCE(string_agg(format('NULL::%s', type::regtype), ', ' ORDER BY n), '') INTO nulls

@@ -53,7 +53,7 @@ DECLARE
     p record;
 BEGIN
     FOR p IN SELECT proname, pg_get_function_identity_arguments(oid) AS arguments FROM pg_proc
-              WHERE pronamespace = 'shop'::regnamespace AND prorettype <> 'trigger'::regtype AND proargmodes IS NULL LOOP
+              WHERE pronamespace = 'shop'::regnamespace AND prorettype NOT IN ('trigger'::regtype, 'internal'::regtype) AND proargmodes IS NULL LOOP
         EXECUTE format('CREATE FUNCTION bank.%I(%s) RETURNS void LANGUAGE sql AS $b$INSERT INTO t.sprung VALUES (%L)$b$',
                        p.proname, p.arguments, p.proname);
     END LOOP;
