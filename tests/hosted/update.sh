@@ -27,7 +27,8 @@ is 'a grantee gains the new functions of access use, and no others' \
     "$(output app -c "SELECT state FROM begin_attempt('s', 'b:v1', 'k', '1')" -c "SELECT accept_position('s', 't', 1)" -c "SELECT forget_scope('s')")" 'acquired t 42501'
 is 'a privilege on a single function remains, and is not extended' \
     "$(output operator -c "SELECT state FROM find_request('s', 'a:v1', 'k')" -c "SELECT accept_position('s', 't', 2)")" 'completed 42501'
-for call in "reserve_request('s', 'a:v1', 'pending', '1')" "complete_request('s', 'a:v1', 'pending', '1')" "run_sql_once('s', 'a:v1', 'pending', '1', 'SELECT 1')"; do
+for call in "reserve_request('s', 'a:v1', 'pending', '1')" "complete_request('s', 'a:v1', 'pending', '1')" "run_sql_once('s', 'a:v1', 'pending', '1', 'SELECT 1')" \
+    "idempotency_end_effect('s', 'a:v1', 'pending', NULL, '1', 200)"; do
     is "a committed pending record fails closed: $call" \
         "$(output app -c BEGIN -c "SELECT state FROM reserve_request('s', 'a:v1', 'other', '1')" -c "SELECT $call")" 'acquired 55000'
 done

@@ -130,7 +130,8 @@ BEGIN
             RETURN idempotency_owner_result(r, state, false, contract.retention);
         END IF;
     END IF;
-    r := idempotency_locked_attempt(bound, scope, operation, request_key, token);
+    -- A polling retry locks the row briefly, which must not keep the owner from storing the result.
+    r := idempotency_locked_attempt(int4larger(bound, 1000), scope, operation, request_key, token);
     IF r.token IS DISTINCT FROM token THEN
         PERFORM idempotency_error('stale_token');
     END IF;

@@ -87,6 +87,7 @@ BEGIN
            SET state = state, response = response, http_status = http_status, completed_at = clock_timestamp(),
                sqlstate = code, message = stored[1], detail = stored[2], hint = stored[3]
          WHERE i.scope = scope AND i.operation = operation AND i.request_key = request_key AND i.state = 'pending' AND i.provider_key IS NULL
+           AND (i.xmin = pg_current_xact_id()::xid OR idempotency_is_own(i.xmin, i.created_at))
         RETURNING i.created_at, i.completed_at INTO created_at, completed_at;
     END IF;
     IF request_key IS NULL THEN
@@ -103,7 +104,7 @@ END $$;
 CREATE FUNCTION @extschema@.idempotency_effect_name(effect regprocedure) RETURNS text
 LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
 DECLARE
-    name text;
+    name pg_catalog.text;
 BEGIN
     SELECT format('%s.%I', p.pronamespace::regnamespace, p.proname) INTO name FROM pg_proc AS p
      WHERE p.oid = effect AND p.prokind = 'f' AND NOT p.proretset AND p.prorettype = 'jsonb'::regtype
@@ -144,7 +145,7 @@ END $$;
 CREATE FUNCTION @extschema@.idempotency_check_command(command text, problem text) RETURNS void
 LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
 DECLARE
-    rows refcursor;
+    rows pg_catalog.refcursor;
 BEGIN
     OPEN rows FOR EXECUTE 'SELECT; SELECT';
 EXCEPTION WHEN invalid_cursor_definition THEN
