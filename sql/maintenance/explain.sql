@@ -80,14 +80,7 @@ BEGIN ATOMIC
                                        date_trunc('second', clock_timestamp() - a.state_change)::text,
                                    'wait event ' || a.wait_event))
                       WHEN v.gid IS NOT NULL THEN format('Prepared transaction %L (role %s)', v.gid, p.owner) END) AS d (who)) AS s
-     -- The caller cannot read the history, which decides whether a released attempt is unsettled.
-     CROSS JOIN LATERAL (
-               SELECT CASE WHEN l.state <> 'pending' THEN false
-                           WHEN l.lease_until = '-infinity'
-                           THEN EXISTS (SELECT FROM @extschema@.idempotency_attention AS a
-                                         WHERE a.scope = explain_request.scope COLLATE "C" AND a.operation = explain_request.operation COLLATE "C"
-                                           AND a.request_key = explain_request.request_key COLLATE "C")
-                           ELSE l.lease_until <= clock_timestamp() END) AS u (is_stale)
+     CROSS JOIN LATERAL (SELECT l.state = 'pending' AND l.lease_until <= clock_timestamp() AND l.lease_until <> '-infinity') AS u (is_stale)
      CROSS JOIN LATERAL (VALUES
         (1, l.state IS NULL AND l.holder IS NULL,
             'There is no record: the key is new, its record was purged without a tombstone, or the transaction that used it was rolled back. A call with it is performed.'),
@@ -113,11 +106,11 @@ BEGIN ATOMIC
             format('Attempt %s has no lease, and cannot be continued. The record was modified outside the extension: see verify_idempotency().', l.attempt)),
         (1, l.state = 'pending' AND l.lease_until > clock_timestamp(),
             format('Attempt %s is in progress: its lease expires at %s. Until then other callers have to wait.', l.attempt, l.lease_until)),
-        (1, l.state = 'pending' AND l.lease_until = '-infinity' AND NOT u.is_stale,
-            format('Attempt %s was released: the next caller takes it over.', l.attempt)),
+        -- Reading the view here would lock all record tables.
+        (1, l.state = 'pending' AND l.lease_until = '-infinity',
+            format('Attempt %s was released. If idempotency_attention lists it, the provider may already have been called, and it is treated like an expired lease. Otherwise the next caller takes it over.', l.attempt)),
         (1, u.is_stale,
-            format(CASE WHEN l.lease_until = '-infinity' THEN 'Attempt %s was released for a retry, and the provider may already have been called. %3$s'
-                        ELSE 'The lease of attempt %s expired at %s. %s' END, l.attempt, l.lease_until,
+            format('The lease of attempt %s expired at %s. %s', l.attempt, l.lease_until,
                 CASE WHEN l.repeatable THEN 'The operation is repeatable: the next caller takes it over, unless repeatable_for has passed.'
                      ELSE 'The operation is not repeatable: the next call sets its state to unknown.' END)),
         (1, l.state = 'unknown',

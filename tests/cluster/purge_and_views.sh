@@ -38,8 +38,8 @@ check 'idempotency_metrics' '123|80|40|2|t' "$(as_operator -c 'SELECT sum(record
 attention="SELECT string_agg(COALESCE(request_key, kind), ' ' ORDER BY kind, request_key) FROM idempotency_attention"
 check 'idempotency_attention' 'purge purge purge purge expired retried' "$(as_operator -c "$attention")"
 check '  applies grants' retried "$(PGUSER=reader run -c "$attention")"
-check 'an unsettled attempt is explained' 'Attempt 1 was released for a retry' \
-    "$(PGUSER=reader run -c "SELECT split_part(line, ',', 1) FROM explain_request('1', 'pay:v1', 'retried') AS line LIMIT 1")"
+check 'a released attempt is explained' 'Attempt 1 was released' \
+    "$(PGUSER=reader run -c "SELECT split_part(line, '.', 1) FROM explain_request('1', 'pay:v1', 'retried') AS line LIMIT 1")"
 
 check 'a batch purges max_rows records' 57 "$(as_operator -c BEGIN -c 'SELECT purge_idempotency_batch(57)' -c ROLLBACK)"
 check '  and rolls back on all nodes' 'completed 120, pending 3' "$(states)"

@@ -15,8 +15,6 @@ setup
     ALTER EXTENSION idempotency DROP VIEW idempotency_attention;
     ALTER EXTENSION idempotency DROP VIEW idempotency_metrics;
     ALTER EXTENSION idempotency DROP VIEW idempotency_unfinished_attempt;
-    ALTER EXTENSION idempotency DROP FUNCTION explain_request;
-    DROP FUNCTION explain_request;
     DROP VIEW idempotency_keys, idempotency_estimate, idempotency_attention, idempotency_metrics, idempotency_unfinished_attempt;
 }
 setup
@@ -61,7 +59,7 @@ step c_position { SELECT told($$SELECT accept_position('s', 'log', 1)$$); }
 step c_attempt { SELECT told($$SELECT state FROM begin_attempt('s', 'charge:v1', 'k', '1')$$); }
 step c_purge { SELECT told($$SELECT purge_idempotency_batch(1)$$); }
 step c_forget { SELECT told($$SELECT forget_scope('s')$$); }
-step c_explain { SELECT told($$SELECT idempotency_look('s', 'test:v1', 'k')$$); }
+step c_explain { SELECT told($$SELECT explain_request('s', 'test:v1', 'k')$$); }
 step c_verify { SELECT told($$SELECT count(*) FROM verify_idempotency()$$); }
 step c_spi { SET idempotency.table_access = 'spi'; }
 step c_auto { RESET idempotency.table_access; }

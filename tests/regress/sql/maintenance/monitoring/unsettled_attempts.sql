@@ -31,7 +31,6 @@ SET ROLE idempotency_test_reader;
 SELECT request_key, kind, since > now() - interval '1 hour' AS recent, split_part(situation, '.', 1) AS situation FROM idempotency_attention ORDER BY 1;
 SELECT running_attempts, stale_attempts, unsettled_age_seconds BETWEEN 1e-6 AND 3600 AS has_age FROM idempotency_metrics WHERE operation = 'pay:v1';
 SELECT explain_request('s', 'pay:v1', 'retry release');
-SELECT explain_request('s', 'pay:v1', 'release');
 RESET ROLE;
 
 -- Without a history, no released attempt is known to be settled.
