@@ -160,13 +160,14 @@ COMMENT ON FUNCTION @extschema@.idempotency_query_nodes(text) IS
 CREATE FUNCTION @extschema@.idempotency_row_digests(relation regclass, max_rows int4) RETURNS text[]
 LANGUAGE plpgsql STABLE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
+SET DateStyle = ISO
 SET IntervalStyle = postgres
 SET TimeZone = 'UTC'
 AS $function$
 DECLARE
     digests text[];
 BEGIN
-    EXECUTE format($$SELECT ARRAY(SELECT encode(sha256(convert_to(to_jsonb(r)::text, 'UTF8')), 'hex') FROM %s AS r LIMIT $1)$$, relation)
+    EXECUTE format($$SELECT ARRAY(SELECT encode(sha256(convert_to(format('%%s', r), 'UTF8')), 'hex') FROM %s AS r LIMIT $1)$$, relation)
        INTO digests USING max_rows;
     RETURN digests;
 END
@@ -333,6 +334,8 @@ BEGIN
     COMMIT;
 
     SET LOCAL search_path = pg_catalog, pg_temp;
+    -- A worker may have accepted a call in the meantime.
+    EXECUTE format('SELECT %s.idempotency_check_worker_rows()', schema);
     EXECUTE format('SELECT %s.idempotency_distribute_tables($1, $2)', schema) USING schema, delegate_calls;
     COMMIT;
 

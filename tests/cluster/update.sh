@@ -15,6 +15,7 @@ works() { # WHEN
             -c "SELECT state FROM run_sql_once('s', 'op:v1', '$1', '1', 'SELECT 1')" \
             -c "SELECT state FROM begin_attempt('s', 'op:v1', '$1 $node', '1')" | paste -sd ' ')"
     done
+    check '  and so does explain_request' Completed "$(as_keeper -c "SELECT explain_request('s', 'op:v1', '$1')" | sed 's/ at .*//')"
 }
 for release in 0.2.0 0.1.0; do
     script=idempotency--$release.sql

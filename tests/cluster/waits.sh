@@ -21,6 +21,8 @@ for node in "${NODES[@]}"; do
     check 'the argument bounds a delegated call' in_progress "$(reason "$node" -c "SELECT accept_message('s', 'm', wait_timeout => '20 ms')")"
     check '  and a call in a transaction block' in_progress "$(reason "$node" -c BEGIN -c "SELECT reserve_request('s', 'op:v1', 'k', '1', '20 ms')")"
 done
+check 'a shorter lock_timeout raises its own error' 1 "$(run -c BEGIN -c 'SET LOCAL lock_timeout = 200' \
+    -c "SELECT accept_message('s', 'm', wait_timeout => '1 hour')" | grep -c 'due to lock timeout')"
 check 'the setting bounds an import' in_progress "$(PGUSER=keeper reason "${NODES[0]}" -c 'SET idempotency.wait_timeout = 0' \
     -c "SELECT import_requests('op:v1', \$\$VALUES ('s', 'k', '1', '1', 200, now())\$\$)")"
 check '  which skips a held key while others remain' 1 \

@@ -44,9 +44,11 @@ pub fn limit_remote_waits<T, E>(
         timeout = timeout.min(session_timeout);
         previous = session_timeout.to_string();
     }
+    // As on a single server, a shorter lock_timeout raises its own error.
+    let is_our_limit = session_timeout <= 0 || limit.as_millis() <= session_timeout as u128;
     // `timed_out` counts the call. Attaching the counters starts a subtransaction, which is fatal once a remote
     // statement has failed. If they cannot be attached now, the remote error passes through unchanged.
-    let may_translate = shared::words().is_ok();
+    let may_translate = is_our_limit && shared::words().is_ok();
     set_remotely("lock_timeout", &timeout.to_string());
     let result = errors::translating(f, |error| {
         (may_translate && is_remote_timeout(error)).then(&timed_out)
