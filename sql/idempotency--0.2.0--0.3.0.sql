@@ -72,6 +72,14 @@ $do$;
 
 -- Tables
 
+-- The new constraint lists every column. It is validated as a superuser, so no cast of a user-defined type may run.
+SELECT @extschema@.idempotency_raise('55000', 'cannot update extension "idempotency": the columns of table "operation_contract" were changed',
+           'Move added columns to a separate table, restore the original column types, and repeat the update.', NULL)
+  FROM pg_attribute AS a
+  JOIN pg_type AS t ON t.oid = a.atttypid
+ WHERE a.attrelid = '@extschema@.operation_contract'::regclass AND a.attnum > 0
+HAVING count(*) <> 19 OR bool_or(t.typnamespace <> 'pg_catalog'::regnamespace);
+
 ALTER TABLE @extschema@.operation_contract
     DROP CONSTRAINT operation_contract_check,
     ADD COLUMN repeatable_for interval,
@@ -210,7 +218,7 @@ SET search_path = pg_catalog, pg_temp
 SET intervalstyle = postgres
 AS $function$
 DECLARE
-    stored contract%TYPE;
+    stored record;
 BEGIN
     FOR round IN 1..3 LOOP
         FOR stored IN EXECUTE format('SELECT * FROM %s WHERE operation = $1', pg_typeof(contract)) USING contract.operation LOOP
@@ -1527,13 +1535,14 @@ $function$;
 CREATE FUNCTION @extschema@.idempotency_row_digests(relation regclass, max_rows int4) RETURNS text[]
 LANGUAGE plpgsql STABLE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
+SET DateStyle = ISO
 SET IntervalStyle = postgres
 SET TimeZone = 'UTC'
 AS $function$
 DECLARE
     digests text[];
 BEGIN
-    EXECUTE format($$SELECT ARRAY(SELECT encode(sha256(convert_to(to_jsonb(r)::text, 'UTF8')), 'hex') FROM %s AS r LIMIT $1)$$, relation)
+    EXECUTE format($$SELECT ARRAY(SELECT encode(sha256(convert_to(format('%%s', r), 'UTF8')), 'hex') FROM %s AS r LIMIT $1)$$, relation)
        INTO digests USING max_rows;
     RETURN digests;
 END
@@ -1690,6 +1699,8 @@ BEGIN
     COMMIT;
 
     SET LOCAL search_path = pg_catalog, pg_temp;
+    -- A worker may have accepted a call in the meantime.
+    EXECUTE format('SELECT %s.idempotency_check_worker_rows()', schema);
     EXECUTE format('SELECT %s.idempotency_distribute_tables($1, $2)', schema) USING schema, delegate_calls;
     COMMIT;
 
@@ -2139,14 +2150,7 @@ BEGIN ATOMIC
                                        date_trunc('second', clock_timestamp() - a.state_change)::text,
                                    'wait event ' || a.wait_event))
                       WHEN v.gid IS NOT NULL THEN format('Prepared transaction %L (role %s)', v.gid, p.owner) END) AS d (who)) AS s
-     -- The caller cannot read the history, which decides whether a released attempt is unsettled.
-     CROSS JOIN LATERAL (
-               SELECT CASE WHEN l.state <> 'pending' THEN false
-                           WHEN l.lease_until = '-infinity'
-                           THEN EXISTS (SELECT FROM @extschema@.idempotency_attention AS a
-                                         WHERE a.scope = explain_request.scope COLLATE "C" AND a.operation = explain_request.operation COLLATE "C"
-                                           AND a.request_key = explain_request.request_key COLLATE "C")
-                           ELSE l.lease_until <= clock_timestamp() END) AS u (is_stale)
+     CROSS JOIN LATERAL (SELECT l.state = 'pending' AND l.lease_until <= clock_timestamp() AND l.lease_until <> '-infinity') AS u (is_stale)
      CROSS JOIN LATERAL (VALUES
         (1, l.state IS NULL AND l.holder IS NULL,
             'There is no record: the key is new, its record was purged without a tombstone, or the transaction that used it was rolled back. A call with it is performed.'),
@@ -2172,11 +2176,11 @@ BEGIN ATOMIC
             format('Attempt %s has no lease, and cannot be continued. The record was modified outside the extension: see verify_idempotency().', l.attempt)),
         (1, l.state = 'pending' AND l.lease_until > clock_timestamp(),
             format('Attempt %s is in progress: its lease expires at %s. Until then other callers have to wait.', l.attempt, l.lease_until)),
-        (1, l.state = 'pending' AND l.lease_until = '-infinity' AND NOT u.is_stale,
-            format('Attempt %s was released: the next caller takes it over.', l.attempt)),
+        -- Reading the view here would lock all record tables.
+        (1, l.state = 'pending' AND l.lease_until = '-infinity',
+            format('Attempt %s was released. If idempotency_attention lists it, the provider may already have been called, and it is treated like an expired lease. Otherwise the next caller takes it over.', l.attempt)),
         (1, u.is_stale,
-            format(CASE WHEN l.lease_until = '-infinity' THEN 'Attempt %s was released for a retry, and the provider may already have been called. %3$s'
-                        ELSE 'The lease of attempt %s expired at %s. %s' END, l.attempt, l.lease_until,
+            format('The lease of attempt %s expired at %s. %s', l.attempt, l.lease_until,
                 CASE WHEN l.repeatable THEN 'The operation is repeatable: the next caller takes it over, unless repeatable_for has passed.'
                      ELSE 'The operation is not repeatable: the next call sets its state to unknown.' END)),
         (1, l.state = 'unknown',
