@@ -65,7 +65,8 @@ released_library() {
         say "  building the library of $1" >&3
         rm -rf "$folder/source"
         mkdir -p "$folder/source"
-        released_git archive "$commit" Cargo.toml Cargo.lock src sql | tar -x -C "$folder/source"
+        released_git archive "$commit" src sql | tar -xm -C "$folder/source"
+        cp "$ROOT"/Cargo.{toml,lock} "$folder/source"
         # Under another name, so that it does not take the place of today's.
         sed -i 's/^\[lib\]$/&\nname = "released"/' "$folder/source/Cargo.toml"
         pgrx_home "$MAJOR" "$PG_CONFIG"
