@@ -159,6 +159,8 @@ CREATE FUNCTION @extschema@.idempotency_rename_history(
 ) RETURNS int8
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
+-- Citus sends timestamps to workers as text.
+SET DateStyle = ISO
 AS $function$
 DECLARE
     schema CONSTANT pg_catalog.text := (
