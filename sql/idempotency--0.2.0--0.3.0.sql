@@ -607,7 +607,9 @@ BEGIN
                     USING DETAIL = 'A retry that spells the value differently, for example in upper case, would run again.',
                           HINT = 'Normalize the value in the same way in this query and in your calls, as in lower(key) COLLATE "C".';
             END IF;
-        ELSIF source_types[i] <> types[i]::regtype THEN
+        -- idempotency_import_cast() cannot apply an explicit cast, such as from hstore to jsonb.
+        ELSIF source_types[i] <> types[i]::regtype
+              AND NOT EXISTS (SELECT FROM pg_cast AS c WHERE c.castsource = source_types[i] AND c.casttarget = types[i]::regtype AND c.castcontext = 'e') THEN
             expression := format('%s.idempotency_import_cast(q.%s, NULL::pg_catalog.%s)', schema, names[i], types[i]);
             checks := checks || format(' WHEN q.%s IS NOT NULL AND %s IS NULL THEN %L', names[i], expression,
                                        format('%s cannot be converted to %s', names[i], types[i]::regtype));
@@ -770,6 +772,8 @@ CREATE FUNCTION @extschema@.idempotency_import_batch(
 ) RETURNS record
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
+-- Citus sends timestamps to workers as text.
+SET DateStyle = ISO
 AS $function$
 DECLARE
     schema CONSTANT text := (SELECT e.extnamespace::regnamespace FROM pg_extension AS e WHERE e.extname = 'idempotency');
@@ -1149,6 +1153,8 @@ CREATE OR REPLACE FUNCTION @extschema@.idempotency_rename_history(
 ) RETURNS int8
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
+-- Citus sends timestamps to workers as text.
+SET DateStyle = ISO
 AS $function$
 DECLARE
     schema CONSTANT pg_catalog.text := (
