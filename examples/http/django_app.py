@@ -12,6 +12,7 @@ from django.core.wsgi import get_wsgi_application
 
 settings.configure(
     ALLOWED_HOSTS=["127.0.0.1", "localhost"],
+    SECRET_KEY=os.urandom(32).hex(),
     ROOT_URLCONF=__name__,
     DATABASES={
         "default": {"ENGINE": "django.db.backends.postgresql", "NAME": os.environ["PGDATABASE"], "CONN_MAX_AGE": 600}

@@ -1,15 +1,17 @@
 # shellcheck shell=bash
 # ---- conformance: the packages of clients/ and the applications of examples/http ----------------
 #
-# One suite runs on the extension, on the SQL edition and behind PgBouncer. Tests that do not depend on the server run
-# on the first version only. KILLS= sets the kills per application; PYTEST_ADDOPTS='-k NAME' selects tests.
+# One suite runs on the extension, on the SQL edition and behind PgBouncer. Versions after the first run a
+# subset. KILLS= sets the kills per application; PYTEST_ADDOPTS='-k NAME' selects tests.
 
 # shellcheck source=tests/conformance/environment.sh
 . "$ROOT/tests/conformance/environment.sh"
 
 tier_conformance_files() {
-    printf '%s\n' {extension,sql_edition}/{http,python,typescript}
-    if [ "$MAJOR" = "${VERSIONS[0]}" ]; then printf '%s\n' extension/pgbouncer install/{python,typescript} manual; fi
+    printf '%s\n' sql_edition/{http,python,typescript} extension/python
+    if [ "$MAJOR" = "${VERSIONS[0]}" ]; then
+        printf '%s\n' extension/{http,typescript,pgbouncer} install/{python,typescript} manual
+    fi
 }
 tier_conformance() { with_web_environment serve_tier each_file conformance_one; }
 

@@ -2,8 +2,16 @@
 import { randomUUID } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { ClientBase } from 'pg';
-import { type Database, ignore, inTransaction, isPool, type Query, toDriver } from './driver.js';
-import { InProgressError, InTransactionError, NotPerformedError, OutcomeUnknownError, WrongStateError } from './errors.js';
+import { classify } from './classify.js';
+import { type Database, ignore, isPool, probeTransaction, type Query, toDriver } from './driver.js';
+import {
+  InProgressError,
+  InTransactionError,
+  NotPerformedError,
+  OutcomeUnknownError,
+  ResponseNotStoredError,
+  WrongStateError,
+} from './errors.js';
 import type { Options } from './once.js';
 import { type Argument, interval, jsonb, Key, OUTCOME, type Outcome, type Result, text, toOutcome, toResult } from './sql.js';
 import { currentTransaction } from './transaction.js';
@@ -46,7 +54,7 @@ export async function attempt<R, T, Tx = ClientBase>(
 ): Promise<Outcome<T>> {
   const driver = toDriver(database);
   const commit: Query = (statement, values) => driver.transaction((_, query) => query(statement, values));
-  const open = currentTransaction.getStore()?.isOpen || (!isPool(database) && (await inTransaction(commit)));
+  const open = currentTransaction.getStore()?.isOpen || (!isPool(database) && (await probeTransaction(commit)));
   if (open && !(await commit(TESTING, []))[0].testing) {
     throw new InTransactionError(
       'attempt() cannot run inside a transaction or an idempotent() route, ' +
@@ -92,7 +100,10 @@ export async function attempt<R, T, Tx = ClientBase>(
       // retry_attempt requires a repeatable operation. After any other failure the lease expires, which is safe.
       if (failure instanceof WrongStateError) await end('mark_attempt_unknown').catch(ignore);
     }
-    throw error;
+    // After a provider call, a 4xx response would tell the client that nothing has happened.
+    const status = classify(error)?.httpStatus ?? 500;
+    if (status >= 500 || status === 409) throw error;
+    throw new ResponseNotStoredError('the provider may have been called, but the result was not stored', { cause: error });
   }
 }
 

@@ -1,6 +1,7 @@
 // The driver interface, and its implementation for node-postgres.
 import type { ClientBase, Pool, PoolClient } from 'pg';
 import { markConnectionError } from './classify.js';
+import { exclusive } from './exclusive.js';
 
 export type Row = Record<string, unknown>;
 /** Runs a statement with the placeholders $1, $2, ... and returns its rows. */
@@ -57,12 +58,14 @@ export const queryOf =
     }
   };
 
-/** 'I' if idle. Older releases of node-postgres do not report the status. */
-export const transactionStatus = (client: ClientBase): unknown =>
-  (client as { getTransactionStatus?: () => unknown }).getTransactionStatus?.();
+export async function isInTransaction(client: ClientBase): Promise<boolean> {
+  // Older releases of node-postgres do not report the status.
+  const status = (client as { getTransactionStatus?: () => unknown }).getTransactionStatus?.();
+  return status ? status !== 'I' : probeTransaction(queryOf(client));
+}
 
 /** Detects an open transaction without causing an error: only there does a local setting outlast the query. */
-export async function inTransaction(query: Query): Promise<boolean> {
+export async function probeTransaction(query: Query): Promise<boolean> {
   await query("SELECT set_config('pg_idempotency.probe', 'on', true)", []);
   return (await query("SELECT current_setting('pg_idempotency.probe', true) AS mark", []))[0].mark === 'on';
 }
@@ -92,11 +95,11 @@ function poolDriver(pool: Pool): Driver<ClientBase> {
 
 function clientDriver(client: ClientBase): Driver<ClientBase> {
   return {
-    async transaction(work) {
-      const status = transactionStatus(client);
-      const open = status ? status !== 'I' : await inTransaction(queryOf(client));
-      return transact(client, open ? SAVEPOINT : TRANSACTION, work, ignore);
-    },
+    transaction: (work) =>
+      exclusive(client, async () => {
+        const open = await isInTransaction(client);
+        return transact(client, open ? SAVEPOINT : TRANSACTION, work, ignore);
+      }),
   };
 }
 

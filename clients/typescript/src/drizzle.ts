@@ -1,5 +1,6 @@
 import { type SQL, sql } from 'drizzle-orm';
 import { type Driver, guard, isPool, type Row } from './driver.js';
+import { exclusive } from './exclusive.js';
 
 interface Executor {
   execute(query: SQL): PromiseLike<unknown>;
@@ -11,7 +12,14 @@ export function fromDrizzle<Tx extends Executor>(db: {
   $client?: object;
 }): Driver<Tx> {
   if (db.$client && isPool(db.$client)) guard(db.$client);
-  return { transaction: (work) => db.transaction((tx) => work(tx, (text, values) => execute(tx, text, values))) };
+  // A transaction has no $client, and of the others only a node-postgres client has a processID.
+  const isOneConnection = !db.$client || 'processID' in db.$client;
+  return {
+    transaction(work) {
+      const run = () => db.transaction((tx) => work(tx, (text, values) => execute(tx, text, values)));
+      return isOneConnection ? exclusive(db.$client ?? db, run) : run();
+    },
+  };
 }
 
 async function execute(tx: Executor, text: string, values: (string | null)[]): Promise<Row[]> {

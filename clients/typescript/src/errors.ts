@@ -105,7 +105,7 @@ export class RequestTooLargeError extends IdempotencyError {
   override readonly httpStatus = 413;
 }
 
-/** The request was rolled back because its response could not be stored. */
+/** The response could not be stored, and the work in the database was rolled back. */
 export class ResponseNotStoredError extends IdempotencyError {
   override readonly reason = 'idempotency_response_not_stored';
 }

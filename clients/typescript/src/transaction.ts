@@ -2,7 +2,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import type { Pool, PoolClient, QueryConfig, QueryResult, Submittable } from 'pg';
 import { IN_FAILED_TRANSACTION, sqlstate, translate } from './classify.js';
-import { ignore, queryError, type Row, transactionStatus } from './driver.js';
+import { ignore, isInTransaction, queryError, type Row } from './driver.js';
 import { ResponseNotStoredError, UnfinishedError } from './errors.js';
 
 export const currentTransaction = new AsyncLocalStorage<RequestTransaction | undefined>();
@@ -111,7 +111,6 @@ export class RequestTransaction {
     if (!this.isOpen) return Promise.reject(this.closedError());
     this.pending++;
     const result = this.queue.then(() => {
-      if (transactionStatus(this.client) === 'I') this.fail("the handler ended the request's transaction");
       if (!this.isOpen || this.failure) throw this.closedError();
       return work();
     });
@@ -131,7 +130,11 @@ export class RequestTransaction {
       if (!modes) return this.endBlock(owner, verb === 'commit' || verb === 'end');
     }
     this.users.add(owner);
-    return this.send(config, values);
+    const result = await this.send(config, values);
+    // The tag does not distinguish ROLLBACK TO from a ROLLBACK within a longer query.
+    const rolledBack = [result].flat().some(({ command }) => command === 'ROLLBACK');
+    if (rolledBack && !(await isInTransaction(this.client))) this.fail("the handler ended the request's transaction");
+    return result;
   }
 
   private async beginBlock(owner: object, modes: string): Promise<QueryResult> {

@@ -69,7 +69,7 @@ async def handle_in_block(request: Request, session: Annotated[Any, Depends(sess
 
 
 async def customer_from_database(customer: Customer, session: Session):
-    await run(session, step, "plain", "SELECT 1")
+    await run(session, step, "plain", f"SET LOCAL app.tenant = '{customer}'")
     return customer
 
 

@@ -59,6 +59,18 @@ for (const [kind, db] of Object.entries({ pool, client, olderClient, drizzle: fr
     assert.equal(await count(scope), 1);
   });
 
+  check('concurrent calls on one connection are rejected', async () => {
+    await work(async (tx) => {
+      const [first, second] = ['a', 'b'].map((id) => consume(tx.execute ? fromDrizzle(tx) : tx, scope, id, null, write));
+      await assert.rejects(second, { name: 'ConfigurationError' });
+      await first;
+    });
+    assert.equal(await count(scope), 1);
+  });
+
+  check('an unstorable provider response is not a client error', () =>
+    assert.rejects(call('charge:v1', () => '\0'), { httpStatus: 500 }));
+
   check('consume', async () => {
     await assert.rejects(consume(db, scope, 'm', null, (tx) => run(tx, 'SELECT 1 / 0').catch(() => {})));
     assert.equal(await consume(db, scope, 'm', null, write), true);

@@ -1,6 +1,7 @@
 """once, consume and attempt on every supported Python connection."""
 
 import asyncio
+import contextvars
 import os
 import uuid
 from decimal import Decimal
@@ -248,3 +249,22 @@ def test_misuse_is_reported(database):
             idempotent(scope=never)(view)
     with pytest.raises(package.ConfigurationError, match="version"):
         idempotent(scope=never, operation="orders")
+
+
+def test_unstorable_provider_response_is_not_a_client_error(subject):
+    with pytest.raises(package.ResponseNotStoredError):
+        subject.attempt(lambda _: "\0")
+
+
+def test_autocommit_engine_is_rejected():
+    with engine().connect().execution_options(isolation_level="AUTOCOMMIT") as connection:
+        with pytest.raises(package.ConfigurationError, match="AUTOCOMMIT"):
+            package.consume(connection, "s", "autocommit", None, never)
+
+
+def test_concurrent_calls_on_one_connection_are_rejected(database):
+    def unrelated_task(_):
+        contextvars.Context().run(package.consume, database, "s", "second", None, never)
+
+    with pytest.raises(package.ConfigurationError, match="concurrent"):
+        package.consume(database, "s", "first", None, unrelated_task)

@@ -136,3 +136,11 @@ def test_second_session_is_rejected(client):
 def test_dependency_on_a_router(client):
     assert client.send("router", status=429).status == 429
     client.assert_rolled_back("router")
+
+
+@pytest.mark.only("fastapi")
+def test_handler_continues_the_transaction_of_authentication(client):
+    steps = [("commit", "INSERT INTO orders VALUES (DEFAULT, current_setting('app.tenant'), '')")]
+    assert client.send("lookup", steps=steps, status=429).status == 429
+    assert [client.send("lookup", steps=steps).replayed for _ in range(2)] == [False, True]
+    assert client.count() == 1

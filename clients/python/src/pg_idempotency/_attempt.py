@@ -9,7 +9,7 @@ from typing import Any
 from uuid import uuid4
 
 from ._sql import OUTCOME, Call, Key, Outcome, Result, Row, interval, jsonb, text
-from .errors import InProgressError, NotPerformedError, OutcomeUnknownError
+from .errors import InProgressError, NotPerformedError, OutcomeUnknownError, ResponseNotStoredError, classify
 
 DEFAULT_LEASE = 30.0
 TRANSACTIONAL_TESTS = "SELECT nullif(current_setting('idempotency.transactional_tests', true), '')::boolean"
@@ -68,6 +68,13 @@ def begun(row: Row) -> Attempt | Outcome:
     if row[0] == "in_progress":
         raise InProgressError("a request with this idempotency key is in progress")
     raise OutcomeUnknownError("the outcome of the request with this idempotency key is not known yet")
+
+
+def raise_if_misleading(error: Exception) -> None:
+    """After a provider call, a 4xx response would tell the client that nothing has happened."""
+    known = classify(error)
+    if known and known.http_status < 500 and known.http_status != 409:
+        raise ResponseNotStoredError("the provider may have been called, but the result was not stored") from error
 
 
 @contextmanager

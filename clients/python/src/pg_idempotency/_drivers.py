@@ -2,12 +2,13 @@
 
 import sys
 from abc import ABC, abstractmethod
-from collections.abc import Iterator
-from contextlib import AbstractAsyncContextManager, AbstractContextManager, closing, contextmanager
+from collections.abc import AsyncIterator, Iterator
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager, closing, contextmanager
 from typing import Any, cast
 
+from ._exclusive import exclusive
 from ._sql import Call, Placeholder, Row
-from .errors import translated
+from .errors import ConfigurationError, translated
 
 Values = tuple[str | None, ...]
 
@@ -25,12 +26,17 @@ class _Base(ABC):
 
 class Driver(_Base):
     @abstractmethod
-    def transaction(self) -> AbstractContextManager[object]:
+    def begin(self) -> AbstractContextManager[object]:
         """Begins a transaction, or a savepoint if one is open."""
 
     @abstractmethod
     def execute(self, sql: str, values: Values = ()) -> Any:
         """Returns the first row, or None."""
+
+    @contextmanager
+    def transaction(self) -> Iterator[None]:
+        with exclusive(self.connection), self.begin():
+            yield
 
     def call(self, call: Call) -> Row:
         with translated():
@@ -48,10 +54,16 @@ class Driver(_Base):
 
 class AsyncDriver(_Base):
     @abstractmethod
-    def transaction(self) -> AbstractAsyncContextManager[object]: ...
+    def begin(self) -> AbstractAsyncContextManager[object]: ...
 
     @abstractmethod
     async def execute(self, sql: str, values: Values = ()) -> Any: ...
+
+    @asynccontextmanager
+    async def transaction(self) -> AsyncIterator[None]:
+        with exclusive(self.connection):
+            async with self.begin():
+                yield
 
     async def call(self, call: Call) -> Row:
         with translated():
@@ -69,7 +81,7 @@ class _PsycopgBase(_Base):
     def in_transaction(self) -> bool:
         return self.connection.info.transaction_status.name not in ("IDLE", "UNKNOWN")
 
-    def transaction(self) -> Any:
+    def begin(self) -> Any:
         return self.connection.transaction()
 
 
@@ -98,7 +110,7 @@ class Asyncpg(AsyncDriver):
     def in_transaction(self) -> bool:
         return bool(self.connection.is_in_transaction())
 
-    def transaction(self) -> Any:
+    def begin(self) -> Any:
         return self.connection.transaction()
 
     async def execute(self, sql: str, values: Values = ()) -> Any:
@@ -109,7 +121,7 @@ class Django(Driver):
     def in_transaction(self) -> bool:
         return not self.connection.get_autocommit()
 
-    def transaction(self) -> Any:
+    def begin(self) -> Any:
         from django.db import transaction
 
         return transaction.atomic(self.connection.alias)
@@ -140,13 +152,15 @@ class _SqlAlchemyBase(_Base):
         bind = self.bind()
         return bool(self.connection.in_transaction() or (hasattr(bind, "in_transaction") and bind.in_transaction()))
 
-    def transaction(self) -> Any:
+    def begin(self) -> Any:
         return self.connection.begin_nested() if self.connection.in_transaction() else self.connection.begin()
 
 
 class SqlAlchemy(_SqlAlchemyBase, Driver):
     def execute(self, sql: str, values: Values = ()) -> Any:
         connection = self.connection.connection() if hasattr(self.connection, "get_bind") else self.connection
+        if connection.connection.dbapi_connection.autocommit:
+            raise ConfigurationError("with isolation_level AUTOCOMMIT, the key and the work cannot commit together")
         result = connection.exec_driver_sql(sql, values)
         return result.first() if result.returns_rows else None
 
@@ -178,7 +192,10 @@ def driver(connection: object) -> Driver:
     if _is(connection, "sqlalchemy", "Connection") or _is(connection, "sqlalchemy.orm", "Session"):
         return SqlAlchemy(connection)
     if hasattr(connection, "in_atomic_block"):
-        return Django(connection)
+        from django.db import connections
+
+        # django.db.connection is a proxy that all threads share.
+        return Django(connections[cast(Any, connection).alias])
     raise TypeError(
         f"expected a psycopg 3, SQLAlchemy or Django connection or a Session, not {type(connection).__name__}; "
         "for an asynchronous connection, use pg_idempotency.aio"

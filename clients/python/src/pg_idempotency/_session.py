@@ -45,16 +45,31 @@ class Reservation:
         session, bind = self.session, self.session.bind
         if bind is None or getattr(session, "binds", None):
             raise ConfigurationError("the session must be bound to a single engine")
-        # Authentication may have used the session. Holding its connection too could exhaust the pool.
-        self._commit_session()
-        connection = bind if isinstance(bind, Connection) else self.cleanup.enter_context(bind.connect())
-        self.transaction = connection.begin_nested() if connection.in_transaction() else connection.begin()
+        if isinstance(bind, Connection):  # Test suites bind the session to their own transaction.
+            self._commit_session()
+            connection = bind
+            self.transaction = bind.begin_nested() if bind.in_transaction() else bind.begin()
+        else:
+            connection = self._take_connection() or self.cleanup.enter_context(bind.connect())
+            self.transaction = connection.get_transaction() or connection.begin()
         self.cleanup.callback(self.transaction.close)
         self.cleanup.callback(setattr, session, "bind", bind)
         self.cleanup.callback(setattr, session, "join_transaction_mode", session.join_transaction_mode)
         session.bind, session.join_transaction_mode = connection, "create_savepoint"
         if session.get_bind() is not connection:
             raise ConfigurationError("the session must not override get_bind()")
+        return connection
+
+    def _take_connection(self) -> Connection | None:
+        """Takes over a transaction that authentication has begun, with its writes and its SET LOCAL ROLE."""
+        current = self.session.get_transaction()
+        if current is None:
+            return None
+        self.session.flush()
+        connection = self.cleanup.enter_context(self.session.connection())
+        # SQLAlchemy has no public way to end a session's transaction without ending the connection's.
+        current._connections.clear()
+        self._commit_session()
         return connection
 
     def _commit_session(self) -> None:

@@ -6,7 +6,16 @@ from contextlib import contextmanager, suppress
 from inspect import iscoroutine
 from typing import Any, TypeVar
 
-from ._attempt import DEFAULT_LEASE, OPEN_TRANSACTION, TRANSACTIONAL_TESTS, Attempt, Lease, begun, best_effort
+from ._attempt import (
+    DEFAULT_LEASE,
+    OPEN_TRANSACTION,
+    TRANSACTIONAL_TESTS,
+    Attempt,
+    Lease,
+    begun,
+    best_effort,
+    raise_if_misleading,
+)
 from ._drivers import Driver, driver
 from ._sql import DEFAULT_SCHEMA, Key, Outcome, Result, accept, choose_schema, sql_edition
 from .errors import InTransactionError, WrongStateError
@@ -107,6 +116,7 @@ def attempt(
                 with suppress(WrongStateError):
                     database.commit(call)
                     break
+        raise_if_misleading(error)
         raise
 
 

@@ -5,7 +5,16 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from typing import Any, TypeVar
 
-from ._attempt import DEFAULT_LEASE, OPEN_TRANSACTION, TRANSACTIONAL_TESTS, Attempt, Lease, begun, best_effort
+from ._attempt import (
+    DEFAULT_LEASE,
+    OPEN_TRANSACTION,
+    TRANSACTIONAL_TESTS,
+    Attempt,
+    Lease,
+    begun,
+    best_effort,
+    raise_if_misleading,
+)
 from ._drivers import AsyncDriver, async_driver
 from ._sql import DEFAULT_SCHEMA, Key, Outcome, Result, accept, choose_schema, sql_edition
 from .errors import InTransactionError, WrongStateError
@@ -94,6 +103,7 @@ async def attempt(
                 with suppress(WrongStateError):
                     await database.commit(call)
                     break
+        raise_if_misleading(error)
         raise
 
 

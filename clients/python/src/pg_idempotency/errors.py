@@ -115,7 +115,7 @@ class RequestTooLargeError(IdempotencyError):
 
 
 class ResponseNotStoredError(IdempotencyError):
-    """The request was rolled back because its response could not be stored."""
+    """The response could not be stored, and the work in the database was rolled back."""
 
     reason = "idempotency_response_not_stored"
 
