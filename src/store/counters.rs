@@ -69,7 +69,7 @@ pub struct Counted {
 /// Counters by operation name.
 pub type Counters = BTreeMap<Vec<u8>, Counted>;
 
-/// Not a valid operation name.
+/// The label for operations without dedicated counters. It cannot collide with a valid operation name.
 const OTHERS: &[u8] = b"(others)";
 
 /// Slots reserved for [`OTHERS`], so that one database cannot leave the other databases without counters.

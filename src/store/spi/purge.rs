@@ -314,7 +314,7 @@ impl<'a> Store<'a> {
                 schema: &claimed.table.schema,
                 name: &claimed.table.name,
                 oid: claimed.relation,
-                // A partition may be somebody else's, whom the server then tells.
+                // A partition may have a different owner from its parent table.
                 owner: extension::owner_of(claimed.relation).unwrap_or(Oid::INVALID),
             },
         };
