@@ -7,7 +7,7 @@
 #   tier_NAME          runs them against $PG_CONFIG (version $MAJOR) and says for each one
 #                      passed NAME / failed NAME / skipped NAME REASON
 #
-# To add one, write the two functions and name it in QUICK or LONG of tests/run.
+# To add one, write the two functions and name it in QUICK or LONG_TIERS of tests/run.
 
 # passed|failed NAME [SECONDS]
 passed() {
@@ -27,11 +27,24 @@ skipped() {
 
 # Sets FILES, what a tier would run; fails if that is nothing, so that nothing need be built for it.
 choose_files() {
-    mapfile -t FILES < <("tier_$1_files" | select_names | sort)
+    mapfile -t FILES < <("tier_$1_files" | select_names | grep -E "$(intermediate_tests "$1")" | sort)
     if [ ${#FILES[@]} -eq 0 ]; then
         say "PostgreSQL $MAJOR, $1: nothing there"
         return 1
     fi
+}
+
+# intermediate_tests TIER: prints a pattern of the tests to run. To fit CI's time limit, PG=all runs the slowest tiers in
+# full only on the newest and the oldest version. A single version, a selection by ONLY, and LONG=1 run everything.
+intermediate_tests() {
+    if [[ $MAJOR = "${VERSIONS[0]}" || $MAJOR = "${VERSIONS[-1]}" || $ONLY != . || ${LONG:-} = 1 ]]; then set -- all; fi
+    case $1 in
+    regress_spi | docs | clients) say '^$' ;;
+    life) say 'counters_in_shared_memory|crash_under_load|hot_standby|replay_durability' ;;
+    stress) say '^stress$' ;;
+    upgrade) say '/(update|restore_dump)$' ;;
+    *) say . ;;
+    esac
 }
 
 run_tier() {
