@@ -55,6 +55,8 @@ given_up() {
     done
     call=$2 again=$3
     for way in cancel terminate statement_timeout; do
+        # statement_timeout acts like a cancel, except that a bounded wait has a second timer running.
+        if [[ -z ${LONG:-} && $way = statement_timeout && $call != *wait_timeout* ]]; then continue; fi
         N=$((N + 1))
         coproc HOLDER { PGAPPNAME=holder "$PSQL" -X -q -A -t -d given_up >/dev/null 2>&1; }
         local input=${HOLDER[1]} process=$HOLDER_PID

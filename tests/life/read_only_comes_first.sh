@@ -55,12 +55,14 @@ DOORS=(
     "SELECT state FROM begin_attempt('s', 'test:v1', 'KEY', '1')"
     "SELECT rename_subscriber('s', 'KEY')"
 )
+LIMITS=(0 60s -1)
+if [ -n "${LONG:-}" ]; then LIMITS+=(1s); fi
 # all WHERE PREAMBLE: every door, every limit, both ways. The statement_timeout only ends a wait that
 # has no end.
 all() {
     local where=$1 preamble=$2 access limit door statement
     for access in auto spi; do
-        for limit in 0 1s 60s -1; do
+        for limit in "${LIMITS[@]}"; do
             for door in "${DOORS[@]}"; do
                 statement=${door//KEY/k}
                 check "$where, $access, a limit of $limit: ${statement%%(*}" 'ERROR:  25006:' "$(run -c "SET statement_timeout = '3s'" \

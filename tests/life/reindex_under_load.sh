@@ -8,7 +8,7 @@ PSQL=${PSQL:-$BIN/psql}
 WORK=$(mktemp -d)
 trap 'rm -rf "$WORK"' EXIT
 # Of each kind, beside each of some thirty changes.
-CALLS=1000
+CALLS=400
 if [ -n "${LONG:-}" ]; then CALLS=10000; fi
 run() { "$PSQL" -X -q -A -t -v ON_ERROR_STOP=1 -d rebuilt "$@" 2>&1; }
 check() { # WHAT WANTED GOT

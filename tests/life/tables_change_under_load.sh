@@ -7,7 +7,7 @@ BIN=${PG_BINDIR:-${CLUSTER_BIN:?}}
 PSQL=${PSQL:-$BIN/psql}
 WORK=$(mktemp -d)
 trap 'rm -rf "$WORK"' EXIT
-SECONDS_OF_LOAD=${SECONDS_OF_LOAD:-5}
+if [ -n "${LONG:-}" ]; then : "${SECONDS_OF_LOAD:=5}"; else : "${SECONDS_OF_LOAD:=2}"; fi
 run() { "$PSQL" -X -q -A -t -v ON_ERROR_STOP=1 -d churn "$@" 2>&1; }
 check() { # WHAT WANTED GOT
     if [ "$2" != "$3" ]; then
