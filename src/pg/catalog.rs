@@ -42,7 +42,7 @@ impl Drop for CatalogTable {
 }
 
 impl CatalogTable {
-    /// Opens a table that the caller has locked. `None` if it was dropped before that.
+    /// Opens a table that the caller has locked. Returns `None` if the table was dropped before the lock was granted.
     pub fn open(oid: Oid) -> Option<Self> {
         // SAFETY: returns an open relation or null; `Drop` closes it.
         let relation = unsafe { pg_sys::try_relation_open(oid, pg_sys::NoLock as i32) };
@@ -56,7 +56,7 @@ impl CatalogTable {
     }
 
     fn form(&self) -> pg_sys::FormData_pg_class {
-        // SAFETY: an open relation has its row of pg_class, as long as it is open.
+        // SAFETY: `rd_rel` is valid while the relation is open.
         unsafe { *(*self.0).rd_rel }
     }
 
@@ -287,13 +287,13 @@ fn access_method(method: Oid) -> String {
     if method == Oid::INVALID {
         return String::new();
     }
-    // SAFETY: returns a copy, or null where there is no such method.
+    // SAFETY: get_am_name returns a copy of the name, or null if the access method does not exist.
     unsafe { name(pg_sys::get_am_name(method)) }
 }
 
 /// A column that has not been dropped.
 fn column(table: Oid, number: i16, default: Option<&String>) -> Option<Part> {
-    // SAFETY: the tuple is held while it is read, and its fixed part is a Form_pg_attribute.
+    // SAFETY: the cache tuple is pinned until ReleaseSysCache, and begins with a Form_pg_attribute.
     unsafe {
         let tuple = pg_sys::SearchSysCache2(
             SysCacheIdentifier::ATTNUM as i32,

@@ -19,7 +19,7 @@ use std::ffi::CString;
 /// How many plans a session keeps.
 const MOST_KEPT: usize = 100;
 
-/// The longest command whose plan is kept, in bytes.
+/// The maximum length of a command whose plan is cached, in bytes.
 const LONGEST_KEPT: usize = 16 * 1024;
 
 /// The inputs to parsing that the server's plan cache does not track.
@@ -93,7 +93,7 @@ fn kept(key: &PlanKey) -> Option<pg_sys::SPIPlanPtr> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refused {
     NotOneStatement(i32),
-    /// It would control the transaction, or copy from or to the client.
+    /// The command is transaction control, COPY FROM STDIN or COPY TO STDOUT.
     Control,
 }
 
@@ -105,7 +105,7 @@ pub fn command<'a>(
     command: &[u8],
     request: Json<'a>,
 ) -> CommandResult<Json<'a>> {
-    // With room for the terminator, so that CString does not reallocate.
+    // The extra byte is for the terminator, so that CString does not reallocate.
     let mut text = allocator::with_capacity(command.len() + 1);
     text.extend_from_slice(command);
     let key = PlanKey {
@@ -161,7 +161,7 @@ unsafe extern "C-unwind" fn names_changed(_argument: Datum, _cache: i32, _hash: 
 /// Prepares a command, and caches its plan if that is safe. SPI must be connected.
 fn prepare(key: PlanKey) -> CommandResult<pg_sys::SPIPlanPtr> {
     let mut types = [pg_sys::JSONBOID];
-    // Read first, so that an invalidation during parsing makes the plan stale.
+    // Read the invalidation counters before parsing, so that a concurrent catalog change makes the plan stale.
     let names = names();
     // SAFETY: SPI is connected, and the text and types outlive the call. The list of plan sources is checked for null.
     // No borrow is held across a call into PostgreSQL, which can reenter this module.

@@ -82,7 +82,7 @@ impl Fitted {
         store: *mut pg_sys::Tuplestorestate,
         descriptor: pg_sys::TupleDesc,
     ) {
-        // SAFETY: guaranteed by the caller, and as above. The row is copied.
+        // SAFETY: the datums match the descriptor in number and type, and the tuplestore copies them.
         unsafe {
             pg_sys::tuplestore_putvalues(
                 store,

@@ -21,7 +21,7 @@ thread_local! {
     static NEXT: Cell<pg_sys::ExecutorFinish_hook_type> = const { Cell::new(None) };
 }
 
-/// The server's function that refuses to defer a trigger.
+/// The C function in PostgreSQL that rejects deferred triggers during a security-restricted operation.
 const REFUSED_IN: &str = "afterTriggerMarkEvents";
 
 /// The role that statements run as.
@@ -62,7 +62,8 @@ pub fn watch() {
     }
 }
 
-// No guard, because every statement of the session would pay for it. This frame owns nothing that needs dropping.
+// This hook omits `#[pg_guard]`, which would slow down every statement. An error may jump past the frame because it
+// owns nothing that needs dropping.
 unsafe extern "C-unwind" fn finish(query: *mut QueryDesc) {
     // SAFETY: `query` is the server's argument to the hook.
     unsafe {
@@ -131,7 +132,7 @@ unsafe extern "C-unwind" fn finish_guarded(query: *mut QueryDesc) {
     if let Err(report) = within(runs_as, || errors::translating(finished, refusal)) {
         errors::raise(*report);
     }
-    // SAFETY: as above.
+    // SAFETY: restores the user ID and security context saved above.
     unsafe { pg_sys::SetUserIdAndSecContext(user, context) };
 }
 
@@ -217,7 +218,7 @@ unsafe fn may_cascade(query: *mut QueryDesc, changed: &[*mut ResultRelInfo]) -> 
         (*description).trig_update_before_row
             || pg_sys::bms_overlap(updated, pg_sys::RelationGetIndexAttrBitmap(table, key))
     };
-    // SAFETY: as above.
+    // SAFETY: `query` and its plan are valid until the statement ends.
     let (operation, plan) = unsafe { ((*query).operation, &*(*query).plannedstmt) };
     let may_delete = !matches!(operation, CmdType::CMD_INSERT | CmdType::CMD_UPDATE);
     may_delete || plan.hasModifyingCTE || changed.iter().any(has_changed_key)

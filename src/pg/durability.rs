@@ -19,9 +19,9 @@ pub const UNKNOWN_XMIN: u32 = 0;
 /// The durability that a caller requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
-    /// That of the session's `synchronous_commit`.
+    /// The level of the session's `synchronous_commit`.
     Session,
-    /// The same, but at least `on`.
+    /// The level of the session's `synchronous_commit`, but at least `on`.
     Synchronous,
 }
 
@@ -94,7 +94,7 @@ impl Cache {
     fn advance(&mut self, level: Level, next_xid: u64) {
         self.promote(level);
         if self.candidate.is_none() {
-            // In this order, every commit that the snapshot sees precedes the WAL position.
+            // Take the snapshot first, so that every commit visible in the snapshot precedes the WAL position.
             let horizon = Horizon::now(next_xid);
             self.candidate = Some((horizon, wal::insert_position()));
             self.promote(level);
@@ -137,7 +137,7 @@ fn last_commit_to_wait_for(mut xmins: Vec<u32>, level: Level) -> Option<XLogRecP
     let next_xid = unsafe { pg_sys::ReadNextFullTransactionId() }.value;
     let is_durable = |cache: &Cache, xid| cache.durable.contains(horizon::widen(xid, next_xid));
     CACHES.with(|caches| {
-        // An error in between only empties the cache.
+        // If an error is raised before the cache is put back, the next call starts with an empty cache.
         let mut cache = caches[level.index()].take();
         xmins.retain(|&xid| !is_durable(&cache, xid) && !is_current(xid));
         if !xmins.is_empty() {

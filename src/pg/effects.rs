@@ -73,7 +73,7 @@ impl EffectFunction {
         }
     }
 
-    /// Raises an error unless the caller has EXECUTE on it.
+    /// Raises an error unless the caller has EXECUTE on the effect function.
     pub fn require_execute(self) {
         versions::check_execute(self.oid);
     }
@@ -123,10 +123,10 @@ impl<'a> PreparedEffect<'a> {
         unsafe { self.call(&arguments, |_| ()) }
     }
 
-    /// Calls through the function manager, as the executor does, without the cost of a plan.
+    /// Calls the effect through the function manager, which avoids planning a statement.
     ///
     /// # Safety
-    /// The arguments are those that the function takes; `read` reads what it returns.
+    /// `arguments` match the function's parameter types, and `read` expects its return type.
     unsafe fn call<T>(&self, arguments: &[Datum], read: impl FnOnce(Option<Datum>) -> T) -> T {
         // SAFETY: the caller guarantees the argument types. The new snapshot is popped below, or by the abort of the
         // (sub)transaction.

@@ -9,7 +9,7 @@ pub struct ErrorReport {
     pub message: String,
     pub detail: Option<String>,
     pub hint: Option<Cow<'static, str>>,
-    /// The constraint-name field: the reason, or the constraint where there is one.
+    /// The error's constraint name: a reason such as `idempotency_scope`, or the name of a violated constraint.
     pub constraint: Option<&'static str>,
     pub schema: Option<String>,
     pub table: Option<&'static str>,

@@ -1,6 +1,7 @@
 //! Raises and catches PostgreSQL errors.
 //!
-//! The report of pgrx has a closed set of SQLSTATEs and no constraint name, so errors are thrown as `ErrorData`.
+//! Errors are raised with `ThrowErrorData`, because pgrx's `ereport!` supports only predefined SQLSTATEs and cannot set
+//! the constraint name.
 
 use core::ffi::{c_char, c_int, CStr};
 use core::panic::AssertUnwindSafe;
@@ -10,7 +11,7 @@ use std::borrow::Cow;
 
 pub use crate::pg::error_report::ErrorReport;
 
-/// The database's encoding is not UTF8.
+/// The error for a database whose encoding is not UTF8.
 pub fn encoding() -> ErrorReport {
     ErrorReport::new(
         "0A000",
@@ -21,9 +22,8 @@ pub fn encoding() -> ErrorReport {
 
 /// Raises a report as a PostgreSQL error.
 pub fn raise(report: ErrorReport) -> ! {
-    // SAFETY: the structure is zeroed memory of its own size, which is a valid ErrorData without
-    // any optional field; every string is a NUL-terminated copy in the current memory context,
-    // and ThrowErrorData copies them once more before it unwinds.
+    // SAFETY: a zeroed ErrorData is valid and has no optional fields set. Every string assigned below is
+    // NUL-terminated, and ThrowErrorData copies the strings before raising the error.
     unsafe {
         let data = pg_sys::palloc0(size_of::<pg_sys::ErrorData>()).cast::<pg_sys::ErrorData>();
         (*data).elevel = PgLogLevel::ERROR as c_int;
@@ -50,7 +50,7 @@ pub fn warning(message: &str) {
     pgrx::warning!("{message}");
 }
 
-/// A SQLSTATE as PostgreSQL packs it: six bits a character.
+/// Encodes a SQLSTATE as an integer with six bits per character, like `MAKE_SQLSTATE`.
 fn encode(sqlstate: &str) -> c_int {
     sqlstate.bytes().rev().fold(0, |packed, c| {
         (packed << 6) | (c_int::from(c) - c_int::from(b'0')) & 0x3F
@@ -68,7 +68,7 @@ fn copy(text: Option<&str>) -> *mut c_char {
     let Some(text) = text else {
         return core::ptr::null_mut();
     };
-    // SAFETY: the length is the text's own, and pnstrdup adds the NUL.
+    // SAFETY: pnstrdup reads at most `text.len()` bytes and appends the NUL.
     unsafe { pg_sys::pnstrdup(text.as_ptr().cast(), text.len()) }
 }
 
@@ -120,7 +120,7 @@ impl RaisedError {
         self.field(self.data().funcname).as_deref() == Some(function)
     }
 
-    /// Whether the query was cancelled, by a user or a timeout.
+    /// Whether the error is `query_canceled` (57014), caused by a cancel request or a timeout.
     pub fn is_cancel(&self) -> bool {
         self.data().sqlerrcode == encode("57014")
     }
@@ -140,7 +140,7 @@ impl RaisedError {
     pub fn throw_again(self) -> ! {
         // SAFETY: ReThrowError copies the error onto the error stack and unwinds.
         unsafe { pg_sys::ReThrowError(self.0) };
-        // The binding is declared as never returning only in some versions.
+        // pgrx declares ReThrowError as returning `!` only for some PostgreSQL versions.
         #[allow(unreachable_code)]
         {
             unreachable!("an error was thrown and not raised")
@@ -148,14 +148,14 @@ impl RaisedError {
     }
 }
 
-/// Clears the error stack after an error was caught that is not raised again.
+/// Clears the error stack after catching an error that will not be rethrown.
 pub fn forget_caught() {
-    // SAFETY: empties the error stack, which nobody is reading.
+    // SAFETY: no reference into the error stack is live.
     unsafe { pg_sys::FlushErrorState() };
 }
 
-/// Calls `f`. If PostgreSQL raises an error, returns `translate`'s replacement for it, or rethrows it if there is none.
-/// Nothing is rolled back.
+/// Calls `f` and passes any PostgreSQL error to `translate`. Returns the translated error, or rethrows the original if
+/// `translate` returns `None`. Nothing is rolled back.
 pub fn translating<T, E>(
     f: impl FnOnce() -> Result<T, E>,
     translate: impl Fn(&RaisedError) -> Option<E>,

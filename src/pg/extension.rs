@@ -22,10 +22,10 @@ pub fn watch_tables(tables: Vec<Oid>) {
     WATCHED.replace(tables);
 }
 
-/// The schema of a function. Processes invalidations first, as locking a table does, so that a grant revoked by another
-/// session has its effect.
+/// The schema of a function. Pending cache invalidations are processed first, so that a grant revoked by another
+/// session takes effect.
 pub fn schema_of_function(function: Oid) -> Oid {
-    // SAFETY: processes messages of invalidation, then a lookup in the system cache.
+    // SAFETY: both functions only need an open transaction.
     unsafe {
         pg_sys::AcceptInvalidationMessages();
         pg_sys::get_func_namespace(function)
@@ -94,7 +94,7 @@ pub fn owner_of(relation: Oid) -> Option<Oid> {
 
 /// Reads a relation's row in `pg_class`, if it exists.
 fn with_form<T>(relation: Oid, read: impl FnOnce(&pg_sys::FormData_pg_class) -> T) -> Option<T> {
-    // SAFETY: the tuple is held while it is read, and its fixed part is a Form_pg_class.
+    // SAFETY: the cache tuple is pinned until ReleaseSysCache, and begins with a Form_pg_class.
     unsafe {
         let tuple = pg_sys::SearchSysCache1(
             pg_sys::SysCacheIdentifier::RELOID as i32,

@@ -74,8 +74,7 @@ impl Drop for ResourceOwnerGuard {
 
 /// The indexes of a table that is locked.
 fn indexes(table: Oid) -> Vec<Oid> {
-    // SAFETY: the table is locked, so that it can be opened if it is still there; the list is a copy
-    // of OIDs, or null where there is none.
+    // SAFETY: the caller has locked the table. The index list is a copy, and is null if the table has no indexes.
     unsafe {
         let relation = pg_sys::try_relation_open(table, pg_sys::NoLock as i32);
         if relation.is_null() {

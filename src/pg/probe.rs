@@ -93,7 +93,8 @@ fn look_up(
             } else {
                 UNKNOWN
             };
-            // Released at once: a REINDEX that waits for it holds a lock on the table that this call may need next.
+            // Release the index lock now. A REINDEX waiting for the index already holds a table lock that this call may
+            // need next.
             pg_sys::index_close(index, pg_sys::AccessShareLock as i32);
             holder
         };
@@ -107,8 +108,7 @@ fn look_up(
 /// # Safety
 /// `index` is an open index of `table`.
 unsafe fn is_over(index: pg_sys::Relation, table: Oid, columns: &[Column]) -> bool {
-    // SAFETY: guaranteed by the caller; the arrays of an open index have as many elements as it has
-    // key columns.
+    // SAFETY: the index is open, and each of its arrays has an element per key column.
     unsafe {
         let form = (*index).rd_index;
         (*form).indnkeyatts as usize == columns.len()
@@ -162,7 +162,8 @@ unsafe fn scan(
                 && (unguarded::index_fetch_heap(scan, slot)
                     || unguarded::index_getnext_slot(scan, forward, slot));
             while has_row {
-                // The visibility check sets these to the other transactions that are changing the tuple.
+                // The visibility check sets `dirty.xmin` and `dirty.xmax` to the running transactions that are
+                // inserting and deleting the tuple.
                 holder = match (dirty.xmin, dirty.xmax) {
                     (pg_sys::InvalidTransactionId, pg_sys::InvalidTransactionId) => Holder::Settled,
                     (pg_sys::InvalidTransactionId, deleter) => Holder::Transaction(deleter),

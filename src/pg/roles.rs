@@ -31,7 +31,7 @@ pub fn names_of_callers() -> [Vec<u8>; 2] {
     }
 }
 
-/// Whether a role has the privileges of another: it is that role, inherits from it, or is a superuser.
+/// Whether `member` is `role`, inherits the privileges of `role`, or is a superuser.
 pub fn has_privileges_of(member: pg_sys::Oid, role: pg_sys::Oid) -> bool {
     // SAFETY: reads the system caches.
     unsafe { pg_sys::has_privs_of_role(member, role) }

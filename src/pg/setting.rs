@@ -15,26 +15,27 @@ pub fn value(name: &CStr) -> Option<Vec<u8>> {
     }
 }
 
-/// Whether a library has defined a setting. One that was only set is a placeholder.
+/// Whether a loaded library has defined the parameter. Returns false for a placeholder, which SET creates for an
+/// unknown name.
 pub fn is_defined(name: &CStr) -> bool {
     // SAFETY: the name is NUL-terminated.
     let flags = unsafe { pg_sys::GetConfigOptionFlags(name.as_ptr(), true) };
     value(name).is_some() && flags as u32 & pg_sys::GUC_CUSTOM_PLACEHOLDER == 0
 }
 
-/// Reserves a prefix of parameter names: SET rejects unknown ones.
+/// Reserves a parameter prefix, so that SET rejects undefined names with that prefix.
 pub fn reserve_prefix(prefix: &'static CStr) {
     // SAFETY: the text is static and NUL-terminated.
     unsafe { pg_sys::MarkGUCPrefixReserved(prefix.as_ptr()) };
 }
 
-/// Sets a setting until the end of the transaction.
+/// Sets a parameter until the end of the transaction, like SET LOCAL.
 pub fn set_local(name: &CStr, value: &CStr) {
     set(name, value, pg_sys::GucAction::GUC_ACTION_LOCAL);
 }
 
 fn set(name: &CStr, value: &CStr, action: pg_sys::GucAction::Type) {
-    // SAFETY: the texts are NUL-terminated and copied.
+    // SAFETY: the name and value are NUL-terminated, and the server copies the value.
     unsafe {
         pg_sys::set_config_option(
             name.as_ptr(),
@@ -49,8 +50,8 @@ fn set(name: &CStr, value: &CStr, action: pg_sys::GucAction::Type) {
     }
 }
 
-/// Runs `f` with these settings, and restores all settings afterwards: a trigger of another role's table changes
-/// nothing in the caller's session. After an error the abort of the (sub)transaction restores them.
+/// Runs `f` with `settings` applied, then restores every parameter, so that a SET in another role's trigger cannot
+/// affect the caller's session. After an error, the abort restores the parameters.
 pub fn with<T>(settings: &[(&CStr, &CStr)], f: impl FnOnce() -> T) -> T {
     run(settings, false, f)
 }

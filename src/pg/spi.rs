@@ -81,7 +81,7 @@ impl Drop for Connection {
 /// How often a call revalidates a concurrently invalidated plan before it fails.
 const MAX_REVALIDATIONS: usize = 100;
 
-/// A kept plan of one statement. It is never freed.
+/// A single-statement plan saved with SPI_keepplan and never freed.
 #[derive(Clone, Copy)]
 pub struct PreparedPlan {
     plan: pg_sys::SPIPlanPtr,
@@ -113,9 +113,9 @@ impl PreparedPlan {
     /// Gets the cached plan, replanning if necessary, and returns its generation. The plan is invalidated if that is
     /// not `expected`.
     fn take(self, expected: Option<i32>) -> Option<i32> {
-        // SAFETY: SPI is connected, and the plan is kept and has one statement. The server's invalidation callbacks
-        // clear `is_valid` in the same way, at any time. The reference to the cached plan is given back to the owner
-        // that it was taken for.
+        // SAFETY: SPI is connected, and the saved plan has one statement. Clearing `is_valid` is allowed at any time,
+        // as the server's invalidation callbacks do. The plan reference is acquired and released under
+        // CurrentResourceOwner.
         unsafe {
             let cached = pg_sys::SPI_plan_get_cached_plan(self.plan);
             let generation = cached.as_ref()?.generation;
@@ -138,13 +138,14 @@ impl PreparedPlan {
             if !self.refresh() {
                 return false;
             }
-            // SAFETY: both names are NUL-terminated; the plan is kept.
+            // SAFETY: both names are NUL-terminated, and a saved plan is never freed.
             let (named, is_valid) = unsafe {
                 let namespace = pg_sys::get_namespace_oid(schema.as_ptr(), true);
                 let named = pg_sys::get_relname_relid(name.as_ptr(), namespace);
                 (named, pg_sys::SPI_plan_is_valid(self.plan))
             };
-            // Renaming a schema invalidates every plan, so a plan that is still valid resolved the name as we just did.
+            // Renaming a schema invalidates every plan. A plan that is still valid therefore refers to the table
+            // `named`.
             if named != table.oid || is_valid {
                 return named == table.oid && extension::owner_of(named) == Some(table.owner);
             }
@@ -159,7 +160,7 @@ impl PreparedPlan {
     unsafe fn run(self, values: &mut [Datum], nulls: &[c_char], read_only: bool) {
         let (values, nulls) = (values.as_mut_ptr(), nulls.as_ptr());
         let force_custom = pg_sys::PlanCacheMode::PLAN_CACHE_MODE_FORCE_CUSTOM_PLAN as i32;
-        // SAFETY: guaranteed by the caller; the plan is kept.
+        // SAFETY: the caller guarantees the connection and the parameters, and a saved plan is never freed.
         unsafe {
             if self.by_index.is_none()
                 || pg_sys::plan_cache_mode != force_custom
@@ -224,8 +225,7 @@ pub fn read_latest<'a>(
     plan: impl FnOnce(&Connection) -> PreparedPlan,
     run: &StatementRun<'_, '_>,
 ) -> Result<Vec<Row<'a>>, PlanMismatch> {
-    // SAFETY: the snapshot is pushed for the statement and popped after it; an error leaves that
-    // to the end of the (sub)transaction.
+    // SAFETY: the snapshot is popped below, or by the abort of the (sub)transaction.
     unsafe {
         pg_sys::PushActiveSnapshot(pg_sys::GetLatestSnapshot());
         let rows = execute_plan(memory, plan, run, true);
@@ -252,8 +252,8 @@ fn execute_plan<'a>(
     if !plan.resolves_to(&run.table) {
         return Err(PlanMismatch::OtherTable);
     }
-    // SAFETY: the datums are of the types that the statement was prepared with, and outlive it.
-    // Everything read is copied before the connection ends and frees it.
+    // SAFETY: the datums match the statement's parameter types and outlive the execution. Result values are copied
+    // before SPI_finish frees them.
     unsafe {
         plan.run(&mut datums, &nulls, read_only);
         if pg_sys::SPI_tuptable.is_null() {

@@ -41,7 +41,7 @@ impl Outside {
     }
 
     fn restore(self) {
-        // SAFETY: both were created before the subtransaction and outlive it.
+        // SAFETY: the saved memory context and resource owner outlive the subtransaction.
         unsafe {
             pg_sys::MemoryContextSwitchTo(self.context);
             pg_sys::CurrentResourceOwner = self.owner;
@@ -49,8 +49,8 @@ impl Outside {
     }
 }
 
-/// Runs `f` in a subtransaction, which any error rolls back. `recover` gets an error that PostgreSQL has raised, and
-/// returns a result in its place or raises it again.
+/// Runs `f` in a subtransaction, and rolls back on any error. A PostgreSQL error is then passed to `recover`, which
+/// returns a replacement result or rethrows the error.
 pub fn run<T, E>(
     f: impl FnOnce() -> Result<T, E>,
     recover: impl Fn(RaisedError) -> Result<T, E>,

@@ -9,7 +9,7 @@ pub fn with_row<T>(
     object: Oid,
     read: impl FnOnce(pg_sys::HeapTuple) -> T,
 ) -> Option<T> {
-    // SAFETY: the row is held while it is read.
+    // SAFETY: the row stays pinned until ReleaseSysCache.
     unsafe {
         let row = pg_sys::SearchSysCache1(cache as i32, Datum::from(object));
         if row.is_null() {
@@ -30,7 +30,7 @@ pub fn attribute<T>(
 ) -> Option<T> {
     let value = with_row(cache, object, |row| {
         let mut is_null = false;
-        // SAFETY: the row is one of this cache, and has this column.
+        // SAFETY: `row` came from `cache`, and `column` is an attribute of that catalog.
         let value =
             unsafe { pg_sys::SysCacheGetAttr(cache as i32, row, column as i16, &mut is_null) };
         (!is_null).then(|| read(value))

@@ -16,7 +16,7 @@ const SHORT_PAUSE: Duration = Duration::from_micros(1);
 /// The pause when the CPUs are contended.
 const LONG_PAUSE: Duration = Duration::from_millis(4);
 
-/// The CPUs count as contended if this process spent longer than this in the run queue during one slice.
+/// The run queue time per slice above which the CPUs count as contended.
 const COMPETITION: Duration = Duration::from_micros(50);
 
 thread_local! {

@@ -24,7 +24,7 @@ pub fn is_read_only() -> bool {
     unsafe { pg_sys::XactReadOnly }
 }
 
-/// Whether all statements of the transaction use one snapshot: above READ COMMITTED.
+/// Whether the isolation level is REPEATABLE READ or SERIALIZABLE, where all statements share a snapshot.
 pub fn has_one_snapshot() -> bool {
     // SAFETY: reads a variable of the backend.
     unsafe { pg_sys::XactIsoLevel >= pg_sys::XACT_REPEATABLE_READ as i32 }
@@ -140,13 +140,13 @@ pub fn statement_start() -> i64 {
 /// Called at the end of transactions.
 #[derive(Clone, Copy)]
 pub struct Callbacks {
-    /// Before commit or PREPARE, after deferred triggers. Returns the error that prevents it, if any.
+    /// Runs before COMMIT or PREPARE, after deferred triggers. A returned error aborts the transaction.
     pub check: fn() -> Option<ErrorReport>,
     /// After `check`, while the transaction can still write. The argument is true for PREPARE.
     pub ending: fn(bool),
     /// After commit, rollback or PREPARE.
     pub ended: fn(),
-    /// After a subtransaction, with its parent if it was committed.
+    /// Runs when a subtransaction ends. The arguments are its ID and, if it committed, its parent's ID.
     pub subtransaction_ended: fn(u32, Option<u32>),
 }
 

@@ -112,7 +112,7 @@ declared_as_bound! {
     ) -> bool;
 }
 
-// pgrx has no bindings for these. The `lint` tier checks them against the server's headers.
+// pgrx has no bindings for the following symbols. The `lint` tier checks them against the server's headers.
 unsafe extern "C-unwind" {
     /// The `bytea_output` parameter.
     pub static bytea_output: c_int;

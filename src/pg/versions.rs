@@ -1,5 +1,6 @@
-//! Wrappers for functions that differ between PostgreSQL versions. Conditions name the older versions, so that a new
-//! version takes the latest branch.
+//! Wrappers for functions that differ between PostgreSQL versions.
+//!
+//! Each `#[cfg]` lists only the older versions, so a future PostgreSQL version compiles the newest variant.
 
 use core::ffi::c_void;
 use pgrx::pg_sys;
@@ -124,7 +125,7 @@ pub fn has_ended(transaction: pg_sys::TransactionId) -> bool {
 // AclMode is wider than its constants in some versions.
 #[allow(clippy::useless_conversion)]
 pub fn check_execute(function: pg_sys::Oid) {
-    // SAFETY: looks up privileges, and raises an error where one is missing.
+    // SAFETY: these catalog lookups only need an open transaction.
     unsafe {
         let user = pg_sys::GetUserId();
         let schema = pg_sys::get_func_namespace(function);
@@ -178,7 +179,7 @@ fn check_usage(role: pg_sys::Oid, schema: pg_sys::Oid) -> pg_sys::AclResult::Typ
 /// # Safety
 /// The relation is open and locked. Called inside `pg_guard_ffi_boundary`.
 pub unsafe fn primary_key(table: pg_sys::Relation) -> pg_sys::Oid {
-    // SAFETY: guaranteed by the caller. A deferrable key cannot arbitrate and so does not count.
+    // SAFETY: guaranteed by the caller. A deferrable primary key is ignored because ON CONFLICT cannot use it.
     unsafe {
         #[cfg(not(any(feature = "pg15", feature = "pg16", feature = "pg17")))]
         return unguarded::RelationGetPrimaryKeyIndex(table, false);

@@ -62,7 +62,7 @@ unsafe extern "C-unwind" fn expired() {
         if [
             LockTagType::LOCKTAG_TRANSACTION,
             LockTagType::LOCKTAG_SPECULATIVE_TOKEN,
-            // Backends that wait for the same row queue on its tuple lock.
+            // A backend waits on the tuple lock when another backend is already waiting for the row.
             LockTagType::LOCKTAG_TUPLE,
         ]
         .contains(&waits_for.into())

@@ -52,7 +52,7 @@ pub fn note(is_prepared: bool) {
         return;
     };
     let is_late = is_prepared || transaction::clock() - first_time >= LATE;
-    // A transaction that became read-only cannot insert the row. One without an ID wrote nothing after all.
+    // A transaction that became read-only cannot insert the row, and a transaction without an ID has written no record.
     if is_late && transaction::has_id() && !transaction::is_read_only() {
         if let Some(installation) = Installation::used_last() {
             note_in(&installation, is_prepared);

@@ -138,7 +138,7 @@ impl Deadline {
 pub struct NewRecord<'r, 'a> {
     pub identity: Identity<'a>,
     pub request: &'r StoredRequest<'a>,
-    /// Pending, or the result where it is known before the effect.
+    /// The initial result: pending, or the predicted result of the effect.
     pub result: &'r RecordResult<'a>,
     /// The account that the call updates next. That update locks the row, which replaces the foreign key check.
     pub moved_account: Option<i64>,

@@ -7,8 +7,8 @@ use crate::store::statements::{self, Action, OnAttempts, Statement};
 use core::cell::RefCell;
 use std::collections::HashMap;
 
-/// The role that runs a plan. Each needs a separate plan: the server replans row security when the role changes, but
-/// not when the owner's exemption from it does.
+/// The role that runs a plan. Each variant is cached separately, because the server does not replan when only the
+/// owner's exemption from FORCE ROW LEVEL SECURITY changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum RunAs {
     Owner,
@@ -38,8 +38,8 @@ thread_local! {
     });
 }
 
-/// The prepared plan of a statement. Plans are never freed, because an outer call may still be executing one that a
-/// schema rename has made obsolete.
+/// The prepared plan of a statement. Plans made obsolete by a schema rename are not freed, because an outer call may
+/// still be executing them.
 pub fn of(
     connection: &Connection,
     installation: &Installation,

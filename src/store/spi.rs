@@ -167,7 +167,7 @@ impl<'a> Store<'a> {
         )
     }
 
-    /// Whether an index probe proves that the key has no record, which saves a statement. It cannot above READ
+    /// Whether an index probe proves that the key has no record, which saves a statement. Always false above READ
     /// COMMITTED, where the snapshot may still see a deleted record.
     fn is_free(&self, identity: Identity<'a>) -> Result<bool> {
         Ok(!transaction::has_one_snapshot()

@@ -189,7 +189,7 @@ pub fn of(action: Action, schema: &str) -> Statement {
               WHERE account_id OPERATOR(pg_catalog.=) $1 RETURNING balance",
             &[Bigint, Bigint],
         ),
-        // As jsonb, so that the statement also works on an older table with fewer columns.
+        // The row is returned as jsonb, so that the statement also works on an older table with fewer columns.
         Action::Contract => (
             "SELECT pg_catalog.to_jsonb(c)
                FROM {schema}.operation_contract AS c WHERE c.operation OPERATOR(pg_catalog.=) $1",

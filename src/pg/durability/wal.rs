@@ -25,8 +25,8 @@ pub fn insert_position() -> XLogRecPtr {
     }
 }
 
-/// If the last record fills its page, the next one starts after a page header that does not exist yet, and
-/// `XLogFlush` rejects that position.
+/// Converts the start of the next WAL record to the end of the previous record. The two differ by a page header when a
+/// record fills its page, and `XLogFlush` rejects a position past the last record.
 fn record_end(next_record: XLogRecPtr, segment_size: u64) -> XLogRecPtr {
     let header = if next_record % segment_size < PAGE {
         size_of::<pg_sys::XLogLongPageHeaderData>()
@@ -46,8 +46,8 @@ pub fn flush(lsn: XLogRecPtr) {
     unsafe { pg_sys::XLogFlush(lsn) };
 }
 
-/// Returns the flush position, after flushing the rest of a record that it may split. The WAL writer stops at page
-/// boundaries, and a standby can neither apply nor decode part of a record.
+/// Returns the flush position. If the position may be inside a WAL record, also flushes the rest of that record: the
+/// WAL writer stops at page boundaries, and a standby cannot apply a partial record.
 pub fn flush_partial_record() -> XLogRecPtr {
     let position = flush_position();
     if position.is_multiple_of(PAGE) {
@@ -56,8 +56,8 @@ pub fn flush_partial_record() -> XLogRecPtr {
     position
 }
 
-/// A position at or after the commit record of `xid` if that may still be unflushed, and possibly zero otherwise.
-/// Any ID is accepted: that of a frozen row or of a row from another Citus node need not be in `pg_xact`.
+/// The position to flush so that an asynchronous commit of `xid` is durable; zero means that no flush is needed. An ID
+/// that is not in `pg_xact`, as from a frozen row or another Citus node, yields zero.
 pub fn async_commit_position(xid: u32, next_xid: u64) -> XLogRecPtr {
     // SAFETY: as in pg_xact_status(), the lock prevents truncation between the range check and the lookup. An error
     // releases it when the (sub)transaction aborts.

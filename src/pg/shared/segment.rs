@@ -47,7 +47,7 @@ mod version {
 
     // Needs no guard: it neither calls PostgreSQL nor panics.
     unsafe extern "C-unwind" fn prepare(memory: *mut core::ffi::c_void) {
-        // SAFETY: the server calls this once, with memory of the size that was asked for.
+        // SAFETY: GetNamedDSMSegment passes a new segment of `size_of::<Words>()` bytes.
         unsafe { core::ptr::write_bytes(memory.cast::<Words>(), 0, 1) };
     }
 }
