@@ -144,7 +144,7 @@ SET search_path = pg_catalog, pg_temp
 SET citus.enable_ddl_propagation = off
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_raise('42501', 'must be superuser to transfer extension "idempotency" to another owner',
-               'Only the owner of the functions can give the grant option on them.', NULL)
+               'The new owner needs the grant option on the extension''s functions, which only their owner can give.', NULL)
       FROM pg_roles AS r
      WHERE r.rolname = CURRENT_USER AND NOT r.rolsuper;
     SELECT @extschema@.idempotency_raise('01000',
@@ -217,7 +217,8 @@ BEGIN ATOMIC
                          WHERE r.oid = grant_idempotency.role::oid),
             'role must be an existing role', 'Name the role that the application connects as.'),
         (2, access IS NULL OR access <> ALL (ARRAY['use', 'read', 'support', 'operate']),
-            'access must be use, read, support or operate', 'use: call the functions; read: read the views; support: with requests and responses; operate: also reconcile and purge.'),
+            'access must be use, read, support or operate',
+            'Specify "use" to call the functions, "read" to read the views, "support" to also see requests and responses, or "operate" to also reconcile and purge.'),
         (3, (scopes IS NULL) = (scope_setting IS NULL),
             'exactly one of scopes and scope_setting is required',
             'Pass scopes => ''{*}'' for a trusted application that authenticates its own callers.'),

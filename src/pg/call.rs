@@ -21,7 +21,7 @@ pub struct FunctionCall<'a> {
 /// arguments from outliving the call.
 ///
 /// # Safety
-/// `frame` is the call information that Postgres passed to a function of version 1.
+/// `frame` must be the `fcinfo` that PostgreSQL passed to a C function with the version-1 calling convention.
 pub unsafe fn answer<E: Into<errors::ErrorReport>>(
     frame: pg_sys::FunctionCallInfo,
     body: impl for<'a> FnOnce(&FunctionCall<'a>) -> Result<Datum, E>,
@@ -37,7 +37,8 @@ pub unsafe fn answer<E: Into<errors::ErrorReport>>(
     if !is_utf8() {
         errors::raise(errors::encoding());
     }
-    // Raised before leaving the executor: the body may have caught a server error, which only an abort cleans up.
+    // Raise the body's error inside `citus::atomically`, because the body may have caught a server error that only an
+    // abort cleans up.
     let run = || {
         memory::allocator::with_spare_block(|| body(&call))
             .unwrap_or_else(|error| errors::raise(error.into()))
