@@ -88,7 +88,7 @@ BEGIN
         PERFORM idempotency_invalid('role must be an existing role', 'Name the role that the application connects as.');
     ELSIF (access IN ('use', 'read', 'support', 'operate')) IS NOT TRUE THEN
         PERFORM idempotency_invalid('access must be use, read, support or operate',
-            'use: call the functions; read: read the views; support: with requests and responses; operate: also reconcile and purge.');
+            'Specify "use" to call the functions, "read" to read the views, "support" to also see requests and responses, or "operate" to also reconcile and purge.');
     END IF;
     -- Concurrent grants would update the same catalog rows. This lock does not block calls.
     LOCK TABLE operation_contract IN SHARE UPDATE EXCLUSIVE MODE;
