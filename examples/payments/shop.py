@@ -100,12 +100,14 @@ class Shop:
         found = next((transfer for transfer in transfers if transfer["order"] == attempt.request_key), None)
         verdict = "completed" if found else "retry"
         note = f"{'found' if found else 'not there'} in the provider's statement"
-        values = *identity(attempt), verdict, note, Jsonb(found) if found else None, attempt.token
+        # Stores what the provider would have responded, so that a late notice is a replay and not a conflict.
+        outcome = (Jsonb({"id": found["id"], "cents": found["cents"]}), 201) if found else (None, None)
+        values = *identity(attempt), verdict, note, *outcome, attempt.token
 
         def settle(database):
             with database.transaction():
                 settled = database.execute(
-                    "SELECT * FROM reconcile_attempt(%s, %s, %s, %s, %s, %s, expected_token => %s)", values
+                    "SELECT * FROM reconcile_attempt(%s, %s, %s, %s, %s, %s, %s, expected_token => %s)", values
                 ).fetchone()
                 if settled.state == "completed" and not settled.replayed:
                     book(database, attempt.operation, attempt.request_key, found)

@@ -7,13 +7,13 @@ from shop import NoAnswer, Shop
 
 
 class SilentProvider:
-    """Performs every request, and loses the responses to charges."""
+    """Performs every request, and loses the responses to charges and transfers."""
 
     books = Books()
 
-    def ask(self, _method, path, body, key):
+    def ask(self, _method, path, body, key=None):
         response = self.books.answer(path.strip("/"), key, body)
-        if path == "/charges":
+        if path != "/holds":
             raise NoAnswer("timeout")
         return response
 
@@ -40,3 +40,13 @@ for order in orders:
     assert attempt.state == "unknown", attempt
     assert shop.settle_by_statement(charges, attempt).state == "completed"
 assert shop.database.execute("SELECT sum(cents) AS cents FROM booking").fetchone().cents == 1000
+
+# A notice that arrives after the operator's verdict changes nothing.
+attempt = shop.pay_seller("late", {"cents": 300, "iban": "NL91"})
+assert shop.settle_by_statement(provider.books.entries, attempt).state == "completed"
+shop.hear(provider.books.notices[0])
+assert shop.database.execute("SELECT sum(cents) AS cents FROM booking").fetchone().cents == 1300
+
+# A transfer that is not in the provider's statement may be retried.
+attempt = shop.pay_seller("missing", {"cents": 300, "iban": "closed"})
+assert shop.settle_by_statement(provider.books.entries, attempt).state == "released"
