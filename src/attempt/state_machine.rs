@@ -62,7 +62,7 @@ const UNKNOWN: Error = Error::WrongState {
 
 const RELEASED: Error = Error::WrongState {
     detail: "The attempt was released: the next caller can begin it.",
-    hint: "Call begin_attempt(), and complete or refuse it.",
+    hint: "Acquire the attempt with begin_attempt(), then call complete_attempt() or refuse_attempt().",
 };
 
 const ENDED: Error = Error::WrongState {

@@ -46,7 +46,7 @@ pub struct HeapAccess<'a> {
     inserted: Cell<Option<ItemPointerData>>,
     /// The TID of the attempt that was last looked up.
     attempt: Cell<Option<ItemPointerData>>,
-    /// That lookup found no trace of a concurrent writer.
+    /// Whether the last attempt lookup found no sign of a concurrent writer.
     is_uncontended: Cell<bool>,
     /// The record table and `account`, if they were left open for the next step of the call.
     record: Cell<Option<Handle>>,
