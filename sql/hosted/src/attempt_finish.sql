@@ -258,7 +258,7 @@ BEGIN
         PERFORM idempotency_wrong_state('The attempt''s lease has not expired.',
             'Wait until the lease has expired, or have the owner call mark_attempt_unknown().');
     ELSIF is_settled AND (is_reconciled OR verdict = 'retry' AND new_provider_key IS NOT TRUE) THEN
-        PERFORM idempotency_wrong_state('The attempt was released: the next caller can begin it.', 'Call begin_attempt(), and complete or refuse it.');
+        PERFORM idempotency_wrong_state('The attempt was released: the next caller can begin it.', 'Acquire the attempt with begin_attempt(), then call complete_attempt() or refuse_attempt().');
     ELSIF verdict <> 'retry' OR r.state NOT IN ('pending', 'unknown') THEN
         RETURN idempotency_attempt_result(idempotency_end_attempt(r, contract, verdict, response, http_status, note),
                                           verdict, r.state = verdict, contract.retention, true);
