@@ -149,8 +149,8 @@ BEGIN ATOMIC
                                     AND s.key = ANY (ARRAY['max_request_bytes', 'ignored_paths',
                                         'default_values', 'keep_request', 'redacted_request_paths']))
                            AND s.value <> 'null'),
-            'a built-in operation accepts only retention, tombstone_retention, retry_window and wait_timeout, and accept:v1 also the settings for requests',
-            'The request of accept:v1 is the message: max_request_bytes, ignored_paths, default_values, keep_request and redacted_request_paths apply to it.'),
+            'setting is not supported for a built-in operation',
+            'Built-in operations support retention, tombstone_retention, retry_window and wait_timeout. accept:v1 also supports max_request_bytes, ignored_paths, default_values, keep_request and redacted_request_paths.'),
         (3, contract.retention <= '0'::interval
             OR contract.tombstone_retention <= '0'::interval
             OR contract.retry_window <= '0'::interval
@@ -187,16 +187,17 @@ BEGIN ATOMIC
             'default_values must be a JSON object', NULL),
         (8, octet_length(contract.default_values::text) > 1048576,
             'default_values must be at most 1 MiB of text',
-            'They are stored with every record.'),
+            'Use fewer or smaller defaults, because each record stores a copy.'),
         (9, jsonb_path_exists(contract.default_values, 'strict $.** ? (exists (@."*" ? (@.type() != "object")))'),
             'a member * of default_values must be a JSON object',
-            'It contains the default members of every array element, as in {"items": {"*": {"quantity": 1}}}.'),
+            'List the default members of each array element, as in {"items": {"*": {"quantity": 1}}}.'),
         (10, contract.keep_request <> ALL (ARRAY['whole', 'redacted', 'digest', 'nothing'])
             OR contract.keep_response <> ALL (ARRAY['whole', 'redacted', 'digest', 'nothing']),
             'keep_request and keep_response must be whole, redacted, digest or nothing', NULL),
-        (11, (contract.redacted_request_paths IS NOT NULL) <> COALESCE(contract.keep_request = 'redacted', false)
-            OR (contract.redacted_response_paths IS NOT NULL) <> COALESCE(contract.keep_response = 'redacted', false),
-            'redacted paths must be set if and only if keep_request or keep_response is redacted', NULL)
+        (11, (contract.redacted_request_paths IS NOT NULL) <> COALESCE(contract.keep_request = 'redacted', false),
+            'redacted_request_paths and keep_request "redacted" must be set together', NULL),
+        (12, (contract.redacted_response_paths IS NOT NULL) <> COALESCE(contract.keep_response = 'redacted', false),
+            'redacted_response_paths and keep_response "redacted" must be set together', NULL)
                    ) AS v (n, is_so, problem, advice)
              WHERE v.is_so
              ORDER BY v.n
@@ -1779,7 +1780,7 @@ SET search_path = pg_catalog, pg_temp
 SET citus.enable_ddl_propagation = off
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_raise('42501', 'must be superuser to transfer extension "idempotency" to another owner',
-               'Only the owner of the functions can give the grant option on them.', NULL)
+               'The new owner needs the grant option on the extension''s functions, which only their owner can give.', NULL)
       FROM pg_roles AS r
      WHERE r.rolname = CURRENT_USER AND NOT r.rolsuper;
     SELECT @extschema@.idempotency_raise('01000',
@@ -1848,7 +1849,8 @@ BEGIN ATOMIC
                          WHERE r.oid = grant_idempotency.role::oid),
             'role must be an existing role', 'Name the role that the application connects as.'),
         (2, access IS NULL OR access <> ALL (ARRAY['use', 'read', 'support', 'operate']),
-            'access must be use, read, support or operate', 'use: call the functions; read: read the views; support: with requests and responses; operate: also reconcile and purge.'),
+            'access must be use, read, support or operate',
+            'Specify "use" to call the functions, "read" to read the views, "support" to also see requests and responses, or "operate" to also reconcile and purge.'),
         (3, (scopes IS NULL) = (scope_setting IS NULL),
             'exactly one of scopes and scope_setting is required',
             'Pass scopes => ''{*}'' for a trusted application that authenticates its own callers.'),
