@@ -52,7 +52,7 @@ tier_upgrade() {
 # released_library RELEASE: prints where the library is that its commit makes, built once a server. Of all that it needs
 # the builds of today's library are taken, so that one crate is compiled.
 released_library() {
-    local folder=$TARGET/released/$1 commit library
+    local folder=$TARGET/released/$1 name=released_${1//./_} commit library
     commit=$(cat "$ROOT/tests/upgrade/$1/commit")
     library=$folder/$("$PG_CONFIG" --version --configure --pkglibdir | cksum | cut -d' ' -f1).so
     if [ ! -e "$library" ]; then
@@ -65,14 +65,14 @@ released_library() {
         say "  building the library of $1" >&3
         rm -rf "$folder/source"
         mkdir -p "$folder/source"
-        released_git archive "$commit" src sql | tar -xm -C "$folder/source"
+        released_git archive "$commit" src sql | tar -x -C "$folder/source"
         cp "$ROOT"/Cargo.{toml,lock} "$folder/source"
-        # Under another name, so that it does not take the place of today's.
-        sed -i 's/^\[lib\]$/&\nname = "released"/' "$folder/source/Cargo.toml"
+        # A distinct name keeps Cargo from confusing it with today's library or another release's.
+        sed -i 's/^\[lib\]$/&\nname = "'"$name"'"/' "$folder/source/Cargo.toml"
         pgrx_home "$MAJOR" "$PG_CONFIG"
         logged "released-$1-$MAJOR" in_root cargo rustc --lib --crate-type cdylib --locked --no-default-features \
             --features "pg$MAJOR" --manifest-path "$folder/source/Cargo.toml" --target-dir "$TARGET"
-        cp "$TARGET/debug/libreleased.so" "$library"
+        cp "$TARGET/debug/lib$name.so" "$library"
     fi
     say "$library"
 }

@@ -29,11 +29,13 @@ SELECT string_agg(line, E'\n' ORDER BY line COLLATE "C") FROM (
     UNION ALL
     SELECT concat_ws(' | ', 'initial privileges', m.type, m.identity, nullif(i.objsubid, 0), pg_temp.sorted(i.initprivs))
       FROM member AS m JOIN pg_init_privs AS i ON i.classoid = m.classid AND i.objoid = m.objid
+     -- Revoking default privileges leaves an explicit ACL that is equivalent to none.
+     WHERE NOT EXISTS (SELECT FROM pg_class AS c WHERE m.classid = 'pg_class'::regclass AND c.oid = m.objid AND i.initprivs = acldefault('r', c.relowner))
     UNION ALL
     SELECT concat_ws(' | ', 'function', m.identity, p.proowner::regrole, coalesce(pg_temp.sorted(p.proacl), 'no acl'), pg_get_functiondef(p.oid))
       FROM member AS m JOIN pg_proc AS p ON m.classid = 'pg_proc'::regclass AND p.oid = m.objid
     UNION ALL
-    SELECT concat_ws(' | ', 'relation', m.identity, c.relkind, c.relowner::regrole, coalesce(pg_temp.sorted(c.relacl), 'no acl'), c.relpersistence, c.reloptions,
+    SELECT concat_ws(' | ', 'relation', m.identity, c.relkind, c.relowner::regrole, pg_temp.sorted(coalesce(c.relacl, acldefault('r', c.relowner))), c.relpersistence, c.reloptions,
                c.relreplident, c.relrowsecurity, c.relforcerowsecurity, c.relam, c.reltablespace,
                CASE c.relkind WHEN 'v' THEN pg_get_viewdef(c.oid) WHEN 'i' THEN concat_ws(' ', pg_get_indexdef(c.oid), i.indisprimary, i.indisvalid, i.indisclustered) END)
       FROM member AS m JOIN pg_class AS c ON m.classid = 'pg_class'::regclass AND c.oid = m.objid LEFT JOIN pg_index AS i ON i.indexrelid = c.oid
