@@ -23,7 +23,7 @@ made_up_tree() {
     local tree=$WORK/tree
     mkdir -p "$tree/tests/life" "$tree/tests/regress/sql" "$tree/src"
     cp "$ROOT/tests/run" "$tree/tests/"
-    cp -r "$ROOT/tests/harness" "$tree/tests/"
+    cp -r "$ROOT"/tests/{harness,conformance} "$tree/tests/"
     cp -r "$ROOT/scripts" "$tree/"
     cat >"$tree/scripts/lib/server.sh" <<'STUB'
 choose_servers() {
