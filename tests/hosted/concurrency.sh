@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Bounded waits, and batches that race with a delete. Prepared transactions hold the locks.
+# Bounded waits, and races of batches, attempts and updates. Prepared transactions hold the locks.
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/lib/checks.sh"
 
@@ -61,3 +61,17 @@ await_lock
 as tenant -c "COMMIT PREPARED 'attempt'"
 wait
 is 'concurrent calls with one token get the same attempt' "$(cat "$WORK/attempt")" 'acquired|1'
+
+as tenant -c BEGIN -c "SELECT grant_idempotency('app', 'use', '{*}')" -c "PREPARE TRANSACTION 'grant'"
+install >"$WORK/update" &
+await_lock
+as tenant -c "COMMIT PREPARED 'grant'"
+wait
+is 'an update waits for a concurrent grant' "$(cat "$WORK/update")" ''
+
+as tenant -c BEGIN -f "$FILE" -c "PREPARE TRANSACTION 'update'"
+output tenant -c "SELECT grant_idempotency('operator', 'use', '{*}')" >"$WORK/grant" &
+await_lock
+as tenant -c "COMMIT PREPARED 'update'"
+wait
+is 'a grant waits for a concurrent update' "$(cat "$WORK/grant")" ''
