@@ -35,25 +35,25 @@ const fn varlena(oid: Oid) -> Element {
     }
 }
 
-/// A `text[]`. There is at least one element.
+/// Builds a `text[]`. `texts` must not be empty.
 pub fn texts<'a>(memory: Memory<'a>, texts: &[Text<'_>]) -> Array<'a> {
     let values = texts.iter().map(|&text| Value::Text(text));
-    // SAFETY: all values are texts.
+    // SAFETY: every value is a `text`.
     unsafe { construct(memory, TEXT, values) }
 }
 
-/// A `jsonb[]`. There is at least one element; `None` is NULL.
+/// Builds a `jsonb[]`, in which `None` becomes NULL. `jsons` must not be empty.
 pub fn jsons<'a, 'v>(
     memory: Memory<'a>,
     jsons: impl Iterator<Item = Option<Json<'v>>>,
 ) -> Array<'a> {
     let values = jsons.map(|json| json.map_or(Value::Null, Value::Json));
-    // SAFETY: each is a jsonb or NULL.
+    // SAFETY: every value is a `jsonb` or NULL.
     unsafe { construct(memory, JSONB, values) }
 }
 
 /// # Safety
-/// The values are of the element type, text or jsonb, or NULL.
+/// Every value is NULL or has the type that `element` describes.
 unsafe fn construct<'a, 'v>(
     memory: Memory<'a>,
     element: Element,

@@ -1,4 +1,4 @@
-//! A call from SQL: its arguments and its result.
+//! Reads the arguments and builds the result of a function call from SQL.
 
 use crate::pg::composite::Fitted;
 use crate::pg::memory::Memory;
@@ -53,7 +53,7 @@ pub unsafe fn answer<E: Into<errors::ErrorReport>>(
 /// Whether the database's encoding is UTF8.
 fn is_utf8() -> bool {
     thread_local! {
-        /// Cached: a backend has one database.
+        /// Cached, because a backend never changes its database.
         static IS_UTF8: OnceCell<bool> = const { OnceCell::new() };
     }
     IS_UTF8.with(|known| {
@@ -67,11 +67,11 @@ fn is_utf8() -> bool {
 impl<'a> FunctionCall<'a> {
     /// The OID of the function that was called.
     pub fn function(&self) -> pg_sys::Oid {
-        // SAFETY: Postgres fills in flinfo for every call by SQL.
+        // SAFETY: PostgreSQL sets `flinfo` for every call from SQL.
         unsafe { (*(*self.frame).flinfo).fn_oid }
     }
 
-    /// Whether this is a function that may write. Procedures and triggers, which receive a context, do not count.
+    /// Whether the called function is VOLATILE. Returns false for procedures and triggers, which have a call context.
     fn is_volatile_function(&self) -> bool {
         // SAFETY: the frame is valid during the call, and the function exists in the system cache.
         unsafe {
@@ -85,7 +85,7 @@ impl<'a> FunctionCall<'a> {
         self.memory
     }
 
-    /// An argument. `None` if it is NULL, or missing in the function's declaration of an older version.
+    /// Returns argument `n`, or `None` if it is NULL or an older version's SQL declaration lacks it.
     fn argument(&self, n: usize) -> Option<Datum> {
         // SAFETY: the frame ends with an array of nargs arguments.
         unsafe {
@@ -95,10 +95,10 @@ impl<'a> FunctionCall<'a> {
         }
     }
 
-    /// The table of the trigger, if this is a call by a trigger.
+    /// The table whose trigger made this call, or `None` if the function was not called as a trigger.
     pub fn triggering_table(&self) -> Option<pg_sys::Oid> {
-        // SAFETY: a call's context is null or a node, and a node of this type is TriggerData,
-        // whose relation is open.
+        // SAFETY: `context` is null or points to a node. It is cast to TriggerData only after its tag is checked, and a
+        // trigger's relation is open while the trigger runs.
         unsafe {
             let context = (*self.frame).context;
             let is_trigger =
@@ -107,10 +107,10 @@ impl<'a> FunctionCall<'a> {
         }
     }
 
-    /// Whether this is a call of a procedure that may commit: outside transaction blocks, functions and exception
-    /// blocks.
+    /// Whether this call may commit, which requires a procedure called outside any transaction block, function or
+    /// exception block.
     pub fn may_commit(&self) -> bool {
-        // SAFETY: a call's context is null or a node, and a node of this type is CallContext.
+        // SAFETY: `context` is null or points to a node. It is cast to CallContext only after its tag is checked.
         unsafe {
             let context = (*self.frame).context;
             !context.is_null()
@@ -148,7 +148,7 @@ impl<'a> FunctionCall<'a> {
 
     /// Returns one row: as a composite value, or as the only row of a set-returning function.
     pub fn row(&self, row: &[Value<'a>]) -> Datum {
-        // SAFETY: Postgres fills in flinfo for every call by SQL.
+        // SAFETY: PostgreSQL sets `flinfo` for every call from SQL.
         if unsafe { (*(*self.frame).flinfo).fn_retset } {
             return self.rows([row]);
         }
@@ -167,8 +167,8 @@ impl<'a> FunctionCall<'a> {
     where
         'a: 'r,
     {
-        // SAFETY: declared as returning a set of rows, so that Postgres passes a ReturnSetInfo,
-        // which InitMaterializedSRF checks and fills in.
+        // SAFETY: the function is declared as returning a set, so PostgreSQL passes a ReturnSetInfo, which
+        // InitMaterializedSRF checks and fills in.
         unsafe {
             // The expected row type is the declared one.
             pg_sys::InitMaterializedSRF(self.frame, pg_sys::MAT_SRF_USE_EXPECTED_DESC);
@@ -207,8 +207,8 @@ pub mod argument {
                     $call: &FunctionCall<'a>,
                     next: &mut RangeFrom<usize>,
                 ) -> Option<$value> {
-                    // A test compares the declared types with the catalog. The argument and copies of it live as
-                    // long as the call.
+                    // A test checks that `$type` matches the SQL declaration. The argument and its detoasted copy live
+                    // as long as the call.
                     let $datum = $call.argument(next.next()?)?;
                     Some($read)
                 }
@@ -221,27 +221,27 @@ pub mod argument {
     argument!(Int: pg_sys::INT4OID => i32, |_call, datum| datum.value() as i32);
     argument!(Procedure: pg_sys::REGPROCEDUREOID => Oid, |_call, datum| Oid::from(datum.value() as u32));
     argument!(Text: pg_sys::TEXTOID => value::Text<'a>, |call, datum| {
-        // SAFETY: declared as text.
+        // SAFETY: the SQL argument is declared as `text`.
         unsafe { value::Text::from_image(call.memory.image(datum)) }
     });
     argument!(Jsonb: pg_sys::JSONBOID => value::Json<'a>, |call, datum| {
-        // SAFETY: declared as jsonb.
+        // SAFETY: the SQL argument is declared as `jsonb`.
         unsafe { value::Json::from_image(call.memory.image(datum)) }
     });
     argument!(Texts: pg_sys::TEXTARRAYOID => value::List<value::Text<'a>>, |call, datum| {
-        // SAFETY: declared as text[].
+        // SAFETY: the SQL argument is declared as `text[]`.
         unsafe { arrays::texts_of(call.memory, datum) }
     });
     argument!(Jsons: pg_sys::JSONBARRAYOID => value::List<value::Json<'a>>, |call, datum| {
-        // SAFETY: declared as jsonb[].
+        // SAFETY: the SQL argument is declared as `jsonb[]`.
         unsafe { arrays::jsons_of(call.memory, datum) }
     });
     argument!(Bigints: pg_sys::INT8ARRAYOID => value::List<i64>, |call, datum| {
-        // SAFETY: declared as bigint[].
+        // SAFETY: the SQL argument is declared as `bigint[]`.
         unsafe { arrays::bigints_of(call.memory, datum) }
     });
     argument!(Uuid: pg_sys::UUIDOID => &'a [u8; 16], |_call, datum| {
-        // SAFETY: declared as uuid, which is a pointer to 16 bytes.
+        // SAFETY: the SQL argument is declared as `uuid`, whose datum points to 16 bytes.
         unsafe { &*datum.cast_mut_ptr::<[u8; 16]>().cast_const() }
     });
     argument!(SupportRequest: pg_sys::INTERNALOID => Option<PlannedCall<'a>>, |call, datum| {
@@ -249,9 +249,9 @@ pub mod argument {
         // null or on the C stack of a caller.
         unsafe { PlannedCall::of_support_request(datum, call.error_context.as_ref()) }
     });
-    // In microseconds, with months of 30 days and days of 24 hours.
+    // An interval is converted to microseconds, assuming 30-day months and 24-hour days.
     argument!(Interval: pg_sys::INTERVALOID => i128, |_call, datum| {
-        // SAFETY: declared as interval, which is a pointer to a structure of this type.
+        // SAFETY: the SQL argument is declared as `interval`, whose datum points to an Interval.
         let interval = unsafe { *datum.cast_mut_ptr::<pg_sys::Interval>() };
         let days = i128::from(interval.month) * 30 + i128::from(interval.day);
         days * 86_400_000_000 + i128::from(interval.time)

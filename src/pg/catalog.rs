@@ -1,7 +1,8 @@
-//! Describes a table's definition from the relation and system caches. Planning a catalog query would dominate a
-//! session that makes a single call.
+//! Describes a table's definition from the relation and system caches. Catalog queries are avoided because planning
+//! them would take most of the time in a session that makes a single call.
 //!
-//! Expressions are deparsed, and their text depends on settings that the caller must fix.
+//! The text of a deparsed expression depends on `search_path` and other settings, so the caller must set them to fixed
+//! values.
 
 use crate::pg::syscache::{attribute, cells, name, with_row};
 use crate::pg::{function, roles};
@@ -35,7 +36,7 @@ impl Drop for CatalogTable {
     // During unwinding, the abort of the (sub)transaction closes the relation.
     fn drop(&mut self) {
         if !std::thread::panicking() {
-            // SAFETY: opened by `open`, and closed once. The lock stays.
+            // SAFETY: `open` opened the relation, and only this call closes it. `NoLock` keeps the caller's lock.
             unsafe { pg_sys::relation_close(self.0, pg_sys::NoLock as i32) };
         }
     }
@@ -60,13 +61,13 @@ impl CatalogTable {
         unsafe { *(*self.0).rd_rel }
     }
 
-    /// The table-level reasons why direct access would differ from SQL, worded for an operator.
+    /// Lists the table-level properties that rule out direct access, as messages for an operator.
     pub fn obstacles(&self) -> Vec<String> {
         let form = self.form();
         let needed = [pg_sys::ACL_SELECT, pg_sys::ACL_INSERT, pg_sys::ACL_UPDATE];
         // SAFETY: the relation is open.
         let has_rules = unsafe { !(*self.0).rd_rules.is_null() };
-        // SAFETY: looks an extension up by its name, which may be missing.
+        // SAFETY: the name is NUL-terminated, and a missing extension yields an invalid OID.
         let citus = unsafe { pg_sys::get_extension_oid(c"citus".as_ptr(), true) };
         let is_ordinary = form.relkind as u8 == pg_sys::RELKIND_RELATION
             && access_method(form.relam) == "heap"
@@ -96,14 +97,15 @@ impl CatalogTable {
         true_labels(facts).collect()
     }
 
-    /// The number of a column.
+    /// The attribute number of a column.
     pub fn number(&self, column: &CStr) -> i16 {
         // SAFETY: reads the system caches; the name is NUL-terminated.
         unsafe { pg_sys::get_attnum(self.oid(), column.as_ptr()) }
     }
 
     /// The table's columns, indexes, constraints and triggers. Key constraints appear as their indexes and NOT NULL as
-    /// part of the column. The triggers of incoming foreign keys and of `own_key` are omitted.
+    /// part of the column. The internal triggers of foreign keys that reference the table, and of its foreign key
+    /// `own_key`, are omitted.
     pub fn parts(&self, own_key: &str) -> Vec<Part> {
         let (defaults, checks) = self.expressions();
         let columns = (1..=self.form().relnatts)
@@ -116,10 +118,10 @@ impl CatalogTable {
         parts
     }
 
-    /// The defaults of columns, by number, and the checks.
+    /// Returns the column defaults by attribute number, and the CHECK constraints.
     fn expressions(&self) -> (HashMap<i16, String>, Vec<Part>) {
-        // SAFETY: an open relation has a descriptor, whose `constr` is null or complete. It is copied before any
-        // catalog lookup, which could rebuild the relation cache entry.
+        // SAFETY: an open relation has a tuple descriptor, whose `constr` is null or valid. The expressions are copied
+        // before any catalog lookup, which could rebuild the relation cache entry.
         unsafe {
             let constraints = (*(*self.0).rd_att).constr;
             if constraints.is_null() {
@@ -166,7 +168,7 @@ impl CatalogTable {
 
     /// The names of the numbered columns; an index expression has an empty name.
     fn names(&self, numbers: &[i16]) -> String {
-        // SAFETY: reads the system caches; a column that is missing has no name.
+        // SAFETY: `get_attname` returns a NUL-terminated copy, or null for a missing column.
         let name = |number: &i16| unsafe { name(pg_sys::get_attname(self.oid(), *number, true)) };
         numbers.iter().map(name).collect::<Vec<_>>().join(", ")
     }
@@ -291,7 +293,7 @@ fn access_method(method: Oid) -> String {
     unsafe { name(pg_sys::get_am_name(method)) }
 }
 
-/// A column that has not been dropped.
+/// Describes a column. Returns `None` if it was dropped or does not exist.
 fn column(table: Oid, number: i16, default: Option<&String>) -> Option<Part> {
     // SAFETY: the cache tuple is pinned until ReleaseSysCache, and begins with a Form_pg_attribute.
     unsafe {

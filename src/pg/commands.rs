@@ -2,7 +2,8 @@
 //!
 //! Plans are cached per session, because preparing a command costs more than running it and storing its record. The
 //! server invalidates a plan when an object in it changes, but not when its text would now resolve to other objects or
-//! constants. Such plans are not cached, or are evicted. See the regression tests `commands_that_are_kept` and
+//! constants. This module therefore evicts its plans when name resolution may have changed, and does not cache a plan
+//! whose constants could change. See the regression tests `commands_that_are_kept` and
 //! `names_that_come_to_mean_another`.
 
 use crate::pg::memory::{allocator, Memory};
@@ -16,7 +17,7 @@ use pgrx::pg_sys::{self, Datum, Oid};
 use std::collections::HashMap;
 use std::ffi::CString;
 
-/// How many plans a session keeps.
+/// The maximum number of plans that a session caches.
 const MOST_KEPT: usize = 100;
 
 /// The maximum length of a command whose plan is cached, in bytes.
@@ -111,7 +112,7 @@ pub fn command<'a>(
     let key = PlanKey {
         text: CString::new(text).unwrap_or_default(),
         user: roles::current_user(),
-        // SAFETY: reads settings.
+        // SAFETY: reads backend-local configuration variables.
         settings: unsafe {
             [
                 pg_sys::standard_conforming_strings.into(),
@@ -234,7 +235,7 @@ const STABLE_TYPES: [Oid; 20] = [
 /// # Safety
 /// `source` belongs to a prepared plan and has been analyzed.
 unsafe fn means_the_same_later(source: *const pg_sys::CachedPlanSource) -> bool {
-    // SAFETY: guaranteed by the caller: a list of queries, each a node.
+    // SAFETY: the caller guarantees an analyzed plan source, whose `query_list` is NIL or a list of Query nodes.
     unsafe {
         let queries = (*source).query_list;
         if queries.is_null() || (*queries).length < 1 {
@@ -254,7 +255,7 @@ unsafe extern "C-unwind" fn has_unstable_constant(
     node: *mut pg_sys::Node,
     _context: *mut c_void,
 ) -> bool {
-    // SAFETY: a node, or null; its tag identifies its type.
+    // SAFETY: the walker passes null or a valid node, whose tag identifies its type.
     unsafe {
         if node.is_null() {
             return false;
@@ -288,12 +289,12 @@ fn run<'a>(
     }
 }
 
-/// The first column of the last row that SPI holds, as jsonb.
+/// The first column of the last row in `SPI_tuptable`, converted to jsonb.
 ///
 /// # Safety
 /// SPI is connected and has just run a plan.
 unsafe fn last_value() -> Option<Datum> {
-    // SAFETY: the table holds as many rows as were processed, and has a column.
+    // SAFETY: `SPI_tuptable` holds `SPI_processed` rows. It is read only if it has at least one row and one column.
     unsafe {
         let table = pg_sys::SPI_tuptable;
         if table.is_null() || pg_sys::SPI_processed == 0 || (*(*table).tupdesc).natts < 1 {
@@ -317,7 +318,7 @@ unsafe fn last_value() -> Option<Datum> {
 /// void or cstring.
 ///
 /// # Safety
-/// The datum is of this type, and not null.
+/// `datum` is a non-null value of type `type_`.
 unsafe fn to_jsonb(type_: Oid, datum: Datum) -> Option<Datum> {
     // SAFETY: to_jsonb reads its argument type from `fn_expr`, which holds a constant of that type. A new snapshot is
     // active during the call because an output function or cast may read tables.

@@ -31,7 +31,7 @@ pub struct Fitted {
 
 impl Fitted {
     /// # Safety
-    /// `descriptor` stays valid during the call.
+    /// `descriptor` is valid until this function returns.
     pub unsafe fn to(descriptor: pg_sys::TupleDesc, row: &[Value<'_>]) -> CompositeResult<Fitted> {
         // SAFETY: guaranteed by the caller.
         let columns = unsafe { versions::columns(descriptor) };
@@ -59,10 +59,10 @@ impl Fitted {
     /// The row as a composite value, in the current memory context.
     ///
     /// # Safety
-    /// The row was fitted to `descriptor`, which describes a named or blessed type.
+    /// The row was built by [`Fitted::to`] with `descriptor`, which describes a named or blessed type.
     pub unsafe fn composite(&mut self, descriptor: pg_sys::TupleDesc) -> Datum {
-        // SAFETY: guaranteed by the caller; the columns are as many as the descriptor has, and of its
-        // types. The tuple carries the type's OID and modifier from the descriptor.
+        // SAFETY: the caller guarantees that the datums match the descriptor in number and type. The tuple carries the
+        // type's OID and modifier from the descriptor.
         unsafe {
             let tuple = pg_sys::heap_form_tuple(
                 descriptor,
@@ -76,7 +76,7 @@ impl Fitted {
     /// Appends the row to the result of a set-returning function.
     ///
     /// # Safety
-    /// The row was fitted to `descriptor`, which is also that of `store`.
+    /// The row was built by [`Fitted::to`] with `descriptor`, and `store` holds rows of that descriptor.
     pub unsafe fn store(
         &mut self,
         store: *mut pg_sys::Tuplestorestate,
@@ -117,7 +117,7 @@ pub unsafe fn descriptor_of(frame: pg_sys::FunctionCallInfo) -> CompositeResult<
             (*function).fn_extra = type_.cast();
             return Ok((*type_).tupDesc);
         }
-        // Declared with OUT parameters.
+        // The function returns `record`, so its OUT parameters define the columns.
         let mut descriptor = core::ptr::null_mut();
         let class = pg_sys::get_call_result_type(frame, core::ptr::null_mut(), &mut descriptor);
         if class == pg_sys::TypeFuncClass::TYPEFUNC_COMPOSITE {

@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 
 thread_local! {
     static RUNS_AS: Cell<RunsAs> = const { Cell::new(RunsAs::Caller) };
-    /// The hook of a module that was loaded earlier.
+    /// The previous `ExecutorFinish_hook`, installed by another module.
     static NEXT: Cell<pg_sys::ExecutorFinish_hook_type> = const { Cell::new(None) };
 }
 
@@ -28,9 +28,9 @@ const REFUSED_IN: &str = "afterTriggerMarkEvents";
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum RunsAs {
     Caller,
-    /// A role that the extension has switched to, with a search path that ends before COMMIT.
+    /// A role that the extension has switched to. The fixed search path is reset before COMMIT.
     Switched,
-    /// The switched role, while a statement finishes as a security-restricted operation.
+    /// Like `Switched`, but this module is finishing a statement of this role as a security-restricted operation.
     Restricted(Oid),
 }
 
@@ -48,12 +48,12 @@ fn within<T>(runs_as: RunsAs, f: impl FnOnce() -> T) -> T {
     f()
 }
 
-/// Runs `f`, whose statements run as a role that the extension has switched to.
+/// Runs `f` with the check for deferred triggers enabled. Call it after switching to another role.
 pub fn guarded<T>(f: impl FnOnce() -> T) -> T {
     within(RunsAs::Switched, f)
 }
 
-/// Installs the hook for the end of a statement. Called once per backend.
+/// Installs the `ExecutorFinish_hook`. Called once per backend.
 pub fn watch() {
     // SAFETY: the hook lives as long as the library, which is never unloaded.
     unsafe {
@@ -95,7 +95,7 @@ unsafe extern "C-unwind" fn finish_guarded(query: *mut QueryDesc) {
         // SAFETY: `query` is the server's argument to the hook.
         unsafe { pg_sys::ffi::pg_guard_ffi_boundary(|| finish_next(query)) };
     };
-    // SAFETY: the statement has run, and its tables are open until it ends.
+    // SAFETY: ExecutorRun has completed, and the statement's tables stay open until ExecutorEnd.
     let triggers = unsafe { deferrable_triggers(query) };
     if triggers.is_empty() && RUNS_AS.get() == RunsAs::Switched {
         return finish();
@@ -103,7 +103,7 @@ unsafe extern "C-unwind" fn finish_guarded(query: *mut QueryDesc) {
     let restricted = pg_sys::SECURITY_RESTRICTED_OPERATION as i32;
     let mut user = pg_sys::InvalidOid;
     let mut context = 0;
-    // SAFETY: reads variables of the backend.
+    // SAFETY: reads backend-local variables.
     unsafe { pg_sys::GetUserIdAndSecContext(&mut user, &mut context) };
     // A statement inside a trigger function is restricted only if it queues unsafe triggers itself.
     let outer = if RUNS_AS.get() == RunsAs::Restricted(user) {
@@ -136,13 +136,13 @@ unsafe extern "C-unwind" fn finish_guarded(query: *mut QueryDesc) {
     unsafe { pg_sys::SetUserIdAndSecContext(user, context) };
 }
 
-/// A trigger that may be deferred, with the names for the error and its hint.
+/// A trigger that may be deferred, with the names that the error message and its hint need.
 struct Deferrable {
     name: String,
     table: String,
-    /// Schema-qualified.
+    /// The schema-qualified constraint name.
     constraint: String,
-    /// Schema-qualified; `None` for the server's check of a deferred unique constraint.
+    /// The schema-qualified function name; `None` for the server's check of a deferred unique constraint.
     function: Option<String>,
     has_search_path: bool,
 }
@@ -181,11 +181,12 @@ fn refusal(triggers: &[Deferrable], caller_outranks_owner: bool) -> ErrorReport 
 /// The deferrable triggers that a statement may have queued.
 ///
 /// # Safety
-/// The statement has run and has not ended.
+/// `query` is between ExecutorRun and ExecutorEnd.
 unsafe fn deferrable_triggers(query: *mut QueryDesc) -> Vec<Deferrable> {
     let mut triggers = Vec::new();
     let mut seen = Vec::new();
-    // SAFETY: guaranteed by the caller; the state has two lists of the tables that the statement has changed.
+    // SAFETY: the caller guarantees a live executor state. Both lists contain ResultRelInfo pointers, one for each
+    // table that the statement has modified.
     unsafe {
         let state = &*(*query).estate;
         let changed = cells(state.es_opened_result_relations)
@@ -200,11 +201,11 @@ unsafe fn deferrable_triggers(query: *mut QueryDesc) -> Vec<Deferrable> {
     triggers
 }
 
-/// Whether the statement may have cascaded to referencing tables. If not, they are not opened, which avoids waiting for
-/// their locks.
+/// Whether the statement may have cascaded to referencing tables. If not, those tables need not be opened, which avoids
+/// waiting for their locks.
 ///
 /// # Safety
-/// The statement has run and has not ended; these are the tables that it has changed.
+/// `query` is between ExecutorRun and ExecutorEnd, and `changed` contains its result relations.
 unsafe fn may_cascade(query: *mut QueryDesc, changed: &[*mut ResultRelInfo]) -> bool {
     // SAFETY: guaranteed by the caller.
     let has_changed_key = |&changed: &*mut ResultRelInfo| unsafe {
@@ -227,7 +228,7 @@ unsafe fn may_cascade(query: *mut QueryDesc, changed: &[*mut ResultRelInfo]) -> 
 /// The triggers of a relation.
 ///
 /// # Safety
-/// The description is null or outlives the result.
+/// `description` is null or outlives the returned slice.
 unsafe fn all<'t>(description: *const pg_sys::TriggerDesc) -> &'t [Trigger] {
     if description.is_null() {
         return &[];
@@ -250,7 +251,7 @@ unsafe fn collect(
     unsafe {
         let oid = (*table).rd_id;
         let cascades = |trigger: &Trigger| may_cascade && changes_other_rows(trigger.tgfoid);
-        // Most tables have none, and need no copy.
+        // Most tables have no deferrable or cascading trigger, so check before copying.
         let matters = |trigger: &Trigger| trigger.tgdeferrable || cascades(trigger);
         if seen.contains(&oid) || !all((*table).trigdesc).iter().any(matters) {
             return;
@@ -272,8 +273,8 @@ unsafe fn collect(
     }
 }
 
-/// Whether a trigger is built in and calls no user's function: a foreign key, or a unique constraint whose index has no
-/// expressions.
+/// Whether a trigger is built in and calls no user-defined function. This is true for foreign keys, and for unique
+/// constraints whose index has no expression or predicate.
 fn is_harmless(trigger: &Trigger) -> bool {
     trigger.tgfoid.to_u32() < pg_sys::FirstNormalObjectId
         && !(trigger.tgfoid.to_u32() == pg_sys::F_UNIQUE_KEY_RECHECK
@@ -290,8 +291,8 @@ fn has_expressions(index: Oid) -> bool {
     columns.into_iter().any(is_set)
 }
 
-/// Whether a foreign key's trigger function changes the referencing rows. Such triggers are never deferred, but those
-/// of the changed rows may be.
+/// Whether a foreign key's trigger function changes the referencing rows. Such a trigger is never deferred, but it can
+/// queue deferred triggers on the referencing table.
 fn changes_other_rows(function: Oid) -> bool {
     let of_deleted = [
         pg_sys::F_RI_FKEY_CASCADE_DEL,
@@ -313,7 +314,7 @@ fn follows_key(function: Oid) -> bool {
 
 impl Deferrable {
     /// # Safety
-    /// The trigger belongs to this table.
+    /// `trigger` belongs to `table`.
     unsafe fn of(table: Oid, trigger: &Trigger) -> Self {
         // SAFETY: guaranteed by the caller; each name is NUL-terminated, or null if the object was dropped meanwhile.
         unsafe {
@@ -345,7 +346,7 @@ impl Deferrable {
 fn has_search_path(function: Oid) -> bool {
     let cache = SysCacheIdentifier::PROCOID;
     let settings = attribute(cache, function, pg_sys::Anum_pg_proc_proconfig, |value| {
-        // SAFETY: an array of texts, copied while its row is held.
+        // SAFETY: `proconfig` is a `text[]`, and is copied while its cache row is pinned.
         unsafe { Vec::<Option<String>>::from_datum(value, false) }
     });
     let mut settings = settings.flatten().into_iter().flatten().flatten();

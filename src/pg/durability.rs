@@ -1,7 +1,8 @@
 //! Waits until other transactions' commits are as durable as `synchronous_commit` requires.
 //!
-//! A commit can be visible before it is durable: it was asynchronous, or a cancel, a termination or a restart ended its
-//! wait for the synchronous standbys. Nothing here assigns a transaction ID or writes a WAL record.
+//! A commit can be visible before it is durable, either because it was asynchronous or because its wait for the
+//! synchronous standbys was interrupted by a cancel, termination or restart. This module never assigns a transaction ID
+//! or writes a WAL record.
 
 mod horizon;
 mod standbys;
@@ -13,7 +14,7 @@ use horizon::Horizon;
 use pgrx::pg_sys::{self, SyncCommitLevel, XLogRecPtr};
 use standbys::Confirmation;
 
-/// Stands for an `xmin` that could not be read. The wait then covers all WAL written so far.
+/// A placeholder for an `xmin` that could not be read. The wait then covers all WAL written so far.
 pub const UNKNOWN_XMIN: u32 = 0;
 
 /// The durability that a caller requires.
@@ -33,7 +34,8 @@ enum Level {
 }
 
 impl Level {
-    /// `None` if there is nothing to wait for: commits are asynchronous, or this server is a standby.
+    /// Returns the required level, or `None` if no wait is needed because commits are asynchronous, or this server is a
+    /// standby.
     fn of(durability: Durability) -> Option<Self> {
         // SAFETY: reads a configuration parameter and the recovery state.
         let (setting, is_standby) = unsafe {
@@ -82,7 +84,7 @@ impl Level {
 #[derive(Default)]
 struct Cache {
     durable: Horizon,
-    /// Replaces `durable` when WAL is durable up to the position.
+    /// A newer horizon and the WAL position at which it was taken. It replaces `durable` once that position is durable.
     candidate: Option<(Horizon, XLogRecPtr)>,
 }
 

@@ -1,4 +1,4 @@
-//! Calls a function of the caller as an effect, with the caller's privileges and search path.
+//! Calls a user-supplied function as an effect, with the caller's privileges and search path.
 
 use crate::pg::memory::Memory;
 use crate::pg::{function, versions};
@@ -32,7 +32,7 @@ impl EffectSignature {
     }
 }
 
-/// A function with the right signature.
+/// A function whose signature has been checked.
 #[derive(Clone, Copy)]
 pub struct EffectFunction {
     oid: Oid,
@@ -49,8 +49,8 @@ pub enum UnsuitableEffect {
 impl EffectFunction {
     /// Looks the function up and checks its signature.
     pub fn of(function: Oid, signature: EffectSignature) -> Result<Self, UnsuitableEffect> {
-        // SAFETY: the tuple is held while it is read, and its fixed part is a Form_pg_proc, whose
-        // argument types follow as an oidvector of pronargs elements.
+        // SAFETY: the cache tuple is pinned while it is read, and its fixed part is a Form_pg_proc, whose argument
+        // types follow as an oidvector of pronargs elements.
         unsafe {
             let tuple = pg_sys::SearchSysCache1(
                 pg_sys::SysCacheIdentifier::PROCOID as i32,
@@ -96,8 +96,8 @@ impl EffectFunction {
     }
 }
 
-/// An effect that can be called repeatedly, until a call fails: the state that the function keeps between calls may
-/// then be incomplete.
+/// An effect function that is ready for repeated calls. Do not reuse it after a call fails, because the function's
+/// cached state (`fn_extra`) may be incomplete.
 pub struct PreparedEffect<'a> {
     info: *mut pg_sys::FmgrInfo,
     memory: Memory<'a>,
@@ -107,7 +107,7 @@ pub struct PreparedEffect<'a> {
 impl<'a> PreparedEffect<'a> {
     /// Calls an effect for one request, and returns its response. NULL becomes the JSON value `null`.
     pub fn answer(&self, request: Json<'_>) -> Json<'a> {
-        // SAFETY: a function of this signature takes one jsonb and returns one.
+        // SAFETY: a function with the signature `One` takes one jsonb and returns jsonb.
         unsafe {
             self.call(&[Datum::from(request.image().as_ptr())], |reply| {
                 reply.map_or(Json::null(), |reply| self.memory.copied_json(reply))
@@ -119,7 +119,7 @@ impl<'a> PreparedEffect<'a> {
     pub fn perform(&self, message_ids: Array<'_>, messages: Array<'_>) {
         let arrays = [message_ids, messages];
         let arguments = arrays.map(|array| Datum::from(array.image().as_ptr()));
-        // SAFETY: a function of this signature takes a text[] and a jsonb[], and returns nothing.
+        // SAFETY: a function with the signature `Set` takes a text[] and a jsonb[], and returns void.
         unsafe { self.call(&arguments, |_| ()) }
     }
 

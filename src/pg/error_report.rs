@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-/// An error in the fields that PostgreSQL reports.
+/// The fields of an error, as PostgreSQL reports them to the client.
 #[derive(Debug, PartialEq, Eq)]
 pub struct ErrorReport {
     pub sqlstate: &'static str,

@@ -79,7 +79,7 @@ impl RaisedError {
     /// Copies the error on top of the error stack into the current memory context.
     ///
     /// # Safety
-    /// Called while an error is being caught, and used no longer than that context lives.
+    /// An error is being caught, and the result does not outlive the current memory context.
     pub unsafe fn copy() -> Self {
         // SAFETY: guaranteed by the caller.
         RaisedError(unsafe { pg_sys::CopyErrorData() })
@@ -160,7 +160,7 @@ pub fn translating<T, E>(
     f: impl FnOnce() -> Result<T, E>,
     translate: impl Fn(&RaisedError) -> Option<E>,
 ) -> Result<T, E> {
-    // Unwind safe: both closures only read what they borrow.
+    // `AssertUnwindSafe` holds because both closures only read what they borrow.
     let translate = AssertUnwindSafe(translate);
     PgTryBuilder::new(AssertUnwindSafe(f))
         .catch_others(move |cause| {

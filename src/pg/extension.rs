@@ -6,9 +6,9 @@ use pgrx::pg_sys::{self, Oid};
 use std::ffi::CString;
 
 thread_local! {
-    /// The tables whose changes are counted.
+    /// The tables whose invalidations increment `EPOCH`.
     static WATCHED: RefCell<Vec<Oid>> = const { RefCell::new(Vec::new()) };
-    /// The number of changes.
+    /// The number of relevant invalidations that this backend has received.
     static EPOCH: Cell<u64> = const { Cell::new(0) };
 }
 
@@ -17,7 +17,8 @@ pub fn epoch() -> u64 {
     EPOCH.get()
 }
 
-/// Sets the tables to watch. An invalid OID stands for a missing table: every change of any table then counts.
+/// Sets the tables to watch. Pass an invalid OID for a missing table; an invalidation of any relation then increments
+/// the epoch.
 pub fn watch_tables(tables: Vec<Oid>) {
     WATCHED.replace(tables);
 }
@@ -34,7 +35,7 @@ pub fn schema_of_function(function: Oid) -> Oid {
 
 /// The name of a schema, if it exists.
 pub fn schema_name(schema: Oid) -> Option<String> {
-    // SAFETY: returns a NUL-terminated copy, or null where there is no such schema.
+    // SAFETY: `get_namespace_name` returns a NUL-terminated copy, or null if the schema does not exist.
     unsafe {
         let name = pg_sys::get_namespace_name(schema);
         (!name.is_null()).then(|| CStr::from_ptr(name).to_string_lossy().into_owned())
@@ -43,13 +44,13 @@ pub fn schema_name(schema: Oid) -> Option<String> {
 
 /// The extension that a function belongs to, or an invalid OID.
 pub fn of_function(function: Oid) -> Oid {
-    // SAFETY: reads the catalog of dependencies.
+    // SAFETY: the function only scans `pg_depend`, and accepts any OID.
     unsafe { pg_sys::getExtensionOfObject(pg_sys::ProcedureRelationId, function) }
 }
 
 /// The extension that a table belongs to, or an invalid OID.
 pub fn of_table(table: Oid) -> Oid {
-    // SAFETY: reads the catalog of dependencies.
+    // SAFETY: the function only scans `pg_depend`, and accepts any OID.
     unsafe { pg_sys::getExtensionOfObject(pg_sys::RelationRelationId, table) }
 }
 
@@ -57,7 +58,7 @@ pub fn of_table(table: Oid) -> Oid {
 pub struct NamedRelation {
     pub oid: Oid,
     pub owner: Oid,
-    /// The kind of a relation that is not a table.
+    /// The kind of relation, such as "view"; `None` for a table.
     pub other_kind: Option<&'static str>,
 }
 
@@ -83,7 +84,7 @@ pub fn look_up(name: &str, schema: Oid) -> Option<NamedRelation> {
 
 /// Whether a table has this column, which may be missing until ALTER EXTENSION UPDATE.
 pub fn has_column(table: Oid, name: &CStr) -> bool {
-    // SAFETY: looks a column up by its name, which is NUL-terminated.
+    // SAFETY: the name is NUL-terminated.
     unsafe { pg_sys::get_attnum(table, name.as_ptr()) > 0 }
 }
 
@@ -131,7 +132,8 @@ pub fn watch() {
 // The callbacks need no guard: they neither call PostgreSQL nor panic.
 
 unsafe extern "C-unwind" fn relation_changed(_argument: pg_sys::Datum, relation: Oid) {
-    // An invalid `relation` means that any table may have changed; an invalid OID in the list, that a table is missing.
+    // An invalid `relation` means that any table may have changed. An invalid OID in `WATCHED` stands for a missing
+    // table, in which case every invalidation counts.
     let concerns = |watched: &RefCell<Vec<Oid>>| {
         watched
             .try_borrow()

@@ -9,7 +9,7 @@ use core::ptr::{null, null_mut};
 use pgrx::pg_sys::{self, Datum};
 use std::ffi::CString;
 
-/// Rows fetched at a time; few, because a row can hold megabytes.
+/// The number of rows per fetch. It is small because a row can hold megabytes.
 const FETCH_SIZE: c_long = 16;
 
 /// Runs read-only queries in order and returns their rows as the call's result, which spills to disk beyond
@@ -19,7 +19,7 @@ pub fn rows_of(call: &FunctionCall<'_>, queries: &[CString]) -> Datum {
     let _connection = Connection::open();
     // SAFETY: `rows` has checked the ReturnSetInfo and created its tuplestore and descriptor in the query's memory
     // context. SPI is connected, and a fetch sets SPI_tuptable to SPI_processed tuples, which the tuplestore copies.
-    // They are stored only if their column types are those with which they will be read.
+    // The tuples are stored only if their column types match the result descriptor.
     unsafe {
         let result = (*call.frame).resultinfo.cast::<pg_sys::ReturnSetInfo>();
         let types = |descriptor| versions::columns(descriptor).iter().map(|c| c.atttypid);

@@ -2,7 +2,7 @@
 
 use pgrx::pg_sys::{self, Datum, FunctionCallInfo, Oid};
 
-/// A frame for a call with these arguments, none of which is NULL, in the current memory context.
+/// Allocates a call frame (`fcinfo`) in the current memory context. All arguments are marked as not NULL.
 ///
 /// # Safety
 /// `info` outlives the frame, and describes a function whose parameters match `arguments` in number and type.
@@ -22,7 +22,7 @@ pub unsafe fn frame(info: *mut pg_sys::FmgrInfo, arguments: &[Datum]) -> Functio
     }
 }
 
-/// Calls the function of a frame. `None` is SQL's NULL.
+/// Calls the frame's function. Returns `None` for SQL NULL.
 ///
 /// # Safety
 /// The frame was created by [`frame`].

@@ -17,7 +17,7 @@ mod tests {
         static IS_PLANNING: Cell<bool> = const { Cell::new(false) };
     }
 
-    // The first three call nothing that raises an error, so that they need no guard.
+    // The access and permission hooks call nothing that raises an error, so they need no guard.
     unsafe extern "C-unwind" fn accessed(
         access: ObjectAccessType::Type,
         _class: Oid,
@@ -31,7 +31,7 @@ mod tests {
     }
 
     fn note_tables(entries: *mut List) -> bool {
-        // SAFETY: a list of range table entries, or null where there are none.
+        // SAFETY: `entries` is NIL or a list of range table entries.
         unsafe {
             let count = if entries.is_null() {
                 0
@@ -77,7 +77,7 @@ mod tests {
 
     impl<T: Copy> Hook<T> {
         fn set(place: *mut T, hook: T) -> Self {
-            // SAFETY: a variable of this process, which the server reads at each use.
+            // SAFETY: `place` points to a backend-local hook variable, which the server reads at each use.
             let before = unsafe { place.replace(hook) };
             Hook { place, before }
         }
@@ -85,7 +85,7 @@ mod tests {
 
     impl<T: Copy> Drop for Hook<T> {
         fn drop(&mut self) {
-            // SAFETY: as above.
+            // SAFETY: `place` still points to the hook variable.
             unsafe { self.place.write(self.before) };
         }
     }
@@ -100,7 +100,7 @@ mod tests {
         oid.ok().flatten().expect("an object")
     }
 
-    fn way() -> String {
+    fn access_path() -> String {
         answer("SELECT idempotency_last_table_access()")
     }
 
@@ -129,11 +129,11 @@ mod tests {
         let tables = tables.map(|table| oid(&format!("'{table}'::regclass")));
         let calls = |key: &str| {
             answer(&format!("SELECT debit_once(1, '{key}', 1)::text"));
-            let debit = way();
+            let debit = access_path();
             answer(&format!(
                 "SELECT consume_once('s', md5('{key}')::uuid, 1, 1)::text"
             ));
-            [debit, way()]
+            [debit, access_path()]
         };
         assert_eq!(calls("before"), ["direct", "direct"]);
         let hook = Hook::set(&raw mut pg_sys::ExecutorCheckPerms_hook, Some(checked));

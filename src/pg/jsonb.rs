@@ -12,11 +12,11 @@ use crate::pg::unguarded;
 use crate::value::{varlena_header, Json, VARLENA_HEADER};
 use pgrx::pg_sys;
 
-/// `{"name": number}`.
+/// Builds the object `{"name": number}`.
 ///
-/// Built here and not by the server, since every debit needs two: a header with the number of members, an entry for the
-/// key and one for the value, the key, and the number at the next multiple of four bytes. A test compares it with the
-/// server's.
+/// Every debit needs two such objects, so the bytes are written directly instead of through the server's builder. The
+/// layout is a header with the member count, one entry each for the key and the value, the key, and the number aligned
+/// to four bytes. A test compares the result with the server's.
 pub fn object<'a>(memory: Memory<'a>, name: &'static str, number: i64) -> Json<'a> {
     const ENTRIES: usize = VARLENA_HEADER + size_of::<u32>();
     const KEY: usize = ENTRIES + 2 * size_of::<u32>();
@@ -55,7 +55,7 @@ pub fn build<'a>(memory: Memory<'a>, write: impl Fn(&mut Writer<'_>)) -> Json<'a
         errors::raise(ErrorReport::new("54000", message));
     }
     let size = VARLENA_HEADER + content;
-    // SAFETY: the allocation is new, initialised and valid for `'a`.
+    // SAFETY: the allocation is new, initialized and valid for `'a`.
     let image = unsafe { core::slice::from_raw_parts_mut(memory.zeroed(size), size) };
     image[..VARLENA_HEADER].copy_from_slice(&varlena_header(size));
     Writer::run(&mut image[VARLENA_HEADER..], &write);

@@ -29,7 +29,7 @@ pub fn while_unchanged<T>(table: Oid, f: impl FnOnce() -> T) -> T {
     answer
 }
 
-/// Runs `f`, then releases the read locks that it took on the table's indexes. Locks held before are kept.
+/// Runs `f`, then releases the read locks that it took on the table's indexes. Locks that were already held are kept.
 pub fn without_index_locks<T>(table: Oid, f: impl FnOnce() -> T) -> T {
     lock_for_reading(table);
     // Indexes are locked in the same mode as their table, which is ROW SHARE for a foreign key check.
@@ -39,8 +39,8 @@ pub fn without_index_locks<T>(table: Oid, f: impl FnOnce() -> T) -> T {
         .flat_map(|index| modes.map(|mode| (index, mode)))
         .filter(|&(index, mode)| !is_held(index, mode))
         .collect();
-    // A closed cursor passes its locks to the transaction's resource owner. Using that owner throughout lets us release
-    // all locks from one place.
+    // A closed cursor passes its locks to the transaction's resource owner. Running `f` under that owner puts all index
+    // locks in one resource owner, from which they are released below.
     let owner = ResourceOwnerGuard::of_transaction();
     let answer = f();
     for (index, mode) in free {
@@ -56,7 +56,8 @@ struct ResourceOwnerGuard(pg_sys::ResourceOwner);
 
 impl ResourceOwnerGuard {
     fn of_transaction() -> Self {
-        // SAFETY: variables of the backend; the owner lives as long as the (sub)transaction.
+        // SAFETY: the variables are backend-local, and CurTransactionResourceOwner lives as long as the
+        // (sub)transaction.
         unsafe {
             let before = ResourceOwnerGuard(pg_sys::CurrentResourceOwner);
             pg_sys::CurrentResourceOwner = pg_sys::CurTransactionResourceOwner;
@@ -97,7 +98,7 @@ fn is_held(relation: Oid, mode: i32) -> bool {
 
 fn tag(relation: Oid) -> pg_sys::LOCKTAG {
     pg_sys::LOCKTAG {
-        // SAFETY: reads a variable of the backend.
+        // SAFETY: reads a backend-local variable.
         locktag_field1: unsafe { pg_sys::MyDatabaseId }.to_u32(),
         locktag_field2: relation.to_u32(),
         locktag_field3: 0,

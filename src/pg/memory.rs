@@ -1,4 +1,4 @@
-//! Allocates in Postgres memory contexts.
+//! Allocates in PostgreSQL memory contexts.
 
 pub mod allocator;
 
@@ -46,13 +46,13 @@ impl<'a> Memory<'a> {
     /// The context outlives `'a`.
     pub unsafe fn current() -> Self {
         Memory {
-            // SAFETY: reads a variable of the backend.
+            // SAFETY: reads a backend-local variable.
             context: unsafe { pg_sys::CurrentMemoryContext },
             lifetime: PhantomData,
         }
     }
 
-    /// For tests within a server, in the context of their transaction.
+    /// The current memory context, for tests that run inside a server transaction.
     #[cfg(any(test, feature = "pg_test"))]
     pub fn of_a_test() -> Memory<'static> {
         // SAFETY: a test ends before its transaction does.
@@ -61,7 +61,7 @@ impl<'a> Memory<'a> {
 
     /// Runs `f` with this as the current memory context.
     pub fn within<T>(self, f: impl FnOnce() -> T) -> T {
-        // SAFETY: both contexts are valid. If `f` raises an error, the handler restores its own context.
+        // SAFETY: both contexts are valid. If `f` raises an error, the code that catches it restores its own context.
         unsafe {
             let before = pg_sys::MemoryContextSwitchTo(self.context);
             let answer = f();
@@ -72,7 +72,7 @@ impl<'a> Memory<'a> {
 
     /// Allocates `size` zeroed bytes, aligned to eight.
     pub fn zeroed(self, size: usize) -> *mut u8 {
-        // SAFETY: allocates, or raises an error.
+        // SAFETY: the context is valid, and a failed allocation raises an error.
         unsafe { pg_sys::MemoryContextAllocZero(self.context, size).cast() }
     }
 
@@ -85,7 +85,7 @@ impl<'a> Memory<'a> {
         unsafe { unguarded::MemoryContextAllocZero(self.context, size).cast() }
     }
 
-    /// A `text` value. The content is UTF-8.
+    /// Allocates a `text` value. `content` must be UTF-8.
     pub fn text(self, content: &[u8]) -> Text<'a> {
         let size = VARLENA_HEADER + content.len();
         let image = self.zeroed(size);
@@ -162,7 +162,7 @@ impl<'a> Memory<'a> {
         }
     }
 
-    /// A detoasted varlena; not copied if it is not toasted.
+    /// Returns a varlena in detoasted form, copying it only if it is toasted.
     ///
     /// # Safety
     /// `datum` is a non-null varlena that lives as long as `'a`.

@@ -81,7 +81,7 @@ impl<'a> Numeric<'a> {
             ..
         } = self.parts();
         let zeros = |groups: i32| "0000".repeat(usize::try_from(groups).unwrap_or(0));
-        // All groups from the units, or higher, down to the units, or lower.
+        // Writes the digit groups, padded with zero groups on either side so that the units group is included.
         let mut text = zeros(-weight);
         for &group in groups {
             let digit = |power| char::from(b'0' + (u16::from_ne_bytes(group) / power % 10) as u8);
@@ -105,13 +105,13 @@ impl<'a> Numeric<'a> {
 
 impl PartialEq for Numeric<'_> {
     fn eq(&self, other: &Self) -> bool {
-        // The server normalises everything except the scale. Zero is positive and has weight 0.
+        // The server normalizes everything except the scale. Zero is positive and has weight 0.
         let (a, b) = (self.parts(), other.parts());
         (a.is_negative, a.weight, a.groups) == (b.is_negative, b.weight, b.groups)
     }
 }
 
-/// The image of a JSON number within the range of `numeric`, as the server would store it.
+/// Encodes a JSON number as the server would store it. The number must be within the range of `numeric`.
 pub fn encode(text: &str) -> Vec<u8> {
     let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
     let (_, fraction) = mantissa.split_once('.').unwrap_or_default();

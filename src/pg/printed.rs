@@ -1,6 +1,6 @@
-//! The length of a `jsonb` value's text and its depth, without printing it.
+//! Computes the text length and nesting depth of a `jsonb` value without converting it to text.
 //!
-//! A small value may have a text of more than 1 GB, which the server cannot return or dump.
+//! The text form of a small value can exceed 1 GB, which the server cannot return or dump.
 
 use crate::pg::jsonb::Node;
 use crate::pg::memory::allocator;
@@ -15,14 +15,14 @@ pub struct Printed {
     pub levels: usize,
 }
 
-/// The most bytes of text for a byte of `jsonb`: a number with 131,072 digits before the point and 16,383 after it
-/// takes sixteen bytes.
+/// The maximum number of text bytes per byte of `jsonb`. In the worst case, a number with 131,072 digits before the
+/// point and 16,383 after it takes sixteen bytes.
 pub const MAX_PRINTED: usize = 9_217;
 
-/// The fewest bytes of `jsonb` for a level of nesting: an entry and a header.
+/// The minimum number of `jsonb` bytes per nesting level: an entry and a header.
 pub const MIN_LEVEL: usize = 8;
 
-/// Whether every value of this size is within the limits.
+/// Whether the value's binary size alone proves that it is within the limits.
 pub fn surely_fits(json: Json<'_>, most: Printed) -> bool {
     let size = json.image().len();
     size.saturating_mul(MAX_PRINTED) <= most.bytes && size / MIN_LEVEL <= most.levels
@@ -72,7 +72,7 @@ fn own_length(node: Node<'_>) -> usize {
 fn escaped_length(content: &[u8]) -> usize {
     let is_escaped = |byte: u8| byte < b' ' || byte == b'"' || byte == b'\\';
     let plain = content.len();
-    // Most strings have no escapes; the compiler vectorises this loop.
+    // Most strings have no escapes; the compiler vectorizes this loop.
     if !content
         .iter()
         .fold(false, |any, &byte| any | is_escaped(byte))

@@ -10,7 +10,7 @@ mod tests {
     use pgrx::prelude::*;
     use pgrx::AnyElement;
 
-    /// Calls `check` with each value of a query, its measures and its text, both from the server.
+    /// Calls `check` for each value that a query returns, passing the size and text that the server computes for it.
     fn each(values: &str, mut check: impl FnMut(Json<'_>, Printed, &str)) {
         let sql = format!(
             "SELECT j, octet_length(j::text)::bigint, pg_temp.levels(j)::bigint, j::text FROM ({values}) AS v (j)"

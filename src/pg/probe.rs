@@ -9,7 +9,7 @@ use std::ffi::CString;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Holder {
     /// The probe is inconclusive: the index was altered, or its entries led to no row, which can happen during a
-    /// concurrent update. An insert will find the holder.
+    /// concurrent update. A subsequent insert still detects a conflicting transaction.
     Unknown,
     /// The key has no entry in the index.
     Nobody,
@@ -33,7 +33,7 @@ impl Holder {
     }
 }
 
-/// Looks up a primary key.
+/// Returns the holder of a primary key value.
 pub fn holder(table: Oid, columns: &[Column], identity: &[Value<'_>]) -> Holder {
     look_up(table, columns, identity, None).0
 }
@@ -46,10 +46,10 @@ pub fn holder_since(
     since: &Column,
 ) -> (Holder, Option<i64>) {
     let number = CString::new(since.name).map_or(0, |name| {
-        // SAFETY: looks a column up by its name, which may be missing.
+        // SAFETY: the name is NUL-terminated, and a missing column yields 0.
         unsafe { pg_sys::get_attnum(table, name.as_ptr()) }
     });
-    // SAFETY: a catalog lookup of an existing column.
+    // SAFETY: the lookup runs only for a column that exists.
     let is_time = number > 0
         && unsafe { pg_sys::get_atttype(table, number) } == values::type_of(ColumnType::Timestamp);
     look_up(table, columns, identity, is_time.then_some(number))
@@ -61,7 +61,8 @@ pub fn topmost(transaction: TransactionId) -> TransactionId {
     unsafe { pg_sys::SubTransGetTopmostTransaction(transaction) }
 }
 
-/// `time` is the number of a `timestamptz` column.
+/// Probes the primary key. If `time` is the attribute number of a `timestamptz` column, also returns that column of an
+/// uncommitted insert.
 fn look_up(
     table: Oid,
     columns: &[Column],
@@ -69,9 +70,8 @@ fn look_up(
     time: Option<i16>,
 ) -> (Holder, Option<i64>) {
     const UNKNOWN: (Holder, Option<i64>) = (Holder::Unknown, None);
-    // SAFETY: relations, scan and slot are closed in the reverse order in which they were opened,
-    // or by the end of the transaction; the keys name the columns of the primary key in its order,
-    // and their datums outlive the scan. A dirty snapshot needs no more than its type.
+    // SAFETY: the index and the table are closed below, or by the abort of the (sub)transaction. `scan` runs only after
+    // `is_over` has checked that the index has the expected columns and types.
     unsafe {
         let heap = pg_sys::try_relation_open(table, pg_sys::AccessShareLock as i32);
         if heap.is_null() {
@@ -139,8 +139,8 @@ unsafe fn scan(
     identity: &[Value<'_>],
     time: Option<i16>,
 ) -> (Holder, Option<i64>) {
-    // SAFETY: the caller guarantees open relations and matching types; the snapshot outlives the scan. The closure owns
-    // nothing that needs dropping.
+    // SAFETY: the caller guarantees open relations and matching types; the snapshot outlives the scan, and a dirty
+    // snapshot needs only its type set. The closure owns nothing that needs dropping.
     unsafe {
         pg_sys::ffi::pg_guard_ffi_boundary(|| {
             let mut keys = Keys::of(identity);
@@ -191,7 +191,7 @@ unsafe fn scan(
 /// The maximum number of columns in a record table's primary key.
 pub const MAX_KEY_COLUMNS: usize = 3;
 
-/// Scan keys for a primary key. ScanKeyInit sets collation "C", which is that of the columns.
+/// Scan keys for a primary key. ScanKeyInit sets the collation "C", which the key columns also use.
 pub struct Keys {
     keys: [pg_sys::ScanKeyData; MAX_KEY_COLUMNS],
     count: i32,
@@ -210,7 +210,7 @@ impl Keys {
                 Value::Uuid(_) => pg_sys::F_UUID_EQ,
                 _ => pg_sys::F_INT8EQ,
             };
-            // SAFETY: fills in the key from the equality function's own catalog entry.
+            // SAFETY: `key` is valid for writing, and `equality` is the built-in function for the value's type.
             unsafe {
                 unguarded::ScanKeyInit(
                     key,
@@ -237,7 +237,7 @@ impl Keys {
     /// Restarts a scan with the current keys.
     ///
     /// # Safety
-    /// Called inside `pg_guard_ffi_boundary`; the scan was begun by keys for the same table.
+    /// Called inside `pg_guard_ffi_boundary`; `scan` was started by [`Keys::begin`] on the same table.
     pub unsafe fn rescan(&mut self, scan: pg_sys::IndexScanDesc) {
         let (keys, none) = (self.keys.as_mut_ptr(), core::ptr::null_mut());
         // SAFETY: guaranteed by the caller.

@@ -8,7 +8,7 @@ pub fn uuid() -> [u8; 16] {
     let mut uuid = [0; 16];
     // SAFETY: the length is that of the buffer.
     if !unsafe { pg_sys::pg_strong_random(uuid.as_mut_ptr().cast(), uuid.len()) } {
-        // The server's message in gen_random_uuid().
+        // gen_random_uuid() raises the same message.
         errors::raise(ErrorReport::new(
             "XX000",
             "could not generate random values",

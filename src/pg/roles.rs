@@ -1,4 +1,4 @@
-//! The current role and its privileges, and running statements as the owner of a table.
+//! Checks the privileges of roles, and runs statements as the owner of a table.
 
 use crate::pg::{deferred, setting, versions};
 use core::cell::Cell;
@@ -12,13 +12,13 @@ thread_local! {
 
 /// The current user.
 pub fn current_user() -> pg_sys::Oid {
-    // SAFETY: reads a variable of the backend.
+    // SAFETY: reads a backend-local variable.
     unsafe { pg_sys::GetUserId() }
 }
 
 /// The names of the current user and of the session user.
 pub fn names_of_callers() -> [Vec<u8>; 2] {
-    // SAFETY: reads variables of the backend; each name is a NUL-terminated copy, or null for a role
+    // SAFETY: reads backend-local variables; each name is a NUL-terminated copy, or null for a role
     // that was dropped meanwhile.
     unsafe {
         [pg_sys::GetUserId(), pg_sys::GetSessionUserId()].map(|role| {
@@ -62,7 +62,7 @@ pub fn require_schema_usage(schema: pg_sys::Oid) {
 }
 
 /// Whether a role has a privilege on a whole table.
-// The mask is wider on some versions than the constants are.
+// AclMode is wider than its constants in some versions.
 #[allow(clippy::useless_conversion)]
 pub fn may_use_table(role: pg_sys::Oid, table: pg_sys::Oid, right: u32) -> bool {
     // SAFETY: reads the system caches.
@@ -70,15 +70,15 @@ pub fn may_use_table(role: pg_sys::Oid, table: pg_sys::Oid, right: u32) -> bool 
     check == pg_sys::AclResult::ACLCHECK_OK
 }
 
-/// Whether another module checks the permissions of statements.
+/// Whether another module has installed an `ExecutorCheckPerms_hook`.
 pub fn has_permission_hook() -> bool {
-    // SAFETY: reads a variable of the backend.
+    // SAFETY: reads a backend-local variable.
     unsafe { (*(&raw const pg_sys::ExecutorCheckPerms_hook)).is_some() }
 }
 
 /// Whether row security on a table applies to the current user.
 pub fn row_security_applies(table: pg_sys::Oid) -> bool {
-    // SAFETY: reads the system caches; the third argument asks for no error.
+    // SAFETY: reads the system caches; the third argument (`noError`) suppresses errors.
     let applies = unsafe { pg_sys::check_enable_rls(table, pg_sys::InvalidOid, true) };
     applies == pg_sys::CheckEnableRlsResult::RLS_ENABLED as i32
 }
@@ -109,15 +109,15 @@ unsafe extern "C-unwind" fn memberships_changed(_argument: pg_sys::Datum, _cache
 }
 
 /// Runs `f` as `owner`, as foreign key checks do, with a fixed search path. Otherwise an unqualified name in a trigger,
-/// check or policy could run the caller's function with the owner's privileges. Changes nothing if the caller is the
-/// owner.
+/// check or policy could run the caller's function with the owner's privileges. If the caller is the owner and the user
+/// ID has not been switched, `f` runs with the caller's role and search path.
 ///
 /// After an error the abort of the (sub)transaction restores the role and the search path.
 pub fn as_owner<T>(owner: pg_sys::Oid, f: impl FnOnce() -> T) -> T {
     as_role(owner, 0, f)
 }
 
-/// Like [`as_owner`], but ignores FORCE ROW LEVEL SECURITY. For callers to whom no policy applies.
+/// Like [`as_owner`], but ignores FORCE ROW LEVEL SECURITY. Use it only if no policy applies to the caller.
 pub fn as_exempt_owner<T>(owner: pg_sys::Oid, f: impl FnOnce() -> T) -> T {
     as_role(owner, pg_sys::SECURITY_NOFORCE_RLS as i32, f)
 }
@@ -143,8 +143,8 @@ fn as_role<T>(owner: pg_sys::Oid, flags: i32, f: impl FnOnce() -> T) -> T {
     }
 }
 
-/// Runs `f` with the caller's privileges and search path on a table of `owner`. Triggers and policies of the owner are as
-/// restricted as in [`as_owner`].
+/// Runs `f` with the caller's privileges and search path on a table of `owner`. The owner's triggers and policies have
+/// the same restrictions as in [`as_owner`].
 ///
 /// After an error the abort of the (sub)transaction restores the security context.
 pub fn as_caller<T>(owner: pg_sys::Oid, f: impl FnOnce() -> T) -> T {
@@ -154,8 +154,8 @@ pub fn as_caller<T>(owner: pg_sys::Oid, f: impl FnOnce() -> T) -> T {
     unsafe {
         pg_sys::GetUserIdAndSecContext(&mut user, &mut context);
         if user != owner && session_outranks(owner) {
-            // The owner's triggers run with the caller's privileges, but must not get those of the caller's other roles,
-            // nor of the session user.
+            // The owner's triggers run with the caller's privileges, but must not gain the privileges of the caller's
+            // other roles or of the session user.
             let mut inside = context | pg_sys::SECURITY_LOCAL_USERID_CHANGE as i32;
             if session_outranks(user) {
                 inside |= pg_sys::SECURITY_RESTRICTED_OPERATION as i32;
@@ -183,7 +183,7 @@ fn is_switched(context: i32) -> bool {
 /// `other` must not leave behind anything that would later run with those privileges: a cursor WITH HOLD, a deferred
 /// trigger or a temporary object.
 fn session_outranks(other: pg_sys::Oid) -> bool {
-    // SAFETY: reads the system caches and variables of the backend.
+    // SAFETY: reads the system caches and backend-local variables.
     unsafe {
         !pg_sys::superuser_arg(other)
             && [

@@ -32,7 +32,7 @@ pub fn words() -> Result<&'static Words, &'static str> {
 
 /// The database of this session.
 pub fn database() -> u32 {
-    // SAFETY: reads a variable of the backend.
+    // SAFETY: reads a backend-local variable.
     unsafe { pg_sys::MyDatabaseId }.to_u32()
 }
 

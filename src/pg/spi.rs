@@ -72,13 +72,13 @@ impl Drop for Connection {
     fn drop(&mut self) {
         // While an error unwinds, the end of the (sub)transaction ends the connection.
         if !std::thread::panicking() {
-            // SAFETY: opened by `open`, and ended once.
+            // SAFETY: `open` connected to SPI, and only this call disconnects.
             unsafe { pg_sys::SPI_finish() };
         }
     }
 }
 
-/// How often a call revalidates a concurrently invalidated plan before it fails.
+/// How many times a call revalidates a concurrently invalidated plan before it fails.
 const MAX_REVALIDATIONS: usize = 100;
 
 /// A single-statement plan saved with SPI_keepplan and never freed.
@@ -110,8 +110,8 @@ impl PreparedPlan {
         generation.get().is_some()
     }
 
-    /// Gets the cached plan, replanning if necessary, and returns its generation. The plan is invalidated if that is
-    /// not `expected`.
+    /// Gets the cached plan, replanning if necessary, and returns its generation. The plan is invalidated if its
+    /// generation differs from `expected`.
     fn take(self, expected: Option<i32>) -> Option<i32> {
         // SAFETY: SPI is connected, and the saved plan has one statement. Clearing `is_valid` is allowed at any time,
         // as the server's invalidation callbacks do. The plan reference is acquired and released under
@@ -128,7 +128,7 @@ impl PreparedPlan {
     }
 
     /// Validates the plan, and returns whether its table name still resolves to this table and owner. The locks taken
-    /// here keep that true during execution.
+    /// here keep the name from resolving differently during execution.
     fn resolves_to(self, table: &NamedTable<'_>) -> bool {
         let (Ok(schema), Ok(name)) = (CString::new(table.schema), CString::new(table.name)) else {
             return false;
@@ -181,7 +181,7 @@ impl PreparedPlan {
     }
 }
 
-/// The arguments and expectations for one execution of a statement.
+/// The arguments, expected result types and target table for one execution of a statement.
 pub struct StatementRun<'r, 'v> {
     pub arguments: &'r [Value<'v>],
     /// The types of the result's columns.
@@ -199,7 +199,7 @@ pub struct NamedTable<'r> {
     pub owner: Oid,
 }
 
-/// Why a statement was not run, or its result not read.
+/// Why a statement could not be run, or its result could not be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PlanMismatch {
     /// The table name now resolves to a different table.
@@ -208,8 +208,8 @@ pub enum PlanMismatch {
     ColumnType,
 }
 
-/// Runs a statement with a new snapshot (the transaction's, above READ COMMITTED) and returns its
-/// rows. `plan` is called with SPI connected.
+/// Runs a statement and returns its rows. It uses a new snapshot at READ COMMITTED, and the transaction's snapshot at
+/// higher isolation levels. `plan` is called with SPI connected.
 pub fn execute<'a>(
     memory: Memory<'a>,
     plan: impl FnOnce(&Connection) -> PreparedPlan,
@@ -267,12 +267,12 @@ fn execute_plan<'a>(
     }
 }
 
-/// Whether the result's columns are of these types: a table's owner may have changed them.
+/// Whether the result's columns have these types. The table's owner may have altered a column.
 ///
 /// # Safety
-/// SPI holds a result.
+/// `SPI_tuptable` is not null.
 unsafe fn has_types(kinds: &[ColumnType]) -> bool {
-    // SAFETY: guaranteed by the caller; SPI counts columns from one.
+    // SAFETY: guaranteed by the caller; SPI column numbers start at 1.
     unsafe {
         let descriptor = (*pg_sys::SPI_tuptable).tupdesc;
         (*descriptor).natts as usize == kinds.len()
@@ -284,9 +284,9 @@ unsafe fn has_types(kinds: &[ColumnType]) -> bool {
 }
 
 /// # Safety
-/// SPI holds more than `n` rows, with columns of these kinds.
+/// `SPI_tuptable` has more than `n` rows, and its columns have the types in `kinds`.
 unsafe fn row<'a>(memory: Memory<'a>, n: usize, kinds: &[ColumnType]) -> Row<'a> {
-    // SAFETY: guaranteed by the caller; SPI counts columns from one.
+    // SAFETY: guaranteed by the caller; SPI column numbers start at 1.
     unsafe {
         let table = pg_sys::SPI_tuptable;
         let tuple = *(*table).vals.add(n);

@@ -1,4 +1,4 @@
-//! Exports functions of the library to Postgres.
+//! Exports functions of the library to PostgreSQL.
 
 /// An exported function: its C symbol and the types of its arguments.
 #[cfg(any(test, feature = "pg_test"))]
@@ -7,8 +7,8 @@ pub struct Signature {
     pub arguments: &'static [pgrx::pg_sys::Oid],
 }
 
-/// Exports functions to Postgres under their C symbols: `symbol(argument types) = body`. A body gets the
-/// call and its arguments, each of which may be NULL.
+/// Exports functions to PostgreSQL under their C symbols: `symbol(argument types) = body`. The body gets the call and
+/// each argument as an `Option`, which is `None` for NULL.
 macro_rules! sql_functions {
     ($($symbol:ident($($argument:ident),*) = $body:path;)*) => {
         $(#[allow(unsafe_code)]
@@ -25,7 +25,8 @@ macro_rules! sql_functions {
             extern "C-unwind" fn $symbol(
                 frame: pgrx::pg_sys::FunctionCallInfo,
             ) -> pgrx::pg_sys::Datum {
-                // SAFETY: Postgres calls this as a function of version 1, as declared above.
+                // SAFETY: PostgreSQL uses the version-1 calling convention, which the `pg_finfo_` function above
+                // declares.
                 unsafe {
                     $crate::pg::call::answer(frame, |call| {
                         let mut _next = 0..;

@@ -29,13 +29,14 @@ impl Outside {
     }
 
     fn commit(self) {
-        // SAFETY: ends the subtransaction that `begin` began.
+        // SAFETY: the current subtransaction is the one that `begin` started.
         unsafe { pg_sys::ReleaseCurrentSubTransaction() };
         self.restore();
     }
 
     fn roll_back(self) {
-        // SAFETY: ends the subtransaction of `begin`. The rollback also restores the user ID and settings.
+        // SAFETY: the current subtransaction is the one that `begin` started. The rollback also restores the user ID
+        // and settings.
         unsafe { pg_sys::RollbackAndReleaseCurrentSubTransaction() };
         self.restore();
     }

@@ -7,7 +7,7 @@ use core::cell::Cell;
 use core::time::Duration;
 use std::time::Instant;
 
-/// How long to work without a pause.
+/// How long a purge runs between pauses.
 const SLICE: Duration = Duration::from_micros(500);
 
 /// The shortest possible sleep; timer slack adds about 50 microseconds.
@@ -24,7 +24,7 @@ thread_local! {
     static WAITED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
-/// Sleeps if this backend has run for a whole slice. Otherwise it only reads the clock.
+/// Sleeps if this backend has run for [`SLICE`] since its last pause. Otherwise the call only reads the clock.
 pub fn yield_cpu() {
     let is_due = SINCE.get().is_none_or(|since| since.elapsed() >= SLICE);
     if is_due {

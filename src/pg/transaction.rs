@@ -1,4 +1,4 @@
-//! The state and the end of transactions and subtransactions.
+//! Reads the transaction state, controls commits, and registers the transaction and subtransaction callbacks.
 
 mod first;
 
@@ -20,13 +20,13 @@ pub fn subtransaction_id() -> pg_sys::SubTransactionId {
 
 /// Whether the transaction is read-only, as on a standby.
 pub fn is_read_only() -> bool {
-    // SAFETY: reads a variable of the backend.
+    // SAFETY: reads a backend-local variable.
     unsafe { pg_sys::XactReadOnly }
 }
 
 /// Whether the isolation level is REPEATABLE READ or SERIALIZABLE, where all statements share a snapshot.
 pub fn has_one_snapshot() -> bool {
-    // SAFETY: reads a variable of the backend.
+    // SAFETY: reads a backend-local variable.
     unsafe { pg_sys::XactIsoLevel >= pg_sys::XACT_REPEATABLE_READ as i32 }
 }
 
@@ -77,9 +77,9 @@ pub fn clock() -> i64 {
     unsafe { pg_sys::GetCurrentTimestamp() }
 }
 
-/// Whether the transaction has a transaction id, which it gets with its first write.
+/// Whether the transaction has an ID, which is assigned at its first write.
 pub fn has_id() -> bool {
-    // SAFETY: reads a variable of the backend.
+    // SAFETY: reads a backend-local variable.
     unsafe { unguarded::GetTopTransactionIdIfAny() != pg_sys::InvalidTransactionId }
 }
 
@@ -99,8 +99,8 @@ pub fn ids() -> Vec<pg_sys::TransactionId> {
     }
 }
 
-/// Runs `f` with an active snapshot, which a transaction that is about to end no longer has, and with the current
-/// memory context.
+/// Runs `f` in the current memory context with an active snapshot. Pre-commit callbacks need this because no snapshot
+/// is active when they run.
 pub fn with_snapshot<T>(f: impl for<'a> FnOnce(Memory<'a>) -> T) -> T {
     // SAFETY: the snapshot is popped below or by the abort, and the current memory context outlives the call.
     unsafe {
@@ -131,20 +131,20 @@ pub fn commit_and_begin() {
     unsafe { pg_sys::EnsurePortalSnapshotExists() };
 }
 
-/// `statement_timestamp()`, in microseconds since 2000-01-01 UTC: cheaper than the clock.
+/// `statement_timestamp()`, in microseconds since 2000-01-01 UTC. Cheaper than [`clock`].
 pub fn statement_start() -> i64 {
-    // SAFETY: reads a variable of the backend, and raises no error.
+    // SAFETY: reads a backend-local variable, and raises no error.
     unsafe { unguarded::GetCurrentStatementStartTimestamp() }
 }
 
-/// Called at the end of transactions.
+/// The functions to call when a transaction or subtransaction ends.
 #[derive(Clone, Copy)]
 pub struct Callbacks {
     /// Runs before COMMIT or PREPARE, after deferred triggers. A returned error aborts the transaction.
     pub check: fn() -> Option<ErrorReport>,
-    /// After `check`, while the transaction can still write. The argument is true for PREPARE.
+    /// Runs after `check`, while the transaction can still write. The argument is true for PREPARE.
     pub ending: fn(bool),
-    /// After commit, rollback or PREPARE.
+    /// Runs after COMMIT, ROLLBACK or PREPARE.
     pub ended: fn(),
     /// Runs when a subtransaction ends. The arguments are its ID and, if it committed, its parent's ID.
     pub subtransaction_ended: fn(u32, Option<u32>),
@@ -154,11 +154,12 @@ thread_local! {
     static CALLBACKS: Cell<Option<Callbacks>> = const { Cell::new(None) };
 }
 
-/// Registers the transaction callbacks; [`watch_subtransactions`] registers the rest. Called once per backend.
+/// Registers the transaction callbacks; [`watch_subtransactions`] registers the subtransaction callback. Called once
+/// per backend.
 pub fn watch(callbacks: Callbacks) {
     CALLBACKS.set(Some(callbacks));
-    // SAFETY: the callback lives as long as the library, which is never unloaded. Registered with PostgreSQL directly,
-    // since PREPARE does not clear the callbacks of pgrx.
+    // SAFETY: the callback lives as long as the library, which is never unloaded. pgrx's `register_xact_callback` is
+    // not used because it does not clear its callbacks at PREPARE.
     unsafe { pg_sys::RegisterXactCallback(Some(transaction_event), null_mut()) };
 }
 
@@ -167,7 +168,7 @@ pub fn watch_subtransactions() {
     unsafe { pg_sys::RegisterSubXactCallback(Some(subtransaction_event), null_mut()) };
 }
 
-/// `None` while the session ends from inside a failed allocation, which may have left the callbacks' state borrowed.
+/// Returns `None` while a failed allocation is ending the session, which may have left the callbacks' state borrowed.
 fn callbacks() -> Option<Callbacks> {
     CALLBACKS.get().filter(|_| !allocator::is_ending_session())
 }
@@ -185,7 +186,7 @@ unsafe extern "C-unwind" fn transaction_event(event: XactEvent::Type, _argument:
         return;
     };
     match event {
-        // After deferred triggers, which may still reserve keys.
+        // These events occur after deferred triggers, which may still reserve keys.
         XactEvent::XACT_EVENT_PRE_COMMIT | XactEvent::XACT_EVENT_PRE_PREPARE => {
             check();
             (callbacks.ending)(event == XactEvent::XACT_EVENT_PRE_PREPARE);

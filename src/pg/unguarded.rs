@@ -11,7 +11,7 @@ use pgrx::pg_sys::{
     ScanDirection, ScanKey, Snapshot, TransactionId, TupleDesc, TupleTableSlot, TupleTableSlotOps,
 };
 
-/// Makes `RegisterTimeout` allocate an ID. Any value from the server's `USER_TIMEOUT` (12 or 13) upward does.
+/// Makes `RegisterTimeout` allocate an ID, as does any value at or above the server's `USER_TIMEOUT` (12 or 13).
 pub const USER_TIMEOUT: c_int = 13;
 
 /// Declares server functions, and checks each signature against pgrx's binding at compile time.

@@ -1,4 +1,4 @@
-//! Conversions between Postgres datums and values.
+//! Conversions between PostgreSQL datums and values.
 
 use crate::value::{Array, ColumnType, Json, Text, Value, VARLENA_HEADER};
 use pgrx::pg_sys::{self, Datum};
@@ -6,7 +6,7 @@ use pgrx::pg_sys::{self, Datum};
 /// The bytes of a varlena that is not toasted: with a four-byte header, uncompressed.
 ///
 /// # Safety
-/// `datum` is such a varlena and lives as long as `'a`.
+/// `datum` is an uncompressed varlena with a four-byte header, and lives as long as `'a`.
 pub unsafe fn plain_image<'a>(datum: Datum) -> &'a [u8] {
     // SAFETY: the caller guarantees a plain varlena, whose header holds its size.
     unsafe {
@@ -34,7 +34,7 @@ macro_rules! of_an_image {
 
 of_an_image!(Text Json Array);
 
-/// A value as a datum; `None` is SQL's NULL. The datum borrows what the value borrows.
+/// Converts a value to a datum, or to `None` for SQL NULL. A by-reference datum points into the value's memory.
 pub fn datum(value: Value<'_>) -> Option<Datum> {
     match value {
         Value::Null => None,

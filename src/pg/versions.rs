@@ -38,8 +38,7 @@ mod unguarded {
 /// Begins an index scan without instrumentation.
 ///
 /// # Safety
-/// As `index_beginscan`: both relations are open and locked, the snapshot outlives the scan. Called
-/// inside `pg_guard_ffi_boundary`.
+/// Both relations are open and locked, and the snapshot outlives the scan. Called inside `pg_guard_ffi_boundary`.
 pub unsafe fn index_beginscan(
     table: pg_sys::Relation,
     index: pg_sys::Relation,
@@ -61,7 +60,7 @@ type Visit = unsafe extern "C-unwind" fn(*mut pg_sys::Node, *mut c_void) -> bool
 /// Visits the direct children of an expression node or a query.
 ///
 /// # Safety
-/// As `expression_tree_walker` and `query_tree_walker`.
+/// `node` points to a valid expression node or Query.
 pub unsafe fn walk(node: *mut pg_sys::Node, visit: Visit) -> bool {
     #[cfg(feature = "pg15")]
     use pg_sys::{expression_tree_walker, query_tree_walker};
@@ -88,7 +87,7 @@ pub unsafe fn walk(node: *mut pg_sys::Node, visit: Visit) -> bool {
 pub unsafe fn log_nothing() {
     static NOTHING: u8 = 0;
     let nothing = &raw const NOTHING;
-    // SAFETY: guaranteed by the caller; the byte is copied.
+    // SAFETY: the caller guarantees that recovery has ended, and XLogInsert only reads the byte.
     unsafe {
         pg_sys::XLogBeginInsert();
         pg_sys::XLogRegisterData(nothing.cast_mut().cast(), 1);
@@ -148,7 +147,7 @@ pub fn check_execute(function: pg_sys::Oid) {
 
 /// Whether this transaction holds a lock in exactly this mode.
 pub fn holds_lock(tag: &pg_sys::LOCKTAG, mode: pg_sys::LOCKMODE) -> bool {
-    // SAFETY: looks into the backend's own table of locks.
+    // SAFETY: reads only this backend's local lock table.
     unsafe {
         #[cfg(any(feature = "pg15", feature = "pg16"))]
         return pg_sys::LockHeldByMe(tag, mode);
@@ -191,7 +190,8 @@ pub unsafe fn primary_key(table: pg_sys::Relation) -> pg_sys::Oid {
 /// Whether the row's key is free in the arbiter indexes. Waits for a concurrent insert of the key.
 ///
 /// # Safety
-/// As `ExecCheckIndexConstraints`.
+/// The requirements of `ExecCheckIndexConstraints` apply: the indexes of `target` are open, and `slot` holds a row of
+/// its table.
 pub unsafe fn is_key_free(
     target: *mut pg_sys::ResultRelInfo,
     slot: *mut pg_sys::TupleTableSlot,
@@ -227,8 +227,7 @@ pub struct Updated {
 /// Updates a row through the table access method, waiting for concurrent writers.
 ///
 /// # Safety
-/// As `table_tuple_update`: the relation is open and locked, `tid` was read from it. Called inside
-/// `pg_guard_ffi_boundary`.
+/// The relation is open and locked, and `tid` was read from it. Called inside `pg_guard_ffi_boundary`.
 pub unsafe fn update(
     table: pg_sys::Relation,
     tid: *mut pg_sys::ItemPointerData,

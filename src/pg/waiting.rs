@@ -23,7 +23,7 @@ static DEPTH: AtomicI32 = AtomicI32::new(0);
 /// The timer has requested a cancel, and the resulting error has not been caught yet.
 static ENDED: AtomicBool = AtomicBool::new(false);
 
-/// A deadline, and the trigger depth that it applies to.
+/// A deadline, and the trigger depth at which it was set.
 type Set = (pg_sys::TimestampTz, i32);
 
 thread_local! {
@@ -105,7 +105,7 @@ impl Drop for Limit {
         if ENDED.swap(false, Ordering::Relaxed) {
             // The wait ended before the cancel was processed, so withdraw the cancel.
             //
-            // SAFETY: writes a variable of this backend.
+            // SAFETY: writes a backend-local variable.
             unsafe { pg_sys::QueryCancelPending = 0 };
         }
         CURRENT.set(self.before);
@@ -125,8 +125,8 @@ fn arm(set: Option<Set>) {
     }
 }
 
-/// Runs `wait`, which must change nothing, and returns whether it ended within the limit. After `false` the caller must
-/// raise an error, unless it runs inside [`and_going_on`].
+/// Runs `wait`, which must have no side effects, and returns whether it ended within the limit. If it did not, the
+/// caller must raise an error, unless the wait ran inside [`and_going_on`].
 fn within(limit: Option<Duration>, wait: impl FnOnce()) -> bool {
     let Some(limit) = limit else {
         wait();
@@ -143,7 +143,7 @@ fn within(limit: Option<Duration>, wait: impl FnOnce()) -> bool {
     errors::translating(waited, |raised| limit.has_ended(raised).then_some(())).is_ok()
 }
 
-/// Waits for a transaction, and returns whether it ended within the limit. After `false` the caller must raise an
+/// Waits for a transaction, and returns whether it ended within the limit. If it did not, the caller must raise an
 /// error.
 pub fn for_transaction(transaction: TransactionId, limit: Option<Duration>) -> bool {
     if versions::has_ended(transaction) {
@@ -160,7 +160,8 @@ pub fn for_transaction(transaction: TransactionId, limit: Option<Duration>) -> b
     })
 }
 
-/// Like [`for_transaction`], for a speculative insertion. That is brief unless a custom index blocks the inserter.
+/// Like [`for_transaction`], for a speculative insertion. The wait is brief unless a user-added index blocks the
+/// inserting transaction.
 pub fn for_speculation(transaction: TransactionId, token: u32, limit: Option<Duration>) -> bool {
     // SAFETY: waits for a lock that is held during one insert, and releases it.
     within(limit, || unsafe {

@@ -18,25 +18,25 @@ use std::collections::{BTreeMap, HashMap};
 /// The outcome of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Count {
-    /// It performed its effect.
+    /// The call ran its effect.
     Executed,
-    /// It replayed a record of this age, in microseconds.
+    /// The call replayed a record of this age, in microseconds.
     Replayed(i64),
-    /// Its effect ended in a refusal.
+    /// The effect ended in a refusal.
     Refused,
-    /// Its key was used for another request.
+    /// The key was already used with a different request.
     Mismatched,
-    /// Its key was abandoned, or its record purged.
+    /// The key was abandoned, or its record was purged.
     Gone,
-    /// Another transaction held its key, and it waited.
+    /// The call waited for another transaction that held the key.
     Waited,
-    /// Another transaction or a live attempt held its key, and it would not wait longer.
+    /// The call gave up because another transaction or a running attempt held the key.
     InProgress,
-    /// It had no key. Counted in addition to `Executed` or `Refused`.
+    /// The call had no key. Counted in addition to `Executed` or `Refused`.
     WithoutKey,
 }
 
-/// The number of kinds without `WithoutKey`, which is stored separately.
+/// The number of [`Count`] variants, excluding `WithoutKey`, which is stored separately.
 pub const KINDS: usize = 7;
 
 impl Count {
@@ -57,9 +57,9 @@ impl Count {
 /// The counters of one operation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counted {
-    /// Time of the first count.
+    /// When the operation was first counted.
     pub since: i64,
-    /// By kind, in the order of [`Count`].
+    /// One counter for each [`Count`] variant, in declaration order.
     pub counts: [u64; KINDS],
     /// Age of the oldest replayed record, in microseconds.
     pub oldest_replay: u64,
@@ -98,7 +98,7 @@ const OLDEST_REPLAY: usize = COUNTS + KINDS;
 
 const NAME: usize = OLDEST_REPLAY + 1;
 
-/// Enough for a name of 255 bytes.
+/// The number of words that hold the operation name, which has at most 255 bytes.
 const NAME_WORDS: usize = 32;
 
 /// Appended to preserve the 0.1.0 layout.
@@ -109,7 +109,7 @@ const SIZE: usize = 48;
 
 const _: () = assert!(WITHOUT_KEY < SIZE);
 
-/// All slots but the last, in which older libraries mix the overflow of all databases.
+/// Iterates over the slots. The last one is skipped because older libraries use it for the overflow of all databases.
 fn slots(memory: &[AtomicU64]) -> impl ExactSizeIterator<Item = &[AtomicU64]> {
     memory[..memory.len() - SIZE].chunks_exact(SIZE)
 }
@@ -173,7 +173,8 @@ struct KnownSlots {
 }
 
 impl KnownSlots {
-    /// The slot in which an operation is counted: its own, else the database's [`OTHERS`], else none.
+    /// Returns the operation's slot, falling back to the database's [`OTHERS`] slot. Returns `None` if neither is
+    /// available.
     fn find<'m>(
         &mut self,
         memory: &'m [AtomicU64],
@@ -191,7 +192,8 @@ impl KnownSlots {
         {
             return self.cached(memory, OTHERS);
         }
-        // The first pass finds an existing or unused slot. The second, which reads the catalog, reclaims one.
+        // The first pass finds an existing or unused slot. The second pass reads the catalog to reclaim the slot of a
+        // dropped database.
         let mut search = |name| {
             self.search(memory, database, name, |_| false)
                 .or_else(|| self.search(memory, database, name, &is_dropped))
@@ -303,7 +305,8 @@ pub fn count(operation: &[u8], count: Count) {
     }
     if let Ok(memory) = shared::words() {
         let (database, now) = (shared::database(), transaction::statement_start());
-        // The other kinds can be counted while an error is being handled, when the catalog must not be read.
+        // Only these outcomes may reclaim a slot. The others can be counted while an error is being handled, when the
+        // catalog must not be read.
         let may_reclaim = matches!(
             count,
             Count::Executed | Count::Replayed(_) | Count::WithoutKey

@@ -20,7 +20,7 @@ pub struct CallerGrants {
     user: pg_sys::Oid,
     installation: u64,
     memberships: u64,
-    /// Whether the user needs no grant: the table owner, its members and superusers.
+    /// True for the table owner, its members and superusers, who need no grant.
     pub free: bool,
     pub grants: Vec<Grant>,
 }

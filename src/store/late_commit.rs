@@ -22,7 +22,8 @@ thread_local! {
     static HAS_WRITTEN: Cell<bool> = const { Cell::new(false) };
 }
 
-/// The current time, for use in a record. The record may be written much later, after a wait.
+/// The current time, for use in a record. The first value is remembered, because the record may be written much later,
+/// after a wait.
 pub fn now() -> i64 {
     let now = transaction::clock();
     if FIRST_TIME.get().is_none() {

@@ -17,7 +17,7 @@ use crate::value::{column, Column, ColumnType};
 pub struct Layout {
     pub table: RecordTable,
     pub name: &'static str,
-    /// The constraint that arbitrates between concurrent calls.
+    /// The name of the primary key, which detects concurrent calls with the same key.
     pub primary_key: &'static str,
     /// The foreign key to `account`, where there is one.
     pub account_key: Option<&'static str>,
@@ -27,7 +27,7 @@ pub struct Layout {
     pub result: &'static [Column],
     /// The attempt columns that every lookup reads.
     pub attempt: &'static [Column],
-    /// Set by its default when the record is inserted.
+    /// The column that holds the record's creation time.
     pub created_at: Column,
     /// The columns that only the attempt functions use.
     pub others: &'static [Column],
@@ -45,7 +45,7 @@ pub struct LeaseIndex {
     pub columns: [&'static str; 2],
 }
 
-/// Requests against one account, by operation and key: `debit_once`.
+/// The records of `debit_once`, keyed by account, operation and request key.
 static DEBITS: Layout = Layout {
     table: RecordTable::Debits,
     name: "request_result",
@@ -65,7 +65,7 @@ static DEBITS: Layout = Layout {
     checks: &[],
 };
 
-/// Messages applied to an account, by subscriber: `consume_once`.
+/// The records of `consume_once`, keyed by subscriber and message ID.
 static MESSAGES: Layout = Layout {
     table: RecordTable::Messages,
     name: "processed_message",
@@ -88,7 +88,7 @@ static MESSAGES: Layout = Layout {
     checks: &[],
 };
 
-/// Messages that a subscriber has accepted: `accept_message`.
+/// The records of `accept_message` and the batch functions, keyed by subscriber and message ID.
 static ACCEPTED: Layout = Layout {
     table: RecordTable::Accepted,
     name: "accepted_message",
@@ -110,7 +110,7 @@ static ACCEPTED: Layout = Layout {
     checks: &[],
 };
 
-/// Any operation's requests, by scope, operation and key.
+/// The records of all other operations, keyed by scope, operation and request key.
 static REQUESTS: Layout = Layout {
     table: RecordTable::Requests,
     name: "idempotency_record",
@@ -272,7 +272,7 @@ pub fn part(column: &Column) -> Part {
     Part::new("column", column.name, facts.trim_end())
 }
 
-/// One message for each part that is missing, changed or added.
+/// Returns one message for each column, index, constraint or trigger that is missing, changed or added.
 pub fn differences(found: &[Part], installed: &[Part]) -> Vec<String> {
     fn named<'p>(parts: &'p [Part], part: &Part) -> Option<&'p Part> {
         let mut parts = parts.iter();

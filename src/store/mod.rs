@@ -1,7 +1,8 @@
-//! Reads and writes the extension's tables. [`Store`] makes no decisions about keys.
+//! Reads and writes the extension's tables. The callers of [`Store`] decide whether a request is run, replayed or
+//! rejected.
 //!
-//! It has two access paths: `heap` calls the table access method where that is provably equivalent to SQL, and `spi`
-//! runs prepared statements everywhere else.
+//! The store has two access paths: `heap` calls the table access method where that is provably equivalent to SQL, and
+//! `spi` runs prepared statements everywhere else.
 
 pub mod contracts;
 pub mod counters;
@@ -94,7 +95,7 @@ impl<'a> Store<'a> {
         }
     }
 
-    /// Returns and forgets the `xmin` of each record that this call has read.
+    /// Returns the `xmin` of each record that this call has read, and clears the list.
     pub fn take_xmins(&self) -> Vec<u32> {
         self.xmins.take()
     }
@@ -169,7 +170,7 @@ pub struct NewMessages<'r, 'a> {
     pub deadline: Deadline,
 }
 
-/// One subscriber's view of an ordered stream of messages.
+/// Identifies an ordered message stream and the subscriber that reads it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stream<'a> {
     pub subscriber: Text<'a>,

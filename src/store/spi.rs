@@ -255,7 +255,7 @@ impl<'a> Store<'a> {
         finished.map(drop).ok_or(NOT_THERE)
     }
 
-    /// Deletes the record of a request that this call has reserved: its key is free again.
+    /// Deletes the record of a request that this call has reserved, which frees its key.
     pub fn forget(&self, identity: Identity<'a>) -> Result<()> {
         let layout = layout::of(identity.table());
         if layout.table != RecordTable::Requests {

@@ -7,7 +7,7 @@ use core::ffi::c_void;
 use pgrx::pg_sys::{self, Datum, NodeTag};
 
 extern "C-unwind" {
-    // Declared here for its address: the function in pg_sys is a wrapper.
+    // Declared here to obtain the C function's address, because `pg_sys` exposes only a wrapper.
     fn ParamsErrorCallback(argument: *mut c_void);
 }
 
@@ -19,7 +19,7 @@ pub struct PlannedCall<'a> {
 }
 
 impl<'a> PlannedCall<'a> {
-    /// Returns `None` for other kinds of support request.
+    /// Extracts the call from a `SupportRequestSimplify`. Returns `None` for any other support request.
     ///
     /// # Safety
     /// `request` is the argument of a planner support function, and outlives the result.
@@ -28,7 +28,7 @@ impl<'a> PlannedCall<'a> {
         error_context: Option<&'a pg_sys::ErrorContextCallback>,
     ) -> Option<Self> {
         let request = request.cast_mut_ptr::<pg_sys::SupportRequestSimplify>();
-        // SAFETY: every request starts with its node tag, and this kind always has a call.
+        // SAFETY: every request starts with its node tag, and a SupportRequestSimplify always has an `fcall`.
         unsafe {
             ((*request).type_ == NodeTag::T_SupportRequestSimplify).then(|| PlannedCall {
                 expression: &*(*request).fcall,
@@ -60,7 +60,7 @@ impl<'a> PlannedCall<'a> {
         }
     }
 
-    /// An equivalent expression that Citus does not delegate, as the result of the support function.
+    /// Returns an equivalent expression that Citus does not delegate. The support function returns it to the planner.
     pub fn without_delegation(&self) -> Datum {
         // SAFETY: changes only a copy of the call. Its arguments are a list of `length` expressions, or NIL. All new
         // nodes are allocated in the planner's memory context.

@@ -7,7 +7,7 @@ use core::cell::OnceCell;
 use pgrx::pg_sys::{self, Datum, Oid};
 use std::ffi::CString;
 
-/// Whether the current database has Citus. The other functions of this file require it.
+/// Whether Citus is installed in the current database. Call the other functions in this file only if it is.
 #[inline]
 pub fn is_installed() -> bool {
     thread_local! {
@@ -15,7 +15,7 @@ pub fn is_installed() -> bool {
         static IS_LOADED: OnceCell<bool> = const { OnceCell::new() };
     }
     IS_LOADED.with(|loaded| *loaded.get_or_init(|| setting::is_defined(c"citus.version")))
-        // SAFETY: a catalog look-up by a NUL-terminated name.
+        // SAFETY: the name is NUL-terminated.
         && unsafe { pg_sys::get_extension_oid(c"citus".as_ptr(), true) } != Oid::INVALID
 }
 
@@ -43,10 +43,10 @@ pub fn local_shards(table: Oid) -> Vec<Oid> {
     ))
 }
 
-/// The ID of the node on which an open transaction holds a key (scope, operation, request key). Asks every node, as
+/// The ID of the node on which an open transaction holds a key (scope, operation, request key). Queries every node as
 /// the current user.
 pub fn node_holding_key<'a>(schema: Text<'a>, key: [Text<'a>; 3]) -> Option<i64> {
-    // The test of application_name keeps the nodes from asking each other in turn.
+    // The test of application_name prevents the queried nodes from recursively querying each other.
     let query = "SELECT nodeid::int8
                    FROM run_command_on_all_nodes(
                             format('SELECT holder FROM %I.idempotency_look(%L, %L, %L)', $1, $2, $3, $4))

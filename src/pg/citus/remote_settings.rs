@@ -9,8 +9,8 @@ use core::time::Duration;
 use pgrx::pg_sys;
 use std::ffi::CString;
 
-/// `lock_timeout` also covers brief internal locks, such as for extending a table. A lower value would report a free
-/// key as held.
+/// The minimum remote `lock_timeout`. That setting also covers brief internal locks, such as for extending a table. A
+/// lower value would report a free key as held.
 const MIN_LOCK_TIMEOUT_MS: u128 = 100;
 
 /// Makes the other nodes commit the current transaction synchronously. Does nothing without Citus.
@@ -24,8 +24,8 @@ pub fn force_synchronous_commit() {
     }
 }
 
-/// Runs `f` with `limit` as the lock timeout of the other nodes. If it expires, returns `timed_out()`, which the
-/// caller must raise: nothing has been rolled back. Without Citus, only runs `f`.
+/// Runs `f` with `limit` as the lock timeout of the other nodes. If it expires, returns `timed_out()`, which the caller
+/// must raise: nothing has been rolled back. Without Citus, `f` runs without a timeout.
 pub fn limit_remote_waits<T, E>(
     limit: Duration,
     f: impl FnOnce() -> Result<T, E>,
@@ -46,8 +46,8 @@ pub fn limit_remote_waits<T, E>(
     }
     // As on a single server, a shorter lock_timeout raises its own error.
     let is_our_limit = session_timeout <= 0 || limit.as_millis() <= session_timeout as u128;
-    // `timed_out` counts the call. Attaching the counters starts a subtransaction, which is fatal once a remote
-    // statement has failed. If they cannot be attached now, the remote error passes through unchanged.
+    // `timed_out` increments a shared counter. Attaching to the counters starts a subtransaction, which is fatal after
+    // a remote statement has failed, so attach now. If that fails, the remote error passes through unchanged.
     let may_translate = is_our_limit && shared::words().is_ok();
     set_remotely("lock_timeout", &timeout.to_string());
     let result = errors::translating(f, |error| {
@@ -58,7 +58,7 @@ pub fn limit_remote_waits<T, E>(
 }
 
 fn is_remote_timeout(error: &RaisedError) -> bool {
-    // Citus raises the errors of other nodes in this function.
+    // Citus rethrows the errors of other nodes from its C function ReportResultError.
     error.sqlstate() == "55P03" && error.is_raised_in("ReportResultError")
 }
 
@@ -67,7 +67,8 @@ fn is_remote_timeout(error: &RaisedError) -> bool {
 fn set_remotely(name: &str, value: &str) {
     let command = CString::new(format!("SET LOCAL {name} TO {value}")).unwrap_or_default();
     setting::with(&[(c"citus.propagate_set_commands", c"local")], || {
-        // Citus requires two executor levels. The call provides one, and SET does not add its own.
+        // Citus propagates the SET only inside two nested executor runs. The enclosing call provides one and SET
+        // provides none, so `atomically` adds the second.
         atomically(|| {
             let _connection = Connection::open();
             // SAFETY: SPI is connected, and the command is NUL-terminated.

@@ -8,14 +8,15 @@ use pgrx::pg_sys;
 /// The default horizon contains no transaction.
 #[derive(Debug, Default)]
 pub struct Horizon {
-    /// Every lower ID had ended, except those in `running`.
+    /// Every transaction with a lower ID had ended, except those in `running`.
     end: u64,
-    /// Transactions and subtransactions, sorted.
+    /// The sorted IDs of the transactions and subtransactions that were still running.
     running: Vec<u64>,
 }
 
 impl Horizon {
-    /// The transactions that have ended by now, on a primary. `next_xid` is a recent value of the ID counter.
+    /// Returns the transactions that have ended by now. Call it only on a primary. `next_xid` is a recent result of
+    /// ReadNextFullTransactionId.
     pub fn now(next_xid: u64) -> Self {
         let widen = |xid: pg_sys::TransactionId| widen(xid.into_inner(), next_xid);
         // SAFETY: the snapshot is static and is copied before another one is taken; `xcnt` and `subxcnt` are the

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 const MIN_POLL_INTERVAL: Duration = Duration::from_micros(20);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// What a standby has done with the WAL. The values are indexes into `WalSndCtl->lsn`.
+/// The stage that a standby confirms for a WAL position. The values are indexes into `WalSndCtl->lsn`.
 #[derive(Clone, Copy)]
 #[repr(u32)]
 pub enum Confirmation {
@@ -75,7 +75,7 @@ pub fn wait(confirmation: Confirmation, lsn: XLogRecPtr, limit: Option<Duration>
 }
 
 fn sleep(interval: Duration) {
-    // A latch's timeout is in milliseconds, which is longer than a round trip on a local network.
+    // WaitLatch cannot sleep for less than a millisecond, which is longer than a round trip on a local network.
     if interval < Duration::from_millis(1) {
         return std::thread::sleep(interval);
     }

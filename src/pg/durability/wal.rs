@@ -42,7 +42,7 @@ fn record_end(next_record: XLogRecPtr, segment_size: u64) -> XLogRecPtr {
 
 /// Flushes WAL up to `lsn`, which is zero or the end of a record.
 pub fn flush(lsn: XLogRecPtr) {
-    // SAFETY: returns immediately if the position is already flushed.
+    // SAFETY: recovery has ended, and `lsn` is not past the last record.
     unsafe { pg_sys::XLogFlush(lsn) };
 }
 
@@ -59,8 +59,8 @@ pub fn flush_partial_record() -> XLogRecPtr {
 /// The position to flush so that an asynchronous commit of `xid` is durable; zero means that no flush is needed. An ID
 /// that is not in `pg_xact`, as from a frozen row or another Citus node, yields zero.
 pub fn async_commit_position(xid: u32, next_xid: u64) -> XLogRecPtr {
-    // SAFETY: as in pg_xact_status(), the lock prevents truncation between the range check and the lookup. An error
-    // releases it when the (sub)transaction aborts.
+    // SAFETY: as in pg_xact_status(), the lock prevents truncation between the range check and the lookup. After an
+    // error, the abort of the (sub)transaction releases the lock.
     unsafe {
         let lock = &raw mut (*pg_sys::MainLWLockArray.add(XACT_TRUNCATION_LOCK)).lock;
         pg_sys::LWLockAcquire(lock, pg_sys::LWLockMode::LW_SHARED);

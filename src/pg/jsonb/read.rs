@@ -10,7 +10,7 @@ use core::cmp::Ordering;
 /// The size of a header or an entry, and the alignment of numbers and containers, in bytes.
 pub(super) const WORD: usize = size_of::<u32>();
 
-/// The bits of a header that hold the number of children, and of an entry that hold a length or an offset.
+/// Masks the number of children in a header, or the length or offset in an entry.
 pub(super) const SIZE_MASK: u32 = 0x0FFF_FFFF;
 
 pub(super) mod header {
@@ -30,7 +30,7 @@ pub(super) mod entry {
     pub const CONTAINER: u32 = 0x5000_0000;
     /// The entry holds the offset of the child's end instead of its length.
     pub const HAS_OFFSET: u32 = 0x8000_0000;
-    /// One entry in this many holds an offset.
+    /// The interval between entries that hold an offset.
     pub const OFFSET_STRIDE: usize = 32;
 }
 
@@ -40,7 +40,7 @@ pub enum Node<'a> {
     Null,
     Bool(bool),
     Number(Numeric<'a>),
-    /// UTF-8.
+    /// The string's bytes, in UTF-8.
     String(&'a [u8]),
     Array(Container<'a>),
     Object(Container<'a>),
@@ -63,7 +63,7 @@ impl<'a> Node<'a> {
         }
     }
 
-    /// `None` for a scalar.
+    /// The array or object, or `None` for a scalar.
     pub fn container(self) -> Option<Container<'a>> {
         match self {
             Node::Array(container) | Node::Object(container) => Some(container),
@@ -102,7 +102,7 @@ impl<'a> Node<'a> {
     }
 }
 
-/// Called at each step to a child, so that every traversal can be cancelled.
+/// Called at each step to a child, so that every traversal can be canceled.
 #[inline]
 fn check_for_interrupts() {
     // Unit tests link without the server.

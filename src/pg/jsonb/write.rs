@@ -10,9 +10,9 @@ use core::fmt;
 /// The largest value that the format can hold, in bytes.
 pub(super) const MAX_BYTES: usize = SIZE_MASK as usize;
 
-/// Receives exactly one top-level value.
+/// Serializes exactly one top-level value.
 pub struct Writer<'b> {
-    /// Zeroed at first. Empty while measuring.
+    /// The output, initially zeroed. It is empty during the measuring pass.
     buffer: &'b mut [u8],
     length: usize,
     open: Vec<OpenContainer>,

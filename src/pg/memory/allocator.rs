@@ -14,8 +14,8 @@ use pgrx::{pg_sys, PgLogLevel, PgSqlErrorCode};
 use std::alloc::System;
 use std::collections::TryReserveError;
 
-/// The spare block is never written, so it takes address space but no physical memory. Twice the 1 MiB that glibc maps
-/// when it cannot extend the heap.
+/// The spare block is never written, so it takes address space but no physical memory. Its size is twice the 1 MiB that
+/// glibc maps when it cannot extend the heap.
 const SPARE: Layout = Layout::new::<[u8; 2 << 20]>();
 
 const OUT_OF_MEMORY: c_int = PgSqlErrorCode::ERRCODE_OUT_OF_MEMORY as c_int;
@@ -91,20 +91,20 @@ pub fn with_spare_block<T>(body: impl FnOnce() -> T) -> T {
 
     if SPARE_BLOCK.get().is_null() {
         END_SESSION.set(Some(end_session));
-        // SAFETY: the size is not zero.
+        // SAFETY: the layout's size is not zero, as `alloc` requires.
         SPARE_BLOCK.set(unsafe { System.alloc(SPARE) });
         if SPARE_BLOCK.get().is_null() {
             raise_out_of_memory();
         }
     }
     let mut callback = pg_sys::ErrorContextCallback {
-        // SAFETY: reads a variable of this backend.
+        // SAFETY: reads a backend-local variable.
         previous: unsafe { pg_sys::error_context_stack },
         callback: Some(on_report),
         arg: null_mut(),
     };
     let _restore = RestoreCallbacks(callback.previous);
-    // SAFETY: `_restore` unlinks the callback before it goes out of scope, also during unwinding.
+    // SAFETY: `_restore` unlinks `callback` before `callback` goes out of scope, also during unwinding.
     unsafe { pg_sys::error_context_stack = &raw mut callback };
     body()
 }
@@ -118,7 +118,7 @@ pub fn is_ending_session() -> bool {
 fn free_spare_block() {
     let block = SPARE_BLOCK.replace(null_mut());
     if !block.is_null() {
-        // SAFETY: allocated with this layout by `with_spare_block`, and no other pointer to it exists.
+        // SAFETY: `with_spare_block` allocated the block with this layout, and no other pointer to it exists.
         unsafe { System.dealloc(block, SPARE) };
     }
 }

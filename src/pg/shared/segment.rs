@@ -110,8 +110,8 @@ mod version {
     }
 
     pub fn attach() -> Result<&'static Words, &'static str> {
-        // SAFETY: null, or memory that stays as long as the server runs and is only changed through
-        // atomics.
+        // SAFETY: the pointer is null, or points to shared memory that lives as long as the server and is modified only
+        // through atomics.
         unsafe { MEMORY.load(Ordering::Relaxed).as_ref() }.ok_or(
             "before PostgreSQL 17 the library must be in shared_preload_libraries for calls to be counted",
         )

@@ -1,8 +1,8 @@
 //! Runs the pre-commit check before the callbacks of other libraries.
 //!
 //! PostgreSQL calls transaction callbacks in reverse order of registration. postgres_fdw registers its callback on
-//! first use, and that callback commits the remote transaction. To fail before that, the check is registered again
-//! after each statement of a transaction that needs it.
+//! first use, and that callback commits the remote transaction. The check must fail before the remote commit, so it is
+//! registered again after each statement of a transaction that needs it.
 
 use crate::pg::transaction::check;
 use crate::pg::unguarded;
@@ -13,9 +13,9 @@ use pgrx::pg_sys::ffi::pg_guard_ffi_boundary;
 use pgrx::pg_sys::{self, XactEvent};
 
 thread_local! {
-    /// Whether this transaction has something to check.
+    /// Whether this transaction needs the pre-commit check.
     static IS_NEEDED: Cell<bool> = const { Cell::new(false) };
-    /// The hooks of other libraries, which ours call. `None` until ours are installed, at the session's first check.
+    /// The previous hooks, which this module's hooks call. `None` until the session's first call of `check_first`.
     static HOOKS: Cell<Option<Hooks>> = const { Cell::new(None) };
 }
 
@@ -28,7 +28,7 @@ struct Hooks {
 /// Keeps the pre-commit check ahead of other callbacks for the rest of this transaction.
 pub fn check_first() {
     if HOOKS.get().is_none() {
-        // SAFETY: reads and sets variables of the backend; our hooks live as long as the library, which is never
+        // SAFETY: reads and sets backend-local variables; our hooks live as long as the library, which is never
         // unloaded, and call the previous ones.
         unsafe {
             HOOKS.set(Some(Hooks {

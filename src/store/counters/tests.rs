@@ -8,7 +8,7 @@ fn memory(slots: usize) -> Vec<AtomicU64> {
         .collect()
 }
 
-/// Counts as a new session does.
+/// Counts a call with an empty slot cache, as a new session would.
 fn count(memory: &[AtomicU64], operation: &str, count: Count, now: i64) {
     let slot = KnownSlots::default().find(memory, 1, operation.as_bytes(), now, |_| false);
     add(slot.unwrap(), count, now);

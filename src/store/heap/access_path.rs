@@ -87,7 +87,7 @@ pub fn changes(store: &Store<'_>) -> Result<Vec<(&'static str, String)>> {
 
 /// The reason why this session cannot use direct access for any table, if there is one.
 pub fn obstacle() -> Option<&'static str> {
-    // SAFETY: reads variables of the backend.
+    // SAFETY: reads a backend-local variable.
     unsafe {
         if settings::table_access_is_spi() {
             Some("idempotency.table_access is spi")

@@ -19,8 +19,8 @@ pub struct SeenAccount {
 }
 
 impl Store<'_> {
-    /// Reads an account; the outer `None` means that the call must use SQL. The table's write lock is taken only for
-    /// the update, so that both access paths lock the record table first.
+    /// Reads an account. Returns `None` if the call must use SQL, and `Some(None)` if the account does not exist. The
+    /// table's write lock is taken only for the update, so that both access paths lock the record table first.
     fn read_account(&self, account_id: i64) -> Option<Option<SeenAccount>> {
         let open = self.open_account(pg_sys::AccessShareLock)?;
         let seen = self.fetch_account(&open, account_id);
@@ -158,8 +158,8 @@ impl Store<'_> {
                 (key, Value::Bigint(account_id)),
                 (balance, Value::Bigint(after)),
             ];
-            // SAFETY: the row was read from this table in this transaction, and as installed it
-            // has no other columns.
+            // SAFETY: the row was read from this table in this transaction. The table is unaltered, so `new` covers all
+            // its columns.
             let update =
                 unsafe { write::update(&open, &mut seen.tid, core::ptr::null_mut(), &new) };
             match update {
@@ -190,7 +190,7 @@ impl Store<'_> {
 
     /// Whether row security on `account` applies to the caller.
     pub fn row_security_applies(&self) -> bool {
-        // As installed, the account has no policies.
+        // Direct access implies that `account` is unaltered, and therefore has no row security.
         (self.heap.given_up.get() || !self.heap.is_over_account()) && self.has_row_security()
     }
 }

@@ -39,8 +39,8 @@ impl<'a> Store<'a> {
         found.row().map(|row| self.read_attempt(&row)).transpose()
     }
 
-    /// Whether another transaction is inserting or changing the record that [`Store::find_attempt`] has just looked
-    /// up. A transaction that starts to do so later is detected by the write.
+    /// Whether another transaction is inserting or changing the record that [`Store::find_attempt`] has just looked up.
+    /// A concurrent change that starts later is detected when this call writes the record.
     pub fn is_being_changed(&self, identity: Identity<'a>) -> Result<bool> {
         Ok(!self.heap.is_uncontended.take() && self.holder(identity)?.transaction().is_some())
     }
@@ -106,7 +106,7 @@ impl<'a> Store<'a> {
 
     /// The history of a key, oldest first.
     pub fn history(&self, identity: Identity<'a>) -> Result<Vec<HistoryEntry<'a>>> {
-        // A new key has none, which one index probe proves.
+        // A new key has no history, and one index probe confirms that without running a statement.
         let is_empty = self
             .open_auxiliary(self.installation.history()?, pg_sys::AccessShareLock)
             .is_some_and(|open| open.fetch(identity.key().values(), |_| ()).row().is_none());
@@ -147,7 +147,7 @@ impl<'a> Store<'a> {
         }
     }
 
-    /// Opens the history or the secret, if this call uses direct access and the table is eligible.
+    /// Opens the attempt history or provider secret table, if this call uses direct access and the table is eligible.
     fn open_auxiliary(&self, table: TableRef, lock: u32) -> Option<OpenTable<'_>> {
         if self.heap.given_up.get() {
             return None;

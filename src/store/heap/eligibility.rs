@@ -1,4 +1,5 @@
-//! Decides whether a table is eligible for direct access, which equals SQL only if the table is as installed.
+//! Decides whether a table is eligible for direct access. Direct access is equivalent to SQL only if the table is "as
+//! installed", that is, unaltered since the extension's scripts defined it.
 //!
 //! The catalog is read again after each invalidation. The comparison covers everything that could make a statement do
 //! more than store a row: relation kind, columns, defaults, indexes, constraints, triggers, rules, row security,
@@ -41,7 +42,7 @@ pub struct ColumnNumbers {
 }
 
 impl ColumnNumbers {
-    /// The columns of a new record, by number.
+    /// The values of a new record, paired with their attribute numbers.
     pub fn of_new<'a>(&self, new: &NewRecord<'_, 'a>, created_at: i64) -> Vec<(i16, Value<'a>)> {
         let table = new.identity.table();
         let key = new.identity.key();
@@ -54,7 +55,7 @@ impl ColumnNumbers {
         row
     }
 
-    /// The columns of a result, by number.
+    /// The values of a result, paired with their attribute numbers.
     pub fn of_result<'a>(&self, result: &Row<'a>) -> Vec<(i16, Value<'a>)> {
         pairs(&self.result, result).collect()
     }
@@ -167,7 +168,7 @@ pub fn read(relation: TableRef) -> TableState {
     found.unwrap_or_else(|| TableState::Altered("it is gone".to_owned()))
 }
 
-/// Describes every difference between a table and its installed parts.
+/// Describes every difference between a table and its installed definition.
 pub fn changes(relation: TableRef, own_key: Option<&str>, installed: &[Part]) -> Vec<String> {
     let changes = inspect(relation, |table| {
         let mut changes = table.obstacles();
@@ -197,7 +198,7 @@ fn inspect<T>(relation: TableRef, see: impl FnOnce(&CatalogTable) -> T) -> Optio
     })
 }
 
-/// The error describes the first difference from the installed definition.
+/// A result whose error describes the table's first difference from its installed definition.
 type Eligible<T> = core::result::Result<T, String>;
 
 fn require_parts(table: &CatalogTable, own_key: Option<&str>, installed: &[Part]) -> Eligible<()> {

@@ -1,4 +1,4 @@
-//! Direct access for batches of messages, in the order of their IDs, opening the table once.
+//! Direct access for message batches. The table is opened once, and messages are processed in ID order.
 
 use crate::error::Result;
 use crate::identity::{Identity, RecordTable};

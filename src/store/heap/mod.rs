@@ -34,11 +34,12 @@ pub struct HeapAccess<'a> {
     states: Rc<TableStates>,
     /// The record table that the call uses.
     pub table: Option<RecordTable>,
-    /// SQL is used for the rest of the call: the tables are not as installed, or have changed since it began.
+    /// Whether the rest of the call must use SQL, because direct access was ruled out at the start or a table has
+    /// changed since.
     given_up: Cell<bool>,
     /// The account row that was last read. Cleared after any wait, during which its TID may be reused.
     seen: Cell<Option<SeenAccount>>,
-    /// The call's key had no index entry at the last lookup.
+    /// Whether the call's key had no index entry at the last lookup.
     pub is_free: Cell<bool>,
     /// The message IDs of a batch that had no index entry, sorted.
     are_free: RefCell<Vec<&'a [u8]>>,
@@ -71,7 +72,8 @@ impl HeapAccess<'_> {
         }
     }
 
-    /// The state of a call on a record table, with direct access if the session and the tables are eligible.
+    /// Creates the state for a call on a record table. Direct access is enabled if the session and the tables are
+    /// eligible.
     pub fn to(installation: &Installation, table: RecordTable) -> Result<Self> {
         let access = HeapAccess::none(installation);
         let is_direct =
@@ -84,7 +86,7 @@ impl HeapAccess<'_> {
         })
     }
 
-    /// Whether a record table is as installed, and also `account` if the table references it.
+    /// Whether a record table is unaltered. If it references `account`, that table must be unaltered too.
     pub fn are_as_installed(
         &self,
         installation: &Installation,
@@ -166,8 +168,8 @@ impl<'a> Store<'a> {
         self.open_table(&self.heap.account, relation, columns, lock)
     }
 
-    /// Ends a write to a record table. Only the tables of account operations stay open: other calls may run a user's
-    /// effect next, whose DDL would fail on an open table.
+    /// Closes a record table after a write, because a user's effect may run next and its DDL would fail on an open
+    /// table. Debits and credits run no user effect, so their tables stay open for the next step.
     fn release(&self, table: RecordTable, open: OpenTable<'_>) {
         if layout::of(table).account_key.is_some() {
             self.heap.record.set(Some(open.handle));
@@ -198,7 +200,7 @@ impl<'a> Store<'a> {
             // SAFETY: the slot holds a row of this table, and outlives the update.
             unsafe {
                 let is_expected = expected.is_none_or(|expected| {
-                    // Only this table has a state column, which is the first of its result.
+                    // Only `idempotency_record` has a state column, which is its first result column.
                     table == RecordTable::Requests
                         && relation::read(
                             self.memory,

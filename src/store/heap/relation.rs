@@ -44,7 +44,7 @@ pub fn close(handles: [Option<Handle>; 2]) {
     if pairs.iter().all(Option::is_none) {
         return;
     }
-    // SAFETY: each was opened by `open`, and its handle is forgotten.
+    // SAFETY: `Handle::open` opened each pair. Its handle was forgotten above, so `Drop` cannot close it again.
     unsafe {
         pg_sys::ffi::pg_guard_ffi_boundary(|| {
             for (pair, lock) in pairs.into_iter().flatten() {
@@ -62,19 +62,19 @@ pub struct Opened {
 }
 
 impl Pair {
-    /// Closes both relations. The table stays locked until the transaction ends. After a write the index does too, so
-    /// that repeated calls acquire its lock only once. After a lookup the index lock is released: REINDEX locks the
-    /// table before the index, and would deadlock with a call that holds the index lock and then writes.
+    /// Closes both relations. The table stays locked until the transaction ends. After a write the index also stays
+    /// locked, so that repeated calls acquire its lock only once. After a lookup the index lock is released: REINDEX
+    /// locks the table before the index, and would deadlock with a call that holds the index lock and then writes.
     ///
     /// # Safety
-    /// Called inside `pg_guard_ffi_boundary`, once.
+    /// Called inside `pg_guard_ffi_boundary`, at most once for each pair.
     unsafe fn close(self, lock: u32) {
         let release = if lock < pg_sys::RowExclusiveLock {
             pg_sys::AccessShareLock
         } else {
             pg_sys::NoLock
         };
-        // SAFETY: opened by `Handle::open`.
+        // SAFETY: `Handle::open` opened both relations, and they have not been closed.
         unsafe {
             unguarded::index_close(self.index, release as i32);
             unguarded::relation_close(self.table, pg_sys::NoLock as i32);
@@ -113,7 +113,8 @@ impl Handle {
 
 impl Pair {
     /// # Safety
-    /// Called inside `pg_guard_ffi_boundary`. `stored` is this table, open with a weaker lock, and is not used afterwards.
+    /// Called inside `pg_guard_ffi_boundary`. If `stored` is given, it is table `oid`, already open with a weaker lock.
+    /// The caller must not use `stored` afterwards.
     unsafe fn open(oid: Oid, lock: u32, stored: Option<Self>) -> Option<(Self, bool)> {
         let (access_share, no_lock) = (pg_sys::AccessShareLock as i32, pg_sys::NoLock as i32);
         // SAFETY: guaranteed by the caller.
@@ -272,7 +273,7 @@ impl OpenTable<'_> {
     /// # Safety
     /// The slot holds a row of this table, which is a record table.
     pub unsafe fn created_at(&self, slot: *mut pg_sys::TupleTableSlot) -> i64 {
-        // SAFETY: the column's number was read from the catalog; it is a timestamp, and not null.
+        // SAFETY: the attribute number was read from the catalog, and the column is a NOT NULL `timestamptz`.
         unsafe {
             deform(slot, self.columns.created_at);
             let datum = *(*slot).tts_values.add(self.columns.created_at as usize - 1);
@@ -317,7 +318,7 @@ pub unsafe fn read<'a>(
                 memory.copied(kind, *(*slot).tts_values.add(index))
             }
         };
-        // Leaves room for xmin.
+        // The extra element is for `xmin`, which a caller may append.
         let mut row = allocator::with_capacity(columns.len() + 1);
         row.extend(columns.iter().map(value));
         row
@@ -330,7 +331,7 @@ pub unsafe fn read<'a>(
 /// # Safety
 /// The slot holds a row that was fetched from a heap table.
 pub unsafe fn has_xmax(slot: *mut pg_sys::TupleTableSlot) -> bool {
-    // SAFETY: such a slot begins with a HeapTupleTableSlot, and its buffer pin keeps the tuple in place.
+    // SAFETY: a heap table's slot begins with a HeapTupleTableSlot, and its buffer pin keeps the tuple in place.
     unsafe {
         let header = (*(*slot.cast::<pg_sys::HeapTupleTableSlot>()).tuple).t_data;
         (&raw const (*header).t_choice.t_heap.t_xmax).read_volatile()
@@ -364,7 +365,7 @@ unsafe fn first_visible(
 /// Deforms a row up to attribute `last`.
 ///
 /// # Safety
-/// The slot holds a row, and has this column.
+/// The slot holds a row with at least `last` attributes.
 unsafe fn deform(slot: *mut pg_sys::TupleTableSlot, last: i16) {
     // SAFETY: guaranteed by the caller.
     unsafe {

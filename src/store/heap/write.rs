@@ -6,7 +6,7 @@ use crate::store::late_commit;
 use crate::value::Value;
 use pgrx::pg_sys::{self, Datum, IndexUniqueCheck, ItemPointerData, TupleTableSlot};
 
-/// The widest index is the primary key of the attempt history.
+/// The number of columns in the widest index, which is the primary key of the attempt history.
 const MAX_INDEX_COLUMNS: usize = 4;
 
 /// Column values by attribute number.
@@ -58,8 +58,8 @@ pub fn insert_at_once(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>) -> In
 fn speculate(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>) -> Option<ItemPointerData> {
     late_commit::note_write();
     let (table, index) = (open.table(), open.index());
-    // SAFETY: the table is locked for writing, the index is locked first, and the slot has the table's descriptor.
-    // The guarded closure owns nothing that needs dropping.
+    // SAFETY: the table is locked for writing, the index is locked before its entry is inserted, and the slot has the
+    // table's descriptor. The guarded closure owns nothing that needs dropping.
     unsafe {
         let access = (*table).rd_tableam;
         let insert = (*access).tuple_insert_speculative?;
@@ -195,8 +195,8 @@ unsafe fn insert_lease_entry(open: &OpenTable<'_>, slot: *mut TupleTableSlot) {
     let Some((index, columns @ [_, lease_until])) = open.columns.lease_index else {
         return;
     };
-    // SAFETY: the index was validated under the table lock, for which DROP INDEX and REINDEX wait even when they run
-    // concurrently. Its first column is NOT NULL.
+    // SAFETY: the index was validated while the table was locked. DROP INDEX and REINDEX wait for that lock, even with
+    // CONCURRENTLY. The index's first column is NOT NULL.
     unsafe {
         if !*(*slot).tts_isnull.add(lease_until as usize - 1) {
             let index = unguarded::index_open(index, pg_sys::RowExclusiveLock as i32);
@@ -213,7 +213,7 @@ pub enum UpdateResult {
     Done,
     /// Another transaction has updated the row. Contains the tuple lock mode that this update needs.
     ConcurrentlyUpdated(pg_sys::LockTupleMode::Type),
-    /// Another transaction has deleted it.
+    /// Another transaction has deleted the row.
     Deleted,
     /// The access method returned a result that direct access does not handle.
     Unsupported,
@@ -335,7 +335,7 @@ pub fn fetch_version<T>(
 mod contention {
     use super::*;
 
-    /// Whether no other row holds the key; waits for one that is being inserted.
+    /// Whether no other row has this key. Waits for any transaction that is inserting such a row.
     pub fn is_key_free(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>) -> bool {
         let table = open.table();
         // SAFETY: the allocations belong to the executor state, which is freed below or by the abort of the

@@ -3,7 +3,7 @@
 use crate::pg::catalog::Part;
 use crate::value::{column, Column, ColumnType};
 
-/// The installed definition of such a table.
+/// The installed definition of an auxiliary table.
 #[derive(Debug)]
 pub struct AuxiliaryTable {
     pub name: &'static str,

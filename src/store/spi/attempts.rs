@@ -1,4 +1,5 @@
-//! Attempts through SQL. The functions ending in `_by_sql` are documented with their callers in `heap/attempts.rs`.
+//! The SQL access path for attempts. The functions ending in `_by_sql` are documented with their callers in
+//! `heap/attempts.rs`.
 
 use crate::error::{Error, Result};
 use crate::identity::{Identity, RecordTable};
@@ -187,7 +188,7 @@ impl<'a> Store<'a> {
             let (mut locked, mut tried) = (Vec::new(), HashSet::new());
             let mut limit = stale.most;
             loop {
-                // Concurrent workers lock the first candidates.
+                // List more candidates than needed, because concurrent workers may have locked the first ones.
                 limit = limit.saturating_mul(4);
                 let candidates = self.list_stale(relation, stale, limit)?;
                 allocator::reserve(|| tried.try_reserve(candidates.len()));

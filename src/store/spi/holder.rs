@@ -9,7 +9,7 @@ use crate::store::{layout, Deadline, Store};
 use std::time::Duration;
 
 impl<'a> Store<'a> {
-    /// Which transaction holds a key, without waiting for it.
+    /// Returns the holder of a key without waiting for it.
     pub(in crate::store) fn holder(&self, identity: Identity<'a>) -> Result<Holder> {
         let layout = layout::of(identity.table());
         let relation = self.installation.record_table(layout.table)?;
@@ -32,7 +32,8 @@ impl<'a> Store<'a> {
         Ok(probe(relation.oid))
     }
 
-    /// Waits until no other transaction holds the key, and returns its state. `None` if the deadline passes.
+    /// Waits until no other transaction holds the key, and returns the result of the last probe. Returns `None` if the
+    /// deadline passes.
     pub(in crate::store) fn settled(
         &self,
         identity: Identity<'a>,

@@ -47,7 +47,8 @@ impl<'a> Store<'a> {
         })
     }
 
-    /// Advances the position to the end of `accepted`. Returns false if it has already reached the start of that range.
+    /// Advances the position to the end of `accepted`. Returns false if the stored position is already at or above the
+    /// start of that range.
     pub fn advance(
         &self,
         stream: Stream<'a>,

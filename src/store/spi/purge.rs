@@ -1,5 +1,6 @@
-//! Purges a table in block order, so that no index is needed. A round passes over each block once, however many
-//! transactions it takes, and skips the ranges that have a summary (`sql/maintenance/purge_summary.sql`).
+//! Purges a table in block order, so that no index is needed. A round is one pass over all blocks, and can span many
+//! transactions. It skips the block ranges whose summary shows that no record is due
+//! (`sql/maintenance/purge_summary.sql`).
 
 mod progress;
 
@@ -16,10 +17,10 @@ use core::ffi::CStr;
 use pgrx::pg_sys::Oid;
 use progress::{Batch, Progress};
 
-/// Blocks that one batch reads at most: 32 MB, which takes less than a second even from a slow disk.
+/// The maximum number of blocks per batch. Reading these 32 MB takes less than a second even from a slow disk.
 const MAX_BLOCKS: i64 = 4096;
 
-/// The same for each shard of a distributed table, of which Citus creates 32 by default.
+/// The maximum number of blocks per batch in each shard of a distributed table. Citus creates 32 shards by default.
 const MAX_SHARD_BLOCKS: i64 = 128;
 
 /// Blocks that one summary covers, as in `sql/maintenance/purge_summary.sql`.
@@ -29,12 +30,12 @@ const RANGE_BLOCKS: i64 = 128;
 const MIN_SUMMARIZED_BLOCKS: i64 = 4096;
 
 const SETTINGS: [(&CStr, &CStr); 5] = [
-    // The same for all callers, so that cached plans stay valid.
+    // A fixed search path keeps cached plans valid for all callers.
     (c"search_path", c"pg_catalog, pg_temp"),
     // A synchronized scan would not start at the first block.
     (c"synchronize_seqscans", c"off"),
     (c"enable_tidscan", c"on"),
-    // The cache key would be a record's time, which rarely repeats.
+    // A Memoize node would be keyed by the record's timestamp, which rarely repeats.
     (c"enable_memoize", c"off"),
     // Compiling a batch's statement takes longer than running it.
     (c"jit", c"off"),
@@ -45,7 +46,7 @@ struct Claimed {
     relation: Oid,
     table: Purged,
     progress: Progress,
-    /// `None` if this is the round's first batch on the table.
+    /// When the round reached this table; `None` during its first batch.
     started_at: Option<i64>,
     /// Whether the database has the SQL objects of 0.3.0.
     is_updated: bool,
@@ -59,8 +60,8 @@ impl Claimed {
 }
 
 impl<'a> Store<'a> {
-    /// Purges one batch from one table, in the given round or a new one. Returns the number of records purged, and the
-    /// round to continue with unless it has ended.
+    /// Purges one batch from one table, in the given round or a new one. Returns the number of records purged and the
+    /// round to continue, which is `None` if the round has ended.
     pub fn purge(&self, max_rows: i32, round: Option<i64>) -> Result<(i64, Option<i64>)> {
         let contracts = self.installation.contracts()?;
         locks::while_unchanged(contracts.oid, || {
@@ -236,7 +237,7 @@ impl<'a> Store<'a> {
         else {
             return Err(UNREADABLE);
         };
-        // Continues after the last record found, even if that was locked, so that the round always ends.
+        // Continues after the last record found, even if it was locked and skipped, so that the round always ends.
         let (next_block, next_item) = match (block, item) {
             (Value::Bigint(block), Value::Bigint(item)) if found == i64::from(max_rows) => {
                 (block, i32::try_from(item + 1).unwrap_or(i32::MAX))
@@ -250,7 +251,7 @@ impl<'a> Store<'a> {
         }))
     }
 
-    /// The same for all shards of a distributed table.
+    /// Like `purge_blocks`, for all shards of a distributed table.
     fn purge_shards(&self, claimed: &Claimed, end: i64, max_rows: i32) -> Result<Option<Batch>> {
         let start = claimed.progress.next_block;
         let arguments = [

@@ -37,8 +37,9 @@ impl<'a> Store<'a> {
             .map(drop)
     }
 
-    /// Calls `run` as the table owner with the queries that read `source` on Citus. `scopes` are the caller's scopes for
-    /// the access levels read, support and operate: each a `text[]`, or NULL for all.
+    /// Builds the queries that read `source` on Citus, and passes them to `run`, which runs as the table owner.
+    /// `scopes` holds the caller's scopes for the access levels read, support and operate. Each is a `text[]`, or NULL
+    /// for all scopes.
     pub fn with_distributed_queries<T>(
         &self,
         source: Text<'a>,

@@ -44,7 +44,7 @@ pub fn of(action: OnAttempts) -> Constant {
                 Int, Timestamp, Uuid, Text, Json, Text,
             ],
         ),
-        // Compares xmin, because a verdict on a released attempt changes its history but none of its columns. The
+        // Compares xmin, because reconciling a released attempt changes its history but none of its columns. The
         // columns are compared too, for an owner that may not read xmin.
         OnAttempts::Change => (
             "UPDATE {schema}.idempotency_record

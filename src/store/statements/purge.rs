@@ -1,4 +1,5 @@
-//! The statements of a purge, which apply `idempotency_fate()`.
+//! The statements of a purge. `idempotency_fate()` decides whether a record is kept, deleted or turned into a
+//! tombstone.
 
 use crate::pg::extension;
 use crate::store::layout::{CONTRACT, HISTORY, LATE, PROGRESS};
@@ -14,7 +15,7 @@ pub enum OnPurge {
     /// Lists the unfinished tables, which other purges have locked.
     Busy,
     Advance,
-    // The following need the SQL objects of 0.3.0.
+    // The remaining variants require the SQL objects of 0.3.0.
     ExpireSummaries,
     /// Returns the next run of blocks to read, and counts the blocks before it as skipped.
     SkipBlocks,
@@ -140,7 +141,7 @@ pub fn of(action: OnPurge, schema: &str) -> Statement {
     }
 }
 
-/// What the server and the installed version of the extension provide.
+/// The optional features that the server and the installed extension version provide.
 #[derive(Clone, Copy)]
 pub struct Features {
     pub commit_timestamps: bool,
@@ -152,10 +153,11 @@ pub struct Features {
 /// Purges up to `$3` due records with a ctid from `$1` up to, but not including, `$2`. Returns the numbers of records
 /// purged and found, the block and item of the last one found, and the number of operations with a retention.
 ///
-/// The contracts are locked until the batch commits, so that a retention cannot be extended meanwhile; one that is being
-/// changed is skipped. Due records are found, locked without waiting, and purged if they are unchanged. The scan must
-/// follow ctid order and stop at the limit, so `OFFSET 0` keeps the planner from using an index that a DBA has added.
-/// A tombstone gets the commit time of a late transaction, because the update replaces its xmin.
+/// The contracts are locked until the batch commits, so that a retention cannot be extended meanwhile. An operation
+/// whose contract is being changed is skipped. Due records are found, locked without waiting, and purged if they are
+/// unchanged. The scan must follow ctid order and stop at the limit, so `OFFSET 0` keeps the planner from using an
+/// index that a DBA has added. If a late transaction wrote the record, its commit time is stored in the tombstone,
+/// because the update replaces the xmin that identified that transaction.
 pub fn step(table: &Purged, schema: &str, features: Features) -> Statement {
     let schema = quoted(schema);
     let relation = relation(table);
@@ -190,7 +192,8 @@ pub fn step(table: &Purged, schema: &str, features: Features) -> Statement {
     let fate = format!(
         "{schema}.idempotency_fate(c.state, c.completed_at, c.expired_before, c.forgotten_before)"
     );
-    // A tombstone keeps its record's time, but can be written to any block.
+    // A tombstone keeps its record's timestamp but can be written to any block, so that block's summary must be
+    // dropped.
     let drop_summaries = if features.summaries {
         format!(
             ", {schema}.idempotency_drop_summaries((SELECT m.tableoid FROM marked AS m LIMIT 1), \

@@ -1,4 +1,4 @@
-//! The position of a round in one table. A round starts where the previous one stopped, and wraps around.
+//! Tracks the position of a purge round in one table. A round starts where the previous one stopped, and wraps around.
 
 /// The counters in a row of `idempotency_purge_state`.
 #[derive(Default)]
