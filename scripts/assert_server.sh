@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
-# Builds a PostgreSQL with assertions from Debian's source package, for 'make test PG_CONFIG=...': the server
-# then stops at what would otherwise be a silent misuse of its functions.
+# Builds PostgreSQL with assertions from Debian's source package, for 'make test PG_CONFIG=...'. The assertions detect
+# misuse of server functions that would otherwise go unnoticed.
 #
 #   scripts/assert_server.sh [--pg 18|17|15] [FOLDER]
 #
-# It is installed into FOLDER, target/assert/N if none is given; some minutes on two cores. The last line
-# printed is the path of its pg_config. A folder that has one is left as it is.
+# The server is installed into FOLDER, by default target/assert/N. The build takes a few minutes on two cores, and is
+# skipped if FOLDER already has a pg_config. The last line of output is the path of that pg_config.
 #
-# 18 gets the patch tests/injection/server-18.patch too: settings that make it raise an error at a chosen place, for
-# tests/injection/run. By default they do nothing.
+# PostgreSQL 18 is also patched with tests/injection/server-18.patch, which adds the error injection settings that
+# tests/injection/run uses. They are disabled by default.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 for library in common setup server; do
@@ -18,7 +18,7 @@ done
 
 choose_servers --pg "${ALL_VERSIONS[0]}" "$@"
 MAJOR=${VERSIONS[0]}
-if [ ${#VERSIONS[@]} -ne 1 ] || [ -z "$(debian_suite "$MAJOR")" ]; then die "Debian has the sources of 15, 17 and 18"; fi
+if [ ${#VERSIONS[@]} -ne 1 ] || [ -z "$(debian_suite "$MAJOR")" ]; then die "choose one of 15, 17 and 18, for which Debian has source packages"; fi
 FOLDER=${REST[0]:-$TARGET/assert/$MAJOR}
 
 if [ -x "$FOLDER/bin/pg_config" ]; then
@@ -34,5 +34,5 @@ SERVER_PATCH=$ROOT/tests/injection/server-$MAJOR.patch logged "assert-$MAJOR" \
     server_from_source "$MAJOR" "$FOLDER" --enable-cassert --enable-debug CFLAGS='-O1 -g'
 chmod -R a+rX "$FOLDER"
 as_server_user test -x "$FOLDER/bin/postgres" ||
-    say "user '$(as_server_user id -un)', who runs the servers of the tests, cannot enter $FOLDER: name another folder"
+    say "user '$(as_server_user id -un)', which runs the test servers, cannot access $FOLDER: choose another directory"
 say "$FOLDER/bin/pg_config"

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# make deb: packs a release as postgresql-NN-idempotency, into target/deb.
+# make deb: builds the Debian package postgresql-NN-idempotency in target/deb.
 #
-#   scripts/deb.sh FOLDER MAJOR    FOLDER is what 'make package' has made for that version of PostgreSQL
+#   scripts/deb.sh FOLDER MAJOR    FOLDER is the output of 'make package' for that PostgreSQL version
 #
-# The files go where Debian's and PGDG's servers look for them, whichever server the release was built with.
-# DEBFULLNAME and DEBEMAIL name the maintainer of the package, as for Debian's own tools.
+# The package uses the paths of Debian's and PGDG's servers, regardless of the server that the release was built with.
+# As in Debian's tools, DEBFULLNAME and DEBEMAIL specify the package maintainer.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 for library in common setup; do
@@ -19,7 +19,7 @@ NAME=postgresql-$MAJOR-idempotency
 VERSION=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)-1
 ARCHITECTURE=$(dpkg --print-architecture)
 MAINTAINER="${DEBFULLNAME:-The idempotency authors} <${DEBEMAIL:-idempotency@localhost}>"
-# Its dates are those of the sources.
+# The package's timestamps are taken from the sources, so that builds are reproducible.
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || stat -c %Y CHANGELOG.md)}
 export SOURCE_DATE_EPOCH
 OUT=$TARGET/deb
@@ -39,12 +39,12 @@ gzip -9nc CHANGELOG.md >"$STAGE/$DOC/changelog.gz"
 gzip -9nc >"$STAGE/$DOC/changelog.Debian.gz" <<EOT
 $NAME ($VERSION) unstable; urgency=medium
 
-  * What is new is in changelog.gz.
+  * See changelog.gz for the changes.
 
  -- $MAINTAINER  $(date -uR -d "@$SOURCE_DATE_EPOCH")
 EOT
 
-# dpkg-shlibdeps wants the control file of a source package, and warns of what the server itself will provide.
+# dpkg-shlibdeps requires a source control file, and warns about symbols that the server provides at run time.
 mkdir -p "$OUT/source/debian"
 printf 'Source: idempotency\n\nPackage: %s\nArchitecture: any\n' "$NAME" >"$OUT/source/debian/control"
 LIBRARIES=$(cd "$OUT/source" && dpkg-shlibdeps -O -e"$STAGE/$LIBRARY" 2>"$OUT/shlibdeps.log") || {
@@ -64,10 +64,10 @@ Section: database
 Priority: optional
 Description: run a retried database call once in PostgreSQL
  A client whose connection is lost does not know whether its call was committed.
- This extension of PostgreSQL stores the key and the reply of a request in the
- transaction that has its effect: a retry gets the first reply, the effect
- happens once, and a key reused for another request is refused.
+ This PostgreSQL extension stores a request's key and response in the same
+ transaction as its changes. The changes are made once, a retry receives the
+ stored response, and a key that is reused for another request is rejected.
 EOT
-# xz is what every supported release of Debian and Ubuntu reads.
+# Every supported release of Debian and Ubuntu can read xz.
 dpkg-deb --root-owner-group -Zxz --build "$STAGE" "$OUT" >/dev/null
-say "made ${OUT#"$ROOT"/}/${NAME}_${VERSION}_$ARCHITECTURE.deb"
+say "built ${OUT#"$ROOT"/}/${NAME}_${VERSION}_$ARCHITECTURE.deb"

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# 'make demo': sets up a throwaway server with the extension and shows it at work.
+# 'make demo': demonstrates the extension on a temporary server.
 #
 #   scripts/demo.sh [--pg 15|16|17|18|all] [--pg-config PATH]
 #
-# What is shown, and checked, is in transcript.sh.
+# tests/demo/transcript.sh runs the statements and checks their results.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 for library in common setup server cluster build; do
@@ -12,9 +12,9 @@ for library in common setup server cluster build; do
 done
 
 choose_servers "$@"
-[ ${#REST[@]} -eq 0 ] || die "the demo does not know '${REST[*]}'"
-say "idempotency: a short demonstration on a throwaway PostgreSQL ${VERSIONS[*]}."
-say "The first run fetches and builds what it needs (some two to five minutes); later runs take seconds."
+[ ${#REST[@]} -eq 0 ] || die "unknown argument '${REST[*]}'"
+say "idempotency: a short demonstration on a temporary PostgreSQL ${VERSIONS[*]} server."
+say "The first run downloads and builds its dependencies (about two to five minutes); later runs take seconds."
 say ""
 lock_tree
 servers_setup

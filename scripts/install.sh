@@ -16,9 +16,9 @@ done
 
 ACTION=$1
 PG_CONFIG=$(command -v "${2:-pg_config}") ||
-    die "PG_CONFIG: ${2:-pg_config} is not a program; say which server: make $ACTION PG_CONFIG=/path/to/pg_config"
+    die "PG_CONFIG: ${2:-pg_config} is not a program; specify the server with: make $ACTION PG_CONFIG=/path/to/pg_config"
 MAJOR=$(pg_config_major "$PG_CONFIG")
-is_supported "$MAJOR" || die "that is PostgreSQL $MAJOR; supported are $SUPPORTED_VERSIONS"
+is_supported "$MAJOR" || die "PostgreSQL $MAJOR is not supported; the supported versions are $SUPPORTED_VERSIONS"
 
 build() {
     [ -e "$("$PG_CONFIG" --includedir-server)/postgres.h" ] ||

@@ -1,16 +1,16 @@
 # shellcheck shell=bash
-# Throwaway servers: a data folder under mktemp, a Unix socket only, never a port of the machine's,
-# gone when the run ends however it ends.
+# Temporary servers. Each has a data directory created by mktemp, listens only on a Unix socket, and is removed when the
+# run ends for any reason.
 #
 #   cluster_start PG_CONFIG [SETTING=VALUE...]   sets and exports PGHOST, PGPORT, PGUSER
-#   cluster_stop                                 stops and removes the one that runs
-#   KEPT_CLUSTER=/tmp/name cluster_start ...     one that outlives the script, in that folder
-#   with_database COMMAND...                     runs it with a fresh database as PGDATABASE, a copy of TEMPLATE
-#   extension_template                           makes the template 'extension', which has it in the schema public
-#   cluster_ctl restart -m immediate -w          pg_ctl on the one that runs
-#   sql [ARGUMENT...]                            psql, bare, stopping at the first error
+#   cluster_stop                                 stops and removes the running cluster
+#   KEPT_CLUSTER=/tmp/name cluster_start ...     starts a cluster in that directory that outlives the script
+#   with_database COMMAND...                     runs COMMAND with PGDATABASE set to a new copy of TEMPLATE
+#   extension_template                           creates the template 'extension', with the extension in schema public
+#   cluster_ctl restart -m immediate -w          runs pg_ctl on the running cluster
+#   sql [ARGUMENT...]                            runs psql with unaligned output, stopping at the first error
 
-# Scripts of tests/life source this file too: for them the cluster is the one that they were given.
+# The scripts in tests/life also source this file, and use the cluster that the harness has started for them.
 CLUSTER=${HARNESS_CLUSTER:-}
 
 cluster_start() {
@@ -19,10 +19,10 @@ cluster_start() {
     [ -z "$CLUSTER" ] || die "a cluster is already running in this script"
     CLUSTER_BIN=$("$pg_config" --bindir)
     as_server_user test -x "$CLUSTER_BIN/postgres" || die \
-        "user '$(as_server_user id -un)' cannot enter $CLUSTER_BIN, and Postgres does not run as root"
+        "user '$(as_server_user id -un)' cannot access $CLUSTER_BIN, and PostgreSQL cannot run as root"
     # Short on purpose: a socket's path must stay below 107 bytes.
     if [ -n "${KEPT_CLUSTER:-}" ]; then
-        # Fails if somebody has it already.
+        # Fails if the directory already exists.
         mkdir "$KEPT_CLUSTER"
         CLUSTER=$KEPT_CLUSTER
     else
@@ -33,7 +33,7 @@ cluster_start() {
     chmod 755 "$CLUSTER"
     if is_root; then chown -R "$SERVER_USER:" "$CLUSTER"; fi
 
-    # The locale of the databases is C, so that every machine sorts the same.
+    # The locale of the databases is C, so that the sort order is the same on every machine.
     as_server_user env -i PATH=/usr/bin:/bin LC_ALL=C "$CLUSTER_BIN/initdb" --pgdata "$CLUSTER/data" \
         --username postgres --auth trust --encoding UTF8 --locale C --no-sync \
         >"$CLUSTER/initdb.log" 2>&1 9>&- || {
@@ -44,7 +44,7 @@ cluster_start() {
         printf '%s\n' "listen_addresses = ''" "unix_socket_directories = '$CLUSTER/socket'" \
             "max_connections = 100" "max_prepared_transactions = 10" "timezone = 'UTC'" \
             "log_checkpoints = off" "log_line_prefix = '%m [%p] %q%a %d '" "shared_buffers = '64MB'"
-        # Nobody keeps this data, so it need not survive a crash of the machine.
+        # The data is temporary, so it need not survive an operating system crash.
         if [ "${DURABLE:-0}" != 1 ]; then
             printf '%s\n' "fsync = off" "full_page_writes = off"
         fi
@@ -52,15 +52,15 @@ cluster_start() {
     } >>"$CLUSTER/data/postgresql.conf"
 
     export PGHOST=$CLUSTER/socket PGPORT=5432 PGUSER=postgres PGDATABASE=postgres
-    # tests/life restarts and crashes the server: it needs to know where it is and who runs it.
+    # tests/life restarts and crashes the server: it needs the cluster's directory and programs.
     export HARNESS_CLUSTER=$CLUSTER CLUSTER_BIN
     cluster_ctl start -w -t 60 --log "$CLUSTER/server.log" || {
         tail -n 30 "$CLUSTER/server.log" >&2
-        die "the throwaway server did not start"
+        die "the temporary server did not start"
     }
 }
 
-# No environment but a plain one: RUST_BACKTRACE would put backtraces into DETAIL.
+# Uses a minimal environment, because RUST_BACKTRACE would put backtraces into DETAIL.
 cluster_ctl() {
     as_server_user env -i PATH=/usr/bin:/bin LC_ALL=C "$CLUSTER_BIN/pg_ctl" --pgdata "$CLUSTER/data" "$@" \
         >>"$CLUSTER/pg_ctl.log" 2>&1 </dev/null 9>&-
@@ -72,7 +72,7 @@ cluster_stop() {
         cluster_ctl stop -m immediate -w -t 30 ||
             kill -9 "$(head -n 1 "$CLUSTER/data/postmaster.pid")" 2>/dev/null || true
     fi
-    # What is worth reading after a failure stays under target/log.
+    # Keeps the server log in target/log, for diagnosing failures.
     if [ -n "${KEEP_SERVER_LOG:-}" ] && [ -e "$CLUSTER/server.log" ]; then
         mkdir -p "$LOGS"
         cp "$CLUSTER/server.log" "$LOGS/$KEEP_SERVER_LOG.server.log"
@@ -82,16 +82,15 @@ cluster_stop() {
     unset HARNESS_CLUSTER
 }
 
-# What no test may leave in the server's log, whatever the test's own answer was: a crash, a failed
-# assertion, a resource that an error path forgot.
+# Log messages that fail a test regardless of its result: crashes, failed assertions and resource leaks.
 LOG_ALARM='PANIC:|TRAP:|was terminated by signal|reference leak|resource was not closed|leaked'
 LOG_ALARM+='|not owned by resource owner|SPI_finish|transaction left non-empty SPI stack'
 cluster_alarms() { grep -nE "$LOG_ALARM" "$CLUSTER/server.log"; }
 
 sql() { "$PSQL" -X -q -A -t -v ON_ERROR_STOP=1 "$@"; }
 
-# A fresh database per test file. Roles, and databases that the test made, belong to the whole
-# server, so they go as well.
+# A fresh database per test file. Roles and databases that the test created are shared by the whole server, so they are
+# dropped too.
 with_database() {
     local status=0
     sql -d postgres -c "CREATE DATABASE test TEMPLATE ${TEMPLATE:-template0} STRATEGY file_copy" || return 1
@@ -104,7 +103,7 @@ extension_template() {
         sql -d extension -c 'CREATE EXTENSION idempotency SCHEMA public'
 }
 clear_server() {
-    # The test may have crashed the server: a broken one must not take the others with it.
+    # Wait for recovery in case the test crashed the server, so that later tests are not affected.
     for _ in $(seq 100); do
         "$CLIENT_BIN/pg_isready" -q && break
         sleep 0.2

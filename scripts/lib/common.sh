@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# What is set here is used by the scripts that source this file.
+# The variables set here are used by the scripts that source this file.
 # shellcheck disable=SC2034
 # A controlled environment, clean-up at exit and locks, for scripts that run servers. Sourced by bash.
 
@@ -9,15 +9,15 @@ ROOT=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd -P)
 RESULTS=$TARGET/results
 read -r -a ALL_VERSIONS <<<"$SUPPORTED_VERSIONS"
 
-# A library of the user's own environment must not decide a test: no psql settings, no backtraces
-# in DETAIL, no translated messages.
+# The user's environment must not affect test results through connection settings, backtraces in DETAIL or translated
+# messages.
 unset RUST_BACKTRACE PGHOSTADDR PGPASSWORD PGPASSFILE PGSERVICE PGSERVICEFILE PGOPTIONS PGAPPNAME \
     PGSSLMODE PGCLIENTENCODING PGDATA PSQLRC
-# Scripts of tests/life source this file too, and were given a server.
+# The scripts in tests/life also source this file, and must keep the connection settings of their server.
 [ -n "${HARNESS_CLUSTER:-}" ] || unset PGHOST PGPORT PGUSER PGDATABASE
 export LC_ALL=C.UTF-8 PGTZ=UTC
 
-# What to run at exit, last registered first. Commands are words without quoting needs.
+# Commands to run at exit, in reverse order of registration. Their arguments must not need quoting.
 CLEANUPS=()
 on_exit() { CLEANUPS+=("$*"); }
 run_cleanups() {
@@ -29,7 +29,7 @@ run_cleanups() {
     done
     exit "$status"
 }
-# For this shell: one in the background has none of its parent's traps.
+# Sets the traps of the current shell. A background subshell does not inherit its parent's traps.
 arm_traps() {
     trap run_cleanups EXIT
     # A signal becomes an exit, so that the one trap above cleans up.
@@ -39,14 +39,15 @@ arm_traps() {
 }
 arm_traps
 
-# locked NAME COMMAND...: one at a time, where tiers that run side by side would make the same thing.
+# locked NAME COMMAND...: runs COMMAND under a named lock, so that parallel tiers do not build the same thing
+# concurrently.
 locked() {
     local lock=$TARGET/.$1.lock
     shift
     (flock 8 && "$@" 8>&-) 8>"$lock"
 }
 
-# The unprivileged user that servers run as when we are root, which Postgres refuses.
+# The unprivileged user that servers run as when the script runs as root, because PostgreSQL cannot run as root.
 SERVER_USER=nobody
 as_server_user() {
     if is_root; then

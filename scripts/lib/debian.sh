@@ -1,19 +1,20 @@
 # shellcheck shell=bash
-# A bare Debian in a folder, for what is to be tried as on a new machine. Sourced by root after common.sh and setup.sh.
+# A minimal Debian system in a directory, for testing installation on a new machine. Source it as root, after common.sh
+# and setup.sh.
 #
-#   debian_tree SUITE FOLDER        makes FOLDER a fresh one; what is fetched for it is kept in target/bare
-#   inside FOLDER USER COMMAND      runs it there, in a plain environment; its processes and mounts end with it
+#   debian_tree SUITE FOLDER        creates a new system in FOLDER; downloads are cached in target/bare
+#   inside FOLDER USER COMMAND      runs COMMAND in that system; its processes and mounts end when it exits
 BARE=$TARGET/bare
 CERTIFICATES=/etc/ssl/certs/ca-certificates.crt
 
 debian_tree() {
     local suite=$1 tree=$2 base=$BARE/$1
     if [ ! -e "$base.tar" ]; then
-        say "fetching a bare Debian, $suite"
+        say "downloading a minimal Debian system ($suite)"
         have debootstrap || install_packages debootstrap
         rm -rf "$base"
         mkdir -p "$BARE"
-        # What the first line of a newcomer's shell needs: make itself, and who is to be trusted.
+        # A new user's first command needs make and the CA certificates.
         logged "bare-$suite" debootstrap --variant=minbase --include=make,ca-certificates "$suite" "$base" \
             "$(debian_mirror)"
         tar -C "$base" -cf "$base.tar.new" .
@@ -24,14 +25,14 @@ debian_tree() {
     mkdir -p "$tree"
     tar -C "$tree" -xf "$base.tar"
     cp /etc/resolv.conf /etc/hosts "$tree/etc/"
-    # A machine behind a proxy trusts more than Debian does.
+    # A host behind a proxy may have additional CA certificates.
     if [ -e $CERTIFICATES ]; then cp $CERTIFICATES "$tree/etc/ssl/certs/"; fi
 }
 
 # A container may forbid the mounts.
 can_enter_trees() { is_root && unshare --mount --pid --fork true 2>/dev/null; }
 
-# The Rust toolchain of the machine is lent to the tree where TOOLCHAIN names it.
+# If TOOLCHAIN names a Rust toolchain on the host, it is mounted at /opt/rust.
 inside() {
     # shellcheck disable=SC2016
     nice -n 10 unshare --mount --pid --fork --kill-child --propagation private bash -c '

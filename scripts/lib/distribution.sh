@@ -71,14 +71,14 @@ server_from_source() {
         make -s -j "$(nproc)" world-bin && make -s install-world-bin) && rm -rf "$work"
 }
 
-# debian_source SUITE PACKAGE FOLDER: what upstream released of it, unpacked in FOLDER/source. Any suite's packages are
-# found: through a configuration of apt of our own, beside the machine's.
+# debian_source SUITE PACKAGE FOLDER: unpacks the package's upstream source into FOLDER/source. It uses a private apt
+# configuration, so any suite is available.
 debian_source() {
     local suite=$1 package=$2 work=$3 mirror options keyring=/usr/share/keyrings/debian-archive-keyring.gpg
-    # What Debian's signatures are checked with.
+    # The keyring verifies Debian's signatures.
     [ -e $keyring ] || install_packages debian-archive-keyring
     mirror=$(debian_mirror)
-    [ -n "$mirror" ] || die "no mirror of Debian's in the configuration of apt"
+    [ -n "$mirror" ] || die "no Debian mirror found in the apt configuration"
     mkdir -p "$work/lists/partial" "$work/cache/archives/partial"
     printf 'deb-src [signed-by=%s] %s %s main\n' "$keyring" "$mirror" "$suite" >"$work/sources.list"
     options=(-q -o "Dir::Etc::sourcelist=$work/sources.list" -o Dir::Etc::sourceparts=-

@@ -1,11 +1,11 @@
 # shellcheck shell=bash
-# What is set here is used by the scripts that source this file.
+# The variables set here are used by the scripts that source this file.
 # shellcheck disable=SC2034
 # Chooses the PostgreSQL installation for a run. Unless the user names one, each version gets a private installation,
 # so the extension is never installed into the machine's own server.
 #
 #   choose_servers ARGUMENT...  reads --pg and --pg-config into VERSIONS and OWN_PG_CONFIG; leaves the rest in REST
-#   servers_setup [test]        installs what the chosen servers need from the machine
+#   servers_setup [test]        installs the system packages that the chosen servers need
 #   select_server VERSION       installs it if necessary; sets PG_CONFIG, MAJOR and the paths of its client programs
 
 # shellcheck source=/dev/null
@@ -84,15 +84,16 @@ select_server() {
     export PG_CONFIG MAJOR PSQL CLIENT_BIN
 }
 
-# Servers run as an unprivileged user, who must be able to enter the folder. Below a closed folder,
-# as /root is, they go to a folder of their own; the name is fixed, so that builds stay valid.
+# Servers run as an unprivileged user, who must be able to access the directory. If the source tree is under an
+# inaccessible directory such as /root, they are installed in /var/tmp instead. The name is stable, so that builds stay
+# valid.
 servers_dir() {
     local dir=$TARGET/servers
     mkdir -p "$dir"
     if ! as_server_user test -x "$dir"; then
         dir=/var/tmp/idempotency-$(id -u)-$(printf '%s' "$ROOT" | cksum | cut -d' ' -f1)
         mkdir -p "$dir"
-        if [ ! -O "$dir" ] || [ -L "$dir" ]; then die "$dir belongs to somebody else; remove it"; fi
+        if [ ! -O "$dir" ] || [ -L "$dir" ]; then die "$dir is owned by another user; remove it"; fi
         chmod 755 "$dir"
     fi
     printf '%s\n' "$dir"

@@ -2,7 +2,7 @@
 # Provides the tools that builds and tests need, except the Rust toolchain. As root on Debian, missing packages are
 # installed; other users get one line that names them.
 
-# setup_tools [PACKAGE...]: what building the extension needs, plus these Debian packages.
+# setup_tools [PACKAGE...]: installs the build dependencies and the given Debian packages.
 setup_tools() {
     have cc || set -- "$@" gcc
     have_header stdio.h || set -- "$@" libc6-dev
@@ -22,7 +22,7 @@ test_packages() {
 
 have_header() { printf '#include <%s>\n' "$1" | cc -E -x c - >/dev/null 2>&1; }
 have_pip() { python3 -m pip --version >/dev/null 2>&1; }
-# What bindgen looks for. Not libclang-cpp.so.14, which comes with LLVM alone and which it cannot use.
+# Looks for the libraries that bindgen can load. LLVM's libclang-cpp.so.14 is not one of them.
 have_libclang() {
     # shellcheck disable=SC2086
     [ -n "${LIBCLANG_PATH:-}" ] || libclang_in $LIBRARY_FOLDERS
@@ -48,14 +48,14 @@ install_packages() {
     elif ! is_root; then
         die "missing on this machine; have root run: apt-get install $list"
     fi
-    # Debian makes a cluster when it installs a server; the harness neither needs nor touches it.
+    # Installing a Debian server package creates a cluster, which the tests never use.
     say "installing from Debian: $list"
     # shellcheck disable=SC2086
     logged apt apt_install $list
 }
 apt_install() {
     export DEBIAN_FRONTEND=noninteractive
-    # Two tiers may want something at a time.
+    # Waits for the dpkg lock, because parallel tiers may install packages concurrently.
     apt-get update -q && apt-get install -y -q --no-install-recommends -o DPkg::Lock::Timeout=300 "$@"
 }
 
