@@ -307,7 +307,10 @@ BEGIN ATOMIC
                'retry_window', EXTRACT(epoch FROM e.retry_window),
                'lease', EXTRACT(epoch FROM e.lease),
                'refusal_sqlstates', ARRAY(SELECT DISTINCT unnest(e.refusal_sqlstates) ORDER BY 1),
-               'transient_statuses', ARRAY(SELECT DISTINCT unnest(e.transient_statuses) ORDER BY 1))
+               'transient_statuses', ARRAY(SELECT DISTINCT unnest(e.transient_statuses) ORDER BY 1),
+               'ignored_paths', ARRAY(SELECT DISTINCT unnest(e.ignored_paths) ORDER BY 1),
+               'redacted_request_paths', ARRAY(SELECT DISTINCT unnest(e.redacted_request_paths) ORDER BY 1),
+               'redacted_response_paths', ARRAY(SELECT DISTINCT unnest(e.redacted_response_paths) ORDER BY 1))
       FROM jsonb_populate_record(NULL::@extschema@.operation_contract,
                @extschema@.idempotency_contract_defaults() || @extschema@.idempotency_contract_settings(contract)) AS e;
 END;

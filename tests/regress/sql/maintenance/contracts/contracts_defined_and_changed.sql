@@ -109,6 +109,11 @@ SELECT define_operation('twice:v1', retention => '12 months', refusal_sqlstates 
 SELECT a.code, a.message FROM t.attempt($$SELECT define_operation('twice:v1', retention => '2 years', refusal_sqlstates => '{P0001}', default_values => '{"a": null}', key_required => true)$$) AS a;
 SELECT retention, refusal_sqlstates, ignored_paths, lease, key_required FROM operation_contract WHERE operation = 'twice:v1';
 SELECT drop_operation('twice:v1');
+-- The order of paths has no effect.
+SELECT paths, a.code, a.message FROM unnest(ARRAY['{/a,/b}', '{/b,/a,/b}', '{/a}']) AS paths,
+       t.attempt(format($$SELECT define_operation('twice:v1', ignored_paths => %1$L, keep_request => 'redacted', redacted_request_paths => %1$L,
+                                                  keep_response => 'redacted', redacted_response_paths => %1$L)$$, paths)) AS a;
+SELECT drop_operation('twice:v1');
 
 -- Bad values: 22023, each with its reason, and nothing is changed; by define, by alter and by plain SQL.
 CREATE TABLE bad (n int, setting text);
