@@ -53,13 +53,17 @@ END $$;
 SQL
 
 # The argument itself, and four times as much.
-for shape in array object; do
-    for operation in plain ignored redacted; do
-        retry=retry
-        if [ $operation = plain ]; then retry=first; fi
-        check "$operation $shape: first call" f "$(limited 15 "SELECT send('$operation:v1', '$shape', 'first')")"
-        check "$operation $shape: replay" t "$(limited 15 "SELECT send('$operation:v1', '$shape', '$retry')")"
-        check "$operation $shape: mismatch" 'ERROR:  22023' "$(limited 15 "SELECT send('$operation:v1', '$shape', 'other')")"
+for access in spi auto; do
+    run -c 'TRUNCATE idempotency_record' -c "ALTER DATABASE memory SET idempotency.table_access = $access"
+    for shape in array object; do
+        for operation in plain ignored redacted; do
+            retry=retry
+            if [ $operation = plain ]; then retry=first; fi
+            what="$access, $operation $shape"
+            check "$what: first call" f "$(limited 15 "SELECT send('$operation:v1', '$shape', 'first')")"
+            check "$what: replay" t "$(limited 15 "SELECT send('$operation:v1', '$shape', '$retry')")"
+            check "$what: mismatch" 'ERROR:  22023' "$(limited 15 "SELECT send('$operation:v1', '$shape', 'other')")"
+        done
     done
 done
 run -o /dev/null -c "SELECT alter_operation('ignored:v1', max_request_bytes => 100)" \
