@@ -136,7 +136,7 @@ LANGUAGE sql STABLE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_raise('22023', p.problem, p.advice)
-      FROM (SELECT v.problem, COALESCE(v.advice, 'The reference lists the settings under define_operation().') AS advice
+      FROM (SELECT v.problem, COALESCE(v.advice, 'The valid settings are listed under "Operations" in the reference.') AS advice
               FROM (VALUES
         (1, contract.operation !~ '^[a-z0-9][a-z0-9_.-]*:v[0-9]+$'
             OR octet_length(contract.operation) > 255,
@@ -740,7 +740,7 @@ BEGIN
     END IF;
     IF conflicts > 0 THEN
         EXECUTE format('SELECT %s.idempotency_raise($1, $2, $3)', schema)
-          USING '22023', format('no request was imported: %s of them cannot be imported', conflicts),
+          USING '22023', format('no requests were imported: conflicts in %s of the rows', conflicts),
                 'find_request_import_conflicts() lists them, with the reason.';
     ELSIF unfinished > 0 THEN
         RAISE WARNING 'requests skipped because they have no response: %', unfinished
@@ -1022,7 +1022,7 @@ BEGIN ATOMIC
     SELECT @extschema@.idempotency_raise('22023', problem, 'Pass a value for every argument.')
      WHERE other IS NULL;
     SELECT @extschema@.idempotency_raise('22023', 'the name of a subscriber must have 1 to 255 bytes and must not be blank',
-               'Pass the name that its consumers pass.')
+               'Use the subscriber name that the consumers pass to accept_message().')
      WHERE NOT COALESCE(octet_length(name) <= 255 AND name ~ '[^ \t\n\f\r]', false);
     -- On a Citus worker, this look-up raises an error if the table is not distributed.
     SELECT FROM pg_extension AS e WHERE CASE WHEN e.extname = 'citus' THEN EXISTS (SELECT FROM @extschema@.find_request(name, 'accept:v1', '-')) END;
@@ -1143,7 +1143,7 @@ BEGIN ATOMIC
       FROM @extschema@.idempotency_import_history(subscriber,
                @extschema@.idempotency_import_source(query, query_path, '{message_id,accepted_at}', '{text,timestamptz}'), query_path) AS i
      WHERE (SELECT @extschema@.idempotency_raise('22023',
-                       format('no message was imported: %s of them cannot be imported', i.conflicts),
+                       format('no messages were imported: conflicts in %s of the rows', i.conflicts),
                        'find_import_conflicts() lists them, with the reason.')
              WHERE i.conflicts > 0) IS NULL
        AND (SELECT @extschema@.idempotency_raise('40001', 'a message was accepted during the import',
@@ -1867,7 +1867,7 @@ BEGIN ATOMIC
         (7, (SELECT bool_or(octet_length(s) > 255)
                FROM unnest(scopes) AS s),
             'a scope is too long: at most 255 bytes are allowed',
-            'Use a shorter identity, such as a UUID or a digest of the long one.'),
+            'Use a shorter value, such as a UUID or a digest.'),
         (8, scope_setting !~ '^[A-Za-z_][A-Za-z0-9_$]*([.][A-Za-z_][A-Za-z0-9_$]*)+$'
             OR scope_setting ~~* 'idempotency.%',
             'scope_setting must be the name of a custom configuration parameter',

@@ -14,7 +14,7 @@ BEGIN ATOMIC
     SELECT @extschema@.idempotency_raise('22023', problem, 'Pass a value for every argument.')
      WHERE other IS NULL;
     SELECT @extschema@.idempotency_raise('22023', 'the name of a subscriber must have 1 to 255 bytes and must not be blank',
-               'Pass the name that its consumers pass.')
+               'Use the subscriber name that the consumers pass to accept_message().')
      WHERE NOT COALESCE(octet_length(name) <= 255 AND name ~ '[^ \t\n\f\r]', false);
     -- On a Citus worker, this look-up raises an error if the table is not distributed.
     SELECT FROM pg_extension AS e WHERE CASE WHEN e.extname = 'citus' THEN EXISTS (SELECT FROM @extschema@.find_request(name, 'accept:v1', '-')) END;
@@ -143,7 +143,7 @@ BEGIN ATOMIC
       FROM @extschema@.idempotency_import_history(subscriber,
                @extschema@.idempotency_import_source(query, query_path, '{message_id,accepted_at}', '{text,timestamptz}'), query_path) AS i
      WHERE (SELECT @extschema@.idempotency_raise('22023',
-                       format('no message was imported: %s of them cannot be imported', i.conflicts),
+                       format('no messages were imported: conflicts in %s of the rows', i.conflicts),
                        'find_import_conflicts() lists them, with the reason.')
              WHERE i.conflicts > 0) IS NULL
        AND (SELECT @extschema@.idempotency_raise('40001', 'a message was accepted during the import',

@@ -206,7 +206,7 @@ BEGIN
     END IF;
     IF conflicts > 0 THEN
         EXECUTE format('SELECT %s.idempotency_raise($1, $2, $3)', schema)
-          USING '22023', format('no request was imported: %s of them cannot be imported', conflicts),
+          USING '22023', format('no requests were imported: conflicts in %s of the rows', conflicts),
                 'find_request_import_conflicts() lists them, with the reason.';
     ELSIF unfinished > 0 THEN
         RAISE WARNING 'requests skipped because they have no response: %', unfinished

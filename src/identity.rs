@@ -304,7 +304,7 @@ pub fn scope_of_account(account_id: i64) -> Vec<u8> {
 pub fn message_of_key(request_key: Text<'_>) -> Result<[u8; 16]> {
     parse_uuid(request_key.bytes()).ok_or_else(|| {
         Error::argument(
-            "the request key of a consumed message must be its UUID",
+            "request_key must be a UUID for operation \"consume:v1\"",
             "Pass the id as message_id::text.",
         )
     })

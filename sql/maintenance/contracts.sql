@@ -108,7 +108,7 @@ LANGUAGE sql STABLE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_raise('22023', p.problem, p.advice)
-      FROM (SELECT v.problem, COALESCE(v.advice, 'The reference lists the settings under define_operation().') AS advice
+      FROM (SELECT v.problem, COALESCE(v.advice, 'The valid settings are listed under "Operations" in the reference.') AS advice
               FROM (VALUES
         (1, contract.operation !~ '^[a-z0-9][a-z0-9_.-]*:v[0-9]+$'
             OR octet_length(contract.operation) > 255,

@@ -232,7 +232,7 @@ BEGIN ATOMIC
         (7, (SELECT bool_or(octet_length(s) > 255)
                FROM unnest(scopes) AS s),
             'a scope is too long: at most 255 bytes are allowed',
-            'Use a shorter identity, such as a UUID or a digest of the long one.'),
+            'Use a shorter value, such as a UUID or a digest.'),
         (8, scope_setting !~ '^[A-Za-z_][A-Za-z0-9_$]*([.][A-Za-z_][A-Za-z0-9_$]*)+$'
             OR scope_setting ~~* 'idempotency.%',
             'scope_setting must be the name of a custom configuration parameter',

@@ -34,7 +34,7 @@ pub(super) fn explicit_lease(lease: i128) -> Result<i64> {
         Ok(lease @ 1..=MAX_LEASE) => Ok(lease),
         _ => Err(Error::argument(
             "lease must be greater than zero and at most 30 days",
-            "Pass the time after which another caller may take the attempt over, and extend it with renew_attempt().",
+            "Specify how long other callers must wait before taking over the attempt. Use renew_attempt() to extend a lease.",
         )),
     }
 }

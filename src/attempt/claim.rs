@@ -56,7 +56,7 @@ fn max_rows_checked(max_rows: Option<i32>) -> Result<i32> {
     if !(1..=MAX_CLAIMED).contains(&max_rows) {
         return Err(Error::argument(
             format!("max_rows must be between 1 and {MAX_CLAIMED}, not {max_rows}"),
-            "Claim only as many as can be performed before their leases expire.",
+            "Claim only as many attempts as you can finish before their leases expire.",
         ));
     }
     Ok(max_rows)

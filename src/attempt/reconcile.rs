@@ -53,7 +53,7 @@ fn reconcile<'a>(
     if is_retry && (response.is_some() || http_status.is_some()) {
         return Err(Error::argument(
             "verdict retry takes neither response nor http_status",
-            "The response is stored when the request has been performed again.",
+            "Omit both arguments. The worker that retries the attempt stores the response.",
         ));
     }
     if new_provider_key && !is_retry {

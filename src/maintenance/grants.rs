@@ -28,7 +28,7 @@ fn has_access<'a>(
     let access = Access::named(access.bytes()).ok_or_else(|| {
         Error::argument(
             "access must be use, read, support or operate",
-            "use is for calling the functions, read for the views, support for the views with bodies, operate for settling attempts and purging.",
+            "Specify \"use\" to call the functions, \"read\" to read the views, \"support\" to also see requests and responses, or \"operate\" to also reconcile and purge.",
         )
     })?;
     let has = permission::has_access(call, access, scope)?;

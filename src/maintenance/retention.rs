@@ -142,7 +142,7 @@ fn require_rows(what: &str, rows: Option<i32>) -> Result<i32> {
     if rows < 1 {
         return Err(Error::argument(
             format!("{what} must be at least 1"),
-            "Pass how many records one transaction may purge, such as 1000.",
+            "Specify the maximum number of records to purge per transaction, such as 1000.",
         ));
     }
     Ok(rows)

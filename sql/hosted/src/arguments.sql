@@ -91,7 +91,7 @@ BEGIN
     ELSIF operation = 'debit:v1' AND idempotency_account_of(scope) IS NULL THEN
         PERFORM idempotency_invalid('the scope of a debit must be an account''s id', 'Pass the id in digits, as account_id::text.');
     ELSIF operation = 'consume:v1' AND request_key COLLATE "C" !~* '^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$' THEN
-        PERFORM idempotency_invalid('the request key of a consumed message must be its UUID', 'Pass the id as message_id::text.');
+        PERFORM idempotency_invalid('request_key must be a UUID for operation "consume:v1"', 'Pass the id as message_id::text.');
     END IF;
 END $$;
 

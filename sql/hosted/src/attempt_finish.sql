@@ -233,7 +233,7 @@ BEGIN
     IF verdict NOT IN ('completed', 'refused', 'retry') THEN
         PERFORM idempotency_invalid('verdict must be completed, refused or retry', 'Pass the outcome of the attempt, or retry to permit another attempt.');
     ELSIF verdict = 'retry' AND num_nonnulls(response, http_status) > 0 THEN
-        PERFORM idempotency_invalid('verdict retry takes neither response nor http_status', 'The response is stored when the request has been performed again.');
+        PERFORM idempotency_invalid('verdict retry takes neither response nor http_status', 'Omit both arguments. The worker that retries the attempt stores the response.');
     ELSIF verdict <> 'retry' AND new_provider_key THEN
         PERFORM idempotency_invalid('new_provider_key is only allowed with verdict retry', 'A request that has ended is not sent to the provider again.');
     END IF;

@@ -189,7 +189,7 @@ LANGUAGE plpgsql AS $$
 BEGIN
     IF NOT idempotency_is_lease(lease) THEN
         PERFORM idempotency_invalid('lease must be greater than zero and at most 30 days',
-            'Pass the time after which another caller may take the attempt over, and extend it with renew_attempt().');
+            'Specify how long other callers must wait before taking over the attempt. Use renew_attempt() to extend a lease.');
     END IF;
 END $$;
 

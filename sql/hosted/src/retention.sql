@@ -6,7 +6,7 @@ LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM idempotency_require(argument, rows);
     IF rows < 1 THEN
-        PERFORM idempotency_invalid(argument || ' must be at least 1', 'Pass how many records one transaction may purge, such as 1000.');
+        PERFORM idempotency_invalid(argument || ' must be at least 1', 'Specify the maximum number of records to purge per transaction, such as 1000.');
     END IF;
 END $$;
 

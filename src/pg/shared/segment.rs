@@ -40,7 +40,7 @@ mod version {
                 if raised.is_cancel() {
                     raised.throw_again()
                 }
-                Err("the server had no shared memory left when this session asked for it")
+                Err("no shared memory was available for the counters")
             },
         )
     }

@@ -96,7 +96,7 @@ pub fn obstacle() -> Option<&'static str> {
         } else if roles::has_permission_hook() {
             Some("another module checks the permissions of statements")
         } else if settings::has_pg_readonly() {
-            Some("module pg_readonly is loaded, which looks at statements")
+            Some("module pg_readonly is loaded, and checks only SQL statements")
         } else {
             None
         }
