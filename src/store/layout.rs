@@ -21,7 +21,7 @@ pub struct Layout {
     pub primary_key: &'static str,
     /// The foreign key to `account`, where there is one.
     pub account_key: Option<&'static str>,
-    /// The primary key's columns, in its order.
+    /// The primary key's columns, in index order.
     pub key: &'static [Column],
     pub request: &'static [Column],
     pub result: &'static [Column],

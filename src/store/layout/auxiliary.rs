@@ -8,7 +8,7 @@ use crate::value::{column, Column, ColumnType};
 pub struct AuxiliaryTable {
     pub name: &'static str,
     pub primary_key: &'static str,
-    /// The primary key's columns, in its order.
+    /// The primary key's columns, in index order.
     pub key: &'static [Column],
     pub rest: &'static [Column],
     /// The name and the function of each trigger.
