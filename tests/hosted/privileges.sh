@@ -58,6 +58,19 @@ export PGOPTIONS='-c search_path=idempotency -c client_min_messages=warning'
 is 'an internal function cannot commit a pending key' "$(output app -c "SELECT FROM idempotency_begin_effect('s', 'a:v1', 'k', '1', 200, NULL)")" 55000
 
 as app -c "SELECT FROM begin_attempt('s', 'charge:v1', 'k', '1', '1 microsecond')"
+as app -c "SELECT FROM begin_attempt('s', 'charge:v1', 'shown', '1', token => md5('')::uuid)" \
+    -c "SELECT FROM checkpoint_attempt('s', 'charge:v1', 'shown', md5('')::uuid, 'sent', '2')"
+as postgres -c 'CREATE ROLE viewer LOGIN'
+# shown ACCESS...: the request, the recovery data and whether there is a token, and how many access levels' functions can be called.
+shown() {
+    as tenant -c "SELECT revoke_idempotency('viewer')" -c "SELECT grant_idempotency('viewer', a, '{*}') FROM string_to_table('$*', ' ') AS a" >/dev/null
+    output viewer -c "SELECT request, recovery_data, token IS NOT NULL FROM find_attempt('s', 'charge:v1', 'shown')" \
+        -c "SELECT count(*) FROM pg_proc WHERE proname ~ '^idempotency_(attempt_for_|find_attempt)' AND has_function_privilege(oid, 'EXECUTE')"
+}
+is 'find_attempt hides columns by access level' "$(shown read), $(shown support), $(shown use), $(shown operate), $(shown use support)" \
+    '||f 1, 1|2|f 1, |2|t 1, 1|2|t 1, 1|2|t 2'
+as tenant -c "DELETE FROM idempotency_record WHERE request_key = 'shown'"
+
 OPERATE=(-v ON_ERROR_STOP=0 -c 'SELECT state FROM claim_stale_attempts(1)' -c "SELECT state FROM reconcile_attempt('s', 'charge:v1', 'k', 'refused', 'checked')"
     -c "SELECT forget_request('s', 'charge:v1', 'k')" -c "SELECT forget_scope('t')" -c 'SELECT purge_idempotency_batch(1)' -c 'CALL purge_idempotency()')
 VIEWS=(-c 'SELECT kind FROM idempotency_attention' -c "SELECT request, token IS NOT NULL FROM idempotency_keys WHERE operation = 'charge:v1'"

@@ -152,7 +152,7 @@ BEGIN
     PERFORM idempotency_check_lease(lease), idempotency_require('max_rows', max_rows);
     IF max_rows NOT BETWEEN 1 AND 10000 THEN
         PERFORM idempotency_invalid(format('max_rows must be between 1 and 10000, not %s', max_rows),
-            'Claim only as many as can be performed before their leases expire.');
+            'Claim only as many attempts as you can finish before their leases expire.');
     ELSIF idempotency_is_built_in(operation) THEN
         PERFORM idempotency_invalid(format('operation "%s" is built in', operation), 'Name an operation whose effect is outside the database.');
     ELSIF operation IS NOT NULL THEN
@@ -171,8 +171,9 @@ BEGIN
     END LOOP;
 END $$;
 
-CREATE FUNCTION @extschema@.find_attempt(scope text, operation text, request_key text) RETURNS SETOF @extschema@.idempotency_attempt
-LANGUAGE plpgsql ROWS 1 @as_owner@ AS $$
+-- An attempt, without the columns that are hidden from an access level.
+CREATE FUNCTION @extschema@.idempotency_find_attempt(scope text, operation text, request_key text, access text) RETURNS SETOF @extschema@.idempotency_attempt
+LANGUAGE plpgsql ROWS 1 AS $$
 #variable_conflict use_variable
 DECLARE
     contract @extschema@.operation_contract;
@@ -188,10 +189,46 @@ BEGIN
     IF FOUND THEN
         outcome := idempotency_outcome_of(r, NULL);
         result := idempotency_attempt_result(r, outcome.state, outcome.replayed, contract.retention, true);
-        result.request := CASE WHEN has_function_privilege(idempotency_session_role(), 'idempotency_access_operate'::regproc, 'EXECUTE') THEN r.request END;
+        result.request := CASE WHEN access IN ('support', 'operate') THEN r.request END;
+        result.token := CASE WHEN access IN ('use', 'operate') THEN r.token END;
+        IF access = 'read' THEN
+            SELECT NULL, NULL, NULL, NULL, NULL, NULL
+              INTO result.response, result.sqlstate, result.message, result.detail, result.hint, result.recovery_data;
+        END IF;
         RETURN NEXT result;
     ELSE
         PERFORM idempotency_check_key(request_key, contract);
+    END IF;
+END $$;
+
+-- A SECURITY DEFINER function cannot identify its caller, so each access level may execute only its own.
+CREATE FUNCTION @extschema@.idempotency_attempt_for_use(scope text, operation text, request_key text) RETURNS SETOF @extschema@.idempotency_attempt
+LANGUAGE sql ROWS 1 @as_owner@ AS $$ SELECT * FROM idempotency_find_attempt($1, $2, $3, 'use') $$;
+CREATE FUNCTION @extschema@.idempotency_attempt_for_read(scope text, operation text, request_key text) RETURNS SETOF @extschema@.idempotency_attempt
+LANGUAGE sql ROWS 1 @as_owner@ AS $$ SELECT * FROM idempotency_find_attempt($1, $2, $3, 'read') $$;
+CREATE FUNCTION @extschema@.idempotency_attempt_for_support(scope text, operation text, request_key text) RETURNS SETOF @extschema@.idempotency_attempt
+LANGUAGE sql ROWS 1 @as_owner@ AS $$ SELECT * FROM idempotency_find_attempt($1, $2, $3, 'support') $$;
+CREATE FUNCTION @extschema@.idempotency_attempt_for_operate(scope text, operation text, request_key text) RETURNS SETOF @extschema@.idempotency_attempt
+LANGUAGE sql ROWS 1 @as_owner@ AS $$ SELECT * FROM idempotency_find_attempt($1, $2, $3, 'operate') $$;
+
+CREATE FUNCTION @extschema@.find_attempt(scope text, operation text, request_key text) RETURNS SETOF @extschema@.idempotency_attempt
+LANGUAGE plpgsql ROWS 1 SET search_path FROM CURRENT AS $$
+DECLARE
+    result @extschema@.idempotency_attempt;
+BEGIN
+    IF idempotency_has_access('operate') THEN
+        RETURN QUERY SELECT * FROM idempotency_attempt_for_operate($1, $2, $3);
+    ELSIF idempotency_has_access('use') THEN
+        FOR result IN SELECT * FROM idempotency_attempt_for_use($1, $2, $3) LOOP
+            IF idempotency_has_access('support') THEN
+                result.request := (SELECT a.request FROM idempotency_attempt_for_support($1, $2, $3) AS a);
+            END IF;
+            RETURN NEXT result;
+        END LOOP;
+    ELSIF idempotency_has_access('support') THEN
+        RETURN QUERY SELECT * FROM idempotency_attempt_for_support($1, $2, $3);
+    ELSE
+        RETURN QUERY SELECT * FROM idempotency_attempt_for_read($1, $2, $3);
     END IF;
 END $$;
 

@@ -14,7 +14,7 @@ CREATE VIEW @extschema@.idempotency_grant AS
      CROSS JOIN LATERAL aclexplode(p.proacl) AS a
      WHERE a.grantee <> p.proowner;
 
--- For the views. Every grant covers all scopes.
+-- For the views and find_attempt(). Every grant covers all scopes.
 CREATE FUNCTION @extschema@.idempotency_has_access(access text, scope text DEFAULT NULL) RETURNS bool
 LANGUAGE sql STABLE SET search_path FROM CURRENT
 RETURN access = 'use' AND has_function_privilege('@extschema@.idempotency_access_use'::regproc, 'EXECUTE')
@@ -32,17 +32,18 @@ LANGUAGE sql STABLE AS $$
         ('{use}'::text[], '{idempotency_access_use, debit_once, debit_request, consume_once, accept_message, accept_messages, accept_position,
             accept_positions, find_position, run_once, run_sql_once, reserve_request, complete_request, refuse_request, find_request,
             abandon_request, current_request, begin_attempt, renew_attempt, checkpoint_attempt, complete_attempt, refuse_attempt,
-            mark_attempt_unknown, release_attempt, retry_attempt, find_attempt}'::text[]),
+            mark_attempt_unknown, release_attempt, retry_attempt, idempotency_attempt_for_use}'::text[]),
         -- run_once() and run_sql_once() call these with the caller's privileges.
         ('{use}', '{idempotency_run, idempotency_begin_effect, idempotency_end_effect, idempotency_call, idempotency_call_function,
             idempotency_call_command, idempotency_check_command, idempotency_effect_name, idempotency_is_refusal, idempotency_digits,
             idempotency_require, idempotency_invalid, idempotency_fail}'),
-        ('{read}', '{idempotency_access_read}'),
-        ('{support}', '{idempotency_access_support, find_request}'),
-        ('{operate}', '{idempotency_access_operate, find_request, find_attempt, reconcile_attempt, claim_stale_attempts, forget_scope,
+        ('{read}', '{idempotency_access_read, idempotency_attempt_for_read}'),
+        ('{support}', '{idempotency_access_support, find_request, idempotency_attempt_for_support}'),
+        ('{operate}', '{idempotency_access_operate, find_request, idempotency_attempt_for_operate, reconcile_attempt, claim_stale_attempts, forget_scope,
             forget_request, purge_idempotency, purge_idempotency_batch, idempotency_purge_step, idempotency_check_purge,
             idempotency_purge_progress}'),
-        ('{read, support, operate}', '{idempotency_operations, idempotency_keys, idempotency_attention, idempotency_has_access,
+        ('{use, read, support, operate}', '{find_attempt, idempotency_has_access}'),
+        ('{read, support, operate}', '{idempotency_operations, idempotency_keys, idempotency_attention,
             idempotency_built_in_operations, idempotency_contract_defaults, idempotency_contract_settings, idempotency_before,
             idempotency_fate, idempotency_debit_state, idempotency_credit_state, idempotency_acceptance_state, idempotency_sees_account,
             idempotency_next_statement}'))
