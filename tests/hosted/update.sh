@@ -35,6 +35,9 @@ done
 is 'an operator can settle it' "$(output tenant -c "SELECT state FROM reconcile_attempt('s', 'a:v1', 'pending', 'completed', 'checked', '5')" \
     -c "SELECT response FROM reserve_request('s', 'a:v1', 'pending', '1')")" 'completed 5'
 
+privileges() { dump -s -n idempotency | grep -E '^(GRANT|REVOKE) ' | grep -v 'TO operator;$'; }
+privileges >"$WORK/privileges"
+
 as tenant -c 'REVOKE EXECUTE ON FUNCTION debit_once FROM app'
 dump >"$WORK/updated"
 is 'a second run changes nothing' "$(install)$(dump | diff "$WORK/updated" -)" ''
@@ -42,6 +45,8 @@ is 'a second run changes nothing' "$(install)$(dump | diff "$WORK/updated" -)" '
 dump -s -x -n idempotency >"$WORK/definitions"
 new_database fresh
 is 'the result equals a new installation' "$(install)$(dump -s -x -n idempotency | diff "$WORK/definitions" -)" ''
+as tenant -c "SELECT grant_idempotency('app', 'use', '{*}')"
+is 'so do the privileges' "$(privileges | diff "$WORK/privileges" -)" ''
 
 as tenant -d hosted -c "SELECT define_operation('a:v1', retention => '30 days')"
 as postgres -c 'CREATE DATABASE restored OWNER tenant TEMPLATE template0'
