@@ -3,6 +3,8 @@
 import asyncio
 import contextvars
 import os
+import subprocess
+import sys
 import uuid
 from decimal import Decimal
 
@@ -249,6 +251,11 @@ def test_misuse_is_reported(database):
             idempotent(scope=never)(view)
     with pytest.raises(package.ConfigurationError, match="version"):
         idempotent(scope=never, operation="orders")
+
+
+def test_fastapi_adapter_does_not_need_greenlet():
+    script = "import sys; sys.modules['greenlet'] = None; import pg_idempotency.fastapi"
+    subprocess.run([sys.executable, "-c", script], check=True)
 
 
 def test_unstorable_provider_response_is_not_a_client_error(subject):

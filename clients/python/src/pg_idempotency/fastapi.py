@@ -4,14 +4,13 @@ import math
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import suppress
 from functools import partial
-from typing import Annotated, Any, TypeVar, Unpack
+from typing import TYPE_CHECKING, Annotated, Any, TypeVar, Unpack
 from urllib.parse import unquote_to_bytes
 
 import anyio
 from fastapi import Depends, FastAPI, Header, Request, params
 from fastapi.dependencies.models import Dependant
 from sqlalchemy.exc import SQLAlchemyError
-from sqlalchemy.ext.asyncio import AsyncSession
 from sqlalchemy.orm import Session
 from starlette.datastructures import FormData
 from starlette.middleware import Middleware
@@ -22,6 +21,9 @@ from ._fingerprint import FORM, MULTIPART, form_digest, media_type
 from ._route import MAX_REQUEST_BYTES, Options, Route, check_request_size
 from ._session import Reservation
 from .errors import ConfigurationError
+
+if TYPE_CHECKING:  # Importing it requires greenlet, which a synchronous application may not have.
+    from sqlalchemy.ext.asyncio import AsyncSession
 
 __all__ = ["Idempotency", "fingerprint", "request_key"]
 
@@ -152,7 +154,7 @@ class _Exchange:
         self.replacement: http.Response | None = None
         self.timeout = anyio.CancelScope()
 
-    def hold(self, session: Session | AsyncSession, reservation: Reservation) -> None:
+    def hold(self, session: "Session | AsyncSession", reservation: Reservation) -> None:
         if self.reservation:
             raise ConfigurationError("the route has more than one idempotency dependency")
         self.session, self.reservation, self.route = session, reservation, reservation.route
@@ -164,8 +166,8 @@ class _Exchange:
 
     async def run(self, work: Callable[[], T], limiter: anyio.CapacityLimiter | None = None) -> T:
         with anyio.CancelScope(shield=True):
-            if isinstance(self.session, AsyncSession):
-                result = await self.session.run_sync(lambda _: work())
+            if hasattr(self.session, "run_sync"):
+                result: T = await self.session.run_sync(lambda _: work())
             else:
                 result = await anyio.to_thread.run_sync(work, limiter=limiter or anyio.CapacityLimiter(1))
         return result
