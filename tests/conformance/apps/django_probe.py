@@ -45,7 +45,7 @@ def handle(request):
         raise type("Raised", (APIException,), {"status_code": plan["raise"]})
     body = request.body if plan["body"] == "echo" else BODIES[plan["body"]]()
     response = HttpResponse if isinstance(body, bytes) else StreamingHttpResponse
-    return response(body, status=plan["status"], headers=HEADERS)
+    return response(body, status=plan["status"], headers=HEADERS | plan.get("headers", {}))
 
 
 def add(route, handler, scope=lambda request: request.user.pk, **options):
@@ -68,9 +68,17 @@ def create_customer(request):
     return Response({"id": str(Order.objects.create(customer=request.user.pk, item=request.data["name"]).pk)})
 
 
+def customer_after_reading(request):
+    if "keep" in request.GET:
+        _ = request.body
+    request.read()
+    return request.user.pk
+
+
 for name, options in VARIANTS.items():
     add(f"probe/{name}/<name>", handle, **options)
 add("probe/unscoped/<name>", handle, scope=lambda request: request.GET.get("scope"))
+add("probe/reader/<name>", handle, scope=customer_after_reading)
 add("upload", lambda request: HttpResponse(request.data["file"].read()))
 add("v1/customers", create_customer)
 urlpatterns.append(path("probe/without_drf/<name>", idempotent(scope=lambda _: "everyone")(lambda r, name: handle(r))))

@@ -5,7 +5,7 @@ import { TransactionRollbackError } from 'drizzle-orm';
 import express from 'express';
 import multer from 'multer';
 import { app, db, idempotent, pool } from '../../../examples/http/dist/express_app.js';
-import { createCustomer, follow, HEADERS, VARIANTS } from './probe.js';
+import { createCustomer, follow, VARIANTS } from './probe.js';
 
 async function transaction(sql, end) {
   try {
@@ -19,8 +19,8 @@ async function transaction(sql, end) {
 }
 
 async function handle(req, res) {
-  const { status, body } = await follow(req, { pool, transaction, readBody: () => buffer(req) });
-  res.status(status).set(HEADERS);
+  const { status, headers, body } = await follow(req, { pool, transaction, readBody: () => buffer(req) });
+  res.status(status).set(headers);
   if (Buffer.isBuffer(body)) res.send(body);
   else await pipeline(body, res);
 }

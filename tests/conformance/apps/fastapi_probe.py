@@ -61,7 +61,8 @@ async def handle(request: Request, session: Session, tasks: BackgroundTasks):
     if plan["raise"]:
         raise HTTPException(plan["raise"])
     body = await request.body() if plan["body"] == "echo" else BODIES[plan["body"]]()
-    return (Response if isinstance(body, bytes) else StreamingResponse)(body, plan["status"], HEADERS)
+    response = Response if isinstance(body, bytes) else StreamingResponse
+    return response(body, plan["status"], HEADERS | plan.get("headers", {}))
 
 
 async def handle_in_block(request: Request, session: Annotated[Any, Depends(session_in_block)], tasks: BackgroundTasks):
@@ -73,6 +74,14 @@ async def customer_from_database(customer: Customer, session: Session):
     return customer
 
 
+async def customer_after_reading(request: Request, customer: Customer):
+    if "keep" in request.query_params:
+        await request.body()
+    async for _ in request.stream():
+        pass
+    return customer
+
+
 def add(name, dependency, handler=handle):
     app.api_route(f"/probe/{name}/{{name}}", methods=["GET", "POST", "PUT"], dependencies=[dependency])(handler)
 
@@ -81,6 +90,7 @@ for name, options in VARIANTS.items():
     add(name, idempotent(**options))
 add("unscoped", Idempotency(session=get_session, scope=lambda scope=None: scope)())
 add("lookup", Idempotency(session=get_session, scope=customer_from_database)())
+add("reader", Idempotency(session=get_session, scope=customer_after_reading)())
 add("block", Idempotency(session=session_in_block, scope=fastapi_app.current_customer)(), handle_in_block)
 add("second_session", idempotent(), lambda session=Depends(get_session, use_cache=False): None)  # noqa: B008
 

@@ -2,7 +2,7 @@ import { randomUUID } from 'node:crypto';
 import formbody from '@fastify/formbody';
 import multipart from '@fastify/multipart';
 import { app, idempotent, pool } from '../../../examples/http/dist/fastify_app.js';
-import { createCustomer, follow, HEADERS, VARIANTS } from './probe.js';
+import { createCustomer, follow, VARIANTS } from './probe.js';
 
 async function transaction(sql, end) {
   const client = await pool.connect();
@@ -14,8 +14,8 @@ async function transaction(sql, end) {
 }
 
 async function handle(request, reply) {
-  const { status, body } = await follow(request, { pool, transaction, readBody: () => request.body });
-  reply.code(status).headers(HEADERS);
+  const { status, headers, body } = await follow(request, { pool, transaction, readBody: () => request.body });
+  reply.code(status).headers(headers);
   return body;
 }
 

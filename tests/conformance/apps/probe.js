@@ -14,9 +14,10 @@ export const VARIANTS = {
   strict: { operation: 'strict:v1' },
   partial: { operation: 'partial:v1' },
   tenant: { scopeSetting: 'app.tenant' },
+  schema: { schema: 'Web "$1" %s ?' },
   unscoped: { scope: (request) => request.query.scope },
 };
-export const HEADERS = { Location: '/a: b', 'Set-Cookie': 'session=secret', 'Content-Type': 'application/octet-stream' };
+const HEADERS = { Location: '/a: b', 'Set-Cookie': 'session=secret', 'Content-Type': 'application/octet-stream' };
 
 const BODIES = {
   binary: () => Buffer.concat([Buffer.from([0, 255]), randomBytes(16)]),
@@ -46,7 +47,8 @@ export async function follow(request, { pool, transaction, readBody }) {
   }
   if (plan.raise) throw Object.assign(new Error('raised'), { statusCode: plan.raise });
   const body = plan.body === 'echo' ? await readBody() : BODIES[plan.body]();
-  return { status: plan.status, body: Buffer.isBuffer(body) ? body : Readable.from(body) };
+  const headers = { ...HEADERS, ...plan.headers };
+  return { status: plan.status, headers, body: Buffer.isBuffer(body) ? body : Readable.from(body) };
 }
 
 export async function createCustomer(pool, { customer, body }) {

@@ -6,6 +6,7 @@ The handler follows the JSON plan in the header X-Plan. Headers are not fingerpr
             without one, and "caught" also swallows its error. "attempt" calls attempt().
     raise   an HTTP status to raise after the steps
     status  the status to return
+    headers further response headers
     body    a name in BODIES, or "echo" for the request body
 """
 
@@ -23,6 +24,7 @@ VARIANTS = {
     "strict": {"operation": "strict:v1"},
     "partial": {"operation": "partial:v1"},
     "tenant": {"scope_setting": "app.tenant"},
+    "schema": {"schema": 'Web "$1" %s ?'},
 }
 HEADERS = {"Location": "/a: b", "Set-Cookie": "session=secret", "Content-Type": "application/octet-stream"}
 

@@ -4,6 +4,8 @@ import json
 import random
 from hashlib import sha256
 
+import pg_idempotency
+import psycopg
 import pytest
 from support import FRAMEWORKS, Client, multipart
 
@@ -93,6 +95,40 @@ def test_stored_format(client, database):
     headers = {line for line in response.pop("headers") if not line.startswith(("allow:", "etag:"))}
     assert headers == {"location: /a: b", "content-type: application/octet-stream"}
     assert (response, status) == ({"version": 1, "body": ""}, 201)
+
+
+def test_date_and_hop_by_hop_headers_are_not_stored(client, database):
+    omitted = {"Date": "Thu, 01 Jan 1970 00:00:00 GMT", "Connection": "X-Hop", "X-Hop": "1", "Keep-Alive": "timeout=9"}
+    assert client.send(headers=omitted | {"X-Kept": "1"}).status == 201
+    query = "SELECT response->'headers' FROM idempotency.idempotency_record WHERE scope = %s"
+    stored = {line.partition(":")[0] for line in database.execute(query, [client.name]).fetchone()[0]}
+    assert stored - {"allow", "etag"} == {"location", "content-type", "x-kept"}
+
+
+@pytest.fixture(scope="session")
+def other_schema(database):
+    database.execute(f"GRANT CREATE ON DATABASE {database.info.dbname} TO shop")
+    # A session that has loaded the extension's library rejects the setting idempotency.install_schema.
+    with psycopg.connect(host=database.info.host, port=database.info.port, user="shop") as connection:
+        pg_idempotency.install(connection, schema='Web "$1" %s ?')
+
+
+def test_quoted_schema(client, other_schema):
+    assert [client.send("schema").replayed for _ in range(2)] == [False, True]
+    assert client.count() == 1
+    assert not client.send().replayed
+
+
+@pytest.mark.only("django", "fastapi")
+@pytest.mark.parametrize("case", ["members", "form"])
+def test_body_that_was_read_before_the_adapter(client, case):
+    request, equivalent, *different = REQUESTS[case]
+    assert client.send("reader", **request).problem == (500, "configuration")
+    kept = "/probe/reader/1?keep"
+    assert [client.send(kept, **each).replayed for each in (request, equivalent)] == [False, True]
+    for other in different:
+        assert client.send(kept, **other).problem == (422, "request_mismatch")
+    assert client.count() == 1
 
 
 def test_handler_can_still_read_the_body(client):

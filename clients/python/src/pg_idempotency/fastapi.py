@@ -105,9 +105,8 @@ async def fingerprint(request: Request, max_request_bytes: int = MAX_REQUEST_BYT
     try:
         if media == MULTIPART:
             body = await anyio.to_thread.run_sync(http.multipart_digest, _parts(await request.form()))
-        elif media == FORM and exchange.received:  # FastAPI has parsed the form without keeping its bytes.
-            fields = (await request.form()).multi_items()
-            body = form_digest((name.encode(), str(value).encode()) for name, value in fields)
+        elif media == FORM:
+            body = await _form_digest(request)
         else:
             body = http.body_digest(media, await request.body())
     except RuntimeError as error:
@@ -120,6 +119,14 @@ async def fingerprint(request: Request, max_request_bytes: int = MAX_REQUEST_BYT
 def _header(request: Request) -> str | None:
     values = request.headers.getlist("idempotency-key")
     return ",".join(values) if values else None
+
+
+async def _form_digest(request: Request) -> str:
+    try:
+        return http.body_digest(FORM, await request.body())
+    except RuntimeError:  # FastAPI has parsed the form without keeping its bytes.
+        fields = (await request.form()).multi_items()
+        return form_digest((name.encode(), str(value).encode()) for name, value in fields)
 
 
 def _parts(form: FormData) -> Iterator[http.Part]:
