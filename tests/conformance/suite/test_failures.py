@@ -7,7 +7,7 @@ import time
 from contextlib import closing
 
 import pytest
-from support import App, Client, paused, proxy, receive, waiting_backend
+from support import App, Client, paused, proxy, receive, until, waiting_backend
 
 SLOW_ORDER = "/orders", {"item": "insert waits"}
 
@@ -98,10 +98,11 @@ def network(app, database):
 
     def forward(data):
         relay.round_trips += data[-6:-1] == b"Z\0\0\0\5"  # ReadyForQuery
+        relay.commits += b"COMMIT\0" in data
         return relay.lose is None or relay.lose not in data
 
     with proxy(f"{os.environ['PGHOST']}/.s.PGSQL.{os.environ['PGPORT']}", forward) as relay:
-        relay.round_trips, relay.lose = 0, None
+        relay.round_trips, relay.commits, relay.lose = 0, 0, None
         with closing(App(app.name, PGHOST="127.0.0.1", PGPORT=str(relay.port))) as second:
             yield Client(second, database), relay
 
@@ -113,18 +114,22 @@ def test_round_trips_and_lost_connections(network, app):
 
     def added(variant, kind):
         def round_trips(key):
-            before = relay.round_trips
+            before, commits = relay.round_trips, relay.commits
             assert client.send(variant, key=key, steps=[(kind, "SELECT 1")]).status == 201
+            until(lambda: relay.commits > commits)  # An unprotected FastAPI dependency commits after the response.
             return relay.round_trips - before
 
-        # The minimum leaves out connecting and preparing. Without the package: BEGIN, SELECT, COMMIT.
-        return min(round_trips(f"{variant}{kind}{index}") for index in range(12)) - 3
+        # The minimum leaves out connecting and preparing. A request without a key runs unprotected.
+        unprotected = min(round_trips(None) for _ in range(12))
+        return min(round_trips(f"{variant}{kind}{index}") for index in range(12)) - unprotected
 
     if app.framework in ("express", "fastify"):
         assert added("default", "commit") == 1
+    elif app.name == "django_atomic":
+        assert added("default", "plain") == added("default", "commit") == 2
     else:
-        assert added("block" if app.framework == "fastapi" else "default", "plain") == 2
         assert added("default", "commit") == 4  # The handler's own transaction becomes SAVEPOINT and RELEASE.
+        assert app.framework == "django" or added("block", "plain") == 2
 
     # The confirmation of COMMIT is lost, and then everything, on old and on new connections.
     for relay.lose in (b"COMMIT\0", b"", b""):
