@@ -125,6 +125,8 @@ def test_session_in_a_begin_block(client):
         assert client.send("block", steps=[(end, client.insert())]).status == 500
     assert [client.send("block", steps=steps).replayed for _ in range(2)] == [False, True]
     assert client.count() == 1
+    assert [client.send("block", key="4xx", steps=steps, status=403).replayed for _ in range(2)] == [False, True]
+    assert client.count() == 2
 
 
 @pytest.mark.only("fastapi")
