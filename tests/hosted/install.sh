@@ -34,7 +34,7 @@ as tenant -c 'CREATE SCHEMA extension' -c 'CREATE EXTENSION idempotency SCHEMA e
 is 'a schema with the extension is rejected' "$(install extension)" 42710
 
 cat >"$WORK/odd.sql" <<'SQL'
-SET idempotency.install_schema = 'Bob''s "keys" 100%';
+SET idempotency_sql.install_schema = 'Bob''s "keys" 100%';
 \i :file
 SET search_path = "Bob's ""keys"" 100%";
 SELECT define_operation('a:v1', retention => '1 day');
@@ -42,6 +42,9 @@ SELECT state FROM run_sql_once('s', 'a:v1', 'k', '1', 'SELECT 1');
 SELECT forget_scope('s'), purge_idempotency_batch(1), (SELECT count(*) FROM idempotency_attention);
 SQL
 is 'the setting creates a schema whose name needs quoting' "$(output tenant -v file="$FILE" -f "$WORK/odd.sql")" 'completed 1|0|0'
+is "the setting works in a session that has loaded the extension's library" \
+    "$(output postgres -c "LOAD 'idempotency'" -c 'SET ROLE tenant' -c 'SET idempotency_sql.install_schema = loaded' -f "$FILE" \
+        -c "SELECT loaded.accept_message('s', 'm')")" t
 
 as postgres -c "CREATE DATABASE latin OWNER tenant TEMPLATE template0 ENCODING 'LATIN1'"
 is 'it installs in the default schema of a LATIN1 database' "$(output tenant -d latin -f "$FILE" -c "SELECT accept_message('s', chr(233))")" t

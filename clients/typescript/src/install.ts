@@ -6,5 +6,5 @@ export function installSql({ schema = DEFAULT_SCHEMA }: { schema?: string } = {}
   // In hexadecimal, no character of the name can be mistaken for a migration tool's placeholder.
   const name = `convert_from(decode('${Buffer.from(schema).toString('hex')}', 'hex'), 'UTF8')`;
   const script = readFileSync(new URL('idempotency.sql', import.meta.url), 'utf8');
-  return `SELECT set_config('idempotency.install_schema', ${name}, true);\n${script}`;
+  return `SELECT set_config('idempotency_sql.install_schema', ${name}, true);\n${script}`;
 }

@@ -108,7 +108,6 @@ def test_date_and_hop_by_hop_headers_are_not_stored(client, database):
 @pytest.fixture(scope="session")
 def other_schema(database):
     database.execute(f"GRANT CREATE ON DATABASE {database.info.dbname} TO shop")
-    # A session that has loaded the extension's library rejects the setting idempotency.install_schema.
     with psycopg.connect(host=database.info.host, port=database.info.port, user="shop") as connection:
         pg_idempotency.install(connection, schema='Web "$1" %s ?')
 

@@ -4,7 +4,7 @@ import process from 'node:process';
 
 const [tool, folder] = process.argv.slice(2);
 const edition = readFileSync(process.env.EDITION_FILE, 'utf8');
-const statements = ['SET idempotency.install_schema = idempotency', edition, edition, 'CREATE TABLE orders (id int)'];
+const statements = ['SET idempotency_sql.install_schema = idempotency', edition, edition, 'CREATE TABLE orders (id int)'];
 
 if (tool === 'knex') {
   const { default: knex } = await import('knex');

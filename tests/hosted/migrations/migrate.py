@@ -5,7 +5,7 @@ import sys
 from pathlib import Path
 
 EDITION = Path(os.environ["EDITION_FILE"]).read_text()
-STATEMENTS = ["SET LOCAL idempotency.install_schema = idempotency", EDITION, EDITION]
+STATEMENTS = ["SET LOCAL idempotency_sql.install_schema = idempotency", EDITION, EDITION]
 
 
 def with_django():

@@ -123,7 +123,7 @@ def accept(schema: str, subscriber: str, message_id: str, message: object, wait_
 
 
 def choose_schema(schema: str) -> Call:
-    return Call("pg_catalog", "set_config", "*", (text("idempotency.install_schema"), text(schema), ("true",)))
+    return Call("pg_catalog", "set_config", "*", (text("idempotency_sql.install_schema"), text(schema), ("true",)))
 
 
 def sql_edition() -> str:

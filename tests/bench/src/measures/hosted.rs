@@ -38,7 +38,7 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
 
 fn compare(bench: &Bench, report: &mut Report) -> Result<()> {
     let server = &bench.server;
-    let install = format!("SET idempotency.install_schema = edition;\n{EDITION}");
+    let install = format!("SET idempotency_sql.install_schema = edition;\n{EDITION}");
     server.run(DATABASE, &install)?;
     server.run(DATABASE, include_str!("../../sql/hosted.sql"))?;
     server.settle(DATABASE)?;
