@@ -186,7 +186,7 @@ BEGIN ATOMIC
     SELECT @extschema@.idempotency_raise('55000',
                format(CASE WHEN t.is_reference THEN 'table %s on worker %s differs from the coordinator''s'
                            ELSE 'table %s has local rows on worker %s' END, t.relation, n.node),
-               'Distribution keeps only the coordinator''s rows. Copy the rows that you need to the coordinator, then delete them on the worker.', NULL)
+               'Distribution keeps only the coordinator''s rows. Copy any rows worth keeping to the coordinator, then delete all rows of this table on the worker.', NULL)
       FROM local AS t
      CROSS JOIN LATERAL @extschema@.idempotency_query_nodes(format('SELECT %s(%L::pg_catalog.regclass, %L::pg_catalog.int4)',
                '@extschema@.idempotency_row_digests(regclass, int4)'::regprocedure::regproc, t.relation,

@@ -42,7 +42,7 @@ fn reconcile<'a>(
         _ => {
             return Err(Error::argument(
                 "verdict must be completed, refused or retry",
-                "Pass the outcome of the attempt, or retry to permit another attempt.",
+                "Pass \"completed\" or \"refused\" to record the outcome, or \"retry\" to permit another attempt.",
             ))
         }
     };

@@ -170,7 +170,7 @@ impl<'a> FunctionCall<'a> {
         // SAFETY: the function is declared as returning a set, so PostgreSQL passes a ReturnSetInfo, which
         // InitMaterializedSRF checks and fills in.
         unsafe {
-            // The expected row type is the declared one.
+            // The executor's expectedDesc is the row type in the function's SQL declaration.
             pg_sys::InitMaterializedSRF(self.frame, pg_sys::MAT_SRF_USE_EXPECTED_DESC);
             let result = (*self.frame).resultinfo.cast::<pg_sys::ReturnSetInfo>();
             let (store, descriptor) = ((*result).setResult, (*result).setDesc);

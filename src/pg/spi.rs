@@ -169,9 +169,10 @@ impl PreparedPlan {
                 pg_sys::SPI_execute_plan(self.plan, values, nulls, read_only, 0);
                 return;
             }
-            // plan_cache_mode overrides CURSOR_OPT_GENERIC_PLAN, so the statement would be replanned with sequential
-            // scans enabled. (Statements that return no rows scan nothing.) A cursor is planned when opened and
-            // executed when fetched, so triggers never see the changed setting.
+            // plan_cache_mode = force_custom_plan overrides CURSOR_OPT_GENERIC_PLAN. The server would ignore the kept
+            // plan, which was made with enable_seqscan off, and might choose a sequential scan. (Statements that
+            // return no rows scan nothing.) A cursor is planned when opened and executed when fetched, so triggers
+            // never see the changed setting.
             let cursor = setting::with(&[(c"plan_cache_mode", c"auto")], || {
                 pg_sys::SPI_cursor_open(core::ptr::null(), self.plan, values, nulls, read_only)
             });

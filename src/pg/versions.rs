@@ -198,7 +198,8 @@ pub unsafe fn is_key_free(
     state: *mut pg_sys::EState,
     arbiters: *mut pg_sys::List,
 ) -> bool {
-    // SAFETY: guaranteed by the caller. The invalid TID excludes no row from the check.
+    // SAFETY: guaranteed by the caller. PostgreSQL 18 also takes the TID of a row to ignore; an invalid TID ignores
+    // none.
     unsafe {
         let mut conflict = pg_sys::ItemPointerData::default();
         #[cfg(not(any(feature = "pg15", feature = "pg16", feature = "pg17")))]

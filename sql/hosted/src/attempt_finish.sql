@@ -231,7 +231,7 @@ BEGIN
     SELECT * INTO contract FROM operation_contract AS c WHERE c.operation = operation;
     PERFORM idempotency_check_identity(scope, operation, request_key, contract), idempotency_require('verdict', verdict);
     IF verdict NOT IN ('completed', 'refused', 'retry') THEN
-        PERFORM idempotency_invalid('verdict must be completed, refused or retry', 'Pass the outcome of the attempt, or retry to permit another attempt.');
+        PERFORM idempotency_invalid('verdict must be completed, refused or retry', 'Pass "completed" or "refused" to record the outcome, or "retry" to permit another attempt.');
     ELSIF verdict = 'retry' AND num_nonnulls(response, http_status) > 0 THEN
         PERFORM idempotency_invalid('verdict retry takes neither response nor http_status', 'Omit both arguments. The worker that retries the attempt stores the response.');
     ELSIF verdict <> 'retry' AND new_provider_key THEN

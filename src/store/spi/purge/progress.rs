@@ -4,6 +4,7 @@
 #[derive(Default)]
 pub struct Progress {
     pub next_block: i64,
+    /// The item in `next_block` at which the next batch starts.
     /// In a distributed table: how many due records in the current blocks could not be purged.
     pub next_item: i32,
     pub blocks_total: i64,
