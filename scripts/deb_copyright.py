@@ -3,8 +3,8 @@
 
     scripts/deb_copyright.py 18
 
-Crates are statically linked into the library, so the package must include their notices and licences. These are read
-from the crates' files. The script fails if it cannot find the text of a licence.
+The library has its crates linked into it, so their notices and licences go with it. They are read from the crates'
+own files; a licence whose text is not found ends the script with an error.
 """
 
 import json
@@ -25,7 +25,7 @@ Comment: The crates below are statically linked into the library. They are not p
 
 
 def linked_crates(major: str) -> list[dict[str, Any]]:
-    """The crates that are linked into the library: its run-time dependencies, excluding procedural macros."""
+    """What the library is linked from: what it needs when it runs, without the macros that ran when it was built."""
     host = re.search(r"host: (\S+)", run("rustc", "--version", "--verbose"))
     assert host
     metadata = json.loads(run("cargo", "metadata", "--format-version=1", "--locked", "--no-default-features",
@@ -55,10 +55,10 @@ def licence_files(crate: dict[str, Any]) -> dict[str, str]:
 
 
 def notices(crate: dict[str, Any]) -> list[str]:
-    """The crate's copyright notices, or its authors if the notices name no copyright holder."""
+    """The lines that name who holds the copyright; else who wrote the crate, as far as it says."""
     main_file = next(Path(target["src_path"]) for target in crate["targets"] if "lib" in "".join(target["kind"]))
     texts = [*licence_files(crate).values(), "".join(main_file.read_text().splitlines(keepends=True)[:20])]
-    # Excludes the template in the Apache licence, 'Copyright [yyyy] [name of copyright owner]'.
+    # Not the sample of the Apache licence, 'Copyright [yyyy] [name of copyright owner]'.
     held = re.findall(r"(?:Portions )?Copyright (?:\(c\)|©|\d{4}).*", "\n".join(texts), re.IGNORECASE)
     if not any(re.search(r"[a-z]{3}", re.sub(r"(?i)copyright", "", line)) for line in held):
         held += crate["authors"] or [f"The authors of {crate['name']}"]
@@ -66,7 +66,7 @@ def notices(crate: dict[str, Any]) -> list[str]:
 
 
 def standalone(licence: str, crates: list[dict[str, Any]]) -> str:
-    """The text of a licence, or a reference to Debian's copy of it."""
+    """The text of a licence, or where every Debian has it."""
     if licence == "MIT":
         return (ROOT / "LICENSE").read_text().split("\n\n", 2)[2]
     common = Path("/usr/share/common-licenses", licence)
@@ -86,7 +86,7 @@ def words(expression: str) -> list[str]:
 
 
 def synopsis(expression: str) -> str:
-    """Converts an SPDX expression to Debian's syntax, which uses a comma instead of parentheses."""
+    """An expression of SPDX in Debian's words, which has a comma for brackets."""
     expression = expression.replace("/", " OR ").replace(") AND", ", AND").replace("(", "").replace(")", "")
     return re.sub(r"[\w.+-]+", lambda word: {"OR": "or", "AND": "and"}.get(word[0], DEBIAN.get(word[0], word[0])),
                   expression)
@@ -104,7 +104,7 @@ def main(major: str) -> None:
     paragraphs = [HEADER, paragraph("*", [(ROOT / "LICENSE").read_text().split("\n\n", 2)[1]], "MIT")]
     paragraphs += [paragraph(f"vendor/{crate['name']}-{crate['version']}/*", notices(crate), crate["license"])
                    for crate in crates]
-    # Rust's standard library is also statically linked.
+    # Rust's standard library is in every program of its own.
     paragraphs.append(paragraph("vendor/std/*", ["The Rust Project contributors"], "MIT OR Apache-2.0"))
     used = sorted({word for crate in crates for word in words(crate["license"])} | {"MIT", "Apache-2.0"})
     for licence in used:
