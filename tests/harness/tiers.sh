@@ -94,23 +94,23 @@ each_file() {
     local name line
     for name in "${FILES[@]}"; do
         line=$(server_log_lines)
-        judged "$name" with_database "$1" "$name" || server_log_tail "$line"
+        run_test "$name" with_database "$1" "$name" || server_log_tail "$line"
     done
 }
 
-# judged NAME COMMAND...: a test that ends with 0, or prints 'SKIPPED: ' with the reason why it cannot run and
+# run_test NAME COMMAND...: a test that ends with 0, or prints 'SKIPPED: ' with the reason why it cannot run and
 # ends with 77.
-judged() {
+run_test() {
     local name=$1 started status=0
     shift
     started=$(now)
     mkdir -p "$OUT/$name"
     "$@" >"$OUT/$name/output" 2>&1 </dev/null 9>&- || status=$?
-    judge_script "$name" "$status" "$(since "$started")"
+    report_result "$name" "$status" "$(since "$started")"
 }
-# judge_script NAME STATUS SECONDS: nothing of which a part was left out has passed.
+# report_result NAME STATUS SECONDS: nothing of which a part was left out has passed.
 SKIP_STATUS=77
-judge_script() {
+report_result() {
     local output=$OUT/$1/output reason
     reason=$(skip_reason "$output")
     if [ -n "$reason" ] && { [ "$2" = 0 ] || [ "$2" = "$SKIP_STATUS" ]; }; then
@@ -176,7 +176,7 @@ run_regress() {
         if [[ $result = ok* ]]; then
             reason=$(skip_reason "$OUT/results/$1.out")
             if [ -n "$reason" ]; then skipped "$1" "$reason"; else passed "$@"; fi
-        elif known_answer "$1"; then  # of tiers_hosted.sh
+        elif known_difference "$1"; then  # of tiers_hosted.sh
             passed "$@"
         elif accept "$1"; then
             passed "$1 (accepted anew)"

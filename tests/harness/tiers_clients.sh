@@ -35,7 +35,7 @@ each_client() {
         mkdir -p "$TARGET/clients/$client"
         if [ "${CLIENTS:-}" = all ] || [[ $CLIENTS_ALWAYS = *" $client "* ]]; then install=1; fi
         CLIENTS_INSTALL=$install CLIENTS_CACHE=$TARGET/clients/$client TEMPLATE=extension \
-            judged "$name" locked "client-$client" with_database client_one "$name" || true
+            run_test "$name" locked "client-$client" with_database client_one "$name" || true
     done
 }
 client_one() {

@@ -20,7 +20,7 @@ tier_cluster() {
             continue
         fi
         nodes_start ${TEST_SETTING:+"$TEST_SETTING"}
-        judged "$name" env NODES="${NODES[*]}" bash "$ROOT/tests/cluster/$name.sh" || true
+        run_test "$name" env NODES="${NODES[*]}" bash "$ROOT/tests/cluster/$name.sh" || true
         # With what stands before it: an alarm without its error explains nothing.
         grep -nE -B 3 "$LOG_ALARM" "${NODES[@]/%//server.log}" >"$OUT/$name/alarms" || true
         if grep -qvE "$CITUS_AFTER_COMMIT" <(grep -E "$LOG_ALARM" "$OUT/$name/alarms"); then

@@ -18,7 +18,7 @@ tier_conformance() { with_web_environment serve_tier each_file conformance_one; 
 with_web_environment() {
     if ! have_node; then
         skipped packages "Node.js 20 or later and npm are required"
-    elif judged packages web_environment; then
+    elif run_test packages web_environment; then
         "$@"
     fi
 }

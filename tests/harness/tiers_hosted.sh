@@ -43,7 +43,7 @@ hosted_script() { bash "$ROOT/tests/hosted/$1.sh"; }
 # hosted_patterns skip|diff
 hosted_patterns() { awk -v kind="$1" '$1 == kind { print $2 }' "$ROOT/tests/hosted/differs.txt"; }
 # Whether the output differs from the extension's exactly as recorded. --accept records the difference.
-known_answer() {
+known_difference() {
     local name=${HOSTED:-}/$1
     local recorded=$ROOT/tests/hosted/differs/$name
     if [ -z "${HOSTED:-}" ] || ! grep -qxE -f <(hosted_patterns diff) <<<"$name"; then return 1; fi

@@ -20,7 +20,7 @@ tier_lint() {
         mkdir -p "$OUT/$name"
         status=0
         "lint_$name" >"$OUT/$name/output" 2>&1 </dev/null || status=$?
-        judge_script "$name" "$status" "$(since "$started")" || true
+        report_result "$name" "$status" "$(since "$started")" || true
     done
 }
 # cannot REASON: the end of a check that has not what it needs. Whoever is root could have it.

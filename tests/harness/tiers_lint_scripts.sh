@@ -8,7 +8,7 @@ tier_lint_scripts_files() { if [ "$MAJOR" = "${VERSIONS[0]}" ]; then printf '%s\
 tier_lint_scripts() { with_web_environment each_script_check; }
 each_script_check() {
     local name
-    for name in "${FILES[@]}"; do judged "$name" in_web "check_$name" || true; done
+    for name in "${FILES[@]}"; do run_test "$name" in_web "check_$name" || true; done
 }
 
 # script_files SUFFIX_PATTERN

@@ -11,7 +11,7 @@
 #   OTHER_BUILD the library as the other tiers have it
 
 tier_package_files() {
-    if [ "$MAJOR" = "${VERSIONS[-1]}" ]; then in_dir tests/package '*.sh' | grep -vx words; fi
+    if [ "$MAJOR" = "${VERSIONS[-1]}" ]; then in_dir tests/package '*.sh' | grep -vx helpers; fi
 }
 tier_package() {
     local name
@@ -32,7 +32,7 @@ tier_package() {
         return
     fi
     for name in "${FILES[@]}"; do
-        judged "$name" bash "$ROOT/tests/package/$name.sh" || true
+        run_test "$name" bash "$ROOT/tests/package/$name.sh" || true
     done
 }
 

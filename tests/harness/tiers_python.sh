@@ -11,7 +11,7 @@ tier_python_files() {
         printf '%s\n' {extension,sql_edition}/core
     fi
 }
-tier_python() { if judged dependencies locked conformance python_dependencies; then serve_tier each_file python_one; fi; }
+tier_python() { if run_test dependencies locked conformance python_dependencies; then serve_tier each_file python_one; fi; }
 
 python_dependencies() {
     mkdir -p "$WEB"

@@ -54,7 +54,7 @@ tier_life() {
     for name in "${FILES[@]}"; do
         KEEP_SERVER_LOG=life-$name-$MAJOR
         cluster_start "$PG_CONFIG"
-        judged "$name" bash "$ROOT/tests/life/$name.sh" || server_log_tail 0
+        run_test "$name" bash "$ROOT/tests/life/$name.sh" || server_log_tail 0
         cluster_stop
     done
 }

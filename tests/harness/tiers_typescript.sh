@@ -16,7 +16,7 @@ tier_typescript_files() {
 tier_typescript() {
     if ! have_node; then
         skipped package "Node.js 20 or later and npm are required"
-    elif judged build locked typescript typescript_build; then
+    elif run_test build locked typescript typescript_build; then
         serve_tier each_file typescript_one
     fi
 }

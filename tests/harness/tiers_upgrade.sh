@@ -18,7 +18,7 @@ tier_upgrade_files() {
     for folder in "$ROOT"/tests/upgrade/*/; do
         for script in "$ROOT"/tests/upgrade/*.sh; do
             case $(basename "$script" .sh) in
-            words) continue ;;
+            helpers) continue ;;
             restore_dump) ;;
             *) if ! compgen -G "$folder/idempotency--*.sql" >/dev/null; then continue; fi ;;
             esac
@@ -39,7 +39,7 @@ tier_upgrade() {
         rm -f "$("$INSTALLATION" --pkglibdir)"/idempotency* "$("$INSTALLATION" --sharedir)"/extension/idempotency*
         cluster_start "$INSTALLATION"
         RELEASE=$ROOT/tests/upgrade/${name%/*} TODAY=$PG_CONFIG INSTALLATION=$INSTALLATION LATER=$later \
-            RELEASED_LIBRARY=$library judged "$name" bash "$ROOT/tests/upgrade/${name##*/}.sh" || server_log_tail 0
+            RELEASED_LIBRARY=$library run_test "$name" bash "$ROOT/tests/upgrade/${name##*/}.sh" || server_log_tail 0
         if cluster_alarms >"$OUT/$name/alarms"; then
             head -n 20 "$OUT/$name/alarms"
             failed "$name: server log"

@@ -2,7 +2,7 @@
 # 'make deb': what is in the package, and its files in the server that the release was built for.
 set -euo pipefail
 # shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/words.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
 if ! have dpkg-deb; then
     echo 'SKIPPED: this system has no dpkg'
     exit 77

@@ -3,7 +3,7 @@
 # answered, and a session goes on while the package is replaced.
 set -euo pipefail
 # shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/words.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
 # shellcheck source=/dev/null
 . "$ROOT/scripts/lib/debian.sh"
 declare -A SUITE=([15]=bookworm [17]=trixie)

@@ -2,7 +2,7 @@
 # From the URL of the repository: 'make install' as with other extensions, and 'cargo pgrx install'.
 set -euo pipefail
 # shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/words.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
 extension=$("$PG_CONFIG" --sharedir)/extension
 
 # After 'make all' it is root's turn, who may have no toolchain and whom PATH tells which server is meant.

@@ -2,7 +2,7 @@
 # What PGXN's own client does with the distribution: install, load, check, uninstall.
 set -euo pipefail
 # shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/words.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
 CLIENT=$TARGET/package/pgxnclient
 [ -e "$CLIENT/bin/pgxn" ] || python3 -m pip install --quiet --disable-pip-version-check --target "$CLIENT" pgxnclient==1.3.2
 # Its commands name the interpreter that their package was built with, which may be gone: without the bit they are run by this one.

@@ -4,7 +4,7 @@
 # have the old one too, until a restart. Written over by 'cp', it takes the server down.
 set -euo pipefail
 # shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/words.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
 library=$("$PG_CONFIG" --pkglibdir)/idempotency.so
 in_source install
 cp "$library" "$WORK/release.so"

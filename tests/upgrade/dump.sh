@@ -2,7 +2,7 @@
 # pg_dump of a database of the release, before its update and after it, by a superuser and by an owner who is none,
 # restores into a fresh installation; there an application goes on at once, with the rights that it had.
 # shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/words.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
 make_roles
 make_owner
 install_earlier

@@ -2,7 +2,7 @@
 # Between a package's update and ALTER EXTENSION UPDATE: the release's SQL on today's library answers as it did. And
 # today's SQL has whatever the release's has: functions with their arguments, and columns at their places.
 # shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/words.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
 (cd "$RELEASE" && sha256sum --check --quiet SHA256SUMS) || fail 'what was released is not changed any more'
 make_roles
 install_earlier

@@ -2,7 +2,7 @@
 # The package and then the extension are updated beneath sessions that have the release's library: their prepared
 # statements go on, and no call that runs meanwhile fails.
 # shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/words.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
 require_library
 make_roles
 install_earlier "$RELEASED_LIBRARY"
@@ -35,7 +35,7 @@ load=$!
 "$CLIENT_BIN/pgbench" -n -c 1 -C -T 120 -f "$WORK/calls" live >"$WORK/new_sessions" 2>&1 &
 new_sessions=$!
 on_exit kill $load $new_sessions
-goes_on() { # a hundred calls more
+run_more_calls() { # a hundred calls more
     local wanted
     wanted=$(($(sql -d live -c 'SELECT last_value FROM calls') + 100))
     for _ in $(seq 300); do
@@ -45,16 +45,16 @@ goes_on() { # a hundred calls more
     fail 'no calls are made any more'
 }
 
-session_opens
-session_answers 'the first call' "$FIRST"
-goes_on
+open_session
+check_session 'the first call' "$FIRST"
+run_more_calls
 install_today
-session_answers 'the package was updated' "$AGAIN"
-goes_on
+check_session 'the package was updated' "$AGAIN"
+run_more_calls
 sql -d live -c "SET lock_timeout = '30s'" -c 'ALTER EXTENSION idempotency UPDATE' -c 'SELECT idempotency_sync_grants()' >/dev/null
 check 'updated while calls run' "$CURRENT" "$(version live)"
-session_answers 'the extension was updated' "$AGAIN"
-goes_on
+check_session 'the extension was updated' "$AGAIN"
+run_more_calls
 kill $load $new_sessions
 wait $load $new_sessions || true
 check 'no call has failed' '' "$(sql -d live -c 'SELECT code, message, count(*) FROM failed GROUP BY 1, 2')"

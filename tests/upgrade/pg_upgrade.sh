@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # pg_upgrade takes a server with the release's SQL to one that has today's extension alone, and today's database too.
 # shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/words.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
 make_roles
 install_earlier
 make_data earlier

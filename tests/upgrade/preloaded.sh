@@ -2,7 +2,7 @@
 # With shared_preload_libraries every session has the release's library until the server is restarted: calls go on,
 # and an update that needs the new one says so and changes nothing.
 # shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/words.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
 require_library
 make_roles
 install_earlier "$RELEASED_LIBRARY"
@@ -10,17 +10,17 @@ sql -d postgres -c "ALTER SYSTEM SET shared_preload_libraries = 'idempotency'"
 cluster_ctl restart -w
 make_data kept
 copy kept live
-session_opens
-session_answers 'the first call' "$FIRST"
+open_session
+check_session 'the first call' "$FIRST"
 install_today
-session_answers 'the package was updated' "$AGAIN"
+check_session 'the package was updated' "$AGAIN"
 if sql -d live -c 'ALTER EXTENSION idempotency UPDATE' 2>"$WORK/error"; then
     check 'updated before the restart' "$CURRENT" "$(version live)"
 else
     check 'the update asks for a restart' 1 "$(grep -c 'HINT: .*[Rr]estart the server' "$WORK/error")"
     check 'and has changed nothing' "$EARLIER" "$(version live)"
 fi
-session_answers 'the update was tried' "$AGAIN"
+check_session 'the update was tried' "$AGAIN"
 cluster_ctl restart -w
 sql -d kept -c 'ALTER EXTENSION idempotency UPDATE' -c 'SELECT idempotency_sync_grants()' >/dev/null
 check 'updated after the restart' "$CURRENT" "$(version kept)"

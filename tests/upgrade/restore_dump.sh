@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # The dump that was kept of the release restores into a fresh installation, and every retry is a replay.
 # shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/words.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
 make_roles
 install_today
 sql -d postgres -c 'CREATE DATABASE restored TEMPLATE template0'

@@ -2,7 +2,7 @@
 # ALTER EXTENSION UPDATE, by a superuser and by an owner who is none: afterwards the catalogs are those of a fresh
 # installation, comments and grants included, and every retry is answered as it was.
 # shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/words.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
 make_roles
 make_owner
 # In a schema whose name needs quotes, without data.

@@ -3,7 +3,7 @@
 # gets there.
 set -euo pipefail
 # shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/words.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
 # shellcheck source=/dev/null
 . "$ROOT/scripts/lib/common.sh"
 # shellcheck source=/dev/null

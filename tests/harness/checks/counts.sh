@@ -2,8 +2,8 @@
 # What the runner makes of a test's end, its closing table and line, and its exit.
 set -euo pipefail
 # shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/words.sh"
-made_up_tree
+. "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
+create_stub_tree
 
 # last ARGUMENT...: the closing line of a run and how it exits.
 last() {

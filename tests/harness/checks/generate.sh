@@ -2,7 +2,7 @@
 # 'make generate' derives the update script, and rejects each difference that it cannot derive.
 set -euo pipefail
 # shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/words.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
 cd "$WORK"
 mkdir src tests
 cp -r "$ROOT"/{Cargo.toml,sql} .

@@ -3,7 +3,7 @@
 # nowhere, and a reference that is not as the catalog has it.
 set -euo pipefail
 # shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/words.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
 TREE=$WORK/tree
 mkdir -p "$TREE/docs" "$TREE/src" "$TREE/sql"
 pages() { python3 "$ROOT/tests/docs/pages.py" "$TREE" "$@"; }

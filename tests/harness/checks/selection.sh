@@ -3,8 +3,8 @@
 # regression file that is in no folder is not passed over.
 set -euo pipefail
 # shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/words.sh"
-made_up_tree
+. "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
+create_stub_tree
 cp "$ROOT/Makefile" "$TREE/"
 for name in debit_a debit_b consume; do script "$name" 0; done
 

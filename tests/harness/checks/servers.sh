@@ -2,7 +2,7 @@
 # The order in which distributions are preferred, and the default version.
 set -euo pipefail
 # shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/words.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
 for library in common server; do
     # shellcheck source=/dev/null
     . "$ROOT/scripts/lib/$library.sh"

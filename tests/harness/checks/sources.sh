@@ -2,7 +2,7 @@
 # The checks of the sources find what they are there to find, and nothing in comments, literals and tests.
 set -euo pipefail
 # shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/words.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
 TREE=$WORK/tree
 mkdir -p "$TREE/tests/harness/lint" "$TREE/src"
 ALLOWED=$TREE/tests/harness/lint/allowed.txt

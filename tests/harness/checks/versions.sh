@@ -2,7 +2,7 @@
 # The version stands in several files, and META.json has what PGXN's Meta Spec 1.0.0 requires.
 set -euo pipefail
 # shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/words.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
 cd "$ROOT"
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)
 meta() { python3 -c "import json; meta = json.load(open('META.json')); print($1)"; }

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use crate::attempts::words::FAILED_TRANSACTION;
+use crate::attempts::types::FAILED_TRANSACTION;
 use crate::call::Kind;
 use crate::history::Event;
 use crate::plan::{Ending, Plan, Savepoint, Step};

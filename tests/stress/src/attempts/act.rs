@@ -7,7 +7,7 @@ use rand::Rng;
 use super::compare::{self, Known, KEY, SCOPES, STATE, TOKEN};
 use super::model::World;
 use super::statements::{self, Statement};
-use super::words::{Call, Lease, Token, Verdict};
+use super::types::{Call, Lease, Token, Verdict};
 use crate::call::{Identity, Kind};
 use crate::session::{Row, Told};
 

@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use tokio_postgres::{Error, Row};
 
 use super::draw::Step;
-use super::words::{Answer, Event, Record, Token, Told, Verdict};
+use super::types::{Answer, Event, Record, Token, Told, Verdict};
 use crate::session::{self, Refusal};
 
 /// A statement that is under way.

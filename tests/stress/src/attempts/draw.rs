@@ -7,7 +7,7 @@ use rand::seq::IndexedRandom;
 use rand::Rng;
 
 use super::model::World;
-use super::words::{Call, Lease, Token, Verdict};
+use super::types::{Call, Lease, Token, Verdict};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Step {

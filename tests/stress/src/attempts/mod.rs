@@ -8,7 +8,7 @@ mod play;
 pub mod recovery;
 mod rules;
 mod statements;
-pub mod words;
+pub mod types;
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};

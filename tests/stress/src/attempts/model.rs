@@ -1,7 +1,7 @@
 //! Two keys beside those of the server, and the transaction in which they are changed. What a call makes of one
 //! of them says `rules`.
 
-use super::words::*;
+use super::types::*;
 
 /// What a transaction can undo.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -14,7 +14,7 @@ use super::compare::{self, Expected, Known, Sent, SCOPES};
 use super::draw::{Sequence, Step};
 use super::model::World;
 use super::statements::{self, Statement};
-use super::words::Call;
+use super::types::Call;
 
 /// So many answers may be outstanding.
 const AHEAD: usize = 24;

@@ -3,7 +3,7 @@
 //! It knows no clock: a lease runs, or it has run out.
 
 use super::model::World;
-use super::words::*;
+use super::types::*;
 
 impl World {
     /// Makes a call on a key. One that is refused may have changed something.

@@ -1,7 +1,7 @@
 //! The calls on attempts as SQL. Parameters and answers are text.
 
 use super::compare::Known;
-use super::words::{Call, Lease, Verdict};
+use super::types::{Call, Lease, Verdict};
 
 const ATTEMPT: &str = "SELECT a.scope, a.request_key, a.state, a.replayed::text, a.attempt::text, a.token::text, \
      a.recovery_point, a.recovery_data::text, a.response::text, a.http_status::text, a.provider_key FROM";

@@ -1,6 +1,6 @@
 use super::search::{judge, shorten, Verdict};
 use super::*;
-use crate::attempts::words;
+use crate::attempts::types;
 use crate::call::{Call, Kind};
 use crate::session::Refusal;
 
@@ -113,7 +113,7 @@ fn a_call_is_told_as_it_can_be_sent_again() {
 }
 
 /// A committed call on an attempt. `point` is the recovery point that it answered; None where the answer does not matter.
-fn on_attempt((sent, ended): (u64, u64), call: words::Call, point: Option<u8>) -> Event {
+fn on_attempt((sent, ended): (u64, u64), call: types::Call, point: Option<u8>) -> Event {
     let identity = Identity {
         kind: Kind::Attempt,
         owner: "again:v1".to_owned(),
@@ -135,15 +135,15 @@ fn on_attempt((sent, ended): (u64, u64), call: words::Call, point: Option<u8>) -
 
 #[test]
 fn a_checkpoint_may_be_repeated_after_another() {
-    let (token, runs) = (words::Token::Chosen(2), words::Lease::Runs);
-    let checkpoint = |at, point| on_attempt(at, words::Call::Checkpoint(token, point, runs), None);
+    let (token, runs) = (types::Token::Chosen(2), types::Lease::Runs);
+    let checkpoint = |at, point| on_attempt(at, types::Call::Checkpoint(token, point, runs), None);
     let verdict = |repeated| {
         let events = [
-            on_attempt((0, 1), words::Call::Begin(0, Some(token), runs), None),
+            on_attempt((0, 1), types::Call::Begin(0, Some(token), runs), None),
             checkpoint((2, 3), 1),
             checkpoint((4, 8), 0),
             repeated,
-            on_attempt((10, 11), words::Call::Look, Some(1)),
+            on_attempt((10, 11), types::Call::Look, Some(1)),
         ];
         judge(&events, &State::first(events[0].work.identity(), false))
     };

@@ -10,9 +10,9 @@ trap 'rm -rf "$WORK"' EXIT
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/../assertions.sh"
 
-# made_up_tree: a tree with the runner and the harness of this one, whose servers and builds are stubs.
+# create_stub_tree: a tree with the runner and the harness of this one, whose servers and builds are stubs.
 # What would be built is a line in 'installs', and a tier runs what is put into tests/life.
-made_up_tree() {
+create_stub_tree() {
     local tree=$WORK/tree
     mkdir -p "$tree/tests/life" "$tree/tests/regress/sql" "$tree/src"
     cp "$ROOT/tests/run" "$tree/tests/"

@@ -85,8 +85,8 @@ require_library() {
     exit 77
 }
 
-# session_opens: a session of database live, with prepared statements.
-session_opens() {
+# open_session: a session of database live, with prepared statements.
+open_session() {
     mkfifo "$WORK/session"
     "$PSQL" -X -q -A -t -d live -f "$WORK/session" >"$WORK/answers" 2>&1 &
     exec 7>"$WORK/session"
@@ -98,9 +98,9 @@ PREPARE attempt AS SELECT state FROM find_attempt('shop', 'charge:v1', 'a-done')
 PREPARE keys AS SELECT count(*) FROM idempotency_keys WHERE request_key = $1;
 SQL
 }
-# session_answers WHEN WANTED: says each statement with a key that it has used and with a new one.
+# check_session WHEN WANTED: says each statement with a key that it has used and with a new one.
 CALLS=0
-session_answers() {
+check_session() {
     CALLS=$((CALLS + 1))
     cat >&7 <<SQL
 EXECUTE debit('live');
