@@ -1,5 +1,5 @@
--- The database of the measures in calls.rs. The hand-written tables have the columns, constraints and indexes of the
--- extension's, with default storage settings.
+-- The database of the measures in calls.rs. Except for "minimal", the hand-written tables have the columns,
+-- constraints and indexes of the extension's, with default storage settings.
 CREATE EXTENSION idempotency SCHEMA public;
 SELECT grant_idempotency('bench', 'use', scopes => '{*}');
 SELECT define_operation('traced:v1', ignored_paths => '{/trace}');
@@ -12,6 +12,22 @@ CREATE SCHEMA handwritten;
 CREATE TABLE handwritten.record (LIKE idempotency_record INCLUDING ALL EXCLUDING COMPRESSION EXCLUDING STORAGE);
 CREATE TABLE handwritten.history (LIKE idempotency_attempt_history INCLUDING ALL);
 INSERT INTO handwritten.record TABLE idempotency_record;
+
+-- The least that an application would write: no CHECK constraint, no secondary index and no history.
+CREATE TABLE handwritten.minimal (
+    scope text COLLATE "C",
+    operation text COLLATE "C",
+    request_key text COLLATE "C",
+    state text NOT NULL DEFAULT 'pending',
+    request jsonb,
+    response jsonb,
+    token uuid,
+    lease_until timestamptz,
+    created_at timestamptz NOT NULL DEFAULT now(),
+    PRIMARY KEY (scope, operation, request_key)
+);
+INSERT INTO handwritten.minimal (scope, operation, request_key, state, request, response)
+SELECT scope, operation, request_key, state, request, response FROM idempotency_record;
 
 DO $$
 BEGIN

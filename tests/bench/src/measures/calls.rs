@@ -1,4 +1,5 @@
-//! Reservations, attempts and large bodies, each compared with hand-written SQL that makes the same writes.
+//! Reservations, attempts and large bodies, compared with hand-written SQL that makes the same writes, and with a
+//! minimal table.
 
 use anyhow::Result;
 
@@ -15,12 +16,16 @@ pub const ATTEMPTS: &str = "begin and complete an attempt, fsync off";
 pub const EXTENSION: &str = "the extension";
 
 const BY_HAND: &str = "hand-written SQL";
+const MINIMAL: &str = "a minimal table";
 const DATABASE: &str = "calls";
 
 pub fn reserve(bench: &Bench, report: &mut Report) -> Result<()> {
     without_fsync(bench, || {
-        let baseline = (contender(BY_HAND, "reserve_by_hand"), Reach::AtLeast(1.1));
-        compare(bench, report, RESERVATIONS, "reserve", &[baseline])
+        let baselines = [
+            (contender(BY_HAND, "reserve_by_hand"), Reach::AtLeast(1.1)),
+            (contender(MINIMAL, "reserve_minimal"), Reach::Told),
+        ];
+        compare(bench, report, RESERVATIONS, "reserve", &baselines)
     })
 }
 
@@ -46,18 +51,15 @@ pub fn large(bench: &Bench, report: &mut Report) -> Result<()> {
 
 pub fn attempts(bench: &Bench, report: &mut Report) -> Result<()> {
     let baseline = contender(BY_HAND, "attempt_by_hand");
+    let minimal = (contender(MINIMAL, "attempt_minimal"), Reach::Told);
     without_fsync(bench, || {
-        compare(
-            bench,
-            report,
-            ATTEMPTS,
-            "attempt",
-            &[(baseline, Reach::AtLeast(1.0))],
-        )
+        let baselines = [(baseline, Reach::AtLeast(1.0)), minimal];
+        compare(bench, report, ATTEMPTS, "attempt", &baselines)
     })?;
     in_new_database(bench, || {
         let group = "begin and complete an attempt, fsync on";
-        compare(bench, report, group, "attempt", &[(baseline, Reach::Told)])
+        let baselines = [(baseline, Reach::Told), minimal];
+        compare(bench, report, group, "attempt", &baselines)
     })
 }
 
