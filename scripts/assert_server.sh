@@ -7,8 +7,8 @@
 # The server is installed into FOLDER, by default target/assert/N. The build takes a few minutes on two cores, and is
 # skipped if FOLDER already has a pg_config. The last line of output is the path of that pg_config.
 #
-# PostgreSQL 18 is also patched with tests/injection/server-18.patch, which adds the error injection settings that
-# tests/injection/run uses. They are disabled by default.
+# PostgreSQL 18 and 15 are also patched with tests/injection/server-N.patch, which adds the error injection settings
+# that tests/injection/run uses. They are disabled by default.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 for library in common setup server; do
