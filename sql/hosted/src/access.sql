@@ -1,9 +1,11 @@
--- Who may call. Access levels are recorded as privileges and not in a table, so that a data-only dump names no role,
--- and REVOKE and DROP OWNED take them away. A role has an access level if it may execute that level's marker function.
+-- Decides which roles may call the functions. Access levels are recorded as privileges and not in a table, so that a
+-- data-only dump names no role, and REVOKE and DROP OWNED remove them. A role has an access level if it may execute
+-- that level's marker function.
 --
--- Privileges also arise wholesale: from GRANT ON ALL FUNCTIONS, from default privileges, and for PUBLIC when a function
--- is created without its REVOKE. Those must give no access. They are recognized by the sentinel, grant_idempotency(),
--- which no access level includes and every release has reserved for the owner.
+-- A role can also get "wholesale" privileges: from GRANT ON ALL FUNCTIONS, from default privileges, or through PUBLIC
+-- when a function is created without its REVOKE. These must give no access. They are detected by the privilege to
+-- execute a sentinel function, grant_idempotency(), which no access level includes and every release has reserved for
+-- the owner.
 
 CREATE FUNCTION @extschema@.idempotency_access_use() RETURNS bool LANGUAGE sql RETURN true;
 CREATE FUNCTION @extschema@.idempotency_access_read() RETURNS bool LANGUAGE sql RETURN true;
@@ -14,7 +16,7 @@ CREATE FUNCTION @extschema@.idempotency_sentinel() RETURNS oid
 LANGUAGE sql STABLE
 RETURN '@extschema@.grant_idempotency'::regproc::oid;
 
--- Whether a grantee's privileges give no access. Grantee 0 is PUBLIC.
+-- Whether a grantee is PUBLIC (OID 0) or may execute the sentinel function. Such a grantee's privileges give no access.
 CREATE FUNCTION @extschema@.idempotency_is_wholesale(grantee oid) RETURNS bool
 LANGUAGE sql STABLE
 RETURN grantee = 0 OR EXISTS (
@@ -52,7 +54,7 @@ BEGIN
                       'then %1$I.grant_idempotency() for each role that needs access.', current_schema());
 END $$;
 
--- It stands in for the caller's role, which is not available inside a SECURITY DEFINER function.
+-- The session's current role. It substitutes for the caller's role, which a SECURITY DEFINER function cannot determine.
 CREATE FUNCTION @extschema@.idempotency_session_role() RETURNS text
 LANGUAGE sql STABLE
 RETURN COALESCE(NULLIF(current_setting('role'), 'none'), session_user);
@@ -66,9 +68,10 @@ BEGIN
     RETURN idempotency_deny(idempotency_session_role());
 END $$;
 
--- The generator makes this the first step of every function that runs as the owner. It is inlined, and runs no query
--- unless the caller may have come by a wholesale privilege. Otherwise the server's own check of EXECUTE is sufficient,
--- which also admits a call from a grantee's SECURITY DEFINER function.
+-- Rejects a caller that has only wholesale privileges on the routine. The generator adds this check to the start of
+-- every function that runs as the owner. It is inlined, and runs a query only if the caller may have such privileges.
+-- Otherwise the server's EXECUTE check is sufficient, which also allows a call from a grantee's SECURITY DEFINER
+-- function.
 CREATE FUNCTION @extschema@.idempotency_check_caller(routine oid) RETURNS boolean
 LANGUAGE sql STABLE
 RETURN CASE WHEN has_function_privilege('public', routine, 'EXECUTE')
@@ -84,7 +87,8 @@ CREATE FUNCTION @extschema@.idempotency_has_level(marker regproc) RETURNS bool
 LANGUAGE sql STABLE
 RETURN has_function_privilege(marker, 'EXECUTE') AND @extschema@.idempotency_is_granted(current_user, marker);
 
--- For the views and find_attempt(), which run as the caller. Every grant covers all scopes.
+-- Whether the current user has an access level. Used by the views and find_attempt(), which run as the caller. The
+-- scope is ignored, because every grant in this edition covers all scopes.
 CREATE FUNCTION @extschema@.idempotency_has_access(access text, scope text DEFAULT NULL) RETURNS bool
 LANGUAGE plpgsql STABLE SET search_path FROM CURRENT AS $$
 BEGIN

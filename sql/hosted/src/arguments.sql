@@ -23,7 +23,7 @@ LANGUAGE sql IMMUTABLE
 RETURN @extschema@.idempotency_is_scope(scope) AND @extschema@.idempotency_is_name(request_key)
    AND @extschema@.idempotency_is_operation(operation) AND NOT @extschema@.idempotency_is_built_in(operation);
 
--- The account that a scope names, or NULL.
+-- The account ID that a scope spells, or NULL if the scope is not a bigint in canonical form.
 CREATE FUNCTION @extschema@.idempotency_account_of(scope text) RETURNS int8
 LANGUAGE sql IMMUTABLE SET search_path FROM CURRENT
 RETURN CASE WHEN scope COLLATE "C" !~ '^(0|-?[1-9][0-9]{0,18})$' THEN NULL
@@ -87,11 +87,12 @@ CREATE FUNCTION @extschema@.idempotency_check_identity(
 LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM idempotency_check_name('scope', scope), idempotency_check_operation(operation);
-    -- Version 0.1.0 of the extension stored messages for blank subscribers.
+    -- Allow a blank scope for consume:v1, because version 0.1.0 of the extension stored messages for blank subscribers.
     IF operation <> 'consume:v1' THEN
         PERFORM idempotency_check_scope('scope', scope);
     END IF;
-    -- A longer key than the contract allows may have been stored under an earlier one.
+    -- Apply only the absolute limit here: a key longer than the contract allows may have been stored under an earlier
+    -- contract.
     IF (octet_length(request_key) BETWEEN 1 AND @max_key_bytes@) IS NOT TRUE THEN
         PERFORM idempotency_check_key(request_key, contract);
     ELSIF idempotency_is_built_in(operation) AND NOT allows_built_in THEN
@@ -140,7 +141,8 @@ BEGIN
     END IF;
 END $$;
 
--- Only a first call is checked against the contract; a retry is replayed whatever the contract says by then.
+-- Whether a first call is valid without running idempotency_check_first_call(). Only a first call is checked against
+-- the contract; a retry is replayed even if the contract has changed since.
 CREATE FUNCTION @extschema@.idempotency_is_plain_call(
     request_key text, request jsonb, max_key_bytes int4, max_request_bytes int4
 ) RETURNS bool

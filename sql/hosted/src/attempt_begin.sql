@@ -1,11 +1,13 @@
 -- Beginning, taking over, finding and abandoning attempts.
 
--- For a released attempt: the time since which it is unsettled, or NULL if no owner can have called the provider. The
--- view idempotency_unfinished_attempt has the same rule, but a cached plan on it may scan all open attempts.
+-- For a released attempt, returns the time since which its outcome has been in doubt, or NULL if no owner can have
+-- called the provider. The view idempotency_unfinished_attempt has the same rule, but a cached plan on it may scan all
+-- open attempts.
 CREATE FUNCTION @extschema@.idempotency_unsettled_from(r @extschema@.idempotency_record) RETURNS timestamptz
 LANGUAGE plpgsql AS $$
 BEGIN
-    -- Owners are also counted by attempt number, so that a truncated history does not settle the attempt.
+    -- The attempt number also counts the owners, so that a truncated history cannot make the attempt look safely
+    -- released.
     RETURN (SELECT COALESCE(max(h.happened_at), r.created_at)
               FROM (SELECT h.*, COALESCE(max(h.attempt) FILTER (WHERE h.event = 'reconciled_retry'
                                                                   AND h.attempt <= r.attempt) OVER (), 0) AS reconciled
@@ -36,7 +38,7 @@ BEGIN
          WHERE h.event = 'provider_key_replaced'));
 END $$;
 
--- A replaced owner may still use its token, so a key never gets the same token twice.
+-- Rejects a token that this key has had before, because the owner that was replaced may still use it.
 CREATE FUNCTION @extschema@.idempotency_require_unused(r @extschema@.idempotency_record, token uuid) RETURNS void
 LANGUAGE plpgsql AS $$
 #variable_conflict use_variable
@@ -46,7 +48,8 @@ BEGIN
     END IF;
 END $$;
 
--- Gives a locked attempt without a live lease to a new owner, or makes its outcome unknown. Returns the changed record.
+-- Transfers an attempt without a live lease to a new owner, or marks its outcome as unknown if it may not be repeated.
+-- The record must be locked. Returns the changed record.
 CREATE FUNCTION @extschema@.idempotency_take_over(
     r @extschema@.idempotency_record, contract @extschema@.operation_contract, lease interval, token uuid, bound int4
 ) RETURNS @extschema@.idempotency_record
@@ -99,7 +102,8 @@ BEGIN
             THEN
                 PERFORM idempotency_check_first_call(operation, request_key, request, contract);
             END IF;
-            -- Before the insert: waiting for the secret while holding a key could deadlock.
+            -- Get the provider key before the insert, because waiting for the secret while holding a key could
+            -- deadlock.
             r.provider_key := idempotency_provider_key(bound, scope, operation, request_key);
             r.token := COALESCE(token, gen_random_uuid());
             r.lease_until := idempotency_lease_end(lease, contract.lease);
@@ -116,7 +120,8 @@ BEGIN
             END IF;
             unused := idempotency_add_history(r, 'begun', r.token);
             unused := idempotency_set_local('acquired', 'on');
-            -- The insert has waited for a transaction that rolled back; the lease must not lose that time.
+            -- If the insert waited for a transaction that rolled back, restart the lease so that the wait does not
+            -- shorten it.
             IF clock_timestamp() > r.created_at + interval '100 ms' THEN
                 r.state := 'pending';
                 r.lease_until := idempotency_lease_end(lease, contract.lease);
@@ -129,8 +134,8 @@ BEGIN
             PERFORM idempotency_error('own_effect');
         END IF;
 
-        -- A caller that changes nothing waits for a concurrent change, which xmax shows, but must not block the owner
-        -- afterwards.
+        -- A caller that will change the record locks it. Any other caller only waits for a concurrent change, which a
+        -- nonzero xmax indicates, and keeps no lock that would block the owner.
         would_change := r.state = 'pending'
             AND (r.token = token OR idempotency_reported_state(r.state, r.lease_until) <> 'in_progress') IS TRUE;
         IF r.state IN ('pending', 'unknown') AND NOT is_locked AND (would_change OR has_waited IS NULL AND EXISTS (
@@ -145,7 +150,7 @@ BEGIN
             RETURN idempotency_attempt_result(r, CASE r.state WHEN 'pending' THEN 'in_progress' ELSE r.state END,
                                               false, NULL, false);
         ELSIF r.token = token THEN
-            -- The owner retries a call whose result was lost.
+            -- The current owner is retrying a call whose result it did not receive.
             r.provider_key := COALESCE(r.provider_key, idempotency_provider_key(bound, scope, operation, request_key));
             r.lease_until := idempotency_lease_end(lease, contract.lease);
             PERFORM idempotency_store_attempt(r), idempotency_commit_synchronously();
@@ -193,7 +198,7 @@ BEGIN
     END LOOP;
 END $$;
 
--- An attempt, without the columns that are hidden from an access level.
+-- Returns an attempt, with NULL in the columns that the given access level may not see.
 CREATE FUNCTION @extschema@.idempotency_find_attempt(scope text, operation text, request_key text, access text)
 RETURNS SETOF @extschema@.idempotency_attempt
 LANGUAGE plpgsql ROWS 1 AS $$
@@ -226,7 +231,8 @@ BEGIN
     END IF;
 END $$;
 
--- A SECURITY DEFINER function cannot identify its caller, so each access level may execute only its own.
+-- A SECURITY DEFINER function cannot identify its caller, so each access level has a dedicated wrapper, and may execute
+-- only that wrapper.
 CREATE FUNCTION @extschema@.idempotency_attempt_for_use(scope text, operation text, request_key text)
 RETURNS SETOF @extschema@.idempotency_attempt
 LANGUAGE plpgsql ROWS 1 @as_owner@ AS $$
@@ -277,7 +283,8 @@ BEGIN
     END IF;
 END $$;
 
--- For abandon_request(): abandons an attempt only if no owner can have called the provider. NULL if the record is gone.
+-- Implements abandon_request() for an attempt, which is abandoned only if no owner can have called the provider.
+-- Returns NULL if the record no longer exists.
 CREATE FUNCTION @extschema@.idempotency_abandon_attempt(
     scope text, operation text, request_key text, bound int4, retention interval
 ) RETURNS @extschema@.idempotency_outcome
@@ -299,7 +306,7 @@ BEGIN
     ELSIF r.attempt IS NULL AND r.lease_until IS NULL THEN
         PERFORM idempotency_error('committed_pending');
     ELSIF state = 'released' AND r.recovery_point IS NULL AND (
-        -- Every owner has released it, and none is missing from the history.
+        -- Every owner has released the attempt, and the history lists all of its owners.
         WITH history AS (SELECT * FROM idempotency_history(r.scope, r.operation, r.request_key))
         SELECT count(*) >= r.attempt
                AND bool_and((h.token IN (SELECT l.token FROM history AS l WHERE l.event = 'released')) IS TRUE)
@@ -312,7 +319,8 @@ BEGIN
         PERFORM idempotency_store_attempt(r, 'abandoned');
         RETURN idempotency_result('abandoned', false, r.created_at, r.completed_at);
     END IF;
-    -- Nothing was changed. The rollback releases the row lock, which would keep the owner from storing its result.
+    -- Nothing was changed. Roll back this block to release the row lock, which would keep the owner from storing its
+    -- result.
     RAISE SQLSTATE 'IDM01';
 EXCEPTION WHEN SQLSTATE 'IDM01' THEN
     RETURN outcome;

@@ -1,6 +1,6 @@
 -- The functions for the owner of an attempt, and reconcile_attempt() for an operator.
 
--- Checks the arguments that all of the owner's functions have, and returns the contract.
+-- Checks the arguments that all functions for an attempt's owner share, and returns the operation's contract.
 CREATE FUNCTION @extschema@.idempotency_owner_contract(
     scope text, operation text, request_key text, token uuid, OUT contract @extschema@.operation_contract
 )
@@ -14,7 +14,7 @@ BEGIN
     END IF;
 END $$;
 
--- Locks an attempt that has this token and has not ended.
+-- Locks and returns an attempt. Raises an error if it has a different token or has ended.
 CREATE FUNCTION @extschema@.idempotency_open_attempt(
     scope text, operation text, request_key text, token uuid, wait_timeout interval,
     OUT r @extschema@.idempotency_record
@@ -72,8 +72,8 @@ BEGIN
     r := idempotency_open_attempt(scope, operation, request_key, token, contract.wait_timeout);
     r.recovery_point := recovery_point;
     r.recovery_data := recovery_data;
-    -- The owner of an unknown attempt may only be slow. Its checkpoint helps the operator, but does not revive the
-    -- lease.
+    -- Only a pending attempt's lease is renewed. The owner of an unknown attempt may merely be slow, so its checkpoint
+    -- is still stored for the operator.
     IF r.state = 'pending' THEN
         r.lease_until := idempotency_lease_end(lease, contract.lease);
     END IF;
@@ -81,8 +81,8 @@ BEGIN
     RETURN idempotency_owner_result(r, CASE r.state WHEN 'pending' THEN 'acquired' ELSE r.state END);
 END $$;
 
--- Ends a locked attempt and returns the changed record. An attempt that has already ended must have the same result. A
--- note means that an operator is reconciling it.
+-- Ends a locked attempt and returns the changed record. If the attempt has already ended, its result must be the same.
+-- A non-null note means that an operator is reconciling the attempt.
 CREATE FUNCTION @extschema@.idempotency_end_attempt(
     r @extschema@.idempotency_record, contract @extschema@.operation_contract, state text, response jsonb,
     http_status int4, note text DEFAULT NULL
@@ -148,7 +148,8 @@ BEGIN
             RETURN idempotency_owner_result(r, state, false, contract.retention);
         END IF;
     END IF;
-    -- A polling retry locks the row briefly, which must not keep the owner from storing the result.
+    -- Wait for at least a second: a polling retry locks the row briefly, which must not keep the owner from storing the
+    -- result.
     r := idempotency_locked_attempt(int4larger(bound, 1000), scope, operation, request_key, token);
     IF r.token IS DISTINCT FROM token THEN
         PERFORM idempotency_error('stale_token');

@@ -18,7 +18,8 @@ LANGUAGE sql STABLE AS $$
     SELECT * FROM idempotency_attempt_history AS h WHERE h.scope = $1 AND h.operation = $2 AND h.request_key = $3
 $$;
 
--- Writes a changed record, and the event if there is one. old_token is for a change that clears the token.
+-- Writes a changed record, and adds event to its history unless that is NULL. If the change clears the record's token,
+-- the history entry gets old_token.
 CREATE FUNCTION @extschema@.idempotency_store_attempt(
     r @extschema@.idempotency_record, event text DEFAULT NULL, note text DEFAULT NULL, old_token uuid DEFAULT NULL
 ) RETURNS text
@@ -35,8 +36,8 @@ BEGIN
     RETURN CASE WHEN event IS NOT NULL THEN idempotency_add_history(r, event, COALESCE(r.token, old_token), note) END;
 END $$;
 
--- Waits for a transaction that is changing a record, and keeps the row lock if asked to. Returns whether the row is now
--- locked, or NULL if the bound has passed.
+-- Waits for a transaction that is changing a record, and keeps the row lock if keeps_lock is true. Returns whether the
+-- row is now locked, or NULL after waiting for bound milliseconds.
 CREATE FUNCTION @extschema@.idempotency_lock_attempt(
     caller_timeout text, bound int4, r @extschema@.idempotency_record, keeps_lock bool
 ) RETURNS bool
@@ -62,8 +63,8 @@ EXCEPTION
         RETURN NULL;
 END $$;
 
--- The current record of a key, or a row of NULLs. It is locked if it is open and has the token; a NULL token matches
--- any.
+-- Returns the current record of a key, or a row of NULLs if there is none. The record is locked if it is pending or
+-- unknown and has the given token; a NULL token matches any.
 CREATE FUNCTION @extschema@.idempotency_locked_attempt(
     bound int4, scope text, operation text, request_key text, token uuid
 ) RETURNS @extschema@.idempotency_record
@@ -76,7 +77,7 @@ DECLARE
     may_change bool;
     is_locked bool;
 BEGIN
-    -- The usual case needs no subtransaction.
+    -- First try to lock the row without waiting, which usually succeeds and needs no subtransaction.
     IF NOT (has_one_snapshot OR is_read_only) THEN
         SELECT * INTO r FROM idempotency_record AS i
          WHERE i.scope = scope AND i.operation = operation AND i.request_key = request_key
@@ -110,7 +111,8 @@ END $$;
 CREATE FUNCTION @extschema@.idempotency_create_secret(caller_timeout text, bound int4) RETURNS uuid
 LANGUAGE plpgsql SET lock_timeout = 0 AS $$
 DECLARE
-    -- Concurrent first attempts with different keys wait for each other here, and should not fail.
+    -- Wait for at least a second: concurrent first attempts with different keys wait for each other here, and should
+    -- not fail.
     is_limited bool := idempotency_limit_wait(int4larger(bound, 1000), caller_timeout);
     secret uuid;
 BEGIN
@@ -167,7 +169,7 @@ LANGUAGE sql SET search_path FROM CURRENT
 RETURN make_interval(secs => GREATEST(CASE WHEN isfinite(deadline)
                                            THEN date_part('epoch', deadline - clock_timestamp()) END, 0));
 
--- The result for the owner. It also makes the attempt the one that current_request() returns.
+-- Builds the result for an attempt's owner, and makes current_request() return this attempt.
 CREATE FUNCTION @extschema@.idempotency_owner_result(
     r @extschema@.idempotency_record, state text, replayed bool DEFAULT false, retention interval DEFAULT NULL
 ) RETURNS @extschema@.idempotency_attempt
@@ -227,7 +229,8 @@ BEGIN
     END IF;
 END $$;
 
--- Queues the trigger below, and returns whether it could.
+-- Queues the deferred trigger idempotency_test_rolled_back, which rejects the commit. Returns false if the record no
+-- longer exists.
 CREATE FUNCTION @extschema@.idempotency_prevent_commit(r @extschema@.idempotency_record, mark text) RETURNS bool
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -238,8 +241,8 @@ BEGIN
     RETURN FOUND;
 END $$;
 
--- Like idempotency_require_finished(), it tolerates SET CONSTRAINTS ALL IMMEDIATE, which test frameworks run before
--- they roll back.
+-- Rejects the commit of a transactional test. Like idempotency_require_finished(), it tolerates SET CONSTRAINTS ALL
+-- IMMEDIATE, which test frameworks run before they roll back.
 CREATE FUNCTION @extschema@.idempotency_require_rollback() RETURNS trigger
 LANGUAGE plpgsql @as_owner@ AS $$
 BEGIN

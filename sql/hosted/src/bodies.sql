@@ -1,17 +1,18 @@
 -- Size and depth limits of requests, responses and messages, and the paths at which two of them differ. A
 -- max_bytes of NULL means the default.
 
--- The empty path decompresses a value that comes from a table.
+-- The uncompressed size of a value in bytes. Extracting the empty path decompresses a value that comes from a table.
 CREATE FUNCTION @extschema@.idempotency_size(body jsonb) RETURNS int4
 LANGUAGE sql STABLE
 RETURN pg_column_size(body #> '{}');
 
--- NaN compares as greater than any number.
+-- A path that matches numbers beyond 1e99 in magnitude. It also matches NaN, which compares as greater than any number.
 CREATE FUNCTION @extschema@.idempotency_large_numbers() RETURNS jsonpath
 LANGUAGE sql IMMUTABLE
 RETURN 'strict $.** ? (@ > 1e99 || @ < -1e99)'::jsonpath;
 
--- JSON_QUERY can put NaN or an infinity into jsonb, which prints as text that cannot be restored.
+-- Whether a value contains neither NaN nor an infinity. JSON_QUERY can put these into jsonb, whose text then cannot be
+-- restored.
 CREATE FUNCTION @extschema@.idempotency_is_finite(body jsonb) RETURNS bool
 LANGUAGE plpgsql IMMUTABLE SET search_path FROM CURRENT AS $$
 BEGIN
@@ -19,21 +20,21 @@ BEGIN
                         WHERE scale(n::numeric) IS NULL);
 END $$;
 
--- Whether a value can be stored without further checks: a byte of jsonb prints as at most 9217 bytes.
+-- Whether a value is small enough to be stored without further checks. One byte of jsonb prints as at most 9217 bytes.
 CREATE FUNCTION @extschema@.idempotency_is_small(body jsonb, max_bytes int4) RETURNS bool
 LANGUAGE sql STABLE
 RETURN body IS NULL OR @extschema@.idempotency_size(body) <= COALESCE(max_bytes, @default_body_bytes@) / 9217
                    AND NOT body @? @extschema@.idempotency_large_numbers();
 
--- A lower bound of the digits in the text of a value, without printing it. In the binary form of a numeric, bytes 2 and
--- 3 are the signed weight in groups of four digits.
+-- A lower bound for the number of digits in a value's text, computed without printing it. In the binary form of a
+-- numeric, bytes 2 and 3 are the signed weight in groups of four digits.
 CREATE FUNCTION @extschema@.idempotency_digits(body jsonb) RETURNS int8
 LANGUAGE plpgsql IMMUTABLE SET search_path FROM CURRENT AS $$
 BEGIN
     RETURN (SELECT COALESCE(sum(scale(n::numeric) + CASE WHEN abs(n::numeric) < 10000 THEN 0
                                                          ELSE 1024 * get_byte(numeric_send(n::numeric), 2)
                                                               + 4 * get_byte(numeric_send(n::numeric), 3) END), 0)
-              -- Unlike jsonb_path_query(), this takes linear time.
+              -- Unlike jsonb_path_query(), jsonb_path_query_array() takes linear time.
               FROM jsonb_array_elements(jsonb_path_query_array(body, 'strict $.** ? (@.type() == "number")')) AS n);
 END $$;
 
@@ -56,13 +57,13 @@ BEGIN
             RETURN 'contains NaN or an infinite number';
         END IF;
         digits := idempotency_digits(body);
-        -- Apart from those digits, a byte prints as at most six.
+        -- Apart from the digits of numbers, one byte of jsonb prints as at most six bytes.
         IF digits + 6 * size <= max_bytes THEN
             RETURN NULL;
         ELSIF digits > max_bytes + @default_body_bytes@ THEN
             RETURN format('is too large as text: over %s bytes, at most %s are allowed', digits, max_bytes);
         END IF;
-    -- Without large numbers, the longest text is that of a number with 16383 decimal places in twelve bytes.
+    -- Without large numbers, text is at most 1375 times the binary size: 12 bytes can hold 16383 decimal places.
     ELSIF size * 1375 <= max_bytes THEN
         RETURN NULL;
     END IF;
@@ -137,7 +138,7 @@ BEGIN
                 IF r.new IS NULL OR r.old IS NULL THEN
                     found := found || (r.path || CASE WHEN r.new IS NULL THEN ' (missing)' ELSE ' (added)' END);
                 ELSE
-                    -- Reversed, because the stack is read from its end.
+                    -- Prepend the children, because the stack is popped from its end.
                     nested_paths := r.path || nested_paths;
                     nested_olds := r.old || nested_olds;
                     nested_news := r.new || nested_news;
@@ -159,7 +160,8 @@ RETURN @extschema@.idempotency_fail('22023', 'idempotency_request_mismatch',
          ELSE format('Differing paths: %s%s.', array_to_string(paths[1:@max_differences@], ', '),
                      CASE WHEN cardinality(paths) >= @max_differences@ THEN ', and possibly more' END) END);
 
--- Reports that two values differ. Listing the paths of oversized values would take seconds.
+-- Raises the error that a retry's value differs from the stored one. The differing paths are omitted for an oversized
+-- value, because listing them would take seconds.
 CREATE FUNCTION @extschema@.idempotency_body_mismatch(stored jsonb, given jsonb) RETURNS void
 LANGUAGE sql
 RETURN @extschema@.idempotency_mismatch(

@@ -1,6 +1,6 @@
--- Contracts. The table and the functions that write it are the extension's.
+-- Contracts in the SQL edition. Their table and the functions that write it are shared with the extension.
 
--- The defaults of src/contract.rs.
+-- The default settings of a contract, which must match src/contract.rs.
 CREATE FUNCTION @extschema@.idempotency_contract_defaults() RETURNS jsonb
 LANGUAGE sql STABLE PARALLEL SAFE
 RETURN '{"save_refusals": false, "refusal_sqlstates": ["P0001"], "transient_statuses": [], "key_required": true,
@@ -9,7 +9,8 @@ RETURN '{"save_refusals": false, "refusal_sqlstates": ["P0001"], "transient_stat
          "ignored_paths": [], "default_values": {}, "keep_request": "whole", "redacted_request_paths": [],
          "keep_response": "whole", "redacted_response_paths": []}'::jsonb;
 
--- It lists the supported settings, so that a setting added to the extension is rejected until it is implemented here.
+-- Rejects a contract that uses a setting that this edition lacks. The supported settings are listed, so that a setting
+-- added to the extension is rejected until it is implemented here.
 CREATE FUNCTION @extschema@.idempotency_require_supported() RETURNS trigger
 LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
 DECLARE
@@ -36,8 +37,8 @@ CREATE TRIGGER idempotency_contract_supported
     FOR EACH ROW EXECUTE FUNCTION @extschema@.idempotency_require_supported();
 ALTER TABLE @extschema@.operation_contract ENABLE ALWAYS TRIGGER idempotency_contract_supported;
 
--- Adds an interval in seconds, so that the result depends neither on the date nor on the time zone. NULL if it
--- overflows or is not positive: such a retention never ends.
+-- Adds a duration to a time. The duration is converted to seconds, so that the result depends neither on the date nor
+-- on the time zone. Returns NULL if the duration is too large or not positive, because such a retention never ends.
 CREATE FUNCTION @extschema@.idempotency_after(start timestamptz, duration interval) RETURNS timestamptz
 LANGUAGE sql STABLE
 RETURN start + make_interval(secs => NULLIF(NULLIF(

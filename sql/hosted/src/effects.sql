@@ -33,7 +33,7 @@ BEGIN
         bytes := convert_to(COALESCE(texts[n], ''), 'UTF8');
         IF length(bytes) > GREATEST(max_bytes, length(mark)) THEN
             kept := GREATEST(max_bytes - length(mark), 0);
-            -- Back to the start of a character.
+            -- Move back to the first byte of a UTF-8 character.
             WHILE get_byte(bytes, kept) & 192 = 128 LOOP
                 kept := kept - 1;
             END LOOP;
@@ -162,7 +162,7 @@ BEGIN
     OPEN rows FOR EXECUTE 'SELECT; SELECT';
 EXCEPTION WHEN invalid_cursor_definition THEN
     IF problem = SQLERRM THEN
-        -- The count is for the message only, and may be too high.
+        -- The statement count is approximate and may be too high; it is used only in the error message.
         PERFORM idempotency_invalid(format('command must be one statement, not %s',
                 regexp_count(regexp_replace(command COLLATE "C", '--[^\n]*|/\*[^*]*\*/|''[^'']*''', '', 'g'),
                              '[^;\s][^;]*')),
@@ -200,7 +200,7 @@ BEGIN
     IF has_row IS NULL THEN
         RETURN;
     END IF;
-    -- A row that cannot be printed as JSON is returned whole, and the check of the response rejects it.
+    -- If the row cannot be printed as JSON, return all of it, so that the response check rejects it.
     response := pg_catalog.to_jsonb(last);
     IF response OPERATOR(pg_catalog.@?) @extschema@.idempotency_large_numbers() THEN
         IF NOT @extschema@.idempotency_is_finite(response) THEN
@@ -212,9 +212,10 @@ BEGIN
             RETURN;
         END IF;
     END IF;
-    -- Unlike jsonb, json preserves the order of the columns.
+    -- Take the first column from json, which preserves the order of the columns, unlike jsonb.
     SELECT c.value INTO response FROM pg_catalog.json_each(pg_catalog.row_to_json(last)) AS c;
-    -- Type void (OID 2278) prints as an empty string. A row's binary form has the type of its first column at byte 5.
+    -- A void result prints as an empty string, so check whether the first column has type void (OID 2278). Its type OID
+    -- starts at byte 5 of the row's binary form.
     IF response OPERATOR(pg_catalog.=) '""' THEN
         IF pg_catalog.substr(pg_catalog.record_send(last), 5, 4) OPERATOR(pg_catalog.=) pg_catalog.int4send(2278) THEN
             response := NULL;
@@ -227,7 +228,8 @@ LANGUAGE sql
 RETURN COALESCE(CASE WHEN command IS NULL THEN @extschema@.idempotency_call_function(effect, request)
                      ELSE @extschema@.idempotency_call_command(command, request) END, 'null');
 
--- Whether an error of an effect is stored. Server failures and an unusable effect or command never are.
+-- Whether an effect's error is a business refusal that the contract stores. Server failures and errors about an invalid
+-- effect or command are never stored.
 CREATE FUNCTION @extschema@.idempotency_is_refusal(
     contract @extschema@.operation_contract, code text, reason text, message text
 ) RETURNS bool
@@ -256,7 +258,7 @@ BEGIN
         response := @extschema@.idempotency_call(effect, command, request);
         RETURN @extschema@.idempotency_end_effect(scope, operation, request_key, begun.contract, response, http_status);
     END IF;
-    -- A refusal or a transient status rolls back the effect.
+    -- Run the effect in a subtransaction, so that a refusal or a transient status can roll it back.
     BEGIN
         response := @extschema@.idempotency_call(effect, command, request);
         outcome := @extschema@.idempotency_end_effect(scope, operation, request_key, begun.contract, response,

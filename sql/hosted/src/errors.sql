@@ -18,7 +18,8 @@ LANGUAGE sql
 RETURN @extschema@.idempotency_fail('55000', 'idempotency_wrong_state',
     'idempotency key is in the wrong state for this call', advice, detail);
 
--- Errors that several functions raise. The result type lets a query use it in CASE.
+-- Raises one of the errors that several functions share. It is declared as returning text, so that a query can call it
+-- in a CASE expression.
 CREATE FUNCTION @extschema@.idempotency_error(name text) RETURNS text
 LANGUAGE plpgsql AS $$
 BEGIN

@@ -1,10 +1,10 @@
 -- Granting and revoking access levels; see access.sql.
 
--- The objects of each access level, and the privilege on each.
+-- Lists the objects that each access level may use, and the privilege on each.
 --
--- PL/pgSQL resolves the types of variables once per session, and a role that may execute a function can have that done
--- under its own search_path. A function that is listed here and can run as the owner must therefore qualify those
--- types.
+-- PL/pgSQL resolves the types of variables once per session, and a role that may execute a function can make that
+-- happen under its own search_path. A function that is listed here and can run as the owner must therefore
+-- schema-qualify those types.
 CREATE FUNCTION @extschema@.idempotency_privilege(OUT access text, OUT object text, OUT privilege text)
 RETURNS SETOF record
 LANGUAGE sql STABLE AS $$
@@ -29,7 +29,7 @@ LANGUAGE sql STABLE AS $$
             idempotency_sentinel, idempotency_deny}'),
         ('{read, support, operate}', '{idempotency_operations, idempotency_keys, idempotency_attention,
             idempotency_metrics, idempotency_estimate, idempotency_purge_progress}'),
-        -- The functions that these views call.
+        -- The functions that the views above call as the current user.
         ('{read, support, operate}', '{idempotency_built_in_operations, idempotency_contract_defaults,
             idempotency_contract_settings, idempotency_before, idempotency_fate, idempotency_debit_state,
             idempotency_credit_state, idempotency_acceptance_state, idempotency_sees_account,
@@ -44,7 +44,8 @@ CREATE FUNCTION @extschema@.idempotency_grantee(role oid) RETURNS text
 LANGUAGE sql STABLE
 RETURN CASE role WHEN 0 THEN 'PUBLIC' ELSE role::regrole::text END;
 
--- For the installer: revokes what PUBLIC and ALTER DEFAULT PRIVILEGES get on new objects.
+-- Revokes the privileges that PUBLIC and the grantees of ALTER DEFAULT PRIVILEGES get on new objects. Called by the
+-- installer.
 CREATE FUNCTION @extschema@.idempotency_revoke_defaults(objects text[]) RETURNS void
 LANGUAGE sql AS $$
     SELECT @extschema@.idempotency_execute(array_agg(format('REVOKE ALL ON %s FROM %s',
@@ -56,8 +57,9 @@ LANGUAGE sql AS $$
      WHERE o ~ '^(FUNCTION|PROCEDURE|TABLE|VIEW) '
 $$;
 
--- Takes all privileges on the functions and views from PUBLIC and from the roles that may execute the sentinel.
--- Privileges on the tables remain, since backups and the application's use of account need them.
+-- Revokes all privileges on the functions and views from PUBLIC and from the roles that may execute the sentinel
+-- function (see access.sql). Privileges on the tables remain, because backups and the application's use of account need
+-- them.
 CREATE FUNCTION @extschema@.idempotency_revoke_wholesale() RETURNS void
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -77,7 +79,8 @@ BEGIN
     END IF;
 END $$;
 
--- Gives each grantee the privileges of its access levels, except for the pairs of a level and an object in skipped.
+-- Grants each grantee the privileges of its access levels. Each element of skipped is an access level and an object,
+-- separated by a space, whose privilege is not granted.
 CREATE FUNCTION @extschema@.idempotency_complete_grants(skipped text[]) RETURNS void
 LANGUAGE sql AS $$
     SELECT idempotency_execute(array_agg(format('GRANT %s TO %s', p.privilege, g.role)))
@@ -96,7 +99,7 @@ BEGIN
     PERFORM idempotency_complete_grants('{}');
 END $$;
 
--- Like the extension's, but with this schema on the search_path.
+-- Runs a list of commands, like the extension's idempotency_execute(), but with this schema on the search_path.
 CREATE FUNCTION @extschema@.idempotency_execute(commands text[]) RETURNS void
 LANGUAGE plpgsql STRICT SET search_path FROM CURRENT AS $$
 BEGIN
@@ -114,7 +117,7 @@ BEGIN
             'Specify "use" to call the functions, "read" to read the views, "support" to also see requests and '
             'responses, or "operate" to also reconcile and purge.');
     END IF;
-    -- Concurrent grants would update the same catalog rows. This lock does not block calls.
+    -- Serialize grants, because concurrent ones would update the same catalog rows. This lock does not block calls.
     LOCK TABLE operation_contract IN SHARE UPDATE EXCLUSIVE MODE;
 END $$;
 
@@ -130,7 +133,7 @@ BEGIN
         RAISE feature_not_supported USING MESSAGE = 'the SQL edition supports only grants for all scopes',
             HINT = 'Pass scopes => ''{*}'' for a trusted application that authenticates its own callers.';
     END IF;
-    -- The grant would have no effect for a role that may execute the sentinel.
+    -- Revoke wholesale privileges first, because the grant would have no effect for a role that has them.
     PERFORM idempotency_revoke_wholesale();
     PERFORM idempotency_execute(array_agg(format('GRANT %s TO %s', p.privilege, role)))
       FROM idempotency_privilege() AS p WHERE p.access = access;

@@ -1,7 +1,7 @@
 -- Acquiring a key. The primary key arbitrates: only the call that inserts the record performs the effect. The insert
 -- waits for a transaction that holds the key, and lock_timeout bounds that wait.
 
--- A timeout setting in milliseconds, which is also the unit of a bare number.
+-- Converts the value of a timeout setting to milliseconds. A number without a unit is taken as milliseconds.
 CREATE FUNCTION @extschema@.idempotency_milliseconds(setting text) RETURNS float8
 LANGUAGE sql STABLE
 RETURN date_part('epoch',
@@ -20,19 +20,19 @@ BEGIN
         setting := current_setting('idempotency.wait_timeout');
         milliseconds := idempotency_milliseconds(setting);
     END IF;
-    -- A lock_timeout of 0 would wait indefinitely.
+    -- Return at least 1, because a lock_timeout of 0 would wait indefinitely.
     RETURN CASE WHEN milliseconds BETWEEN 0 AND 2147483647 THEN GREATEST(milliseconds::int4, 1) END;
 END $$;
 
--- The longest wait for a key in milliseconds, or NULL for no limit: the argument, the contract or the session's
--- setting.
+-- The longest wait for a key in milliseconds, or NULL for no limit. It is taken from the call's argument, or else the
+-- contract, or else idempotency.wait_timeout.
 CREATE FUNCTION @extschema@.idempotency_bound(argument interval, configured interval) RETURNS int4
 LANGUAGE sql
 RETURN CASE WHEN COALESCE(argument, configured) IS NOT NULL OR current_setting('idempotency.wait_timeout', true) <> ''
             THEN @extschema@.idempotency_parse_bound(COALESCE(argument, configured)) END;
 
--- Sets lock_timeout to the bound, unless the caller's own is shorter. Returns whether the bound applies. The calling
--- function has a SET clause for lock_timeout, which restores the caller's value.
+-- Sets lock_timeout to bound milliseconds, unless the caller's lock_timeout is shorter. Returns whether bound applies.
+-- The calling function must have a SET clause for lock_timeout, which restores the caller's value.
 CREATE FUNCTION @extschema@.idempotency_limit_wait(bound int4, caller_timeout text) RETURNS bool
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -44,10 +44,11 @@ BEGIN
     RETURN set_config('lock_timeout', bound::text, true) IS NOT NULL;
 END $$;
 
--- Handles a lock timeout of an insert. Only a wait for the key adds a line to the context that has both a row position
--- and the table's name, in any language. Other waits, as for the account or for extending the table, must not end the
--- call, so this returns the bound for another try. The bound doubles, so that deadlock detection and the caller's
--- lock_timeout apply eventually. NULL means that the error was not a timeout, as with NOWAIT in a trigger.
+-- Handles a lock timeout during an insert, and raises "in progress" if the insert was waiting for the key. In any
+-- language, only that wait adds an error context line with both a row position and the table's name. Other waits, as
+-- for the account or for extending the table, must not end the call, so this returns the timeout for another try. The
+-- timeout doubles, so that deadlock detection and the caller's lock_timeout apply eventually. Returns NULL if the error
+-- was not a timeout, as with NOWAIT in a trigger.
 CREATE FUNCTION @extschema@.idempotency_next_bound(bound int4, started_at timestamptz, context text, table_name text)
 RETURNS int4
 LANGUAGE plpgsql AS $$
@@ -60,7 +61,7 @@ BEGIN
 END $$;
 
 -- Inserts the record of a key into the table of its operation. Returns its creation time, or NULL if the key exists.
--- The extra body is the response of a debit, or the comparison of an accepted message.
+-- The argument extra is the response of a debit, or the comparison column of an accepted message.
 CREATE FUNCTION @extschema@.idempotency_insert(
     bound int4, scope text, operation text, request_key text, request jsonb, extra jsonb DEFAULT NULL,
     account_id int8 DEFAULT NULL, amount int8 DEFAULT NULL, lease_until timestamptz DEFAULT NULL,
@@ -120,8 +121,8 @@ BEGIN
     END LOOP;
 END $$;
 
--- Waits for a transaction that is inserting a key, by an insert that is rolled back. Above READ COMMITTED it raises
--- 40001 if the key has a record that the snapshot does not show.
+-- Waits for a transaction that is inserting a key, by inserting the same key and rolling back. Above READ COMMITTED,
+-- raises 40001 if the key has a record that the snapshot cannot see.
 CREATE FUNCTION @extschema@.idempotency_probe(
     bound int4, scope text, operation text, request_key text, account_id int8 DEFAULT NULL
 ) RETURNS void

@@ -1,6 +1,7 @@
 -- Accepting messages by ID.
 
--- The verdict on a redelivery. A message that forget_request() has erased is not compared.
+-- Classifies a redelivery as duplicate, mismatch, abandoned or gone. A message that forget_request() has erased is not
+-- compared.
 CREATE FUNCTION @extschema@.idempotency_redelivery(stored jsonb, comparison jsonb, message jsonb) RETURNS text
 LANGUAGE sql
 RETURN CASE WHEN comparison IS NULL THEN CASE WHEN stored IS DISTINCT FROM message THEN 'mismatch' ELSE 'duplicate' END
@@ -51,7 +52,8 @@ BEGIN
     PERFORM idempotency_error('serialization');
 END $$;
 
--- Returns the IDs that it has inserted. They are inserted in sorted order, so that two batches cannot deadlock.
+-- Inserts the records of a batch, and returns the IDs that were new. They are inserted in sorted order, so that two
+-- batches cannot deadlock.
 CREATE FUNCTION @extschema@.idempotency_insert_messages(
     subscriber text, message_ids text[], messages jsonb[], OUT inserted text[]
 )
@@ -133,7 +135,7 @@ BEGIN
                                NOT idempotency_is_small(u.message, max_bytes)
                                    AND idempotency_body_problem(u.message, max_bytes) IS NOT NULL AS is_too_large
                           FROM unnest(message_ids, messages) WITH ORDINALITY AS u (id, message, n) OFFSET 0) AS m
-                  -- OFFSET forces one index look-up per ID, whatever the statistics say.
+                  -- OFFSET 0 forces one index lookup per ID, regardless of the planner's statistics.
                   LEFT JOIN LATERAL (SELECT idempotency_redelivery(a.message, a.comparison, m.message) AS verdict
                                        FROM accepted_message AS a
                                       WHERE a.subscriber = subscriber AND a.message_id = m.id OFFSET 0) AS a ON true

@@ -1,4 +1,5 @@
--- idempotency_metrics is the extension's view. Counting calls needs shared memory, so its counters are NULL.
+-- The view idempotency_metrics is shared with the extension. Counting calls needs shared memory, so in this edition the
+-- view's counters are NULL.
 
 CREATE FUNCTION @extschema@.idempotency_call_counts() RETURNS TABLE (
     operation text, counted_since timestamptz, executed int8, replayed int8, refused int8, mismatched int8, gone int8,

@@ -1,6 +1,6 @@
 -- Accepting messages by their position in a stream.
 
--- Advances a stream to the last position, and returns false instead if it has already reached the first.
+-- Advances a stream's position to last. Returns false and changes nothing if the position is already at or above first.
 CREATE FUNCTION @extschema@.idempotency_advance(bound int4, subscriber text, stream text, first int8, last int8)
 RETURNS bool
 LANGUAGE plpgsql AS $$

@@ -10,7 +10,8 @@ RETURN ROW(state, replayed, response, http_status, code, message, detail, hint, 
            CASE WHEN state = ANY ('{completed,refused}') THEN @extschema@.idempotency_after(completed_at, retention) END
        )::@extschema@.idempotency_outcome;
 
--- The state of a record as other transactions see it. No call grants a longer lease than the limit.
+-- The state of a record as reported to other transactions. A lease longer than the limit counts as expired, because no
+-- call grants one.
 CREATE FUNCTION @extschema@.idempotency_reported_state(state text, lease_until timestamptz) RETURNS text
 LANGUAGE sql
 RETURN CASE WHEN state <> 'pending' THEN state
@@ -32,7 +33,7 @@ BEGIN
     RETURN idempotency_result(idempotency_reported_state(r.state, r.lease_until), false, r.created_at);
 END $$;
 
--- Raises an error unless the record is that of an equal request.
+-- Raises an error if the key was abandoned or purged, or if the retry's request differs from the stored one.
 CREATE FUNCTION @extschema@.idempotency_check_retry(r @extschema@.idempotency_record, request jsonb) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -45,7 +46,7 @@ BEGIN
     END IF;
 END $$;
 
--- Acquires a key for a reservation or an effect, or returns its record.
+-- Acquires a key for a reservation or an effect. If the request has already finished, returns its stored result.
 CREATE FUNCTION @extschema@.idempotency_reserve(
     scope text, operation text, request_key text, request jsonb, wait_timeout interval,
     contract @extschema@.operation_contract, is_effect bool
@@ -89,7 +90,8 @@ BEGIN
             PERFORM idempotency_check_first_call(operation, request_key, request, contract);
         END IF;
         is_indexed := NOT is_effect AND idempotency_local('reservation') <> '';
-        -- Before the insert, because the setting enables the commit guard.
+        -- Update the count before the insert, because the trigger that rejects an unfinished reservation fires only if
+        -- the count is set.
         unused := idempotency_set_local('reservations', (idempotency_reservations() + (NOT is_effect)::int4)::text);
         created_at := idempotency_insert(bound, scope, operation, request_key, request,
                                          lease_until => CASE WHEN is_indexed THEN timestamptz 'infinity' END);
@@ -276,8 +278,8 @@ BEGIN
         IF outcome.state = 'acquired' OR idempotency_is_running(scope, operation, request_key) THEN
             PERFORM idempotency_wrong_state('This transaction holds the key.', 'Roll the transaction back instead.');
         ELSIF outcome.replayed THEN
-            -- The client acts on this result. A commit waits for earlier ones to be durable only if it has written WAL
-            -- itself.
+            -- The client acts on this result, so it must be durable. Write a WAL record, because a commit waits for
+            -- earlier commits to become durable only if its transaction has written WAL.
             IF NOT pg_is_in_recovery() AND EXISTS (
                    SELECT FROM pg_proc AS p
                     WHERE p.proname = 'pg_logical_emit_message' AND p.proargtypes[2] = 'text'::regtype

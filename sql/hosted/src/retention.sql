@@ -1,5 +1,6 @@
--- Purging and erasure. The rule (idempotency_fate) and the SQL for each table (idempotency_record_tables) are the
--- extension's. A round of purging reads each table once in block order, and stores its position after every batch.
+-- Purging and erasure. The retention rule (idempotency_fate) and the SQL for each table (idempotency_record_tables) are
+-- shared with the extension. A purge round reads each table once in block order, and stores its position after every
+-- batch.
 
 CREATE FUNCTION @extschema@.idempotency_check_rows(argument text, rows int4) RETURNS void
 LANGUAGE plpgsql AS $$
@@ -25,8 +26,8 @@ BEGIN
     RETURN (SELECT COALESCE(max(p.round), 0) + 1 FROM idempotency_purge_state AS p);
 END $$;
 
--- Purges up to max_rows records between two row positions, and skips locked ones. stopped_at is the position of the
--- last record if the limit was reached. The contracts are locked, so that no retention grows before the commit.
+-- Purges up to max_rows records between two ctids, and skips locked records. stopped_at is the ctid of the last record
+-- if the limit was reached. The contracts are locked, so that no retention can be extended before the commit.
 CREATE FUNCTION @extschema@.idempotency_purge_range(
     relation regclass, first tid, until tid, max_rows int4, OUT purged int8, OUT stopped_at tid, OUT has_retention bool
 )
@@ -89,7 +90,8 @@ BEGIN
       USING first, until, max_rows, t.built_in, current_setting('track_commit_timestamp')::bool;
 END $function$;
 
--- Purges one batch of one table. A NULL round begins a new one; next_round is NULL when the round has ended.
+-- Purges one batch from one table. Pass NULL as round to begin a new round; next_round is NULL when the round has
+-- ended.
 CREATE FUNCTION @extschema@.idempotency_purge_step(max_rows int4, round int8, OUT purged int8, OUT next_round int8)
 LANGUAGE plpgsql @as_owner@ AS $$
 DECLARE
@@ -156,8 +158,9 @@ BEGIN
     RETURN total;
 END $$;
 
--- commit_error is the message of a COMMIT that the procedure tried inside an exception block. It equals the message
--- that COMMIT gives in this function if the procedure cannot commit at all.
+-- Checks the arguments of purge_idempotency(), and that the procedure can commit. commit_error is the message of a
+-- COMMIT that the procedure tried inside an exception block, where it always fails. If the procedure cannot commit at
+-- all, that message equals the one that COMMIT raises in this function.
 CREATE FUNCTION @extschema@.idempotency_check_purge(
     batch_size int4, max_rows int8, time_limit interval, commit_error text
 ) RETURNS void
@@ -195,7 +198,7 @@ BEGIN
     END;
     COMMIT;
     LOOP
-        -- At a higher level, a concurrent change of a record would abort the purge.
+        -- At a stricter isolation level, a concurrent change of a record would abort the purge.
         SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
         SELECT total OPERATOR(pg_catalog.+) s.purged, s.next_round INTO total, round
           FROM @extschema@.idempotency_purge_step(LEAST(batch_size, max_rows OPERATOR(pg_catalog.-) total)::integer,

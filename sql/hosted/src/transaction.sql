@@ -16,7 +16,7 @@ CREATE FUNCTION @extschema@.idempotency_local(name text) RETURNS text
 LANGUAGE sql STABLE
 RETURN COALESCE(current_setting('idempotency_sql.' || name, true), '');
 
--- Callers assign the result to a variable, which is faster than PERFORM.
+-- Sets a transaction-local state variable. Callers assign the result to a variable, which is faster than PERFORM.
 CREATE FUNCTION @extschema@.idempotency_set_local(name text, value text) RETURNS text
 LANGUAGE sql
 RETURN set_config('idempotency_sql.' || name, value, true);
@@ -25,7 +25,7 @@ CREATE FUNCTION @extschema@.idempotency_reservations() RETURNS int4
 LANGUAGE sql STABLE
 RETURN ('0' || @extschema@.idempotency_local('reservations'))::int4;
 
--- An entry is one line: a JSON array of the identity and the start time.
+-- Formats an entry for the settings above: one line with a JSON array of the key's identity and the start time.
 CREATE FUNCTION @extschema@.idempotency_entry(scope text, operation text, request_key text, started_at timestamptz)
 RETURNS text
 LANGUAGE sql STABLE
@@ -93,15 +93,15 @@ BEGIN
     RETURN QUERY SELECT entry ->> 0, entry ->> 1, entry ->> 2, (entry ->> 3)::int4 WHERE entry IS NOT NULL;
 END $$;
 
--- For a result on which the client acts outside the database.
+-- Makes this transaction commit synchronously. Used for results on which the client acts outside the database.
 CREATE FUNCTION @extschema@.idempotency_commit_synchronously() RETURNS text
 LANGUAGE sql
 RETURN CASE WHEN current_setting('synchronous_commit') = ANY ('{off,local,remote_write}')
             THEN set_config('synchronous_commit', 'on', true) END;
 
--- SET CONSTRAINTS ALL IMMEDIATE fires this trigger before the commit. It therefore queues itself again, and raises the
--- error only when it fires twice in one statement, as it does at the commit. A pending record has no other use for
--- completed_at.
+-- Rejects the commit of an unfinished reservation. SET CONSTRAINTS ALL IMMEDIATE also fires this trigger, so it queues
+-- itself again, and raises the error only when it fires twice in one statement, as it does at commit. The statement's
+-- time is kept in completed_at, which a pending record does not otherwise use.
 CREATE FUNCTION @extschema@.idempotency_require_finished() RETURNS trigger
 LANGUAGE plpgsql @as_owner@ AS $$
 DECLARE
@@ -127,7 +127,7 @@ BEGIN
         format('Reservations that are neither completed nor refused: %s.', GREATEST(idempotency_reservations(), 1)));
 END $$;
 
--- It fires under every session_replication_role, but not for rows that a restore or a subscription inserts.
+-- This trigger fires under every session_replication_role, but not for rows that a restore or a subscription inserts.
 CREATE CONSTRAINT TRIGGER idempotency_record_finished
     AFTER INSERT OR UPDATE OF created_at ON @extschema@.idempotency_record DEFERRABLE INITIALLY DEFERRED
     FOR EACH ROW WHEN (current_setting('idempotency_sql.reservations', true) <> '')

@@ -1,13 +1,15 @@
--- The parts of verify_idempotency() that differ from the extension's. A schema-diff tool, or a restore that failed in
--- part, can change any object of this edition, so they are compared with the statements that the installer recorded.
+-- The parts of verify_idempotency() that differ from the extension's. A schema-diff tool or a partly failed restore can
+-- change any object of this edition, so the objects are compared with the statements that the installer recorded.
 
--- The server prints a definition with other parentheses, casts and order of events than it was written with.
+-- Reduces a definition to its sorted words and operators for comparison. The server prints a definition with different
+-- parentheses, casts and event order than it was written with.
 CREATE FUNCTION @extschema@.idempotency_words(definition text) RETURNS text[]
 LANGUAGE sql IMMUTABLE
 RETURN ARRAY(SELECT DISTINCT m[1]
                FROM regexp_matches(replace(definition COLLATE "C", '::text', ''), '\w+|[<=>]+', 'g') AS m ORDER BY 1);
 
--- The installer runs a repair itself if is_quick, which means that it reads no table.
+-- Lists how tables, indexes and triggers differ from their installed definitions, with a repair statement where there
+-- is one. is_quick means that the repair reads no table, so the installer runs it automatically.
 CREATE FUNCTION @extschema@.idempotency_drift(OUT table_name text, OUT change text, OUT repair text, OUT is_quick bool)
 RETURNS SETOF record
 LANGUAGE sql STABLE SET search_path FROM CURRENT SET jit = off AS $$
@@ -71,7 +73,7 @@ LANGUAGE sql STABLE SET search_path FROM CURRENT SET jit = off AS $$
     SELECT * FROM drift AS d WHERE d.change IS NOT NULL
 $$;
 
--- For the installer.
+-- Runs the quick repairs, and warns about the other differences. Called by the installer.
 CREATE FUNCTION @extschema@.idempotency_repair_drift() RETURNS void
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -88,7 +90,8 @@ BEGIN
     END LOOP;
 END $$;
 
--- verify_idempotency() has the statements that restore missing constraints.
+-- Lists the differences that have no repair statement here. verify_idempotency() adds the statements that restore
+-- missing constraints.
 CREATE FUNCTION @extschema@.idempotency_table_changes() RETURNS TABLE (table_name text, change text)
 LANGUAGE sql STABLE
 BEGIN ATOMIC
@@ -140,7 +143,7 @@ LANGUAGE sql STABLE SET search_path FROM CURRENT SET jit = off AS $$
                 ELSE string_agg(format('REVOKE ALL ON %s FROM %s;', s.target, s.role), ' ' ORDER BY s.target) END
       FROM surplus AS s WHERE s.table_name IS NULL GROUP BY s.grantee, s.role
     UNION ALL
-    -- The application reads and writes its accounts.
+    -- Privileges on account are not reported, because the application reads and writes that table directly.
     SELECT s.table_name, format('%s has privileges on the table', s.role), NULL,
            format('REVOKE ALL ON %s FROM %s;', s.target, s.role)
       FROM surplus AS s WHERE s.table_name <> 'account'

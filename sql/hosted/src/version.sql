@@ -5,7 +5,7 @@ CREATE FUNCTION @extschema@.idempotency_sql_version() RETURNS text
 LANGUAGE sql STABLE PARALLEL SAFE
 RETURN '@version@';
 
--- As DROP names them.
+-- The installed objects in the syntax of DROP, such as 'TABLE account'.
 CREATE FUNCTION @extschema@.idempotency_sql_objects() RETURNS text[]
 LANGUAGE sql STABLE PARALLEL SAFE
 RETURN @objects@::text[];
