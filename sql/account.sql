@@ -1,4 +1,4 @@
--- Accounts, and the functions that debit and credit them once per key. None is STRICT, so that a missing argument
+-- Accounts, and the functions that debit and credit them once per key. No function is STRICT, so that a NULL argument
 -- raises an error instead of returning NULL.
 
 CREATE TABLE @extschema@.account (
@@ -28,7 +28,7 @@ CREATE TABLE @extschema@.request_result (
         REFERENCES @extschema@.account (account_id)
 );
 SELECT pg_extension_config_dump('@extschema@.request_result', '');
--- Requests and responses do not enter the planner's statistics, where they would outlast forget_request().
+-- Keep stored bodies out of the planner's statistics, where forget_request() could not erase them.
 ALTER TABLE @extschema@.request_result
     ALTER COLUMN request SET STATISTICS 0,
     ALTER COLUMN response SET STATISTICS 0;
@@ -59,7 +59,7 @@ CREATE TABLE @extschema@.processed_message (
         REFERENCES @extschema@.account (account_id)
 );
 SELECT pg_extension_config_dump('@extschema@.processed_message', '');
--- Requests and responses do not enter the planner's statistics, where they would outlast forget_request().
+-- Keep stored bodies out of the planner's statistics, where forget_request() could not erase them.
 ALTER TABLE @extschema@.processed_message
     ALTER COLUMN message SET STATISTICS 0;
 

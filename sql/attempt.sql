@@ -1,5 +1,5 @@
--- Effects outside the database: an attempt is committed before its effect, so that it survives a crash of the client.
--- No function is STRICT, so that a missing argument raises an error instead of returning NULL.
+-- Attempts, for effects outside the database. An attempt is committed before its effect runs, so that it survives a
+-- crash of the client. No function is STRICT, so that a NULL argument raises an error instead of returning NULL.
 
 CREATE TYPE @extschema@.idempotency_attempt AS (
     scope text,

@@ -93,7 +93,7 @@ AS $function$
 DECLARE
     is_kept pg_catalog.bool := true;
 BEGIN
-    -- Somebody's own session may have that session_replication_role as well: what it writes is this server's.
+    -- Skip only the rows of a subscription worker. A user's session can also set session_replication_role to replica.
     IF EXISTS (SELECT FROM pg_catalog.pg_stat_get_subscription(NULL) AS s
                 WHERE s.pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid()) THEN
         IF TG_NARGS OPERATOR(pg_catalog.>) 0 THEN
@@ -167,7 +167,7 @@ BEGIN ATOMIC
         (3, contract.lease > make_interval(days => @extschema@.idempotency_limit('max_lease_days')),
             format('lease must be at most %s days', @extschema@.idempotency_limit('max_lease_days')),
             'Use renew_attempt() to extend a lease.'),
-        -- Compared in seconds, as a purge does: a comparison of intervals takes a year for 360 days.
+        -- Compare in seconds, as a purge does. Comparing intervals would count a year as 360 days.
         (3, EXTRACT(epoch FROM contract.retention) < EXTRACT(epoch FROM contract.retry_window),
             'retention must not be shorter than retry_window',
             'A retry after its record was purged would be performed again.'),
@@ -264,7 +264,8 @@ DECLARE
     columns text[];
     checks text := 'WHEN false THEN NULL';
 BEGIN
-    -- The outer join yields a row without running the query. COALESCE reduces a domain to its base type.
+    -- Find the query's column types. The outer join yields a row without running the query, and COALESCE reduces a
+    -- domain to its base type.
     SELECT format('SELECT ARRAY[%s], ARRAY[%s] FROM (SELECT) AS one LEFT JOIN (SELECT * FROM %s LIMIT 0) AS q ON true',
                   string_agg(format('pg_catalog.pg_typeof(COALESCE(q.%s, NULL))', n), ', '),
                   string_agg(format('pg_catalog.to_regcollation(pg_catalog.pg_collation_for(q.%s::pg_catalog.text))',
@@ -302,7 +303,7 @@ BEGIN
                                        format('%s cannot be converted to %s', names[i], types[i]::regtype));
         END IF;
         IF types[i] = 'timestamptz' AND source_types[i] IN ('timestamp'::regtype, 'date'::regtype)
-           -- A zone may differ from UTC only in summer.
+           -- Test each month, because a time zone may differ from UTC only in summer.
            AND EXISTS (SELECT FROM generate_series(now() - interval '1 year', now(), '1 month') AS t
                         WHERE date_part('timezone', t) <> 0) THEN
             RAISE WARNING '% is imported from type %, so a time zone is assumed', names[i], source_types[i]
@@ -484,7 +485,7 @@ CREATE OR REPLACE FUNCTION @extschema@.idempotency_import_batch(
 ) RETURNS record
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
--- Citus sends timestamps to workers as text.
+-- Citus sends timestamps to workers as text in the session's DateStyle, so use an unambiguous format.
 SET DateStyle = ISO
 AS $function$
 DECLARE
@@ -509,7 +510,7 @@ DECLARE
     inserted int8;
 BEGIN
     written := 0;
-    -- Taken first, so that the timeouts below can only come from held keys.
+    -- Lock the table first, so that the lock timeouts below can only come from held keys.
     EXECUTE format('LOCK TABLE %s.idempotency_record IN ROW EXCLUSIVE MODE', schema);
     EXECUTE format($statement$
         SELECT array_agg(b.n) FILTER (WHERE i.is_held IS NOT TRUE), array_agg(b.n) FILTER (WHERE i.is_held)
@@ -663,7 +664,7 @@ BEGIN
     SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
     EXECUTE pg_catalog.format('SELECT %s.idempotency_request_import_source($1, $2, $3)', schema) INTO query
       USING operation, query, query_path;
-    -- Gives the record its columns, all NULL.
+    -- Initialize held with the columns of a batch, all NULL.
     EXECUTE pg_catalog.format('SELECT * FROM %s.idempotency_import_batches(NULL, NULL, NULL, NULL, NULL) LIMIT 0',
                               schema) INTO held;
     imported := 0;
@@ -674,7 +675,7 @@ BEGIN
              USING operation, query, query_path, batch_size LOOP
         IF remaining IS NULL THEN
             remaining := b.total;
-            -- That takes time, so it happens before any key is inserted.
+            -- Materializing the cursor takes time, so commit before any key is inserted.
             COMMIT AND CHAIN;
         END IF;
         -- Held keys are tried again with each batch.
@@ -688,7 +689,7 @@ BEGIN
             COMMIT AND CHAIN;
             imported := imported OPERATOR(pg_catalog.+) held.written;
             RAISE NOTICE 'imported % of % requests', imported, b.total;
-            -- Wait for held keys after the last batch, or when there are too many to carry along.
+            -- Wait for held keys only after the last batch, or when they outnumber the keys of a batch.
             EXIT WHEN held.keys IS NULL
                    OR remaining OPERATOR(pg_catalog.>) 0
                      AND pg_catalog.cardinality(held.keys) OPERATOR(pg_catalog.<=) pg_catalog.cardinality(b.keys);
@@ -837,7 +838,7 @@ CREATE OR REPLACE FUNCTION @extschema@.idempotency_rename_history(
 ) RETURNS int8
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
--- Citus sends timestamps to workers as text.
+-- Citus sends timestamps to workers as text in the session's DateStyle, so use an unambiguous format.
 SET DateStyle = ISO
 AS $function$
 DECLARE
@@ -884,7 +885,7 @@ BEGIN
           INTO statement
           FROM pg_attribute AS a, LATERAL (SELECT CASE
                    WHEN a.attname = 'subscriber' THEN '$2'
-                   -- A digest covers the old name and cannot be recomputed.
+                   -- A digest includes the old subscriber name and cannot be recomputed, so store that name with it.
                    WHEN a.attname = 'comparison' AND table_name = 'accepted_message' THEN $value$
                        CASE WHEN r.comparison ? 'digest' AND NOT r.comparison ? 'digest_scope' THEN r.comparison || $3
                             ELSE r.comparison END$value$
@@ -929,7 +930,7 @@ DECLARE
     secrets int8;
 BEGIN
     EXECUTE format('SELECT %s.idempotency_require_owner()', schema);
-    -- On Citus, even an INSERT that does nothing needs every node.
+    -- Check before inserting, because on Citus even an INSERT that does nothing needs every node.
     EXECUTE format('SELECT count(*) FROM %s.idempotency_provider_secret', schema) INTO secrets;
     IF secrets > 0 THEN
         RETURN false;
@@ -1209,7 +1210,8 @@ BEGIN ATOMIC
     SELECT @extschema@.idempotency_raise('22023', 'operation must not be null',
                                          'Pass a name and a version, as in place-order:v1.')
      WHERE is_new AND (given).operation IS NULL;
-    -- An existing contract is not changed, so that a migration can be repeated.
+    -- define_operation() never changes an existing contract. It accepts equal settings, so that a migration can be
+    -- repeated.
     SELECT @extschema@.idempotency_raise('42710',
                format('operation is already defined with other settings: %s', d.names),
                'Change it with alter_operation(), or define a new version.')
@@ -1227,7 +1229,8 @@ BEGIN ATOMIC
      WHERE CASE WHEN NOT is_new THEN NOT @extschema@.idempotency_change_contract((given).operation,
                COALESCE((SELECT jsonb_object_agg(r, NULL::text) FROM unnest(reset) AS r), '{}')
                || @extschema@.idempotency_contract_settings(given)
-               -- JSON null would count as not passed; false is rejected like every value that is not an object.
+               -- Replace a JSON null in default_values, which would count as not passed, with false. The table's
+               -- constraint then rejects it like any other value that is not an object.
                || CASE WHEN (given).default_values = 'null'
                        THEN '{"default_values": false}' ELSE '{}' END::jsonb) END;
     SELECT @extschema@.idempotency_check_intervals(s), @extschema@.idempotency_prepare_attempts(s)
@@ -1268,8 +1271,8 @@ END;
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_before(retention interval, more interval DEFAULT '0') RETURNS timestamptz
 LANGUAGE sql VOLATILE PARALLEL SAFE
 BEGIN ATOMIC
-    -- In seconds, so that the length of a day or month depends neither on the date nor on the time zone. A retention
-    -- that exceeds the range of timestamptz is infinite, and so is a negative one.
+    -- Compute in seconds, so that the length of a day or month depends neither on the date nor on the time zone. A
+    -- retention that is negative or exceeds the range of timestamptz counts as infinite.
     SELECT CASE WHEN retention IS NULL OR more IS NULL THEN NULL
                 WHEN date_part('epoch', retention) <= 0 OR date_part('epoch', more) < 0
                   OR date_part('epoch', retention) + date_part('epoch', more) >= 2e11 THEN '-infinity'
@@ -1323,7 +1326,8 @@ BEGIN ATOMIC
         'amount = 0, message = NULL',
         '(r.subscriber OPERATOR(pg_catalog.=) $1 OR r.account_id OPERATOR(pg_catalog.=) $2)',
         'r.subscriber OPERATOR(pg_catalog.=) $1 AND r.message_id OPERATOR(pg_catalog.=) $4::pg_catalog.uuid',
-        -- Like a row that the application has inserted with the account alone: a redelivery changes nothing.
+        -- An erased row looks like one that the application inserted with only the account, so a redelivery changes
+        -- nothing.
         'amount = NULL, message = NULL', 'r.amount IS NULL'
     ), (
         'accepted_message', 'accept:v1', 'true',
@@ -1332,7 +1336,7 @@ BEGIN ATOMIC
         $$message = 'null', comparison = 'null'$$,
         'r.subscriber OPERATOR(pg_catalog.=) $1',
         'r.subscriber OPERATOR(pg_catalog.=) $1 AND r.message_id OPERATOR(pg_catalog.=) $4',
-        -- As with keep_request nothing: a redelivery is not compared.
+        -- An erased message is stored as with keep_request = nothing, so a redelivery is not compared.
         $$message = NULL, comparison = '{"version": 1, "nothing": true}'$$,
         $$(r.message IS NULL AND (r.comparison IS NULL OR r.comparison OPERATOR(pg_catalog.?) 'nothing'))$$
     ), (
@@ -1357,7 +1361,7 @@ CREATE OR REPLACE FUNCTION @extschema@.idempotency_forget_rows(
 ) RETURNS int8
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
--- Citus sends times to the workers in this format.
+-- Citus sends timestamps to workers as text in the session's DateStyle, so use an unambiguous format.
 SET DateStyle = ISO
 AS $function$
 DECLARE
@@ -1379,7 +1383,8 @@ BEGIN
     LOOP
         records.state := pg_catalog.replace(records.state, '{schema}', schema);
         which := CASE WHEN operation IS NULL THEN records.is_of_scope ELSE records.is_request END;
-        -- The tombstone's retention begins now. An abandoned key has something to erase if it belonged to an attempt.
+        -- The tombstone's retention begins now. An abandoned key is erased too if it still holds the data of an
+        -- attempt.
         EXECUTE pg_catalog.format($$
             UPDATE %1$s.%2$I AS r SET %3$s, %4$I = $5
              WHERE %5$s AND (%7$s OPERATOR(pg_catalog.=) ANY ('{completed,refused}') AND NOT %6$s%8$s)
@@ -1392,8 +1397,8 @@ BEGIN
         GET DIAGNOSTICS changed = ROW_COUNT;
         forgotten := forgotten + changed;
         IF records.built_in IS NULL THEN
-            -- The attempts that abandon_request() could cancel: there is no checkpoint, and every owner has called
-            -- release_attempt(). Owners are also counted by attempt number, in case the history was truncated.
+            -- Also erase the attempts that abandon_request() could cancel: they have no checkpoint, and every owner has
+            -- called release_attempt(). The attempt number also counts the owners, in case the history was truncated.
             EXECUTE format($$
                 UPDATE %1$s.idempotency_record AS r SET %3$s, lease_until = NULL, completed_at = $5
                  WHERE %2$s AND r.state = 'pending' AND r.lease_until = '-infinity' AND r.recovery_point IS NULL
@@ -1405,7 +1410,7 @@ BEGIN
               USING scope, account_id, operation, request_key, clock_timestamp();
             GET DIAGNOSTICS changed = ROW_COUNT;
             forgotten := forgotten + changed;
-            -- The columns of its key have the same names as those of the record.
+            -- The record's condition also works on the history table, whose key columns have the same names.
             EXECUTE pg_catalog.format($$
                 DELETE FROM %1$s.idempotency_attempt_history AS r
                  WHERE %2$s AND EXISTS (SELECT FROM %1$s.idempotency_record AS k
@@ -1518,12 +1523,12 @@ CREATE VIEW @extschema@.idempotency_prepared_transaction AS
                   CASE WHEN c.is_citus THEN 'It belongs to Citus: never commit it or roll it back manually.'
                        ELSE 'Ask its transaction manager whether to commit it or roll it back.' END) AS situation,
            CASE WHEN c.is_citus THEN 'SELECT run_command_on_all_nodes(''SELECT recover_prepared_transactions()'');'
-                -- Raises an error if it is run unchanged.
+                -- This is deliberately not valid SQL, so that the operator has to choose between COMMIT and ROLLBACK.
                 ELSE format('COMMIT or ROLLBACK PREPARED %L;', p.gid) END AS next_statement
       FROM pg_prepared_xacts AS p
      CROSS JOIN LATERAL (SELECT p.gid ~ '^citus(_[0-9]+){4}$') AS c (is_citus)
      WHERE p.database = current_database()
-       -- Every two-phase commit of Citus is prepared for a moment.
+       -- Ignore Citus's transactions for their first second, because every two-phase commit is briefly prepared.
        AND NOT (c.is_citus AND p.prepared > clock_timestamp() - interval '1 second')
        AND EXISTS (SELECT FROM pg_locks AS t
                      JOIN pg_locks AS l ON l.virtualtransaction = t.virtualtransaction
@@ -1548,8 +1553,8 @@ CREATE OR REPLACE FUNCTION @extschema@.idempotency_citus_tables() RETURNS TABLE 
 LANGUAGE sql STABLE PARALLEL UNSAFE ROWS 10
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    -- Not colocated with the application's tables: Citus rejects a transaction in which two roles change
-    -- colocated tables.
+    -- These tables are not colocated with the application's, because Citus rejects a transaction in which two roles
+    -- change colocated tables.
     SELECT format('%s.%I', e.extnamespace::regnamespace, t.name)::regclass, t.distribution_column,
            COALESCE(e.extnamespace::regnamespace::text || '.' || t.colocate_with, 'none'),
            ARRAY(SELECT p.oid::regprocedure
@@ -1623,7 +1628,7 @@ BEGIN ATOMIC
         SELECT t.relation, t.distribution_column IS NULL AS is_reference
           FROM @extschema@.idempotency_citus_tables() AS t
          WHERE NOT @extschema@.idempotency_is_distributed(t.relation)
-           -- A worker's secret is unused if the worker has no records.
+           -- Skip the provider secret: a worker's secret is unused if the worker has no records.
            AND t.relation <> '@extschema@.idempotency_provider_secret'::regclass
     )
     SELECT @extschema@.idempotency_raise('55000',
@@ -1733,7 +1738,8 @@ BEGIN
         RAISE object_not_in_prerequisite_state USING
             MESSAGE = 'distribute_idempotency() must be called on the coordinator';
     ELSIF NOT EXISTS (SELECT FROM pg_dist_node AS n WHERE n.groupid = 0) THEN
-        -- It would have no copy of the reference tables, and so would miss changes to contracts and grants.
+        -- An unregistered coordinator has no copy of the reference tables, and would miss changes to contracts and
+        -- grants.
         RAISE object_not_in_prerequisite_state USING MESSAGE = 'the coordinator is not registered as a Citus node',
             HINT = 'Call citus_set_coordinator_host() first.';
     ELSIF NOT (SELECT r.rolcanlogin FROM pg_roles AS r WHERE r.oid = owner::oid) THEN
@@ -1752,7 +1758,7 @@ BEGIN
     COMMIT;
 
     SET LOCAL search_path = pg_catalog, pg_temp;
-    -- A worker may have accepted a call in the meantime.
+    -- Check again, because a worker may have accepted a call since the first check.
     EXECUTE format('SELECT %s.idempotency_check_worker_rows()', schema);
     EXECUTE format('SELECT %s.idempotency_distribute_tables($1, $2)', schema) USING schema, delegate_calls;
     COMMIT;
@@ -1761,7 +1767,7 @@ BEGIN
     SET LOCAL search_path = pg_catalog, pg_temp;
     EXECUTE format('SET LOCAL ROLE %s', owner);
     EXECUTE format('SELECT %s.idempotency_copy_grants($1)', schema) USING schema;
-    -- Writing a reference table needs every node, so the first attempt should not have to.
+    -- Create the secret now: writing a reference table needs every node, which the first attempt should not depend on.
     EXECUTE format('SELECT %s.create_provider_secret()', schema);
     COMMIT;
 END
@@ -1789,7 +1795,7 @@ BEGIN ATOMIC
         (ARRAY['read', 'support', 'operate'], ARRAY[
             'idempotency_operations', 'idempotency_keys', 'idempotency_attention', 'idempotency_metrics',
             'idempotency_estimate', 'idempotency_purge_progress', 'explain_request',
-            -- The functions that these call.
+            -- The functions that the views above and explain_request() call as the current user.
             'idempotency_built_in_operations', 'idempotency_contract_defaults', 'idempotency_contract_settings',
             'idempotency_has_access', 'idempotency_before', 'idempotency_fate', 'idempotency_debit_state',
             'idempotency_credit_state', 'idempotency_acceptance_state', 'idempotency_sees_account',
@@ -1861,13 +1867,14 @@ LANGUAGE sql STABLE PARALLEL SAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT CASE
-               -- Raises an error if it is run unchanged, since an operator has to find out the outcome.
+               -- This statement deliberately fails if it is run unchanged, because an operator has to find out the
+               -- outcome first.
                WHEN kind = 'unknown' THEN format(
                    'SELECT state FROM %s.reconcile_attempt(%L, %L, %L, verdict => ''completed, refused or retry'', '
                    'response => ''the response as JSON, or NULL'', note => ''the evidence'', expected_token => ''the '
                    'token in idempotency_keys, or NULL if it has none'');',
                    c.relnamespace::regnamespace, scope, operation, request_key)
-               -- Only the worker that will perform the attempt should take it over.
+               -- Suggest only a lookup, because only the worker that will perform the attempt should take it over.
                WHEN kind = 'stale' OR kind = 'released' THEN format(
                    'SELECT * FROM %s.find_attempt(%L, %L, %L);',
                    c.relnamespace::regnamespace, scope, operation, request_key)
@@ -1931,8 +1938,8 @@ CREATE OR REPLACE VIEW @extschema@.idempotency_keys WITH (security_barrier) AS
       LEFT JOIN @extschema@.operation_contract AS c ON c.operation = k.operation
      CROSS JOIN LATERAL (SELECT (SELECT @extschema@.idempotency_has_access('operate'))
                                 OR @extschema@.idempotency_has_access('operate', k.scope)) AS o (operates)
-     -- Sessions that began before the update to 0.2.0 do not know access support: it is not checked before it is
-     -- granted.
+     -- Check the access level support only once it has been granted, because sessions that began before the update to
+     -- 0.2.0 do not recognize it.
      CROSS JOIN LATERAL (SELECT CASE WHEN o.operates THEN true
                                      WHEN EXISTS (SELECT FROM @extschema@.idempotency_grant AS g
                                                    WHERE g.access = 'support')
@@ -1994,9 +2001,10 @@ CREATE OR REPLACE VIEW @extschema@.idempotency_estimate WITH (security_barrier) 
            SELECT count(*), max(CASE WHEN NOT isfinite(f.completed_at) THEN clock_timestamp() - e.expired_before
                                      WHEN f.state = 'gone' THEN e.forgotten_before - f.completed_at
                                      ELSE e.expired_before - f.completed_at END)
-             -- Like a purge, which retains the records of late transactions for longer. A tombstone has a new xmin.
+             -- As in a purge, retention counts from a late transaction's commit. Tombstones are exempt, because they
+             -- have a new xmin.
              FROM (SELECT r.state, CASE WHEN r.state = 'gone' THEN r.completed_at ELSE GREATEST(r.completed_at,
-                              -- On a standby, the primary's setting applies.
+                              -- Skip commit timestamps on a standby, where they depend on the primary's setting.
                               CASE WHEN (SELECT current_setting('track_commit_timestamp')::bool
                                             AND NOT pg_is_in_recovery())
                                    THEN pg_xact_commit_timestamp(r.writer) END,
@@ -2019,9 +2027,8 @@ CREATE OR REPLACE VIEW @extschema@.idempotency_unfinished_attempt AS
     SELECT r.scope, r.operation, r.request_key, r.state, r.attempt, r.recovery_point,
            r.lease_until = '-infinity' AS released,
            CASE WHEN r.lease_until <> '-infinity' THEN r.lease_until
-                -- A released attempt is unsettled unless every owner since the last reconciliation called
-                -- release_attempt(). Owners are also counted by attempt number, so that a truncated history does not
-                -- settle it.
+                -- A released attempt's outcome is in doubt unless every owner since the last reconciliation called
+                -- release_attempt(). The attempt number also counts the owners, in case the history was truncated.
                 ELSE (SELECT COALESCE(max(h.happened_at), r.created_at)
                         FROM (SELECT h.event, h.attempt, h.happened_at,
                                      COALESCE(max(h.attempt)
@@ -2075,7 +2082,7 @@ CREATE OR REPLACE VIEW @extschema@.idempotency_attention WITH (security_barrier)
        AND ((SELECT @extschema@.idempotency_has_access('read'))
             OR @extschema@.idempotency_has_access('read', r.scope))
     UNION ALL
-    -- A purge never deletes these, because the work may still be owed.
+    -- A purge never deletes released attempts, because their work may still have to be done.
     SELECT 'released', r.scope, r.operation, r.request_key,
            r.released_at + make_interval(secs => date_part('epoch', c.retention)),
            format('Attempt %s was released and has not been resumed within the retention. Resume it with '
@@ -2172,7 +2179,8 @@ CREATE OR REPLACE VIEW @extschema@.idempotency_metrics WITH (security_barrier) A
            CASE WHEN b.reason IS NULL THEN COALESCE(c.without_key, 0) END AS without_key
       FROM (SELECT c.operation COLLATE "C" FROM counter AS c WHERE c.operation IS NOT NULL
             UNION SELECT k.operation FROM @extschema@.operation_contract AS k
-            -- The sample can miss an operation that has few records.
+            -- Include operations with open attempts, because the estimate's sample can miss an operation that has few
+            -- records.
             UNION SELECT a.operation FROM attempt AS a
             UNION SELECT e.operation FROM estimate AS e) AS o (operation)
      CROSS JOIN absence AS b
@@ -2209,7 +2217,8 @@ BEGIN ATOMIC
                 WHERE k.locktype = 'transactionid' AND k.granted
                   AND k.transactionid::text = l.holder::text
                 LIMIT 1) AS h ON true
-      -- The root of the chain of sessions that block it. A prepared transaction has the pid 0 there.
+      -- The root of the chain of sessions that block the key's holder. pg_blocking_pids() reports a prepared
+      -- transaction as 0.
       LEFT JOIN LATERAL (
                WITH RECURSIVE blocker (pid) AS (
                    SELECT h.pid
@@ -2282,7 +2291,7 @@ BEGIN ATOMIC
         (1, l.state = 'pending' AND l.lease_until > clock_timestamp(),
             format('Attempt %s is in progress: its lease expires at %s. Until then other callers have to wait.',
                 l.attempt, l.lease_until)),
-        -- Reading the view here would lock all record tables.
+        -- Refer to idempotency_attention instead of reading it, which would lock all record tables.
         (1, l.state = 'pending' AND l.lease_until = '-infinity',
             format('Attempt %s was released. If idempotency_attention lists it, '
                    'the provider may already have been called, and it is treated like an expired lease. '
@@ -2316,7 +2325,8 @@ BEGIN ATOMIC
         (5, COALESCE(b.pid, h.pid) IS NOT NULL AND b.gid IS NULL,
             format('To end that session and roll back its transaction: SELECT pg_terminate_backend(%s);',
                 COALESCE(b.pid, h.pid))),
-        -- Other parts of the transaction may have committed, which only the node that began it knows.
+        -- Other parts of the distributed transaction may have committed, and only the node that began it knows whether
+        -- they did.
         (5, COALESCE(b.gid, h.gid) ~ '^citus(_[0-9]+){4}$',
             'It belongs to Citus, so never end it manually. Next, as a superuser: '
             'SELECT run_command_on_all_nodes(''SELECT recover_prepared_transactions()'');'),
@@ -2380,7 +2390,8 @@ BEGIN ATOMIC
      CROSS JOIN replace(t.state, '{schema}', schema) AS record_state
      CROSS JOIN LATERAL (
            SELECT count(*) > 0, array_agg(x.expired_before ORDER BY x.n), array_agg(x.forgotten_before ORDER BY x.n),
-                  -- The position of a record's operation in these arrays, found without testing each operation.
+                  -- An expression for the position of a record's operation in these arrays, which avoids testing each
+                  -- operation.
                   CASE WHEN t.built_in IS NULL
                        THEN format('(%L::jsonb ->> r.operation)::int4', jsonb_object_agg(x.operation, x.n))
                        ELSE format('CASE WHEN %s THEN 1 END',
@@ -2448,7 +2459,7 @@ BEGIN
         SELECT array_agg(DISTINCT key)::text AS keys, array_agg(item) AS items
           FROM due GROUP BY get_shard_id_for_distribution_column(%1$L, key)
         $$, records, shard_key, start_block, end_block,
-        -- Looking up late commits is slow, so the list ignores them until a batch finds records that it cannot purge.
+        -- Looking up late commits is slow, so ignore them until a batch has listed records that it could not purge.
         CASE WHEN unavailable = 0 THEN sql.stored_fate ELSE sql.fate END, wanted)
     LOOP
         listed := listed + cardinality(shard.items);
@@ -2532,7 +2543,8 @@ BEGIN ATOMIC
       FROM caller AS c, format('%s.idempotency_prepared_transaction', c.schema) AS prepared
      WHERE source = 'idempotency_prepared_transaction' AND read_scopes IS NULL
     UNION ALL
-    -- One query per table: Citus would copy a union of tables that are not colocated into a file of limited size.
+    -- One query per table, because Citus would copy a union of tables that are not colocated into a file of limited
+    -- size.
     SELECT format($$
                SELECT k.scope, k.operation, k.request_key, k.state, k.created_at, k.completed_at,
                       CASE WHEN k.state IN ('completed', 'refused') AND date_part('epoch', c.retention) < 9.2e12
@@ -2690,7 +2702,7 @@ RETURNS TABLE (table_name text, problem text, rows int8, next_statement text)
 LANGUAGE sql STABLE PARALLEL UNSAFE ROWS 5
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    -- This is the case after a restore without privileges, and after an update.
+    -- Privileges can be missing after a restore without privileges, and after an update of the extension.
     SELECT 'idempotency_grant', 'the role lacks privileges that the grant gives', count(*),
            format('SELECT %s;', '@extschema@.idempotency_sync_grants()'::regprocedure)
       FROM @extschema@.idempotency_grant AS g
@@ -2729,7 +2741,7 @@ CREATE OR REPLACE FUNCTION @extschema@.verify_idempotency() RETURNS TABLE (
 )
 LANGUAGE sql VOLATILE PARALLEL UNSAFE ROWS 5
 SET search_path = pg_catalog, pg_temp
--- The ctids of all rows are compared: a hash table of them would need much memory.
+-- The check compares the ctids of all rows, and a hash table of them would need too much memory.
 SET enable_hashagg = off
 BEGIN ATOMIC
     WITH whole (records, key) AS (
@@ -2792,7 +2804,7 @@ BEGIN ATOMIC
                 'r.state IN (''completed'', ''refused'') AND r.completed_at IS NULL'),
                ('@extschema@.idempotency_record'::regclass, 7, 'the HTTP status is not between 100 and 599',
                 'r.http_status NOT BETWEEN 100 AND 599'),
-               -- No call grants such a lease, and nobody can take the attempt over before it expires.
+               -- No call grants such a long lease, and it would prevent any takeover of the attempt until it expires.
                ('@extschema@.idempotency_record'::regclass, 8,
                 format('the lease of an attempt ends in more than %s days',
                        @extschema@.idempotency_limit('max_lease_days')),
@@ -2882,8 +2894,8 @@ BEGIN ATOMIC
                     WHERE e.extname = 'idempotency') AS m (rows)
              WHERE m.rows > 0
             UNION ALL
-            -- By name: the installed table may have been renamed and replaced by another. The installed one is checked
-            -- above.
+            -- These checks find each table by name, because the installed table may have been renamed and replaced. The
+            -- checks above use the installed table.
             SELECT NULL, 3, 1, t.change, NULL, m.definition, t.table_name
               FROM (SELECT c.table_name, c.change FROM @extschema@.idempotency_table_changes() AS c
                      -- These changes are expected on Citus.
@@ -2902,8 +2914,8 @@ BEGIN ATOMIC
             SELECT NULL, 4, 1, i.problem, i.rows, i.next_statement, i.table_name
               FROM @extschema@.idempotency_installation_problems() AS i
             UNION ALL
-            -- Unless it is listed, pg_temp is searched first, and a caller's temporary table would be used as the
-            -- owner.
+            -- Unless pg_temp is listed, it is searched first, so a trigger that runs as the owner could use a caller's
+            -- temporary table.
             SELECT w.records, 5, 1,
                    format('search_path of trigger function %s does not end with pg_temp', f.oid::regprocedure), NULL,
                    format('ALTER FUNCTION %s SET search_path = %s;', f.oid::regprocedure,

@@ -33,7 +33,8 @@ DECLARE
     columns text[];
     checks text := 'WHEN false THEN NULL';
 BEGIN
-    -- The outer join yields a row without running the query. COALESCE reduces a domain to its base type.
+    -- Find the query's column types. The outer join yields a row without running the query, and COALESCE reduces a
+    -- domain to its base type.
     SELECT format('SELECT ARRAY[%s], ARRAY[%s] FROM (SELECT) AS one LEFT JOIN (SELECT * FROM %s LIMIT 0) AS q ON true',
                   string_agg(format('pg_catalog.pg_typeof(COALESCE(q.%s, NULL))', n), ', '),
                   string_agg(format('pg_catalog.to_regcollation(pg_catalog.pg_collation_for(q.%s::pg_catalog.text))',
@@ -71,7 +72,7 @@ BEGIN
                                        format('%s cannot be converted to %s', names[i], types[i]::regtype));
         END IF;
         IF types[i] = 'timestamptz' AND source_types[i] IN ('timestamp'::regtype, 'date'::regtype)
-           -- A zone may differ from UTC only in summer.
+           -- Test each month, because a time zone may differ from UTC only in summer.
            AND EXISTS (SELECT FROM generate_series(now() - interval '1 year', now(), '1 month') AS t
                         WHERE date_part('timezone', t) <> 0) THEN
             RAISE WARNING '% is imported from type %, so a time zone is assumed', names[i], source_types[i]

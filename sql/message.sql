@@ -1,5 +1,5 @@
--- Messages, which a subscriber accepts once by their ids or by their positions in a log. No function is STRICT, so that
--- a missing argument raises an error instead of returning NULL.
+-- Messages, which a subscriber accepts once by their IDs or by their positions in a stream. No function is STRICT, so
+-- that a NULL argument raises an error instead of returning NULL.
 
 CREATE TABLE @extschema@.accepted_message (
     subscriber text COLLATE "C" NOT NULL,
@@ -10,7 +10,7 @@ CREATE TABLE @extschema@.accepted_message (
     CONSTRAINT accepted_message_pkey PRIMARY KEY (subscriber, message_id)
 );
 SELECT pg_extension_config_dump('@extschema@.accepted_message', '');
--- Requests and responses do not enter the planner's statistics, where they would outlast forget_request().
+-- Keep stored bodies out of the planner's statistics, where forget_request() could not erase them.
 ALTER TABLE @extschema@.accepted_message
     ALTER COLUMN message SET STATISTICS 0,
     ALTER COLUMN comparison SET STATISTICS 0;
@@ -111,7 +111,7 @@ COMMENT ON FUNCTION @extschema@.consume_batch(text, text[], jsonb[], regprocedur
     'again; otherwise that of accept_messages(). Errors: those of accept_messages(), 42883 no such function, and '
     'failures of the server, its locks, limits and connections';
 
--- Logs whose messages have a position: one row per stream. "position" is a keyword and has to be quoted.
+-- The last accepted position of each subscriber in each stream. "position" is a keyword and has to be quoted.
 
 CREATE TABLE @extschema@.accepted_position (
     subscriber text COLLATE "C" NOT NULL,

@@ -1,4 +1,4 @@
--- Imports the messages that a subscriber has applied before, and renames subscribers; for the owner of the tables.
+-- Imports the messages that a subscriber has already applied, and renames subscribers. Only the table owner may do so.
 --
 -- Statements on the tables are dynamic, so that no function depends on a table that its owner may want to replace.
 
@@ -182,7 +182,7 @@ CREATE FUNCTION @extschema@.idempotency_rename_history(
 ) RETURNS int8
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
--- Citus sends timestamps to workers as text.
+-- Citus sends timestamps to workers as text in the session's DateStyle, so use an unambiguous format.
 SET DateStyle = ISO
 AS $function$
 DECLARE
@@ -229,7 +229,7 @@ BEGIN
           INTO statement
           FROM pg_attribute AS a, LATERAL (SELECT CASE
                    WHEN a.attname = 'subscriber' THEN '$2'
-                   -- A digest covers the old name and cannot be recomputed.
+                   -- A digest includes the old subscriber name and cannot be recomputed, so store that name with it.
                    WHEN a.attname = 'comparison' AND table_name = 'accepted_message' THEN $value$
                        CASE WHEN r.comparison ? 'digest' AND NOT r.comparison ? 'digest_scope' THEN r.comparison || $3
                             ELSE r.comparison END$value$

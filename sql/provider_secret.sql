@@ -37,7 +37,7 @@ DECLARE
     secrets int8;
 BEGIN
     EXECUTE format('SELECT %s.idempotency_require_owner()', schema);
-    -- On Citus, even an INSERT that does nothing needs every node.
+    -- Check before inserting, because on Citus even an INSERT that does nothing needs every node.
     EXECUTE format('SELECT count(*) FROM %s.idempotency_provider_secret', schema) INTO secrets;
     IF secrets > 0 THEN
         RETURN false;
@@ -51,7 +51,8 @@ COMMENT ON FUNCTION @extschema@.create_provider_secret() IS
     'Creates the secret from which provider keys are derived, so that the next backup contains it. Returns false if it '
     'already exists. Errors: 42501 not the owner';
 
--- As in src/attempt/provider_key.rs: HMAC-SHA256 of the parts, as a version 8 UUID. pgcrypto may not be installed.
+-- Computes HMAC-SHA256 of the parts as a version 8 UUID, like src/attempt/provider_key.rs. HMAC is written out because
+-- pgcrypto may not be installed.
 CREATE FUNCTION @extschema@.idempotency_derive_provider_key(secret uuid, parts text[]) RETURNS text
 LANGUAGE plpgsql STABLE PARALLEL SAFE
 SET search_path = pg_catalog, pg_temp
@@ -75,8 +76,8 @@ $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_derive_provider_key(uuid, text[]) IS
     'Internal: the provider key for a scope, operation, request key and, unless NULL, the key that it replaces';
 
--- A secret that was created in advance must not displace that of a dump or a publisher. Their attempts can arrive
--- before their secret, so the presence of attempts does not show that this server's secret is in use.
+-- A secret that was created in advance must not displace the secret from a dump or a publisher. Restored or replicated
+-- attempts can arrive before their secret, so the presence of attempts does not prove that the local secret is in use.
 CREATE FUNCTION @extschema@.idempotency_replace_unused_secret() RETURNS trigger
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp

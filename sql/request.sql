@@ -1,5 +1,5 @@
--- Requests of any operation. No function is STRICT, so that a missing argument raises an error instead of returning
--- NULL.
+-- Functions for requests of user-defined operations. No function is STRICT, so that a NULL argument raises an error
+-- instead of returning NULL.
 
 CREATE FUNCTION @extschema@.run_once(
     scope text,

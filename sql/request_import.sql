@@ -53,7 +53,7 @@ BEGIN ATOMIC
     SELECT @extschema@.idempotency_require_owner();
     SELECT @extschema@.idempotency_raise('22023', 'query must not be null', 'Pass a value for every argument.')
      WHERE query IS NULL;
-    -- With a valid request, so that a conflict can only come from the operation.
+    -- Validate the operation by checking a dummy request that is otherwise valid.
     SELECT @extschema@.idempotency_raise('22023', i.conflict, 'Pass the name of your operation, as in place-order:v1.')
       FROM @extschema@.idempotency_imported('-', operation, '-', NULL, '0', 200) AS i
      WHERE i.conflict IS NOT NULL;
@@ -120,8 +120,8 @@ COMMENT ON FUNCTION @extschema@.import_requests(text, text, int4, text) IS
     'if only held keys remain. Errors: 22023 invalid argument, or conflicts, 42501 not the owner, 55P03 key held by '
     'another transaction';
 
--- COMMIT always fails inside an exception block. If the procedure cannot commit at all, the message is the one that
--- COMMIT gives in this function, in any language.
+-- commit_error is the message of a COMMIT that the procedure tried inside an exception block, where it always fails. If
+-- the procedure cannot commit at all, that message equals the one that COMMIT raises in this function, in any language.
 CREATE FUNCTION @extschema@.idempotency_import_require_commit(commit_error text) RETURNS void
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -176,7 +176,7 @@ BEGIN
     SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
     EXECUTE pg_catalog.format('SELECT %s.idempotency_request_import_source($1, $2, $3)', schema) INTO query
       USING operation, query, query_path;
-    -- Gives the record its columns, all NULL.
+    -- Initialize held with the columns of a batch, all NULL.
     EXECUTE pg_catalog.format('SELECT * FROM %s.idempotency_import_batches(NULL, NULL, NULL, NULL, NULL) LIMIT 0',
                               schema) INTO held;
     imported := 0;
@@ -187,7 +187,7 @@ BEGIN
              USING operation, query, query_path, batch_size LOOP
         IF remaining IS NULL THEN
             remaining := b.total;
-            -- That takes time, so it happens before any key is inserted.
+            -- Materializing the cursor takes time, so commit before any key is inserted.
             COMMIT AND CHAIN;
         END IF;
         -- Held keys are tried again with each batch.
@@ -201,7 +201,7 @@ BEGIN
             COMMIT AND CHAIN;
             imported := imported OPERATOR(pg_catalog.+) held.written;
             RAISE NOTICE 'imported % of % requests', imported, b.total;
-            -- Wait for held keys after the last batch, or when there are too many to carry along.
+            -- Wait for held keys only after the last batch, or when they outnumber the keys of a batch.
             EXIT WHEN held.keys IS NULL
                    OR remaining OPERATOR(pg_catalog.>) 0
                      AND pg_catalog.cardinality(held.keys) OPERATOR(pg_catalog.<=) pg_catalog.cardinality(b.keys);

@@ -206,7 +206,7 @@ CREATE FUNCTION @extschema@.idempotency_import_batch(
 ) RETURNS record
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
--- Citus sends timestamps to workers as text.
+-- Citus sends timestamps to workers as text in the session's DateStyle, so use an unambiguous format.
 SET DateStyle = ISO
 AS $function$
 DECLARE
@@ -231,7 +231,7 @@ DECLARE
     inserted int8;
 BEGIN
     written := 0;
-    -- Taken first, so that the timeouts below can only come from held keys.
+    -- Lock the table first, so that the lock timeouts below can only come from held keys.
     EXECUTE format('LOCK TABLE %s.idempotency_record IN ROW EXCLUSIVE MODE', schema);
     EXECUTE format($statement$
         SELECT array_agg(b.n) FILTER (WHERE i.is_held IS NOT TRUE), array_agg(b.n) FILTER (WHERE i.is_held)

@@ -1,13 +1,13 @@
 \echo Use "CREATE EXTENSION idempotency" to load this file. \quit
 
--- CREATE EXTENSION puts the target schema first on the search_path, where other users may have created functions and
--- operators. Without it unqualified names are those of the system; objects of the extension are written with
--- @extschema@. The server restores the installer's search_path at the end of the script.
+-- CREATE EXTENSION puts the target schema first on the search_path, and other users may have created functions and
+-- operators there. With this setting, unqualified names resolve to pg_catalog; the extension's objects are qualified
+-- with @extschema@. The server restores the installer's search_path at the end of the script.
 SET LOCAL search_path = pg_catalog, pg_temp;
 
--- Checks before the installation, in a function because the server prints the whole text of a statement that fails. The
--- script may run as superuser for an installer who is none, and must not create objects where he may not. An existing
--- relation with the name of one of ours fails the installation.
+-- Checks the preconditions of the installation. This is a function, because the server prints the whole text of a
+-- statement that fails. The script may run as superuser on behalf of an ordinary role, and must not create objects
+-- where that role may not. The installation also fails if a relation already has the name of one of the extension's.
 
 CREATE FUNCTION @extschema@.idempotency_require_room() RETURNS void
 LANGUAGE plpgsql
@@ -41,10 +41,11 @@ $function$;
 SELECT @extschema@.idempotency_require_room();
 DROP FUNCTION @extschema@.idempotency_require_room();
 
--- Helpers of the functions that are written in SQL.
+-- Helpers for the functions that are written in SQL.
 --
--- So that the schema can be renamed, a function is written in C, or as BEGIN ATOMIC, which refers to objects by OID, or
--- as a string that does not name the extension's schema. Strings are parsed at each call and qualify all names.
+-- The extension's schema can be renamed, so each function is written in C, or as BEGIN ATOMIC, which refers to objects
+-- by OID, or with a string body that does not name the schema. String bodies are parsed at run time and qualify all
+-- names.
 
 CREATE FUNCTION @extschema@.idempotency_raise(
     code text,
@@ -114,8 +115,8 @@ AS 'MODULE_PATHNAME', 'idempotency_invalidate_cache_0_1';
 COMMENT ON FUNCTION @extschema@.idempotency_invalidate_cache() IS
     'Internal: trigger by which every session reads grants and contracts again at its next call';
 
--- Some tables have rows of their own on each server. A publication FOR ALL TABLES includes them, and the replicated
--- rows would conflict with the local ones and stop the subscription.
+-- Some tables hold rows that are specific to each server. A publication FOR ALL TABLES includes these tables, and the
+-- replicated rows would conflict with the local ones and stop the subscription.
 CREATE FUNCTION @extschema@.idempotency_keep_local() RETURNS trigger
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -123,7 +124,7 @@ AS $function$
 DECLARE
     is_kept pg_catalog.bool := true;
 BEGIN
-    -- Somebody's own session may have that session_replication_role as well: what it writes is this server's.
+    -- Skip only the rows of a subscription worker. A user's session can also set session_replication_role to replica.
     IF EXISTS (SELECT FROM pg_catalog.pg_stat_get_subscription(NULL) AS s
                 WHERE s.pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid()) THEN
         IF TG_NARGS OPERATOR(pg_catalog.>) 0 THEN
@@ -175,7 +176,7 @@ COMMENT ON COLUMN @extschema@.idempotency_outcome.completed_at IS 'Time at which
 COMMENT ON COLUMN @extschema@.idempotency_outcome.expires_at IS
     'Earliest time at which the record may be purged, by the current retention of the operation; NULL means never';
 
--- Records of requests and of attempts.
+-- The records of requests and attempts, for all operations that are not built in.
 
 CREATE TABLE @extschema@.idempotency_record (
     scope text COLLATE "C" NOT NULL,
@@ -205,7 +206,7 @@ CREATE TABLE @extschema@.idempotency_record (
     )
 );
 SELECT pg_extension_config_dump('@extschema@.idempotency_record', '');
--- Requests and responses do not enter the planner's statistics, where they would outlast forget_request().
+-- Keep stored bodies out of the planner's statistics, where forget_request() could not erase them.
 ALTER TABLE @extschema@.idempotency_record
     ALTER COLUMN request SET STATISTICS 0,
     ALTER COLUMN comparison SET STATISTICS 0,
@@ -215,8 +216,8 @@ ALTER TABLE @extschema@.idempotency_record
     ALTER COLUMN hint SET STATISTICS 0,
     ALTER COLUMN recovery_data SET STATISTICS 0;
 
--- The state is not part of the index: a record that is finished in the transaction that created it would need an index
--- entry, and its update could not be HOT. A finished attempt has no lease.
+-- The index omits the state column. Otherwise a record that is finished in the transaction that created it would need
+-- an index entry, and its update could not be HOT. A finished attempt has no lease, so it is not indexed.
 CREATE INDEX idempotency_record_unfinished_idx
     ON @extschema@.idempotency_record (operation, lease_until)
     WHERE lease_until IS NOT NULL;

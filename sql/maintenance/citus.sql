@@ -9,8 +9,8 @@ CREATE FUNCTION @extschema@.idempotency_citus_tables() RETURNS TABLE (
 LANGUAGE sql STABLE PARALLEL UNSAFE ROWS 10
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    -- Not colocated with the application's tables: Citus rejects a transaction in which two roles change
-    -- colocated tables.
+    -- These tables are not colocated with the application's, because Citus rejects a transaction in which two roles
+    -- change colocated tables.
     SELECT format('%s.%I', e.extnamespace::regnamespace, t.name)::regclass, t.distribution_column,
            COALESCE(e.extnamespace::regnamespace::text || '.' || t.colocate_with, 'none'),
            ARRAY(SELECT p.oid::regprocedure
@@ -91,7 +91,7 @@ BEGIN ATOMIC
         SELECT t.relation, t.distribution_column IS NULL AS is_reference
           FROM @extschema@.idempotency_citus_tables() AS t
          WHERE NOT @extschema@.idempotency_is_distributed(t.relation)
-           -- A worker's secret is unused if the worker has no records.
+           -- Skip the provider secret: a worker's secret is unused if the worker has no records.
            AND t.relation <> '@extschema@.idempotency_provider_secret'::regclass
     )
     SELECT @extschema@.idempotency_raise('55000',
@@ -123,17 +123,19 @@ BEGIN ATOMIC
          WHERE e.extname = 'idempotency'
     )
     SELECT @extschema@.idempotency_execute(ARRAY(
-        -- On a new node, Citus creates the extension as a superuser.
+        -- Restore the table owner, because Citus creates the extension on a new node as a superuser.
         SELECT format('ALTER TABLE %s OWNER TO %s', c.oid::regclass, owner)
           FROM member AS m JOIN pg_class AS c ON m.classid = 'pg_class'::regclass AND c.oid = m.objid
          WHERE c.relkind = 'r' AND c.relowner <> owner::oid
         UNION ALL
-        -- The rebalancer creates the triggers of a shard as the table owner.
+        -- The table owner needs EXECUTE on trigger functions, because the rebalancer creates a shard's triggers as that
+        -- role.
         SELECT format('GRANT EXECUTE ON FUNCTION %s TO %s', p.oid::regprocedure, owner)
           FROM member AS m JOIN pg_proc AS p ON m.classid = 'pg_proc'::regclass AND p.oid = m.objid
          WHERE p.prorettype = 'trigger'::regtype
         UNION ALL
-        -- The account is not part of the primary key, so the two tables cannot be colocated.
+        -- Drop the foreign key: account_id is not in the primary key of processed_message, so that table cannot be
+        -- colocated with account.
         SELECT format('ALTER TABLE %s DROP CONSTRAINT %I', c.conrelid::regclass, c.conname)
           FROM member AS m JOIN pg_constraint AS c ON m.classid = 'pg_class'::regclass AND c.conrelid = m.objid
          WHERE c.conname = 'processed_message_account_id_fkey'
@@ -142,7 +144,7 @@ BEGIN ATOMIC
                       '@extschema@.idempotency_plan_call(internal)'::regprocedure::regproc)
           FROM @extschema@.idempotency_citus_tables() AS t CROSS JOIN LATERAL unnest(t.functions) AS f
         UNION ALL
-        -- By name, because the install script creates these functions later.
+        -- These functions are called by name, because the install script creates them after this one.
         SELECT format('SELECT %1$s.idempotency_sync_owner(), %1$s.idempotency_distribute_views()',
                       e.extnamespace::regnamespace)
           FROM pg_extension AS e WHERE e.extname = 'idempotency'));
@@ -247,7 +249,8 @@ BEGIN
         RAISE object_not_in_prerequisite_state USING
             MESSAGE = 'distribute_idempotency() must be called on the coordinator';
     ELSIF NOT EXISTS (SELECT FROM pg_dist_node AS n WHERE n.groupid = 0) THEN
-        -- It would have no copy of the reference tables, and so would miss changes to contracts and grants.
+        -- An unregistered coordinator has no copy of the reference tables, and would miss changes to contracts and
+        -- grants.
         RAISE object_not_in_prerequisite_state USING MESSAGE = 'the coordinator is not registered as a Citus node',
             HINT = 'Call citus_set_coordinator_host() first.';
     ELSIF NOT (SELECT r.rolcanlogin FROM pg_roles AS r WHERE r.oid = owner::oid) THEN
@@ -266,7 +269,7 @@ BEGIN
     COMMIT;
 
     SET LOCAL search_path = pg_catalog, pg_temp;
-    -- A worker may have accepted a call in the meantime.
+    -- Check again, because a worker may have accepted a call since the first check.
     EXECUTE format('SELECT %s.idempotency_check_worker_rows()', schema);
     EXECUTE format('SELECT %s.idempotency_distribute_tables($1, $2)', schema) USING schema, delegate_calls;
     COMMIT;
@@ -275,7 +278,7 @@ BEGIN
     SET LOCAL search_path = pg_catalog, pg_temp;
     EXECUTE format('SET LOCAL ROLE %s', owner);
     EXECUTE format('SELECT %s.idempotency_copy_grants($1)', schema) USING schema;
-    -- Writing a reference table needs every node, so the first attempt should not have to.
+    -- Create the secret now: writing a reference table needs every node, which the first attempt should not depend on.
     EXECUTE format('SELECT %s.create_provider_secret()', schema);
     COMMIT;
 END

@@ -35,12 +35,12 @@ CREATE VIEW @extschema@.idempotency_prepared_transaction AS
                   CASE WHEN c.is_citus THEN 'It belongs to Citus: never commit it or roll it back manually.'
                        ELSE 'Ask its transaction manager whether to commit it or roll it back.' END) AS situation,
            CASE WHEN c.is_citus THEN 'SELECT run_command_on_all_nodes(''SELECT recover_prepared_transactions()'');'
-                -- Raises an error if it is run unchanged.
+                -- This is deliberately not valid SQL, so that the operator has to choose between COMMIT and ROLLBACK.
                 ELSE format('COMMIT or ROLLBACK PREPARED %L;', p.gid) END AS next_statement
       FROM pg_prepared_xacts AS p
      CROSS JOIN LATERAL (SELECT p.gid ~ '^citus(_[0-9]+){4}$') AS c (is_citus)
      WHERE p.database = current_database()
-       -- Every two-phase commit of Citus is prepared for a moment.
+       -- Ignore Citus's transactions for their first second, because every two-phase commit is briefly prepared.
        AND NOT (c.is_citus AND p.prepared > clock_timestamp() - interval '1 second')
        AND EXISTS (SELECT FROM pg_locks AS t
                      JOIN pg_locks AS l ON l.virtualtransaction = t.virtualtransaction

@@ -1,8 +1,8 @@
 -- Applies grants to all nodes of a Citus cluster.
 
--- Grants cannot be a reference table, because a role has a different OID on each node. Commands that are sent with
--- run_command_on_all_nodes() would survive a rollback. A trigger on a reference table runs on every node, in one
--- distributed transaction.
+-- The table of grants cannot be a reference table, because a role has a different OID on each node. Commands that are
+-- sent with run_command_on_all_nodes() would survive a rollback. So changes go through this reference table, whose
+-- trigger runs on every node in one distributed transaction.
 CREATE TABLE @extschema@.idempotency_grant_change (
     role text COLLATE "C" NOT NULL,
     access text COLLATE "C",

@@ -64,7 +64,8 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_visible_since(xid) IS
     'Internal: time at which the records of a transaction on this node became visible; NULL if it was not recorded';
 
--- The retentions become constants, because Citus allows only immutable functions of columns in UPDATE and DELETE.
+-- The retentions are written into the expressions as constants, because Citus allows only immutable functions of
+-- columns in UPDATE and DELETE.
 CREATE FUNCTION @extschema@.idempotency_shard_expressions(records regclass, operations text[]) RETURNS TABLE (
     built_in text,
     time_column text,
@@ -90,7 +91,8 @@ BEGIN ATOMIC
      CROSS JOIN replace(t.state, '{schema}', schema) AS record_state
      CROSS JOIN LATERAL (
            SELECT count(*) > 0, array_agg(x.expired_before ORDER BY x.n), array_agg(x.forgotten_before ORDER BY x.n),
-                  -- The position of a record's operation in these arrays, found without testing each operation.
+                  -- An expression for the position of a record's operation in these arrays, which avoids testing each
+                  -- operation.
                   CASE WHEN t.built_in IS NULL
                        THEN format('(%L::jsonb ->> r.operation)::int4', jsonb_object_agg(x.operation, x.n))
                        ELSE format('CASE WHEN %s THEN 1 END',
@@ -116,7 +118,7 @@ CREATE FUNCTION @extschema@.idempotency_begin_shard_round(records regclass) RETU
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    -- Each node records its own late transactions.
+    -- Compact the late transactions on all nodes, because each node records its own.
     SELECT @extschema@.idempotency_execute(ARRAY[format('SELECT run_command_on_all_nodes(%L)',
                format('SELECT %s', '@extschema@.idempotency_compact_late_transactions()'::regprocedure))]);
     SELECT max(bytes) / current_setting('block_size')::int8
@@ -175,7 +177,7 @@ BEGIN
         SELECT array_agg(DISTINCT key)::text AS keys, array_agg(item) AS items
           FROM due GROUP BY get_shard_id_for_distribution_column(%1$L, key)
         $$, records, shard_key, start_block, end_block,
-        -- Looking up late commits is slow, so the list ignores them until a batch finds records that it cannot purge.
+        -- Looking up late commits is slow, so ignore them until a batch has listed records that it could not purge.
         CASE WHEN unavailable = 0 THEN sql.stored_fate ELSE sql.fate END, wanted)
     LOOP
         listed := listed + cardinality(shard.items);

@@ -45,7 +45,8 @@ BEGIN ATOMIC
       FROM caller AS c, format('%s.idempotency_prepared_transaction', c.schema) AS prepared
      WHERE source = 'idempotency_prepared_transaction' AND read_scopes IS NULL
     UNION ALL
-    -- One query per table: Citus would copy a union of tables that are not colocated into a file of limited size.
+    -- One query per table, because Citus would copy a union of tables that are not colocated into a file of limited
+    -- size.
     SELECT format($$
                SELECT k.scope, k.operation, k.request_key, k.state, k.created_at, k.completed_at,
                       CASE WHEN k.state IN ('completed', 'refused') AND date_part('epoch', c.retention) < 9.2e12

@@ -77,7 +77,7 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_change_contract(text, jsonb) IS
     'Internal: changes settings of a contract, and returns whether it exists';
 
--- Frozen, because released functions cannot gain arguments.
+-- This list is frozen, because released functions cannot gain arguments.
 CREATE FUNCTION @extschema@.idempotency_argument_settings() RETURNS text[]
 LANGUAGE sql IMMUTABLE PARALLEL SAFE
 SET search_path = pg_catalog, pg_temp
@@ -96,7 +96,8 @@ LANGUAGE sql STABLE PARALLEL SAFE
 SET search_path = pg_catalog, pg_temp
 SET intervalstyle = postgres
 BEGIN ATOMIC
-    -- Intervals are applied in seconds. Interval equality would count a year as 360 days instead of 365.25.
+    -- Compare intervals in seconds, as they are applied. Interval equality would count a year as 360 days instead of
+    -- 365.25.
     SELECT to_jsonb(e) || jsonb_build_object(
                'retention', EXTRACT(epoch FROM e.retention),
                'tombstone_retention', EXTRACT(epoch FROM e.tombstone_retention),
@@ -139,7 +140,8 @@ BEGIN ATOMIC
     SELECT @extschema@.idempotency_raise('22023', 'operation must not be null',
                                          'Pass a name and a version, as in place-order:v1.')
      WHERE is_new AND (given).operation IS NULL;
-    -- An existing contract is not changed, so that a migration can be repeated.
+    -- define_operation() never changes an existing contract. It accepts equal settings, so that a migration can be
+    -- repeated.
     SELECT @extschema@.idempotency_raise('42710',
                format('operation is already defined with other settings: %s', d.names),
                'Change it with alter_operation(), or define a new version.')
@@ -157,7 +159,8 @@ BEGIN ATOMIC
      WHERE CASE WHEN NOT is_new THEN NOT @extschema@.idempotency_change_contract((given).operation,
                COALESCE((SELECT jsonb_object_agg(r, NULL::text) FROM unnest(reset) AS r), '{}')
                || @extschema@.idempotency_contract_settings(given)
-               -- JSON null would count as not passed; false is rejected like every value that is not an object.
+               -- Replace a JSON null in default_values, which would count as not passed, with false. The table's
+               -- constraint then rejects it like any other value that is not an object.
                || CASE WHEN (given).default_values = 'null'
                        THEN '{"default_values": false}' ELSE '{}' END::jsonb) END;
     SELECT @extschema@.idempotency_check_intervals(s), @extschema@.idempotency_prepare_attempts(s)

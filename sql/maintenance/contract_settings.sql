@@ -53,7 +53,7 @@ $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_settings_problem(@extschema@.operation_contract, jsonb) IS
     'Internal: message and hint for the first setting with an unknown name or a value of the wrong type, or NULL';
 
--- Each step bounds the time and memory of the next one.
+-- The order of the checks matters: each one bounds the time and memory that the next one needs.
 CREATE FUNCTION @extschema@.idempotency_check_default_values(default_values jsonb) RETURNS void
 LANGUAGE sql VOLATILE STRICT PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp

@@ -84,7 +84,8 @@ CREATE FUNCTION @extschema@.idempotency_require_owner() RETURNS void
 LANGUAGE sql STABLE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    -- Not a member of that role or a superuser: triggers of the owner would run with their privileges.
+    -- A member of the owning role or a superuser is rejected too, because the owner's triggers would run with that
+    -- user's privileges.
     SELECT @extschema@.idempotency_raise(
                '42501', 'must be owner of the tables of extension "idempotency"',
                format('Run SET ROLE %I first, even as a superuser.', pg_get_userbyid(c.relowner)),
@@ -96,8 +97,8 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_require_owner() IS
     'Internal: raises an error unless the current user is the owner of the tables';
 
--- Logical replication fires row triggers only, and only those that are enabled for it. TRUNCATE fires statement
--- triggers.
+-- Logical replication fires only row triggers, and only those that are enabled for replicas. TRUNCATE fires only
+-- statement triggers, so both kinds are needed.
 CREATE TRIGGER idempotency_contract_changed
     AFTER INSERT OR UPDATE OR DELETE ON @extschema@.operation_contract
     FOR EACH ROW EXECUTE FUNCTION @extschema@.idempotency_invalidate_cache();
@@ -150,7 +151,7 @@ BEGIN ATOMIC
         (3, contract.lease > make_interval(days => @extschema@.idempotency_limit('max_lease_days')),
             format('lease must be at most %s days', @extschema@.idempotency_limit('max_lease_days')),
             'Use renew_attempt() to extend a lease.'),
-        -- Compared in seconds, as a purge does: a comparison of intervals takes a year for 360 days.
+        -- Compare in seconds, as a purge does. Comparing intervals would count a year as 360 days.
         (3, EXTRACT(epoch FROM contract.retention) < EXTRACT(epoch FROM contract.retry_window),
             'retention must not be shorter than retry_window',
             'A retry after its record was purged would be performed again.'),
@@ -225,8 +226,8 @@ ALTER TABLE @extschema@.operation_contract ADD CONSTRAINT operation_contract_che
 COMMENT ON CONSTRAINT operation_contract_check ON @extschema@.operation_contract IS
     'Validates every contract, also one that is written by SQL';
 
--- The table's check compares intervals, which counts a year as 360 days, so it accepts '361 days -1 year'. Without a
--- SET clause, so that the planner can inline it.
+-- The table's CHECK constraint compares intervals, which counts a year as 360 days, so it accepts '361 days -1 year'
+-- although that is negative in seconds. This function has no SET clause, so that the planner can inline it.
 CREATE FUNCTION @extschema@.idempotency_are_positive(
     retention interval,
     tombstone_retention interval,
@@ -246,7 +247,7 @@ LANGUAGE sql STABLE PARALLEL SAFE
 SET search_path = pg_catalog, pg_temp
 SET intervalstyle = postgres
 BEGIN ATOMIC
-    -- jsonb_strip_nulls() would also change default_values.
+    -- jsonb_strip_nulls() is not used, because it would also remove the nulls inside default_values.
     SELECT COALESCE(jsonb_object_agg(s.key, s.value), '{}')
       FROM jsonb_each(to_jsonb(contract)) AS s
      WHERE s.value <> 'null';

@@ -45,7 +45,8 @@ BEGIN ATOMIC
                 WHERE k.locktype = 'transactionid' AND k.granted
                   AND k.transactionid::text = l.holder::text
                 LIMIT 1) AS h ON true
-      -- The root of the chain of sessions that block it. A prepared transaction has the pid 0 there.
+      -- The root of the chain of sessions that block the key's holder. pg_blocking_pids() reports a prepared
+      -- transaction as 0.
       LEFT JOIN LATERAL (
                WITH RECURSIVE blocker (pid) AS (
                    SELECT h.pid
@@ -118,7 +119,7 @@ BEGIN ATOMIC
         (1, l.state = 'pending' AND l.lease_until > clock_timestamp(),
             format('Attempt %s is in progress: its lease expires at %s. Until then other callers have to wait.',
                 l.attempt, l.lease_until)),
-        -- Reading the view here would lock all record tables.
+        -- Refer to idempotency_attention instead of reading it, which would lock all record tables.
         (1, l.state = 'pending' AND l.lease_until = '-infinity',
             format('Attempt %s was released. If idempotency_attention lists it, '
                    'the provider may already have been called, and it is treated like an expired lease. '
@@ -152,7 +153,8 @@ BEGIN ATOMIC
         (5, COALESCE(b.pid, h.pid) IS NOT NULL AND b.gid IS NULL,
             format('To end that session and roll back its transaction: SELECT pg_terminate_backend(%s);',
                 COALESCE(b.pid, h.pid))),
-        -- Other parts of the transaction may have committed, which only the node that began it knows.
+        -- Other parts of the distributed transaction may have committed, and only the node that began it knows whether
+        -- they did.
         (5, COALESCE(b.gid, h.gid) ~ '^citus(_[0-9]+){4}$',
             'It belongs to Citus, so never end it manually. Next, as a superuser: '
             'SELECT run_command_on_all_nodes(''SELECT recover_prepared_transactions()'');'),

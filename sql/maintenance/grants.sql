@@ -1,5 +1,5 @@
--- Access of roles to scopes. It is in a table because a client can override a configuration parameter of a library that
--- is not loaded yet.
+-- Grants roles access to scopes. Grants are stored in a table, because a client can override a configuration parameter
+-- of a library that is not loaded yet.
 
 CREATE TABLE @extschema@.idempotency_grant (
     role regrole NOT NULL,
@@ -12,8 +12,8 @@ CREATE TABLE @extschema@.idempotency_grant (
     CONSTRAINT idempotency_grant_scopes_check
         CHECK ((scopes IS NULL) <> (scope_setting IS NULL))
 );
--- Without a WHERE clause: pg_dump would have to plan a query, which can run expressions of the table owner's indexes as
--- the user who dumps.
+-- The table is dumped without a WHERE clause. With one, pg_dump would plan a query, which can run the table owner's
+-- index expressions as the user who dumps.
 SELECT pg_extension_config_dump('@extschema@.idempotency_grant', '');
 
 COMMENT ON TABLE @extschema@.idempotency_grant IS
@@ -33,8 +33,8 @@ COMMENT ON CONSTRAINT idempotency_grant_scopes_check ON @extschema@.idempotency_
     'Exactly one of scopes and scope_setting is set';
 COMMENT ON INDEX @extschema@.idempotency_grant_pkey IS 'Used by grant_idempotency() and revoke_idempotency()';
 
--- Logical replication fires row triggers only, and only those that are enabled for it. TRUNCATE fires statement
--- triggers.
+-- Logical replication fires only row triggers, and only those that are enabled for replicas. TRUNCATE fires only
+-- statement triggers, so both kinds are needed.
 CREATE TRIGGER idempotency_grant_changed
     AFTER INSERT OR UPDATE OR DELETE ON @extschema@.idempotency_grant
     FOR EACH ROW EXECUTE FUNCTION @extschema@.idempotency_invalidate_cache();
@@ -104,7 +104,7 @@ BEGIN ATOMIC
         (ARRAY['read', 'support', 'operate'], ARRAY[
             'idempotency_operations', 'idempotency_keys', 'idempotency_attention', 'idempotency_metrics',
             'idempotency_estimate', 'idempotency_purge_progress', 'explain_request',
-            -- The functions that these call.
+            -- The functions that the views above and explain_request() call as the current user.
             'idempotency_built_in_operations', 'idempotency_contract_defaults', 'idempotency_contract_settings',
             'idempotency_has_access', 'idempotency_before', 'idempotency_fate', 'idempotency_debit_state',
             'idempotency_credit_state', 'idempotency_acceptance_state', 'idempotency_sees_account',
@@ -124,11 +124,11 @@ CREATE FUNCTION @extschema@.idempotency_sync_privileges(role regrole) RETURNS vo
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    -- A regrole is dumped as a name, but a dropped role as its OID, which may be that of another role where the dump is
-    -- restored.
+    -- Delete the grants of dropped roles. They would be dumped as OIDs, which may belong to other roles on the server
+    -- where the dump is restored.
     DELETE FROM @extschema@.idempotency_grant AS g
      WHERE NOT EXISTS (SELECT FROM pg_roles AS r WHERE r.oid = g.role::oid);
-    -- A dropped role has no privileges any more, and the owner's privileges never change.
+    -- Skip a dropped role, which has no privileges, and the table owner, whose privileges never change.
     SELECT @extschema@.idempotency_execute(array_agg(p.command))
       FROM (SELECT format(CASE WHEN bool_or(g.role IS NOT NULL) THEN 'GRANT %s TO %s'
                                ELSE 'REVOKE %s FROM %s' END, l.privilege, r.oid::regrole)
@@ -152,7 +152,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_sync_grants() IS
     'Restores the privileges of all roles in idempotency_grant, as after a restore without privileges or an update of '
     'the extension; for the owner of the tables';
 
--- Local to a Citus node: forwarded over the connections of two roles, its grants would deadlock with each other.
+-- This function affects only the local Citus node. If Citus propagated its grants, they would use the connections of
+-- two roles and deadlock with each other.
 CREATE FUNCTION @extschema@.idempotency_sync_owner() RETURNS void
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -173,7 +174,7 @@ BEGIN ATOMIC
       JOIN pg_class AS c ON c.oid = '@extschema@.idempotency_grant'::regclass
       JOIN pg_roles AS r ON r.oid = e.extowner
      WHERE e.extname = 'idempotency' AND e.extowner <> c.relowner AND NOT r.rolsuper;
-    -- Serialized, since all grants update the same rows of the system catalog.
+    -- Serialize grant changes, because they all update the same system catalog rows.
     SELECT @extschema@.idempotency_execute(ARRAY[format('LOCK TABLE %s IN SHARE ROW EXCLUSIVE MODE',
         '@extschema@.idempotency_grant'::regclass)]);
     -- Revokes the grant option from previous owners, and all privileges that were granted with it.
@@ -194,7 +195,7 @@ BEGIN ATOMIC
      CROSS JOIN @extschema@.idempotency_object() AS o
      WHERE c.oid = '@extschema@.idempotency_grant'::regclass
        AND o.is_called;
-    -- Grants again as the owner of the tables, who can then revoke.
+    -- Repeat the stored grants with the table owner as the grantor, so that the owner can revoke them.
     SELECT @extschema@.idempotency_sync_grants();
 END;
 COMMENT ON FUNCTION @extschema@.idempotency_sync_owner() IS
@@ -206,7 +207,7 @@ RETURNS void
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    -- Serialized, since all grants update the same rows of the system catalog.
+    -- Serialize grant changes, because they all update the same system catalog rows.
     SELECT @extschema@.idempotency_execute(ARRAY[format('LOCK TABLE %s IN SHARE ROW EXCLUSIVE MODE',
         '@extschema@.idempotency_grant'::regclass)]);
     DELETE FROM @extschema@.idempotency_grant AS g

@@ -79,7 +79,8 @@ CREATE VIEW @extschema@.idempotency_metrics WITH (security_barrier) AS
            CASE WHEN b.reason IS NULL THEN COALESCE(c.without_key, 0) END AS without_key
       FROM (SELECT c.operation COLLATE "C" FROM counter AS c WHERE c.operation IS NOT NULL
             UNION SELECT k.operation FROM @extschema@.operation_contract AS k
-            -- The sample can miss an operation that has few records.
+            -- Include operations with open attempts, because the estimate's sample can miss an operation that has few
+            -- records.
             UNION SELECT a.operation FROM attempt AS a
             UNION SELECT e.operation FROM estimate AS e) AS o (operation)
      CROSS JOIN absence AS b

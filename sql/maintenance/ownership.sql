@@ -1,7 +1,8 @@
--- Ownership and privileges. Nobody has a privilege before it is granted, whatever the default privileges of the server
--- or the schema are. In a trusted installation the functions belong to the bootstrap superuser, since the owner of a
--- function can replace it. The tables belong to the installer, who may call the functions and grant them: if they
--- belonged to the superuser, a trigger that the installer creates on a table would run as superuser.
+-- Sets ownership and privileges. No role has a privilege until it is granted, regardless of the default privileges of
+-- the server or the schema. In a trusted installation the functions belong to the bootstrap superuser, because the
+-- owner of a function can replace it. The tables belong to the installing role, which may call the functions and grant
+-- them to others. If the tables belonged to the superuser, a trigger that the installing role creates would run as
+-- superuser.
 
 -- The server's placeholder for the owner is not used, because it rejects a role name that contains a quote.
 SELECT @extschema@.idempotency_execute(array_agg(format('ALTER TABLE %s OWNER TO %I', c.oid::regclass, r.rolname)))

@@ -19,7 +19,7 @@ CREATE TRIGGER idempotency_purge_state_replicated
     FOR EACH ROW EXECUTE FUNCTION @extschema@.idempotency_keep_local();
 ALTER TABLE @extschema@.idempotency_purge_state ENABLE REPLICA TRIGGER idempotency_purge_state_replicated;
 
--- Not dumped: a restored table has other block numbers.
+-- This table is not dumped, because block numbers change in a restore.
 COMMENT ON TABLE @extschema@.idempotency_purge_state IS
     'Progress of purging in each table of records or its partitions';
 COMMENT ON COLUMN @extschema@.idempotency_purge_state.relation IS 'Table or partition';
@@ -47,9 +47,9 @@ CREATE FUNCTION @extschema@.idempotency_compact_late_transactions() RETURNS void
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    -- Prepared transactions that have committed are merged into one row, so that their number does not grow.
-    -- Transaction IDs wrap around at 2^32: no range spans more than half of them. Rows that another purge has locked
-    -- are skipped, and their records are not purged yet.
+    -- Merge the rows of committed prepared transactions into ranges, so that the table does not keep growing.
+    -- Transaction IDs wrap around at 2^32, so no range may span more than half of them. Rows that another purge has
+    -- locked are skipped, and their records are not purged yet.
     WITH committed AS (
         DELETE FROM @extschema@.idempotency_late_transaction
          WHERE ctid = ANY (ARRAY(
@@ -63,8 +63,8 @@ BEGIN ATOMIC
                 THEN max(c.last)::text::xid END,
            clock_timestamp()
       FROM committed AS c GROUP BY c.first >> 31;
-    -- A row is obsolete when every current retention has passed since. It is kept for at least a year, in case that a
-    -- retention is set or extended.
+    -- Delete a row once every current retention has passed since its commit. Keep it for at least a year, in case a
+    -- retention is later set or extended.
     DELETE FROM @extschema@.idempotency_late_transaction
      WHERE ctid = ANY (ARRAY(
                SELECT l.ctid FROM @extschema@.idempotency_late_transaction AS l
@@ -80,7 +80,7 @@ CREATE FUNCTION @extschema@.idempotency_begin_round() RETURNS int8
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    -- By name, since a table may have been replaced by another, such as a partitioned one.
+    -- Find the tables by name, because one may have been replaced, for example by a partitioned table.
     WITH relation AS (
         SELECT COALESCE(p.relid, c.oid) AS oid
           FROM pg_extension AS e

@@ -18,7 +18,7 @@ CREATE TRIGGER idempotency_purge_summary_replicated
     FOR EACH ROW EXECUTE FUNCTION @extschema@.idempotency_keep_local();
 ALTER TABLE @extschema@.idempotency_purge_summary ENABLE REPLICA TRIGGER idempotency_purge_summary_replicated;
 
--- Not dumped: a restored table has different block numbers.
+-- This table is not dumped, because block numbers change in a restore.
 COMMENT ON TABLE @extschema@.idempotency_purge_summary IS 'Ranges of 128 blocks that a purge may skip';
 COMMENT ON COLUMN @extschema@.idempotency_purge_summary.relation IS 'Table or partition';
 COMMENT ON COLUMN @extschema@.idempotency_purge_summary.first_block IS
@@ -36,8 +36,8 @@ CREATE FUNCTION @extschema@.idempotency_reset_summaries(table_name text) RETURNS
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    -- Deleting the summaries would wait for a running purge, and miss those that it writes before this transaction
-    -- commits.
+    -- Insert a marker that invalidates the summaries. Deleting them would wait for a running purge, and would miss
+    -- those that it writes before this transaction commits.
     INSERT INTO @extschema@.idempotency_purge_summary (relation)
     SELECT COALESCE(p.relid, c.oid)
       FROM pg_class AS s
@@ -103,7 +103,7 @@ CREATE FUNCTION @extschema@.idempotency_next_blocks(
 ) RETURNS record
 LANGUAGE sql STABLE PARALLEL SAFE
 SET search_path = pg_catalog, pg_temp
--- The statistics may date from when there were no summaries.
+-- Force index scans, because the planner's statistics may date from when there were no summaries.
 SET enable_seqscan = off
 BEGIN ATOMIC
     SELECT f.block,

@@ -1,11 +1,12 @@
--- Retention of records, tombstones, and erasure on request. idempotency_fate() has the rule for all of them.
+-- Retention of records, tombstones, and erasure on request. idempotency_fate() decides what a purge does with a record.
 
 CREATE TABLE @extschema@.idempotency_late_transaction (
     transaction_id xid NOT NULL,
     seen_at timestamptz,
     last_transaction_id xid
 );
--- It has no primary key, since transaction IDs are reused; a publication FOR ALL TABLES needs a replica identity.
+-- The table has no primary key, because transaction IDs are reused, but a publication FOR ALL TABLES needs a replica
+-- identity.
 ALTER TABLE @extschema@.idempotency_late_transaction REPLICA IDENTITY FULL;
 CREATE INDEX idempotency_late_transaction_transaction_id_idx ON @extschema@.idempotency_late_transaction
   USING hash (transaction_id);
@@ -17,7 +18,7 @@ CREATE TRIGGER idempotency_late_transaction_replicated
     FOR EACH ROW EXECUTE FUNCTION @extschema@.idempotency_keep_local();
 ALTER TABLE @extschema@.idempotency_late_transaction ENABLE REPLICA TRIGGER idempotency_late_transaction_replicated;
 
--- Not dumped: restored records have other transaction IDs.
+-- This table is not dumped, because restored records get new transaction IDs.
 COMMENT ON TABLE @extschema@.idempotency_late_transaction IS
     'Transactions that committed more than a second after they had written a record, or were prepared: the retention '
     'of their records counts from when these became visible';
@@ -34,7 +35,7 @@ COMMENT ON INDEX @extschema@.idempotency_late_transaction_range_idx IS 'Used for
 COMMENT ON TRIGGER idempotency_late_transaction_replicated ON @extschema@.idempotency_late_transaction IS
     'Skips replicated rows: transaction IDs are those of this server';
 
--- Without a SET clause, so that the planner can inline it.
+-- This function has no SET clause, so that the planner can inline it.
 CREATE FUNCTION @extschema@.idempotency_fate(
     state text,
     completed_at timestamptz,
@@ -43,7 +44,7 @@ CREATE FUNCTION @extschema@.idempotency_fate(
 ) RETURNS text
 LANGUAGE sql IMMUTABLE PARALLEL SAFE
 BEGIN ATOMIC
-    -- A comparison with NULL retains the record: it is not finished, or its operation has no retention.
+    -- A NULL time retains the record: either the record is not finished, or its operation has no retention.
     SELECT CASE WHEN state = 'pending' OR state = 'unknown' THEN NULL
                 WHEN completed_at < forgotten_before THEN 'deleted'
                 WHEN state = 'gone' THEN NULL
@@ -54,12 +55,12 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_fate(text, timestamptz, timestamptz, timestamptz) IS
     'Internal: what a purge does with a record: deleted; gone, which leaves a tombstone; NULL, nothing';
 
--- Without a SET clause, so that the planner can inline it.
+-- This function has no SET clause, so that the planner can inline it.
 CREATE FUNCTION @extschema@.idempotency_before(retention interval, more interval DEFAULT '0') RETURNS timestamptz
 LANGUAGE sql VOLATILE PARALLEL SAFE
 BEGIN ATOMIC
-    -- In seconds, so that the length of a day or month depends neither on the date nor on the time zone. A retention
-    -- that exceeds the range of timestamptz is infinite, and so is a negative one.
+    -- Compute in seconds, so that the length of a day or month depends neither on the date nor on the time zone. A
+    -- retention that is negative or exceeds the range of timestamptz counts as infinite.
     SELECT CASE WHEN retention IS NULL OR more IS NULL THEN NULL
                 WHEN date_part('epoch', retention) <= 0 OR date_part('epoch', more) < 0
                   OR date_part('epoch', retention) + date_part('epoch', more) >= 2e11 THEN '-infinity'
@@ -103,8 +104,8 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_is_expired(text, text, timestamptz) IS
     'Internal: whether a purge would delete a record now, or leave a tombstone of it';
 
--- Tables of built-in operations have no column for the state: these functions derive it as src/record does. Without a
--- SET clause, so that the planner can inline them.
+-- The tables of built-in operations have no state column, so the next three functions derive the state as src/record
+-- does. They have no SET clause, so that the planner can inline them.
 CREATE FUNCTION @extschema@.idempotency_debit_state(request jsonb, response jsonb) RETURNS text
 LANGUAGE sql IMMUTABLE PARALLEL SAFE
 BEGIN ATOMIC
@@ -132,9 +133,9 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_acceptance_state(jsonb, jsonb) IS
     'Internal: state of a record in accepted_message';
 
--- Fragments of SQL from which purging and erasure build their statements for each table. In them r is the record, t the
--- contract of its operation, {schema} the extension's schema, and $1 to $4 are scope, account, operation and request
--- key of what is to be erased. Erased records become tombstones by mark_gone, or by erase where that is not NULL.
+-- SQL fragments from which purging and erasure build their statements for each table. In the fragments, r is the
+-- record, t is the contract of its operation, and {schema} is the extension's schema. $1 to $4 are the scope, account,
+-- operation and request key to erase. Erasure applies the assignments in erase, or those in mark_gone if erase is NULL.
 CREATE FUNCTION @extschema@.idempotency_record_tables(
     OUT table_name text,
     OUT built_in text,
@@ -166,7 +167,8 @@ BEGIN ATOMIC
         'amount = 0, message = NULL',
         '(r.subscriber OPERATOR(pg_catalog.=) $1 OR r.account_id OPERATOR(pg_catalog.=) $2)',
         'r.subscriber OPERATOR(pg_catalog.=) $1 AND r.message_id OPERATOR(pg_catalog.=) $4::pg_catalog.uuid',
-        -- Like a row that the application has inserted with the account alone: a redelivery changes nothing.
+        -- An erased row looks like one that the application inserted with only the account, so a redelivery changes
+        -- nothing.
         'amount = NULL, message = NULL', 'r.amount IS NULL'
     ), (
         'accepted_message', 'accept:v1', 'true',
@@ -175,7 +177,7 @@ BEGIN ATOMIC
         $$message = 'null', comparison = 'null'$$,
         'r.subscriber OPERATOR(pg_catalog.=) $1',
         'r.subscriber OPERATOR(pg_catalog.=) $1 AND r.message_id OPERATOR(pg_catalog.=) $4',
-        -- As with keep_request nothing: a redelivery is not compared.
+        -- An erased message is stored as with keep_request = nothing, so a redelivery is not compared.
         $$message = NULL, comparison = '{"version": 1, "nothing": true}'$$,
         $$(r.message IS NULL AND (r.comparison IS NULL OR r.comparison OPERATOR(pg_catalog.?) 'nothing'))$$
     ), (
@@ -202,7 +204,7 @@ CREATE FUNCTION @extschema@.idempotency_forget_rows(
 ) RETURNS int8
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
--- Citus sends times to the workers in this format.
+-- Citus sends timestamps to workers as text in the session's DateStyle, so use an unambiguous format.
 SET DateStyle = ISO
 AS $function$
 DECLARE
@@ -224,7 +226,8 @@ BEGIN
     LOOP
         records.state := pg_catalog.replace(records.state, '{schema}', schema);
         which := CASE WHEN operation IS NULL THEN records.is_of_scope ELSE records.is_request END;
-        -- The tombstone's retention begins now. An abandoned key has something to erase if it belonged to an attempt.
+        -- The tombstone's retention begins now. An abandoned key is erased too if it still holds the data of an
+        -- attempt.
         EXECUTE pg_catalog.format($$
             UPDATE %1$s.%2$I AS r SET %3$s, %4$I = $5
              WHERE %5$s AND (%7$s OPERATOR(pg_catalog.=) ANY ('{completed,refused}') AND NOT %6$s%8$s)
@@ -237,8 +240,8 @@ BEGIN
         GET DIAGNOSTICS changed = ROW_COUNT;
         forgotten := forgotten + changed;
         IF records.built_in IS NULL THEN
-            -- The attempts that abandon_request() could cancel: there is no checkpoint, and every owner has called
-            -- release_attempt(). Owners are also counted by attempt number, in case the history was truncated.
+            -- Also erase the attempts that abandon_request() could cancel: they have no checkpoint, and every owner has
+            -- called release_attempt(). The attempt number also counts the owners, in case the history was truncated.
             EXECUTE format($$
                 UPDATE %1$s.idempotency_record AS r SET %3$s, lease_until = NULL, completed_at = $5
                  WHERE %2$s AND r.state = 'pending' AND r.lease_until = '-infinity' AND r.recovery_point IS NULL
@@ -250,7 +253,7 @@ BEGIN
               USING scope, account_id, operation, request_key, clock_timestamp();
             GET DIAGNOSTICS changed = ROW_COUNT;
             forgotten := forgotten + changed;
-            -- The columns of its key have the same names as those of the record.
+            -- The record's condition also works on the history table, whose key columns have the same names.
             EXECUTE pg_catalog.format($$
                 DELETE FROM %1$s.idempotency_attempt_history AS r
                  WHERE %2$s AND EXISTS (SELECT FROM %1$s.idempotency_record AS k

@@ -19,7 +19,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_last_table_access() IS
     'Returns how the latest call of this session accessed its tables, direct or spi (plain SQL); NULL before the first '
     'call';
 
--- Dumps from before 0.1.0 grant it.
+-- This earlier name is kept, because dumps from before 0.1.0 grant privileges on it.
 CREATE FUNCTION @extschema@.idempotency_latest_access() RETURNS text
 LANGUAGE c VOLATILE PARALLEL UNSAFE
 AS 'MODULE_PATHNAME', 'idempotency_last_table_access_0_1';
@@ -127,7 +127,7 @@ RETURNS TABLE (table_name text, problem text, rows int8, next_statement text)
 LANGUAGE sql STABLE PARALLEL UNSAFE ROWS 5
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    -- This is the case after a restore without privileges, and after an update.
+    -- Privileges can be missing after a restore without privileges, and after an update of the extension.
     SELECT 'idempotency_grant', 'the role lacks privileges that the grant gives', count(*),
            format('SELECT %s;', '@extschema@.idempotency_sync_grants()'::regprocedure)
       FROM @extschema@.idempotency_grant AS g
@@ -165,7 +165,7 @@ CREATE FUNCTION @extschema@.verify_idempotency() RETURNS TABLE (
 )
 LANGUAGE sql VOLATILE PARALLEL UNSAFE ROWS 5
 SET search_path = pg_catalog, pg_temp
--- The ctids of all rows are compared: a hash table of them would need much memory.
+-- The check compares the ctids of all rows, and a hash table of them would need too much memory.
 SET enable_hashagg = off
 BEGIN ATOMIC
     WITH whole (records, key) AS (
@@ -228,7 +228,7 @@ BEGIN ATOMIC
                 'r.state IN (''completed'', ''refused'') AND r.completed_at IS NULL'),
                ('@extschema@.idempotency_record'::regclass, 7, 'the HTTP status is not between 100 and 599',
                 'r.http_status NOT BETWEEN 100 AND 599'),
-               -- No call grants such a lease, and nobody can take the attempt over before it expires.
+               -- No call grants such a long lease, and it would prevent any takeover of the attempt until it expires.
                ('@extschema@.idempotency_record'::regclass, 8,
                 format('the lease of an attempt ends in more than %s days',
                        @extschema@.idempotency_limit('max_lease_days')),
@@ -318,8 +318,8 @@ BEGIN ATOMIC
                     WHERE e.extname = 'idempotency') AS m (rows)
              WHERE m.rows > 0
             UNION ALL
-            -- By name: the installed table may have been renamed and replaced by another. The installed one is checked
-            -- above.
+            -- These checks find each table by name, because the installed table may have been renamed and replaced. The
+            -- checks above use the installed table.
             SELECT NULL, 3, 1, t.change, NULL, m.definition, t.table_name
               FROM (SELECT c.table_name, c.change FROM @extschema@.idempotency_table_changes() AS c
                      -- These changes are expected on Citus.
@@ -338,8 +338,8 @@ BEGIN ATOMIC
             SELECT NULL, 4, 1, i.problem, i.rows, i.next_statement, i.table_name
               FROM @extschema@.idempotency_installation_problems() AS i
             UNION ALL
-            -- Unless it is listed, pg_temp is searched first, and a caller's temporary table would be used as the
-            -- owner.
+            -- Unless pg_temp is listed, it is searched first, so a trigger that runs as the owner could use a caller's
+            -- temporary table.
             SELECT w.records, 5, 1,
                    format('search_path of trigger function %s does not end with pg_temp', f.oid::regprocedure), NULL,
                    format('ALTER FUNCTION %s SET search_path = %s;', f.oid::regprocedure,

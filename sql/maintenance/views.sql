@@ -1,7 +1,7 @@
--- Views for monitoring: all keys, estimated sizes, and what needs attention.
+-- Views for monitoring: all keys, estimated sizes, and records that need attention.
 --
--- A view reads the tables with the privileges of its owner, and calls functions as the current user: these decide which
--- rows the user sees. On Citus, idempotency_distribute_views() redefines them.
+-- A view reads the tables with its owner's privileges, but calls functions as the current user, so those functions
+-- decide which rows the user sees. On Citus, idempotency_distribute_views() redefines the views.
 
 CREATE FUNCTION @extschema@.idempotency_has_access(
     access text,
@@ -32,13 +32,14 @@ LANGUAGE sql STABLE PARALLEL SAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT CASE
-               -- Raises an error if it is run unchanged, since an operator has to find out the outcome.
+               -- This statement deliberately fails if it is run unchanged, because an operator has to find out the
+               -- outcome first.
                WHEN kind = 'unknown' THEN format(
                    'SELECT state FROM %s.reconcile_attempt(%L, %L, %L, verdict => ''completed, refused or retry'', '
                    'response => ''the response as JSON, or NULL'', note => ''the evidence'', expected_token => ''the '
                    'token in idempotency_keys, or NULL if it has none'');',
                    c.relnamespace::regnamespace, scope, operation, request_key)
-               -- Only the worker that will perform the attempt should take it over.
+               -- Suggest only a lookup, because only the worker that will perform the attempt should take it over.
                WHEN kind = 'stale' OR kind = 'released' THEN format(
                    'SELECT * FROM %s.find_attempt(%L, %L, %L);',
                    c.relnamespace::regnamespace, scope, operation, request_key)
@@ -104,8 +105,8 @@ CREATE VIEW @extschema@.idempotency_keys WITH (security_barrier) AS
       LEFT JOIN @extschema@.operation_contract AS c ON c.operation = k.operation
      CROSS JOIN LATERAL (SELECT (SELECT @extschema@.idempotency_has_access('operate'))
                                 OR @extschema@.idempotency_has_access('operate', k.scope)) AS o (operates)
-     -- Sessions that began before the update to 0.2.0 do not know access support: it is not checked before it is
-     -- granted.
+     -- Check the access level support only once it has been granted, because sessions that began before the update to
+     -- 0.2.0 do not recognize it.
      CROSS JOIN LATERAL (SELECT CASE WHEN o.operates THEN true
                                      WHEN EXISTS (SELECT FROM @extschema@.idempotency_grant AS g
                                                    WHERE g.access = 'support')
@@ -117,9 +118,9 @@ COMMENT ON VIEW @extschema@.idempotency_keys IS
     'Keys of all tables, for the scopes that the current user may read. Requests and responses are NULL without '
     'access support or operate, tokens without operate. For a single key use explain_request(), which needs no scan';
 
--- Reads a sample of at most 8 MiB per table, always the same, so that the cost does not grow with the tables. The
--- planner assumes a tenth of each table and thousands of operations, and JIT compilation would take longer than the
--- query. The limits, which no sample reaches, and the array of groups keep its estimate low.
+-- Reads a repeatable sample of at most 8 MiB per table, so that the cost does not grow with the tables. The planner
+-- would assume a tenth of each table and thousands of operations, and JIT compilation would then take longer than the
+-- query. The LIMIT clauses, which no sample reaches, and the array of groups keep its cost estimate low.
 CREATE VIEW @extschema@.idempotency_estimate WITH (security_barrier) AS
     WITH sample (relation, operation, state, completed_at, writer, size, attempts) AS (
         (SELECT '@extschema@.idempotency_record'::regclass, s.operation, s.state, s.completed_at, s.xmin,
@@ -173,9 +174,10 @@ CREATE VIEW @extschema@.idempotency_estimate WITH (security_barrier) AS
            SELECT count(*), max(CASE WHEN NOT isfinite(f.completed_at) THEN clock_timestamp() - e.expired_before
                                      WHEN f.state = 'gone' THEN e.forgotten_before - f.completed_at
                                      ELSE e.expired_before - f.completed_at END)
-             -- Like a purge, which retains the records of late transactions for longer. A tombstone has a new xmin.
+             -- As in a purge, retention counts from a late transaction's commit. Tombstones are exempt, because they
+             -- have a new xmin.
              FROM (SELECT r.state, CASE WHEN r.state = 'gone' THEN r.completed_at ELSE GREATEST(r.completed_at,
-                              -- On a standby, the primary's setting applies.
+                              -- Skip commit timestamps on a standby, where they depend on the primary's setting.
                               CASE WHEN (SELECT current_setting('track_commit_timestamp')::bool
                                             AND NOT pg_is_in_recovery())
                                    THEN pg_xact_commit_timestamp(r.writer) END,
@@ -201,9 +203,8 @@ CREATE VIEW @extschema@.idempotency_unfinished_attempt AS
     SELECT r.scope, r.operation, r.request_key, r.state, r.attempt, r.recovery_point,
            r.lease_until = '-infinity' AS released,
            CASE WHEN r.lease_until <> '-infinity' THEN r.lease_until
-                -- A released attempt is unsettled unless every owner since the last reconciliation called
-                -- release_attempt(). Owners are also counted by attempt number, so that a truncated history does not
-                -- settle it.
+                -- A released attempt's outcome is in doubt unless every owner since the last reconciliation called
+                -- release_attempt(). The attempt number also counts the owners, in case the history was truncated.
                 ELSE (SELECT COALESCE(max(h.happened_at), r.created_at)
                         FROM (SELECT h.event, h.attempt, h.happened_at,
                                      COALESCE(max(h.attempt)
@@ -260,7 +261,7 @@ CREATE VIEW @extschema@.idempotency_attention WITH (security_barrier) AS
        AND ((SELECT @extschema@.idempotency_has_access('read'))
             OR @extschema@.idempotency_has_access('read', r.scope))
     UNION ALL
-    -- A purge never deletes these, because the work may still be owed.
+    -- A purge never deletes released attempts, because their work may still have to be done.
     SELECT 'released', r.scope, r.operation, r.request_key,
            r.released_at + make_interval(secs => date_part('epoch', c.retention)),
            format('Attempt %s was released and has not been resumed within the retention. Resume it with '
