@@ -15,7 +15,7 @@ pub mod pg_test {
 mod tests {
     use pgrx::prelude::*;
 
-    fn answer(sql: &str) -> Option<String> {
+    fn query_text(sql: &str) -> Option<String> {
         Spi::get_one::<String>(sql).unwrap_or_else(|error| panic!("{sql}: {error}"))
     }
 
@@ -26,7 +26,8 @@ mod tests {
     #[pg_test]
     fn a_debit_is_replayed_with_the_first_reply() {
         setup();
-        let debit = |key, amount| answer(&format!("SELECT debit_once(1, '{key}', {amount})::text"));
+        let debit =
+            |key, amount| query_text(&format!("SELECT debit_once(1, '{key}', {amount})::text"));
         let first = Some("{\"balance\": 900}".to_owned());
         assert_eq!(debit("a", 100), first);
         assert_eq!(debit("b", 50), Some("{\"balance\": 850}".to_owned()));
@@ -56,7 +57,7 @@ mod tests {
     fn declare(script: &str, schema: &str) {
         let run = |sql: &str| Spi::run(sql).unwrap_or_else(|error| panic!("{sql}: {error}"));
         run(&format!("CREATE SCHEMA {schema}"));
-        let here = answer("SELECT extnamespace::regnamespace::text FROM pg_extension WHERE extname = 'idempotency'");
+        let here = query_text("SELECT extnamespace::regnamespace::text FROM pg_extension WHERE extname = 'idempotency'");
         for statement in script.split("CREATE FUNCTION @extschema@.").skip(1) {
             let declaration = statement.split(';').next().unwrap_or_default();
             if declaration.contains("'MODULE_PATHNAME'") {
@@ -112,13 +113,13 @@ mod tests {
             })
             .collect();
         functions.sort();
-        let declared = answer(
+        let declared = query_text(
             "SELECT string_agg(DISTINCT (p.prosrc || '(' || p.proargtypes::text || ')') COLLATE \"C\", E'\n') \
                FROM pg_proc AS p JOIN pg_language AS l ON l.oid = p.prolang \
               WHERE l.lanname = 'c' AND p.prosrc LIKE 'idempotency%'",
         );
         assert_eq!(declared.unwrap_or_default(), functions.join("\n"));
-        let other_results = answer(
+        let other_results = query_text(
             "SELECT string_agg(s.prosrc, ' ') \
                FROM (SELECT p.prosrc FROM pg_proc AS p JOIN pg_language AS l ON l.oid = p.prolang \
                       WHERE l.lanname = 'c' AND p.prosrc LIKE 'idempotency%' \

@@ -12,7 +12,7 @@ pub enum UnknownOperations {
     #[name = c"allow"]
     Allow,
     #[name = c"refuse"]
-    Refuse,
+    Reject,
 }
 
 /// `idempotency.table_access`.
@@ -107,8 +107,8 @@ pub fn wait_timeout() -> Option<Duration> {
 }
 
 /// Whether operations without a definition are refused.
-pub fn refuses_unknown_operations() -> bool {
-    UNKNOWN_OPERATIONS.get() == UnknownOperations::Refuse
+pub fn rejects_unknown_operations() -> bool {
+    UNKNOWN_OPERATIONS.get() == UnknownOperations::Reject
 }
 
 /// Whether calls are counted.

@@ -45,7 +45,7 @@ fn consume<'a>(
     };
     let once = once(&store, &consumption, &CreditEffect { account_id, amount })?;
     Ok(call.value(match once {
-        OnceResult::Performed { answer, .. } => Value::Bigint(answer),
+        OnceResult::Performed { returned, .. } => Value::Bigint(returned),
         OnceResult::Replayed(_) => Value::Null,
     }))
 }
@@ -80,7 +80,7 @@ pub struct CreditEffect {
 }
 
 impl<'a> Effect<'a> for CreditEffect {
-    type Answer = i64;
+    type Returned = i64;
 
     fn predict(&self, _: &Store<'a>) -> Result<Option<RecordResult<'a>>> {
         Ok(Some(RecordResult::PRESENT))

@@ -11,7 +11,7 @@ use crate::once::{arguments, once, permission, Effect, KeyedCall, OnceResult};
 use crate::pg::call::FunctionCall;
 use crate::pg::jsonb;
 use crate::record::{
-    IncomingRequest, Outcome, RecordResult, RecordState, Reply, ReportedState, DEBIT_STATUS,
+    EffectOutput, IncomingRequest, Outcome, RecordResult, RecordState, ReportedState, DEBIT_STATUS,
 };
 use crate::store::Store;
 use crate::value::{Json, Text, Value};
@@ -19,11 +19,11 @@ use core::cell::Cell;
 use pgrx::pg_sys::Datum;
 
 sql_functions! {
-    idempotency_debit_once_0_1(Bigint, Text, Bigint) = reply;
+    idempotency_debit_once_0_1(Bigint, Text, Bigint) = debit_response;
     idempotency_debit_request_0_1(Bigint, Text, Bigint) = outcome;
 }
 
-fn reply<'a>(
+fn debit_response<'a>(
     call: &FunctionCall<'a>,
     account_id: Option<i64>,
     request_key: Option<Text<'a>>,
@@ -32,7 +32,7 @@ fn reply<'a>(
     let (debit, store) = admit(call, account_id, request_key, amount)?;
     let contract = permission::contract_of(call, &store, Operation::Debit)?;
     let outcome = perform(call, &debit, &store, &contract)?;
-    let response = outcome.reply.response;
+    let response = outcome.output.response;
     Ok(call.value(response.map_or(Value::Null, Value::Json)))
 }
 
@@ -88,11 +88,14 @@ fn perform<'a>(
     let effect = DebitEffect::new(debit.account_id, debit.amount);
     Ok(match once(store, &call, &effect)? {
         OnceResult::Replayed(outcome) => outcome,
-        OnceResult::Performed { answer, created_at } => Outcome {
+        OnceResult::Performed {
+            returned,
+            created_at,
+        } => Outcome {
             state: ReportedState::Of(RecordState::Completed),
             replayed: false,
-            reply: Reply {
-                response: Some(answer),
+            output: EffectOutput {
+                response: Some(returned),
                 http_status: Some(DEBIT_STATUS),
                 refusal: None,
             },
@@ -141,13 +144,13 @@ impl<'a> DebitEffect<'a> {
         }
     }
 
-    fn reply(&self, store: &Store<'a>, balance: i64) -> Json<'a> {
+    fn response(&self, store: &Store<'a>, balance: i64) -> Json<'a> {
         match self.latest.get() {
-            Some((of, reply)) if of == balance => reply,
+            Some((of, response)) if of == balance => response,
             _ => {
-                let reply = jsonb::object(store.memory(), "balance", balance);
-                self.latest.set(Some((balance, reply)));
-                reply
+                let response = jsonb::object(store.memory(), "balance", balance);
+                self.latest.set(Some((balance, response)));
+                response
             }
         }
     }
@@ -155,9 +158,9 @@ impl<'a> DebitEffect<'a> {
     fn result(&self, store: &Store<'a>, balance: i64) -> RecordResult<'a> {
         RecordResult {
             state: RecordState::Completed,
-            reply: Reply {
-                response: Some(self.reply(store, balance)),
-                ..Reply::default()
+            output: EffectOutput {
+                response: Some(self.response(store, balance)),
+                ..EffectOutput::default()
             },
             completed_at: None,
         }
@@ -165,7 +168,7 @@ impl<'a> DebitEffect<'a> {
 }
 
 impl<'a> Effect<'a> for DebitEffect<'a> {
-    type Answer = Json<'a>;
+    type Returned = Json<'a>;
 
     fn predict(&self, store: &Store<'a>) -> Result<Option<RecordResult<'a>>> {
         let balance = store.predict(self.account_id, self.amount, Direction::Debit)?;
@@ -182,7 +185,7 @@ impl<'a> Effect<'a> for DebitEffect<'a> {
             Direction::Debit,
         )?;
         let result = self.result(store, balance);
-        Ok((Some(result), self.reply(store, balance)))
+        Ok((Some(result), self.response(store, balance)))
     }
 }
 

@@ -1,8 +1,8 @@
 //! `begin_attempt`: starts an attempt or takes over an expired one.
 
-use crate::attempt::answer::{pack, AttemptAnswer};
 use crate::attempt::change::{set_current, AttemptStore, Change};
 use crate::attempt::checks;
+use crate::attempt::report::{pack, AttemptReport};
 use crate::attempt::state_machine::{AttemptState, BeginDecision};
 use crate::attempt::this_transaction;
 use crate::contract::Contract;
@@ -14,8 +14,9 @@ use crate::once::{count, first_call, KeyedCall, ROUNDS};
 use crate::pg::call::FunctionCall;
 use crate::pg::{jsonb, random, transaction};
 use crate::record::{
-    replay, AttemptDetails, AttemptEvent, AttemptRecord, AttemptSummary, FencingToken, Outcome,
-    Record, RecordResult, RecordState, ReplayVerdict, Reply, ReportedState, StoredRequest,
+    replay, AttemptDetails, AttemptEvent, AttemptRecord, AttemptSummary, EffectOutput,
+    FencingToken, Outcome, Record, RecordResult, RecordState, ReplayVerdict, ReportedState,
+    StoredRequest,
 };
 use crate::store::{Deadline, NewRecord};
 use crate::value::{Json, Text};
@@ -59,25 +60,25 @@ struct BeginOptions<'a> {
 fn begin_attempt<'a>(
     checked: &CheckedRequest<'a>,
     options: &BeginOptions<'a>,
-) -> Result<AttemptAnswer<'a>> {
-    let answer = begin_or_find(checked, options)?;
-    if answer.outcome.state != ReportedState::Acquired {
-        return Ok(AttemptAnswer {
+) -> Result<AttemptReport<'a>> {
+    let report = begin_or_find(checked, options)?;
+    if report.outcome.state != ReportedState::Acquired {
+        return Ok(AttemptReport {
             request: None,
-            ..answer
+            ..report
         });
     }
-    set_current(checked, &answer)?;
-    Ok(AttemptAnswer {
-        request: answer.request.or(Some(options.request)),
-        ..answer
+    set_current(checked, &report)?;
+    Ok(AttemptReport {
+        request: report.request.or(Some(options.request)),
+        ..report
     })
 }
 
 fn begin_or_find<'a>(
     checked: &CheckedRequest<'a>,
     options: &BeginOptions<'a>,
-) -> Result<AttemptAnswer<'a>> {
+) -> Result<AttemptReport<'a>> {
     let store = &checked.store;
     let call = KeyedCall::of(checked, checked.incoming(options.request), options.deadline)?;
     let attempts = AttemptStore::of(checked, options.deadline)?;
@@ -97,10 +98,10 @@ fn begin_or_find<'a>(
                 continue;
             }
             match attempts.insert(&call, AttemptState::first(token, until))? {
-                Some(answer) => {
-                    return Ok(AttemptAnswer {
+                Some(report) => {
+                    return Ok(AttemptReport {
                         request: Some(options.request),
-                        ..answer
+                        ..report
                     })
                 }
                 None => continue,
@@ -116,18 +117,18 @@ fn begin_or_find<'a>(
                 ) {
                     attempts.wait_until_durable(&found)?;
                 }
-                count::judged(call.identity, &found.record, &verdict, now);
-                return Ok(AttemptAnswer::to_other(verdict.settle()?, &found, now));
+                count::verdict(call.identity, &found.record, &verdict, now);
+                return Ok(AttemptReport::to_other(verdict.settle()?, &found, now));
             }
         }
-        let answer = match attempts.decide_begin(&found, &checked.contract, token, until, now)? {
+        let report = match attempts.decide_begin(&found, &checked.contract, token, until, now)? {
             BeginDecision::Unknown => {
                 attempts.wait_until_durable(&found)?;
                 Some(unknown(&found))
             }
             BeginDecision::InProgress => Some(in_progress(&found, now)),
             _ if !is_current => Some(in_progress(&found, now)),
-            BeginDecision::Repeated(next) => {
+            BeginDecision::AlreadyOwned(next) => {
                 // The answer to the first call was lost, perhaps in a crash that could lose its record too.
                 transaction::force_synchronous_commit();
                 let mut change = Change::of(&found, next);
@@ -136,7 +137,7 @@ fn begin_or_find<'a>(
                 change.details.provider_key = Some(key);
                 let changed = attempts.update(&found, &change)?;
                 let outcome = Outcome::acquired(found.record.created_at);
-                changed.map(|changed| AttemptAnswer::to_owner(outcome, &changed))
+                changed.map(|changed| AttemptReport::to_owner(outcome, &changed))
             }
             BeginDecision::TakenOver(next) => {
                 if attempts.require_unused(options.token, Some(&found))? {
@@ -147,15 +148,15 @@ fn begin_or_find<'a>(
             }
             BeginDecision::Expired(next) => attempts.expire(&found, next)?,
         };
-        if let Some(answer) = answer {
-            if answer.outcome.state == ReportedState::InProgress {
+        if let Some(report) = report {
+            if report.outcome.state == ReportedState::InProgress {
                 count::in_progress(checked.operation);
             }
             // The provider is sent the request of the first attempt, unless that was redacted.
-            let request = answer
+            let request = report
                 .request
                 .filter(|_| !is_redacted(&found.record.request));
-            return Ok(AttemptAnswer { request, ..answer });
+            return Ok(AttemptReport { request, ..report });
         }
     }
     Err(Error::SerializationFailure)
@@ -214,7 +215,7 @@ impl<'a> AttemptStore<'_, 'a> {
         &self,
         call: &KeyedCall<'a>,
         lease: AttemptState,
-    ) -> Result<Option<AttemptAnswer<'a>>> {
+    ) -> Result<Option<AttemptReport<'a>>> {
         // Before the insert: a transaction that held a record while it waited for the secret to be created could
         // deadlock.
         let provider_key = self.provider_key(None, false)?;
@@ -240,7 +241,7 @@ impl<'a> AttemptStore<'_, 'a> {
         let record = Record {
             state: RecordState::Pending,
             request,
-            reply: Reply::default(),
+            output: EffectOutput::default(),
             attempt: Some(AttemptSummary {
                 number: details.number,
                 lease_until: details.lease_until,
@@ -261,7 +262,7 @@ impl<'a> AttemptStore<'_, 'a> {
         &self,
         found: &AttemptRecord<'a>,
         next: AttemptState,
-    ) -> Result<Option<AttemptAnswer<'a>>> {
+    ) -> Result<Option<AttemptReport<'a>>> {
         let mut change = Change::of(found, next).with_event(AttemptEvent::TakenOver, None);
         let key = self.provider_key(found.details.provider_key, false)?;
         change.details.provider_key = Some(key);
@@ -274,28 +275,28 @@ impl<'a> AttemptStore<'_, 'a> {
         &self,
         found: &AttemptRecord<'a>,
         next: AttemptState,
-    ) -> Result<Option<AttemptAnswer<'a>>> {
+    ) -> Result<Option<AttemptReport<'a>>> {
         let change = Change::of(found, next).with_event(AttemptEvent::Expired, None);
         let changed = self.update(found, &change)?;
         Ok(changed.as_ref().map(unknown))
     }
 
-    fn acquired(&self, attempt: &AttemptRecord<'a>) -> AttemptAnswer<'a> {
+    fn acquired(&self, attempt: &AttemptRecord<'a>) -> AttemptReport<'a> {
         if let Some(token) = attempt.details.token {
             this_transaction::add_begun(self.identity.to_owned(), token);
         }
-        AttemptAnswer::to_owner(Outcome::acquired(attempt.record.created_at), attempt)
+        AttemptReport::to_owner(Outcome::acquired(attempt.record.created_at), attempt)
     }
 }
 
-fn unknown<'a>(found: &AttemptRecord<'a>) -> AttemptAnswer<'a> {
-    AttemptAnswer::to_other(Outcome::of(&found.record), found, 0)
+fn unknown<'a>(found: &AttemptRecord<'a>) -> AttemptReport<'a> {
+    AttemptReport::to_other(Outcome::of(&found.record), found, 0)
 }
 
-fn in_progress<'a>(found: &AttemptRecord<'a>, now: i64) -> AttemptAnswer<'a> {
+fn in_progress<'a>(found: &AttemptRecord<'a>, now: i64) -> AttemptReport<'a> {
     let outcome = Outcome {
         state: ReportedState::InProgress,
         ..Outcome::acquired(found.record.created_at)
     };
-    AttemptAnswer::to_other(outcome, found, now)
+    AttemptReport::to_other(outcome, found, now)
 }

@@ -1,7 +1,7 @@
 //! Changes the record of an attempt by compare-and-set, and writes the history of its key.
 
-use crate::attempt::answer::AttemptAnswer;
 use crate::attempt::history::History;
+use crate::attempt::report::AttemptReport;
 use crate::attempt::state_machine::AttemptState;
 use crate::attempt::{provider_key, this_transaction};
 use crate::error::{Error, Result};
@@ -22,7 +22,7 @@ use crate::{body, settings};
 /// What a call on an attempt leads to.
 pub(super) enum Decision<'a> {
     /// Nothing is changed.
-    Answer(AttemptAnswer<'a>),
+    Report(AttemptReport<'a>),
     /// The record is changed, and the caller gets the outcome.
     Change(Change<'a>, Outcome<'a>),
 }
@@ -101,7 +101,7 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
         &self,
         owner: Option<FencingToken>,
         decide: impl Fn(&AttemptRecord<'a>) -> Result<Decision<'a>>,
-    ) -> Result<Option<AttemptAnswer<'a>>> {
+    ) -> Result<Option<AttemptReport<'a>>> {
         for _ in 0..ROUNDS {
             let mut found = self.store.find_attempt(self.identity)?;
             let may_change = found.is_some_and(|found| {
@@ -122,13 +122,13 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
                 return Ok(None);
             };
             match decide(&found)? {
-                Decision::Answer(answer) => {
+                Decision::Report(report) => {
                     self.wait_until_durable(&found)?;
-                    return Ok(Some(answer));
+                    return Ok(Some(report));
                 }
                 Decision::Change(change, outcome) => {
                     if let Some(changed) = self.update(&found, &change)? {
-                        return Ok(Some(AttemptAnswer::to_owner(outcome, &changed)));
+                        return Ok(Some(AttemptReport::to_owner(outcome, &changed)));
                     }
                 }
             }
@@ -274,8 +274,8 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
 }
 
 /// Makes the attempt the one that `current_request` returns.
-pub(super) fn set_current(checked: &CheckedRequest<'_>, answer: &AttemptAnswer<'_>) -> Result<()> {
-    let (identity, number) = (checked.identity()?.to_owned(), answer.details.number);
+pub(super) fn set_current(checked: &CheckedRequest<'_>, report: &AttemptReport<'_>) -> Result<()> {
+    let (identity, number) = (checked.identity()?.to_owned(), report.details.number);
     this_transaction::set_current(identity, number, transaction::subtransaction_id());
     Ok(())
 }
@@ -286,17 +286,17 @@ pub(super) const ENDED_DIFFERENTLY: Error = Error::WrongState {
 };
 
 /// Answers a call that ends an attempt which has already ended: the same if the result is equal, else an error.
-pub(super) fn repeat_end<'a>(
+pub(super) fn replay_end<'a>(
     found: &AttemptRecord<'a>,
     checked: &CheckedRequest<'a>,
     result: RecordResult<'a>,
 ) -> Result<Decision<'a>> {
-    if let Some(response) = result.reply.response {
+    if let Some(response) = result.output.response {
         body::admit_compared("response", response)?;
     }
     if result::has_ended_as(checked, &found.record, result) {
         let outcome = Outcome::of(&found.record);
-        Ok(Decision::Answer(AttemptAnswer::to_owner(outcome, found)))
+        Ok(Decision::Report(AttemptReport::to_owner(outcome, found)))
     } else {
         Err(ENDED_DIFFERENTLY)
     }

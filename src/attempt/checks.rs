@@ -19,7 +19,7 @@ pub(super) fn attempt<'a>(
     request_key: Option<Text<'a>>,
 ) -> Result<CheckedRequest<'a>> {
     let checked = request_by(call, access, scope, operation, request_key)?;
-    checked.refuse_built_in()?;
+    checked.reject_built_in()?;
     identity::required("request_key", request_key)?;
     Ok(checked)
 }

@@ -1,8 +1,8 @@
 //! `claim_stale_attempts`: takes over attempts whose lease has expired.
 
-use crate::attempt::answer::{columns, AttemptAnswer};
 use crate::attempt::change::AttemptStore;
 use crate::attempt::checks;
+use crate::attempt::report::{columns, AttemptReport};
 use crate::attempt::state_machine::BeginDecision;
 use crate::contract::Contract;
 use crate::error::{Error, Result};
@@ -46,7 +46,7 @@ fn claim<'a>(
     let rows = allocator::collect(
         claimed
             .iter()
-            .map(|(identity, answer, contract)| columns(call, *identity, answer, contract)),
+            .map(|(identity, report, contract)| columns(call, *identity, report, contract)),
     );
     Ok(call.rows(rows.iter().map(Vec::as_slice)))
 }
@@ -109,10 +109,10 @@ fn take_over<'a>(
     query: &StaleAttemptQuery<'_, 'a>,
     memory: Memory<'a>,
     lease: Option<i64>,
-) -> Result<Vec<(Identity<'a>, AttemptAnswer<'a>, Rc<Contract>)>> {
+) -> Result<Vec<(Identity<'a>, AttemptReport<'a>, Rc<Contract>)>> {
     let now = query.now;
     let stale = store.stale_attempts(query)?;
-    let mut answers = allocator::with_capacity(stale.len());
+    let mut reports = allocator::with_capacity(stale.len());
     for (identity, found) in stale {
         let Identity::Request { operation, .. } = identity else {
             continue;
@@ -125,12 +125,14 @@ fn take_over<'a>(
             deadline: arguments::deadline_for(&contract, None)?,
         };
         let until = now.saturating_add(lease.unwrap_or(contract.lease));
-        let answer = match attempts.decide_begin(&found, &contract, random::uuid(), until, now)? {
+        let report = match attempts.decide_begin(&found, &contract, random::uuid(), until, now)? {
             BeginDecision::TakenOver(next) => attempts.take_over(&found, next)?,
             BeginDecision::Expired(next) => attempts.expire(&found, next)?,
-            BeginDecision::Repeated(_) | BeginDecision::InProgress | BeginDecision::Unknown => None,
+            BeginDecision::AlreadyOwned(_) | BeginDecision::InProgress | BeginDecision::Unknown => {
+                None
+            }
         };
-        answers.extend(answer.map(|answer| (identity, answer, contract)));
+        reports.extend(report.map(|report| (identity, report, contract)));
     }
-    Ok(answers)
+    Ok(reports)
 }

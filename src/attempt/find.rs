@@ -1,14 +1,14 @@
 //! `find_attempt`: reads an attempt without waiting for other transactions.
 
-use crate::attempt::answer::{columns, AttemptAnswer};
 use crate::attempt::change::AttemptStore;
 use crate::attempt::checks;
+use crate::attempt::report::{columns, AttemptReport};
 use crate::error::{Error, Result};
 use crate::grant::Access;
 use crate::once::arguments::CheckedRequest;
 use crate::once::{permission, result};
 use crate::pg::call::FunctionCall;
-use crate::record::{Reply, StoredRequest};
+use crate::record::{EffectOutput, StoredRequest};
 use crate::store::Deadline;
 use crate::value::Text;
 use pgrx::pg_sys::Datum;
@@ -26,8 +26,8 @@ fn find<'a>(
     let (checked, access) = check(call, scope, operation, request_key)?;
     let identity = checked.identity()?;
     let sees_request = permission::has_access(call, Access::Support, scope)?;
-    let answer = find_attempt(&checked, access, sees_request)?;
-    let row = answer.map(|answer| columns(call, identity, &answer, &checked.contract));
+    let report = find_attempt(&checked, access, sees_request)?;
+    let row = report.map(|report| columns(call, identity, &report, &checked.contract));
     Ok(call.rows(row.as_deref()))
 }
 
@@ -52,28 +52,28 @@ fn find_attempt<'a>(
     checked: &CheckedRequest<'a>,
     access: Access,
     sees_request: bool,
-) -> Result<Option<AttemptAnswer<'a>>> {
+) -> Result<Option<AttemptReport<'a>>> {
     let attempts = AttemptStore::of(checked, Deadline::NEVER)?;
     let Some(found) = attempts.store.find_attempt(attempts.identity)? else {
         return checked.admit_key().map(|()| None);
     };
     let now = checked.store.now();
     let outcome = result::found(attempts.identity, &found.record, now);
-    let mut answer = AttemptAnswer::to_other(outcome, &found, now);
-    answer.details = found.details;
+    let mut report = AttemptReport::to_other(outcome, &found, now);
+    report.details = found.details;
     if let StoredRequest::Body { request, .. } = found.record.request {
-        answer.request = request.filter(|_| sees_request);
+        report.request = request.filter(|_| sees_request);
     }
     if matches!(access, Access::Support | Access::Read) {
-        answer.details.token = None;
+        report.details.token = None;
     }
     if access == Access::Read {
-        answer.details.recovery_data = None;
-        answer.details.provider_key = None;
-        answer.outcome.reply = Reply {
-            http_status: outcome.reply.http_status,
-            ..Reply::default()
+        report.details.recovery_data = None;
+        report.details.provider_key = None;
+        report.outcome.output = EffectOutput {
+            http_status: outcome.output.http_status,
+            ..EffectOutput::default()
         };
     }
-    Ok(Some(answer))
+    Ok(Some(report))
 }

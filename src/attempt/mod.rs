@@ -4,7 +4,6 @@
 //! attempt over, and a fencing token who may still finish it.
 
 pub mod abandon;
-mod answer;
 pub mod begin;
 mod change;
 mod checks;
@@ -14,5 +13,6 @@ mod history;
 pub mod owner;
 mod provider_key;
 pub mod reconcile;
+mod report;
 mod state_machine;
 pub mod this_transaction;

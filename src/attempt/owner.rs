@@ -1,11 +1,11 @@
 //! The functions for the owner of an attempt, who passes its token: `renew_attempt`, `checkpoint_attempt`,
 //! `complete_attempt`, `refuse_attempt`, `mark_attempt_unknown`, `release_attempt`, `retry_attempt`.
 
-use crate::attempt::answer::{pack, AttemptAnswer};
 use crate::attempt::change::{
-    released, repeat_end, set_current, AttemptStore, Change, Decision, ENDED_DIFFERENTLY,
+    released, replay_end, set_current, AttemptStore, Change, Decision, ENDED_DIFFERENTLY,
 };
 use crate::attempt::checks;
+use crate::attempt::report::{pack, AttemptReport};
 use crate::attempt::state_machine::{AttemptState, Transition};
 use crate::error::{Error, Result};
 use crate::grant::Access;
@@ -141,7 +141,7 @@ fn by_owner<'a>(
     call: &FunctionCall<'a>,
     [scope, operation, request_key]: [Option<Text<'a>>; 3],
     token: Option<&'a [u8; 16]>,
-    act: impl FnOnce(&AttemptOwner<'_, 'a>) -> Result<AttemptAnswer<'a>>,
+    act: impl FnOnce(&AttemptOwner<'_, 'a>) -> Result<AttemptReport<'a>>,
 ) -> Result<Datum> {
     let checked = checks::attempt(call, Access::Use, scope, operation, request_key)?;
     let owner = AttemptOwner {
@@ -165,25 +165,25 @@ impl<'a> AttemptOwner<'_, 'a> {
     }
 
     /// Extends the lease to `lease` microseconds from now. A stale token is no error: the answer then has the state.
-    fn renew(&self, lease: i64) -> Result<AttemptAnswer<'a>> {
-        let answer = self.attempts.decide(Some(self.token), |found| {
+    fn renew(&self, lease: i64) -> Result<AttemptReport<'a>> {
+        let report = self.attempts.decide(Some(self.token), |found| {
             let (state, now) = (AttemptState::of(found), self.now());
             if let Some(next) = state.renew(self.token, now.saturating_add(lease)) {
                 let outcome = Outcome::acquired(found.record.created_at);
                 return Ok(Decision::Change(Change::of(found, next), outcome));
             }
             let outcome = Outcome::at(&found.record, now);
-            Ok(Decision::Answer(if state.is_held_by(self.token) {
-                AttemptAnswer::to_owner(outcome, found)
+            Ok(Decision::Report(if state.is_held_by(self.token) {
+                AttemptReport::to_owner(outcome, found)
             } else {
-                AttemptAnswer::to_other(outcome, found, now)
+                AttemptReport::to_other(outcome, found, now)
             }))
         })?;
-        let answer = answer.unwrap_or(AttemptAnswer::GONE);
-        if answer.details.token == Some(self.token) {
-            set_current(self.checked, &answer)?;
+        let report = report.unwrap_or(AttemptReport::GONE);
+        if report.details.token == Some(self.token) {
+            set_current(self.checked, &report)?;
         }
-        Ok(answer)
+        Ok(report)
     }
 
     /// Stores the recovery point, and extends the lease to `lease` microseconds from now.
@@ -192,7 +192,7 @@ impl<'a> AttemptOwner<'_, 'a> {
         recovery_point: Text<'a>,
         recovery_data: Option<Json<'a>>,
         lease: i64,
-    ) -> Result<AttemptAnswer<'a>> {
+    ) -> Result<AttemptReport<'a>> {
         // The owner calls the provider next, so the recovery point must survive a crash.
         transaction::force_synchronous_commit();
         self.decide(|found| {
@@ -215,12 +215,12 @@ impl<'a> AttemptOwner<'_, 'a> {
         state: RecordState,
         response: Option<Json<'a>>,
         http_status: Option<i32>,
-    ) -> Result<AttemptAnswer<'a>> {
+    ) -> Result<AttemptReport<'a>> {
         let response = identity::required("response", response)?;
         let http_status = arguments::http_status(http_status)?;
         let contract = &self.checked.contract;
         let result = finished(state, response, http_status, self.now());
-        let answer =
+        let report =
             self.decide(
                 |found| match AttemptState::of(found).finish(self.token, state)? {
                     Transition::Becomes(next, event) => {
@@ -233,17 +233,17 @@ impl<'a> AttemptOwner<'_, 'a> {
                         let outcome = performed(result, Some(found.record.created_at));
                         Ok(Decision::Change(change, outcome))
                     }
-                    Transition::HasEnded => repeat_end(found, self.checked, result),
+                    Transition::HasEnded => replay_end(found, self.checked, result),
                 },
             )?;
-        if !answer.outcome.replayed {
+        if !report.outcome.replayed {
             count::performed(self.checked.operation, state);
         }
-        Ok(answer)
+        Ok(report)
     }
 
     /// Stores that the outcome is unknown. Repeated with an equal note, it answers the same again.
-    fn mark_unknown(&self, note: Option<Text<'a>>) -> Result<AttemptAnswer<'a>> {
+    fn mark_unknown(&self, note: Option<Text<'a>>) -> Result<AttemptReport<'a>> {
         self.decide(|found| {
             let next = AttemptState::of(found).mark_unknown(self.token, self.now())?;
             self.attempts.require_durable(self.token)?;
@@ -257,7 +257,7 @@ impl<'a> AttemptOwner<'_, 'a> {
                 // The latest one: a record restored from a backup may have been marked again.
                 match history.iter().rfind(is_mark) {
                     Some(entry) if entry.note == note => {
-                        return Ok(Decision::Answer(AttemptAnswer::to_owner(outcome, found)))
+                        return Ok(Decision::Report(AttemptReport::to_owner(outcome, found)))
                     }
                     Some(_) => return Err(ENDED_DIFFERENTLY),
                     None => {}
@@ -269,7 +269,7 @@ impl<'a> AttemptOwner<'_, 'a> {
 
     /// Releases the attempt, so that the next caller can begin it at once: because nothing was performed, or, for
     /// `Retried`, because the provider deduplicates.
-    fn release(&self, event: AttemptEvent, note: Option<Text<'a>>) -> Result<AttemptAnswer<'a>> {
+    fn release(&self, event: AttemptEvent, note: Option<Text<'a>>) -> Result<AttemptReport<'a>> {
         self.decide(|found| {
             let next = AttemptState::of(found).release(self.token)?;
             if event == AttemptEvent::Retried {
@@ -287,11 +287,11 @@ impl<'a> AttemptOwner<'_, 'a> {
     fn decide(
         &self,
         decide: impl Fn(&AttemptRecord<'a>) -> Result<Decision<'a>>,
-    ) -> Result<AttemptAnswer<'a>> {
-        let answer = self.attempts.decide(Some(self.token), decide)?;
-        let answer = answer.ok_or(Error::StaleAttempt)?;
-        set_current(self.checked, &answer)?;
-        Ok(answer)
+    ) -> Result<AttemptReport<'a>> {
+        let report = self.attempts.decide(Some(self.token), decide)?;
+        let report = report.ok_or(Error::StaleAttempt)?;
+        set_current(self.checked, &report)?;
+        Ok(report)
     }
 }
 

@@ -1,8 +1,8 @@
 //! `reconcile_attempt`: an operator settles an attempt whose outcome is unknown.
 
-use crate::attempt::answer::{pack, AttemptAnswer};
-use crate::attempt::change::{released, repeat_end, AttemptStore, Change, Decision};
+use crate::attempt::change::{released, replay_end, AttemptStore, Change, Decision};
 use crate::attempt::checks;
+use crate::attempt::report::{pack, AttemptReport};
 use crate::attempt::state_machine::{AttemptState, ReconcileVerdict, Transition};
 use crate::error::{Error, Result};
 use crate::grant::Access;
@@ -10,7 +10,7 @@ use crate::identity;
 use crate::once::arguments::{self, CheckedRequest};
 use crate::once::result::{self, performed};
 use crate::pg::call::FunctionCall;
-use crate::record::{AttemptEvent, FencingToken, RecordResult, RecordState, Reply};
+use crate::record::{AttemptEvent, EffectOutput, FencingToken, RecordResult, RecordState};
 use crate::store::Deadline;
 use crate::value::{Json, Text};
 use pgrx::pg_sys::Datum;
@@ -93,7 +93,7 @@ struct Reconciliation<'a> {
 fn reconcile_attempt<'a>(
     checked: &CheckedRequest<'a>,
     reconciliation: &Reconciliation<'a>,
-) -> Result<AttemptAnswer<'a>> {
+) -> Result<AttemptReport<'a>> {
     let now = || checked.store.now();
     let attempts = AttemptStore::of(checked, reconciliation.deadline)?;
     let state = match reconciliation.verdict {
@@ -104,7 +104,7 @@ fn reconcile_attempt<'a>(
     attempts.require_not_reserved()?;
     let result = RecordResult {
         state,
-        reply: Reply {
+        output: EffectOutput {
             response: reconciliation.response,
             http_status: Some(reconciliation.http_status),
             refusal: None,
@@ -112,7 +112,7 @@ fn reconcile_attempt<'a>(
         completed_at: Some(now()),
     };
     let replaces_key = reconciliation.verdict == ReconcileVerdict::RetryWithNewKey;
-    let answer = attempts.decide(None, |found| {
+    let report = attempts.decide(None, |found| {
         let transition = AttemptState::of(found).reconcile(
             reconciliation.verdict,
             reconciliation.expected,
@@ -120,7 +120,7 @@ fn reconcile_attempt<'a>(
             now(),
         )?;
         let Transition::Becomes(next, event) = transition else {
-            return repeat_end(found, checked, result);
+            return replay_end(found, checked, result);
         };
         let mut change = Change::of(found, next).with_event(event, Some(reconciliation.note));
         if next.is_released() {
@@ -141,17 +141,17 @@ fn reconcile_attempt<'a>(
             outcome,
         ))
     })?;
-    let answer = answer.ok_or(Error::WrongState {
+    let report = report.ok_or(Error::WrongState {
         detail: "The key has no attempt.",
         hint: "Check scope, operation and request_key.",
     })?;
     if replaces_key {
         attempts.add_history(
             AttemptEvent::ProviderKeyReplaced,
-            answer.details.number,
+            report.details.number,
             None,
             None,
         )?;
     }
-    Ok(answer)
+    Ok(report)
 }

@@ -34,7 +34,7 @@ pub(super) enum Transition {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BeginDecision {
     /// The caller holds it already: an earlier answer was lost.
-    Repeated(AttemptState),
+    AlreadyOwned(AttemptState),
     TakenOver(AttemptState),
     /// The lease of another owner has not expired.
     InProgress,
@@ -161,7 +161,7 @@ impl AttemptState {
             return BeginDecision::Unknown;
         }
         if self.is_held_by(token) {
-            return BeginDecision::Repeated(self.until(until));
+            return BeginDecision::AlreadyOwned(self.until(until));
         }
         match Lease::at(self.lease_until, now) {
             Lease::Runs(_) => BeginDecision::InProgress,

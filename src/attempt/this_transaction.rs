@@ -41,14 +41,16 @@ impl TransactionAttempts {
     ) {
         // A transaction may act on thousands, of which only the last is asked for.
         self.current
-            .pop_if(|(made_in, ..)| *made_in == subtransaction);
+            .pop_if(|(created_in, ..)| *created_in == subtransaction);
         allocator::push(&mut self.current, (subtransaction, identity, number));
     }
 
     /// The subtransaction that ends is the innermost one, whose entries are the last.
     fn subtransaction_ended(&mut self, ended: SubTransactionId, into: Option<SubTransactionId>) {
-        let prevents = self.prevent_commit.pop_if(|made_in| *made_in == ended);
-        let current = self.current.pop_if(|(made_in, ..)| *made_in == ended);
+        let prevents = self
+            .prevent_commit
+            .pop_if(|created_in| *created_in == ended);
+        let current = self.current.pop_if(|(created_in, ..)| *created_in == ended);
         let Some(parent) = into else {
             return;
         };

@@ -206,7 +206,7 @@ mod tests {
         super::differences(root, View::of(stored), View::of(incoming))
     }
 
-    fn said(root: &str, stored: &str, incoming: &str) -> String {
+    fn detail(root: &str, stored: &str, incoming: &str) -> String {
         describe(&differences(root, parse(stored), parse(incoming)))
     }
 
@@ -221,15 +221,18 @@ mod tests {
 
     #[test]
     fn added_missing_and_changed_members_are_named() {
-        let said = said(
+        let detail = detail(
             "/message",
             r#"{"x":1,"gone":2,"same":3}"#,
             r#"{"x":9,"new/~":2,"same":3}"#,
         );
-        assert!(said.contains("/message/x"), "{said}");
-        assert!(said.contains("/message/gone (missing)"), "{said}");
-        assert!(said.contains("/message/new~1~0 (added)"), "{said}");
-        assert!(!said.contains('9') && !said.contains("same"), "{said}");
+        assert!(detail.contains("/message/x"), "{detail}");
+        assert!(detail.contains("/message/gone (missing)"), "{detail}");
+        assert!(detail.contains("/message/new~1~0 (added)"), "{detail}");
+        assert!(
+            !detail.contains('9') && !detail.contains("same"),
+            "{detail}"
+        );
     }
 
     #[test]
@@ -237,8 +240,8 @@ mod tests {
         let found = differences("", parse("[1,2]"), parse("[2,1,3]"));
         let paths: Vec<_> = found.into_iter().map(|d| d.path).collect();
         assert_eq!(paths, ["/2", "/0", "/1"]);
-        assert_eq!(said("", "[1,2]", "[1]"), "Differing paths: /1 (missing).");
-        assert_eq!(said("", "[]", "[1]"), "Differing paths: /0 (added).");
+        assert_eq!(detail("", "[1,2]", "[1]"), "Differing paths: /1 (missing).");
+        assert_eq!(detail("", "[]", "[1]"), "Differing paths: /0 (added).");
     }
 
     #[test]
@@ -253,8 +256,8 @@ mod tests {
 
     #[test]
     fn a_change_of_kind_is_a_change_at_the_root() {
-        assert_eq!(said("", "{}", "[]"), "Differing paths: (root).");
-        assert_eq!(said("", "1", "\"1\""), "Differing paths: (root).");
+        assert_eq!(detail("", "{}", "[]"), "Differing paths: (root).");
+        assert_eq!(detail("", "1", "\"1\""), "Differing paths: (root).");
     }
 
     #[test]

@@ -57,8 +57,8 @@ impl RecordedComparison {
     /// Whether a request has left the digest that the record has. The identity begins with the scope.
     fn has_digest(&self, digest: &str, incoming: Node<'_>, identity: &[&[u8]]) -> bool {
         let mut identity = identity.to_vec();
-        if let (Some(scope), Some(made_under)) = (identity.first_mut(), &self.digest_scope) {
-            *scope = made_under.as_bytes();
+        if let (Some(scope), Some(original)) = (identity.first_mut(), &self.digest_scope) {
+            *scope = original.as_bytes();
         }
         digest::of(self.comparison.normalise(incoming), &identity) == digest
     }
@@ -187,8 +187,8 @@ mod tests {
         for (keep, is_of_nothing) in [(StorageMode::Digest, false), (StorageMode::Nothing, true)] {
             let column = Comparison::default().describe(keep, parse("{}"), &[b"s"]);
             let recorded = column.and_then(read);
-            let told = recorded.map(|recorded| recorded.is_of_nothing());
-            assert_eq!(told, Some(is_of_nothing));
+            let actual = recorded.map(|recorded| recorded.is_of_nothing());
+            assert_eq!(actual, Some(is_of_nothing));
         }
     }
 
@@ -298,8 +298,8 @@ mod tests {
             (StorageMode::Redacted, false),
             (StorageMode::Digest, false),
         ] {
-            let made_under = comparison(&["/other"], None);
-            let record = made_under.describe(keep, parse(request), &[]);
+            let original = comparison(&["/other"], None);
+            let record = original.describe(keep, parse(request), &[]);
             let record = read(record.expect("a rule")).expect("a version");
             let stored = (keep != StorageMode::Digest).then(|| parse(request));
             let recorded = Recorded::new(record, stored);
@@ -333,13 +333,13 @@ mod tests {
                 r#"{"l":{"*":{"currency":"USD","by":"web"}}}"#,
             ),
         ] {
-            let made_under = RecordedComparison {
+            let original = RecordedComparison {
                 comparison: comparison(&[], Some(before)),
                 ..RecordedComparison::default()
             };
             let request = r#"{"n":1,"l":[{"n":1}]}"#;
             let today = comparison(&[], Some(today));
-            let recorded = Recorded::new(made_under, Some(parse(request)));
+            let recorded = Recorded::new(original, Some(parse(request)));
             let is = |more: &str| {
                 let request = if before.contains('*') {
                     format!(r#"{{"n":1,"l":[{{"n":1{more}}}]}}"#)

@@ -69,7 +69,7 @@ fn accept_many<'a>(
 pub struct AcceptEffect;
 
 impl<'a> Effect<'a> for AcceptEffect {
-    type Answer = ();
+    type Returned = ();
 
     fn predict(&self, _: &Store<'a>) -> Result<Option<RecordResult<'a>>> {
         Ok(Some(RecordResult::PRESENT))

@@ -114,13 +114,13 @@ pub fn apply<'e, 'a>(
         )?;
     }
     take_back(store, subscriber, deliveries, &mut outcomes)?;
-    tell_failed(store, failed, &first, on_error, &mut outcomes);
+    report_failed(store, failed, &first, on_error, &mut outcomes);
     Ok(outcomes)
 }
 
 /// What cannot be accepted has failed by itself, and holds up no other message; unless the batch was to stop at
 /// an earlier failure. Every delivery of a message tells what its first one does.
-fn tell_failed<'a>(
+fn report_failed<'a>(
     store: &Store<'a>,
     failed: Vec<Option<Error>>,
     first: &[usize],
@@ -158,26 +158,26 @@ fn perform<'a>(
     outcomes: &mut [MessageOutcome<'a>],
 ) -> Result<()> {
     let mut search = FailureSearch::over(new.len());
-    let mut repeated = None;
+    let mut retried = None;
     while let Some(stretch) = search.next() {
         let first = stretch.start;
         match try_stretch(store, subscriber, &new[stretch.clone()], effect)? {
-            RangeResult::Applied(answers) => {
-                let answers = answers
+            RangeResult::Applied(responses) => {
+                let responses = responses
                     .into_iter()
                     .map(Some)
                     .chain(core::iter::repeat(None));
-                for (&n, answer) in places[stretch].iter().zip(answers) {
+                for (&n, response) in places[stretch].iter().zip(responses) {
                     count::performed(Operation::Accept, RecordState::Completed);
-                    outcomes[n] = MessageOutcome::Applied(answer);
+                    outcomes[n] = MessageOutcome::Applied(response);
                 }
                 search.has_succeeded();
             }
             RangeResult::Failed {
                 outcome: MessageOutcome::Failed { sqlstate, .. },
                 ..
-            } if may_be_internal(sqlstate.bytes()) && repeated != Some(stretch.clone()) => {
-                repeated = Some(stretch);
+            } if may_be_internal(sqlstate.bytes()) && retried != Some(stretch.clone()) => {
+                retried = Some(stretch);
             }
             RangeResult::Failed { place, outcome } => {
                 if let Some(failing) = search.has_failed(place.map(|place| first + place)) {
@@ -269,9 +269,9 @@ fn try_stretch<'a>(
                     ReservationKind::Running,
                     transaction::subtransaction_id(),
                 );
-                let answer = perform(delivery.message.unwrap_or(Json::null()));
+                let response = perform(delivery.message.unwrap_or(Json::null()));
                 unfinished::close_running();
-                answer
+                response
             });
             allocator::collect(each)
         }

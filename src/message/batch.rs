@@ -185,9 +185,12 @@ mod tests {
         })
     }
 
-    fn refusal(ids: Option<List<Text<'static>>>, messages: Option<List<Json<'static>>>) -> String {
-        let refused = deliveries(ids, messages).expect_err("bad input");
-        refused.report().message
+    fn error_message(
+        ids: Option<List<Text<'static>>>,
+        messages: Option<List<Json<'static>>>,
+    ) -> String {
+        let error = deliveries(ids, messages).expect_err("bad input");
+        error.report().message
     }
 
     #[test]
@@ -211,8 +214,8 @@ mod tests {
             dimensions: 2,
             elements: vec![id; 4],
         };
-        let said = refusal(Some(table), None);
-        assert_eq!(said, "message_ids must have one dimension, not 2");
+        let reported = error_message(Some(table), None);
+        assert_eq!(reported, "message_ids must have one dimension, not 2");
     }
 
     #[test]
@@ -220,11 +223,11 @@ mod tests {
         let (id, long) = (Some(text("a")), "x".repeat(256));
         let ids = [id, None, Some(text("")), Some(text(&long)), id];
         let batch = deliveries(list(&ids), None).expect("a batch");
-        let said = unusable(&batch)
+        let reported = unusable(&batch)
             .into_iter()
             .map(|error| error.map(|error| error.report().message));
         assert_eq!(
-            said.collect::<Vec<_>>(),
+            reported.collect::<Vec<_>>(),
             [
                 None,
                 Some("message_ids[2] must not be null".to_owned()),

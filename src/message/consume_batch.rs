@@ -45,7 +45,7 @@ fn row<'a>(
     outcome: &MessageOutcome<'a>,
 ) -> [Value<'a>; 6] {
     let response = match *outcome {
-        MessageOutcome::Applied(Some(answer)) => Value::Json(answer),
+        MessageOutcome::Applied(Some(response)) => Value::Json(response),
         _ => Value::Null,
     };
     let (sqlstate, error) = match *outcome {
@@ -78,7 +78,7 @@ fn effect_of<'e, 'a: 'e>(call: &'e FunctionCall<'a>, function: Oid) -> Result<Ba
         function.require_execute();
         return Ok(BatchEffect::Each(Box::new(move || {
             let prepared = of(EffectSignature::One)?.prepare(memory);
-            Ok(Box::new(move |message| prepared.answer(message)))
+            Ok(Box::new(move |message| prepared.run(message)))
         })));
     }
     of(EffectSignature::Set)?.require_execute();

@@ -7,7 +7,7 @@ use crate::once::replay::{wait_until_durable, Durability};
 use crate::once::{arguments, count, ROUNDS};
 use crate::pg::memory::allocator;
 use crate::record::{
-    self, Record, RecordState, ReplayVerdict, Reply, StoredComparison, StoredRequest,
+    self, EffectOutput, Record, RecordState, ReplayVerdict, StoredComparison, StoredRequest,
 };
 use crate::store::{Deadline, NewMessage, NewMessages, Store};
 use crate::value::Text;
@@ -153,7 +153,7 @@ pub fn decide_many<'a>(
             message_id: delivery.id(),
         };
         let verdict = record::replay_one_of_many(record, stored, &incoming(delivery), now);
-        count::judged(identity, record, &verdict, now);
+        count::verdict(identity, record, &verdict, now);
         match verdict {
             ReplayVerdict::Replay(_) if first[n] == n => Ok(MessageDecision::Duplicate),
             ReplayVerdict::Replay(_) => Ok(MessageDecision::DuplicateInBatch),
@@ -204,7 +204,7 @@ fn accepted(request: StoredRequest<'_>, now: i64) -> Record<'_> {
     Record {
         state: RecordState::Completed,
         request,
-        reply: Reply::default(),
+        output: EffectOutput::default(),
         attempt: None,
         created_at: now,
         completed_at: Some(now),

@@ -86,7 +86,7 @@ pub fn request_by<'a>(
 
 impl<'a> CheckedRequest<'a> {
     /// Rejects the operations that only their own functions may perform.
-    pub fn refuse_built_in(&self) -> Result<()> {
+    pub fn reject_built_in(&self) -> Result<()> {
         if self.operation.is_built_in() {
             return Err(Error::argument(
                 format!("operation \"{}\" is built in", self.operation),

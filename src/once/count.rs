@@ -6,7 +6,7 @@ use crate::record::{Record, RecordState, ReplayVerdict};
 use crate::store::counters::{self, Count};
 
 /// Counts the final verdict of a retry.
-pub fn judged<'a>(
+pub fn verdict<'a>(
     identity: Identity<'a>,
     record: &Record<'a>,
     verdict: &ReplayVerdict<'a>,

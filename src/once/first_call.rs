@@ -49,7 +49,7 @@ pub fn first_call(
 
 /// Rejects an operation that nobody has defined, where only defined ones may be used.
 pub fn is_known(contract: &Contract, operation: Operation<'_>) -> Result<()> {
-    if !contract.defined && !operation.is_built_in() && settings::refuses_unknown_operations() {
+    if !contract.defined && !operation.is_built_in() && settings::rejects_unknown_operations() {
         return Err(Error::argument(
             format!("operation \"{operation}\" is not defined"),
             "Define it with define_operation(), or correct its spelling.",

@@ -13,15 +13,15 @@ pub fn pack<'a>(call: &FunctionCall<'a>, outcome: &Outcome<'a>, contract: &Contr
 
 /// An outcome's columns, as `idempotency_outcome` has them.
 pub fn columns<'a>(outcome: &Outcome<'a>, contract: &Contract) -> [Value<'a>; 11] {
-    let reply = outcome.reply;
-    let refusal = reply.refusal;
+    let output = outcome.output;
+    let refusal = output.refusal;
     let text = |text| Option::map_or(text, Value::Null, Value::Text);
     let time = |time| Option::map_or(time, Value::Null, Value::Timestamp);
     [
         Value::Text(outcome.state.name()),
         Value::Bool(outcome.replayed),
-        reply.response.map_or(Value::Null, Value::Json),
-        reply.http_status.map_or(Value::Null, Value::Int),
+        output.response.map_or(Value::Null, Value::Json),
+        output.http_status.map_or(Value::Null, Value::Int),
         text(refusal.map(|refusal| refusal.sqlstate)),
         text(refusal.and_then(|refusal| refusal.message)),
         text(refusal.and_then(|refusal| refusal.detail)),

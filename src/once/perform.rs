@@ -49,7 +49,7 @@ impl<'a> KeyedCall<'a> {
 
     /// Compares the call with the record of its key, and counts the verdict. A verdict that the request is finished is
     /// returned only when the record is durable.
-    pub fn judge(
+    pub fn evaluate(
         &self,
         store: &Store<'a>,
         record: &Record<'a>,
@@ -62,7 +62,7 @@ impl<'a> KeyedCall<'a> {
         }
         // A call without a request, such as abandon_request, is not a retry.
         if !matches!(self.incoming, IncomingRequest::Nothing) {
-            count::judged(self.identity, record, &verdict, now);
+            count::verdict(self.identity, record, &verdict, now);
         }
         Ok(verdict)
     }
@@ -82,7 +82,7 @@ impl<'a> KeyedCall<'a> {
 /// What a first call does.
 pub trait Effect<'a> {
     /// The value returned to the caller, in addition to the stored result.
-    type Answer;
+    type Returned;
 
     /// The expected result, if it is known without waiting. It is inserted with the key, which saves a row version.
     /// [`once`] corrects the record if the actual result differs.
@@ -90,13 +90,16 @@ pub trait Effect<'a> {
 
     /// Runs the effect and returns the result to store. `None` means that the effect rolled itself back, which frees
     /// the key.
-    fn perform(&self, store: &Store<'a>) -> Result<(Option<RecordResult<'a>>, Self::Answer)>;
+    fn perform(&self, store: &Store<'a>) -> Result<(Option<RecordResult<'a>>, Self::Returned)>;
 }
 
 /// What a call ended with.
 pub enum OnceResult<'a, T> {
     /// This call ran the effect. `created_at` is `None` if it was rolled back.
-    Performed { answer: T, created_at: Option<i64> },
+    Performed {
+        returned: T,
+        created_at: Option<i64>,
+    },
     /// An earlier call did: its stored outcome.
     Replayed(Outcome<'a>),
 }
@@ -106,11 +109,11 @@ pub fn once<'a, E: Effect<'a>>(
     store: &Store<'a>,
     call: &KeyedCall<'a>,
     effect: &E,
-) -> Result<OnceResult<'a, E::Answer>> {
+) -> Result<OnceResult<'a, E::Returned>> {
     // Every effect on an account moves its balance.
     match reserve(store, call, || effect.predict(store), call.account_id)? {
         Reservation::Found(record) => {
-            let verdict = call.judge(store, &record, Durability::Session)?;
+            let verdict = call.evaluate(store, &record, Durability::Session)?;
             verdict.settle().map(OnceResult::Replayed)
         }
         Reservation::Acquired {
@@ -123,7 +126,7 @@ pub fn once<'a, E: Effect<'a>>(
             let operation = call.identity.operation();
             // An error, such as an insufficient balance, leaves the call and so rolls back the caller's
             // transaction or savepoint, and the key's record with it: that is how a refused key becomes free.
-            let (result, answer) = effect
+            let (result, returned) = effect
                 .perform(store)
                 .inspect_err(|error| count::failed(operation, error))?;
             let created_at = result.map(|_| created_at);
@@ -136,7 +139,10 @@ pub fn once<'a, E: Effect<'a>>(
             if let Some(result) = result {
                 count::performed(operation, result.state);
             }
-            Ok(OnceResult::Performed { answer, created_at })
+            Ok(OnceResult::Performed {
+                returned,
+                created_at,
+            })
         }
     }
 }

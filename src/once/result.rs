@@ -6,7 +6,9 @@ use crate::json::StorageMode;
 use crate::once::arguments::CheckedRequest;
 use crate::once::unfinished;
 use crate::pg::jsonb;
-use crate::record::{self, Outcome, Record, RecordResult, RecordState, Reply, ReportedState};
+use crate::record::{
+    self, EffectOutput, Outcome, Record, RecordResult, RecordState, ReportedState,
+};
 use crate::value::Json;
 
 /// The part of a result that its contract stores.
@@ -41,14 +43,14 @@ fn stored_by<'a>(
     checked: &CheckedRequest<'a>,
     whole: RecordResult<'a>,
 ) -> RecordResult<'a> {
-    let (memory, reply) = (checked.memory, whole.reply);
+    let (memory, output) = (checked.memory, whole.output);
     let response = |response| record::stored_response(memory, contract, &checked.parts(), response);
     let refusal = |refusal| record::stored_refusal(memory, contract, refusal);
     RecordResult {
-        reply: Reply {
-            response: reply.response.and_then(response),
-            refusal: reply.refusal.map(refusal),
-            ..reply
+        output: EffectOutput {
+            response: output.response.and_then(response),
+            refusal: output.refusal.map(refusal),
+            ..output
         },
         ..whole
     }
@@ -56,7 +58,7 @@ fn stored_by<'a>(
 
 /// Whether a record ended in this way, whenever that was.
 pub fn is_finished_as(record: &Record<'_>, result: &RecordResult<'_>) -> bool {
-    let (a, b) = (record.reply, result.reply);
+    let (a, b) = (record.output, result.output);
     let same_response = match (a.response, b.response) {
         (Some(a), Some(b)) => jsonb::equal(a, b),
         (a, b) => a == b,
@@ -72,7 +74,7 @@ pub fn performed<'a>(result: RecordResult<'a>, created_at: Option<i64>) -> Outco
     Outcome {
         state: ReportedState::Of(result.state),
         replayed: false,
-        reply: result.reply,
+        output: result.output,
         created_at,
         completed_at: result.completed_at,
     }
@@ -96,7 +98,7 @@ pub fn finished<'a>(
 ) -> RecordResult<'a> {
     RecordResult {
         state,
-        reply: Reply {
+        output: EffectOutput {
             response: Some(response),
             http_status: Some(http_status),
             refusal: None,

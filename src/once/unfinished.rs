@@ -29,7 +29,7 @@ pub enum ReservationKind {
 #[derive(Debug)]
 struct RunningEffect {
     identity: OwnedIdentity,
-    made_in: SubTransactionId,
+    created_in: SubTransactionId,
     number: u64,
 }
 
@@ -147,7 +147,7 @@ impl Reservations {
 
     fn roll_back(&mut self, subtransaction: SubTransactionId) {
         self.running
-            .retain(|running| running.made_in != subtransaction);
+            .retain(|running| running.created_in != subtransaction);
         if let Some(mark) = self
             .marks
             .pop_if(|mark| mark.subtransaction == subtransaction)
@@ -162,8 +162,8 @@ impl Reservations {
 
     fn commit(&mut self, subtransaction: SubTransactionId, parent: SubTransactionId) {
         for running in &mut self.running {
-            if running.made_in == subtransaction {
-                running.made_in = parent;
+            if running.created_in == subtransaction {
+                running.created_in = parent;
             }
         }
         let ended = self
@@ -201,7 +201,7 @@ pub fn open(identity: OwnedIdentity, how: ReservationKind, subtransaction: SubTr
         match how {
             ReservationKind::Running => reservations.running.push(RunningEffect {
                 identity,
-                made_in: subtransaction,
+                created_in: subtransaction,
                 number,
             }),
             ReservationKind::Reserved => {

@@ -22,7 +22,7 @@ pub struct FunctionCall<'a> {
 ///
 /// # Safety
 /// `frame` must be the `fcinfo` that PostgreSQL passed to a C function with the version-1 calling convention.
-pub unsafe fn answer<E: Into<errors::ErrorReport>>(
+pub unsafe fn dispatch<E: Into<errors::ErrorReport>>(
     frame: pg_sys::FunctionCallInfo,
     body: impl for<'a> FnOnce(&FunctionCall<'a>) -> Result<Datum, E>,
 ) -> Datum {

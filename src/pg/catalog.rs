@@ -89,7 +89,7 @@ impl CatalogTable {
             (
                 !needed
                     .into_iter()
-                    .all(|right| roles::may_use_table(form.relowner, self.oid(), right)),
+                    .all(|privilege| roles::may_use_table(form.relowner, self.oid(), privilege)),
                 "its owner lacks a privilege on it",
             ),
             (citus != Oid::INVALID, "extension \"citus\" is installed"),

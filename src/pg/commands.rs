@@ -92,13 +92,13 @@ fn kept(key: &PlanKey) -> Option<pg_sys::SPIPlanPtr> {
 
 /// Why a command was not run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refused {
+pub enum InvalidCommand {
     NotOneStatement(i32),
     /// The command is transaction control, COPY FROM STDIN or COPY TO STDOUT.
     Control,
 }
 
-type CommandResult<T> = core::result::Result<T, Refused>;
+type CommandResult<T> = core::result::Result<T, InvalidCommand>;
 
 /// Runs a command with the request as `$1`. The response is the first column of its last row.
 pub fn command<'a>(
@@ -169,7 +169,7 @@ fn prepare(key: PlanKey) -> CommandResult<pg_sys::SPIPlanPtr> {
     unsafe {
         let plan = pg_sys::SPI_prepare(key.text.as_ptr(), 1, types.as_mut_ptr());
         if plan.is_null() {
-            return Err(Refused::Control);
+            return Err(InvalidCommand::Control);
         }
         let sources = pg_sys::SPI_plan_get_plan_sources(plan);
         let statements = if sources.is_null() {
@@ -178,7 +178,7 @@ fn prepare(key: PlanKey) -> CommandResult<pg_sys::SPIPlanPtr> {
             (*sources).length
         };
         if statements != 1 {
-            return Err(Refused::NotOneStatement(statements));
+            return Err(InvalidCommand::NotOneStatement(statements));
         }
         let has_room = KEPT.with_borrow(|kept| {
             kept.names == names && kept.plans.len() < MOST_KEPT && !kept.plans.contains_key(&key)
@@ -283,7 +283,7 @@ fn run<'a>(
     unsafe {
         let result = pg_sys::SPI_execute_plan(plan, arguments.as_mut_ptr(), null(), false, 0);
         if result < 0 {
-            return Err(Refused::Control);
+            return Err(InvalidCommand::Control);
         }
         Ok(last_value().map_or(Json::null(), |datum| memory.copied_json(datum)))
     }

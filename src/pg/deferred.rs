@@ -22,7 +22,7 @@ thread_local! {
 }
 
 /// The C function in PostgreSQL that rejects deferred triggers during a security-restricted operation.
-const REFUSED_IN: &str = "afterTriggerMarkEvents";
+const REJECTED_IN: &str = "afterTriggerMarkEvents";
 
 /// The role that statements run as.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -119,8 +119,8 @@ unsafe extern "C-unwind" fn finish_guarded(query: *mut QueryDesc) {
         (RunsAs::Restricted(user), outer | restricted)
     };
     let refusal = |raised: &RaisedError| {
-        let is_refused = raised.sqlstate() == "42501" && raised.is_raised_in(REFUSED_IN);
-        (is_refused && !triggers.is_empty())
+        let is_rejected = raised.sqlstate() == "42501" && raised.is_raised_in(REJECTED_IN);
+        (is_rejected && !triggers.is_empty())
             .then(|| Box::new(refusal(&triggers, caller_outranks_owner)))
     };
     let finished = || {

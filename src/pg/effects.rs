@@ -61,12 +61,12 @@ impl EffectFunction {
             }
             let form = pg_sys::heap_tuple_get_struct::<pg_sys::FormData_pg_proc>(tuple);
             let count = usize::try_from((*form).pronargs).unwrap_or(0);
-            let is_right = (*form).prokind as u8 == pg_sys::PROKIND_FUNCTION
+            let has_effect_signature = (*form).prokind as u8 == pg_sys::PROKIND_FUNCTION
                 && !(*form).proretset
                 && (*form).prorettype == signature.result()
                 && (*form).proargtypes.values.as_slice(count) == signature.arguments();
             pg_sys::ReleaseSysCache(tuple);
-            if !is_right {
+            if !has_effect_signature {
                 return Err(UnsuitableEffect::WrongSignature);
             }
             Ok(EffectFunction { oid: function })
@@ -106,11 +106,11 @@ pub struct PreparedEffect<'a> {
 
 impl<'a> PreparedEffect<'a> {
     /// Calls an effect for one request, and returns its response. NULL becomes the JSON value `null`.
-    pub fn answer(&self, request: Json<'_>) -> Json<'a> {
+    pub fn run(&self, request: Json<'_>) -> Json<'a> {
         // SAFETY: a function with the signature `One` takes one jsonb and returns jsonb.
         unsafe {
-            self.call(&[Datum::from(request.image().as_ptr())], |reply| {
-                reply.map_or(Json::null(), |reply| self.memory.copied_json(reply))
+            self.call(&[Datum::from(request.image().as_ptr())], |response| {
+                response.map_or(Json::null(), |response| self.memory.copied_json(response))
             })
         }
     }
@@ -136,11 +136,11 @@ impl<'a> PreparedEffect<'a> {
             let frame = function::frame(self.info, arguments);
             let mut usage = pg_sys::PgStat_FunctionCallUsage::default();
             pg_sys::pgstat_init_function_usage(frame, &mut usage);
-            let reply = function::invoke(frame);
+            let response = function::invoke(frame);
             pg_sys::pgstat_end_function_usage(&mut usage, true);
-            let answer = read(reply);
+            let result = read(response);
             pg_sys::PopActiveSnapshot();
-            answer
+            result
         }
     }
 }

@@ -31,8 +31,8 @@ pub unsafe fn invoke(frame: FunctionCallInfo) -> Option<Datum> {
     // that needs dropping.
     unsafe {
         let function = (*(*frame).flinfo).fn_addr?;
-        let answer = pg_sys::ffi::pg_guard_ffi_boundary(|| function(frame));
-        (!(*frame).isnull).then_some(answer)
+        let result = pg_sys::ffi::pg_guard_ffi_boundary(|| function(frame));
+        (!(*frame).isnull).then_some(result)
     }
 }
 

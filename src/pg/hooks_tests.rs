@@ -61,8 +61,8 @@ mod tests {
             // SAFETY: the server passes the text of the statement.
             let text = unsafe { CStr::from_ptr(text) }.to_string_lossy();
             PLANNED.with_borrow_mut(|seen| seen.push(text.into_owned()));
-            answer("SELECT count(*)::text FROM find_request('s', 'test:v1', 'other')");
-            answer("SELECT count(*)::text FROM find_request('1', 'debit:v1', 'other')");
+            query_text("SELECT count(*)::text FROM find_request('s', 'test:v1', 'other')");
+            query_text("SELECT count(*)::text FROM find_request('1', 'debit:v1', 'other')");
             IS_PLANNING.set(false);
         }
         // SAFETY: passes on the server's arguments.
@@ -90,9 +90,9 @@ mod tests {
         }
     }
 
-    fn answer(sql: &str) -> String {
-        let answer = Spi::get_one::<String>(sql).unwrap_or_else(|error| panic!("{sql}: {error}"));
-        answer.unwrap_or_default()
+    fn query_text(sql: &str) -> String {
+        let text = Spi::get_one::<String>(sql).unwrap_or_else(|error| panic!("{sql}: {error}"));
+        text.unwrap_or_default()
     }
 
     fn oid(name: &str) -> Oid {
@@ -101,7 +101,7 @@ mod tests {
     }
 
     fn access_path() -> String {
-        answer("SELECT idempotency_last_table_access()")
+        query_text("SELECT idempotency_last_table_access()")
     }
 
     #[pg_test]
@@ -110,7 +110,8 @@ mod tests {
             .expect("a function");
         let effect = oid("'pay(jsonb)'::regprocedure");
         let hook = Hook::set(&raw mut pg_sys::object_access_hook, Some(accessed));
-        let call = || answer("SELECT state FROM run_once('s', 'test:v1', 'k', '1', 'pay(jsonb)')");
+        let call =
+            || query_text("SELECT state FROM run_once('s', 'test:v1', 'k', '1', 'pay(jsonb)')");
         let announced =
             || EXECUTED.with_borrow(|seen| seen.iter().filter(|&&oid| oid == effect).count());
         assert_eq!((call(), announced()), ("completed".to_owned(), 1));
@@ -128,9 +129,9 @@ mod tests {
         let tables = ["account", "request_result", "processed_message"];
         let tables = tables.map(|table| oid(&format!("'{table}'::regclass")));
         let calls = |key: &str| {
-            answer(&format!("SELECT debit_once(1, '{key}', 1)::text"));
+            query_text(&format!("SELECT debit_once(1, '{key}', 1)::text"));
             let debit = access_path();
-            answer(&format!(
+            query_text(&format!(
                 "SELECT consume_once('s', md5('{key}')::uuid, 1, 1)::text"
             ));
             [debit, access_path()]
@@ -153,7 +154,7 @@ mod tests {
         Spi::run("INSERT INTO account VALUES (1, 1000)").expect("an account");
         Spi::run("SET LOCAL idempotency.table_access = 'spi'").expect("a setting");
         let hook = Hook::set(&raw mut pg_sys::planner_hook, Some(planned));
-        let debit = || answer("SELECT debit_once(1, 'k', 1)::text");
+        let debit = || query_text("SELECT debit_once(1, 'k', 1)::text");
         assert_eq!(debit(), "{\"balance\": 999}");
         assert_eq!(debit(), "{\"balance\": 999}");
         drop(hook);

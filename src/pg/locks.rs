@@ -23,10 +23,10 @@ pub fn lock_for_writing(table: Oid) {
 /// Holds ACCESS SHARE on a table while `f` runs.
 pub fn while_unchanged<T>(table: Oid, f: impl FnOnce() -> T) -> T {
     lock_for_reading(table);
-    let answer = f();
+    let result = f();
     // SAFETY: releases the lock taken above, once. After an error the abort releases it.
     unsafe { pg_sys::UnlockRelationOid(table, pg_sys::AccessShareLock as i32) };
-    answer
+    result
 }
 
 /// Runs `f`, then releases the read locks that it took on the table's indexes. Locks that were already held are kept.
@@ -42,13 +42,13 @@ pub fn without_index_locks<T>(table: Oid, f: impl FnOnce() -> T) -> T {
     // A closed cursor passes its locks to the transaction's resource owner. Running `f` under that owner puts all index
     // locks in one resource owner, from which they are released below.
     let owner = ResourceOwnerGuard::of_transaction();
-    let answer = f();
+    let result = f();
     for (index, mode) in free {
         // SAFETY: releases a lock of the current resource owner.
         while is_held(index, mode) && unsafe { pg_sys::LockRelease(&tag(index), mode, false) } {}
     }
     drop(owner);
-    answer
+    result
 }
 
 /// Restores the previous resource owner, also during unwinding, because a caller may catch the error and continue.

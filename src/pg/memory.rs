@@ -23,9 +23,9 @@ pub fn temporary<T: 'static>(f: impl for<'b> FnOnce(Memory<'b>) -> T) -> T {
             context,
             lifetime: PhantomData,
         };
-        let answer = memory.within(|| f(memory));
+        let result = memory.within(|| f(memory));
         pg_sys::MemoryContextDelete(context);
-        answer
+        result
     }
 }
 
@@ -64,9 +64,9 @@ impl<'a> Memory<'a> {
         // SAFETY: both contexts are valid. If `f` raises an error, the code that catches it restores its own context.
         unsafe {
             let before = pg_sys::MemoryContextSwitchTo(self.context);
-            let answer = f();
+            let result = f();
             pg_sys::MemoryContextSwitchTo(before);
-            answer
+            result
         }
     }
 

@@ -64,9 +64,9 @@ pub fn require_schema_usage(schema: pg_sys::Oid) {
 /// Whether a role has a privilege on a whole table.
 // AclMode is wider than its constants in some versions.
 #[allow(clippy::useless_conversion)]
-pub fn may_use_table(role: pg_sys::Oid, table: pg_sys::Oid, right: u32) -> bool {
+pub fn may_use_table(role: pg_sys::Oid, table: pg_sys::Oid, privilege: u32) -> bool {
     // SAFETY: reads the system caches.
-    let check = unsafe { pg_sys::pg_class_aclcheck(table, role, right.into()) };
+    let check = unsafe { pg_sys::pg_class_aclcheck(table, role, privilege.into()) };
     check == pg_sys::AclResult::ACLCHECK_OK
 }
 
@@ -137,9 +137,9 @@ fn as_role<T>(owner: pg_sys::Oid, flags: i32, f: impl FnOnce() -> T) -> T {
             inside |= pg_sys::SECURITY_RESTRICTED_OPERATION as i32;
         }
         pg_sys::SetUserIdAndSecContext(owner, inside);
-        let answer = deferred::guarded(|| without_search_path(f));
+        let result = deferred::guarded(|| without_search_path(f));
         pg_sys::SetUserIdAndSecContext(user, context);
-        answer
+        result
     }
 }
 
@@ -162,7 +162,7 @@ pub fn as_caller<T>(owner: pg_sys::Oid, f: impl FnOnce() -> T) -> T {
             }
             pg_sys::SetUserIdAndSecContext(user, inside);
         }
-        let answer = if is_switched(context) {
+        let result = if is_switched(context) {
             deferred::guarded(|| without_search_path(f))
         } else if user != owner {
             setting::with(&[], f)
@@ -170,7 +170,7 @@ pub fn as_caller<T>(owner: pg_sys::Oid, f: impl FnOnce() -> T) -> T {
             f()
         };
         pg_sys::SetUserIdAndSecContext(user, context);
-        answer
+        result
     }
 }
 

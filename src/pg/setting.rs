@@ -67,8 +67,8 @@ fn run<T>(settings: &[(&CStr, &CStr)], keeps_set: bool, f: impl FnOnce() -> T) -
     for (name, value) in settings {
         set(name, value, pg_sys::GucAction::GUC_ACTION_SAVE);
     }
-    let answer = f();
+    let result = f();
     // SAFETY: ends the nest level begun above.
     unsafe { pg_sys::AtEOXact_GUC(keeps_set, level) };
-    answer
+    result
 }

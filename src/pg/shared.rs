@@ -17,16 +17,16 @@ pub fn words() -> Result<&'static Words, &'static str> {
     thread_local! {
         static WORDS: OnceCell<&'static Words> = const { OnceCell::new() };
         /// The time and reason of the last failure.
-        static REFUSED: Cell<Option<(Instant, &'static str)>> = const { Cell::new(None) };
+        static LAST_FAILURE: Cell<Option<(Instant, &'static str)>> = const { Cell::new(None) };
     }
     if let Some(words) = WORDS.with(|known| known.get().copied()) {
         return Ok(words);
     }
-    match REFUSED.get() {
+    match LAST_FAILURE.get() {
         Some((at, reason)) if at.elapsed() < PAUSE => Err(reason),
         _ => segment::attach()
             .map(|words| WORDS.with(|known| *known.get_or_init(|| words)))
-            .inspect_err(|&reason| REFUSED.set(Some((Instant::now(), reason)))),
+            .inspect_err(|&reason| LAST_FAILURE.set(Some((Instant::now(), reason)))),
     }
 }
 

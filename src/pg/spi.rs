@@ -186,7 +186,7 @@ impl PreparedPlan {
 pub struct StatementRun<'r, 'v> {
     pub arguments: &'r [Value<'v>],
     /// The types of the result's columns.
-    pub answer: &'r [ColumnType],
+    pub result_types: &'r [ColumnType],
     /// The table that the statement must resolve to. A concurrent rename could give its name to another table.
     pub table: NamedTable<'r>,
 }
@@ -259,10 +259,11 @@ fn execute_plan<'a>(
         plan.run(&mut datums, &nulls, read_only);
         if pg_sys::SPI_tuptable.is_null() {
             Ok(Vec::new())
-        } else if !has_types(run.answer) {
+        } else if !has_types(run.result_types) {
             Err(PlanMismatch::ColumnType)
         } else {
-            let rows = (0..pg_sys::SPI_processed as usize).map(|n| row(memory, n, run.answer));
+            let rows =
+                (0..pg_sys::SPI_processed as usize).map(|n| row(memory, n, run.result_types));
             Ok(allocator::collect(rows))
         }
     }

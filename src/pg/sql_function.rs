@@ -28,7 +28,7 @@ macro_rules! sql_functions {
                 // SAFETY: PostgreSQL uses the version-1 calling convention, which the `pg_finfo_` function above
                 // declares.
                 unsafe {
-                    $crate::pg::call::answer(frame, |call| {
+                    $crate::pg::call::dispatch(frame, |call| {
                         let mut _next = 0..;
                         $body(call $(, $crate::pg::call::argument::$argument::of(call, &mut _next))*)
                     })

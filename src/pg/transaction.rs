@@ -115,9 +115,9 @@ pub fn with_snapshot<T>(f: impl for<'a> FnOnce(Memory<'a>) -> T) -> T {
     // SAFETY: the snapshot is popped below or by the abort, and the current memory context outlives the call.
     unsafe {
         pg_sys::PushActiveSnapshot(pg_sys::GetTransactionSnapshot());
-        let answer = f(Memory::current());
+        let result = f(Memory::current());
         pg_sys::PopActiveSnapshot();
-        answer
+        result
     }
 }
 

@@ -17,11 +17,11 @@ pub const USER_TIMEOUT: c_int = 13;
 /// Declares server functions, and checks each signature against pgrx's binding at compile time.
 #[macro_export]
 macro_rules! declared_as_bound {
-    ($($(#[$attribute:meta])* pub fn $name:ident($($argument:ident: $type:ty),* $(,)?) $(-> $answer:ty)?;)*) => {
+    ($($(#[$attribute:meta])* pub fn $name:ident($($argument:ident: $type:ty),* $(,)?) $(-> $returned:ty)?;)*) => {
         unsafe extern "C-unwind" {
-            $($(#[$attribute])* pub fn $name($($argument: $type),*) $(-> $answer)?;)*
+            $($(#[$attribute])* pub fn $name($($argument: $type),*) $(-> $returned)?;)*
         }
-        $($(#[$attribute])* const _: unsafe fn($($type),*) $(-> $answer)? = pgrx::pg_sys::$name;)*
+        $($(#[$attribute])* const _: unsafe fn($($type),*) $(-> $returned)? = pgrx::pg_sys::$name;)*
     };
 }
 

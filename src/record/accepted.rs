@@ -6,7 +6,7 @@
 
 use crate::pg::jsonb::is_null;
 use crate::record::state::RecordState;
-use crate::record::{json, or_null, timestamp, Record, Reply, StoredRequest};
+use crate::record::{json, or_null, timestamp, EffectOutput, Record, StoredRequest};
 use crate::value::{Json, Row, Value};
 
 pub fn read<'a>(row: &[Value<'a>]) -> Option<Record<'a>> {
@@ -30,7 +30,7 @@ pub fn read<'a>(row: &[Value<'a>]) -> Option<Record<'a>> {
         } else {
             StoredRequest::NOTHING
         },
-        reply: Reply::default(),
+        output: EffectOutput::default(),
         attempt: None,
         created_at: accepted_at,
         completed_at: Some(accepted_at),

@@ -103,7 +103,7 @@ impl<'a> AttemptRecord<'a> {
         AttemptRecord {
             record: Record {
                 state: result.state,
-                reply: result.reply,
+                output: result.output,
                 completed_at: result.completed_at,
                 attempt: Some(AttemptSummary {
                     number: details.number,

@@ -6,7 +6,7 @@
 
 use crate::pg::jsonb::is_null;
 use crate::record::state::RecordState;
-use crate::record::{json, timestamp, Record, RecordResult, Reply, StoredRequest};
+use crate::record::{json, timestamp, EffectOutput, Record, RecordResult, StoredRequest};
 use crate::value::{Json, Row, Value};
 
 /// The status of a debit that was made, as `run_once` answers it by default.
@@ -35,7 +35,7 @@ pub fn read<'a>(row: &[Value<'a>]) -> Option<Record<'a>> {
                 comparison: None,
             }
         },
-        reply: Reply {
+        output: EffectOutput {
             response: completed.then_some(response),
             http_status: completed.then_some(DEBIT_STATUS),
             refusal: None,
@@ -56,5 +56,5 @@ pub fn request_columns<'a>(request: &StoredRequest<'a>) -> Row<'a> {
 }
 
 pub fn result_columns<'a>(result: &RecordResult<'a>) -> Row<'a> {
-    vec![Value::Json(result.reply.response.unwrap_or(Json::null()))]
+    vec![Value::Json(result.output.response.unwrap_or(Json::null()))]
 }

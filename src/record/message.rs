@@ -4,7 +4,7 @@
 //! zero: it says that the message was applied and what was kept of it is purged.
 
 use crate::record::state::RecordState;
-use crate::record::{json, or_null, timestamp, Record, Reply, StoredRequest};
+use crate::record::{json, or_null, timestamp, EffectOutput, Record, StoredRequest};
 use crate::value::{Row, Value};
 
 const GONE: i64 = 0;
@@ -29,7 +29,7 @@ pub fn read<'a>(row: &[Value<'a>]) -> Option<Record<'a>> {
             amount,
             message: json(message),
         },
-        reply: Reply::default(),
+        output: EffectOutput::default(),
         attempt: None,
         created_at: processed_at,
         completed_at: Some(processed_at),

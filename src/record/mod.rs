@@ -61,7 +61,7 @@ impl StoredRequest<'_> {
 
 /// What answers a retry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Reply<'a> {
+pub struct EffectOutput<'a> {
     pub response: Option<Json<'a>>,
     pub http_status: Option<i32>,
     /// The error that a refusal was, where it was one.
@@ -82,7 +82,7 @@ pub struct Refusal<'a> {
 pub struct Record<'a> {
     pub state: RecordState,
     pub request: StoredRequest<'a>,
-    pub reply: Reply<'a>,
+    pub output: EffectOutput<'a>,
     pub attempt: Option<AttemptSummary>,
     pub created_at: i64,
     /// When the reply was there, for a record that is finished.
@@ -93,7 +93,7 @@ pub struct Record<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordResult<'a> {
     pub state: RecordState,
-    pub reply: Reply<'a>,
+    pub output: EffectOutput<'a>,
     pub completed_at: Option<i64>,
 }
 
@@ -101,7 +101,7 @@ impl RecordResult<'_> {
     /// A record whose effect is still to come.
     pub const PENDING: RecordResult<'static> = RecordResult {
         state: RecordState::Pending,
-        reply: Reply {
+        output: EffectOutput {
             response: None,
             http_status: None,
             refusal: None,

@@ -2,7 +2,7 @@
 
 use crate::record::attempt::Lease;
 use crate::record::state::RecordState;
-use crate::record::{Record, Reply};
+use crate::record::{EffectOutput, Record};
 use crate::value::Text;
 
 /// The state that a caller is told. What is pending is his own to perform, or another's.
@@ -36,7 +36,7 @@ pub struct Outcome<'a> {
     pub state: ReportedState,
     /// Whether an earlier call performed the effect.
     pub replayed: bool,
-    pub reply: Reply<'a>,
+    pub output: EffectOutput<'a>,
     /// Absent where no record was made.
     pub created_at: Option<i64>,
     pub completed_at: Option<i64>,
@@ -58,7 +58,7 @@ impl<'a> Outcome<'a> {
         Outcome {
             state: ReportedState::Acquired,
             replayed: false,
-            reply: Reply::default(),
+            output: EffectOutput::default(),
             created_at: Some(created_at),
             completed_at: None,
         }
@@ -78,7 +78,7 @@ impl<'a> Outcome<'a> {
         Outcome {
             state,
             replayed: false,
-            reply: Reply::default(),
+            output: EffectOutput::default(),
             created_at: Some(record.created_at),
             completed_at: None,
         }
@@ -92,7 +92,7 @@ impl<'a> Outcome<'a> {
         Outcome {
             state: ReportedState::Of(record.state),
             replayed: !matches!(record.state, RecordState::Pending | RecordState::Unknown),
-            reply: record.reply,
+            output: record.output,
             created_at: Some(record.created_at),
             completed_at: record.completed_at,
         }
@@ -109,7 +109,7 @@ mod tests {
         Record {
             state,
             request: StoredRequest::NOTHING,
-            reply: Reply::default(),
+            output: EffectOutput::default(),
             attempt: Some(AttemptSummary {
                 number: 1,
                 lease_until,
@@ -135,15 +135,15 @@ mod tests {
 
     #[test]
     fn an_attempt_is_told_by_its_lease_until_it_has_ended() {
-        let told = |state, lease_until| Outcome::at(&record(state, lease_until), 100).state;
+        let reported = |state, lease_until| Outcome::at(&record(state, lease_until), 100).state;
         for (lease_until, state) in [
             (Some(101), ReportedState::InProgress),
             (Some(100), ReportedState::Expired),
             (Some(GIVEN_BACK), ReportedState::Released),
         ] {
-            assert_eq!(told(RecordState::Pending, lease_until), state);
+            assert_eq!(reported(RecordState::Pending, lease_until), state);
             let completed = ReportedState::Of(RecordState::Completed);
-            assert_eq!(told(RecordState::Completed, lease_until), completed);
+            assert_eq!(reported(RecordState::Completed, lease_until), completed);
         }
     }
 }

@@ -36,7 +36,7 @@ pub fn replay<'a>(
     now: i64,
 ) -> ReplayVerdict<'a> {
     let mismatch = || StoredComparison::of(&record.request).mismatch(incoming);
-    judge(record, incoming, now, mismatch)
+    decide(record, incoming, now, mismatch)
 }
 
 /// The same for one of many calls on the record, which `stored` is of. A mismatch has no paths.
@@ -46,12 +46,12 @@ pub fn replay_one_of_many<'a>(
     incoming: &IncomingRequest<'a>,
     now: i64,
 ) -> ReplayVerdict<'a> {
-    judge(record, incoming, now, || {
+    decide(record, incoming, now, || {
         Ok(stored.is_another(incoming)?.then(Vec::new))
     })
 }
 
-fn judge<'a>(
+fn decide<'a>(
     record: &Record<'a>,
     incoming: &IncomingRequest<'a>,
     now: i64,

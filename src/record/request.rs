@@ -11,7 +11,7 @@ use crate::pg::memory::Memory;
 use crate::record::attempt::AttemptSummary;
 use crate::record::state::RecordState;
 use crate::record::{
-    json, or_null, timestamp, Record, RecordResult, Refusal, Reply, StoredRequest,
+    json, or_null, timestamp, EffectOutput, Record, RecordResult, Refusal, StoredRequest,
 };
 use crate::value::{Json, Row, Text, Value};
 use std::rc::Rc;
@@ -36,7 +36,7 @@ pub fn read<'a>(row: &[Value<'a>]) -> Option<Record<'a>> {
             request: json(request),
             comparison: json(comparison),
         },
-        reply: Reply {
+        output: EffectOutput {
             response: json(response),
             http_status: int(http_status),
             refusal: text(sqlstate).map(|sqlstate| Refusal {
@@ -72,11 +72,11 @@ pub fn request_columns<'a>(request: &StoredRequest<'a>) -> Row<'a> {
 }
 
 pub fn result_columns<'a>(result: &RecordResult<'a>) -> Row<'a> {
-    let Reply {
+    let EffectOutput {
         response,
         http_status,
         refusal,
-    } = result.reply;
+    } = result.output;
     let text = |of: fn(&Refusal<'a>) -> Option<Text<'a>>| {
         or_null(refusal.as_ref().and_then(of), Value::Text)
     };
@@ -271,18 +271,18 @@ mod tests {
 
     #[pg_test]
     fn no_more_of_a_refusal_is_stored_than_its_contract_says() {
-        let stored = |keep_response, said: &str| {
+        let stored = |keep_response, content: &str| {
             let contract = Contract {
                 keep_response,
                 max_response_bytes: 1,
                 ..Contract::default()
             };
-            let said = Some(text(said));
+            let content = Some(text(content));
             let refusal = Refusal {
                 sqlstate: text("P0001"),
-                message: said,
-                detail: said,
-                hint: said,
+                message: content,
+                detail: content,
+                hint: content,
             };
             let stored = stored_refusal(Memory::of_a_test(), &contract, refusal);
             [stored.message, stored.detail, stored.hint]

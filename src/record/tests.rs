@@ -13,7 +13,8 @@ mod tests {
     use crate::record::request::IncomingRequest;
     use crate::record::state::RecordState;
     use crate::record::{
-        read, request_columns, result_columns, Record, RecordResult, Refusal, Reply, StoredRequest,
+        read, request_columns, result_columns, EffectOutput, Record, RecordResult, Refusal,
+        StoredRequest,
     };
     use crate::value::tests::text;
     use crate::value::{Json, Value};
@@ -32,7 +33,7 @@ mod tests {
     fn result(state: RecordState, response: Option<Json<'static>>) -> RecordResult<'static> {
         RecordResult {
             state,
-            reply: Reply {
+            output: EffectOutput {
                 response,
                 http_status: response.map(|_| 201),
                 refusal: None,
@@ -70,23 +71,23 @@ mod tests {
             assert_eq!(record.request, request);
             assert_eq!(record.completed_at, Some(9));
         }
-        let reply = Some(json_number(NUMBER));
-        let completed = result(RecordState::Completed, reply);
+        let response = Some(json_number(NUMBER));
+        let completed = result(RecordState::Completed, response);
         let record = stored(RecordTable::Requests, &request, &completed);
-        assert_eq!(record.reply, completed.reply);
+        assert_eq!(record.output, completed.output);
         let record = stored(RecordTable::Debits, &request, &completed);
         assert_eq!(
-            (record.reply.response, record.completed_at),
-            (reply, Some(7))
+            (record.output.response, record.completed_at),
+            (response, Some(7))
         );
         let debit = |request, response| {
             let state = RecordState::Completed;
             stored(RecordTable::Debits, request, &result(state, response)).state
         };
-        assert_eq!(debit(&request, reply), RecordState::Completed);
+        assert_eq!(debit(&request, response), RecordState::Completed);
         assert_eq!(debit(&request, None), RecordState::Pending);
         assert_eq!(debit(&StoredRequest::NOTHING, None), RecordState::Abandoned);
-        assert_eq!(debit(&StoredRequest::NOTHING, reply), RecordState::Gone);
+        assert_eq!(debit(&StoredRequest::NOTHING, response), RecordState::Gone);
         let message = |amount| {
             let request = StoredRequest::Credit {
                 account_id: 1,
@@ -106,8 +107,8 @@ mod tests {
             let record = stored(RecordTable::Accepted, request, &RecordResult::PRESENT);
             (record.state, record.request)
         };
-        for message in [None, reply, Some(Json::null())] {
-            for comparison in [None, reply] {
+        for message in [None, response, Some(Json::null())] {
+            for comparison in [None, response] {
                 let request = StoredRequest::Message {
                     message,
                     comparison,
@@ -134,14 +135,14 @@ mod tests {
             hint: Some(text("ask")),
         };
         let refused = RecordResult {
-            reply: Reply {
+            output: EffectOutput {
                 refusal: Some(refusal),
-                ..Reply::default()
+                ..EffectOutput::default()
             },
             ..result(RecordState::Refused, None)
         };
         let record = stored(RecordTable::Requests, &body(None), &refused);
-        assert_eq!(record.reply.refusal, Some(refusal));
+        assert_eq!(record.output.refusal, Some(refusal));
     }
 
     #[pg_test]
@@ -186,7 +187,7 @@ mod tests {
         Record {
             state,
             request: body(Some(json_number(NUMBER))),
-            reply: Reply::default(),
+            output: EffectOutput::default(),
             attempt,
             created_at: 7,
             completed_at: None,

@@ -81,7 +81,7 @@ fn abandon_or_find<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Resu
             abandon::abandon(checked, deadline)
         }
         Reservation::Found(record) => call
-            .judge(store, &record, Durability::Synchronous)?
+            .evaluate(store, &record, Durability::Synchronous)?
             .settle(),
     }
 }
@@ -100,7 +100,7 @@ fn abandon_message<'a>(checked: &CheckedRequest<'a>, call: &KeyedCall<'a>) -> Re
         found = store.find(call.identity)?;
     }
     match found {
-        Some(record) if is_visible(checked, &record)? => call.judge(store, &record, Durability::Synchronous)?.settle(),
+        Some(record) if is_visible(checked, &record)? => call.evaluate(store, &record, Durability::Synchronous)?.settle(),
         _ => Err(Error::argument(
             "a message of consume:v1 cannot be abandoned",
             "Stop the delivery at the broker, or use find_request() to check whether the message was applied.",

@@ -8,7 +8,7 @@ use crate::pg::errors::RaisedError;
 use crate::pg::jsonb::{self, Node};
 use crate::pg::memory::Memory;
 use crate::pg::subtransaction;
-use crate::record::{Outcome, RecordResult, RecordState, Refusal, Reply, ReportedState};
+use crate::record::{EffectOutput, Outcome, RecordResult, RecordState, Refusal, ReportedState};
 use crate::store::Store;
 use crate::value::Json;
 
@@ -28,7 +28,7 @@ pub(super) struct UserEffect<'e, 'a> {
 }
 
 impl<'a> Effect<'a> for UserEffect<'_, 'a> {
-    type Answer = Outcome<'a>;
+    type Returned = Outcome<'a>;
 
     fn predict(&self, _: &Store<'a>) -> Result<Option<RecordResult<'a>>> {
         Ok(None)
@@ -76,7 +76,7 @@ impl<'a> UserEffect<'_, 'a> {
         if !contract.save_refusals && contract.transient_statuses.is_empty() {
             return complete().map(EffectEnd::Final);
         }
-        let require_final = |result: RecordResult<'a>| match result.reply.http_status {
+        let require_final = |result: RecordResult<'a>| match result.output.http_status {
             Some(http_status) if contract.is_transient(http_status) => {
                 Err(RollbackReason::Transient(result))
             }
@@ -130,12 +130,12 @@ fn released(result: RecordResult<'_>) -> Outcome<'_> {
 /// Splits a reply into the response and its HTTP status, `http_status` unless the reply sets one.
 fn split_status<'a>(
     memory: Memory<'a>,
-    reply: Json<'a>,
+    output: Json<'a>,
     http_status: i32,
 ) -> Result<(Json<'a>, i32)> {
-    let object = Node::of(reply);
+    let object = Node::of(output);
     let Some(status) = object.member(STATUS_MEMBER) else {
-        return Ok((reply, http_status));
+        return Ok((output, http_status));
     };
     let status = match status {
         Node::Number(number) => number.trimmed_text().parse().ok(),
@@ -172,7 +172,7 @@ fn refused<'a>(memory: Memory<'a>, raised: &RaisedError, now: i64) -> RecordResu
         |field: Option<std::borrow::Cow<'_, str>>| field.map(|text| memory.text(text.as_bytes()));
     RecordResult {
         state: RecordState::Refused,
-        reply: Reply {
+        output: EffectOutput {
             response: None,
             http_status: Some(status_of(&sqlstate)),
             refusal: Some(Refusal {

@@ -78,10 +78,10 @@ fn look<'a>(
     Ok(call.row(&[
         record.map_or(Value::Null, |record| Value::Text(record.state.name())),
         record
-            .and_then(|record| record.reply.http_status)
+            .and_then(|record| record.output.http_status)
             .map_or(Value::Null, Value::Int),
         record
-            .and_then(|record| record.reply.refusal)
+            .and_then(|record| record.output.refusal)
             .map_or(Value::Null, |refusal| Value::Text(refusal.sqlstate)),
         time(record.map(|record| record.created_at)),
         time(record.and_then(|record| record.completed_at)),

@@ -50,7 +50,7 @@ fn stored<'a>(
     http_status: Option<i32>,
 ) -> Result<(bool, [Option<Json<'a>>; 3])> {
     let checked = arguments::request(call, scope, operation, request_key)?;
-    checked.refuse_built_in()?;
+    checked.reject_built_in()?;
     let (memory, contract) = (checked.memory, &checked.contract);
     let incoming = request.map_or(IncomingRequest::Nothing, |request| {
         checked.incoming(request)

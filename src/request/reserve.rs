@@ -34,7 +34,7 @@ fn reserve<'a>(
     wait_timeout: Option<i128>,
 ) -> Result<Datum> {
     let checked = arguments::request(call, scope, operation, request_key)?;
-    checked.refuse_built_in()?;
+    checked.reject_built_in()?;
     let request = identity::required("request", request)?;
     let deadline = arguments::deadline_for(&checked.contract, wait_timeout)?;
     let outcome = reserve_request(&checked, request, deadline)?;
@@ -145,7 +145,7 @@ fn reserve_request<'a>(
             Reservation::Found(record) => record,
         }
     };
-    match call.judge(store, &record, Durability::Session)? {
+    match call.evaluate(store, &record, Durability::Session)? {
         ReplayVerdict::OwnEffect if is_reserved => Ok(Outcome::acquired(record.created_at)),
         verdict => verdict.settle(),
     }

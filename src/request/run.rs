@@ -5,7 +5,7 @@ use crate::identity;
 use crate::once::outcome_row::pack;
 use crate::once::{arguments, once, KeyedCall, OnceResult};
 use crate::pg::call::FunctionCall;
-use crate::pg::commands::{self, Refused};
+use crate::pg::commands::{self, InvalidCommand};
 use crate::pg::effects::{EffectFunction, EffectSignature, UnsuitableEffect};
 use crate::record::Outcome;
 use crate::request::effect::UserEffect;
@@ -49,7 +49,7 @@ fn function<'a>(
     };
     run(call, &arguments, |request| {
         let function = EffectFunction::of(effect, EffectSignature::One).map_err(unsuitable)?;
-        Ok(function.prepare(call.memory()).answer(request))
+        Ok(function.prepare(call.memory()).run(request))
     })
 }
 
@@ -74,7 +74,7 @@ fn command<'a>(
         wait_timeout,
     };
     run(call, &arguments, |request| {
-        commands::command(call.memory(), command.bytes(), request).map_err(refused)
+        commands::command(call.memory(), command.bytes(), request).map_err(command_error)
     })
 }
 
@@ -90,7 +90,7 @@ fn run<'a>(
         arguments.operation,
         arguments.request_key,
     )?;
-    checked.refuse_built_in()?;
+    checked.reject_built_in()?;
     let request = identity::required("request", arguments.request)?;
     let effect = UserEffect {
         checked: &checked,
@@ -107,9 +107,12 @@ fn run<'a>(
     let deadline = arguments::deadline_for(&checked.contract, arguments.wait_timeout)?;
     let keyed_call = KeyedCall::of(&checked, checked.incoming(request), deadline)?;
     let outcome = match once(&checked.store, &keyed_call, &effect)? {
-        OnceResult::Performed { answer, created_at } => Outcome {
+        OnceResult::Performed {
+            returned,
             created_at,
-            ..answer
+        } => Outcome {
+            created_at,
+            ..returned
         },
         OnceResult::Replayed(outcome) => outcome,
     };
@@ -126,13 +129,13 @@ fn unsuitable(unsuitable: UnsuitableEffect) -> Error {
     }
 }
 
-fn refused(refused: Refused) -> Error {
-    match refused {
-        Refused::NotOneStatement(statements) => Error::argument(
+fn command_error(invalid: InvalidCommand) -> Error {
+    match invalid {
+        InvalidCommand::NotOneStatement(statements) => Error::argument(
             format!("command must be one statement, not {statements}"),
             "Put several statements into a function, and call that with run_once().",
         ),
-        Refused::Control => Error::argument(
+        InvalidCommand::Control => Error::argument(
             "command must not be a transaction command, COPY FROM STDIN or COPY TO STDOUT",
             "Use a statement such as INSERT, UPDATE, DELETE, MERGE, SELECT or CALL.",
         ),

@@ -57,7 +57,7 @@ fn read(installation: &Installation, memory: Memory<'_>, operation: Text<'_>) ->
     let plan = |connection: &_| plans::of(connection, installation, Action::Contract, RunAs::Owner);
     let run = StatementRun {
         arguments: &[Value::Text(operation)],
-        answer: &[ColumnType::Json],
+        result_types: &[ColumnType::Json],
         table: installation.named(table),
     };
     let rows = roles::as_owner(table.owner, || spi::read_latest(memory, plan, &run))?;

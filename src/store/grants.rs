@@ -75,7 +75,7 @@ fn read(
     let plan = |connection: &_| plans::of(connection, installation, Action::Grants, RunAs::Owner);
     let run = StatementRun {
         arguments: &[],
-        answer: &[
+        result_types: &[
             ColumnType::Bigint,
             ColumnType::Text,
             ColumnType::Text,

@@ -80,7 +80,7 @@ fn note_in(installation: &Installation, is_prepared: bool) {
         };
         let run = StatementRun {
             arguments: &[Value::Text(memory.text(&ids)), seen_at],
-            answer: &[],
+            result_types: &[],
             table: installation.named(table),
         };
         let statement =

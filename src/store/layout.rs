@@ -278,16 +278,16 @@ pub fn differences(found: &[Part], installed: &[Part]) -> Vec<String> {
         let mut parts = parts.iter();
         parts.find(|other| (other.kind, &other.name) == (part.kind, &part.name))
     }
-    let said = |part: &Part, what: &str| format!("{} \"{}\" {what}", part.kind, part.name);
+    let describe = |part: &Part, what: &str| format!("{} \"{}\" {what}", part.kind, part.name);
     let altered = installed
         .iter()
         .filter_map(|part| match named(found, part) {
-            None => Some(said(part, "is missing")),
-            Some(other) => (other != part).then(|| said(part, "was changed")),
+            None => Some(describe(part, "is missing")),
+            Some(other) => (other != part).then(|| describe(part, "was changed")),
         });
     let added = found.iter().filter(|part| named(installed, part).is_none());
     altered
-        .chain(added.map(|part| said(part, "was added")))
+        .chain(added.map(|part| describe(part, "was added")))
         .collect()
 }
 

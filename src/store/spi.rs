@@ -50,13 +50,13 @@ impl<'a> Store<'a> {
         action: Action,
         layout: &Layout,
         arguments: &[Value<'a>],
-        answer: &[ColumnType],
+        result_types: &[ColumnType],
     ) -> Result<Vec<Row<'a>>> {
         let relation = self.installation.record_table(layout.table)?;
         if !matches!(action, Action::Find(_) | Action::FindMessages) {
             late_commit::note_write();
         }
-        self.as_owner(relation, action, arguments, answer)
+        self.as_owner(relation, action, arguments, result_types)
     }
 
     /// Runs a statement as the table's owner.
@@ -65,14 +65,14 @@ impl<'a> Store<'a> {
         relation: TableRef,
         action: Action,
         arguments: &[Value<'a>],
-        answer: &[ColumnType],
+        result_types: &[ColumnType],
     ) -> Result<Vec<Row<'a>>> {
         let run_as = match action {
             Action::Find(_) | Action::FindMessages | Action::Position => attempts::run_as(relation),
             _ => RunAs::Owner,
         };
         roles::as_owner(relation.owner, || {
-            self.run(relation, action, run_as, arguments, answer)
+            self.run(relation, action, run_as, arguments, result_types)
         })
     }
 
@@ -81,13 +81,15 @@ impl<'a> Store<'a> {
         action: Action,
         layout: &Layout,
         arguments: &[Value<'a>],
-        answer: &[ColumnType],
+        result_types: &[ColumnType],
     ) -> Result<Option<Row<'a>>> {
-        Ok(self.on_records(action, layout, arguments, answer)?.pop())
+        Ok(self
+            .on_records(action, layout, arguments, result_types)?
+            .pop())
     }
 
     /// Runs a statement that returns a record's creation time.
-    fn on_record_made_at(
+    fn run_returning_created_at(
         &self,
         action: Action,
         layout: &Layout,
@@ -125,13 +127,13 @@ impl<'a> Store<'a> {
         action: Action,
         run_as: RunAs,
         arguments: &[Value<'a>],
-        answer: &[ColumnType],
+        result_types: &[ColumnType],
     ) -> Result<Vec<Row<'a>>> {
         // The server checks USAGE on the schema only when it parses a statement.
         self.installation.require_usage();
         let run = StatementRun {
             arguments,
-            answer,
+            result_types,
             table: self.installation.named(relation),
         };
         let plan = |connection: &_| plans::of(connection, &self.installation, action, run_as);
@@ -226,7 +228,8 @@ impl<'a> Store<'a> {
         let request = record::request_columns(layout.table, new.request);
         let result = record::result_columns(layout.table, new.result);
         let arguments = [new.identity.key().values(), &request, &result].concat();
-        let insert = || self.on_record_made_at(Action::Reserve(layout.table), layout, &arguments);
+        let insert =
+            || self.run_returning_created_at(Action::Reserve(layout.table), layout, &arguments);
         let insert = || match layout.account_key {
             Some(_) => {
                 // Lock order: the record table, then `account`.
@@ -258,7 +261,7 @@ impl<'a> Store<'a> {
         };
         let result = record::result_columns(layout.table, result);
         let arguments = [identity.key().values(), &result].concat();
-        let finished = self.on_record_made_at(action, layout, &arguments)?;
+        let finished = self.run_returning_created_at(action, layout, &arguments)?;
         finished.map(drop).ok_or(NOT_THERE)
     }
 
@@ -269,7 +272,8 @@ impl<'a> Store<'a> {
             return Err(NOT_THERE);
         }
         let key = identity.key();
-        let forgotten = self.on_record_made_at(Action::ForgetRequest, layout, key.values())?;
+        let forgotten =
+            self.run_returning_created_at(Action::ForgetRequest, layout, key.values())?;
         forgotten.map(drop).ok_or(NOT_THERE)
     }
 
@@ -283,7 +287,7 @@ impl<'a> Store<'a> {
         let result = record::result_columns(layout.table, result);
         let expected = [Value::Text(expected.name())];
         let arguments = [identity.key().values(), &expected, &result].concat();
-        let changed = self.on_record_made_at(Action::Transition, layout, &arguments)?;
+        let changed = self.run_returning_created_at(Action::Transition, layout, &arguments)?;
         changed.ok_or(NOT_THERE)
     }
 

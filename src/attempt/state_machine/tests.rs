@@ -73,7 +73,7 @@ fn only_the_current_token_may_act() {
         }
     }
     for lease in [live(), expired()] {
-        let again = BeginDecision::Repeated(AttemptState {
+        let again = BeginDecision::AlreadyOwned(AttemptState {
             lease_until: Some(200),
             ..lease
         });
@@ -151,8 +151,8 @@ fn a_record_that_no_call_has_written_becomes_unknown() {
         token: None,
         ..expired()
     };
-    let for_ever = lease(RecordState::Pending, Some(i64::MAX));
-    for broken in [no_lease, no_token, for_ever] {
+    let infinite = lease(RecordState::Pending, Some(i64::MAX));
+    for broken in [no_lease, no_token, infinite] {
         let begun = broken.begin(OTHER, 200, true, &History::default(), 100);
         assert!(
             matches!(begun, BeginDecision::Expired(next) if next.state == RecordState::Unknown)
@@ -266,7 +266,7 @@ fn no_sequence_of_calls_lets_two_owners_act() {
                         issued.push(fresh);
                         Some(next)
                     }
-                    BeginDecision::Expired(next) | BeginDecision::Repeated(next) => Some(next),
+                    BeginDecision::Expired(next) | BeginDecision::AlreadyOwned(next) => Some(next),
                     BeginDecision::InProgress | BeginDecision::Unknown => None,
                 },
                 2 => lease.renew(shown, until),

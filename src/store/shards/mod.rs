@@ -224,10 +224,10 @@ impl<'a> Store<'a> {
         table: TableRef,
         text: String,
         arguments: &[(Value<'a>, ColumnType)],
-        answer: &[ColumnType],
+        result_types: &[ColumnType],
     ) -> Result<Option<i64>> {
         roles::as_owner(table.owner, || {
-            self.select_number(table, text, arguments, answer)
+            self.select_number(table, text, arguments, result_types)
         })
     }
 
@@ -237,13 +237,13 @@ impl<'a> Store<'a> {
         table: TableRef,
         text: String,
         arguments: &[(Value<'a>, ColumnType)],
-        answer: &[ColumnType],
+        result_types: &[ColumnType],
     ) -> Result<Option<i64>> {
         let (values, parameters): (Vec<_>, _) = arguments.iter().copied().unzip();
         let statement = Statement { text, parameters };
         let run = StatementRun {
             arguments: &values,
-            answer,
+            result_types,
             table: self.installation.named(table),
         };
         let plan = |connection: &_| plans::of_statement(connection, &self.installation, &statement);

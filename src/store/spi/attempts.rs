@@ -32,11 +32,17 @@ impl<'a> Store<'a> {
         relation: TableRef,
         action: OnAttempts,
         arguments: &[Value<'a>],
-        answer: &[ColumnType],
+        result_types: &[ColumnType],
     ) -> Result<Vec<Row<'a>>> {
         let run_as = run_as(relation);
         roles::as_owner(relation.owner, || {
-            self.run(relation, Action::Attempt(action), run_as, arguments, answer)
+            self.run(
+                relation,
+                Action::Attempt(action),
+                run_as,
+                arguments,
+                result_types,
+            )
         })
     }
 
@@ -46,14 +52,14 @@ impl<'a> Store<'a> {
         relation: TableRef,
         action: OnAttempts,
         arguments: &[Value<'a>],
-        answer: &[ColumnType],
+        result_types: &[ColumnType],
     ) -> Result<Vec<Row<'a>>> {
         let installation = self.installation();
         let action = Action::Attempt(action);
         let plan = |connection: &_| plans::of(connection, installation, action, run_as(relation));
         let run = StatementRun {
             arguments,
-            answer,
+            result_types,
             table: installation.named(relation),
         };
         Ok(roles::as_owner(relation.owner, || {

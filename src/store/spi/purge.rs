@@ -293,10 +293,10 @@ impl<'a> Store<'a> {
         &self,
         action: OnPurge,
         arguments: &[Value<'a>],
-        answer: &[ColumnType],
+        result_types: &[ColumnType],
     ) -> Result<Row<'a>> {
         let (table, action) = (self.installation.contracts()?, Action::Purge(action));
-        let rows = self.run(table, action, RunAs::Owner, arguments, answer)?;
+        let rows = self.run(table, action, RunAs::Owner, arguments, result_types)?;
         Ok(rows.into_iter().next().unwrap_or_default())
     }
 
@@ -306,11 +306,11 @@ impl<'a> Store<'a> {
         claimed: &Claimed,
         statement: &Statement,
         arguments: &[Value<'a>],
-        answer: &[ColumnType],
+        result_types: &[ColumnType],
     ) -> Result<Row<'a>> {
         let run = StatementRun {
             arguments,
-            answer,
+            result_types,
             table: NamedTable {
                 schema: &claimed.table.schema,
                 name: &claimed.table.name,

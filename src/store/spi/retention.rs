@@ -59,7 +59,7 @@ impl<'a> Store<'a> {
         };
         let listing = StatementRun {
             arguments: &[Value::Text(source), scopes[0], scopes[1], scopes[2]],
-            answer: &[Text],
+            result_types: &[Text],
             table: self.installation.named(table),
         };
         let plan = |connection: &_| plans::of_statement(connection, &self.installation, &statement);
@@ -80,9 +80,14 @@ impl<'a> Store<'a> {
         &self,
         action: Action,
         arguments: &[Value<'a>],
-        answer: &[ColumnType],
+        result_types: &[ColumnType],
     ) -> Result<Row<'a>> {
-        let rows = self.as_owner(self.installation.contracts()?, action, arguments, answer)?;
+        let rows = self.as_owner(
+            self.installation.contracts()?,
+            action,
+            arguments,
+            result_types,
+        )?;
         Ok(rows.into_iter().next().unwrap_or_default())
     }
 }

@@ -7,7 +7,7 @@ use crate::once::arguments::CheckedRequest;
 use crate::once::outcome_row;
 use crate::pg::call::FunctionCall;
 use crate::record::{
-    AttemptDetails, AttemptRecord, Lease, Outcome, RecordState, Reply, ReportedState,
+    AttemptDetails, AttemptRecord, EffectOutput, Lease, Outcome, RecordState, ReportedState,
     StoredRequest, GIVEN_BACK,
 };
 use crate::value::{Json, Value};
@@ -17,27 +17,27 @@ use pgrx::pg_sys::Datum;
 pub(super) fn pack<'a>(
     call: &FunctionCall<'a>,
     checked: &CheckedRequest<'a>,
-    answer: &AttemptAnswer<'a>,
+    report: &AttemptReport<'a>,
 ) -> Result<Datum> {
     let identity = checked.identity()?;
-    Ok(call.row(&columns(call, identity, answer, &checked.contract)))
+    Ok(call.row(&columns(call, identity, report, &checked.contract)))
 }
 
 /// The columns of `idempotency_attempt`.
 pub(super) fn columns<'a>(
     call: &FunctionCall<'a>,
     identity: Identity<'a>,
-    answer: &AttemptAnswer<'a>,
+    report: &AttemptReport<'a>,
     contract: &Contract,
 ) -> Vec<Value<'a>> {
     let memory = call.memory();
-    let details = &answer.details;
+    let details = &report.details;
     let text = |text| Option::map_or(text, Value::Null, Value::Text);
     let json = |json| Option::map_or(json, Value::Null, Value::Json);
     let interval = |time| Value::Interval(memory.interval(time));
     let mut columns = Vec::with_capacity(22);
     columns.extend_from_slice(identity.key().values());
-    columns.extend(outcome_row::columns(&answer.outcome, contract));
+    columns.extend(outcome_row::columns(&report.outcome, contract));
     columns.extend([
         details
             .token
@@ -51,17 +51,17 @@ pub(super) fn columns<'a>(
             None | Some(GIVEN_BACK) => Value::Null,
             Some(until) => Value::Timestamp(until),
         },
-        answer.retry_after.map_or(Value::Null, interval),
+        report.retry_after.map_or(Value::Null, interval),
         text(details.recovery_point),
         json(details.recovery_data),
         text(details.provider_key),
-        json(answer.request),
+        json(report.request),
     ]);
     columns
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct AttemptAnswer<'a> {
+pub(super) struct AttemptReport<'a> {
     pub outcome: Outcome<'a>,
     pub details: AttemptDetails<'a>,
     /// How long another owner's lease still lasts, in microseconds.
@@ -70,10 +70,10 @@ pub(super) struct AttemptAnswer<'a> {
     pub request: Option<Json<'a>>,
 }
 
-impl<'a> AttemptAnswer<'a> {
+impl<'a> AttemptReport<'a> {
     /// For a caller that has passed the current token or is given it.
     pub fn to_owner(outcome: Outcome<'a>, attempt: &AttemptRecord<'a>) -> Self {
-        AttemptAnswer {
+        AttemptReport {
             outcome,
             details: attempt.details,
             retry_after: None,
@@ -94,7 +94,7 @@ impl<'a> AttemptAnswer<'a> {
             lease_until: attempt.details.lease_until,
             ..AttemptDetails::default()
         };
-        AttemptAnswer {
+        AttemptReport {
             outcome,
             details,
             retry_after: (outcome.state == ReportedState::InProgress).then(|| {
@@ -108,13 +108,13 @@ impl<'a> AttemptAnswer<'a> {
     }
 }
 
-impl AttemptAnswer<'_> {
+impl AttemptReport<'_> {
     /// For an owner whose record was purged.
-    pub const GONE: AttemptAnswer<'static> = AttemptAnswer {
+    pub const GONE: AttemptReport<'static> = AttemptReport {
         outcome: Outcome {
             state: ReportedState::Of(RecordState::Gone),
             replayed: false,
-            reply: Reply {
+            output: EffectOutput {
                 response: None,
                 http_status: None,
                 refusal: None,
