@@ -1,4 +1,4 @@
-//! Converts `text[]`, `jsonb[]` and `bigint[]`.
+//! Converts between Rust values and the array types `text[]`, `jsonb[]` and `bigint[]`.
 
 use crate::pg::memory::{allocator, Memory};
 use crate::pg::values;
@@ -52,6 +52,8 @@ pub fn jsons<'a, 'v>(
     unsafe { construct(memory, JSONB, values) }
 }
 
+/// Builds a one-dimensional array in `memory`.
+///
 /// # Safety
 /// Every value is NULL or has the type that `element` describes.
 unsafe fn construct<'a, 'v>(
@@ -89,7 +91,7 @@ unsafe fn construct<'a, 'v>(
 /// # Safety
 /// `datum` is a non-null array of texts that lives as long as `'a`.
 pub unsafe fn texts_of<'a>(memory: Memory<'a>, datum: Datum) -> List<Text<'a>> {
-    // SAFETY: the caller guarantees the datum's type and lifetime.
+    // SAFETY: the caller guarantees a non-null `text[]` that lives as long as `'a`.
     unsafe {
         deconstruct(memory, datum, TEXT, |element| {
             Text::from_image(memory.image(element))
@@ -102,7 +104,7 @@ pub unsafe fn texts_of<'a>(memory: Memory<'a>, datum: Datum) -> List<Text<'a>> {
 /// # Safety
 /// `datum` is a non-null array of jsonbs that lives as long as `'a`.
 pub unsafe fn jsons_of<'a>(memory: Memory<'a>, datum: Datum) -> List<Json<'a>> {
-    // SAFETY: the caller guarantees the datum's type and lifetime.
+    // SAFETY: the caller guarantees a non-null `jsonb[]` that lives as long as `'a`.
     unsafe {
         deconstruct(memory, datum, JSONB, |element| {
             Json::from_image(memory.image(element))
@@ -115,10 +117,12 @@ pub unsafe fn jsons_of<'a>(memory: Memory<'a>, datum: Datum) -> List<Json<'a>> {
 /// # Safety
 /// `datum` is a non-null array of bigints that lives as long as `'a`.
 pub unsafe fn bigints_of<'a>(memory: Memory<'a>, datum: Datum) -> List<i64> {
-    // SAFETY: the caller guarantees the datum's type and lifetime.
+    // SAFETY: the caller guarantees a non-null `bigint[]` that lives as long as `'a`.
     unsafe { deconstruct(memory, datum, BIGINT, |element| element.value() as i64) }
 }
 
+/// Converts each non-null element of an array with `read`.
+///
 /// # Safety
 /// `datum` is a non-null array of this element type that lives as long as `'a`.
 unsafe fn deconstruct<'a, T>(

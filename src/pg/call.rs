@@ -8,7 +8,7 @@ use core::cell::OnceCell;
 use core::marker::PhantomData;
 use pgrx::pg_sys::{self, Datum};
 
-/// A call of a C function. The memory that it borrows lives until the call returns.
+/// A call from SQL to one of this library's functions. Its arguments and memory are valid until the call returns.
 pub struct FunctionCall<'a> {
     pub(super) frame: pg_sys::FunctionCallInfo,
     memory: Memory<'a>,
@@ -28,7 +28,7 @@ pub unsafe fn dispatch<E: Into<errors::ErrorReport>>(
 ) -> Datum {
     let call = FunctionCall {
         frame,
-        // SAFETY: the caller keeps the current memory context until it has used the result.
+        // SAFETY: PostgreSQL keeps the current memory context alive until it has used the function's result.
         memory: unsafe { Memory::current() },
         // SAFETY: reads a backend-local variable.
         error_context: unsafe { pg_sys::error_context_stack },
@@ -53,11 +53,11 @@ pub unsafe fn dispatch<E: Into<errors::ErrorReport>>(
 /// Whether the database's encoding is UTF8.
 fn is_utf8() -> bool {
     thread_local! {
-        /// Cached, because a backend never changes its database.
+        /// Cached for the session, because a backend stays connected to one database, whose encoding is fixed.
         static IS_UTF8: OnceCell<bool> = const { OnceCell::new() };
     }
     IS_UTF8.with(|known| {
-        // SAFETY: reads the database's encoding.
+        // SAFETY: `GetDatabaseEncoding` only reads a backend-local variable.
         *known.get_or_init(|| unsafe {
             pg_sys::GetDatabaseEncoding() == pg_sys::pg_enc::PG_UTF8 as i32
         })
@@ -87,7 +87,7 @@ impl<'a> FunctionCall<'a> {
 
     /// Returns argument `n`, or `None` if it is NULL or an older version's SQL declaration lacks it.
     fn argument(&self, n: usize) -> Option<Datum> {
-        // SAFETY: the frame ends with an array of nargs arguments.
+        // SAFETY: the frame is valid during the call, and ends with an array of `nargs` arguments.
         unsafe {
             let count = usize::try_from((*self.frame).nargs).unwrap_or(0);
             let argument = (*self.frame).args.as_slice(count).get(n)?;
@@ -120,7 +120,7 @@ impl<'a> FunctionCall<'a> {
         }
     }
 
-    /// Runs a part of a long call in a temporary memory context.
+    /// Runs `f` on this call with a temporary memory context, so that a long call can free the memory of each step.
     pub fn part<T: 'static>(&self, f: impl for<'b> FnOnce(&FunctionCall<'b>) -> T) -> T {
         let frame = self.frame;
         memory::temporary(|memory| {
@@ -138,7 +138,7 @@ impl<'a> FunctionCall<'a> {
         Datum::null()
     }
 
-    /// Returns one value.
+    /// Makes `value` the function's result: sets the frame's null flag and returns the datum.
     pub fn value(&self, value: Value<'a>) -> Datum {
         let datum = values::datum(value);
         // SAFETY: the frame is valid during the call; isnull is its output field.
@@ -146,14 +146,15 @@ impl<'a> FunctionCall<'a> {
         datum.unwrap_or(Datum::null())
     }
 
-    /// Returns one row: as a composite value, or as the only row of a set-returning function.
+    /// Makes `row` the function's result, as a composite value or as the only row of a set-returning function. Raises
+    /// 42804 if a column of the result type was altered.
     pub fn row(&self, row: &[Value<'a>]) -> Datum {
         // SAFETY: PostgreSQL sets `flinfo` for every call from SQL.
         if unsafe { (*(*self.frame).flinfo).fn_retset } {
             return self.rows([row]);
         }
-        // SAFETY: the frame is valid. No catalog access, which could invalidate the descriptor, happens before its
-        // last use.
+        // SAFETY: the frame is valid during the call. The result type's descriptor stays valid too, because no catalog
+        // lookup happens between fetching and using it.
         let composite = unsafe {
             composite::descriptor_of(self.frame).and_then(|descriptor| {
                 Fitted::to(descriptor, row).map(|mut row| row.composite(descriptor))
@@ -162,7 +163,7 @@ impl<'a> FunctionCall<'a> {
         composite.unwrap_or_else(|altered| errors::raise(altered.report()))
     }
 
-    /// Returns the rows of a set-returning function.
+    /// Makes `rows` the result of a set-returning function. Raises 42804 if a column of the result type was altered.
     pub fn rows<'r>(&self, rows: impl IntoIterator<Item = &'r [Value<'a>]>) -> Datum
     where
         'a: 'r,
@@ -170,7 +171,7 @@ impl<'a> FunctionCall<'a> {
         // SAFETY: the function is declared as returning a set, so PostgreSQL passes a ReturnSetInfo, which
         // InitMaterializedSRF checks and fills in.
         unsafe {
-            // The executor's expectedDesc is the row type in the function's SQL declaration.
+            // Use the row type that the executor expects, which comes from the function's SQL declaration.
             pg_sys::InitMaterializedSRF(self.frame, pg_sys::MAT_SRF_USE_EXPECTED_DESC);
             let result = (*self.frame).resultinfo.cast::<pg_sys::ReturnSetInfo>();
             let (store, descriptor) = ((*result).setResult, (*result).setDesc);
@@ -186,7 +187,7 @@ impl<'a> FunctionCall<'a> {
     }
 }
 
-/// The argument types of exported functions. Each reads the next argument of a call.
+/// One type for each SQL argument type that `sql_functions!` accepts. Its `of` function reads the call's next argument.
 pub mod argument {
     use super::FunctionCall;
     use crate::pg::arrays;
@@ -249,7 +250,7 @@ pub mod argument {
         // null or on the C stack of a caller.
         unsafe { PlannedCall::of_support_request(datum, call.error_context.as_ref()) }
     });
-    // An interval is converted to microseconds.
+    // An `interval` argument is converted to microseconds.
     argument!(Interval: pg_sys::INTERVALOID => i128, |_call, datum| {
         // SAFETY: the SQL argument is declared as `interval`, whose datum points to an Interval.
         let interval = unsafe { *datum.cast_mut_ptr::<pg_sys::Interval>() };

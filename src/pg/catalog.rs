@@ -18,7 +18,7 @@ pub struct CatalogTable(pg_sys::Relation);
 pub struct Part {
     pub kind: &'static str,
     pub name: String,
-    /// The rest of its definition, as text for comparison.
+    /// The definition without the name, as text that is compared with the installed definition.
     pub facts: String,
 }
 
@@ -47,7 +47,8 @@ impl CatalogTable {
     pub fn open(oid: Oid) -> Option<Self> {
         // SAFETY: returns an open relation or null; `Drop` closes it.
         let relation = unsafe { pg_sys::try_relation_open(oid, pg_sys::NoLock as i32) };
-        // `then_some` would construct and drop a table with a null pointer.
+        // Uses `then`, because `then_some` would construct the table even for a null pointer, and `Drop` would close
+        // it.
         (!relation.is_null()).then(|| CatalogTable(relation))
     }
 
@@ -79,7 +80,7 @@ impl CatalogTable {
                 "row security is enabled on it",
             ),
             (form.relispartition, "it is a partition"),
-            // After the last child is dropped, this flag stays set until the next ANALYZE.
+            // After the last child table is dropped, `relhassubclass` stays set until the next ANALYZE.
             (form.relhassubclass, "other tables inherit from it"),
             (has_rules, "it has a rule"),
             (
@@ -157,7 +158,8 @@ impl CatalogTable {
     /// `tree` is a `pg_node_tree` datum.
     unsafe fn printed(&self, tree: Datum) -> String {
         let arguments = [tree, Datum::from(self.oid())];
-        // SAFETY: guaranteed by the caller; the function returns text.
+        // SAFETY: the caller guarantees that `tree` is a `pg_node_tree`, which `pg_get_expr` takes. Its result is
+        // `text`.
         unsafe {
             match function::call(pg_sys::F_PG_GET_EXPR_PG_NODE_TREE_OID, &arguments) {
                 Some(text) => name(pg_sys::text_to_cstring(text.cast_mut_ptr())),
@@ -166,7 +168,7 @@ impl CatalogTable {
         }
     }
 
-    /// The names of the numbered columns; an index expression has an empty name.
+    /// The comma-separated names of the columns with these attribute numbers. An index expression has an empty name.
     fn names(&self, numbers: &[i16]) -> String {
         // SAFETY: `get_attname` returns a NUL-terminated copy, or null for a missing column.
         let name = |number: &i16| unsafe { name(pg_sys::get_attname(self.oid(), *number, true)) };

@@ -23,11 +23,12 @@ const MOST_KEPT: usize = 100;
 /// The maximum length of a command whose plan is cached, in bytes.
 const LONGEST_KEPT: usize = 16 * 1024;
 
-/// The inputs to parsing that the server's plan cache does not track.
+/// The cache key of a plan: the command's text, and the other inputs to parsing that the server's plan cache does not
+/// track.
 #[derive(PartialEq, Eq, Hash)]
 struct PlanKey {
     text: CString,
-    /// Some privileges are checked only at parse time.
+    /// The current user, because some privileges are checked only at parse time.
     user: Oid,
     /// The settings that affect parsing and the output of constants.
     settings: [i32; 5],
@@ -38,7 +39,7 @@ struct KeptPlans {
     plans: HashMap<PlanKey, pg_sys::SPIPlanPtr>,
     /// Evicted plans, freed when no command is running.
     retired: Vec<pg_sys::SPIPlanPtr>,
-    /// The value of [`names`] when the plans were prepared.
+    /// The invalidation counters, as returned by [`names`], when the cached plans were prepared.
     names: (u64, u64),
 }
 
@@ -48,7 +49,7 @@ thread_local! {
     static RUNNING: Cell<usize> = const { Cell::new(0) };
 }
 
-/// Counts a running command until dropped.
+/// A guard that includes a command in `RUNNING` until it is dropped.
 struct Running;
 
 impl Running {
@@ -65,7 +66,8 @@ impl Drop for Running {
     }
 }
 
-/// The cached plan of a command. On a miss, all plans are evicted if the cache is stale or full.
+/// Returns the cached plan of a command, if there is one. On a miss, all plans are evicted if the cache is stale or
+/// full.
 fn kept(key: &PlanKey) -> Option<pg_sys::SPIPlanPtr> {
     let names = names();
     let mut retired = vec![];
@@ -133,7 +135,7 @@ thread_local! {
     static NAMES: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Changes whenever name resolution or role memberships may have changed.
+/// Returns two counters, which change whenever name resolution or role memberships may have changed.
 fn names() -> (u64, u64) {
     (NAMES.get(), roles::memberships_epoch())
 }
@@ -154,7 +156,7 @@ pub fn watch() {
     }
 }
 
-// Needs no guard: it neither calls PostgreSQL nor panics.
+// This callback needs no `#[pg_guard]`, because it neither calls PostgreSQL nor panics.
 unsafe extern "C-unwind" fn names_changed(_argument: Datum, _cache: i32, _hash: u32) {
     NAMES.set(NAMES.get() + 1);
 }
@@ -199,7 +201,7 @@ fn prepare(key: PlanKey) -> CommandResult<pg_sys::SPIPlanPtr> {
 /// # Safety
 /// The list holds pointers and is not empty.
 unsafe fn first(list: *const pg_sys::List) -> *mut core::ffi::c_void {
-    // SAFETY: guaranteed by the caller.
+    // SAFETY: the caller guarantees a non-empty list of pointers.
     unsafe { (*(*list).elements).ptr_value }
 }
 
@@ -225,7 +227,7 @@ const STABLE_TYPES: [Oid; 20] = [
     pg_sys::JSONOID,
     pg_sys::JSONBOID,
     pg_sys::TEXTARRAYOID,
-    // The server invalidates the plan when the named relation is dropped.
+    // A `regclass` constant is safe, because the server invalidates the plan when the relation is dropped.
     pg_sys::REGCLASSOID,
 ];
 

@@ -8,7 +8,7 @@ use crate::pg::{values, versions};
 use crate::value::Value;
 use pgrx::pg_sys::{self, Datum};
 
-/// A column of the result type has been altered to another type.
+/// The error that a function's result type was altered, so that a column no longer has the expected type.
 pub struct Altered;
 
 impl Altered {
@@ -30,10 +30,12 @@ pub struct Fitted {
 }
 
 impl Fitted {
+    /// Matches `row` to the attributes of `descriptor` by position. Fails if a value does not have its column's type.
+    ///
     /// # Safety
     /// `descriptor` is valid until this function returns.
     pub unsafe fn to(descriptor: pg_sys::TupleDesc, row: &[Value<'_>]) -> CompositeResult<Fitted> {
-        // SAFETY: guaranteed by the caller.
+        // SAFETY: the caller guarantees that `descriptor` is valid until this function returns.
         let columns = unsafe { versions::columns(descriptor) };
         let mut fitted = Fitted {
             values: vec![Datum::null(); columns.len()],

@@ -24,17 +24,18 @@ thread_local! {
 /// The C function in PostgreSQL that rejects deferred triggers during a security-restricted operation.
 const REJECTED_IN: &str = "afterTriggerMarkEvents";
 
-/// The role that statements run as.
+/// The role under which the current statement runs, which decides whether its deferred triggers are checked.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum RunsAs {
     Caller,
-    /// A role that the extension has switched to. The fixed search path is reset before COMMIT.
+    /// A role that the extension has switched to, such as the table owner. Its fixed search path no longer applies at
+    /// COMMIT.
     Switched,
-    /// Like `Switched`, but this module is finishing a statement of this role as a security-restricted operation.
+    /// Like `Switched`, while this module finishes one of the role's statements as a security-restricted operation.
     Restricted(Oid),
 }
 
-/// Restores the previous value, also while an error unwinds.
+/// Restores the previous value of `RUNS_AS` when dropped, including during unwinding.
 struct Restore(RunsAs);
 
 impl Drop for Restore {
@@ -65,7 +66,7 @@ pub fn watch() {
 // This hook omits `#[pg_guard]`, which would slow down every statement. An error may jump past the frame because it
 // owns nothing that needs dropping.
 unsafe extern "C-unwind" fn finish(query: *mut QueryDesc) {
-    // SAFETY: `query` is the server's argument to the hook.
+    // SAFETY: `query` is the valid `QueryDesc` that the server passed to the hook.
     unsafe {
         if RUNS_AS.get() == RunsAs::Caller {
             finish_next(query);
@@ -75,12 +76,12 @@ unsafe extern "C-unwind" fn finish(query: *mut QueryDesc) {
     }
 }
 
-/// Calls the previous hook.
+/// Calls the previous `ExecutorFinish_hook`, or `standard_ExecutorFinish` if there is none.
 ///
 /// # Safety
 /// Called inside `pg_guard_ffi_boundary`, or by the server through Rust frames that own nothing that needs dropping.
 unsafe fn finish_next(query: *mut QueryDesc) {
-    // SAFETY: `query` is the server's argument to the hook.
+    // SAFETY: `query` is the valid `QueryDesc` that the server passed to the hook.
     unsafe {
         match NEXT.get() {
             Some(next) => next(query),
@@ -92,7 +93,7 @@ unsafe fn finish_next(query: *mut QueryDesc) {
 #[pg_guard]
 unsafe extern "C-unwind" fn finish_guarded(query: *mut QueryDesc) {
     let finish = || {
-        // SAFETY: `query` is the server's argument to the hook.
+        // SAFETY: `query` is the valid `QueryDesc` that the server passed to the hook.
         unsafe { pg_sys::ffi::pg_guard_ffi_boundary(|| finish_next(query)) };
     };
     // SAFETY: ExecutorRun has completed, and the statement's tables stay open until ExecutorEnd.
@@ -105,7 +106,8 @@ unsafe extern "C-unwind" fn finish_guarded(query: *mut QueryDesc) {
     let mut context = 0;
     // SAFETY: reads backend-local variables.
     unsafe { pg_sys::GetUserIdAndSecContext(&mut user, &mut context) };
-    // A statement inside a trigger function is restricted only if it queues unsafe triggers itself.
+    // A statement inside a trigger function does not inherit the restriction that this module set for the outer
+    // statement. It is restricted only if it queues unsafe triggers itself.
     let outer = if RUNS_AS.get() == RunsAs::Restricted(user) {
         context & !restricted
     } else {
@@ -147,7 +149,8 @@ struct Deferrable {
     has_search_path: bool,
 }
 
-/// Replaces the server's error, which names neither the trigger nor the table.
+/// Builds the error for a rejected deferred trigger. It replaces the server's error, which names neither the trigger
+/// nor the table.
 fn refusal(triggers: &[Deferrable], caller_outranks_owner: bool) -> ErrorReport {
     let concerned = |trigger: &&Deferrable| caller_outranks_owner || !trigger.has_search_path;
     let concerned: Vec<&Deferrable> = triggers.iter().filter(concerned).collect();
@@ -207,7 +210,7 @@ unsafe fn deferrable_triggers(query: *mut QueryDesc) -> Vec<Deferrable> {
 /// # Safety
 /// `query` is between ExecutorRun and ExecutorEnd, and `changed` contains its result relations.
 unsafe fn may_cascade(query: *mut QueryDesc, changed: &[*mut ResultRelInfo]) -> bool {
-    // SAFETY: guaranteed by the caller.
+    // SAFETY: the caller guarantees that the executor state and the result relations of `query` are still valid.
     let has_changed_key = |&changed: &*mut ResultRelInfo| unsafe {
         let table = (*changed).ri_RelationDesc;
         let updated = pg_sys::ExecGetUpdatedCols(changed, (*query).estate);
@@ -233,7 +236,8 @@ unsafe fn all<'t>(description: *const pg_sys::TriggerDesc) -> &'t [Trigger] {
     if description.is_null() {
         return &[];
     }
-    // SAFETY: guaranteed by the caller; the array has `numtriggers` elements and is not empty.
+    // SAFETY: the caller guarantees that `description` outlives the slice. Its array has `numtriggers` elements and is
+    // not empty.
     unsafe { slice::from_raw_parts((*description).triggers, (*description).numtriggers as usize) }
 }
 
@@ -247,7 +251,8 @@ unsafe fn collect(
     seen: &mut Vec<Oid>,
     into: &mut Vec<Deferrable>,
 ) {
-    // SAFETY: guaranteed by the caller. The triggers are copied, since a lookup may rebuild the relation's cache entry.
+    // SAFETY: the caller guarantees that the table is open. The triggers are copied, because a catalog lookup may
+    // rebuild the relation's cache entry.
     unsafe {
         let oid = (*table).rd_id;
         let cascades = |trigger: &Trigger| may_cascade && changes_other_rows(trigger.tgfoid);
@@ -313,10 +318,13 @@ fn follows_key(function: Oid) -> bool {
 }
 
 impl Deferrable {
+    /// Looks up the names of a trigger's constraint, table and function.
+    ///
     /// # Safety
     /// `trigger` belongs to `table`.
     unsafe fn of(table: Oid, trigger: &Trigger) -> Self {
-        // SAFETY: guaranteed by the caller; each name is NUL-terminated, or null if the object was dropped meanwhile.
+        // SAFETY: the caller guarantees that `trigger` belongs to `table`. Each lookup returns a NUL-terminated name,
+        // or null if the object was dropped concurrently.
         unsafe {
             let qualified = |schema: Oid, name: *const c_char| {
                 let schema = pg_sys::get_namespace_name(schema);

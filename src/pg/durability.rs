@@ -14,7 +14,7 @@ use horizon::Horizon;
 use pgrx::pg_sys::{self, SyncCommitLevel, XLogRecPtr};
 use standbys::Confirmation;
 
-/// A placeholder for an `xmin` that could not be read. The wait then covers all WAL written so far.
+/// A placeholder for an `xmin` that could not be read. For this value, [`wait`] waits for all WAL written so far.
 pub const UNKNOWN_XMIN: u32 = 0;
 
 /// The durability that a caller requires.
@@ -34,8 +34,8 @@ enum Level {
 }
 
 impl Level {
-    /// Returns the required level, or `None` if no wait is needed because commits are asynchronous, or this server is a
-    /// standby.
+    /// Returns the required level, or `None` if no wait is needed: either the caller accepts asynchronous commits, or
+    /// this server is a standby.
     fn of(durability: Durability) -> Option<Self> {
         // SAFETY: reads a configuration parameter and the recovery state.
         let (setting, is_standby) = unsafe {
@@ -84,7 +84,8 @@ impl Level {
 #[derive(Default)]
 struct Cache {
     durable: Horizon,
-    /// A newer horizon and the WAL position at which it was taken. It replaces `durable` once that position is durable.
+    /// A newer set of ended transactions, with the WAL insert position at the time it was taken. It replaces `durable`
+    /// once that position is durable.
     candidate: Option<(Horizon, XLogRecPtr)>,
 }
 
@@ -130,12 +131,12 @@ pub fn wait(xmins: Vec<u32>, durability: Durability, limit: Option<Duration>) ->
     }
 }
 
-/// The position to flush for the commits in `xmins`, or `None` if all are known to be durable.
+/// Returns the WAL position to flush for the commits in `xmins`, or `None` if all are known to be durable.
 fn last_commit_to_wait_for(mut xmins: Vec<u32>, level: Level) -> Option<XLogRecPtr> {
     if xmins.contains(&UNKNOWN_XMIN) {
         return Some(wal::insert_position());
     }
-    // SAFETY: reads shared memory under its lock.
+    // SAFETY: `ReadNextFullTransactionId` takes the lock that protects the shared counter.
     let next_xid = unsafe { pg_sys::ReadNextFullTransactionId() }.value;
     let is_durable = |cache: &Cache, xid| cache.durable.contains(horizon::widen(xid, next_xid));
     CACHES.with(|caches| {

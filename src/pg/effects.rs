@@ -32,7 +32,7 @@ impl EffectSignature {
     }
 }
 
-/// A function whose signature has been checked.
+/// An effect function whose signature has been checked.
 #[derive(Clone, Copy)]
 pub struct EffectFunction {
     oid: Oid,
@@ -105,7 +105,7 @@ pub struct PreparedEffect<'a> {
 }
 
 impl<'a> PreparedEffect<'a> {
-    /// Calls an effect for one request, and returns its response. NULL becomes the JSON value `null`.
+    /// Calls the effect function with one request, and returns its response. SQL NULL becomes the JSON value `null`.
     pub fn run(&self, request: Json<'_>) -> Json<'a> {
         // SAFETY: a function with the signature `One` takes one jsonb and returns jsonb.
         unsafe {
@@ -115,7 +115,7 @@ impl<'a> PreparedEffect<'a> {
         }
     }
 
-    /// Calls an effect for a set of messages.
+    /// Calls the effect function of a batch with the arrays of message IDs and messages.
     pub fn perform(&self, message_ids: Array<'_>, messages: Array<'_>) {
         let arrays = [message_ids, messages];
         let arguments = arrays.map(|array| Datum::from(array.image().as_ptr()));

@@ -1,4 +1,4 @@
-//! The fields of an error before it is raised. Does not call PostgreSQL.
+//! Builds the fields of an error before it is raised. This module does not call PostgreSQL.
 
 use std::borrow::Cow;
 

@@ -81,7 +81,7 @@ impl RaisedError {
     /// # Safety
     /// An error is being caught, and the result does not outlive the current memory context.
     pub unsafe fn copy() -> Self {
-        // SAFETY: guaranteed by the caller.
+        // SAFETY: the caller guarantees that an error is being caught, so the error stack is not empty.
         RaisedError(unsafe { pg_sys::CopyErrorData() })
     }
 
@@ -90,7 +90,7 @@ impl RaisedError {
         unsafe { &*self.0 }
     }
 
-    /// A string field of the error.
+    /// Reads a string field of the copied error; `None` if the field is not set.
     fn field(&self, field: *const c_char) -> Option<Cow<'_, str>> {
         // SAFETY: the strings of a copied error are NUL-terminated or null, and live as long as
         // the copy does.
@@ -140,7 +140,8 @@ impl RaisedError {
     pub fn throw_again(self) -> ! {
         // SAFETY: ReThrowError copies the error onto the error stack and unwinds.
         unsafe { pg_sys::ReThrowError(self.0) };
-        // pgrx declares ReThrowError as returning `!` only for some PostgreSQL versions.
+        // The line below is needed because pgrx declares `ReThrowError` as returning `!` only for some PostgreSQL
+        // versions.
         #[allow(unreachable_code)]
         {
             unreachable!("an error was thrown and not raised")

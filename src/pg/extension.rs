@@ -12,7 +12,8 @@ thread_local! {
     static EPOCH: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Increases whenever one of the watched tables, or a schema, may have changed.
+/// A counter that increases whenever one of the watched tables, or any schema, may have changed. Caches compare it to
+/// detect stale entries.
 pub fn epoch() -> u64 {
     EPOCH.get()
 }
@@ -129,7 +130,7 @@ pub fn watch() {
     }
 }
 
-// The callbacks need no guard: they neither call PostgreSQL nor panic.
+// These two callbacks need no `#[pg_guard]`, because they neither call PostgreSQL nor panic.
 
 unsafe extern "C-unwind" fn relation_changed(_argument: pg_sys::Datum, relation: Oid) {
     // An invalid `relation` means that any table may have changed. An invalid OID in `WATCHED` stands for a missing

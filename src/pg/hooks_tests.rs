@@ -8,11 +8,11 @@ mod tests {
     use pgrx::prelude::*;
 
     thread_local! {
-        /// The functions that the object access hook saw.
+        /// The functions whose execution was reported to `object_access_hook`.
         static EXECUTED: RefCell<Vec<Oid>> = const { RefCell::new(Vec::new()) };
-        /// The tables that the permission hook saw.
+        /// The tables that were passed to `ExecutorCheckPerms_hook`.
         static CHECKED: RefCell<Vec<Oid>> = const { RefCell::new(Vec::new()) };
-        /// The statements that were planned.
+        /// The text of each statement that was passed to `planner_hook`.
         static PLANNED: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
         static IS_PLANNING: Cell<bool> = const { Cell::new(false) };
     }
@@ -58,14 +58,14 @@ mod tests {
         parameters: ParamListInfo,
     ) -> *mut PlannedStmt {
         if !IS_PLANNING.replace(true) {
-            // SAFETY: the server passes the text of the statement.
+            // SAFETY: the server passes the statement's text as a NUL-terminated string.
             let text = unsafe { CStr::from_ptr(text) }.to_string_lossy();
             PLANNED.with_borrow_mut(|seen| seen.push(text.into_owned()));
             query_text("SELECT count(*)::text FROM find_request('s', 'test:v1', 'other')");
             query_text("SELECT count(*)::text FROM find_request('1', 'debit:v1', 'other')");
             IS_PLANNING.set(false);
         }
-        // SAFETY: passes on the server's arguments.
+        // SAFETY: the arguments are those that the server passed to this hook.
         unsafe { pg_sys::standard_planner(query, text, options, parameters) }
     }
 

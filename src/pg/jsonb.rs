@@ -32,9 +32,10 @@ pub fn object<'a>(memory: Memory<'a>, name: &'static str, number: i64) -> Json<'
             pgrx::set_varsize_4b(image.cast(), size as i32);
             let words = image.add(VARLENA_HEADER).cast::<u32>();
             *words = pg_sys::JB_FOBJECT | 1;
-            // The first entry of each group of JB_OFFSET_STRIDE has an offset instead of a length.
+            // In the `jsonb` format, the first of every `JB_OFFSET_STRIDE` entries holds an end offset instead of a
+            // length.
             *words.add(1) = pg_sys::JENTRY_ISSTRING | pg_sys::JENTRY_HAS_OFF | name.len() as u32;
-            // The length includes the padding.
+            // The length in the number's entry includes the alignment padding before it.
             let padded = size - KEY - name.len();
             *words.add(2) = pg_sys::JENTRY_ISNUMERIC | padded as u32;
             core::ptr::copy_nonoverlapping(name.as_ptr(), image.add(KEY), name.len());
@@ -44,7 +45,8 @@ pub fn object<'a>(memory: Memory<'a>, name: &'static str, number: i64) -> Json<'
     }
 }
 
-/// Builds a value in a memory context. Calls `write` twice. Raises 54000 if the value exceeds the format's 256 MiB.
+/// Builds a `jsonb` value in `memory`. Calls `write` twice: first to measure the value, then to write it. Raises 54000
+/// if the value exceeds the format's limit of 256 MiB.
 pub fn build<'a>(memory: Memory<'a>, write: impl Fn(&mut Writer<'_>)) -> Json<'a> {
     let content = Writer::run(&mut [], &write);
     if content > write::MAX_BYTES {
@@ -73,7 +75,7 @@ pub fn has_member(json: Json<'_>, key: &str) -> bool {
     Node::of(json).member(key.as_bytes()).is_some()
 }
 
-/// Equality as by the operator `=`.
+/// Whether two values are equal according to the `jsonb` operator `=`.
 pub fn equal(a: Json<'_>, b: Json<'_>) -> bool {
     let root = |json: Json<'_>| json.bytes().as_ptr().cast_mut().cast();
     // SAFETY: both are detoasted jsonb values, whose container follows the header. The comparison does not write.

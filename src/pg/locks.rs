@@ -20,7 +20,7 @@ pub fn lock_for_writing(table: Oid) {
     unsafe { pg_sys::LockRelationOid(table, pg_sys::RowExclusiveLock as i32) };
 }
 
-/// Holds ACCESS SHARE on a table while `f` runs.
+/// Holds ACCESS SHARE on a table only while `f` runs, which blocks most concurrent DDL.
 pub fn while_unchanged<T>(table: Oid, f: impl FnOnce() -> T) -> T {
     lock_for_reading(table);
     let result = f();
@@ -32,7 +32,8 @@ pub fn while_unchanged<T>(table: Oid, f: impl FnOnce() -> T) -> T {
 /// Runs `f`, then releases the read locks that it took on the table's indexes. Locks that were already held are kept.
 pub fn without_index_locks<T>(table: Oid, f: impl FnOnce() -> T) -> T {
     lock_for_reading(table);
-    // Indexes are locked in the same mode as their table, which is ROW SHARE for a foreign key check.
+    // A read locks indexes in the same mode as their table: ACCESS SHARE for a SELECT, and ROW SHARE for a foreign key
+    // check.
     let modes = [pg_sys::AccessShareLock as i32, pg_sys::RowShareLock as i32];
     let free: Vec<(Oid, i32)> = indexes(table)
         .into_iter()
@@ -44,7 +45,7 @@ pub fn without_index_locks<T>(table: Oid, f: impl FnOnce() -> T) -> T {
     let owner = ResourceOwnerGuard::of_transaction();
     let result = f();
     for (index, mode) in free {
-        // SAFETY: releases a lock of the current resource owner.
+        // SAFETY: `f` took the lock under the current resource owner, which `LockRelease` requires.
         while is_held(index, mode) && unsafe { pg_sys::LockRelease(&tag(index), mode, false) } {}
     }
     drop(owner);
@@ -73,7 +74,7 @@ impl Drop for ResourceOwnerGuard {
     }
 }
 
-/// The indexes of a table that is locked.
+/// The OIDs of a table's indexes. The caller must have locked the table.
 fn indexes(table: Oid) -> Vec<Oid> {
     // SAFETY: the caller has locked the table. The index list is a copy, and is null if the table has no indexes.
     unsafe {

@@ -35,7 +35,7 @@ pub fn temporary<T: 'static>(f: impl for<'b> FnOnce(Memory<'b>) -> T) -> T {
 #[derive(Clone, Copy)]
 pub struct Memory<'a> {
     context: pg_sys::MemoryContext,
-    /// Invariant in `'a`.
+    /// Makes the type invariant in `'a`, so that the compiler cannot shorten or extend the lifetime.
     lifetime: PhantomData<fn(&'a ()) -> &'a ()>,
 }
 
@@ -81,7 +81,7 @@ impl<'a> Memory<'a> {
     /// # Safety
     /// Called inside `pg_guard_ffi_boundary`.
     pub unsafe fn zeroed_raw(self, size: usize) -> *mut u8 {
-        // SAFETY: the caller provides the error guard.
+        // SAFETY: the context is valid, and the caller's `pg_guard_ffi_boundary` catches a failed allocation.
         unsafe { unguarded::MemoryContextAllocZero(self.context, size).cast() }
     }
 
@@ -121,7 +121,7 @@ impl<'a> Memory<'a> {
         }
     }
 
-    /// A detoasted copy of a varlena.
+    /// Copies a varlena into this context, detoasting it if necessary.
     ///
     /// # Safety
     /// `datum` is a non-null varlena.
@@ -133,21 +133,21 @@ impl<'a> Memory<'a> {
         })
     }
 
-    /// A copy of a jsonb.
+    /// Copies a `jsonb` datum into this context.
     ///
     /// # Safety
-    /// `datum` is a non-null jsonb.
+    /// `datum` is a non-null `jsonb`.
     pub unsafe fn copied_json(self, datum: Datum) -> Json<'a> {
-        // SAFETY: the caller guarantees the datum's type.
+        // SAFETY: the caller guarantees a non-null `jsonb` datum.
         unsafe { Json::from_image(self.copied_image(datum)) }
     }
 
-    /// A copy of a non-null datum.
+    /// Converts a non-null datum to a value, copying by-reference data into this context.
     ///
     /// # Safety
     /// `datum` is of the type that `kind` names.
     pub unsafe fn copied(self, kind: ColumnType, datum: Datum) -> Value<'a> {
-        // SAFETY: the caller guarantees that the datum has this type.
+        // SAFETY: the caller guarantees that the datum has the type that `kind` names.
         unsafe {
             match kind {
                 ColumnType::Bigint => Value::Bigint(datum.value() as i64),

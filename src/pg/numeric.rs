@@ -18,23 +18,23 @@ const SHORT_SCALE_SHIFT: u16 = 7;
 const SHORT_WEIGHT_SIGN: u16 = 0x0040;
 const SHORT_WEIGHT: u16 = 0x003F;
 
-/// A number. `==` compares values, so 1.0 equals 1.
+/// A `numeric` value in its binary form. `==` compares values, so 1.0 equals 1.
 #[derive(Clone, Copy)]
 pub struct Numeric<'a>(&'a [u8]);
 
-/// A number in base 10,000.
+/// The decoded fields of a finite `numeric`, whose digits are in base 10,000.
 struct Parts<'a> {
     is_negative: bool,
-    /// The power of 10,000 of the first group.
+    /// The exponent of the first digit group: that group is multiplied by 10,000 to this power.
     weight: i32,
     /// The number of decimal digits shown after the point.
     scale: usize,
-    /// Groups of four decimal digits. Neither the first nor the last is zero.
+    /// Groups of four decimal digits, most significant first. The first and last groups are never zero.
     groups: &'a [[u8; 2]],
 }
 
 impl<'a> Numeric<'a> {
-    /// `image` includes the four-byte varlena header.
+    /// Wraps the bytes of a `numeric`, which must include the four-byte varlena header.
     pub fn of_image(image: &'a [u8]) -> Self {
         Numeric(image)
     }
@@ -52,7 +52,7 @@ impl<'a> Numeric<'a> {
         }
     }
 
-    /// The number must be finite.
+    /// Decodes the sign, weight, scale and digits. The number must be finite.
     fn parts(self) -> Parts<'a> {
         let (words, _) = self.0[VARLENA_HEADER..].as_chunks();
         let first = u16::from_ne_bytes(words[0]);

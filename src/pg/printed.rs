@@ -6,10 +6,10 @@ use crate::pg::jsonb::Node;
 use crate::pg::memory::allocator;
 use crate::value::Json;
 
-/// The size of a value's text.
+/// The measurements of a `jsonb` value's text form.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Printed {
-    /// The length in bytes.
+    /// The length of the text, in bytes.
     pub bytes: usize,
     /// The depth of nested arrays and objects.
     pub levels: usize,
@@ -17,7 +17,7 @@ pub struct Printed {
     pub has_special_number: bool,
 }
 
-/// Measures a value.
+/// Computes the text length and nesting depth of a value, without building its text.
 pub fn printed(json: Json<'_>) -> Printed {
     let root = Node::of(json);
     let mut printed = Printed {
@@ -49,7 +49,7 @@ fn is_special_number(node: Node<'_>) -> bool {
     matches!(node, Node::Number(number) if number.special().is_some())
 }
 
-/// The length of a scalar, or of a container's punctuation.
+/// The text length of a scalar, or of a container's brackets, separators and key quotes, in bytes.
 #[inline]
 fn own_length(node: Node<'_>) -> usize {
     let list = |length: usize| "[]".len() + ", ".len() * length.saturating_sub(1);

@@ -5,7 +5,7 @@ use crate::value::{Column, ColumnType, Value};
 use pgrx::pg_sys::{self, Oid, TransactionId};
 use std::ffi::CString;
 
-/// The holder of a key.
+/// The result of probing an index for the transaction that holds a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Holder {
     /// The probe is inconclusive: the index was altered, or its entries led to no row, which can happen during a
@@ -13,11 +13,11 @@ pub enum Holder {
     Unknown,
     /// The key has no entry in the index.
     Nobody,
-    /// There is a record that no other transaction is changing.
+    /// The record exists, and no other transaction is changing it.
     Settled,
     /// A transaction that has inserted or deleted the record and has not ended.
     Transaction(TransactionId),
-    /// A transaction with a speculative insertion of the record, and its token.
+    /// A transaction that is inserting the record speculatively, as ON CONFLICT does, with the token of that insertion.
     Speculative(TransactionId, u32),
 }
 
@@ -33,12 +33,12 @@ impl Holder {
     }
 }
 
-/// Returns the holder of a primary key value.
+/// Finds the holder of the primary key value `identity` in `table`, without waiting. `columns` are the key's columns.
 pub fn holder(table: Oid, columns: &[Column], identity: &[Value<'_>]) -> Holder {
     look_up(table, columns, identity, None).0
 }
 
-/// Like [`holder`], and also returns the column `since` if the holder inserted the record.
+/// Like [`holder`], but also returns the record's timestamp column `since` if the holder inserted the record.
 pub fn holder_since(
     table: Oid,
     columns: &[Column],
@@ -49,15 +49,16 @@ pub fn holder_since(
         // SAFETY: the name is NUL-terminated, and a missing column yields 0.
         unsafe { pg_sys::get_attnum(table, name.as_ptr()) }
     });
-    // SAFETY: the lookup runs only for a column that exists.
+    // SAFETY: `get_atttype` is called only for an attribute number that exists.
     let is_time = number > 0
         && unsafe { pg_sys::get_atttype(table, number) } == values::type_of(ColumnType::Timestamp);
     look_up(table, columns, identity, is_time.then_some(number))
 }
 
-/// The top-level transaction of a subtransaction that was found running in this statement.
+/// Returns the top-level transaction of a subtransaction. The ID must have been found running during the current
+/// statement.
 pub fn topmost(transaction: TransactionId) -> TransactionId {
-    // SAFETY: pg_subtrans has every transaction that ran when the oldest snapshot was taken.
+    // SAFETY: the ID was running during this statement, and `pg_subtrans` covers every transaction that is that recent.
     unsafe { pg_sys::SubTransGetTopmostTransaction(transaction) }
 }
 
@@ -77,7 +78,7 @@ fn look_up(
         if heap.is_null() {
             return UNKNOWN;
         }
-        // The index of a partitioned table has no entries.
+        // The index of a partitioned table has no entries, so only a plain table can be probed.
         let is_plain = (*(*heap).rd_rel).relkind as u8 == pg_sys::RELKIND_RELATION;
         let key = if is_plain {
             pg_sys::ffi::pg_guard_ffi_boundary(|| versions::primary_key(heap))
@@ -130,9 +131,12 @@ unsafe fn is_over(index: pg_sys::Relation, table: Oid, columns: &[Column]) -> bo
     }
 }
 
+/// Scans the primary key with a dirty snapshot, and returns the key's holder and the column `time` of an uncommitted
+/// insert.
+///
 /// # Safety
-/// `index` is the primary key of `heap`, both open; `identity` has its columns' types; `time` is the
-/// number of a `timestamptz` column of the table.
+/// `index` is the primary key of `heap`, and both are open. `identity` matches the types of the key columns. `time` is
+/// the attribute number of a `timestamptz` column of the table.
 unsafe fn scan(
     heap: pg_sys::Relation,
     index: pg_sys::Relation,
@@ -198,8 +202,10 @@ pub struct Keys {
 }
 
 impl Keys {
+    /// Builds an equality scan key for each value of `identity`.
+    ///
     /// # Safety
-    /// Called inside `pg_guard_ffi_boundary`; the identity's values outlive the scan.
+    /// Called inside `pg_guard_ffi_boundary`; the values in `identity` outlive the scan.
     pub unsafe fn of(identity: &[Value<'_>]) -> Self {
         let mut keys = [pg_sys::ScanKeyData::default(); MAX_KEY_COLUMNS];
         let mut count = 0;
@@ -227,7 +233,7 @@ impl Keys {
         }
     }
 
-    /// Replaces the key values, for the same table.
+    /// Replaces the values to search for. They must have the same types as the previous values.
     pub fn set(&mut self, identity: &[Value<'_>]) {
         for (key, value) in self.keys.iter_mut().zip(identity) {
             key.sk_argument = values::datum(*value).unwrap_or(pg_sys::Datum::null());
@@ -240,7 +246,7 @@ impl Keys {
     /// Called inside `pg_guard_ffi_boundary`; `scan` was started by [`Keys::begin`] on the same table.
     pub unsafe fn rescan(&mut self, scan: pg_sys::IndexScanDesc) {
         let (keys, none) = (self.keys.as_mut_ptr(), core::ptr::null_mut());
-        // SAFETY: guaranteed by the caller.
+        // SAFETY: the caller guarantees an error boundary, and a scan that was begun with the same number of keys.
         unsafe { unguarded::index_rescan(scan, keys, self.count, none, 0) };
     }
 
@@ -255,7 +261,8 @@ impl Keys {
         index: pg_sys::Relation,
         snapshot: pg_sys::Snapshot,
     ) -> pg_sys::IndexScanDesc {
-        // SAFETY: guaranteed by the caller.
+        // SAFETY: the caller guarantees an error boundary, open and locked relations, and a snapshot that outlives the
+        // scan.
         unsafe {
             let scan = versions::index_beginscan(table, index, snapshot, self.count);
             self.rescan(scan);

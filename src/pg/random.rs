@@ -6,7 +6,7 @@ use pgrx::pg_sys;
 /// A random UUID, of version 4.
 pub fn uuid() -> [u8; 16] {
     let mut uuid = [0; 16];
-    // SAFETY: the length is that of the buffer.
+    // SAFETY: `pg_strong_random` writes exactly `uuid.len()` bytes, which is the size of the buffer.
     if !unsafe { pg_sys::pg_strong_random(uuid.as_mut_ptr().cast(), uuid.len()) } {
         // gen_random_uuid() raises the same message.
         errors::raise(ErrorReport::new(

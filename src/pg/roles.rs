@@ -6,11 +6,11 @@ use core::ffi::CStr;
 use pgrx::pg_sys;
 
 thread_local! {
-    /// The number of changes to roles and memberships.
+    /// Counts the invalidations of roles and role memberships that this backend has received.
     static MEMBERSHIPS: Cell<u64> = const { Cell::new(0) };
 }
 
-/// The current user.
+/// The OID of the current user, as in SQL's `current_user`.
 pub fn current_user() -> pg_sys::Oid {
     // SAFETY: reads a backend-local variable.
     unsafe { pg_sys::GetUserId() }
@@ -37,7 +37,7 @@ pub fn has_privileges_of(member: pg_sys::Oid, role: pg_sys::Oid) -> bool {
     unsafe { pg_sys::has_privs_of_role(member, role) }
 }
 
-/// Increases whenever a role or a membership may have changed.
+/// A counter that increases whenever a role or a role membership may have changed.
 pub fn memberships_epoch() -> u64 {
     MEMBERSHIPS.get()
 }
@@ -50,7 +50,7 @@ pub fn may_use_schema(role: pg_sys::Oid, schema: pg_sys::Oid) -> bool {
 /// Raises the server's error unless the current user has USAGE on a schema.
 pub fn require_schema_usage(schema: pg_sys::Oid) {
     if !may_use_schema(current_user(), schema) {
-        // SAFETY: raises an error with the schema's name, which is a copy or null.
+        // SAFETY: `get_namespace_name` returns a copy of the name or null, which is used only for the error message.
         unsafe {
             pg_sys::aclcheck_error(
                 pg_sys::AclResult::ACLCHECK_NO_PRIV,
@@ -62,7 +62,7 @@ pub fn require_schema_usage(schema: pg_sys::Oid) {
 }
 
 /// Whether a role has a privilege on a whole table.
-// AclMode is wider than its constants in some versions.
+// The conversion is needed in the PostgreSQL versions where `AclMode` is wider than its constants.
 #[allow(clippy::useless_conversion)]
 pub fn may_use_table(role: pg_sys::Oid, table: pg_sys::Oid, privilege: u32) -> bool {
     // SAFETY: reads the system caches.
@@ -103,7 +103,7 @@ pub fn watch() {
     }
 }
 
-// Needs no guard: it neither calls PostgreSQL nor panics.
+// This callback needs no `#[pg_guard]`, because it neither calls PostgreSQL nor panics.
 unsafe extern "C-unwind" fn memberships_changed(_argument: pg_sys::Datum, _cache: i32, _hash: u32) {
     MEMBERSHIPS.set(MEMBERSHIPS.get() + 1);
 }
@@ -129,7 +129,8 @@ fn as_role<T>(owner: pg_sys::Oid, flags: i32, f: impl FnOnce() -> T) -> T {
         let mut context = 0;
         pg_sys::GetUserIdAndSecContext(&mut user, &mut context);
         if user == owner && !is_switched(context) {
-            // The owner's triggers may then SET ROLE, as in plain SQL, and its forced policies apply.
+            // The caller is the owner, so nothing is switched. As in plain SQL, triggers may use SET ROLE, and FORCE
+            // ROW LEVEL SECURITY applies.
             return f();
         }
         let mut inside = context | flags | pg_sys::SECURITY_LOCAL_USERID_CHANGE as i32;

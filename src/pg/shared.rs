@@ -9,14 +9,15 @@ use std::time::{Duration, Instant};
 
 pub use segment::{reserve, Words};
 
-/// The delay before retrying a failed allocation, which is too expensive to repeat on every call.
+/// How long to wait before retrying a failed allocation of the segment, which is too expensive to repeat on every call.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// The shared array, or the reason why it is unavailable. A shortage of shared memory must not fail a call.
+/// Returns the shared array, or the reason why it is unavailable. A shortage of shared memory raises no error, because
+/// it must not fail a call.
 pub fn words() -> Result<&'static Words, &'static str> {
     thread_local! {
         static WORDS: OnceCell<&'static Words> = const { OnceCell::new() };
-        /// The time and reason of the last failure.
+        /// When and why attaching to the shared memory last failed.
         static LAST_FAILURE: Cell<Option<(Instant, &'static str)>> = const { Cell::new(None) };
     }
     if let Some(words) = WORDS.with(|known| known.get().copied()) {
@@ -30,7 +31,7 @@ pub fn words() -> Result<&'static Words, &'static str> {
     }
 }
 
-/// The database of this session.
+/// The OID of this session's database.
 pub fn database() -> u32 {
     // SAFETY: reads a backend-local variable.
     unsafe { pg_sys::MyDatabaseId }.to_u32()

@@ -54,7 +54,7 @@ impl Connection {
             .iter()
             .map(|&kind| values::type_of(kind))
             .collect();
-        // SAFETY: text and types outlive the preparation, which copies them.
+        // SAFETY: SPI is connected, and `SPI_prepare_cursor` copies the text and the types, which outlive the call.
         unsafe {
             let plan = pg_sys::SPI_prepare_cursor(
                 text.as_ptr(),
@@ -70,7 +70,7 @@ impl Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        // While an error unwinds, the end of the (sub)transaction ends the connection.
+        // During unwinding, the abort of the (sub)transaction closes the SPI connection.
         if !std::thread::panicking() {
             // SAFETY: `open` connected to SPI, and only this call disconnects.
             unsafe { pg_sys::SPI_finish() };
@@ -85,7 +85,8 @@ const MAX_REVALIDATIONS: usize = 100;
 #[derive(Clone, Copy)]
 pub struct PreparedPlan {
     plan: pg_sys::SPIPlanPtr,
-    /// For an index lookup: the generation of the last plan that was built with sequential scans disabled.
+    /// Set for statements that must use an index. Holds the generation number of the last plan that was built with
+    /// sequential scans disabled.
     by_index: Option<&'static Cell<Option<i32>>>,
 }
 
@@ -169,10 +170,10 @@ impl PreparedPlan {
                 pg_sys::SPI_execute_plan(self.plan, values, nulls, read_only, 0);
                 return;
             }
-            // plan_cache_mode = force_custom_plan overrides CURSOR_OPT_GENERIC_PLAN. The server would ignore the kept
-            // plan, which was made with enable_seqscan off, and might choose a sequential scan. (Statements that
-            // return no rows scan nothing.) A cursor is planned when opened and executed when fetched, so triggers
-            // never see the changed setting.
+            // With plan_cache_mode = force_custom_plan, the server would ignore the saved generic plan, which was built
+            // with enable_seqscan off, and might choose a sequential scan. (The statements that return no rows scan
+            // nothing.) So the setting is overridden while a cursor is opened, which plans the statement. The fetch
+            // executes it, so triggers never see the changed setting.
             let cursor = setting::with(&[(c"plan_cache_mode", c"auto")], || {
                 pg_sys::SPI_cursor_open(core::ptr::null(), self.plan, values, nulls, read_only)
             });
@@ -191,12 +192,12 @@ pub struct StatementRun<'r, 'v> {
     pub table: NamedTable<'r>,
 }
 
-/// A table, and its name in the statement.
+/// The name by which a statement refers to a table, and the OID and owner that the table is expected to have.
 pub struct NamedTable<'r> {
     pub schema: &'r str,
     pub name: &'r str,
     pub oid: Oid,
-    /// The role that runs statements on the table.
+    /// The table's expected owner, which is the role that runs statements on it.
     pub owner: Oid,
 }
 
@@ -274,7 +275,7 @@ fn execute_plan<'a>(
 /// # Safety
 /// `SPI_tuptable` is not null.
 unsafe fn has_types(kinds: &[ColumnType]) -> bool {
-    // SAFETY: guaranteed by the caller; SPI column numbers start at 1.
+    // SAFETY: the caller guarantees that `SPI_tuptable` is not null. SPI column numbers start at 1.
     unsafe {
         let descriptor = (*pg_sys::SPI_tuptable).tupdesc;
         (*descriptor).natts as usize == kinds.len()
@@ -285,10 +286,12 @@ unsafe fn has_types(kinds: &[ColumnType]) -> bool {
     }
 }
 
+/// Copies row `n` of `SPI_tuptable` into `memory`.
+///
 /// # Safety
 /// `SPI_tuptable` has more than `n` rows, and its columns have the types in `kinds`.
 unsafe fn row<'a>(memory: Memory<'a>, n: usize, kinds: &[ColumnType]) -> Row<'a> {
-    // SAFETY: guaranteed by the caller; SPI column numbers start at 1.
+    // SAFETY: the caller guarantees that row `n` exists and has the types in `kinds`. SPI column numbers start at 1.
     unsafe {
         let table = pg_sys::SPI_tuptable;
         let tuple = *(*table).vals.add(n);

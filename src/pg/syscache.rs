@@ -43,7 +43,7 @@ pub fn attribute<T>(
 /// # Safety
 /// The list lives as long as its cells are read.
 pub unsafe fn cells(list: *mut pg_sys::List) -> impl Iterator<Item = ListCell> {
-    // SAFETY: guaranteed by the caller; a list has `length` cells.
+    // SAFETY: the caller guarantees that the list outlives the iterator. A list that is not NIL has `length` cells.
     unsafe {
         let count = if list.is_null() { 0 } else { (*list).length };
         (0..count as usize).map(move |n| *(*list).elements.add(n))
@@ -58,6 +58,6 @@ pub unsafe fn name(text: *const c_char) -> String {
     if text.is_null() {
         return String::new();
     }
-    // SAFETY: guaranteed by the caller.
+    // SAFETY: `text` is not null here, and the caller guarantees that it is NUL-terminated.
     unsafe { CStr::from_ptr(text).to_string_lossy().into_owned() }
 }

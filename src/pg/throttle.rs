@@ -16,7 +16,7 @@ const SHORT_PAUSE: Duration = Duration::from_micros(1);
 /// The pause when the CPUs are contended.
 const LONG_PAUSE: Duration = Duration::from_millis(4);
 
-/// The run queue time per slice above which the CPUs count as contended.
+/// If this process waited longer than this for a CPU since its last pause, the CPUs count as contended.
 const COMPETITION: Duration = Duration::from_micros(50);
 
 thread_local! {

@@ -14,7 +14,7 @@ use pgrx::pg_sys::{self, SubXactEvent, XactEvent};
 
 /// The identifier of the current (sub)transaction.
 pub fn subtransaction_id() -> pg_sys::SubTransactionId {
-    // SAFETY: reads the transaction's state.
+    // SAFETY: reads only this backend's transaction state.
     unsafe { pg_sys::GetCurrentSubTransactionId() }
 }
 
@@ -45,13 +45,14 @@ thread_local! {
 /// Makes this transaction's commit wait for the local flush and the synchronous standbys, even if it wrote nothing. The
 /// rows that it has read are then durable too.
 pub fn force_synchronous_commit() {
-    // SAFETY: reads shared memory.
+    // SAFETY: `RecoveryInProgress` only reads the recovery state, and may be called at any time.
     if unsafe { pg_sys::RecoveryInProgress() } {
         return;
     }
     IS_COMMIT_FORCED.set(true);
     if citus::is_installed() {
-        // The local flush is forced at commit. Until then, a transaction ID means that there is a local write.
+        // With Citus, the local flush is requested only at commit. Requesting it assigns a transaction ID, which
+        // `require_atomic_commit` would mistake for a local write.
         citus::force_synchronous_commit();
     } else {
         force_flush();
@@ -83,7 +84,7 @@ fn finish_forced_commit() {
 
 /// `clock_timestamp()`, in microseconds since 2000-01-01 UTC.
 pub fn clock() -> i64 {
-    // SAFETY: reads the clock.
+    // SAFETY: `GetCurrentTimestamp` only reads the system clock.
     unsafe { pg_sys::GetCurrentTimestamp() }
 }
 
@@ -124,7 +125,7 @@ pub fn with_snapshot<T>(f: impl for<'a> FnOnce(Memory<'a>) -> T) -> T {
 /// Commits and begins a new transaction. The caller must be a procedure that may commit, and must hold no memory of the
 /// old transaction.
 pub fn commit() {
-    // SAFETY: the procedure may commit, and this SPI connection is used for nothing else.
+    // SAFETY: the caller is a procedure that is allowed to commit, and this SPI connection is used for nothing else.
     unsafe {
         pg_sys::SPI_connect_ext(pg_sys::SPI_OPT_NONATOMIC as i32);
         pg_sys::SPI_commit();
@@ -137,7 +138,7 @@ pub fn commit_and_begin() {
     commit();
     setting::set_local(c"transaction_isolation", c"read committed");
     setting::set_local(c"synchronous_commit", c"off");
-    // SAFETY: the call has a portal, which keeps the snapshot until the next commit.
+    // SAFETY: a procedure call runs in a portal, which keeps the new snapshot until the next commit.
     unsafe { pg_sys::EnsurePortalSnapshotExists() };
 }
 
@@ -178,12 +179,13 @@ pub fn watch_subtransactions() {
     unsafe { pg_sys::RegisterSubXactCallback(Some(subtransaction_event), null_mut()) };
 }
 
-/// Returns `None` while a failed allocation is ending the session, which may have left the callbacks' state borrowed.
+/// Returns the registered callbacks, or `None` while a failed allocation is ending the session. The interrupted code
+/// may still hold a borrow of their state.
 fn callbacks() -> Option<Callbacks> {
     CALLBACKS.get().filter(|_| !allocator::is_ending_session())
 }
 
-/// Raises an error if the transaction may not commit.
+/// Runs the registered pre-commit check, and raises its error if it fails.
 fn check() {
     if let Some(report) = callbacks().and_then(|callbacks| (callbacks.check)()) {
         errors::raise(report);

@@ -11,7 +11,8 @@ use pgrx::pg_sys::{
     ScanDirection, ScanKey, Snapshot, TransactionId, TupleDesc, TupleTableSlot, TupleTableSlotOps,
 };
 
-/// Makes `RegisterTimeout` allocate an ID, as does any value at or above the server's `USER_TIMEOUT` (12 or 13).
+/// The ID to pass to `RegisterTimeout` so that it allocates a free one. Any value at or above the server's
+/// `USER_TIMEOUT` (12 or 13, depending on the version) has that effect.
 pub const USER_TIMEOUT: c_int = 13;
 
 /// Declares server functions, and checks each signature against pgrx's binding at compile time.
@@ -119,8 +120,9 @@ unsafe extern "C-unwind" {
 
     /// Allocates a timeout ID. Raises no error unless all IDs are in use.
     pub fn RegisterTimeout(id: c_int, handler: unsafe extern "C-unwind" fn()) -> c_int;
-    /// Raises no error for a timer that is registered.
+    /// Starts a timer that fires at `first` and then at the given interval. Raises no error for a timer that is
+    /// registered.
     pub fn enable_timeout_every(id: c_int, first: i64, milliseconds: c_int);
-    /// Raises no error for a timer that is registered.
+    /// Stops a timer. Raises no error for a timer that is registered.
     pub fn disable_timeout(id: c_int, keep_indicator: bool);
 }

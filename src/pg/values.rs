@@ -3,7 +3,7 @@
 use crate::value::{Array, ColumnType, Json, Text, Value, VARLENA_HEADER};
 use pgrx::pg_sys::{self, Datum};
 
-/// The bytes of a varlena that is not toasted: with a four-byte header, uncompressed.
+/// The bytes of an untoasted varlena, including its header.
 ///
 /// # Safety
 /// `datum` is an uncompressed varlena with a four-byte header, and lives as long as `'a`.

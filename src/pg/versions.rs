@@ -45,7 +45,8 @@ pub unsafe fn index_beginscan(
     snapshot: pg_sys::Snapshot,
     keys: i32,
 ) -> pg_sys::IndexScanDesc {
-    // SAFETY: guaranteed by the caller.
+    // SAFETY: the caller guarantees an error boundary, open and locked relations, and a snapshot that outlives the
+    // scan.
     unsafe {
         #[cfg(not(any(feature = "pg15", feature = "pg16", feature = "pg17")))]
         return unguarded::index_beginscan(table, index, snapshot, core::ptr::null_mut(), keys, 0);
@@ -70,7 +71,7 @@ pub unsafe fn walk(node: *mut pg_sys::Node, visit: Visit) -> bool {
         query_tree_walker_impl as query_tree_walker,
     };
     let context = core::ptr::null_mut();
-    // SAFETY: guaranteed by the caller; a node's tag identifies its type.
+    // SAFETY: the caller guarantees a valid node, whose tag identifies its type.
     unsafe {
         if (*node).type_ == pg_sys::NodeTag::T_Query {
             query_tree_walker(node.cast(), Some(visit), context, 0)
@@ -121,7 +122,7 @@ pub fn has_ended(transaction: pg_sys::TransactionId) -> bool {
 }
 
 /// Raises an error unless the current user has EXECUTE on a function and USAGE on its schema.
-// AclMode is wider than its constants in some versions.
+// The conversion is needed in the PostgreSQL versions where `AclMode` is wider than its constants.
 #[allow(clippy::useless_conversion)]
 pub fn check_execute(function: pg_sys::Oid) {
     // SAFETY: these catalog lookups only need an open transaction.
@@ -178,7 +179,8 @@ fn check_usage(role: pg_sys::Oid, schema: pg_sys::Oid) -> pg_sys::AclResult::Typ
 /// # Safety
 /// The relation is open and locked. Called inside `pg_guard_ffi_boundary`.
 pub unsafe fn primary_key(table: pg_sys::Relation) -> pg_sys::Oid {
-    // SAFETY: guaranteed by the caller. A deferrable primary key is ignored because ON CONFLICT cannot use it.
+    // SAFETY: the caller guarantees an error boundary and an open, locked relation. A deferrable primary key is ignored
+    // because ON CONFLICT cannot use it.
     unsafe {
         #[cfg(not(any(feature = "pg15", feature = "pg16", feature = "pg17")))]
         return unguarded::RelationGetPrimaryKeyIndex(table, false);
@@ -198,8 +200,8 @@ pub unsafe fn is_key_free(
     state: *mut pg_sys::EState,
     arbiters: *mut pg_sys::List,
 ) -> bool {
-    // SAFETY: guaranteed by the caller. PostgreSQL 18 also takes the TID of a row to ignore; an invalid TID ignores
-    // none.
+    // SAFETY: the caller guarantees that the indexes of `target` are open and that `slot` holds a row of its table.
+    // PostgreSQL 18 also takes the TID of a row to ignore; an invalid TID ignores none.
     unsafe {
         let mut conflict = pg_sys::ItemPointerData::default();
         #[cfg(not(any(feature = "pg15", feature = "pg16", feature = "pg17")))]
@@ -235,8 +237,8 @@ pub unsafe fn update(
     slot: *mut pg_sys::TupleTableSlot,
     command: pg_sys::CommandId,
 ) -> Updated {
-    // SAFETY: guaranteed by the caller. The heap access method ignores the snapshot, and the crosscheck snapshot is
-    // optional.
+    // SAFETY: the caller guarantees an error boundary, and a locked relation from which `tid` was read. Both snapshots
+    // may be null: the heap access method ignores the first, and the crosscheck snapshot is optional.
     unsafe {
         let mut failure = pg_sys::TM_FailureData::default();
         let mut lock = pg_sys::LockTupleMode::LockTupleNoKeyExclusive;

@@ -20,7 +20,7 @@ const AGAIN_MS: c_int = 10;
 /// The trigger depth of the statement that the timer applies to.
 static DEPTH: AtomicI32 = AtomicI32::new(0);
 
-/// The timer has requested a cancel, and the resulting error has not been caught yet.
+/// Set when the timer has requested a query cancel, and cleared when the resulting error is caught.
 static ENDED: AtomicBool = AtomicBool::new(false);
 
 /// A deadline, and the trigger depth at which it was set.
@@ -82,7 +82,7 @@ struct Limit {
 impl Limit {
     fn set(limit: Duration) -> Self {
         let limit = i64::try_from(limit.as_micros()).unwrap_or(i64::MAX);
-        // SAFETY: reads the clock and a variable.
+        // SAFETY: the two functions only read the clock and the trigger depth, and raise no error.
         let set = unsafe {
             let at = pg_sys::GetCurrentTimestamp().saturating_add(limit);
             (at, unguarded::pg_trigger_depth(null_mut()).value() as i32)
@@ -125,8 +125,8 @@ fn arm(set: Option<Set>) {
     }
 }
 
-/// Runs `wait`, which must have no side effects, and returns whether it ended within the limit. If it did not, the
-/// caller must raise an error, unless the wait ran inside [`and_going_on`].
+/// Runs `wait`, which must have no side effects, and returns whether it ended within the limit. After a timeout the
+/// caller must raise an error to clean up the canceled wait, unless the wait ran inside [`and_going_on`].
 fn within(limit: Option<Duration>, wait: impl FnOnce()) -> bool {
     let Some(limit) = limit else {
         wait();
@@ -143,13 +143,14 @@ fn within(limit: Option<Duration>, wait: impl FnOnce()) -> bool {
     errors::translating(waited, |raised| limit.has_ended(raised).then_some(())).is_ok()
 }
 
-/// Waits for a transaction, and returns whether it ended within the limit. If it did not, the caller must raise an
-/// error.
+/// Waits for a transaction, and returns whether it ended within the limit (`None` for no limit). After a timeout the
+/// caller must raise an error to clean up the canceled wait.
 pub fn for_transaction(transaction: TransactionId, limit: Option<Duration>) -> bool {
     if versions::has_ended(transaction) {
         return true;
     }
-    // SAFETY: waits for a lock on the transaction and releases it.
+    // SAFETY: `XactLockTableWait` accepts a null relation and TID with `XLTW_None`, and releases the lock that it waits
+    // for.
     within(limit, || unsafe {
         pg_sys::XactLockTableWait(
             transaction,
@@ -163,7 +164,7 @@ pub fn for_transaction(transaction: TransactionId, limit: Option<Duration>) -> b
 /// Like [`for_transaction`], for a speculative insertion. The wait is brief unless a user-added index blocks the
 /// inserting transaction.
 pub fn for_speculation(transaction: TransactionId, token: u32, limit: Option<Duration>) -> bool {
-    // SAFETY: waits for a lock that is held during one insert, and releases it.
+    // SAFETY: `SpeculativeInsertionWait` only waits for the lock on the insertion's token, and releases it.
     within(limit, || unsafe {
         pg_sys::SpeculativeInsertionWait(transaction, token);
     })

@@ -1,9 +1,9 @@
-//! Makes Citus commit a remote record and a local write together.
+//! Makes Citus commit a record on another node atomically with a write on this node.
 //!
-//! Citus uses two-phase commit only if it has itself written through more than one connection, or locally. It does not
-//! notice writes to ordinary tables, and so commits a single worker before the local commit, which can still fail. It
-//! has no setting for this. However, it always chooses two-phase commit after an INSERT ... SELECT that it runs through
-//! COPY, and without rows such a statement contacts no other node.
+//! Citus uses two-phase commit only if it has itself written through more than one connection, or to a local shard. It
+//! does not notice writes to ordinary tables, so it would commit on a single worker before the local commit, which can
+//! still fail. No setting changes this. However, Citus always uses two-phase commit after an INSERT ... SELECT that it
+//! runs through COPY. This module runs such an insert with no rows, which contacts no other node.
 
 use crate::pg::spi::Connection;
 use crate::pg::{extension, roles, setting, transaction};
@@ -12,16 +12,18 @@ use core::ffi::CStr;
 use pgrx::pg_sys::{self, Oid};
 use std::ffi::CString;
 
-/// A table that Citus manages, for the empty insert. Its shards cannot move until the commit ends.
+/// The target of the zero-row insert that forces two-phase commit: a table that Citus manages. Its shards cannot move
+/// until the commit ends.
 pub struct EmptyInsert {
     pub table: Oid,
-    /// The distribution column if there is one. The name needs no quoting.
+    /// The column to insert into, which must be the distribution column if the table has one. The name must need no
+    /// quoting.
     pub column: &'static str,
 }
 
 #[derive(Default)]
 enum Commit {
-    /// The transaction has written no shard of the extension.
+    /// The transaction has not written to any shard of the extension's tables.
     #[default]
     Unaffected,
     MayBeOnePhase(EmptyInsert),
@@ -32,7 +34,8 @@ thread_local! {
     static COMMIT: Cell<Commit> = const { Cell::new(Commit::Unaffected) };
 }
 
-/// Notes a write that may have gone to another node.
+/// Records that the transaction may have written to a shard on another node. `insert` chooses the table with which
+/// [`require_atomic_commit`] can force two-phase commit.
 pub fn note_remote_write(insert: impl FnOnce() -> EmptyInsert) {
     COMMIT.set(match COMMIT.take() {
         Commit::Unaffected => Commit::MayBeOnePhase(insert()),
@@ -40,18 +43,19 @@ pub fn note_remote_write(insert: impl FnOnce() -> EmptyInsert) {
     });
 }
 
-/// Notes that Citus has written a shard in this backend.
+/// Records that Citus has written to a local shard in this backend, after which it uses two-phase commit by itself.
 pub fn note_local_write() {
     COMMIT.set(Commit::TwoPhase);
 }
 
-/// Called at the end of a transaction.
+/// Clears the record of shard writes. Called at the end of each transaction.
 pub fn clear_writes() {
     COMMIT.take();
 }
 
-/// Forces two-phase commit if the transaction has written both here and on another node. Must run before Citus's
-/// pre-commit callback, which it does because Citus is always the first library to be loaded.
+/// Forces two-phase commit if the transaction has written both on this node and on another. This must run before
+/// Citus's pre-commit callback. It does, because callbacks run in reverse order of registration and Citus is always
+/// loaded first.
 pub fn require_atomic_commit() {
     if let Commit::MayBeOnePhase(insert) = COMMIT.take() {
         if transaction::has_id() {
@@ -70,15 +74,16 @@ impl EmptyInsert {
         let text =
             format!("INSERT INTO {table} ({column}) SELECT (NULL::{table}).{column} WHERE false");
         let text = CString::new(text).unwrap_or_default();
-        // Otherwise Citus would lock a reference table on the first worker.
+        // Without this setting, Citus would contact the first worker to lock a reference table.
         let settings = [(
             c"citus.allow_modifications_from_workers_to_replicated_tables",
             c"off",
         )];
         let insert = || {
             let _connection = Connection::open();
-            // SAFETY: SPI is connected, and the text is NUL-terminated. The transaction may have become read-only after
-            // its writes; the statement writes nothing, and after an error the next transaction resets the variable.
+            // SAFETY: SPI is connected, and the text is NUL-terminated. `XactReadOnly` is cleared because the
+            // transaction may have become read-only after its writes. That is harmless: the statement inserts no rows,
+            // and after an error the next transaction resets the flag.
             unsafe {
                 let is_read_only = core::ptr::replace(&raw mut pg_sys::XactReadOnly, false);
                 pg_sys::SPI_execute(text.as_ptr(), false, 0);

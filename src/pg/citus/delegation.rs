@@ -8,7 +8,7 @@ use core::ffi::c_void;
 use pgrx::pg_sys::{self, Datum, NodeTag, Oid};
 
 extern "C-unwind" {
-    // Declared here to obtain the C function's address, because `pg_sys` exposes only a wrapper.
+    // Declared here to obtain the C function's address, because `pg_sys` exposes only a Rust wrapper around it.
     fn ParamsErrorCallback(argument: *mut c_void);
 }
 
@@ -16,7 +16,7 @@ extern "C-unwind" {
 pub struct PlannedCall<'a> {
     expression: &'a pg_sys::FuncExpr,
     has_parameter_values: bool,
-    /// The planner's innermost error context.
+    /// The innermost error context callback during planning, which shows where the statement comes from.
     error_context: Option<&'a pg_sys::ErrorContextCallback>,
 }
 
@@ -58,7 +58,8 @@ impl<'a> PlannedCall<'a> {
     /// Whether the plan of a top-level statement is used once, so that it may contain the current value of a setting.
     /// That holds for a simple query, and for a prepared statement that is planned with its parameter values.
     pub fn is_executed_at_once(&self) -> bool {
-        // SAFETY: reads a backend-local variable. A simple query is planned before it has a portal, unlike EXECUTE.
+        // SAFETY: `ActivePortal` is a backend-local variable. It is null while a simple query is planned, but not
+        // during EXECUTE.
         let is_simple_query =
             self.error_context.is_none() && unsafe { pg_sys::ActivePortal }.is_null();
         self.has_parameter_values || is_simple_query

@@ -8,11 +8,11 @@ use core::cell::OnceCell;
 use pgrx::pg_sys::{self, Datum, Oid};
 use std::ffi::CString;
 
-/// Whether Citus is installed in the current database. Call the other functions in this file only if it is.
+/// Whether Citus is installed in the current database. The other functions in this file require Citus.
 #[inline]
 pub fn is_installed() -> bool {
     thread_local! {
-        /// Cached: Citus can only be loaded at server start.
+        /// Whether the Citus library is loaded. Cached, because it can only be loaded at server start.
         static IS_LOADED: OnceCell<bool> = const { OnceCell::new() };
     }
     IS_LOADED.with(|loaded| *loaded.get_or_init(|| setting::is_defined(c"citus.version")))
@@ -46,13 +46,13 @@ pub fn local_shards(table: Oid) -> Vec<Oid> {
     ))
 }
 
-/// The groups that store a shard.
+/// The IDs of the node groups that store a copy of the shard.
 pub fn groups_of_shard(shard: i64) -> Vec<i64> {
     let query = format!("SELECT groupid::int8 FROM pg_dist_placement WHERE shardid = {shard}");
     select_bigints(&query, &[])
 }
 
-/// Whether this is the table's distribution column. The name must contain no quote.
+/// Whether `column` is the table's distribution column. The name is not escaped, so it must not contain a quote.
 pub fn is_distributed_by(table: Oid, column: &str) -> bool {
     let query = format!(
         "SELECT 1::int8 FROM pg_dist_partition
@@ -67,7 +67,7 @@ pub fn is_internal_session() -> bool {
     setting::value(c"application_name").is_some_and(|name| name.starts_with(b"citus_internal"))
 }
 
-/// Whether Citus can connect to other nodes as the current user.
+/// Whether the current user has the LOGIN attribute, which Citus needs to connect to other nodes.
 pub fn can_log_in() -> bool {
     let (cache, column) = (
         pg_sys::SysCacheIdentifier::AUTHOID,
@@ -90,9 +90,9 @@ pub fn callable_function(schema: &str, signature: &str) -> Option<Oid> {
     })
 }
 
-/// The ID of the other node on which an open transaction holds a key (scope, operation, request key) of a table.
-/// Asks the nodes that store `shard`, or any shard if it is `None`, as the current user. Raises 08006 if a node cannot
-/// be asked.
+/// Returns the ID of another node on which an open transaction holds `key` (scope, operation, request key) in `table`.
+/// Queries the nodes that store `shard`, or any shard if it is `None`, as the current user. Raises 08006 if the query
+/// fails on a node.
 pub fn node_holding_key<'a>(
     table: Oid,
     shard: Option<i64>,

@@ -9,8 +9,8 @@ use core::time::Duration;
 use pgrx::pg_sys;
 use std::ffi::CString;
 
-/// The minimum remote `lock_timeout`. That setting also covers brief internal locks, such as for extending a table. A
-/// lower value would report a free key as held.
+/// The lowest `lock_timeout` that is set on other nodes, in milliseconds. That setting also covers brief internal
+/// locks, such as for extending a table, so a lower value could report a free key as held.
 const MIN_LOCK_TIMEOUT_MS: u128 = 100;
 
 /// Makes the other nodes commit the current transaction synchronously. Does nothing without Citus.
@@ -44,7 +44,7 @@ pub fn limit_remote_waits<T, E>(
         timeout = timeout.min(session_timeout);
         previous = session_timeout.to_string();
     }
-    // As on a single server, a shorter lock_timeout raises its own error.
+    // If the session's `lock_timeout` is shorter than `limit`, its error is passed through, as on a single server.
     let is_our_limit = session_timeout <= 0 || limit.as_millis() <= session_timeout as u128;
     // `timed_out` increments a shared counter. Attaching to the counters starts a subtransaction, which is fatal after
     // a remote statement has failed, so attach now. If that fails, the remote error passes through unchanged.

@@ -18,8 +18,8 @@ struct Receiver<'f> {
     on_row: &'f mut dyn FnMut(),
 }
 
-/// Runs `f` so that its statements commit or roll back with the local transaction. `f` cannot commit, and must not
-/// return after catching a server error outside a subtransaction.
+/// Runs `f` so that its statements on other nodes commit or roll back with the local transaction. `f` cannot commit,
+/// and must not return after catching a server error outside a subtransaction.
 pub fn atomically<T>(f: impl FnOnce() -> T) -> T {
     // SAFETY: the caller's memory context outlives this function.
     let memory = unsafe { Memory::current() };

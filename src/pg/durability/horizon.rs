@@ -1,11 +1,11 @@
-//! The set of transactions that had ended at some moment.
+//! A horizon is the set of transactions that had ended at a given moment.
 //!
 //! Unlike a registered snapshot, a horizon does not hold back vacuum. It uses 64-bit IDs, so it stays correct after
 //! transaction ID wraparound.
 
 use pgrx::pg_sys;
 
-/// The default horizon contains no transaction.
+/// The transactions that had ended at a given moment. The default value is the empty set.
 #[derive(Debug, Default)]
 pub struct Horizon {
     /// Every transaction with a lower ID had ended, except those in `running`.
@@ -27,7 +27,8 @@ impl Horizon {
             let nested = (0..snapshot.subxcnt as usize).map(|n| *snapshot.subxip.add(n));
             let mut running: Vec<u64> = top.chain(nested).map(widen).collect();
             running.sort_unstable();
-            // The arrays omit overflowed subtransactions and our own IDs, none of which is below xmin.
+            // The snapshot's arrays omit overflowed subtransactions and this transaction's own IDs, so `end` must not
+            // exceed those IDs. None of them is below the snapshot's xmin.
             let own = pg_sys::GetTopTransactionIdIfAny();
             let end = if snapshot.suboverflowed {
                 widen(snapshot.xmin)
@@ -45,8 +46,8 @@ impl Horizon {
     }
 }
 
-/// The 64-bit ID nearest to `next_xid` whose low half is `xid`. This is exact for every row that is not frozen. A
-/// frozen row may appear newer than it is, which at worst causes an unnecessary wait.
+/// Converts a 32-bit transaction ID to the 64-bit ID nearest to `next_xid`. This is exact for every row that is not
+/// frozen. A frozen row may appear newer than it is, which at worst causes an unnecessary wait.
 pub fn widen(xid: u32, next_xid: u64) -> u64 {
     let distance = xid.wrapping_sub(next_xid as u32) as i32;
     next_xid.saturating_add_signed(distance.into())

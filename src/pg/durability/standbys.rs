@@ -47,8 +47,8 @@ pub fn have_confirmed(confirmation: Confirmation, lsn: XLogRecPtr) -> bool {
     // reading it without SyncRepLock can only underestimate it.
     let released =
         unsafe { AtomicU64::from_ptr(&raw mut (*pg_sys::WalSndCtl).lsn[confirmation as usize]) };
-    // After a restart or a configuration change that field lags until the next status message, which an idle standby
-    // sends only every wal_receiver_status_interval.
+    // After a restart or a configuration change, `released` lags until the next status message, which an idle standby
+    // sends only every `wal_receiver_status_interval`. So the positions of the connected standbys are checked too.
     released.load(Ordering::Relaxed) >= lsn
         || quorum().is_some_and(|quorum| connected_at(confirmation, lsn) >= quorum)
 }
@@ -60,7 +60,8 @@ fn connected_at(confirmation: Confirmation, lsn: XLogRecPtr) -> usize {
         Confirmation::Flush => standby.flush,
         Confirmation::Apply => standby.apply,
     };
-    // SAFETY: the function always allocates the array, and returns the number of elements that it has filled.
+    // SAFETY: `SyncRepGetCandidateStandbys` always allocates the array, and returns the number of elements that it has
+    // filled.
     unsafe {
         let mut standbys = core::ptr::null_mut();
         let count = pg_sys::SyncRepGetCandidateStandbys(&mut standbys) as usize;
@@ -72,7 +73,8 @@ fn connected_at(confirmation: Confirmation, lsn: XLogRecPtr) -> usize {
     }
 }
 
-/// Returns false if `lsn` is not confirmed within `limit`. Raises an error if the statement is canceled.
+/// Waits until the synchronous standbys have confirmed `lsn`. Returns false if `limit` expires first, and raises an
+/// error if the statement is canceled.
 pub fn wait(confirmation: Confirmation, lsn: XLogRecPtr, limit: Option<Duration>) -> bool {
     let start = Instant::now();
     while are_required() && !have_confirmed(confirmation, lsn) {
@@ -106,14 +108,15 @@ fn sleep(interval: Duration) {
 }
 
 fn is_reload_pending() -> bool {
-    // SAFETY: the flag is set by this backend's signal handler.
+    // SAFETY: the flag is backend-local. The read is volatile because a signal handler sets it.
     unsafe { (&raw const pg_sys::ConfigReloadPending).read_volatile() != 0 }
 }
 
-/// Clearing `synchronous_standby_names` releases waiting commits, and must release waiting replays too.
+/// Processes a pending SIGHUP. Clearing `synchronous_standby_names` releases waiting commits, and must release waiting
+/// replays too.
 fn reload_configuration() {
     if is_reload_pending() {
-        // SAFETY: the server's WaitForStandbyConfirmation reloads in the same way during a statement.
+        // SAFETY: reloading during a statement is allowed; the server's `WaitForStandbyConfirmation` does the same.
         unsafe {
             pg_sys::ConfigReloadPending = 0;
             pg_sys::ProcessConfigFile(pg_sys::GucContext::PGC_SIGHUP);

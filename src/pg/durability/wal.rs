@@ -16,7 +16,7 @@ pub fn flush_position() -> XLogRecPtr {
 
 /// The end of the last WAL record.
 pub fn insert_position() -> XLogRecPtr {
-    // SAFETY: reads shared memory under its lock, and a constant of the cluster.
+    // SAFETY: `GetXLogInsertRecPtr` takes the lock that it needs, and `wal_segment_size` is constant after startup.
     unsafe {
         record_end(
             pg_sys::GetXLogInsertRecPtr(),

@@ -30,7 +30,7 @@ pub(super) mod entry {
     pub const CONTAINER: u32 = 0x5000_0000;
     /// The entry holds the offset of the child's end instead of its length.
     pub const HAS_OFFSET: u32 = 0x8000_0000;
-    /// The interval between entries that hold an offset.
+    /// Every 32nd entry holds an offset instead of a length (`JB_OFFSET_STRIDE`).
     pub const OFFSET_STRIDE: usize = 32;
 }
 
@@ -47,7 +47,7 @@ pub enum Node<'a> {
 }
 
 impl<'a> Node<'a> {
-    /// The top-level value.
+    /// Returns the top-level node of a `jsonb` value.
     pub fn of(json: Json<'a>) -> Self {
         Self::of_container(json.bytes())
     }
@@ -102,10 +102,10 @@ impl<'a> Node<'a> {
     }
 }
 
-/// Called at each step to a child, so that every traversal can be canceled.
+/// Processes a pending query cancel. Called for each child that is visited, so that every traversal can be canceled.
 #[inline]
 fn check_for_interrupts() {
-    // Unit tests link without the server.
+    // Omitted in unit tests, which are linked without the server.
     #[cfg(not(test))]
     pgrx::pg_sys::check_for_interrupts!();
 }
@@ -198,7 +198,7 @@ impl Cursor {
     }
 }
 
-/// See [`Node::children`].
+/// An iterator over the keys and values of a container, returned by [`Node::children`].
 #[derive(Clone)]
 pub struct Children<'a> {
     container: Container<'a>,

@@ -1,7 +1,7 @@
 //! Writes the binary form of `jsonb`, byte for byte as the server does.
 //!
-//! The server's builder needs a tree of 32 to 72 bytes per value. This writer runs twice instead, first to measure and
-//! then to fill a buffer of exactly that size.
+//! The server's builder first creates a tree that takes 32 to 72 bytes per value. To save that memory, this writer
+//! makes two passes: one to measure the value, and one to fill a buffer of exactly that size.
 
 use crate::pg::jsonb::read::{entry, header, Node, SIZE_MASK, WORD};
 use crate::pg::memory::allocator;
@@ -19,7 +19,8 @@ pub struct Writer<'b> {
 }
 
 struct OpenContainer {
-    /// The offsets of the first entry, the first child's data and the next child's data.
+    /// This and the next two fields are byte offsets: of the first entry, the first child's data and the next child's
+    /// data.
     entries: usize,
     data: usize,
     child: usize,
@@ -94,7 +95,7 @@ impl<'b> Writer<'b> {
         allocator::push(&mut self.open, container);
     }
 
-    /// Writes the entry of the child that has just ended.
+    /// Writes the parent container's entry (type, and length or offset) for the child that was just written.
     fn add_entry(&mut self, kind: u32) {
         let Some(parent) = self.open.last_mut() else {
             return;
@@ -122,7 +123,8 @@ impl<'b> Writer<'b> {
 pub struct OwnedJson(Vec<u8>);
 
 impl OwnedJson {
-    /// Calls `write` twice. The value must be smaller than 256 MiB.
+    /// Builds a value by calling `write` twice: first to measure it, then to write it. The value must be smaller than
+    /// 256 MiB.
     pub fn build(write: impl Fn(&mut Writer<'_>)) -> Self {
         let size = Writer::run(&mut [], &write);
         assert!(size <= MAX_BYTES);

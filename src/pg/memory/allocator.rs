@@ -14,8 +14,9 @@ use pgrx::{pg_sys, PgLogLevel, PgSqlErrorCode};
 use std::alloc::System;
 use std::collections::TryReserveError;
 
-/// The spare block is never written, so it takes address space but no physical memory. Its size is twice the 1 MiB that
-/// glibc maps when it cannot extend the heap.
+/// The layout of the spare block, which is freed to make room when an allocation fails. It is never written, so it
+/// takes address space but no physical memory. Its size is twice the 1 MiB that glibc maps when it cannot extend the
+/// heap.
 const SPARE: Layout = Layout::new::<[u8; 2 << 20]>();
 
 const OUT_OF_MEMORY: c_int = PgSqlErrorCode::ERRCODE_OUT_OF_MEMORY as c_int;
@@ -23,12 +24,13 @@ const OUT_OF_MEMORY: c_int = PgSqlErrorCode::ERRCODE_OUT_OF_MEMORY as c_int;
 thread_local! {
     static SPARE_BLOCK: Cell<*mut u8> = const { Cell::new(null_mut()) };
     static CALLER_HANDLES_FAILURE: Cell<bool> = const { Cell::new(false) };
-    /// Set at run time, because unit tests and `pgrx_embed` link this allocator without the server.
+    /// The function that ends the session. It is set at run time, because unit tests and `pgrx_embed` link this
+    /// allocator without the server.
     static END_SESSION: Cell<Option<fn()>> = const { Cell::new(None) };
     static IS_ENDING_SESSION: Cell<bool> = const { Cell::new(false) };
 }
 
-// Declared without pgrx's guard, which allocates.
+// These functions are declared without pgrx's guard, because the guard allocates memory.
 unsafe extern "C-unwind" {
     fn errstart(level: c_int, domain: *const c_char) -> bool;
     fn errcode(sqlstate: c_int) -> c_int;
@@ -183,12 +185,13 @@ unsafe impl GlobalAlloc for Allocator {
     }
 
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        // SAFETY: as above. A failed reallocation leaves the block valid, so it can be retried.
+        // SAFETY: `System` allocated the block. A failed reallocation leaves the block valid, so it can be retried.
         with_recovery(|| unsafe { System.realloc(block, layout, size) })
     }
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        // SAFETY: as above.
+        // SAFETY: the caller guarantees that this allocator, and therefore `System`, allocated the block with this
+        // layout.
         unsafe { System.dealloc(block, layout) }
     }
 }

@@ -6,13 +6,14 @@ use core::ffi::CStr;
 use core::sync::atomic::AtomicU64;
 use pgrx::pg_sys;
 
-/// The length of the array: 384 KiB.
+/// The number of 64-bit words in the array, which takes 384 KiB.
 const WORDS: usize = 48 * 1024;
 
 /// The contents of the segment.
 pub type Words = [AtomicU64; WORDS];
 
-/// Change the name whenever the layout changes: sessions with an older library may still be running.
+/// The name of the segment. Change it whenever the layout changes, because sessions with an older library may still be
+/// running.
 const NAME: &CStr = c"idempotency counters 1";
 
 /// Since PostgreSQL 17 any session can attach to a named dynamic shared memory segment.
@@ -24,7 +25,8 @@ mod version {
     pub fn reserve() {}
 
     pub fn attach() -> Result<&'static Words, &'static str> {
-        // The first session creates the segment, which fails if memory is short.
+        // The first session creates the segment, which raises an error if memory is short. The subtransaction catches
+        // that error.
         subtransaction::run(
             || {
                 // SAFETY: the name is NUL-terminated, and `prepare` zeroes the segment. It is aligned, stays mapped for
@@ -45,7 +47,7 @@ mod version {
         )
     }
 
-    // Needs no guard: it neither calls PostgreSQL nor panics.
+    // This callback needs no `#[pg_guard]`, because it neither calls PostgreSQL nor panics.
     unsafe extern "C-unwind" fn prepare(memory: *mut core::ffi::c_void) {
         // SAFETY: GetNamedDSMSegment passes a new segment of `size_of::<Words>()` bytes.
         unsafe { core::ptr::write_bytes(memory.cast::<Words>(), 0, 1) };
@@ -59,7 +61,7 @@ mod version {
     use core::cell::Cell;
     use core::sync::atomic::{AtomicPtr, Ordering};
 
-    /// Set in the postmaster and inherited by every backend.
+    /// The address of the shared array. The postmaster sets it, and every backend inherits it.
     static MEMORY: AtomicPtr<Words> = AtomicPtr::new(core::ptr::null_mut());
 
     type ShmemHook = Option<unsafe extern "C-unwind" fn()>;
@@ -83,7 +85,7 @@ mod version {
 
     #[pgrx::pg_guard]
     unsafe extern "C-unwind" fn request() {
-        // SAFETY: both calls are allowed inside `shmem_request_hook`.
+        // SAFETY: this runs as `shmem_request_hook`, where calling the previous hook and requesting memory are allowed.
         unsafe {
             if let Some(other) = OTHERS.get().0 {
                 other();

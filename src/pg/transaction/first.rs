@@ -43,7 +43,7 @@ pub fn check_first() {
     register();
 }
 
-/// Called at the end of a transaction.
+/// Stops re-registering the pre-commit check. Called at the end of each transaction.
 pub fn clear() {
     IS_NEEDED.set(false);
 }
@@ -64,7 +64,8 @@ unsafe extern "C-unwind" fn about_to_end(event: XactEvent::Type, _argument: *mut
         event,
         XactEvent::XACT_EVENT_PRE_COMMIT | XactEvent::XACT_EVENT_PRE_PREPARE
     ) {
-        // The callbacks that follow may run statements, which must not change the list that the server iterates over.
+        // Stop re-registering this callback. Later callbacks may run statements, and the callback list must not change
+        // while the server iterates over it.
         IS_NEEDED.set(false);
         check();
     }
@@ -72,7 +73,7 @@ unsafe extern "C-unwind" fn about_to_end(event: XactEvent::Type, _argument: *mut
 
 #[pgrx::pg_guard]
 unsafe extern "C-unwind" fn query_ended(query: *mut pg_sys::QueryDesc) {
-    // SAFETY: passes the server's argument to the next hook.
+    // SAFETY: the server's argument is passed unchanged to the next hook, inside an error boundary.
     unsafe {
         pg_guard_ffi_boundary(|| {
             let next = HOOKS.get().and_then(|hooks| hooks.query);
@@ -94,7 +95,7 @@ unsafe extern "C-unwind" fn command_ended(
     receiver: *mut pg_sys::DestReceiver,
     completion: *mut pg_sys::QueryCompletion,
 ) {
-    // SAFETY: passes the server's arguments to the next hook.
+    // SAFETY: the server's arguments are passed unchanged to the next hook, inside an error boundary.
     unsafe {
         pg_guard_ffi_boundary(|| {
             let next = HOOKS.get().and_then(|hooks| hooks.command);
