@@ -17,7 +17,7 @@ use std::rc::Rc;
 
 #[derive(Default)]
 struct Cache {
-    /// The installation's epoch when the contracts were read.
+    /// The value of the installation's invalidation counter when the contracts were read.
     epoch: u64,
     contracts: HashMap<Box<[u8]>, Rc<Contract>>,
 }
@@ -26,7 +26,7 @@ thread_local! {
     static CACHE: RefCell<Cache> = RefCell::default();
 }
 
-/// The current contract of an operation.
+/// Returns the current contract of an operation, or the default contract if none is configured.
 pub fn of(
     installation: &Installation,
     memory: Memory<'_>,

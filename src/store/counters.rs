@@ -22,7 +22,7 @@ pub enum Count {
     Executed,
     /// The call replayed a record of this age, in microseconds.
     Replayed(i64),
-    /// The effect ended in a refusal.
+    /// The effect ended in a business refusal.
     Refused,
     /// The key was already used with a different request.
     Mismatched,
@@ -57,7 +57,7 @@ impl Count {
 /// The counters of one operation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counted {
-    /// When the operation was first counted.
+    /// When the operation was first counted, in microseconds since 2000-01-01 UTC.
     pub since: i64,
     /// One counter for each [`Count`] variant, in declaration order.
     pub counts: [u64; KINDS],
@@ -78,14 +78,16 @@ const RESERVED_SLOTS: usize = 63;
 /// After finding no slot, a session waits this many microseconds before it searches again.
 const SEARCH_INTERVAL: u64 = 1_000_000;
 
-// Word offsets within a slot. Sessions that still run an older library use the same memory.
+// The following constants are word offsets within a slot. The layout is shared with sessions that still run an older
+// library.
 /// A sequence lock: zero if the slot was never used, odd while it is being assigned.
 const STATE: usize = 0;
 
 /// The database OID in the upper half, the length of the operation name in the lower.
 const OWNER: usize = 1;
 
-/// Set to [`ALWAYS_IN_USE`], because 0.1.0 reassigns slots that look idle.
+/// The time of last use in version 0.1.0, which reassigns slots that look idle. It is set to [`ALWAYS_IN_USE`] to
+/// prevent that.
 const USED_AT: usize = 2;
 
 const ALWAYS_IN_USE: u64 = i64::MAX as u64;
@@ -101,7 +103,7 @@ const NAME: usize = OLDEST_REPLAY + 1;
 /// The number of words that hold the operation name, which has at most 255 bytes.
 const NAME_WORDS: usize = 32;
 
-/// Appended to preserve the 0.1.0 layout.
+/// The counter of calls without a key. It follows the name to preserve the layout of version 0.1.0.
 const WITHOUT_KEY: usize = NAME + NAME_WORDS;
 
 /// Words per slot: a multiple of the cache line size.
@@ -114,7 +116,8 @@ fn slots(memory: &[AtomicU64]) -> impl ExactSizeIterator<Item = &[AtomicU64]> {
     memory[..memory.len() - SIZE].chunks_exact(SIZE)
 }
 
-/// Clears a slot and assigns it to an operation, unless another session has changed its state.
+/// Clears a slot and assigns it to an operation. Does nothing if another session has changed the slot since `state` was
+/// read.
 fn assign(slot: &[AtomicU64], state: u64, database: u32, operation: &[u8]) {
     if slot[STATE]
         .compare_exchange(state, state + 1, Acquire, Relaxed)
@@ -158,7 +161,7 @@ fn assignment(slot: &[AtomicU64]) -> Assignment {
                 operation,
             };
         }
-        // `assign` cannot block or fail, so the wait is short.
+        // Another session is assigning the slot. `assign` cannot block or fail, so the wait is short.
         std::thread::yield_now();
     }
 }
@@ -166,9 +169,9 @@ fn assignment(slot: &[AtomicU64]) -> Assignment {
 /// A session's cache of the slots of its database.
 #[derive(Default)]
 struct KnownSlots {
-    /// The index of each slot, and its state when it was read.
+    /// For each operation, the index of its slot and the slot's `STATE` word when it was read.
     by_operation: HashMap<Vec<u8>, (usize, u64)>,
-    /// When a search last found no slot.
+    /// The time of the last search that found no free slot, in microseconds since 2000-01-01 UTC.
     full_at: Option<i64>,
 }
 
@@ -254,7 +257,7 @@ fn add(slot: &[AtomicU64], count: Count, now: i64) {
     }
     if let Count::Replayed(age) = count {
         let age = u64::try_from(age).unwrap_or(0);
-        // Checked first, to avoid an atomic write on most replays.
+        // Compare before `fetch_max`, so that most replays need no atomic write.
         if age > slot[OLDEST_REPLAY].load(Relaxed) {
             slot[OLDEST_REPLAY].fetch_max(age, Relaxed);
         }
@@ -278,7 +281,8 @@ fn counted(
         if found.database != database || since == 0 {
             continue;
         }
-        // Two sessions can reclaim different slots for one operation while a database is being dropped.
+        // An operation can have two slots, if two sessions reclaimed different ones while a database was being dropped.
+        // Their counts are added up.
         let sum = counters.entry(found.operation).or_insert(Counted {
             since,
             ..Counted::default()
@@ -305,8 +309,8 @@ pub fn count(operation: &[u8], count: Count) {
     }
     if let Ok(memory) = shared::words() {
         let (database, now) = (shared::database(), transaction::statement_start());
-        // Only these outcomes may reclaim a slot. The others can be counted while an error is being handled, when the
-        // catalog must not be read.
+        // Only these outcomes may reclaim a dropped database's slot, which needs a catalog lookup. The others can be
+        // counted while an error is being handled, when the catalog must not be read.
         let may_reclaim = matches!(
             count,
             Count::Executed | Count::Replayed(_) | Count::WithoutKey

@@ -65,7 +65,8 @@ impl CallerGrants {
     }
 }
 
-/// The grants that apply to a user, one for each scope.
+/// Reads the grants that apply to `user` from `idempotency_grant`. A grant with several scopes yields one element for
+/// each.
 fn read(
     installation: &Installation,
     memory: Memory<'_>,

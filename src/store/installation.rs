@@ -87,7 +87,7 @@ enum TableLookup {
     Missing,
 }
 
-/// One installation of the extension.
+/// The extension's schema and tables in the current database, as found in the catalog.
 #[derive(Debug)]
 pub struct Installation {
     namespace: Oid,
@@ -143,7 +143,7 @@ impl Installation {
             schema: String::new(),
             table: ACCOUNT,
         })?;
-        // Watch all relations until the OIDs are known.
+        // Until the tables' OIDs are known, an invalidation of any relation must count as a change.
         extension::watch_tables(vec![Oid::INVALID]);
         let tables = TABLES.map(|member| find(member, namespace, extension));
         extension::watch_tables(
@@ -171,7 +171,7 @@ impl Installation {
         })
     }
 
-    /// A table with the qualified name that statements use.
+    /// Describes a table by its qualified name, OID and owner, which are verified before a statement runs on it.
     pub fn named(&self, table: TableRef) -> NamedTable<'_> {
         NamedTable {
             schema: &self.schema,
@@ -181,12 +181,13 @@ impl Installation {
         }
     }
 
-    /// Changes whenever one of the tables, or a grant, may have changed.
+    /// The value of the invalidation counter when the installation was looked up. The counter changes whenever one of
+    /// the tables, or a grant, may have changed.
     pub fn epoch(&self) -> u64 {
         self.epoch
     }
 
-    /// Whether nothing has changed since this was looked up.
+    /// Whether no relevant cache invalidation has arrived since the installation was looked up.
     pub fn is_current(&self) -> bool {
         self.epoch == extension::epoch()
     }

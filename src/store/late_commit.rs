@@ -22,8 +22,8 @@ thread_local! {
     static HAS_WRITTEN: Cell<bool> = const { Cell::new(false) };
 }
 
-/// The current time, for use in a record. The first value is remembered, because the record may be written much later,
-/// after a wait.
+/// Returns the current time for a record's timestamp, in microseconds since 2000-01-01 UTC. The transaction's first
+/// value is saved for detecting a late commit, because a wait can delay the write itself.
 pub fn now() -> i64 {
     let now = transaction::clock();
     if FIRST_TIME.get().is_none() {
@@ -32,7 +32,7 @@ pub fn now() -> i64 {
     now
 }
 
-/// Notes that this transaction writes a record.
+/// Marks this transaction as having written a record, so that its commit is checked for lateness.
 pub fn note_write() {
     HAS_WRITTEN.set(true);
     if FIRST_TIME.get().is_none() {
@@ -89,7 +89,8 @@ fn note_in(installation: &Installation, is_prepared: bool) {
             Some(statement) => plans::of_statement(connection, installation, statement),
             None => plans::of(connection, installation, Action::NoteLate, RunAs::Owner),
         };
-        // The statement is skipped if the table was replaced meanwhile; purging does not read the old one.
+        // The error is ignored: it means that the table was replaced concurrently, and purges no longer read the old
+        // table.
         drop(roles::as_owner(table.owner, || {
             spi::execute(memory, plan, &run)
         }));

@@ -12,14 +12,14 @@ use crate::pg::catalog::Part;
 use crate::pg::values;
 use crate::value::{column, Column, ColumnType};
 
-/// A table of records.
+/// The installed definition of a table that stores idempotency records.
 #[derive(Debug)]
 pub struct Layout {
     pub table: RecordTable,
     pub name: &'static str,
-    /// The name of the primary key, which detects concurrent calls with the same key.
+    /// The name of the primary key constraint, which detects concurrent calls with the same key.
     pub primary_key: &'static str,
-    /// The foreign key to `account`, where there is one.
+    /// The name of the foreign key to `account`, if the table has one.
     pub account_key: Option<&'static str>,
     /// The primary key's columns, in index order.
     pub key: &'static [Column],
@@ -40,7 +40,7 @@ pub struct Layout {
 #[derive(Debug)]
 pub struct LeaseIndex {
     pub name: &'static str,
-    /// Its columns and its deparsed predicate.
+    /// The index's columns and deparsed predicate, in the format of [`Part::facts`].
     pub facts: &'static str,
     pub columns: [&'static str; 2],
 }
@@ -158,10 +158,10 @@ static REQUESTS: Layout = Layout {
     )],
 };
 
-/// The tables of records.
+/// The layouts of all four record tables.
 pub static LAYOUTS: [&Layout; 4] = [&DEBITS, &MESSAGES, &ACCEPTED, &REQUESTS];
 
-/// The layout of a table.
+/// Returns the layout of a record table.
 pub fn of(table: RecordTable) -> &'static Layout {
     match table {
         RecordTable::Debits => &DEBITS,
@@ -171,7 +171,7 @@ pub fn of(table: RecordTable) -> &'static Layout {
     }
 }
 
-/// The table of balances.
+/// The name of the table that stores account balances.
 pub const ACCOUNT: &str = "account";
 
 /// The columns of `account`, key first.
@@ -180,23 +180,23 @@ pub static ACCOUNT_COLUMNS: [Column; 2] = [
     column("balance", ColumnType::Bigint).that("not null"),
 ];
 
-/// The table of grants.
+/// The name of the table that stores the access granted to each role.
 pub const GRANT: &str = "idempotency_grant";
 
-/// The table of contracts.
+/// The name of the table that stores each operation's contract.
 pub const CONTRACT: &str = "operation_contract";
 
-/// The table of the secret from which provider keys are derived.
+/// The name of the table that stores the secret from which provider keys are derived.
 pub const SECRET: &str = "idempotency_provider_secret";
 
 /// The column that holds the provider secret.
 pub static SECRET_COLUMN: Column =
     column("secret", ColumnType::Uuid).that("not null = gen_random_uuid()");
 
-/// The table of transactions that committed long after writing a record.
+/// The name of the table that lists transactions that committed long after writing a record.
 pub const LATE: &str = "idempotency_late_transaction";
 
-/// The table of purge progress.
+/// The name of the table that stores the purge progress of each record table.
 pub const PROGRESS: &str = "idempotency_purge_state";
 
 impl Layout {

@@ -92,7 +92,7 @@ impl<'a> Store<'a> {
         self.memory
     }
 
-    /// The clock, in microseconds since 2000-01-01 00:00:00 UTC.
+    /// The current time, in microseconds since 2000-01-01 00:00:00 UTC.
     pub fn now(&self) -> i64 {
         late_commit::now()
     }
@@ -151,17 +151,18 @@ pub struct NewRecord<'r, 'a> {
     pub request: &'r StoredRequest<'a>,
     /// The initial result: pending, or the predicted result of the effect.
     pub result: &'r RecordResult<'a>,
-    /// The account that the call updates next. That update locks the row, which replaces the foreign key check.
+    /// The account whose balance the call will update next. That update locks the account's row, so the insert needs no
+    /// foreign key check.
     pub moved_account: Option<i64>,
     /// Bounds the wait for a concurrent insert of the same key.
     pub deadline: Deadline,
 }
 
-/// Selects attempts whose lease has expired.
+/// The filter and limit for listing attempts whose lease has expired.
 pub struct StaleAttemptQuery<'r, 'a> {
     pub now: i64,
     pub operation: Option<Text<'a>>,
-    /// A non-empty list, or `None` for all scopes.
+    /// The scopes to search: a non-empty list, or `None` for all scopes.
     pub scopes: Option<&'r [Text<'a>]>,
     pub most: i64,
 }

@@ -12,14 +12,14 @@ use std::collections::HashMap;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum RunAs {
     Owner,
-    /// An owner with only column-level SELECT privileges, which do not cover `xmin`.
+    /// The table owner, when it has only column-level SELECT privileges and therefore cannot read `xmin`.
     OwnerWithoutXmin,
     /// The caller, who may also be the owner.
     Caller,
 }
 
 struct StatementPlans {
-    /// The schema name in the cached statements.
+    /// The schema that the cached statements refer to. The cache is cleared when its name changes.
     schema: String,
     plans: HashMap<StatementKey, PreparedPlan>,
 }

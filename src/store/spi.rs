@@ -34,7 +34,8 @@ const UNREADABLE: Error = Error::WrongState {
 };
 
 impl<'a> Store<'a> {
-    /// Notes the `xmin` that a lookup returns as its last column, and returns the other columns.
+    /// Removes the last column of a lookup's row, which is `xmin`, and remembers it for the durability wait. Returns
+    /// the other columns.
     fn without_xmin<'r>(&self, row: &'r [Value<'a>]) -> &'r [Value<'a>] {
         let [columns @ .., xmin] = row else {
             return row;
@@ -129,7 +130,7 @@ impl<'a> Store<'a> {
         arguments: &[Value<'a>],
         result_types: &[ColumnType],
     ) -> Result<Vec<Row<'a>>> {
-        // The server checks USAGE on the schema only when it parses a statement.
+        // Check USAGE on the schema for every execution, because the server checks it only when it parses a statement.
         self.installation.require_usage();
         let run = StatementRun {
             arguments,
@@ -149,7 +150,7 @@ impl<'a> Store<'a> {
         }
     }
 
-    /// Runs an insert, which waits for concurrent inserts of the same key until the deadline.
+    /// Runs an insert, and limits its wait for concurrent inserts of the same key to the deadline.
     fn inserting<T>(
         &self,
         operation: Operation<'_>,
@@ -180,7 +181,7 @@ impl<'a> Store<'a> {
     /// COMMITTED, where the snapshot may still see a deleted record.
     fn is_free(&self, identity: Identity<'a>) -> Result<bool> {
         Ok(!transaction::has_one_snapshot()
-            // A permission hook must see the statement.
+            // An `ExecutorCheckPerms_hook` must see every read, so the statement cannot be skipped.
             && !roles::has_permission_hook()
             && self.heap.is_plain(&self.installation, identity.table())
             && self.holder(identity)? == Holder::Nobody
@@ -215,7 +216,8 @@ impl<'a> Store<'a> {
                 Self::too_long(identity.operation());
                 Ok(false)
             }
-            // The record was committed after the transaction's snapshot was taken.
+            // A record exists that the lookup did not see, so it was committed after the transaction's snapshot was
+            // taken.
             Some(Holder::Settled) if transaction::has_one_snapshot() => {
                 Err(Error::SerializationFailure)
             }
@@ -323,7 +325,7 @@ impl<'a> Store<'a> {
     }
 }
 
-/// An update or delete of a record affected no row.
+/// The error for an update or delete of a record that affected no row.
 pub const NOT_THERE: Error = Error::WrongState {
     detail: "Could not update the key's record.",
     hint: "Check for a trigger, rule or row security policy that suppresses the update.",

@@ -20,7 +20,7 @@ pub enum Action {
     Reserve(RecordTable),
     FinishDebit,
     FinishRequest,
-    /// Finishes a request that is in an expected state.
+    /// Stores a request's result, provided that its record is in the expected state.
     Transition,
     ForgetRequest,
     FindMessages,
@@ -48,10 +48,11 @@ pub struct Statement {
 /// A statement's text and the types of its parameters.
 type Constant = (&'static str, &'static [ColumnType]);
 
-/// The last column of every lookup. Type `xid` has no direct cast to an integer.
+/// The expression that returns `xmin` as the last column of every lookup. It casts through `text`, because `xid` has no
+/// cast to an integer.
 pub const XMIN: &str = "xmin::pg_catalog.text::pg_catalog.int8";
 
-/// A statement on the tables of a schema.
+/// Returns the statement for `action`, with table names qualified by `schema`.
 pub fn of(action: Action, schema: &str) -> Statement {
     let schema = quoted(schema);
     let (text, parameters): Constant = match action {
@@ -145,7 +146,7 @@ pub fn of(action: Action, schema: &str) -> Statement {
               WHERE subscriber OPERATOR(pg_catalog.=) $1 AND message_id OPERATOR(pg_catalog.=) ANY ($2)",
             &[Text, Texts],
         ),
-        // Sorted by ID, so that two batches cannot deadlock.
+        // Rows are inserted in message ID order, so that two concurrent batches cannot deadlock.
         Action::ReserveMessages => (
             "INSERT INTO {schema}.accepted_message (subscriber, message_id, message, comparison)
              SELECT $1, n.* FROM ROWS FROM (pg_catalog.unnest($2), pg_catalog.unnest($3), pg_catalog.unnest($4))

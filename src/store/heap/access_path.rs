@@ -85,7 +85,8 @@ pub fn changes(store: &Store<'_>) -> Result<Vec<(&'static str, String)>> {
     Ok(tables.iter().flat_map(changes).collect())
 }
 
-/// The reason why this session cannot use direct access for any table, if there is one.
+/// Returns the reason why this session cannot use direct access at all, or `None` if nothing in the session prevents
+/// it.
 pub fn obstacle() -> Option<&'static str> {
     // SAFETY: reads a backend-local variable.
     unsafe {

@@ -37,6 +37,8 @@ impl Store<'_> {
         found.row()
     }
 
+    /// Reads the TID and the balance of a fetched account row.
+    ///
     /// # Safety
     /// The slot holds a row of `account`.
     unsafe fn seen_in(
@@ -45,7 +47,7 @@ impl Store<'_> {
         slot: *mut TupleTableSlot,
         account_id: i64,
     ) -> SeenAccount {
-        // SAFETY: guaranteed by the caller.
+        // SAFETY: the caller guarantees that the slot holds a row of `account`.
         unsafe {
             let balance = match open.read(self.memory, slot)[..] {
                 [Value::Bigint(balance)] => balance,
@@ -59,14 +61,15 @@ impl Store<'_> {
         }
     }
 
-    /// Whether direct access has found this account, reading it if necessary.
+    /// Whether the account exists and was read by direct access. Reads it now if this call has not done so yet.
     pub(super) fn has_seen(&self, account_id: i64) -> bool {
         let is_it =
             |seen: Option<SeenAccount>| seen.is_some_and(|seen| seen.account_id == account_id);
         is_it(self.heap.seen.get()) || is_it(self.read_account(account_id).flatten())
     }
 
-    /// Predicts the new balance from the visible row, without waiting for concurrent updates.
+    /// Predicts the balance after a debit or credit from the visible row, without waiting for concurrent updates.
+    /// Returns `None` if no prediction is possible, as for a missing account or an insufficient balance.
     pub fn predict(
         &self,
         account_id: i64,
@@ -103,7 +106,7 @@ impl Store<'_> {
             return Ok(None);
         }
         match self.heap.states.account(installation)? {
-            // An ExecutorCheckPerms hook must see every read.
+            // Read directly only if no `ExecutorCheckPerms_hook` is installed, because such a hook must see every read.
             TableState::AsInstalled(columns) if !roles::has_permission_hook() => {
                 let handle = Handle::open(account, pg_sys::AccessShareLock, None)
                     .map(|opened| opened.handle);
@@ -132,7 +135,7 @@ impl Store<'_> {
         amount: i64,
         direction: Direction,
     ) -> Result<Option<i64>> {
-        // Without a visible row there is no TID to update.
+        // A direct update needs the TID of a visible row, so fall back to SQL if none was found.
         if !self.has_seen(account_id) {
             return self.move_balance_by_sql(account_id, amount, direction);
         }

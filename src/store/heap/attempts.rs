@@ -16,7 +16,7 @@ use pgrx::pg_sys::{self, TupleTableSlot};
 const TABLE: RecordTable = RecordTable::Requests;
 
 impl<'a> Store<'a> {
-    /// Reads a record with its attempt columns, with the same snapshot as [`Store::find`].
+    /// Reads a record including its attempt columns. Takes its snapshot in the same way as [`Store::find`].
     pub fn find_attempt(&self, identity: Identity<'a>) -> Result<Option<AttemptRecord<'a>>> {
         let heap = &self.heap;
         heap.attempt.set(None);
@@ -79,7 +79,8 @@ impl<'a> Store<'a> {
         transaction::prevent_if_read_only(c"UPDATE");
         let too_long = || Self::too_long(identity.operation());
         let change = || {
-            // A trigger on another table may have rewritten this one since the lookup, which changes every TID.
+            // Discard the TID if the table may have changed since the lookup. A trigger on another table can rewrite
+            // this table, which changes every TID.
             let tid = self
                 .heap
                 .attempt
@@ -95,7 +96,7 @@ impl<'a> Store<'a> {
             row.extend(pairs(&open.columns.attempt, &self.attempt_values(details)));
             // SAFETY: the slot holds a row of this heap table, which is locked for writing.
             let update = |slot: *mut TupleTableSlot| unsafe {
-                // If the version was pruned, its TID may belong to a later transaction's row.
+                // Compare xmin, because the row version may have been pruned and its TID reused by a later transaction.
                 durability::xmin(slot) == found.xmin
                     && write::update(&open, &mut (*slot).tts_tid, slot, &row) == UpdateResult::Done
             };
@@ -104,7 +105,7 @@ impl<'a> Store<'a> {
         Self::until(deadline, change, too_long)
     }
 
-    /// The history of a key, oldest first.
+    /// Returns the attempt history of a key, oldest entry first.
     pub fn history(&self, identity: Identity<'a>) -> Result<Vec<HistoryEntry<'a>>> {
         // A new key has no history, and one index probe confirms that without running a statement.
         let is_empty = self

@@ -24,7 +24,7 @@ use pgrx::pg_sys::{self, Oid};
 use std::ffi::CString;
 use std::rc::Rc;
 
-/// The attribute numbers of a table's columns, in the order of its layout.
+/// The attribute numbers of a table's columns, grouped and ordered as in its [`Layout`].
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct ColumnNumbers {
     pub key: Vec<i16>,
@@ -35,7 +35,7 @@ pub struct ColumnNumbers {
     pub created_at: i16,
     /// The columns that the attempt functions read.
     pub read_attempt: Vec<(i16, ColumnType)>,
-    /// The attempt columns, which only those functions write.
+    /// The attempt columns, which only the attempt functions write.
     pub attempt: Vec<i16>,
     /// The OID and the columns of the [`layout::LeaseIndex`], a B-tree.
     pub lease_index: Option<(Oid, [i16; 2])>,
@@ -73,13 +73,15 @@ pub fn pairs<'r, 'a>(
 #[derive(Debug, PartialEq, Eq)]
 pub enum TableState {
     AsInstalled(ColumnNumbers),
-    /// Reads are unaffected; writes may have side effects.
+    /// The table has an added or changed column, index, constraint or trigger. Direct reads still match SQL, but writes
+    /// may not.
     Extended(String),
-    /// Even a read may differ from SQL, for example because of row security or inheritance.
+    /// The table was changed so that even a direct read may differ from SQL, for example by row security or
+    /// inheritance.
     Altered(String),
 }
 
-/// The states of an installation's tables, each read at first use.
+/// The [`TableState`] of each table of an installation. Each is read from the catalog at first use.
 #[derive(Debug)]
 pub struct TableStates {
     epoch: u64,
@@ -95,7 +97,8 @@ thread_local! {
 }
 
 impl TableStates {
-    /// The cached states. They are discarded when a table or a role membership may have changed.
+    /// Returns the session's cached table states. They are discarded when a table or a role membership may have
+    /// changed.
     pub fn of(installation: &Installation) -> Rc<TableStates> {
         let (epoch, memberships) = (installation.epoch(), roles::memberships_epoch());
         STATES.with_borrow_mut(|states| {
@@ -120,7 +123,7 @@ impl TableStates {
         Ok(cached(&self.account, installation.account()?))
     }
 
-    /// The state of the attempt history or of the provider secret.
+    /// The state of `table`, which must be the attempt history table or the provider secret table.
     pub fn auxiliary(&self, table: TableRef) -> &TableState {
         match table.name {
             SECRET => cached(&self.secret, table),
@@ -148,7 +151,8 @@ fn cached(known: &OnceCell<TableState>, relation: TableRef) -> &TableState {
     known.get_or_init(|| found)
 }
 
-/// Reads the current state of a record table, `account`, the attempt history or the provider secret.
+/// Compares a table with its installed definition, bypassing the cache. The table must be a record table, `account`,
+/// the attempt history table or the provider secret table.
 pub fn read(relation: TableRef) -> TableState {
     let layout = LAYOUTS
         .into_iter()
@@ -243,7 +247,7 @@ fn of_history(table: &CatalogTable) -> Eligible<ColumnNumbers> {
     })
 }
 
-/// The secret is never written directly, so only the column that is read must be unchanged.
+/// Checks the provider secret table. Direct access never writes it, so only the `secret` column must be unchanged.
 fn of_secret(table: &CatalogTable) -> Eligible<ColumnNumbers> {
     if !table.parts("").contains(&layout::part(&SECRET_COLUMN)) {
         return Err(format!("column \"{}\" was changed", SECRET_COLUMN.name));

@@ -12,7 +12,8 @@ use crate::value::Text;
 use pgrx::pg_sys;
 
 impl<'a> Store<'a> {
-    /// Reads one optional record for each message ID, with the same snapshot as [`Store::find`].
+    /// Looks up the record of each message ID, in order; an element is `None` if there is no record. Takes its snapshot
+    /// in the same way as [`Store::find`].
     pub fn find_many(
         &self,
         subscriber: Text<'a>,
@@ -60,7 +61,7 @@ impl<'a> Store<'a> {
         let Some(open) = self.open_record(RecordTable::Accepted, pg_sys::RowExclusiveLock) else {
             return self.reserve_many_by_sql(new);
         };
-        // Both lists are sorted by message ID.
+        // `are_free` and `new.messages` are both sorted by message ID, so they can be merged in one pass.
         let mut are_free = self.heap.are_free.take().into_iter().peekable();
         let mut results = allocator::with_capacity(new.messages.len());
         for message in new.messages {

@@ -29,7 +29,7 @@ mod messages;
 mod relation;
 mod write;
 
-/// The direct access state of one call.
+/// The state of direct table access during one call.
 pub struct HeapAccess<'a> {
     states: Rc<TableStates>,
     /// The record table that the call uses.
@@ -37,15 +37,16 @@ pub struct HeapAccess<'a> {
     /// Whether the rest of the call must use SQL, because direct access was ruled out at the start or a table has
     /// changed since.
     given_up: Cell<bool>,
-    /// The account row that was last read. Cleared after any wait, during which its TID may be reused.
+    /// The row of `account` that this call read last. It is cleared after any wait, during which its TID may have been
+    /// reused.
     seen: Cell<Option<SeenAccount>>,
     /// Whether the call's key had no index entry at the last lookup.
     pub is_free: Cell<bool>,
-    /// The message IDs of a batch that had no index entry, sorted.
+    /// The sorted message IDs of the current batch that had no index entry at the last lookup.
     are_free: RefCell<Vec<&'a [u8]>>,
     /// The TID of the record that the call has inserted.
     inserted: Cell<Option<ItemPointerData>>,
-    /// The TID of the attempt that was last looked up.
+    /// The TID of the attempt record that this call read last.
     attempt: Cell<Option<ItemPointerData>>,
     /// Whether the last attempt lookup found no sign of a concurrent writer.
     is_uncontended: Cell<bool>,
@@ -55,7 +56,7 @@ pub struct HeapAccess<'a> {
 }
 
 impl HeapAccess<'_> {
-    /// The state of a call that uses only SQL.
+    /// Creates the state for a call that uses only the SQL access path.
     pub fn none(installation: &Installation) -> Self {
         HeapAccess {
             states: TableStates::of(installation),
@@ -141,7 +142,8 @@ impl<'a> Store<'a> {
         }
     }
 
-    /// Whether a locked table is still eligible, with the same attribute numbers.
+    /// Whether a table is still eligible for direct access and has the same attribute numbers. The caller must have
+    /// locked it.
     fn is_unchanged(&self, relation: TableRef, columns: &ColumnNumbers) -> bool {
         let installation = self.installation();
         installation.is_current()
@@ -250,7 +252,8 @@ impl<'a> Store<'a> {
     /// After a lookup that found no record, waits for a transaction that is inserting or deleting the key. Returns
     /// false if the deadline passes; the caller must then raise an error.
     pub fn wait_for_holder(&self, identity: Identity<'a>, deadline: Deadline) -> Result<bool> {
-        // The insert detects a transaction that has taken the key since the lookup.
+        // If the key had no index entry, there is no holder to wait for. A transaction that has taken the key since the
+        // lookup is detected by the insert.
         if self.heap.is_free.get() {
             return Ok(true);
         }
@@ -273,7 +276,8 @@ impl<'a> Store<'a> {
         // it by updating its balance.
         if self.heap.is_over_account() && !new.moved_account.is_some_and(|id| self.has_seen(id)) {
             drop(open);
-            // The statement must lock the tables before their indexes.
+            // Close the tables to release their index locks, because the SQL statement must lock each table before its
+            // indexes.
             self.close();
             return self.reserve_by_sql(new);
         }
@@ -304,7 +308,7 @@ impl<'a> Store<'a> {
 
     /// Stores the result of the record that this call has reserved. Fails if no row is updated.
     pub fn finish(&self, identity: Identity<'a>, result: &RecordResult<'a>) -> Result<()> {
-        // The effect may have rewritten the table, which changes every TID.
+        // Discard the TID if the table may have changed: the effect can rewrite the table, which changes every TID.
         let is_there = self.installation.is_current();
         let place = self.heap.inserted.take().filter(|_| is_there);
         match self.change(identity, place, None, result) {

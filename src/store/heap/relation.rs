@@ -32,7 +32,7 @@ impl Drop for Handle {
     }
 }
 
-/// Closes both handles inside a single FFI guard.
+/// Closes up to two tables under a single `pg_guard_ffi_boundary`, which is cheaper than dropping each handle.
 pub fn close(handles: [Option<Handle>; 2]) {
     let pairs = handles.map(|handle| {
         handle.map(|handle| {
@@ -83,8 +83,8 @@ impl Pair {
 }
 
 impl Handle {
-    /// Locks and opens a table with its primary key index, reusing `stored` if possible. Returns `None` if the table
-    /// was dropped or has no primary key.
+    /// Locks and opens a table with its primary key index. `stored` is an already open handle of that table, which is
+    /// reused if possible. Returns `None` if the table was dropped or has no primary key.
     pub fn open(oid: Oid, lock: u32, stored: Option<Self>) -> Option<Opened> {
         let stored = match stored {
             Some(handle) if handle.lock >= lock => {
@@ -112,12 +112,15 @@ impl Handle {
 }
 
 impl Pair {
+    /// Locks and opens a table with its primary key index, and also returns whether it waited for the lock.
+    ///
     /// # Safety
     /// Called inside `pg_guard_ffi_boundary`. If `stored` is given, it is table `oid`, already open with a weaker lock.
     /// The caller must not use `stored` afterwards.
     unsafe fn open(oid: Oid, lock: u32, stored: Option<Self>) -> Option<(Self, bool)> {
         let (access_share, no_lock) = (pg_sys::AccessShareLock as i32, pg_sys::NoLock as i32);
-        // SAFETY: guaranteed by the caller.
+        // SAFETY: the caller provides the error boundary and gives up `stored`. The table is locked before it is
+        // opened.
         unsafe {
             let at_once = unguarded::ConditionalLockRelationOid(oid, lock as i32);
             if let Some(pair) = stored.filter(|_| at_once) {
@@ -190,7 +193,7 @@ impl OpenTable<'_> {
         // dropping; after an error, the abort of the (sub)transaction frees the resources.
         unsafe {
             let (slot, found) = pg_sys::ffi::pg_guard_ffi_boundary(|| {
-                // Makes earlier writes of the same statement visible.
+                // Advance the command counter, so that the snapshot sees earlier writes of the same statement.
                 unguarded::CommandCounterIncrement();
                 unguarded::PushActiveSnapshot(unguarded::GetTransactionSnapshot());
                 let slot = unguarded::table_slot_create(table, core::ptr::null_mut());
@@ -222,7 +225,8 @@ impl OpenTable<'_> {
         let Some(first) = keys.first() else {
             return vec![];
         };
-        // SAFETY: as in `fetch`. Each row is read before the next rescan.
+        // SAFETY: the snapshot stays active until the scan and the slot are freed, and each row is read before the next
+        // rescan. The guarded closures own nothing that needs dropping; after an error, the abort frees the resources.
         unsafe {
             let (slot, scan, mut scan_keys) = pg_sys::ffi::pg_guard_ffi_boundary(|| {
                 unguarded::CommandCounterIncrement();
@@ -255,7 +259,7 @@ impl OpenTable<'_> {
         }
     }
 
-    /// Copies the columns that a lookup reads from a fetched row.
+    /// Copies a fetched row's lookup columns (`ColumnNumbers::read`) into `memory`.
     ///
     /// # Safety
     /// The slot holds a row of this table.
@@ -264,7 +268,8 @@ impl OpenTable<'_> {
         memory: Memory<'a>,
         slot: *mut pg_sys::TupleTableSlot,
     ) -> Row<'a> {
-        // SAFETY: the columns were read from this table's catalog entry.
+        // SAFETY: the caller guarantees a row of this table, and the attribute numbers and types were checked against
+        // its catalog entry.
         unsafe { read(memory, slot, &self.columns.read) }
     }
 
@@ -286,7 +291,8 @@ impl OpenTable<'_> {
     /// # Safety
     /// The slot holds a row of this table, and the table is `account`.
     pub unsafe fn is_account(&self, slot: *mut pg_sys::TupleTableSlot, account_id: i64) -> bool {
-        // SAFETY: the column's number was read from the catalog.
+        // SAFETY: the caller guarantees a row of `account`, whose key column is a NOT NULL `bigint` with this attribute
+        // number.
         unsafe {
             let number = self.columns.key[0];
             deform(slot, number);
@@ -304,7 +310,8 @@ pub unsafe fn read<'a>(
     slot: *mut pg_sys::TupleTableSlot,
     columns: &[(i16, ColumnType)],
 ) -> Row<'a> {
-    // SAFETY: the row is deformed up to the highest column that is read.
+    // SAFETY: the caller guarantees the attribute numbers and types, and the row is first deformed up to the highest of
+    // them.
     unsafe {
         deform(
             slot,
@@ -318,7 +325,7 @@ pub unsafe fn read<'a>(
                 memory.copied(kind, *(*slot).tts_values.add(index))
             }
         };
-        // The extra element is for `xmin`, which a caller may append.
+        // Reserve one extra element, because a caller may append the row's `xmin`.
         let mut row = allocator::with_capacity(columns.len() + 1);
         row.extend(columns.iter().map(value));
         row
@@ -348,7 +355,7 @@ unsafe fn first_visible(
     slot: *mut pg_sys::TupleTableSlot,
 ) -> IndexLookup<()> {
     let forward = pg_sys::ScanDirection::ForwardScanDirection;
-    // SAFETY: guaranteed by the caller.
+    // SAFETY: the caller guarantees an error boundary, a newly started scan, and a slot of the scanned table.
     unsafe {
         if unguarded::index_getnext_tid(scan, forward).is_null() {
             IndexLookup::NoEntry
@@ -367,7 +374,7 @@ unsafe fn first_visible(
 /// # Safety
 /// The slot holds a row with at least `last` attributes.
 unsafe fn deform(slot: *mut pg_sys::TupleTableSlot, last: i16) {
-    // SAFETY: guaranteed by the caller.
+    // SAFETY: the caller guarantees that the slot holds a row with at least `last` attributes.
     unsafe {
         if (*slot).tts_nvalid < last {
             pg_sys::slot_getsomeattrs_int(slot, i32::from(last));

@@ -12,7 +12,7 @@ const MAX_INDEX_COLUMNS: usize = 4;
 /// Column values by attribute number.
 pub type ColumnValues<'c, 'a> = &'c [(i16, Value<'a>)];
 
-/// How an insert ended.
+/// The outcome of an insert.
 pub struct Inserted {
     /// The TID of the new row; `None` if its key is taken.
     pub place: Option<ItemPointerData>,
@@ -86,7 +86,7 @@ fn speculate(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>) -> Option<Item
             }
             let place = (*slot).tts_tid;
             unguarded::ExecDropSingleTupleTableSlot(slot);
-            // Makes the row visible to the next lookup.
+            // Advance the command counter, so that the next lookup sees the new row.
             unguarded::CommandCounterIncrement();
             won.then_some(place)
         })
@@ -169,7 +169,8 @@ unsafe fn insert_entry(
 ) -> bool {
     let mut datums = [Datum::null(); MAX_INDEX_COLUMNS];
     let mut nulls = [false; MAX_INDEX_COLUMNS];
-    // SAFETY: guaranteed by the caller. A B-tree does not read the IndexInfo argument, so it may be null.
+    // SAFETY: the caller guarantees an error boundary, the locks, and a stored row whose indexed columns are not NULL.
+    // A B-tree does not read the `IndexInfo` argument, so it may be null.
     unsafe {
         for (datum, number) in datums.iter_mut().zip(columns) {
             *datum = *(*slot).tts_values.add(*number as usize - 1);
@@ -207,7 +208,7 @@ unsafe fn insert_lease_entry(open: &OpenTable<'_>, slot: *mut TupleTableSlot) {
     }
 }
 
-/// How an update ended.
+/// The outcome of an update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UpdateResult {
     Done,
@@ -233,7 +234,8 @@ pub unsafe fn update(
 ) -> UpdateResult {
     late_commit::note_write();
     let (table, index) = (open.table(), open.index());
-    // SAFETY: guaranteed by the caller. The guarded closure owns nothing that needs dropping.
+    // SAFETY: the caller guarantees that the table is locked for writing, and that `tid` and `from` come from it. The
+    // guarded closure owns nothing that needs dropping.
     unsafe {
         pg_sys::ffi::pg_guard_ffi_boundary(|| {
             unguarded::CheckCmdReplicaIdentity(table, pg_sys::CmdType::CMD_UPDATE);

@@ -15,7 +15,7 @@ pub struct AuxiliaryTable {
     pub triggers: &'static [(&'static str, &'static str)],
 }
 
-/// The last position that each subscriber has accepted from each stream.
+/// The table that stores the last position that each subscriber has accepted from each stream.
 pub static POSITIONS: AuxiliaryTable = AuxiliaryTable {
     name: "accepted_position",
     primary_key: "accepted_position_pkey",
@@ -30,7 +30,7 @@ pub static POSITIONS: AuxiliaryTable = AuxiliaryTable {
     triggers: &[],
 };
 
-/// The history of attempts.
+/// The append-only table that stores the history of attempts.
 pub static HISTORY: AuxiliaryTable = AuxiliaryTable {
     name: "idempotency_attempt_history",
     primary_key: "idempotency_attempt_history_pkey",
@@ -56,7 +56,7 @@ pub static HISTORY: AuxiliaryTable = AuxiliaryTable {
     )],
 };
 
-/// The history columns that calls read.
+/// The columns of the history table that make up a `HistoryEntry`: all except the key and the caller's identity.
 pub fn entry() -> &'static [Column] {
     &HISTORY.rest[..5]
 }

@@ -1,9 +1,10 @@
 //! Protects statements on Citus's shards against shard moves and one-phase commits.
 //!
-//! A worker remembers, until the transaction ends, which connection has read a shard, and keeps using it even if the
-//! shard is moved. A later write then goes to the abandoned copy, and is lost. Citus blocks moves only from the first
-//! write, so we take its lock before the first read. The application may have read the table before that, so we also
-//! check where the connection leads. The coordinator is not affected: there a moved shard gets a new placement ID.
+//! Until a transaction ends, a worker keeps using the connection through which it first read a shard, even if the shard
+//! has moved since. A later write would then go to the old copy and be lost. Citus blocks moves only from the first
+//! write, so this module takes the same lock before the first read. The application may have read the table even
+//! earlier, so it also checks which node the connection leads to. The coordinator is not affected, because there a
+//! moved shard gets a new placement ID.
 
 mod placement;
 
@@ -20,11 +21,13 @@ use crate::store::statements::{quoted, Action, OnAttempts, OnPurge, Statement};
 use crate::store::{plans, Store};
 use crate::value::{ColumnType, Value};
 
-/// Locks shards as a write does. 5 is `ShareLock`.
+/// The SQL call that takes the shard metadata lock that Citus takes for a write, which blocks shard moves. Mode 5 is
+/// `ShareLock`.
 const LOCK: &str = "pg_catalog.lock_shard_metadata(5, ARRAY[shardid])";
 
 impl<'a> Store<'a> {
-    /// Runs a statement of an installation that has distributed tables.
+    /// Runs `statement` in an installation that has distributed tables. Locks the affected shards first, and records a
+    /// write so that the commit can be made atomic across nodes.
     pub(super) fn on_shards<T>(
         &self,
         table: TableRef,
@@ -52,7 +55,8 @@ impl<'a> Store<'a> {
         };
         let result = statement()?;
         if !is_read && self.has_shards(table) {
-            // Without a transaction ID, Citus has reached even a local shard through a connection.
+            // The write was local only if this backend has a transaction ID. Otherwise Citus used a connection, even
+            // for a shard on this node.
             if shard.is_some_and(is_local) && transaction::has_id() {
                 citus::note_local_write();
             } else {
@@ -62,7 +66,8 @@ impl<'a> Store<'a> {
         Ok(result)
     }
 
-    /// Prepares the import of a key. An import reads and writes all shards, without going through the store.
+    /// Locks a table's shards before the import of a key. An import reads and writes all shards directly, without going
+    /// through the store.
     pub fn prepare_import(&self, identity: Identity<'a>) -> Result<()> {
         let table = self.installation.record_table(identity.table())?;
         self.lock_shard(table, &[], false)?;
@@ -70,8 +75,8 @@ impl<'a> Store<'a> {
             .map(drop)
     }
 
-    /// The ID of another Citus node on which a transaction holds the key. `parts` are its scope, operation and request
-    /// key. The nodes are asked as the table owner, because the caller may be unable to log in.
+    /// The ID of another Citus node on which a transaction holds the key. `parts` are the key's scope, operation and
+    /// request key. The nodes are queried as the table owner, because the caller may be unable to log in.
     pub fn node_holding_key(
         &self,
         identity: Identity<'a>,
@@ -101,7 +106,8 @@ impl<'a> Store<'a> {
             && !transaction::is_read_only()
     }
 
-    /// On a worker, locks and returns the shard that the arguments identify. If they identify none, locks all.
+    /// On a Citus worker, locks the shard that the statement's arguments identify, and returns its ID. If they do not
+    /// identify a single shard, locks all shards of the table and returns `None`.
     fn lock_shard(
         &self,
         table: TableRef,
@@ -115,7 +121,8 @@ impl<'a> Store<'a> {
             return self.lock_all_shards(table).map(|()| None);
         };
         let mut shard = self.shard_of(table, key)?;
-        // This read uses no connection. Without the lock, delegated replays continue while a move blocks writes.
+        // A delegated read of a local shard uses no connection, so it needs no lock. Replays can then continue while a
+        // shard move blocks writes.
         if is_read && citus::is_internal_session() && is_local(shard) {
             return Ok(Some(shard));
         }
@@ -128,7 +135,8 @@ impl<'a> Store<'a> {
                 &[(Value::Bigint(shard), ColumnType::Bigint)],
                 &[],
             )?;
-            // This also processes the invalidations of a move or split that we have waited for.
+            // Look up the shard again, because a move or split may have finished while we waited for the lock. The
+            // lookup also processes its invalidations.
             let locked = core::mem::replace(&mut shard, self.shard_of(table, key)?);
             if locked == shard && epoch == extension::epoch() {
                 break;
@@ -138,7 +146,7 @@ impl<'a> Store<'a> {
         Ok(Some(shard))
     }
 
-    /// The first argument is the OID of the table to purge.
+    /// Locks all shards of the table that a purge statement reads. The first of `arguments` is that table's OID.
     fn lock_for_purge(&self, arguments: &[Value<'a>]) -> Result<()> {
         let mut tables = self.installation.distributed_tables();
         match tables.find(|&table| arguments.first() == Some(&table_argument(table).0)) {
@@ -147,7 +155,8 @@ impl<'a> Store<'a> {
         }
     }
 
-    /// The first two arguments are the scope and its account ID, if it is one.
+    /// Locks the shards from which a scope's stored bodies are erased. The first two `arguments` are the scope and, if
+    /// the scope is an account, its ID.
     fn lock_for_erasure(&self, arguments: &[Value<'a>]) -> Result<()> {
         for table in self.installation.distributed_tables() {
             let key = match (key_columns(table).first(), arguments) {
@@ -170,7 +179,8 @@ impl<'a> Store<'a> {
     }
 
     fn shard_of(&self, table: TableRef, key: ShardKey<'a>) -> Result<i64> {
-        // Plans are cached by their text, and the key's type differs between tables.
+        // The trailing SQL comment names the key's type, which differs between tables, because plans are cached by
+        // their text.
         let text = format!(
             "SELECT pg_catalog.get_shard_id_for_distribution_column($1::pg_catalog.regclass, $2) -- {:?}",
             key.kind
@@ -186,7 +196,8 @@ impl<'a> Store<'a> {
         if citus::callable_function(schema, "idempotency_node_group()").is_none() {
             return Ok(());
         }
-        // The second condition keeps the query from reading rows, but not from being routed.
+        // The condition on pg_backend_pid() is always false, so the query reads no rows, but Citus still routes it to
+        // the shard's node.
         let text = format!(
             "SELECT {0}.idempotency_node_group(), pg_catalog.count(*) FROM {0}.{1}
               WHERE {2} OPERATOR(pg_catalog.=) $1 AND pg_catalog.pg_backend_pid() OPERATOR(pg_catalog.=) 0",
@@ -204,8 +215,8 @@ impl<'a> Store<'a> {
     }
 
     fn empty_insert(&self, written: TableRef) -> EmptyInsert {
-        // A reference table is preferable, since no shard move can delay the commit. Only the coordinator can lock one
-        // without asking another node.
+        // Prefer the provider secret table: it is a reference table, so no shard move can delay the commit. Only the
+        // coordinator can lock a reference table without contacting another node.
         let secret = self.installation.secret().ok();
         match secret.filter(|&secret| self.installation.is_distributed(secret)) {
             Some(secret) if !self.installation.is_cluster_worker() => EmptyInsert {

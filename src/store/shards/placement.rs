@@ -1,4 +1,5 @@
-//! Finds a statement's distribution value, and caches facts about shards until one moves.
+//! Finds the value of the distribution column in a statement's arguments, and caches shard metadata until a shard
+//! moves.
 
 use crate::pg::{citus, extension, roles};
 use crate::store::installation::TableRef;
@@ -10,7 +11,8 @@ use core::hash::Hash;
 use pgrx::pg_sys::Oid;
 use std::collections::HashMap;
 
-/// What this session knows about the shards. A move invalidates the table, which changes the epoch.
+/// The session's cache of shard metadata. A shard move invalidates the table, which changes the epoch and clears the
+/// cache.
 #[derive(Default)]
 struct Known {
     epoch: u64,
@@ -23,7 +25,8 @@ thread_local! {
     static KNOWN: RefCell<Known> = RefCell::default();
 }
 
-/// Returns a cached fact, or finds it. The result is not cached if an invalidation arrives meanwhile.
+/// Returns the cached value for `key`, or computes it with `find`. The result is not cached if an invalidation arrives
+/// during `find`.
 fn cached<K: Eq + Hash, V: Copy, E>(
     map: fn(&mut Known) -> &mut HashMap<K, V>,
     key: K,
@@ -65,7 +68,8 @@ pub fn is_local(shard: i64) -> bool {
     is_local
 }
 
-/// The columns with which the arguments of a table's statements begin. Empty for a table that has no shards to move.
+/// A table's key columns, whose values are the first arguments of its statements. Empty for a table that is never
+/// sharded.
 pub fn key_columns(table: TableRef) -> &'static [&'static str] {
     match table.name {
         layout::ACCOUNT => &["account_id"],
@@ -98,7 +102,8 @@ pub struct ShardKey<'a> {
 }
 
 impl<'a> ShardKey<'a> {
-    /// `None` if the arguments do not identify a single shard.
+    /// Extracts the distribution value from a statement's arguments. Returns `None` if they do not identify a single
+    /// shard.
     pub fn of(table: TableRef, arguments: &[Value<'a>]) -> Option<Self> {
         let position = distribution_column(table)?;
         let value = *arguments.get(position)?;

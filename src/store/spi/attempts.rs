@@ -17,7 +17,7 @@ use crate::value::{ColumnType, Row, Value};
 use pgrx::pg_sys::ACL_SELECT;
 use std::collections::HashSet;
 
-/// Runs a statement with the transaction's snapshot or with the latest one.
+/// A function that runs a statement: `Store::on_attempts`, which uses the usual snapshot, or `Store::latest`.
 type StatementRunner<'a> =
     fn(&Store<'a>, TableRef, OnAttempts, &[Value<'a>], &[ColumnType]) -> Result<Vec<Row<'a>>>;
 
@@ -81,7 +81,7 @@ impl<'a> Store<'a> {
         rows.first().map(|row| self.read_attempt(row)).transpose()
     }
 
-    /// The values of the attempt columns.
+    /// Converts an attempt's details to the values of the record's attempt columns.
     pub(in crate::store) fn attempt_values(&self, details: &AttemptDetails<'a>) -> Row<'a> {
         let token = details.token.map(|token| self.memory().uuid(token));
         record::attempt_columns(details, token)
@@ -315,7 +315,8 @@ impl<'a> Store<'a> {
         Err(Error::SerializationFailure)
     }
 
-    /// Runs a write whose waits for other transactions end at the deadline.
+    /// Runs a write whose waits for other transactions end at the deadline. A timeout returns the error from the last
+    /// argument, which the caller must raise.
     pub(in crate::store) fn until<T>(
         deadline: Deadline,
         statement: impl FnOnce() -> Result<T>,

@@ -85,7 +85,7 @@ impl<'a> Store<'a> {
         Ok(())
     }
 
-    /// Counts a timeout and returns its error.
+    /// Counts a call that timed out waiting for a key, and returns the "in progress" error.
     pub(in crate::store) fn too_long(operation: Operation<'_>) -> Error {
         counters::count(operation.name().bytes(), Count::InProgress);
         Error::InProgress

@@ -23,10 +23,10 @@ const MAX_BLOCKS: i64 = 4096;
 /// The maximum number of blocks per batch in each shard of a distributed table. Citus creates 32 shards by default.
 const MAX_SHARD_BLOCKS: i64 = 128;
 
-/// Blocks that one summary covers, as in `sql/maintenance/purge_summary.sql`.
+/// The number of blocks that one purge summary covers. Must match `sql/maintenance/purge_summary.sql`.
 const RANGE_BLOCKS: i64 = 128;
 
-/// Tables with fewer blocks are always read in full.
+/// Tables with fewer blocks than this do not use purge summaries, and are always read in full.
 const MIN_SUMMARIZED_BLOCKS: i64 = 4096;
 
 const SETTINGS: [(&CStr, &CStr); 5] = [
@@ -46,9 +46,9 @@ struct Claimed {
     relation: Oid,
     table: Purged,
     progress: Progress,
-    /// When the round reached this table; `None` during its first batch.
+    /// When the current purge round started on this table; `None` during the table's first batch.
     started_at: Option<i64>,
-    /// Whether the database has the SQL objects of 0.3.0.
+    /// Whether the installed extension is version 0.3.0 or later, which added the SQL objects for summaries and shards.
     is_updated: bool,
 }
 
@@ -75,7 +75,7 @@ impl<'a> Store<'a> {
         })
     }
 
-    /// Makes the next round read all blocks of all record tables.
+    /// Invalidates the purge summaries, so that the next round reads all blocks of all record tables.
     pub fn reset_purge_summaries(&self) -> Result<()> {
         let action = Action::Purge(OnPurge::ResetSummaries);
         self.as_owner(self.installation.contracts()?, action, &[], &[])
@@ -251,7 +251,7 @@ impl<'a> Store<'a> {
         }))
     }
 
-    /// Like `purge_blocks`, for all shards of a distributed table.
+    /// Purges all shards of a distributed table up to block `end`. Returns `None` if no retention applies to the table.
     fn purge_shards(&self, claimed: &Claimed, end: i64, max_rows: i32) -> Result<Option<Batch>> {
         let start = claimed.progress.next_block;
         let arguments = [
@@ -300,7 +300,7 @@ impl<'a> Store<'a> {
         Ok(rows.into_iter().next().unwrap_or_default())
     }
 
-    /// Runs a statement on a claimed table, and returns its row.
+    /// Runs a statement on the table that is being purged, and returns its first row, which is empty if there is none.
     fn on_claimed(
         &self,
         claimed: &Claimed,

@@ -37,9 +37,9 @@ impl<'a> Store<'a> {
             .map(drop)
     }
 
-    /// Builds the queries that read `source` on Citus, and passes them to `run`, which runs as the table owner.
-    /// `scopes` holds the caller's scopes for the access levels read, support and operate. Each is a `text[]`, or NULL
-    /// for all scopes.
+    /// Builds the queries that read `source` from a Citus cluster's shards for a monitoring view, and passes them to
+    /// `run`, which runs as the table owner. `scopes` holds the caller's scopes for the access levels read, support and
+    /// operate. Each is a `text[]`, or NULL for all scopes.
     pub fn with_distributed_queries<T>(
         &self,
         source: Text<'a>,
@@ -75,7 +75,7 @@ impl<'a> Store<'a> {
         })
     }
 
-    /// Runs a statement that returns one row.
+    /// Runs a maintenance statement as the table owner, and returns its only row.
     fn maintain(
         &self,
         action: Action,

@@ -11,9 +11,9 @@ pub enum OnAttempts {
     Change,
     /// Lists expired and released attempts without locking them.
     ListStale,
-    /// The same statement, planned with its parameter values, as Citus requires for a query on several shards.
+    /// Like `ListStale`, but planned with its parameter values, as Citus requires for a query on several shards.
     ListStaleOnShards,
-    /// Locks and reads an attempt if it is still stale and not locked.
+    /// Locks and reads an attempt if it is still expired or released. Skips it if another transaction has locked it.
     LockStale,
     History,
     AddHistory,
@@ -44,8 +44,8 @@ pub fn of(action: OnAttempts) -> Constant {
                 Int, Timestamp, Uuid, Text, Json, Text,
             ],
         ),
-        // Compares xmin, because reconciling a released attempt changes its history but none of its columns. The
-        // columns are compared too, for an owner that may not read xmin.
+        // The WHERE clause compares xmin, because reconciling a released attempt changes its history but none of its
+        // columns. It also compares the columns, in case the table owner lacks the privilege to read xmin.
         OnAttempts::Change => (
             "UPDATE {schema}.idempotency_record
                 SET state = $12, response = $13, http_status = $14, sqlstate = $15, message = $16, detail = $17,

@@ -12,12 +12,13 @@ pub enum OnPurge {
     BeginRound,
     /// Locks the progress row of the next table to read, and returns [`CLAIMED`].
     Claim,
-    /// Lists the unfinished tables, which other purges have locked.
+    /// Lists the tables that this round has not finished. When `Claim` finds none, these are the tables that other
+    /// purges have locked.
     Busy,
     Advance,
     // The remaining variants require the SQL objects of 0.3.0.
     ExpireSummaries,
-    /// Returns the next run of blocks to read, and counts the blocks before it as skipped.
+    /// Uses the purge summaries to find the next block range to read, and counts the blocks before it as skipped.
     SkipBlocks,
     SummarizeBlocks,
     ResetSummaries,
@@ -33,7 +34,7 @@ pub const CLAIMED: [ColumnType; 15] = [
     Timestamp,
 ];
 
-/// A record table or partition, with its row of `idempotency_record_tables()`.
+/// A record table or partition to purge, with the SQL fragments that `idempotency_record_tables()` returns for it.
 #[derive(Debug, Default)]
 pub struct Purged {
     pub schema: String,
@@ -54,7 +55,7 @@ pub fn of(action: OnPurge, schema: &str) -> Statement {
             text: format!("SELECT {schema}.idempotency_begin_round()"),
             parameters: vec![],
         },
-        // Prefers the table that this round has started, then the one that has waited longest.
+        // Prefers a table that this round has already started, and then the table whose last round is oldest.
         OnPurge::Claim => Statement {
             text: format!(
                 "SELECT p.relation::pg_catalog.oid::pg_catalog.int8, p.tableoid::pg_catalog.int8, \
@@ -145,18 +146,20 @@ pub fn of(action: OnPurge, schema: &str) -> Statement {
 #[derive(Clone, Copy)]
 pub struct Features {
     pub commit_timestamps: bool,
-    /// See [`has_ranges`].
+    /// Whether `idempotency_late_transaction` can store ranges of transaction IDs; see [`has_ranges`].
     pub late_ranges: bool,
     pub summaries: bool,
 }
 
-/// `idempotency_are_positive()` for a contract `c`. Databases before 0.4.0 lack that function.
+/// The SQL condition that all durations of contract `c` are positive. It repeats `idempotency_are_positive()`, which is
+/// missing before version 0.4.0.
 const ARE_POSITIVE: &str = "LEAST(pg_catalog.date_part('epoch', c.retention), \
     pg_catalog.date_part('epoch', c.tombstone_retention), pg_catalog.date_part('epoch', c.retry_window), \
     pg_catalog.date_part('epoch', c.lease)) OPERATOR(pg_catalog.>) 0";
 
-/// Purges up to `$3` due records with a ctid from `$1` up to, but not including, `$2`. Returns the numbers of records
-/// purged and found, the block and item of the last one found, and the number of operations with a retention.
+/// The statement that purges up to `$3` due records with a ctid from `$1` up to, but not including, `$2`. It returns
+/// the numbers of records purged and found, the block and item of the last one found, and the number of operations with
+/// a retention.
 ///
 /// The contracts are locked until the batch commits, so that a retention cannot be extended meanwhile. An operation
 /// whose contract is being changed is skipped. Due records are found, locked without waiting, and purged if they are
@@ -180,8 +183,8 @@ pub fn step(table: &Purged, schema: &str, features: Features) -> Statement {
             "c.operation OPERATOR(pg_catalog.<>) ALL (SELECT {schema}.idempotency_built_in_operations())"
         ),
     };
-    // Each record finds its operation's position in the arrays of `lookup` by binary search. Subscripting takes constant
-    // time only in an array without NULLs.
+    // For each record, the jsonb object `lookup.positions` gives its operation's array index by binary search. NULL is
+    // stored as 'infinity', because subscripting takes constant time only in an array without NULLs.
     let terms_of_record = match built_in {
         Some(_) => "terms",
         None => {
@@ -196,7 +199,8 @@ pub fn step(table: &Purged, schema: &str, features: Features) -> Statement {
     } else {
         "NULL"
     };
-    // Must match the expression of the GiST index.
+    // The range expression must match that of the GiST index on `idempotency_late_transaction`, or the index is not
+    // used.
     let or_within = if features.late_ranges {
         " OR l.last_transaction_id IS NOT NULL \
           AND pg_catalog.int8range(l.transaction_id::pg_catalog.text::pg_catalog.int8, \
@@ -297,8 +301,8 @@ pub fn has_ranges(late_transactions: Oid) -> bool {
     extension::has_column(late_transactions, c"last_transaction_id")
 }
 
-/// Records a late transaction: the range of its transaction and subtransaction IDs, and when its records became
-/// visible. The range is split at multiples of 2^31, so that none spans a wraparound.
+/// The statement that records a late transaction: the range of its transaction and subtransaction IDs, and when its
+/// records became visible. The range is split at multiples of 2^31, so that no part spans a wraparound.
 pub fn note_late(schema: &str) -> Statement {
     let schema = quoted(schema);
     Statement {
@@ -314,7 +318,7 @@ pub fn note_late(schema: &str) -> Statement {
     }
 }
 
-/// Whether a table has rows, even if they are not stored in local blocks.
+/// A query that returns one row if the table is not empty, even if its rows are not stored in local blocks.
 pub fn rows(table: &Purged) -> Statement {
     Statement {
         text: format!("SELECT 1 FROM {} LIMIT 1", relation(table)),

@@ -4,11 +4,11 @@
 #[derive(Default)]
 pub struct Progress {
     pub next_block: i64,
-    /// The item in `next_block` at which the next batch starts.
-    /// In a distributed table: how many due records in the current blocks could not be purged.
+    /// The item number in `next_block` at which the next batch starts. For a distributed table, it is instead the
+    /// number of due records in the current block range that could not be purged.
     pub next_item: i32,
     pub blocks_total: i64,
-    /// Blocks that were read or skipped.
+    /// The number of blocks that this round has read or skipped.
     pub blocks_passed: i64,
     pub records_purged: i64,
 }
@@ -21,7 +21,8 @@ pub struct Batch {
 }
 
 impl Progress {
-    /// Start and end of the blocks that remain before the round ends or wraps around.
+    /// Returns the start and the exclusive end of the block range that remains before the round ends or wraps around to
+    /// block 0.
     pub fn remaining(&mut self) -> [i64; 2] {
         if self.next_block >= self.blocks_total {
             self.next_block = 0;
