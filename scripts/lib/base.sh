@@ -1,6 +1,6 @@
 # shellcheck shell=dash disable=SC2034
 # Paths, messages and logging for every script. The caller sets ROOT.
-# This file, setup.sh and build.sh are the install path: they run in any sh and need only POSIX tools.
+# 'make install' uses this file, setup.sh and build.sh, so they must run in any sh and need only POSIX tools.
 
 TARGET=$ROOT/target
 LOGS=$TARGET/log
@@ -19,7 +19,7 @@ is_supported() { case " $SUPPORTED_VERSIONS " in *" $1 "*) ;; *) return 1 ;; esa
 # "PostgreSQL 18.6" -> 18
 pg_config_major() { "$1" --version | sed 's/^[^0-9]*\([0-9]*\).*/\1/'; }
 
-# logged NAME COMMAND...: writes the output to target/log/NAME.log. On failure, prints its end and exits.
+# logged NAME COMMAND...: writes the output to target/log/NAME.log. On failure, prints the last lines and exits.
 logged() {
     local name="$1" log="$LOGS/$1.log"
     shift

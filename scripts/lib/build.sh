@@ -34,7 +34,7 @@ package_extension() {
         features=pg$major
     else
         say "PostgreSQL $major: building the extension"
-        # The features of 'cargo pgrx test', so that both use one build.
+        # The same features as 'cargo pgrx test', so that both share one build.
         features="pg$major pg_test"
     fi
     pgrx_home "$major" "$1"
@@ -48,7 +48,7 @@ cargo_build() {
     unset CARGO_BUILD_TARGET
     # pgrx formats its bindings, and fails if the formatter is missing.
     have "${RUSTFMT:-rustfmt}" || export RUSTFMT=true
-    # The user's value would replace the one in .cargo/config.toml.
+    # A C_INCLUDE_PATH in the environment overrides the one in .cargo/config.toml, so append our directory to it.
     if [ -n "${C_INCLUDE_PATH:-}" ]; then C_INCLUDE_PATH=$C_INCLUDE_PATH:$ROOT/scripts/include; fi
     cargo build --lib --no-default-features --target-dir "$TARGET" "$@"
 }

@@ -89,8 +89,8 @@ cluster_alarms() { grep -nE "$LOG_ALARM" "$CLUSTER/server.log"; }
 
 sql() { "$PSQL" -X -q -A -t -v ON_ERROR_STOP=1 "$@"; }
 
-# A fresh database per test file. Roles and databases that the test created are shared by the whole server, so they are
-# dropped too.
+# Runs a command in a new database. Afterwards, drops that database and any roles and databases that the command
+# created, because they would be visible to later tests.
 with_database() {
     local status=0
     sql -d postgres -c "CREATE DATABASE test TEMPLATE ${TEMPLATE:-template0} STRATEGY file_copy" || return 1

@@ -58,6 +58,6 @@ as_server_user() {
     fi
 }
 
-# Seconds since the epoch with milliseconds, and the seconds between then and now.
+# now prints the seconds since the epoch, with a fraction. since START prints the seconds elapsed since START.
 now() { date +%s.%N; }
 since() { awk -v a="$1" -v b="$(now)" 'BEGIN { printf "%.1f", b - a }'; }

@@ -29,7 +29,7 @@ debian_tree() {
     if [ -e $CERTIFICATES ]; then cp $CERTIFICATES "$tree/etc/ssl/certs/"; fi
 }
 
-# A container may forbid the mounts.
+# Whether 'inside' can work here. A container may forbid creating the namespaces that it needs.
 can_enter_trees() { is_root && unshare --mount --pid --fork true 2>/dev/null; }
 
 # If TOOLCHAIN names a Rust toolchain on the host, it is mounted at /opt/rust.

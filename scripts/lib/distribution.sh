@@ -4,13 +4,13 @@
 #   server_origin VERSION          prints conda, system or source; prints nothing if the version is unavailable
 #   server_from_ORIGIN VERSION DIR installs that version into DIR
 
-# The Debian suite that has this version. None has 16.
+# Prints the Debian suite that packages this PostgreSQL version. No suite has version 16.
 debian_suite() { case $1 in 15) say bookworm ;; 17) say trixie ;; 18) say sid ;; esac }
 
 conda_program() { command -v micromamba || command -v mamba || command -v conda; }
 
 server_origin() {
-    # The pg_cron and .deb tests need Debian's build, so it comes first for 15 unless root would have to intervene.
+    # The pg_cron and .deb tests need Debian's build, so prefer it for 15 if it is installed or we can install it.
     if [ "$1" = 15 ] && system_offers 15 && { is_root || system_server_is_complete 15; }; then
         say system
     elif conda_program >/dev/null; then
@@ -22,7 +22,7 @@ server_origin() {
     fi
 }
 
-# A new container has no package lists yet, so the name of the release counts too.
+# Whether apt can install this version. Also checks the release codename, because a new container has no package lists.
 system_offers() {
     have apt-get || return 1
     system_server_is_complete "$1" || grep -qsx "VERSION_CODENAME=$(debian_suite "$1")" /etc/os-release ||

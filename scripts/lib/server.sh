@@ -84,9 +84,9 @@ select_server() {
     export PG_CONFIG MAJOR PSQL CLIENT_BIN
 }
 
-# Servers run as an unprivileged user, who must be able to access the directory. If the source tree is under an
-# inaccessible directory such as /root, they are installed in /var/tmp instead. The name is stable, so that builds stay
-# valid.
+# Prints the directory for server installations, which the unprivileged server user must be able to access. If the
+# source tree is under an inaccessible directory such as /root, uses one in /var/tmp. Its name is the same in every run,
+# so that cached builds stay valid.
 servers_dir() {
     local dir=$TARGET/servers
     mkdir -p "$dir"

@@ -1,13 +1,13 @@
 # shellcheck shell=dash
-# Provides the tools that builds and tests need, except the Rust toolchain. As root on Debian, missing packages are
-# installed; other users get one line that names them.
+# Provides the tools that builds and tests need, except the Rust toolchain. As root on Debian, installs missing
+# packages. Otherwise, fails with a message that lists them.
 
 # setup_tools [PACKAGE...]: installs the build dependencies and the given Debian packages.
 setup_tools() {
     have cc || set -- "$@" gcc
     have_header stdio.h || set -- "$@" libc6-dev
     have make || set -- "$@" make
-    # Elsewhere libclang has other locations, and bindgen reports its absence.
+    # Check only on Debian. Other systems keep libclang elsewhere, and bindgen reports it if it is missing.
     if have apt-get && ! have_libclang; then set -- "$@" libclang-dev; fi
     if [ $# -gt 0 ]; then install_packages "$@"; fi
     setup_cargo
