@@ -1,15 +1,14 @@
 # shellcheck shell=bash
-# Words for the 'run' of each folder here, which sources this file. It is called with PGHOST (the folder of a
-# Unix socket), PGPORT, PGUSER and PGDATABASE: a database of its own, with the extension in its schema public;
-# and with CLIENTS_CACHE, a folder that outlives the run, for what is installed. It ends with 0, or says
-# 'SKIPPED: ' with the reason and ends with 77.
+# Helpers for the 'run' script of each client. PGHOST (a Unix socket directory), PGPORT, PGUSER and PGDATABASE identify
+# a dedicated database with the extension in schema public. A script exits with 0 on success. If it cannot run, it
+# prints 'SKIPPED: ' and the reason, and exits with 77.
 #
-# What a client names of PyPI, npm and crates.io is installed in that folder. Debian's packages are the machine's:
-# they are installed with CLIENTS_INSTALL=1, by root.
+# Dependencies from PyPI and npm are installed in CLIENTS_CACHE, a directory that is kept between runs. Debian packages
+# are installed system-wide, and only by root with CLIENTS_INSTALL=1.
 
 HERE=$(cd "$(dirname "$0")" && pwd -P)
 CLIENTS=$(dirname "$HERE")
-# The harness forgets PGHOST and so on, unless it has given them.
+# common.sh unsets PGHOST and the other connection variables unless HARNESS_CLUSTER is set.
 export HARNESS_CLUSTER=${HARNESS_CLUSTER:-$PGHOST} PSQL=${PSQL:-psql}
 for library in common setup distribution cluster; do
     # shellcheck source=/dev/null
@@ -20,11 +19,11 @@ mkdir -p "$CLIENTS_CACHE"
 WORK=$(mktemp -d /tmp/idem.XXXXXX)
 on_exit rm -rf "$WORK"
 
-# With POOLED=1 the program speaks to the server through PgBouncer: these words come before its command.
+# POOL is a command prefix. With POOLED=1, it connects the client program through PgBouncer.
 POOL=()
 if [ "${POOLED:-}" = 1 ]; then
     POOL=("$CLIENTS/pgbouncer/pooled")
-    "${POOL[@]}" true || exit # says why it cannot
+    "${POOL[@]}" true || exit # If PgBouncer is unavailable, this prints the reason.
 fi
 
 skip() {
@@ -32,7 +31,8 @@ skip() {
     exit 77
 }
 
-# need WHAT=PACKAGE...: a program, or a file by its whole path, and Debian's package that has it.
+# need ITEM=PACKAGE...: requires each ITEM, a program or an absolute path. If one is missing, installs the Debian
+# PACKAGE that provides it, or skips the test.
 need() {
     local pair missing=()
     for pair in "$@"; do has "${pair%%=*}" || missing+=("${pair#*=}"); done
@@ -46,13 +46,13 @@ need() {
 }
 has() { if [[ $1 = /* ]]; then [ -e "$1" ]; else have "$1"; fi; }
 
-# install COMMAND...: runs it in the cache. What cannot be had is no fault of the client's.
+# install COMMAND...: runs COMMAND in the cache directory. A failure skips the test, since the client is not at fault.
 install() {
     (cd "$CLIENTS_CACHE" && "$@") >"$CLIENTS_CACHE/install.log" 2>&1 </dev/null && return
     tail -n 20 "$CLIENTS_CACHE/install.log"
     skip "$(basename "$HERE"): could not install what it needs"
 }
-# install_as FILE COMMAND...: unless it went well before, with the same content of FILE and the same Python.
+# install_as FILE COMMAND...: like install, unless it has already succeeded for this FILE content and Python version.
 install_as() {
     local file=$1 stamp
     shift
@@ -62,7 +62,7 @@ install_as() {
     printf '%s\n' "$stamp" >"$CLIENTS_CACHE/.installed"
 }
 
-# What requirements.txt names, or the file REQUIREMENTS: every package with its version, in a folder of its own.
+# Installs the pinned packages of requirements.txt, or of the file in REQUIREMENTS, into the cache directory.
 python_packages() {
     local file=${REQUIREMENTS:-$HERE/requirements.txt}
     have_pip || need pip3=python3-pip
@@ -70,15 +70,16 @@ python_packages() {
         --upgrade --target packages -r "$file"
     export PYTHONPATH=$CLIENTS_CACHE/packages PYTHONDONTWRITEBYTECODE=1
 }
-# What package-lock.json names. Programs find it beside themselves, so they are copied there.
+# Installs the packages of package-lock.json, and copies the programs next to node_modules so that Node.js finds them.
 node_packages() {
     need node=nodejs npm=npm
     cp "$HERE"/*.js "$HERE"/package*.json "$CLIENTS_CACHE"
     install_as "$HERE/package-lock.json" npm ci --ignore-scripts --no-audit --no-fund
 }
 
-# play COMMAND...: a scenario that several clients share, SCENARIO=calls if nothing else is said. NAME.sql makes what
-# they find. What the program says, and what is in the view 'afterwards', is compared with NAME.out or the file EXPECTED.
+# play COMMAND...: runs a client through the shared scenario SCENARIO (default: calls), whose objects SCENARIO.sql
+# creates. Compares the client's output and the rows of the view 'afterwards' with SCENARIO.out, or with the file in
+# EXPECTED.
 play() {
     local scenario=$CLIENTS/${SCENARIO:-calls} status=0
     sql -f "$scenario.sql" >/dev/null

@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# Calls that may be repeated, from a shell with psql. The server is the one of PGHOST, PGPORT and so on.
+# Calls that are safe to retry, from a shell script with psql. Connects using PGHOST, PGPORT and so on.
 set -euo pipefail
 
-# What goes away by itself: a serialization failure, a deadlock, a key that is held, a server that restarts.
+# Transient errors: a lost connection, a serialization failure, a deadlock, a key in use, or a server restart.
 REPEAT='^(a lost connection|40001|40P01|55P03|57P0[123])'
 
-# transaction NAME STATEMENT [VARIABLE=VALUE...]: its answer, or what went wrong and a status. Values stand in the
-# statement as :'VARIABLE', which psql quotes; what stands in quotes already, as 'take-payment:v1', it leaves alone.
+# transaction NAME STATEMENT [VARIABLE=VALUE...]: prints the result, or prints the error and fails. psql replaces each
+# :'VARIABLE' in the statement with its quoted value, but leaves string literals such as 'take-payment:v1' unchanged.
 transaction() {
     local name=$1 statement=$2 answer errors status=0
     shift 2
@@ -22,8 +22,8 @@ transaction() {
     return "$status"
 }
 
-# Runs it again where that can help. The key is among the variables, made before. What stands in before_next is
-# done before the second attempt.
+# Runs a transaction and retries it after transient errors. The caller generates the key beforehand and passes it as a
+# variable. The command in before_next runs before each retry.
 before_next=:
 repeating() {
     local attempt answer
@@ -46,7 +46,7 @@ debit="SELECT 'balance ' || (debit_once(:'account', :'key', :'amount') ->> 'bala
 pay="SELECT format('payment %s of %s, %s', response ->> 'payment_id', response ->> 'customer', CASE WHEN replayed THEN 'replayed' ELSE 'new' END)
        FROM run_once('7', 'take-payment:v1', :'key', :'request', 'take_payment(jsonb)', wait_timeout => :wait)"
 
-# The reply is lost on its way: the retry gets it.
+# The first response is lost, and the retry receives the stored response.
 repeating unlucky-debit "$debit" account=1 key="$(uuid)" amount=100
 repeating shop "$debit" account=2 key="$(uuid)" amount=2
 
@@ -54,11 +54,11 @@ key=$(uuid)
 repeating shop "$pay" key="$key" request='{"customer": "Zoë", "cents": 500}' wait=NULL
 repeating shop "$pay" key="$key" request='{"cents": 500, "customer": "Zoë"}' wait=NULL
 
-# Errors that no repetition helps.
+# Errors that a retry cannot fix.
 repeating shop "$pay" key="$key" request='{"customer": "Zoë", "cents": 501}' wait=NULL || true
 repeating shop "$debit" account=1 key="$(uuid)" amount=5000 || true
 
-# Another transaction, in a psql that stays: ask prints what it answers.
+# A second session, in a psql process that keeps running. ask sends it commands and prints their output.
 coproc OTHER { "${PSQL:-psql}" -X -q -A -t --set=wait=NULL 2>/dev/null; }
 ask() {
     local line
@@ -66,20 +66,20 @@ ask() {
     while read -r line <&"${OTHER[0]}" && [ "$line" != end ]; do echo "$line"; done
 }
 
-# It holds the key, and ends before the second attempt.
+# The second session holds the key, and commits before the retry.
 key=$(uuid) request='{"customer": "bob", "cents": 500}'
 ask "\\set key $key" "\\set request '$request'" 'BEGIN;' "$pay;" >/dev/null
 before_next='ask COMMIT;'
 repeating shop "$pay" key="$key" request="$request" wait="'0'"
 before_next=:
 
-# The key has been used since its snapshot was taken.
+# Another transaction uses the key after the second session has taken its snapshot.
 key=$(uuid) request='{"customer": "eve", "cents": 500}'
 ask "\\set key $key" "\\set request '$request'" 'BEGIN ISOLATION LEVEL REPEATABLE READ;' 'TABLE payment;' >/dev/null
 transaction shop "$pay" key="$key" request="$request" wait=NULL >/dev/null
 ask "$pay;" '\echo again after :LAST_ERROR_SQLSTATE' 'ROLLBACK;' 'BEGIN ISOLATION LEVEL REPEATABLE READ;' "$pay;" 'COMMIT;'
 
-# psql repeats nothing by itself: the effect counts its calls.
+# Checks that psql never retries by itself. The effect counts its invocations.
 printf 'failed with'
 for state in 22023 40001 40P01 55P03 55000 P0001; do
     printf ' %s' "$(transaction shop "SELECT state FROM run_once('shop-7', 'fail:v1', :'key', jsonb_build_object('sqlstate', :'state'), 'fail(jsonb)')" \
@@ -87,7 +87,7 @@ for state in 22023 40001 40P01 55P03 55000 P0001; do
 done
 echo
 
-# A consumer. What it has not acknowledged is delivered again, so it acknowledges after the commit.
+# A consumer. The queue redelivers unacknowledged messages, so the consumer acknowledges only after the commit.
 queue=("id=$(uuid) account=1 amount=50")
 while [ ${#queue[@]} -gt 0 ]; do
     read -ra message <<<"${queue[0]}"

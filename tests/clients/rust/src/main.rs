@@ -1,4 +1,4 @@
-//! Calls that may be repeated, from Rust with tokio-postgres. The server is the one of PGHOST, PGPORT and so on.
+//! Calls that are safe to retry, from Rust with tokio-postgres. Connects using PGHOST, PGPORT and so on.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::env::var;
@@ -13,7 +13,7 @@ use uuid::Uuid;
 type Result<T> = std::result::Result<T, Error>;
 type Request = BTreeMap<&'static str, Value>;
 
-/// What goes away by itself: a serialization failure, a deadlock, a key that is held, a server that restarts.
+/// Transient errors: a serialization failure, a deadlock, a key in use, or a server restart.
 const REPEAT: [&str; 6] = ["40001", "40P01", "55P03", "57P01", "57P02", "57P03"];
 
 const SHOP: i64 = 7;
@@ -28,13 +28,13 @@ async fn connect(name: &str) -> Result<Client> {
         .application_name(name)
         .connect(NoTls)
         .await?;
-    // What ends the connection reaches the query that waits, too.
+    // A connection error also fails the pending query, so this task's result can be ignored.
     tokio::spawn(connection);
     Ok(client)
 }
 
-/// What the server has refused; nothing if the connection was lost: without an error of the server's, or with a FATAL
-/// one. That of a pooler whose server has gone is 08P01.
+/// Returns the server's error, or `None` if the connection was lost. A lost connection has either no server error or a
+/// FATAL one, such as the 08P01 that a pooler sends when it loses its server.
 fn refused(error: &Error) -> Option<&DbError> {
     error
         .as_db_error()
@@ -53,7 +53,7 @@ fn describe(error: &Error) -> String {
     }
 }
 
-/// Says why an attempt failed and waits before the next one, or hands back what no repetition helps.
+/// Reports a transient error and waits before the retry. Returns any other error.
 async fn before_next(attempt: u32, error: Error) -> Result<()> {
     if refused(&error).is_some_and(|refusal| !REPEAT.contains(&refusal.code().code())) {
         return Err(error);
@@ -64,7 +64,7 @@ async fn before_next(attempt: u32, error: Error) -> Result<()> {
     Ok(())
 }
 
-/// Runs `$call` as a transaction `$transaction`, again where that can help. The key is the caller's, made before.
+/// Runs `$call` in `$transaction`, and retries after transient errors. The caller generates the key beforehand.
 macro_rules! repeating {
     ($name:expr, |$transaction:ident| $call:expr) => {{
         let mut attempt = 0;
@@ -132,7 +132,7 @@ fn payment(customer: &str, cents: i64) -> Request {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
-    // The reply is lost on its way: the retry gets it.
+    // The first response is lost, and the retry receives the stored response.
     let key = Uuid::new_v4();
     println!(
         "{}",
@@ -145,7 +145,7 @@ async fn main() -> Result<()> {
     println!("{}", repeating!("shop", |t| pay(&t, key, &request, None))?);
     println!("{}", repeating!("shop", |t| pay(&t, key, &request, None))?);
 
-    // Errors that no repetition helps.
+    // Errors that a retry cannot fix.
     let other = payment("Zoë", 501);
     let mismatch: Result<String> =
         async { repeating!("shop", |t| pay(&t, key, &other, None)) }.await;
@@ -158,7 +158,7 @@ async fn main() -> Result<()> {
         println!("{}", describe(&error));
     }
 
-    // Another transaction holds the key, and ends after the first attempt.
+    // Another transaction holds the key, and commits after the first attempt.
     let (key, request) = (Uuid::new_v4(), payment("bob", 500));
     let mut client = connect("shop").await?;
     let holder = client.transaction().await?;
@@ -173,7 +173,7 @@ async fn main() -> Result<()> {
     });
     println!("{}", held?);
 
-    // Another transaction has used the key since this one's snapshot was taken.
+    // Another transaction uses the key after this one has taken its snapshot.
     let (key, request) = (Uuid::new_v4(), payment("eve", 500));
     let mut rival = Some(connect("shop").await?);
     let late = repeating!("shop", |t| async {
@@ -190,7 +190,7 @@ async fn main() -> Result<()> {
     });
     println!("{}", late?);
 
-    // The driver repeats nothing by itself: the effect counts its calls.
+    // Checks that the driver never retries by itself. The effect counts its invocations.
     let client = connect("shop").await?;
     print!("failed with");
     for sqlstate in ["22023", "40001", "40P01", "55P03", "55000", "P0001"] {
@@ -212,7 +212,7 @@ async fn main() -> Result<()> {
     }
     println!();
 
-    // A consumer. What it has not acknowledged is delivered again, so it acknowledges after the commit.
+    // A consumer. The queue redelivers unacknowledged messages, so the consumer acknowledges only after the commit.
     let mut queue = VecDeque::from([(Uuid::new_v4(), 1_i64, 50_i64)]);
     while let Some((id, account, amount)) = queue.front() {
         let client = connect("unlucky-message").await?;
