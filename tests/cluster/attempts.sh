@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# An attempt is one and the same through every node: its owner, its fencing token, its history and its provider key.
+# Every node sees the same attempt, with the same owner, fencing token, history and provider key.
 set -euo pipefail
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/nodes.sh"
@@ -7,7 +7,8 @@ join
 distribute_tables
 PGUSER=keeper setup -c "SELECT define_operation('charge:v1', repeatable => true)"
 
-# call NODE FUNCTION KEY [ARGUMENTS [COLUMNS]]: on the node of that number; the state, or the reason of the error.
+# call NODE FUNCTION KEY [ARGUMENTS [COLUMNS]]: calls FUNCTION on the node with that index. Prints COLUMNS (default:
+# state), or the error's reason code.
 call() {
     (on "${NODES[$1]}" -c "SELECT ${5:-state} FROM $2('shop', 'charge:v1', '$3'${4:+, $4})" || true) |
         sed -nE '/^ERROR/,$ { s/.*Reason: ([a-z_]+).*/\1/p; d }; p'
@@ -54,7 +55,7 @@ check 'a claim skips the attempts that another claim has locked' 15 "$(on "${WOR
 release
 check '  and finds them after its rollback' 5 "$(run -c "$(claim 100)")"
 
-# The leases end on the 13th or later at least once, where a swapped date is invalid.
+# At least one of these leases ends after the 12th of a month, so swapping day and month gives an invalid date.
 for lease in '1 day' '15 days'; do
     check "DateStyle does not change a lease of $lease" t "$(run -c "SET DateStyle = 'SQL, DMY'" -c BEGIN \
         -c "SELECT begin_attempt('shop', 'charge:v1', 'dmy', '1', '$lease')" \

@@ -46,7 +46,7 @@ check '  found' 'completed|{"balance": 993}' "$(on "$A" -c "SELECT state, respon
 check '  given up' abandoned "$(on "$A" -c "SELECT state FROM abandon_request('3', 'debit:v1', 'late')")"
 check '  and a late original is refused' 1 "$(run -c "SELECT debit_once(3, 'late', 1)" | grep -c 'Reason: idempotency_abandoned')"
 check '  at SERIALIZABLE' '{"balance": 990}' "$(run -c "BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT debit_once(3, 'alone', 3); COMMIT")"
-# Ten accounts in one transaction, on several workers, with a savepoint in it.
+# One transaction debits ten accounts on several workers, and rolls back to a savepoint.
 run -c "BEGIN; SELECT count(debit_once(n, 'all', 1)) FROM generate_series(11, 20) AS n; SAVEPOINT s;
     SELECT count(debit_once(n, 'gone', 1)) FROM generate_series(11, 20) AS n; ROLLBACK TO s; COMMIT" >/dev/null
 check 'ten accounts in one transaction, and a savepoint rolled back' '9990
@@ -64,7 +64,7 @@ check '  for no such account, though there is no foreign key' 23503 "$(state_of 
 check '  leaves nothing' '2
 1010' "$(run -c 'SELECT count(*) FROM processed_message' -c 'SELECT balance FROM account WHERE account_id = 4')"
 
-# ---- messages of any id
+# ---- messages with arbitrary IDs
 accept() { printf "SELECT string_agg(message_id || ' ' || verdict, ', ' ORDER BY ordinality) FROM accept_messages('%s', %s)" "$1" "$2"; }
 check 'a message is accepted' t "$(run -c "SELECT accept_message('inbox', 'm 1', '1')")"
 check '  redelivered' f "$(run -c "SELECT accept_message('inbox', 'm 1', '1')")"
@@ -92,7 +92,7 @@ check 'a history is imported' '1
 f' "$(run -c 'SET ROLE keeper' -c "SELECT import_messages('imported', 'SELECT 7, now()')" -c "SELECT accept_message('imported', '7')")"
 check '  and one with a conflict is told' 8 "$(as_keeper -c "SELECT message_id FROM find_import_conflicts('imported', 'SELECT 8, NULL::timestamptz')")"
 
-# ---- any other operation
+# ---- custom operations
 once() { printf "run_once('%s', 'pay:v1', '%s', '{\"tenant\": \"%s\", \"key\": \"%s\"}', '%s(jsonb)')" "$1" "$2" "$1" "${4:-$2}" "${3:-pay}"; }
 check 'run_once' 'completed|f|true' "$(run -c "SELECT state, replayed, response FROM $(once a k)")"
 check '  its retry' 'completed|t|true' "$(run -c "SELECT state, replayed, response FROM $(once a k)")"
@@ -107,8 +107,8 @@ check 'run_sql_once with an effect' 'completed|f|5' "$(run -c "SELECT state, rep
 check '  that answers what Citus cannot compute there' 0A000 "$(state_of "${NODES[0]}" "SELECT state FROM run_sql_once('a', 'sql:v1', 'builds', '5',
     'INSERT INTO payment (tenant) VALUES (''sql'') RETURNING jsonb_build_object(''n'', n)')")"
 check 'run_sql_once' 'completed|f|3' "$(run -c "SELECT state, replayed, response FROM run_sql_once('a', 'sql:v1', 'k', '3', 'SELECT \$1')")"
-# The record belongs to its owner, the effect to its caller. Citus takes no two users' changes to tables
-# that it keeps together.
+# The record is written as the extension's owner, and the effect runs as the caller. Citus does not let two roles modify
+# colocated tables in one transaction.
 run <<'SQL'
 CREATE FUNCTION beside(request jsonb) RETURNS jsonb LANGUAGE plpgsql AS
     'BEGIN INSERT INTO beside VALUES (request #>> ''{}''); RETURN ''"done"''; END';
@@ -137,7 +137,7 @@ for node in "${NODES[0]}" "$A"; do
     check '  and is not there, though a worker had it' '' "$(run -c "SELECT state FROM find_request('a', 'r:v1', 'open')")"
 done
 
-# ---- functions that run where the account is
+# ---- distributed functions, which run on the worker that stores the key
 distribute
 check 'a distributed function is sent to a worker' 1 "$(run -c "EXPLAIN SELECT debit_once(1, 'k', 100)" | grep -c 'Node: host')"
 check '  and so is a query of its columns' 1 "$(run -c "EXPLAIN SELECT state FROM $(once a k)" | grep -c 'Node: host')"

@@ -6,7 +6,8 @@ set -euo pipefail
 join
 distribute
 n=0
-# stored NODE CHANGE: caches the contract in a session, changes it from another, and prints the next stored request.
+# stored NODE CHANGE: makes a session on NODE cache the contract, and applies CHANGE from another session. Then makes a
+# new call in the first session, and prints the card field of its stored request.
 stored() {
     on "$1" <<SQL
 SELECT run_sql_once('s', 'pay:v1', 'before $n', '{}', 'SELECT 1') \\g /dev/null

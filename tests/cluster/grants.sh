@@ -8,7 +8,7 @@ distribute
 A=${WORKERS[0]}
 setup -c 'INSERT INTO account VALUES (1, 1000), (2, 1000)' -c 'CREATE ROLE "Shop app" LOGIN'
 check 'the role has another OID on a worker' f "$(run -c "SELECT to_regrole('\"Shop app\"')::oid = $(on "$A" -c "SELECT oid FROM pg_roles WHERE rolname = 'Shop app'")")"
-# debits ACCOUNT [OPTIONS]: the result or SQLSTATE, printed once if it is the same on all nodes.
+# debits ACCOUNT [OPTIONS]: debits through every node, and prints the state or SQLSTATE (once if all nodes agree).
 debits() {
     for node in "${NODES[@]}"; do
         PGUSER='Shop app' PGOPTIONS=${2:-} state_of "$node" "SELECT state FROM debit_request($1, 'k', 1)"

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# A prepared transaction of Citus is listed on every node, and following the advice applies the effect once.
+# Every node lists an in-doubt Citus transaction. After the suggested recovery, the effect has been applied exactly
+# once.
 set -euo pipefail
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/nodes.sh"
@@ -24,7 +25,7 @@ buy() {
                            'INSERT INTO purchase VALUES (1) RETURNING tenant') WHERE replayed IS NOT NULL"
 }
 
-# The record's connection is lost after PREPARE, while the effect is still being prepared.
+# Terminates the connection to the record's worker after its PREPARE, while the effect's worker is still preparing.
 hold 'SELECT pg_advisory_xact_lock(1)' "$(worker_of purchase 1)"
 buy >"$WORK/first" &
 call=$!

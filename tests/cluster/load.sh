@@ -1,11 +1,12 @@
 # shellcheck shell=bash
-# A mixed load of clients that log each response and retry after errors. It needs ledger() and a grant to the role app.
+# A mixed workload whose clients log each response and retry after errors. Call ledger and grant access to app first.
 
 touch "$WORK/on" "$WORK/responses.0"
 trap 'rm -f "$WORK/on"; wait || true; rm -rf "$WORK"' EXIT
 CLIENTS=0
 
-# calls KEY NUMBER: the statements for one key, delegated and in transaction blocks.
+# calls KEY NUMBER: prints the statements for one key. Depending on NUMBER, they run in transaction blocks or are
+# delegated to workers.
 calls() {
     local key="'$1'" account=$(($2 % 32 + 1)) scope="'s$(($2 % 16))'" begin='' commit=''
     if (($2 % 3 == 0)); then begin='BEGIN;' commit='COMMIT;'; fi

@@ -19,7 +19,7 @@ conflicts() {
     release COMMIT
     check "COMMIT fails after $2" 40001 "$RELEASED"
 }
-# entry KIND TABLE VALUE: the coordinator, or a worker that does not store the value.
+# entry KIND TABLE VALUE: prints the node to connect to: the coordinator, or a worker that does not store VALUE.
 entry() { if [ "$1" = coordinator ]; then echo "${NODES[0]}"; else other_workers "$(worker_of "$2" "$3")" | tail -n 1; fi; }
 for kind in coordinator worker; do
     node=$(entry $kind idempotency_record s)
@@ -34,7 +34,8 @@ for kind in coordinator worker; do
     check '  and nothing is debited' 1000 "$(run -c 'SELECT balance FROM account')"
 done
 
-# prepared KEY STATEMENTS: the number of prepared transactions in a call that is followed by the statements.
+# prepared KEY STATEMENTS: begins an attempt and runs STATEMENTS in one transaction. Prints the number of PREPARE
+# TRANSACTION commands that Citus sends, plus the number of errors.
 prepared() {
     run -c 'SET citus.log_remote_commands = on' -c "BEGIN; SELECT begin_attempt('s', 'call:v1', '$1', '1'); $2; COMMIT" |
         grep -cE 'issuing PREPARE TRANSACTION|ERROR' || true

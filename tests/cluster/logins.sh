@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Roles without LOGIN can call functions, and a node that cannot be asked is reported as such.
+# Roles without LOGIN can call functions, and an unreachable node is reported as such.
 set -euo pipefail
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/nodes.sh"
@@ -19,8 +19,8 @@ worker=$(worker_of idempotency_record s)
 hold "SELECT run_sql_once('s', 'ping:v1', 'held', '{}', 'SELECT 1')"
 check_match '  and sees a held key' '^A transaction on Citus node' "$(as_shop "${NODES[0]}" "$explain")"
 
-# The session's open connections to the worker remain usable, but asking a node takes a new one.
-# without_new_connections QUERY
+# without_new_connections QUERY: runs QUERY, makes the worker reject new connections, and runs it again. The session's
+# open connections remain usable, but inspecting a node's transactions needs a new one.
 without_new_connections() {
     run -v VERBOSITY=sqlstate <<SQL || true
 $1 \\g /dev/null

@@ -50,7 +50,7 @@ UPDATE request_result SET created_at = '2000-01-01' WHERE account_id > 1;
 UPDATE processed_message SET processed_at = '2000-01-01' WHERE account_id > 2;
 UPDATE accepted_message SET accepted_at = '2000-01-01' WHERE message_id::int > 3;
 SQL
-# On a slow machine, the set-up counts as a late commit.
+# On a slow machine, the set-up transactions are recorded as late commits, which would postpone their records' expiry.
 on_every_node -c 'DELETE FROM idempotency_late_transaction'
 states() { run -c 'SELECT operation, state, count(*) FROM idempotency_keys GROUP BY 1, 2 ORDER BY 1, 2' | xargs; }
 hold "SELECT FROM idempotency_record WHERE scope = 'tenant 30' FOR UPDATE"

@@ -20,12 +20,13 @@ for n in "${!NODES[@]}"; do start_client "${NODES[n]}" "node$n"; done
 await_progress
 
 tables=(account processed_message idempotency_record accepted_message)
-# value TABLE NUMBER: a value of the table's distribution column.
+# value TABLE NUMBER: prints NUMBER as a value of the table's distribution column.
 value() { if [ "$1" = processed_message ]; then printf '%032d' "$2"; else echo "$2"; fi; }
-# retried STATEMENT: Citus can cancel a move to resolve a deadlock, or find that the target still has an old copy.
+# retried STATEMENT: retries a failed move. Citus can cancel it to resolve a deadlock, or find an old copy of the shard
+# on the target.
 retried() {
     for _ in $(seq 20); do
-        # Citus waits indefinitely for a replication that keeps failing.
+        # Without the timeout, Citus would wait indefinitely if logical replication keeps failing.
         if run -c "SET statement_timeout = '3 min'" -c 'CALL citus_cleanup_orphaned_resources()' -c "$1" >"$WORK/move"; then
             return
         elif grep -q 'statement timeout' "$WORK/move"; then
@@ -37,13 +38,13 @@ retried() {
 for n in $(seq 50); do
     table=${tables[n % 4]}
     mapfile -t targets < <(other_workers "$(worker_of "$table" "$(value "$table" "$n")")")
-    # Logical replication takes seconds for each move.
+    # A move by logical replication takes seconds, so only every fifth move uses it.
     if ((n % 5 == 0)); then mode=force_logical; else mode=block_writes; fi
     retried "$(move "$table" "$(value "$table" "$n")" "${targets[n / 4 % 2]}" $mode)"
 done
 await_progress
 
-# The new shards go to other workers. A logical split that kept one on its source has stalled in Citus 14.0.1.
+# Places the new shards on other workers. In Citus 14.0.1, a logical split that kept a shard on the source has stalled.
 for n in 0 1 2 3; do
     if ((n % 2 == 0)); then mode=force_logical; else mode=block_writes; fi
     retried "SELECT citus_split_shard_by_split_points(shardid, ARRAY[(shardminvalue::int + 500000000)::text],

@@ -9,19 +9,19 @@ PSQL=${PSQL:-$BIN/psql}
 WORK=$(mktemp -d)
 trap 'rm -rf "$WORK"' EXIT
 
-# on NODE ARGUMENT...: psql in the database of the test on a node, given by its folder. run ... is
-# the coordinator. Every error and notice is in what it prints.
+# on NODE ARGUMENT...: runs psql in the test database of NODE, which is the node's directory. Errors and notices go to
+# standard output. run ARGUMENT... does the same on the coordinator.
 on() { PGHOST=$1/socket "$PSQL" -X -q -A -t -v ON_ERROR_STOP=1 -d spread "${@:2}" 2>&1; }
 run() { on "${NODES[0]}" "$@"; }
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/../harness/assertions.sh"
-# The SQLSTATE of what fails; the answer of what does not.
+# state_of NODE STATEMENT: prints the last line of the result, or the SQLSTATE if the statement fails.
 state_of() { (on "$1" -v VERBOSITY=sqlstate -c "$2" || true) | sed -n 's/^ERROR: *//;$p'; }
 on_every_node() {
     local node
     for node in "${NODES[@]}"; do on "$node" "$@"; done
 }
-# ctl NODE ARGUMENT...: pg_ctl on a node.
+# ctl NODE ARGUMENT...: runs pg_ctl on a node.
 ctl() (
     # shellcheck source=/dev/null
     . "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib/common.sh"
@@ -31,8 +31,8 @@ ctl() (
     CLUSTER=$1
     cluster_ctl "${@:2}"
 )
-# start NODE: again, after it was killed. Its children end by themselves, and hold its memory until
-# then.
+# start NODE: starts a stopped or killed node. Retries, because the child processes of a killed postmaster hold its
+# shared memory until they exit.
 start() {
     for _ in $(seq 100); do
         if ctl "$1" start -w -t 60 --log "$1/server.log"; then return; fi
@@ -63,10 +63,10 @@ join() {
     create_extension
 }
 as_keeper() { (PGUSER=keeper run "$@"); }
-# setup ARGUMENT...: psql on the coordinator; prints its output only if it fails.
+# setup ARGUMENT...: runs psql on the coordinator, and prints its output only if it fails.
 setup() { run "$@" >"$WORK/setup" || check 'set-up' '' "$(cat "$WORK/setup")"; }
 
-# recommended WHAT: the SQL block of docs/citus.md that begins with this comment.
+# recommended TITLE: prints the SQL block of docs/citus.md that begins with the comment '-- TITLE'.
 recommended() {
     awk -v what="-- $1" '/^```/ { inside = /^```pgsql/; first = 1; next }
         inside && first { here = index($0, what) == 1; first = 0 }
@@ -75,7 +75,7 @@ recommended() {
 distribute() { recommended 'Distribute' | setup; }
 distribute_tables() { setup -c 'CALL distribute_idempotency(delegate_calls => false)'; }
 
-# worker_of TABLE VALUE: the folder of the worker that stores this value of the distribution column.
+# worker_of TABLE VALUE: prints the directory of the worker that stores this value of the distribution column.
 worker_of() {
     dirname "$(run -c "SELECT nodename FROM pg_dist_shard_placement WHERE shardid = get_shard_id_for_distribution_column('$1', '$2')")"
 }
@@ -84,7 +84,7 @@ hold() {
     coproc HOLDER { on "${2:-${NODES[0]}}"; }
     in_held "BEGIN; $1"
 }
-# in_held STATEMENT: runs it in that transaction.
+# in_held STATEMENT: runs STATEMENT in the transaction that hold opened.
 in_held() {
     local line output=''
     printf '%s\n' "$1;" '\echo held' >&"${HOLDER[1]}"
@@ -94,7 +94,7 @@ in_held() {
     done
     check "holding $1" held "$output"
 }
-# release [STATEMENTS]: ends that transaction, by default with ROLLBACK. Sets RELEASED to the SQLSTATE, or to 00000.
+# release [STATEMENTS]: ends the held transaction, by default with ROLLBACK. Sets RELEASED to the SQLSTATE, or to 00000.
 release() {
     local pid=$HOLDER_PID
     printf '%s\n' '\set ON_ERROR_STOP 0' "\\o $WORK/released" "${1:-ROLLBACK};" '\qecho :LAST_ERROR_SQLSTATE' '\q' \
@@ -120,8 +120,8 @@ move() {
         "$3" "$4" "$1" "$2"
 }
 
-# What debits, messages and the effects of run_once are checked against: the effect's table, which
-# is where the record is and belongs to its owner, and accounts on all workers. TOTAL is the money that there is.
+# Creates the data that ledger_holds checks: accounts on all workers, and a table for the effects of run_once that is
+# colocated with the records and has the same owner. Sets TOTAL to the sum of the initial balances.
 ledger() {
     PGUSER=keeper setup <<'SQL'
 INSERT INTO account SELECT n, 1000000 FROM generate_series(1, 80) AS n;
@@ -136,7 +136,7 @@ END $$;
 SQL
     TOTAL=80000000
 }
-# ledger_holds WHEN: to be asked while nobody calls.
+# ledger_holds WHEN: checks that balances and effects match the records. No calls may be running.
 ledger_holds() {
     local left debited credited
     left=$(run -c 'SELECT sum(balance) FROM account')

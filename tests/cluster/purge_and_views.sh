@@ -6,7 +6,7 @@ set -euo pipefail
 join
 distribute_tables
 run -c 'CREATE ROLE operator LOGIN' -c 'CREATE ROLE reader LOGIN'
-# The workers would misread times in this format.
+# Uses a DateStyle and time zone whose timestamps the workers would misread if they were sent as text.
 as_operator() { PGDATESTYLE='SQL, DMY' PGTZ=Asia/Kolkata PGUSER=operator run "$@"; }
 states() { as_operator -c "SELECT string_agg(concat(state, ' ', n), ', ' ORDER BY state) FROM (SELECT state, count(*) FROM idempotency_keys GROUP BY 1) AS k (state, n)"; }
 
@@ -50,7 +50,7 @@ check '  and purged later, from any node' 'NOTICE:  6 records purged' "$(PGUSER=
 check 'retained records and tombstones remain' 'completed 40, gone 40, pending 3' "$(states)"
 check '  and the history of retained records' 10 "$(run -c "SELECT count(*) FROM idempotency_attempt_history WHERE role = ''")"
 
-# A prepared transaction on the worker, as the extension records it.
+# Simulates the rows that the extension writes for a prepared transaction on a worker.
 on "$(worker_of accepted_message late)" -c "INSERT INTO accepted_message VALUES ('late', 'm', '1', NULL, now() - interval '70 days');
     INSERT INTO idempotency_late_transaction VALUES (pg_current_xact_id()::xid)"
 check 'retention counts from a late commit on a worker' 0 "$(as_operator -c 'SELECT purge_idempotency_batch(10)')"
@@ -64,7 +64,7 @@ check 'an erased record gets the current time' $'t\nt' "$(as_operator -c "SELECT
 problems="SELECT table_name, problem, rows FROM verify_idempotency()"
 check 'verify_idempotency() finds nothing in an intact cluster' '' "$(as_keeper -c "$problems")"
 run -c "INSERT INTO processed_message VALUES ('s', gen_random_uuid(), 999, 1)"
-# An index that is not ready gets no entries.
+# Corrupts an index: rows inserted while indisready is false get no index entries.
 worker=$(worker_of account 500)
 index=account_pkey_$(run -c "SELECT get_shard_id_for_distribution_column('account', 500)")
 on "$worker" -c "UPDATE pg_index SET indisready = false WHERE indexrelid = '$index'::regclass" -c 'INSERT INTO account VALUES (500, 1)' \
@@ -72,7 +72,7 @@ on "$worker" -c "UPDATE pg_index SET indisready = false WHERE indexrelid = '$ind
 check '  and finds problems in shards' \
     $'account|index idempotency.account_pkey lacks entries for existing rows|1\nprocessed_message|there is no such account|1' "$(as_keeper -c "$problems")"
 
-# One row per block.
+# A low fillfactor puts each row in a separate block.
 as_keeper -c 'ALTER TABLE accepted_message SET (fillfactor = 10)' -c "INSERT INTO accepted_message
     SELECT 'large', n, to_jsonb(repeat('x', 700)), NULL, now() - (n % 1000 = 0)::int * interval '70 days' FROM generate_series(1, 4200) AS n"
 check 'blocks of a large shard are skipped' $'4\n0\nt' "$(as_operator -c 'SELECT purge_idempotency_batch(10)' -c 'SELECT purge_idempotency_batch(10)' \

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The number of commands that a first call sends to other nodes, and the delegation of debits under wait_timeout.
+# Counts the commands that a first call sends to other nodes, and checks that debits are delegated under wait_timeout.
 set -euo pipefail
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/nodes.sh"
@@ -9,7 +9,8 @@ setup -c 'INSERT INTO account VALUES (1, 1000)' -c "ALTER ROLE app SET idempoten
     -c 'CREATE TABLE purchase (tenant bigint)' -c 'GRANT ALL ON purchase TO app, keeper' \
     -c "SELECT create_distributed_table('purchase', 'tenant', colocate_with => 'none')"
 PGUSER=keeper setup -c "SELECT grant_idempotency('app', 'use', '{*}')"
-# commands STATEMENT...: runs them twice in one session with a new value of KEY, and counts the second time.
+# commands STATEMENT...: runs the statements twice in one session, replacing KEY with a new key each time. Prints the
+# number of remote commands in the second run.
 commands() {
     local key=$BASHPID
     printf '%s;\n' "${@//KEY/$key-1}" 'SET citus.log_remote_commands = on' "${@//KEY/$key-2}" | run >"$WORK/log"

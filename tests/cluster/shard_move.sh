@@ -22,8 +22,8 @@ choose() {
     { read -r TARGET && read -r BYSTANDER; } < <(other_workers "$(worker_of "$1" "$2")")
     PGUSER=postgres setup -c 'CALL citus_cleanup_orphaned_resources()'
 }
-# during_move TABLE VALUE STATEMENTS [ENTRY]: runs the statements while the move blocks writes, and commits the move
-# when they wait for it. They are sent to the bystander, unless another node is given.
+# during_move TABLE VALUE STATEMENTS [NODE]: runs the statements while a shard move blocks writes, and commits the move
+# once they are waiting for it. They are sent to NODE, by default the bystander.
 during_move() {
     local pid
     choose "$1" "$2"
@@ -35,7 +35,7 @@ during_move() {
     check "the shard has moved during: $3" "$TARGET" "$(worker_of "$1" "$2")"
     wait "$pid" || check '  which succeeds' '' "$(cat "$WORK/call")"
 }
-# stores SCOPE OPERATION KEY STATE
+# stores SCOPE OPERATION KEY STATE: checks the state of the key's record.
 stores() { check "  and the key is $4" "$4" "$(run -c "SELECT state FROM find_request('$1', '$2', '$3')")"; }
 
 for MODE in force_logical block_writes; do

@@ -1,8 +1,7 @@
 #!/usr/bin/env bash
-# Sixty-four sessions on four nodes send one key at once: one effect and sixty-four equal replies,
-# for a debit, a message, and an effect of the application's own; with functions that run at the
-# coordinator, and with distributed ones. Then clients on all nodes send colliding keys, and the
-# ledger is exact.
+# 64 sessions on four nodes send the same key concurrently, which must produce one effect and consistent responses. This
+# covers a debit, a message and a custom effect, with both local and distributed functions. Then clients on several
+# nodes send colliding keys, and the ledger must balance.
 set -euo pipefail
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/nodes.sh"
@@ -10,7 +9,7 @@ join
 distribute_tables
 ledger
 
-# at_once CALL: what sixty-four sessions are told, the SQLSTATE of an error, with how many times.
+# at_once CALL: runs CALL in 64 concurrent sessions, and prints each distinct result or SQLSTATE with its count.
 at_once() {
     local n pids=()
     rm -f "$WORK"/answer.*
@@ -22,7 +21,7 @@ at_once() {
     cat "$WORK"/answer.* | sort | uniq -c | sed 's/^ *//'
 }
 message="'0f9d1a52-6c1e-4b7a-9e0d-3a5b8c7d6e4f'"
-storm() { # HOW ACCOUNT
+storm() { # LABEL ACCOUNT
     check "$1: a debit, once" '64 {"balance": 999900}' "$(at_once "SELECT debit_once($2, 'storm', 100)")"
     check "$1: a message, once" '63 redelivered
 1 999905' "$(at_once "SELECT coalesce(consume_once('$1', $message, $2, 5)::text, 'redelivered')" | sort -r)"
@@ -36,10 +35,10 @@ distribute
 storm distributed 2
 ledger_holds 'after the storm'
 
-# What is rolled back has an account of each client's own: where plain SQL locks a row by a foreign
-# key, changes it and is rolled back before others who do the same, the server itself, without Citus
-# or an extension, sometimes fails with 'new multixact has more than one updating member'.
-# pgbench takes what follows a colon for a variable of its own, also in a string.
+# Each client rolls back debits only on a dedicated account. If concurrent transactions lock one row through a foreign
+# key, update it and roll back, PostgreSQL itself (without Citus or any extension) sometimes fails with 'new multixact
+# has more than one updating member'.
+# 'load:v1' is split because pgbench treats :name as a variable, even inside a string.
 cat >"$WORK/calls" <<'SQL'
 \set account random(1, 32)
 \set n random(1, 300)

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# A cluster of an earlier release works before and after the update. One that was set up by hand can be converted.
+# A cluster on an earlier release works before and after the update, and a manually distributed one can be converted.
 set -euo pipefail
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/nodes.sh"

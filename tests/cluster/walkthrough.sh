@@ -39,7 +39,8 @@ printf '%s\n' '\startpipeline' "SELECT debit_once(7, 'batch', 1);" 'SELECT 1 / 0
 check_match 'a batch fails' 'division by zero' "$(cat "$WORK/batch.log")"
 check '  but its delegated call has committed' completed "$(run -c "SELECT state FROM find_request('7', 'debit:v1', 'batch')")"
 
-# update_after FIRST: on a worker, runs FIRST, a read and an update during a move.
+# update_after FIRST: during a shard move, runs FIRST, a read and an update on a worker. Checks that the update
+# survives.
 n=0
 update_after() {
     local target bystander pid

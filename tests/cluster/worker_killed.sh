@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# A worker is killed and started again while clients call, and then the coordinator is. Accounts on
-# the other worker are served meanwhile; what clients were told stands; a retry of every key is
-# answered, once performed; the ledger is exact.
+# Kills and restarts a worker, and then the coordinator, under load. Accounts on other workers stay available, and every
+# response that a client received remains stored. Retrying all keys succeeds without repeating an effect, and the ledger
+# balances.
 set -euo pipefail
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/nodes.sh"
-# Soon, instead of once a minute: what a killed node leaves prepared holds its keys and accounts.
+# Recover sooner than the default of one minute, because a killed node's prepared transactions lock keys and accounts.
 # shellcheck disable=SC2153
 for node in "${NODES[@]}"; do
     on "$node" -c "ALTER SYSTEM SET citus.recover_2pc_interval = '500ms'" -c 'SELECT pg_reload_conf()' -d postgres >/dev/null
@@ -14,11 +14,11 @@ join
 distribute_tables
 ledger
 
-# Clients end with the script, however it ends.
+# Stops the clients when the script exits for any reason.
 trap 'rm -f "$WORK/on"; wait || true; rm -rf "$WORK"' EXIT
 
-# calls CLIENT FROM TO: what one client sends, each key of it: a debit, a message for the account, and an
-# effect; every answer with the call's name.
+# calls CLIENT FROM TO: prints a debit, a message and a run_once call for each key number from FROM to TO. Each result
+# is labelled with its key and the kind of call.
 calls() {
     awk -v client="$1" -v from="$2" -v to="$3" 'BEGIN {
         for (n = from; n <= to; n++) {
@@ -26,16 +26,16 @@ calls() {
             printf "SELECT '\''%s debit '\'' || (debit_once(%d, '\''%s'\'', 3) ->> '\''balance'\'');\n", key, account, key
             printf "SELECT '\''%s message '\'' || coalesce(consume_once('\''told'\'', md5('\''%s'\'')::uuid, %d, 2)::text, '\''redelivered'\'');\n", key, key, account
             printf "SELECT '\''%s effect '\'' || response::text FROM run_once('\''%s'\'', '\''told:v1'\'', '\''%s'\'', '\''[\"%s\", \"%s\"]'\'', '\''effect(jsonb)'\'');\n", key, scope, key, scope, key
-            # Keys that fail, fail fast: not thousands of them while a node is down.
+            # Calls fail quickly while a node is down. The pause keeps them from using up thousands of keys.
             print "SELECT pg_sleep(0.005) \\g /dev/null"
         } }'
 }
 CLIENTS=6
-# client N NODE: sends keys of its own while there is a file $WORK/on. An error does not end it.
+# client N NODE: sends new keys as long as the file $WORK/on exists, and continues after errors.
 client() {
     local n=0
     while [ -e "$WORK/on" ]; do
-        # A session that has ended with its server starts anew, with the next keys.
+        # If the server ends the session, the outer loop reconnects and continues with the next key.
         while [ -e "$WORK/on" ]; do
             n=$((n + 1))
             echo $n >"$WORK/sent.$1"
@@ -45,7 +45,7 @@ client() {
     done
 }
 told() { cat "$WORK"/told.* 2>/dev/null | wc -l; }
-# grows BY WHAT: until so many more answers have come.
+# grows COUNT LABEL: waits until the clients have received COUNT more responses.
 grows() {
     local from
     from=$(told)
@@ -57,7 +57,7 @@ grows() {
     tail -n 3 "$WORK"/errors.*
     exit 1
 }
-load() { # through the nodes that are not killed
+load() { # NODE...: starts the clients on these nodes.
     local n nodes=("$@")
     touch "$WORK/on"
     for n in $(seq $CLIENTS); do
@@ -66,7 +66,7 @@ load() { # through the nodes that are not killed
     grows 100 'the load'
 }
 kill_node() { kill -9 "$(head -n 1 "$1/data/postmaster.pid")"; }
-# An account that is on the worker (0 first, 1 second).
+# account_on INDEX: prints an account that is stored on the worker with this zero-based index.
 account_on() {
     run -c "SELECT a FROM generate_series(1, 32) AS a JOIN pg_dist_shard_placement ON shardid = get_shard_id_for_distribution_column('account', a)
         WHERE nodename = '${WORKERS[$1]}/socket' LIMIT 1"
@@ -92,7 +92,7 @@ grows 300 'after the coordinator has come back'
 rm "$WORK/on"
 wait
 
-# What was prepared and not decided is decided by Citus, from what the coordinator of it remembers.
+# Citus commits or rolls back each leftover prepared transaction, using the log of the node that coordinated it.
 undecided() { on_every_node -c "SELECT count(*) FROM pg_prepared_xacts WHERE database = 'spread'" | sort -u | tr -d '\n'; }
 for _ in $(seq 300); do
     if [ "$(undecided)" = 0 ]; then break; fi
@@ -101,7 +101,7 @@ done
 check 'nothing stays undecided' 0 "$(undecided)"
 ledger_holds 'after both'
 
-stands() { # WHEN
+stands() { # WHEN: checks that every response that a client received is stored.
     run -c "SELECT request_key || ' debit ' || (response ->> 'balance') FROM request_result WHERE request_key LIKE 'told %'" >"$WORK/kept"
     run -c "SELECT request_key || ' effect ' || response::text FROM idempotency_record" >>"$WORK/kept"
     grep -hE '^told [0-9]+ [0-9]+ (debit|effect) [0-9]+$' "$WORK"/told.* | sort >"$WORK/said"
@@ -113,7 +113,7 @@ grep -hE '^told [0-9]+ [0-9]+ message ' "$WORK"/told.* | sed 's/ message .*//' |
     sed -E 's/^(.{8})(.{4})(.{4})(.{4})(.{12}).*/\1-\2-\3-\4-\5/' | sort -u >"$WORK/said"
 check "and the messages ($(wc -l <"$WORK/said"))" '' "$(comm -23 "$WORK/said" "$WORK/kept" | head -n 5)"
 
-# Every key again, what was answered and what was not: none is performed twice.
+# Retries every key, whether or not it received a response. No effect may run twice.
 keys=0 pids=()
 for n in $(seq $CLIENTS); do
     keys=$((keys + $(cat "$WORK/sent.$n")))
