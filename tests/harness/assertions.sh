@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Assertions for the shell tests. Each prints its description, or ends the test with the two values.
+# Assertions for the shell tests. Each prints its description. A failure also prints both values and ends the test.
 
 # check DESCRIPTION EXPECTED ACTUAL
 check() {

@@ -1,12 +1,11 @@
 #!/usr/bin/env bash
-# make installcheck: regression files on a server that runs and has the extension installed.
+# make installcheck: runs the regression files on a running server that has the extension installed.
 #
 #   tests/harness/installcheck.sh [PG_CONFIG]
 #
-# The server is the one that PGHOST, PGPORT and PGUSER name, as for psql, and the user a superuser. Each file gets a
-# database of its own, contrib_regression unless CONTRIB_TESTDB names another, made anew and dropped again. Left
-# out are the files that would touch more of the server than that. ONLY=pattern takes the files whose name matches.
-# What differs is in regression.diffs.
+# Connects using PGHOST, PGPORT and PGUSER, which must be a superuser. Each file runs in a newly created database, named
+# by CONTRIB_TESTDB (default: contrib_regression), which is dropped afterwards. Files that would affect the server
+# outside that database are skipped. ONLY=pattern selects files by name. Differences are written to regression.diffs.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
@@ -20,12 +19,12 @@ PG_REGRESS=$("$PG_CONFIG" --pkglibdir)/pgxs/src/test/regress/pg_regress
 [ -x "$PG_REGRESS" ] || die "$PG_REGRESS is missing: on Debian, postgresql-server-dev-NN has it"
 export DATABASE=${CONTRIB_TESTDB:-contrib_regression}
 OUT=target/installcheck
-# What would decide a test by accident.
+# These variables could affect the test results.
 unset PGDATABASE PGOPTIONS PSQLRC PGAPPNAME HARNESS_CLUSTER
 
 sql() { "$BIN/psql" -X -q -A -t -v ON_ERROR_STOP=1 -d postgres "$@"; }
 
-# Roles, settings and other databases are the server's; prepared transactions are off by default.
+# Matches files to skip: those that use server-wide objects, or prepared transactions, which are disabled by default.
 BEYOND='\<(ROLE|USER|DATABASE|TABLESPACE|SYSTEM|PREPARE TRANSACTION)\>|\\[!c]'
 mapfile -t FILES < <(cd tests/regress/sql && grep -rLE "$BEYOND" --include='*.sql' . |
     sed 's,^\./,,;s,\.sql$,,' | grep -E -e "${ONLY:-.}" | sort)
@@ -33,13 +32,13 @@ mapfile -t FILES < <(cd tests/regress/sql && grep -rLE "$BEYOND" --include='*.sq
 
 [ "$(sql -c "SELECT count(*) FROM pg_available_extensions WHERE name = 'idempotency'")" = 1 ] ||
     die "that server does not have the extension: make install PG_CONFIG=$PG_CONFIG"
-# contrib_regression is anybody's; another name may be a database that somebody needs.
+# By convention, tests may drop contrib_regression. An existing database of another name may hold real data.
 if [ "$DATABASE" != contrib_regression ] &&
     [ "$(sql -v name="$DATABASE" <<<"SELECT count(*) FROM pg_database WHERE datname = :'name'")" != 0 ]; then
     die "database '$DATABASE' exists, and the test would drop it: name one that does not exist"
 fi
 
-# Up to 15 it looks for what is expected beside the input, and does not know the option.
+# Before PostgreSQL 16, pg_regress has no --expecteddir and looks for expected files in the input directory.
 expected=()
 if [[ $("$PG_REGRESS" --help) = *--expecteddir* ]]; then expected=(--expecteddir=tests/regress); fi
 rm -rf "$OUT" regression.diffs

@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# What pg_regress and the isolation tester start for each file (--launcher), before their client and its arguments:
-# gives it a new database. On a server of the harness that has the extension already, unless the file begins with
-# bare.psql; on any other it is called DATABASE.
+# The --launcher of pg_regress and the isolation tester. For each test file, creates a new database and runs the client
+# command given as arguments. On a harness server, the database already has the extension unless the file includes
+# bare.psql. On any other server, the database is empty and is named by DATABASE.
 set -euo pipefail
-# Only this one: they have set the client's environment.
+# Do not source common.sh, which would reset the environment that pg_regress has prepared for the client.
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib/cluster.sh"
-# The name of a session has room for 63 bytes: without the folder.
+# Removes the test's folder from application_name, which is limited to 63 bytes.
 export PGAPPNAME=${PGAPPNAME%%/*}/${PGAPPNAME##*/}
 client() {
     local status=0

@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# What scripts of tests/life on logical replication begin with: run DATABASE ARGUMENT... is psql, check WHAT WANTED GOT
-# stops at a difference, and the server is one that can publish.
+# Set-up for the logical replication tests in tests/life. Restarts the server with wal_level = logical, loads the
+# assertions, and defines run DATABASE ARGUMENT..., which runs psql.
 BIN=${PG_BINDIR:-${CLUSTER_BIN:?}}
 PSQL=${PSQL:-$BIN/psql}
 run() { "$PSQL" -X -q -A -t -v ON_ERROR_STOP=1 -d "$1" "${@:2}" 2>&1; }

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# restart.sh [MODE]: for a test, restarts the server that the harness has started for it; fast if no mode is named.
-# One that was killed is started.
+# restart.sh [MODE]: restarts the calling test's server with this shutdown mode (default: fast). Also starts a server
+# that was killed.
 set -euo pipefail
 : "${HARNESS_CLUSTER:?is set by the harness}"
 for library in common cluster; do

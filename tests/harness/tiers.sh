@@ -1,13 +1,13 @@
 # shellcheck shell=bash
-# What is set here is used by the scripts that source this file.
+# The variables set here are used by the scripts that source this file.
 # shellcheck disable=SC2034
-# The tiers: what there is to run, how, and what it came to. A tier is two functions,
+# Selects and runs the tests of a tier, and counts their results. A tier consists of two functions:
 #
-#   tier_NAME_files    lists what it would run, one a line (nothing: the tier is empty here)
-#   tier_NAME          runs them against $PG_CONFIG (version $MAJOR) and says for each one
-#                      passed NAME / failed NAME / skipped NAME REASON
+#   tier_NAME_files    prints its tests, one per line, or nothing if it has none for this version
+#   tier_NAME          runs the tests in FILES against $PG_CONFIG (version $MAJOR), and calls one of
+#                      passed NAME, failed NAME or skipped NAME REASON for each
 #
-# To add one, write the two functions and name it in QUICK or LONG_TIERS of tests/run.
+# To add a tier, write both functions and add its name to QUICK or LONG_TIERS in tests/run.
 
 # passed|failed NAME [SECONDS]
 passed() {
@@ -19,13 +19,13 @@ failed() {
     printf '  FAILED  %-44s %s\n' "$1" "${2:+${2} s}"
 }
 
-# skipped NAME REASON: it could not be run here. It counts as neither.
+# skipped NAME REASON: reports a test that cannot run on this machine. It counts as neither passed nor failed.
 skipped() {
     SKIPPED=$((SKIPPED + 1))
     printf '  skipped %-44s %s\n' "$1" "$2"
 }
 
-# Sets FILES, what a tier would run; fails if that is nothing, so that nothing need be built for it.
+# choose_files TIER: sets FILES to the selected tests. Fails if there are none, so that the caller can skip the build.
 choose_files() {
     mapfile -t FILES < <("tier_$1_files" | select_names | grep -E "$(intermediate_tests "$1")" | sort)
     if [ ${#FILES[@]} -eq 0 ]; then
@@ -58,12 +58,12 @@ run_tier() {
     KEEP_SERVER_LOG=$tier-$MAJOR
     "tier_$tier"
     count=$((PASSED + FAILED + SKIPPED))
-    # A tier that has files and ran none is broken, not green.
+    # A tier that has tests but reported no results is broken, and must not pass.
     [ "$count" -gt 0 ] || failed "$tier (ran nothing)"
     TOOK=$(since "$started")
 }
 
-# Of the names on its input those that $ONLY selects: by the whole name, or by what follows the folder.
+# Prints the names on standard input that match $ONLY, with or without their folder.
 select_names() {
     local name
     while read -r name; do
@@ -71,8 +71,8 @@ select_names() {
     done
 }
 
-# A server that lives for one tier, with the extension's library installed. Whatever the tests
-# said, a crash or a leak in its log is a failure of the tier.
+# serve_tier COMMAND...: runs COMMAND with a temporary server that has the extension installed. A crash or a leak in the
+# server log fails the tier, even if all tests passed.
 serve_tier() {
     cluster_start "$PG_CONFIG" ${TEST_SETTING:+"$TEST_SETTING"}
     "$@"
@@ -82,14 +82,14 @@ serve_tier() {
     fi
     cluster_stop
 }
-server_log_tail() { # what was logged since line $1
+server_log_tail() { # LINE: prints the end of the server log after this line.
     local tail
     tail=$(tail -n "+$(($1 + 1))" "$CLUSTER/server.log" | tail -n 15)
     if [ -n "$tail" ]; then printf '  --- server log\n%s\n' "$tail"; fi
 }
 server_log_lines() { wc -l <"$CLUSTER/server.log"; }
 
-# A fresh database of the tier's server for each of $FILES: FUNCTION NAME.
+# each_file FUNCTION: runs FUNCTION NAME as a test for each name in FILES, each in a new database.
 each_file() {
     local name line
     for name in "${FILES[@]}"; do
@@ -98,8 +98,8 @@ each_file() {
     done
 }
 
-# run_test NAME COMMAND...: a test that ends with 0, or prints 'SKIPPED: ' with the reason why it cannot run and
-# ends with 77.
+# run_test NAME COMMAND...: runs COMMAND as a test, and reports the result. COMMAND exits with 0 on success. If it
+# cannot run, it prints 'SKIPPED: ' and the reason, and exits with 77.
 run_test() {
     local name=$1 started status=0
     shift
@@ -108,7 +108,7 @@ run_test() {
     "$@" >"$OUT/$name/output" 2>&1 </dev/null 9>&- || status=$?
     report_result "$name" "$status" "$(since "$started")"
 }
-# report_result NAME STATUS SECONDS: nothing of which a part was left out has passed.
+# report_result NAME STATUS SECONDS: a test that skipped any of its parts counts as skipped, even if it exited with 0.
 SKIP_STATUS=77
 report_result() {
     local output=$OUT/$1/output reason
@@ -125,7 +125,7 @@ report_result() {
 }
 skip_reason() { if [ -e "$1" ]; then sed -n 's/^SKIPPED: *//p' "$1" | tail -n 1; fi; }
 
-# Names without their suffix, of the files of a folder that may be missing.
+# in_dir FOLDER PATTERN: prints the names of the matching files without their suffix. FOLDER need not exist.
 in_dir() {
     if [ -d "$ROOT/$1" ]; then
         find "$ROOT/$1" -maxdepth 1 -name "$2" -exec basename -s "${2#\*}" {} \;
@@ -134,23 +134,23 @@ in_dir() {
 
 # ---- pg_regress and the isolation tester -------------------------------------------------------
 
-# Files are in folders by subject, and named by both: account/big_amounts. What nearly every regression file
-# begins with is tests/regress/helpers/start.psql.
+# Test files are grouped in folders by subject, and a test's name includes its folder, as in account/big_amounts. Nearly
+# every regression file begins by including tests/regress/helpers/start.psql.
 tier_regress_files() { by_subject tests/regress/sql .sql; }
 tier_regress() { serve_tier run_regress regress; }
 tier_isolation_files() { by_subject tests/isolation/specs .spec; }
 tier_isolation() { serve_tier run_regress isolation; }
 by_subject() { find "$ROOT/$1" -name "*$2" -printf '%P\n' | sed "s/$2\$//"; }
 
-# The same tests with every table reached through SPI: nobody may be able to tell the two ways
-# apart. The setting is the server's, so that sessions of ordinary roles have it too.
+# Runs the same tests with all tables accessed through SPI, because both access paths must give identical results. The
+# setting is server-wide, so that it also applies to sessions of unprivileged roles.
 SPI_ONLY="idempotency.table_access = 'spi'"
 tier_regress_spi_files() { tier_regress_files; }
 tier_regress_spi() { TEST_SETTING=$SPI_ONLY tier_regress; }
 tier_isolation_spi_files() { tier_isolation_files; }
 tier_isolation_spi() { TEST_SETTING=$SPI_ONLY tier_isolation; }
 
-# run_regress regress|isolation: $FILES, each in a new database, which tests/harness/launch.sh makes.
+# run_regress regress|isolation: runs FILES, each in a new database that tests/harness/launch.sh creates.
 run_regress() {
     local program=$PG_REGRESS folders=("${FILES[@]%/*}") result reason name seen=0 reported=0 expected=()
     INPUT=$ROOT/tests/$1
@@ -160,9 +160,9 @@ run_regress() {
         failed "^ in no folder of a subject: move it into one, its expected file too"
         return
     fi
-    # Neither program makes folders for its results.
+    # Neither pg_regress nor the isolation tester creates subdirectories for its results.
     mkdir -p "${folders[@]/#/$OUT/results/}"
-    # Both stop at a test that has no expected file.
+    # Both programs abort if an expected file is missing, so --accept creates empty ones.
     for name in ${ACCEPT:+"${FILES[@]}"}; do mkdir -p "$INPUT/expected/${name%/*}" && : >>"$INPUT/expected/$name.out"; done
     extension_template || return
     while read -r result; do
@@ -176,7 +176,7 @@ run_regress() {
         if [[ $result = ok* ]]; then
             reason=$(skip_reason "$OUT/results/$1.out")
             if [ -n "$reason" ]; then skipped "$1" "$reason"; else passed "$@"; fi
-        elif known_difference "$1"; then  # of tiers_hosted.sh
+        elif known_difference "$1"; then  # Defined in tiers_hosted.sh.
             passed "$@"
         elif accept "$1"; then
             passed "$1 (accepted anew)"
@@ -193,8 +193,8 @@ run_regress() {
         tail -n 5 "$OUT/output"
     fi
 }
-# With --accept a differing answer becomes the expected one: for the author, who then reads the
-# difference in the work tree. A file that did not run to its end has no answer to accept.
+# With --accept, replaces a test's expected file with its actual output, for the author to review in the work tree. The
+# output of a test that did not finish is never accepted.
 accept() {
     [ -n "$ACCEPT" ] && [[ $(tail -n 1 "$OUT/results/$1.out") != 'NOT ENDED: '* ]] || return
     mkdir -p "$(dirname "$INPUT/expected/$1")"

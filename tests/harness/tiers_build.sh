@@ -21,7 +21,7 @@ tier_pgtest() {
         tail -n 20 "$log"
         say "  the whole output is in ${log#"$ROOT"/}"
     fi
-    # Names may be torn apart by what the tests print; the counts of the result lines are whole.
+    # Test output can be interleaved with the test names, so take the counts from the summary lines.
     while read -r line; do
         count_cargo_tests "$line"
     done < <(grep -E '^test result:' "$log")
@@ -53,7 +53,8 @@ tier_stress() {
     done
 }
 stress_serve_stress() { serve_tier each_file stress_one; }
-# A server of its own, since it is killed again and again: of signals only that one may end a process.
+# The fault test kills its server repeatedly, so it gets a dedicated one. Any signal but SIGKILL still counts as a
+# crash.
 stress_serve_faults() {
     local LOG_ALARM=${LOG_ALARM/by signal/by signal [^9]} PG_CONFIG=$PG_CONFIG
     # shellcheck source=/dev/null
@@ -66,15 +67,14 @@ stress_on_small_disks() {
     small_disks
     each_file stress_faults
 }
-# SEED repeats a run; STRESS_CALLS or STRESS_SECONDS, and STRESS_CLIENTS, size it instead of the
-# program's own defaults.
+# SEED reproduces a run. STRESS_CALLS or STRESS_SECONDS, and STRESS_CLIENTS, override the program's default run size.
 stress_one() {
     local size=()
     if [ -n "${STRESS_CALLS:-}" ]; then size+=(--calls "$STRESS_CALLS"); fi
     if [ -n "${STRESS_SECONDS:-}" ]; then size+=(--seconds "$STRESS_SECONDS"); fi
     stress_program "${size[@]}"
 }
-# FAULTS names what is done to the server; STRESS_SHOWN=1 shows the run while it goes on.
+# FAULTS selects the faults to inject. STRESS_SHOWN=1 prints the output during the run.
 stress_faults() {
     local arguments=(faults --seconds "${STRESS_SECONDS:-60}" --faults "${FAULTS:-all}" --restart "$ROOT/tests/harness/restart.sh")
     if [ -n "${STRESS_SHOWN:-}" ]; then stress_program "${arguments[@]}" >&3; else stress_program "${arguments[@]}"; fi

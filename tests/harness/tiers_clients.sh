@@ -1,15 +1,15 @@
 # shellcheck shell=bash
-# ---- clients: what applications do, in their own languages --------------------------------------
+# ---- clients: application code in various languages ---------------------------------------------
 #
-# Each folder of tests/clients that has a program 'run' is called with PGHOST, PGPORT, PGUSER and PGDATABASE: a
-# database of its own, with the extension in its schema public; and with CLIENTS_CACHE, a folder for what it
-# installs. One that cannot run here prints 'SKIPPED: ' with the reason and exits with 77.
+# Each tests/clients/*/run is one test. PGHOST, PGPORT, PGUSER and PGDATABASE identify a dedicated database with the
+# extension in schema public, and CLIENTS_CACHE is a directory for the client's dependencies. A client that cannot run
+# prints 'SKIPPED: ' and the reason, and exits with 77.
 #
-# The tier runs what is in CLIENTS_ALWAYS, for which it installs Debian's packages that are missing, and of the
-# rest what finds its language here. 'make clients' (CLIENTS=all) installs for all of them. Clients do not depend on
-# the server's version: after the first one of a run only CLIENTS_EACH are run.
+# The tier installs missing Debian packages for the clients in CLIENTS_ALWAYS. The others run only if their language is
+# already installed, or with 'make clients' (CLIENTS=all), which installs packages for all. Clients do not depend on the
+# server version, so only those in CLIENTS_EACH run on versions after the first.
 #
-# What plays a scenario or serves HTTP is run once more as NAME_pooled, with POOLED=1: behind PgBouncer.
+# A client whose script uses play or POOL runs a second time behind PgBouncer, as NAME_pooled with POOLED=1.
 
 CLIENTS_ALWAYS=" broker c java node pgbouncer provider python rust schema_tools "
 CLIENTS_EACH=" c python "
@@ -42,7 +42,7 @@ client_one() {
     local status=0
     POOLED=$(if [[ $1 = *_pooled ]]; then say 1; fi) \
         timeout -k 10 "${TEST_TIMEOUT:-300}" "$ROOT/tests/clients/${1%_pooled}/run" 3>&- || status=$?
-    # Root can have whatever is asked for always: there, a client that is left out is no answer.
+    # On Debian, root can install everything that CLIENTS_ALWAYS needs, so skipping one of them is a failure.
     if [ "$status" = "$SKIP_STATUS" ] && [[ $CLIENTS_ALWAYS = *" $1 "* ]] && is_root && have apt-get; then status=1; fi
     return "$status"
 }

@@ -5,9 +5,9 @@
 #
 # Citus (AGPL) is not part of the project. The tier runs on any PG_CONFIG whose server has it, and skips otherwise.
 
-# Citus finishes its work on other nodes after the commit on this one, where the server can no longer
-# take an error: one that a killed node causes there restarts the server, as Citus's sources say. What was
-# committed stands, which the scripts check.
+# Citus finishes a transaction on other nodes after the local commit, when the server can no longer handle an error. As
+# Citus's source notes, an error from a killed node at that point restarts the server. This PANIC is therefore
+# tolerated, and the scripts check that committed data survives.
 CITUS_AFTER_COMMIT='PANIC:  cannot abort transaction [0-9]+, it was already committed'
 
 tier_cluster_files() { in_dir tests/cluster '*.sh' | grep -vxE 'nodes|load'; }
@@ -21,7 +21,7 @@ tier_cluster() {
         fi
         nodes_start ${TEST_SETTING:+"$TEST_SETTING"}
         run_test "$name" env NODES="${NODES[*]}" bash "$ROOT/tests/cluster/$name.sh" || true
-        # With what stands before it: an alarm without its error explains nothing.
+        # Includes the preceding lines, which show the error that led to the alarm.
         grep -nE -B 3 "$LOG_ALARM" "${NODES[@]/%//server.log}" >"$OUT/$name/alarms" || true
         if grep -qvE "$CITUS_AFTER_COMMIT" <(grep -E "$LOG_ALARM" "$OUT/$name/alarms"); then
             head -n 20 "$OUT/$name/alarms"
@@ -31,12 +31,12 @@ tier_cluster() {
     done
 }
 
-# Prints why there is no Citus; nothing if there is.
+# Prints a reason to skip the tier if the server does not have Citus.
 citus_is_missing() {
     [ -e "$("$PG_CONFIG" --sharedir)/extension/citus.control" ] || say "this server has no Citus; pass one as PG_CONFIG"
 }
 
-# nodes_start [SETTING...]. The coordinator is started last: it is the one that cluster.sh's words mean.
+# nodes_start [SETTING...]. The coordinator starts last, so that PGHOST and the functions of cluster.sh refer to it.
 nodes_start() {
     local node
     NODES=()
@@ -46,14 +46,14 @@ nodes_start() {
         cluster_start "$PG_CONFIG" "shared_preload_libraries = 'citus'" "wal_level = 'logical'" \
             "max_connections = 300" "max_prepared_transactions = 300" \
             "citus.node_conninfo = 'sslmode=prefer'" "$@"
-        # How the node calls itself; the others call it by the name that it is added under.
+        # The host name for the node's connections to itself. Other nodes use the name passed to citus_add_node.
         sql -c "ALTER SYSTEM SET citus.local_hostname = '$PGHOST'" -c 'SELECT pg_reload_conf()' >/dev/null
         NODES=("$CLUSTER" "${NODES[@]}")
     done
 }
 nodes_stop() {
     local node
-    # A script that was cut short may leave a node stopped.
+    # An interrupted script may have left a node stopped, which cluster_stop tolerates.
     for node in "${!NODES[@]}"; do
         CLUSTER=${NODES[node]}
         KEEP_SERVER_LOG=cluster-$MAJOR-node$node cluster_stop

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# What is set here is used by the scripts that source this file.
+# The variables set here are used by the scripts that source this file.
 # shellcheck disable=SC2034
 # ---- hosted: the SQL edition, tested with the extension's regression and isolation files ----
 #

@@ -1,14 +1,14 @@
 # shellcheck shell=bash
-# What is set here is used by the scripts that source this file.
+# The variables set here are used by the scripts that source this file.
 # shellcheck disable=SC2034
-# ---- package: a release, installed in each way that the manual names ------------------------------
+# ---- package: installs a release in each way that the manual describes --------------------------
 #
-# Scripts of tests/package, which end as those of tests/life do. A release takes minutes to build, so there is one for
-# all of them, on the last of the chosen versions. They are given
+# Runs the scripts in tests/package. A release takes minutes to build, so they share one, built for the last selected
+# PostgreSQL version. The scripts receive these variables:
 #
-#   SOURCE      a clone of these sources, by its URL, in which 'make all' has built the release
-#   PG_CONFIG   the copy of a server that it was built for, which no other tier uses
-#   OTHER_BUILD the library as the other tiers have it
+#   SOURCE       a clone of the work tree in which 'make all' has built the release
+#   PG_CONFIG    the server that it was built for, a copy that no other tier uses
+#   OTHER_BUILD  the debug library that the other tiers use
 
 tier_package_files() {
     if [ "$MAJOR" = "${VERSIONS[-1]}" ]; then in_dir tests/package '*.sh' | grep -vx helpers; fi
@@ -22,7 +22,7 @@ tier_package() {
     fi
     OTHER_BUILD=$("$PG_CONFIG" --pkglibdir)/idempotency.so
     export OTHER_BUILD
-    # Its place is fixed: the bindings are made anew for another one.
+    # Uses the same path in every run, because a different one would make pgrx regenerate its bindings.
     copy_installation "$SERVERS/package"
     export PG_CONFIG=$INSTALLATION
     rm -f "$("$PG_CONFIG" --pkglibdir)"/idempotency* "$("$PG_CONFIG" --sharedir)"/extension/idempotency*
@@ -36,10 +36,10 @@ tier_package() {
     done
 }
 
-# The sources as they are, whether committed or not, cloned by a URL. What was built there before stays.
+# Clones the work tree, including uncommitted changes, through a URL. Keeps the clone's build output from earlier runs.
 package_clone() {
     local origin=$TARGET/package/origin.git commit
-    # In a container the tree may belong to somebody else.
+    # In a container, another user may own the tree, which Git rejects by default.
     export GIT_CONFIG_COUNT=1 GIT_CONFIG_KEY_0=safe.directory GIT_CONFIG_VALUE_0='*'
     export GIT_INDEX_FILE=$OUT/index
     git -C "$ROOT" add --all && commit=$(git -C "$ROOT" -c user.name=test -c user.email=test@localhost \

@@ -1,17 +1,17 @@
 # shellcheck shell=bash
-# What is set here is used by the scripts that source this file.
+# The variables set here are used by the scripts that source this file.
 # shellcheck disable=SC2034
-# ---- upgrade: what earlier releases left, on today's extension ----------------------------------
+# ---- upgrade: data and sessions of earlier releases on the current extension --------------------
 #
-# A folder of tests/upgrade is an earlier release: each script there is run for each of them, with a server of its
-# own, whose installation is a copy too: a script may install a release into it, and nobody else sees that.
-# A folder without an install script has nothing but a dump, which is restored.
+# Each folder in tests/upgrade holds an earlier release, and each script runs once per release. It gets a dedicated
+# server on a copy of the installation, so it can install a release without affecting other tiers. A release without an
+# install script has only a dump, and runs only restore_dump. The scripts receive these variables:
 #
-#   RELEASE            the folder of the release
-#   TODAY              the pg_config of the server with today's extension
-#   INSTALLATION       the pg_config of the copy, which has no file of the extension
-#   LATER              that of the server to upgrade to: 18 where this run has installed today's extension there too, else the copy
-#   RELEASED_LIBRARY   the release's own library; where it could not be built, why
+#   RELEASE            the release's folder
+#   TODAY              the pg_config of the server that has the current extension
+#   INSTALLATION       the pg_config of the copy, without any of the extension's files
+#   LATER              the pg_config of pg_upgrade's target: PostgreSQL 18 if the run began with it, else the copy
+#   RELEASED_LIBRARY   the path of the release's library, or the reason why it could not be built
 
 tier_upgrade_files() {
     local folder script
@@ -49,14 +49,14 @@ tier_upgrade() {
     rm -rf "$copy"
 }
 
-# released_library RELEASE: prints where the library is that its commit makes, built once a server. Of all that it needs
-# the builds of today's library are taken, so that one crate is compiled.
+# released_library RELEASE: builds the library from the release's commit, once per server, and prints its path. It
+# reuses the current build's dependencies, so only one crate is compiled.
 released_library() {
     local folder=$TARGET/released/$1 name=released_${1//./_} commit library
     commit=$(cat "$ROOT/tests/upgrade/$1/commit")
     library=$folder/$("$PG_CONFIG" --version --configure --pkglibdir | cksum | cut -d' ' -f1).so
     if [ ! -e "$library" ]; then
-        # A shallow clone has it not yet.
+        # A shallow clone may have to fetch the commit first.
         if ! released_git cat-file -e "$commit^{tree}" 2>/dev/null &&
             ! released_git fetch --quiet --depth 1 origin "$commit" 2>/dev/null; then
             say "this clone has no commit $commit, nor has its origin"
@@ -67,7 +67,7 @@ released_library() {
         mkdir -p "$folder/source"
         released_git archive "$commit" src sql | tar -x -C "$folder/source"
         cp "$ROOT"/Cargo.{toml,lock} "$folder/source"
-        # A distinct name keeps Cargo from confusing it with today's library or another release's.
+        # A distinct name keeps Cargo from confusing it with the current library or another release's.
         sed -i 's/^\[lib\]$/&\nname = "'"$name"'"/' "$folder/source/Cargo.toml"
         pgrx_home "$MAJOR" "$PG_CONFIG"
         logged "released-$1-$MAJOR" in_root cargo rustc --lib --crate-type cdylib --locked --no-default-features \
@@ -76,5 +76,5 @@ released_library() {
     fi
     say "$library"
 }
-# In a container the clone may be another user's.
+# In a container, another user may own the clone, which Git rejects by default.
 released_git() { git -c safe.directory="$ROOT" -C "$ROOT" "$@"; }

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# What the files of an installation say. They get into a server by rename, and nothing that an earlier build has left
-# gets there.
+# Checks the content of the installed files, that they are installed by rename, and that no leftovers of an earlier
+# build are installed.
 set -euo pipefail
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
@@ -12,7 +12,7 @@ on_exit rm -rf "$WORK"
 
 mkdir "$WORK/tree"
 cp -r "$ROOT/scripts" "$WORK/tree"
-# A tree, a server and a cargo that are made up: the library that cargo makes is the sources.
+# Stubs for the source tree, the server and cargo. The stub cargo "builds" the library by copying src/lib.rs.
 # shellcheck disable=SC2034
 ROOT=$WORK/tree TARGET=$WORK/tree/target LOGS=$WORK/tree/target/log
 mkdir -p "$ROOT/src" "$ROOT/sql" "$WORK/bin" "$WORK/lib" "$WORK/share/extension"

@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# What the runner makes of a test's end, its closing table and line, and its exit.
+# Checks how tests/run classifies test results, and its summary table, last line and exit status.
 set -euo pipefail
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
 create_stub_tree
 
-# last ARGUMENT...: the closing line of a run and how it exits.
+# last ARGUMENT...: runs tests/run, and prints its last line and exit status.
 last() {
     local status=0
     "$TREE/tests/run" "$@" >"$WORK/out" 2>&1 || status=$?
@@ -26,7 +26,7 @@ check 'one that fails has failed, whatever it says' '1 passed, 2 failed, 2 skipp
 rm "$TREE/tests/life/"{good,silent,bad}.sh
 check 'nothing but skipped ones is no success' '0 passed, 0 failed, 2 skipped, exit 1' "$(last life)"
 
-# Of cargo's result lines, also the ignored ones count.
+# Tests that cargo reports as ignored count as skipped.
 (
     # shellcheck source=/dev/null
     . "$ROOT/tests/harness/tiers_build.sh"

@@ -1,17 +1,17 @@
 # shellcheck shell=bash
-# Words for the checks of the harness itself. Sourced, never run.
+# Helpers for the harness's self-tests, which source this file.
 
 ROOT=$(cd "$(dirname "${BASH_SOURCE[0]}")/../../.." && pwd -P)
 WORK=$(mktemp -d)
-# What the run that called this one was given.
+# The settings of the calling test run must not affect the runs under test.
 unset PG_CONFIG MAJOR TEST_SETTING ONLY TIER PG MAKEFLAGS MAKEOVERRIDES
 trap 'rm -rf "$WORK"' EXIT
 
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/../assertions.sh"
 
-# create_stub_tree: a tree with the runner and the harness of this one, whose servers and builds are stubs.
-# What would be built is a line in 'installs', and a tier runs what is put into tests/life.
+# create_stub_tree: copies tests/run and the harness into a tree with stubs for servers and builds, and sets TREE. Each
+# build appends a line to the file 'installs'. The life tier runs any scripts added to the tree's tests/life.
 create_stub_tree() {
     local tree=$WORK/tree
     mkdir -p "$tree/tests/life" "$tree/tests/regress/sql" "$tree/src"
@@ -45,5 +45,5 @@ STUB
     chmod +x "$tree/pg_regress"
     TREE=$tree
 }
-# script NAME STATUS [LINE]: a test of the made-up tree.
+# script NAME STATUS [LINE]: adds a test to the stub tree that prints LINE and exits with STATUS.
 script() { printf '#!/bin/bash\necho "%s"\nexit %s\n' "${3:-}" "$2" >"$TREE/tests/life/$1.sh"; }

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# A libclang that bindgen can use is found, and what only looks like one is not: LLVM alone brings
-# libclang-cpp.so.14, with which a build ends in a panic.
+# Checks that libclang detection finds the libraries that bindgen can load, and ignores similar names. For example, LLVM
+# alone installs libclang-cpp.so.14, with which the build panics.
 set -euo pipefail
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
@@ -10,7 +10,7 @@ set -euo pipefail
 . "$ROOT/scripts/lib/setup.sh"
 on_exit rm -rf "$WORK"
 
-# found FILE...: whether one is found where these are.
+# found FILE...: prints whether libclang is detected in a directory that contains these files.
 found() {
     rm -rf "${WORK:?}/lib"
     mkdir -p "$WORK/lib"

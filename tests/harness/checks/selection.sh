@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# --only and ONLY select, by name or by folder and name; nothing is built for what is not selected; a
-# regression file that is in no folder is not passed over.
+# Checks that --only and ONLY select tests by name or by folder and name, and that nothing is built if no test is
+# selected. A regression file outside a subject folder must fail the run instead of being ignored.
 set -euo pipefail
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
@@ -8,7 +8,7 @@ create_stub_tree
 cp "$ROOT/Makefile" "$TREE/"
 for name in debit_a debit_b consume; do script "$name" 0; done
 
-# ran COMMAND...: what it ran, and how often it built.
+# ran COMMAND...: prints the tests that COMMAND ran and the number of builds.
 ran() {
     : >"$TREE/installs"
     (cd "$TREE" && "$@") >"$WORK/out" 2>&1 || true

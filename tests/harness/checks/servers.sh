@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The order in which distributions are preferred, and the default version.
+# Checks which distribution is preferred for each PostgreSQL version, and which version is the default.
 set -euo pipefail
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
@@ -9,7 +9,7 @@ for library in common server; do
 done
 on_exit rm -rf "$WORK"
 
-# MACHINE lists what the imitated machine has.
+# MACHINE lists the programs, privileges and packages of the simulated machine.
 have() { [[ " $MACHINE " = *" $1 "* ]]; }
 conda_program() { have conda; }
 is_root() { have root; }

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The checks of the sources find what they are there to find, and nothing in comments, literals and tests.
+# Checks that lint/sources.py detects each kind of violation, and ignores comments, literals and tests.
 set -euo pipefail
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
@@ -8,7 +8,7 @@ mkdir -p "$TREE/tests/harness/lint" "$TREE/src"
 ALLOWED=$TREE/tests/harness/lint/allowed.txt
 found() { python3 "$ROOT/tests/harness/lint/sources.py" "$TREE" "$@" | paste -sd'|' || true; }
 is_clean() { succeeds python3 "$ROOT/tests/harness/lint/sources.py" "$TREE" "$@"; }
-file() { # PATH, text on standard input
+file() { # PATH: writes standard input to this file of the stub tree.
     mkdir -p "$TREE/$(dirname "$1")"
     cat >"$TREE/$1"
 }

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The version stands in several files, and META.json has what PGXN's Meta Spec 1.0.0 requires.
+# Checks that all files agree on the version, and that META.json has the fields that PGXN's Meta Spec 1.0.0 requires.
 set -euo pipefail
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Each script sets a search_path without schemas of others, or qualifies every name and operator.
-# All set the search_path of every function that needs one, and replace nothing but what the release has that they start
-# from: pgspot has nothing to say about them. That pgspot would say something is tried first: on the same scripts with one
-# careless statement more, and on the install script without its search_path.
+# Checks the install and update scripts with pgspot. Each script must set a search_path without untrusted schemas, or
+# qualify every name and operator. It must set the search_path of every function that needs one, and may replace only
+# objects of the release that it updates. To prove that pgspot detects violations, it first runs on an update script
+# with an unsafe statement added, and on the install script without its search_path.
 set -euo pipefail
 PG_CONFIG=${PG_CONFIG:?}
 ROOT=$(cd "$(dirname "${BASH_SOURCE[0]}")/../../.." && pwd -P)
@@ -21,8 +21,8 @@ if ! [ -x "$TOOL/bin/pgspot" ]; then
     fi
     mv "$TOOL.new" "$TOOL"
 fi
-# Without a search_path of their own: what the planner is to put into a statement's own text, and whose
-# names were looked up when it was made.
+# Routines that may lack a SET search_path clause, which would keep the planner from inlining them. The names in their
+# bodies are resolved when they are created.
 WITHOUT_SEARCH_PATH=(
     'idempotency_fate(state pg_catalog.text,completed_at timestamp with time zone,expired_before timestamp with time zone,forgotten_before timestamp with time zone)'
     'idempotency_debit_state(request pg_catalog.jsonb,response pg_catalog.jsonb)'
@@ -31,7 +31,7 @@ WITHOUT_SEARCH_PATH=(
     # Procedures that commit cannot have a SET clause; they set the path in each transaction.
     'distribute_idempotency(delegate_calls bool)'
     'import_all_requests(operation text,query text,batch_size int4,query_path text,INOUT imported int8)'
-    # The same as the install script writes them.
+    # More inlined functions, and those above with their types spelled as in the install script.
     'idempotency_fate(state text,completed_at timestamptz,expired_before timestamptz,forgotten_before timestamptz)'
     'idempotency_debit_state(request jsonb,response jsonb)'
     'idempotency_credit_state(amount int8)'
@@ -51,11 +51,12 @@ for script in "${found[@]}"; do
     if [[ ${script##*/idempotency--} = *--* ]]; then UPGRADE=$script; else INSTALL=$script; fi
 done
 
-# pgspot does not read a body that is BEGIN ATOMIC. Its names are looked up when the function is created, as
-# those of the script's own statements are: so they are shown to it as such.
+# pgspot does not check BEGIN ATOMIC bodies. Their names are resolved when the function is created, like those in the
+# script's top-level statements, so this rewrites the bodies as top-level statements.
 plain() { sed 's/^BEGIN ATOMIC$/AS $$ SELECT 1 $$;/; /^END;$/d' "$1"; }
-# whole SCRIPT: an upgrade script after the install script that it starts from, so that what it replaces is known, but not
-# with that script's search_path. pgspot does not remember views, or functions that were created by dynamic SQL.
+# whole SCRIPT: prints the script. An update script is preceded by its release's install script and a RESET search_path,
+# so that pgspot knows the objects that it replaces. pgspot does not track views, or functions created by dynamic SQL,
+# so OR REPLACE is removed for those that the release has.
 whole() {
     local from=${1##*/idempotency--}
     from=${from%.sql}
@@ -72,7 +73,7 @@ whole() {
          { generated = /[$]statement[$]$/; print }' "$ROOT/tests/upgrade/$from/idempotency--$from.sql" "$1"
 }
 
-# would_notice WHAT: of the script that it reads.
+# would_notice DESCRIPTION: fails unless pgspot reports a problem in the script on standard input.
 would_notice() {
     cat >"$WORK/whole.sql"
     plain "$WORK/whole.sql" >"$WORK/careless.sql"
@@ -84,7 +85,7 @@ would_notice() {
     fi
     printf -- '- it would be noticed: %s\n' "$1"
 }
-# SQL that runs when the extension is updated.
+# careless STATEMENT: checks that pgspot reports STATEMENT when it is appended to the update script.
 careless() { { whole "$UPGRADE"; printf '%s\n' 'RESET search_path;' "$1"; } | would_notice "$1"; }
 careless 'CREATE OR REPLACE FUNCTION @extschema@.f() RETURNS pg_catalog.int4 LANGUAGE sql AS $$ SELECT 1 $$;'
 careless 'SELECT count(1);'
@@ -106,7 +107,7 @@ for script in "${found[@]}"; do
     printf -- '- nothing to say about %s\n' "${script##*/}"
 done
 
-# What pgspot does not look for: objects made outside of the extension's schema, and rights given.
+# pgspot does not check for objects created outside the extension's schema, or for granted privileges.
 for script in "${found[@]}"; do
     if grep -nE '^ *(CREATE|ALTER|COMMENT ON|GRANT|REVOKE)( [A-Z]+)* (FUNCTION|TABLE|VIEW|INDEX|TRIGGER|TYPE) ' "$script" |
         grep -vE '@extschema@\.|^[0-9]+:CREATE (UNIQUE )?INDEX |^[0-9]+:CREATE TRIGGER '; then
