@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Bounded waits, and races of batches, attempts and updates. Prepared transactions hold the locks.
+# Bounded waits, and races between batches, attempts and updates. Prepared transactions hold the conflicting locks.
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/lib/checks.sh"
 
@@ -43,7 +43,7 @@ as tenant -c "ROLLBACK PREPARED 'holder'"
 wait
 is 'the debit waits for the account' "$(cat "$WORK/debit")" none
 
-# The batch finds a, loses b, and waits for c. Meanwhile a and b are deleted.
+# The batch finds that a exists, loses the race to insert b, and waits for c. During that wait, a and b are deleted.
 as tenant -c "SELECT accept_message('s', 'a')" -c "BEGIN; SELECT accept_message('s', 'b'); PREPARE TRANSACTION 'b'" \
     -c "BEGIN; SELECT accept_message('s', 'c'); PREPARE TRANSACTION 'c'"
 output tenant -c "SELECT verdict FROM accept_messages('s', '{a,b,c}')" >"$WORK/batch" &
@@ -86,7 +86,7 @@ for state in expired unknown; do
     as tenant -c "ROLLBACK PREPARED 'abandon'"
 done
 
-# The contexts of a lock timeout, as other versions and translations of the server write them.
+# Simulates the error context of a lock timeout, in the wording of other server versions and languages.
 next_bound() {
     output tenant -c "SELECT idempotency_next_bound(1, '2000-01-01', E'$1\nSQL statement \"INSERT INTO request_result
         ON CONFLICT ON CONSTRAINT request_result_pkey\"', 'request_result')"

@@ -13,7 +13,7 @@ is 'a new installation has no problem' "$(problems)" ''
 as tenant <<'SQL'
 DROP TRIGGER idempotency_record_finished ON idempotency_record;
 ALTER TABLE operation_contract DISABLE TRIGGER idempotency_contract_supported;
--- As pg_restore --disable-triggers leaves it: it no longer fires on a replica.
+-- Like pg_restore --disable-triggers, this leaves a trigger that no longer fires in replica mode.
 ALTER TABLE idempotency_record ENABLE TRIGGER idempotency_test_rolled_back;
 CREATE OR REPLACE TRIGGER idempotency_attempt_history_changed BEFORE UPDATE ON idempotency_attempt_history
     FOR EACH ROW WHEN (false) EXECUTE FUNCTION idempotency_refuse_change();

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Where the file installs, what it leaves alone, and when it fails.
+# Checks which schema idempotency.sql installs into, that it leaves other objects unchanged, and when it fails.
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/lib/checks.sh"
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Keys, contracts and a running attempt move to the extension and back.
+# Moves keys, contracts and a running attempt from the SQL edition to the extension, and back.
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/lib/checks.sh"
 
@@ -8,7 +8,7 @@ application() {
     as tenant -c 'CREATE TABLE public.sale (request jsonb)' \
         -c "CREATE FUNCTION public.sell(jsonb) RETURNS jsonb LANGUAGE sql AS 'INSERT INTO public.sale VALUES (\$1) RETURNING jsonb_build_object(''sold'', \$1)'"
 }
-# The manual's dump, with the application's table.
+# move_from DATABASE [OPTION...]: copies the data with the manual's pg_dump command, plus the application's table.
 move_from() { dump -d "$1" --data-only -t 'idempotency.*' "${@:2}" -t public.sale | as tenant -1 >/dev/null; }
 interface() {
     as tenant -c "SELECT proname, pg_get_function_arguments(oid), pg_get_function_result(oid) FROM pg_proc
@@ -20,7 +20,7 @@ provider_keys() {
         -c "SELECT provider_key FROM reconcile_attempt('s', 'charge:v1', 'expired', 'retry', 'checked', new_provider_key => true)" -c ROLLBACK
 }
 
-# The same calls create the records and replay them.
+# The first run of these calls creates the records, and later runs replay them.
 cat >"$WORK/calls.sql" <<'SQL'
 SET search_path = public, idempotency;
 SELECT md5(string_agg(r.response::text, ',' ORDER BY n)) FROM generate_series(1, 200) AS n, debit_request(1 + n % 10, 'debit ' || n, n) AS r;

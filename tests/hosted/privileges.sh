@@ -21,8 +21,9 @@ for wrong in NULL "'shop.who(jsonb)', 999" "'now()'"; do
     is "an invalid argument is reported: $wrong" "$(output app -c "SELECT idempotency.run_once('s', 'who:v1', 'wrong', '1', $wrong)")" 22023
 done
 
-# PL/pgSQL resolves the types of variables once per session. The caller's types must not be used with the owner's privileges.
-# An argument with conflicting collations makes a call use what the validator has compiled.
+# PL/pgSQL resolves the types of variables once per session, and must not use the caller's types with the owner's
+# privileges. The test compiles the functions through plpgsql_validator under a hostile search_path. Arguments with
+# conflicting collations then make the calls reuse those compiled versions.
 cat >"$WORK/types.sql" <<'SQL'
 CREATE FUNCTION pg_temp.is_caller() RETURNS boolean LANGUAGE plpgsql AS $$ BEGIN IF current_user <> 'app' THEN RAISE 'runs as %', current_user; END IF; RETURN true; END $$;
 CREATE DOMAIN pg_temp.text AS pg_catalog.text CHECK (pg_temp.is_caller());
@@ -61,7 +62,8 @@ as app -c "SELECT FROM begin_attempt('s', 'charge:v1', 'k', '1', '1 microsecond'
 as app -c "SELECT FROM begin_attempt('s', 'charge:v1', 'shown', '1', token => md5('')::uuid)" \
     -c "SELECT FROM checkpoint_attempt('s', 'charge:v1', 'shown', md5('')::uuid, 'sent', '2')"
 as postgres -c 'CREATE ROLE viewer LOGIN'
-# shown ACCESS...: the request, the recovery data and whether there is a token and a provider key, and how many access levels' functions can be called.
+# shown ACCESS...: prints what find_attempt shows at these access levels: the request, the recovery data, and whether
+# the token and provider key are visible. Then prints how many of its per-level helper functions the role can execute.
 shown() {
     as tenant -c "SELECT revoke_idempotency('viewer')" -c "SELECT grant_idempotency('viewer', a, '{*}') FROM string_to_table('$*', ' ') AS a" >/dev/null
     output viewer -c "SELECT request, recovery_data, token IS NOT NULL, provider_key IS NOT NULL FROM find_attempt('s', 'charge:v1', 'shown')" \

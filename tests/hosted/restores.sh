@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# After every kind of restore, in both editions, only grant_idempotency() gives access, and the manual's steps bring
-# back the application.
+# After each kind of restore, in both editions, only grant_idempotency() gives access, and the manual's steps make the
+# application work again.
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/lib/checks.sh"
 
@@ -16,7 +16,7 @@ grant() {
     as "$1" -c 'GRANT USAGE ON SCHEMA idempotency TO PUBLIC' \
         -c "SELECT grant_idempotency('app', 'use', '{*}'), grant_idempotency('operator', 'read', '{*}')" >/dev/null
 }
-# Calls that access level read does not include.
+# misuse ROLE: makes calls that the access level 'read' does not allow.
 misuse() {
     output "$1" -v ON_ERROR_STOP=0 -c "SELECT debit_once(1, 'stolen', 1)" -c "SELECT find_request('1', 'debit:v1', 'k')" \
         -c "SELECT forget_scope('1')" -c "SELECT run_sql_once('s', 'a:v1', 'k', '1', 'SELECT 1')"
@@ -93,7 +93,7 @@ for edition in sql extension; do
     route=pg_dumpall
     "$CLUSTER_BIN/pg_dumpall" -U postgres --exclude-database='sql|extension|hosted|test|template1' >"$WORK/all.sql"
     as postgres -d postgres -c 'DROP DATABASE restored'
-    # The roles still exist.
+    # Omits CREATE ROLE, because the roles still exist in this cluster.
     grep -v '^CREATE ROLE ' "$WORK/all.sql" | keep_owner | as postgres -d postgres >/dev/null
     works "$route" tenant
 done

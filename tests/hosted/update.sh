@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Running the file updates version 0.2.0 in place, and a second run changes nothing.
+# Running idempotency.sql updates version 0.2.0 in place, and a second run changes nothing.
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/lib/checks.sh"
 
@@ -12,7 +12,7 @@ calls() {
         -c "SELECT accept_message('s', 'm', '1')" -c "SELECT state FROM abandon_request('s', 'a:v1', 'abandoned')"
 }
 is 'version 0.2.0 stores the keys' "$(calls)" '{"balance": 900} f|7 t abandoned'
-# Version 0.2.0 let this commit.
+# Version 0.2.0 allowed an unfinished reservation to commit in replica mode.
 as postgres -c 'SET session_replication_role = replica' -c "SELECT state FROM reserve_request('s', 'a:v1', 'pending', '1')"
 
 as tenant -c 'CREATE TABLE accepted_position ()'

@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# The file of each release updates to the state of a new installation, and the update removes earlier damage.
+# Updating any release of the SQL edition gives the same state as a new installation, and revokes blanket grants.
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/lib/checks.sh"
 
 export PGOPTIONS='-c search_path=idempotency -c client_min_messages=warning'
 as postgres -c 'CREATE ROLE blanket LOGIN'
 grant() { as tenant -c "SELECT grant_idempotency('$1', '$2', '{*}')"; }
-# The order of a function's privileges depends on their history.
+# Sorts the privileges, because pg_dump lists them in the order in which they were granted.
 state() {
     dump -s -x -n idempotency
     dump -s -n idempotency | grep -E '^(GRANT|REVOKE) ' | sort
@@ -22,7 +22,7 @@ for file in "$ROOT"/tests/upgrade/*/hosted.sql; do
         new_database "from_${release//./_}_${damage,,}"
         as tenant -1 -f "$file"
         grant app use
-        # Version 0.2.0 has no other access level.
+        # Version 0.2.0 has only the access level 'use'.
         if [ "$release" != 0.2.0 ]; then grant operator read; fi
         as app -c "SELECT FROM run_sql_once('s', 'a:v1', 'k', '1', 'SELECT 7')"
         expected=''

@@ -51,7 +51,7 @@ is 'the installer revokes them' "$(warned -f "$FILE")" 'revoked all access to "i
 as tenant -c "SELECT grant_idempotency('app', 'use', '{*}')"
 is 'a new grant gives only its level' "$(output app -c "$ACCEPT" -c "SELECT forget_scope('s')")" 'f 42501'
 
-# A schema-diff tool drops and creates a function, and leaves out its privileges.
+# Simulates a schema-diff tool, which drops and recreates a function without restoring its privileges.
 definition=$(as tenant -c "SELECT pg_get_functiondef('accept_message'::regproc)")
 as tenant -c 'DROP FUNCTION accept_message CASCADE' -c "$definition"
 is 'a function that was created again is closed' "$(output visitor -c "$ACCEPT")" 42501

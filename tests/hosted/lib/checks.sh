@@ -9,16 +9,16 @@ FILE=$ROOT/sql/hosted/idempotency.sql
 WORK=$(mktemp -d)
 trap 'rm -rf "$WORK"' EXIT
 
-# as ROLE PSQL_ARGUMENT...: fails at the first error.
+# as ROLE PSQL_ARGUMENT...: runs psql as ROLE, and fails at the first error.
 as() { "$PSQL" -X -q -A -t -v ON_ERROR_STOP=1 -v VERBOSITY=sqlstate -U "$@" 2>&1; }
-# output ROLE PSQL_ARGUMENT...: the results on one line, with the SQLSTATE for an error.
+# output ROLE PSQL_ARGUMENT...: prints all results on one line, with the SQLSTATE in place of an error.
 output() { { as "$@" || true; } | sed '/^$/d; s/.*ERROR:  //' | paste -sd ' ' -; }
 # is DESCRIPTION ACTUAL EXPECTED
 is() {
     if [ "$2" != "$3" ]; then die "$1: got '$2', expected '$3'"; fi
     say "ok: $1"
 }
-# install [SCHEMA]: the manual's command. Prints the SQLSTATE if it fails.
+# install [SCHEMA]: runs idempotency.sql as the manual describes. Prints the SQLSTATE if it fails.
 install() { PGOPTIONS="-c search_path=${1:-idempotency}" output tenant -f "$FILE"; }
 new_database() {
     as postgres -d postgres -c "CREATE DATABASE $1 OWNER tenant TEMPLATE template0"
