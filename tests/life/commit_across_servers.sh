@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# A refused COMMIT has committed nothing on another server, also where the server itself loads the library: before any
-# session, and so before postgres_fdw. The regression file of that name, with that setting.
+# Runs the regression file of this name with the library in shared_preload_libraries, so that it is loaded before
+# postgres_fdw. A rejected COMMIT must still commit nothing on the foreign server.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 BIN=${PG_BINDIR:-${CLUSTER_BIN:?}}
@@ -19,6 +19,6 @@ fi
 tests/harness/restart.sh
 name=request/commit_across_servers
 "$PSQL" -X -q -d postgres -c 'CREATE DATABASE servers TEMPLATE template0'
-# As pg_regress runs it.
+# Uses the same psql options as pg_regress, so that the output matches the expected file.
 "$PSQL" -X -a -q -d servers <"tests/regress/sql/$name.sql" >"$WORK/got" 2>&1
 diff "tests/regress/expected/$name.out" "$WORK/got"

@@ -1,8 +1,7 @@
 #!/usr/bin/env bash
-# Calls are counted for all sessions together and for each database by itself; a crash and a restart begin
-# anew. Before PostgreSQL 17 the library must be preloaded for that, and everywhere it may be. A client that
-# makes operations up takes no slot from those that have one, and a server without shared memory to spare
-# fails no call.
+# Call counters are shared by all sessions, kept per database, and reset by a crash or restart. They require preloading
+# the library before PostgreSQL 17, and work with it on every version. A flood of new operation names does not evict
+# existing counters, and a lack of shared memory never fails a call.
 set -euo pipefail
 BIN=${PG_BINDIR:-${CLUSTER_BIN:?}}
 PSQL=${PSQL:-$BIN/psql}
@@ -17,7 +16,7 @@ fi
 run() { "$PSQL" -X -q -A -t -F ' ' -v ON_ERROR_STOP=1 -d counted "$@" 2>&1; }
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/../harness/assertions.sh"
-totals() { # OPERATION: executed, replayed, waited, in progress
+totals() { # OPERATION: prints its executed, replayed, waited and in-progress counters.
     run -c "SELECT executed_total, replayed_total, waited_total, in_progress_total FROM idempotency_metrics WHERE operation = '$1'"
 }
 why() { run -c "SELECT DISTINCT COALESCE(not_counted_because, 'counted') FROM idempotency_metrics"; }
@@ -36,7 +35,7 @@ if [ "$version" -lt 170000 ]; then
     check_match '  the counters are absent, not zero' '^   $' "$(totals debit:v1)"
 else
     check_match 'not preloaded: counted all the same' '^1 0 0 0$' "$(totals debit:v1)"
-    # The memory of a server that has none to give: the folder that it would be in cannot be written to.
+    # Simulates a lack of shared memory by making the directory for its mmap files read-only.
     "$PSQL" -X -q -d postgres -c "ALTER SYSTEM SET dynamic_shared_memory_type = 'mmap'"
     restart
     chmod 500 "$CLUSTER/data/pg_dynshmem"
@@ -53,7 +52,7 @@ fi
 restart
 check_match 'preloaded, after a restart: counted from zero' '^0 0 0 0$' "$(totals debit:v1)"
 
-# Sessions side by side, in two databases: nothing is lost, and nothing is another's.
+# Concurrent sessions in two databases: no count is lost or attributed to the wrong database.
 sessions=()
 for session in 1 2 3 4; do
     run -c "SELECT count(debit_once(1, '$session ' || n % 500, 1)) FROM generate_series(1, 1000) AS n" >/dev/null &
@@ -63,13 +62,13 @@ done
 for session in "${sessions[@]}"; do wait "$session"; done
 check_match 'four sessions of 500 calls and 500 retries' '^2000 2000 0 0$' "$(totals debit:v1)"
 
-# A key that another session holds, by both ways to the tables.
+# Calls for a key that another session holds, on both access paths.
 coproc HOLDER { "$PSQL" -X -q -A -t -d counted 2>&1; }
 hold() { # STATEMENT...
     printf '%s\n' "$@" '\echo @' >&"${HOLDER[1]}"
     while read -r line <&"${HOLDER[0]}" && [ "$line" != @ ]; do :; done
 }
-waiting() { # until a session waits for the holder's transaction
+waiting() { # COUNT: waits until that many sessions are waiting for the holder's transaction.
     for _ in $(seq 200); do
         [ "$(run -c "SELECT count(*) FROM pg_locks WHERE locktype = 'transactionid' AND NOT granted")" = "$1" ] && return
         sleep 0.05
@@ -97,7 +96,7 @@ done
 check_match 'both have performed it when the holder rolled back' '^4 0 4 4$' "$(totals accept:v1)"
 printf '%s\n' '\q' >&"${HOLDER[1]}"
 
-# Operations that a client makes up.
+# A client uses more operation names than there are counter slots.
 made_up="SELECT count(r.state) FROM generate_series(1, 1200) AS n, run_sql_once('s', 'made-up-' || n || ':v1', 'k', '1', 'SELECT 1') AS r"
 check_match 'a client makes 1200 operations up' '^1200$' "$(run -c "$made_up")"
 check_match 'those that found no slot are counted together' '^2[0-9][0-9]$' "$(run -c "SELECT executed_total FROM idempotency_metrics WHERE operation = '(others)'")"
@@ -109,7 +108,7 @@ check_match '(others) excludes other databases' '^0$' "$(run -d other -c "SELECT
 run -c 'DROP DATABASE other' -c "SELECT run_sql_once('s', 'reclaimed:v1', 'k', '1', 'SELECT 1')" >/dev/null
 check_match 'the slot of a dropped database is reused' '^1 0 0 0$' "$(totals reclaimed:v1)"
 
-# The server loses a session and begins anew; the counters do too.
+# Killing a backend causes crash recovery, which resets the counters.
 pid=""
 "$PSQL" -X -q -A -t -d counted -c "SELECT debit_once(1, 'victim', 1)" -c 'SELECT pg_sleep(60)' >/dev/null 2>&1 &
 for _ in $(seq 200); do

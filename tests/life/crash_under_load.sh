@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# The server is killed in the middle of a load of calls, by a backend's death and by its own. After
-# each restart every record has its effect and its reply, money is conserved, what a client was told
-# stands, and the indexes agree with the tables.
+# Crashes the server under load, by killing first a backend and then the postmaster. After each restart, every record
+# has its effect and response, the balances add up, every response that a client received is still stored, and the
+# indexes match the tables.
 set -euo pipefail
 BIN=${PG_BINDIR:-${CLUSTER_BIN:?}}
 PSQL=${PSQL:-$BIN/psql}
@@ -25,7 +25,7 @@ CREATE TABLE invoice (account_id bigint REFERENCES account);
 SQL
 amcheck=$(run -c "SELECT count(*) FROM pg_available_extensions WHERE name = 'amcheck'")
 if [ "$amcheck" = 1 ]; then run -c 'CREATE EXTENSION amcheck'; fi
-# Hot accounts, colliding keys, rollbacks, foreign keys of others and plain SQL on the same rows.
+# The workload has contended accounts, colliding keys, rollbacks, and foreign key checks and updates on the same rows.
 cat >"$WORK/calls" <<'SQL'
 \set account random(1, 8)
 \set n random(1, 3000)
@@ -38,7 +38,8 @@ ROLLBACK;
 INSERT INTO invoice VALUES (:account);
 UPDATE account SET balance = balance WHERE account_id = :account;
 SQL
-# What each of these has printed, it was told after its commit.
+# told ROUND: runs debits and logs their responses. A response arrives only after the commit, so it must survive a
+# crash.
 told() {
     local n=0
     while :; do
@@ -63,7 +64,7 @@ load() { # ROUND
 ends() {
     wait "$LOAD" || true
     wait "$TELLER" || true
-    # Neither the load nor the plain SQL in it has failed before the crash.
+    # The only errors allowed are those caused by the crash.
     if grep -E 'ERROR' "$WORK/pgbench" | grep -vE 'terminating connection|the database system is'; then
         echo 'FAILED: an error under load'
         exit 1
@@ -111,7 +112,7 @@ kill -9 "$postmaster"
     . "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib/common.sh"
     # shellcheck source=/dev/null
     . "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib/cluster.sh"
-    # Its children end by themselves, and hold the memory until then.
+    # Retries, because the killed postmaster's children hold its shared memory until they exit.
     for _ in $(seq 100); do
         cluster_ctl start -w -t 60 --log "$CLUSTER/server.log" && exit
         sleep 0.2

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# A database owner who is no superuser installs, grants, uses, dumps and restores: plain text, the
-# custom format in one session, and in parallel by the two-step recipe. What was granted, defined
-# and stored comes back, each retry is a replay, and a restore runs no effect.
+# A database owner who is not a superuser installs, uses, dumps and restores the extension. This covers plain-text,
+# custom-format and two-step parallel restores. Grants, contracts and records are restored, every retry is a replay, and
+# no effect runs again.
 set -euo pipefail
 BIN=${PG_BINDIR:-${CLUSTER_BIN:?}}
 PSQL=${PSQL:-$BIN/psql}
@@ -38,9 +38,9 @@ GRANT INSERT, SELECT ON bank.effect TO idempotency_test_app;
 INSERT INTO bank.idempotency_grant VALUES ('idempotency_test_gone', 'use', '{*}');
 SQL
 run -d postgres -c 'DROP ROLE idempotency_test_gone'
-# Its row goes with the next grant.
+# The next grant deletes the dropped role's row from idempotency_grant.
 as_owner run -d bank -c "SELECT bank.grant_idempotency('idempotency_test_clerk', 'read', scopes => '{a,\"b c\"}')" >/dev/null
-# Every call once; said again, it says the same and does nothing.
+# Calls that store each kind of record. Running them again must replay the results and change nothing.
 cat >"$WORK/calls.sql" <<'SQL'
 SELECT string_agg(bank.debit_once(n, 'key ' || n, n)::text, ',' ORDER BY n) FROM generate_series(1, 50) AS n;
 SELECT count(bank.consume_once('s', lpad(n::text, 32, '0')::uuid, n, 5, '{"a": 1}')) FROM generate_series(1, 50) AS n;
@@ -59,7 +59,7 @@ as_app -d bank -f "$WORK/calls.sql" >"$WORK/replies"
 sed -i '2s/.*/0/' "$WORK/first"
 check 'each call was answered as its retry' "$(cat "$WORK/first")" "$(cat "$WORK/replies")"
 
-# What there is, in one text.
+# Prints the rows, contracts, grants, privileges and owners, for comparison.
 cat >"$WORK/state.sql" <<'SQL'
 SET timezone = 'UTC';
 SELECT 'account', md5(string_agg(a::text, ';' ORDER BY account_id)) FROM bank.account AS a;
@@ -83,7 +83,7 @@ SELECT 'owner', c.relname, pg_get_userbyid(c.relowner) FROM pg_class AS c
 SQL
 as_owner run -d bank -f "$WORK/state.sql" >"$WORK/state"
 
-# The restored database: the same state, then the same replies, then still the same state.
+# Checks that a restored database has the original state and responses, and that retries do not change that state.
 examine() { # NAME
     as_owner run -d "$1" -f "$WORK/state.sql" >"$WORK/state.$1"
     diff "$WORK/state" "$WORK/state.$1" || { echo "FAILED: $1 differs"; exit 1; }
@@ -117,8 +117,8 @@ as_owner "$BIN/createdb" -T template0 custom
 as_owner "$BIN/pg_restore" --exit-on-error -d custom "$WORK/custom.dump"
 examine custom
 
-# A dump does not know the foreign keys between an extension's tables, so that parallel sessions may
-# load a record before its account. The two-step recipe: first all that is no record, then the rest.
+# pg_restore does not know about foreign keys between an extension's tables, so a parallel restore may load a record
+# before its account. Restore in two steps instead, leaving the tables that reference account for the second.
 as_owner "$BIN/createdb" -T template0 parallel
 "$BIN/pg_restore" -l "$WORK/custom.dump" >"$WORK/list"
 grep -vE ' (TABLE DATA bank (request_result|processed_message)|ACL|MATERIALIZED VIEW DATA|EVENT TRIGGER) ' "$WORK/list" >"$WORK/first.list"
@@ -128,8 +128,8 @@ as_owner "$BIN/pg_restore" --exit-on-error -j4 -L "$WORK/first.list" -d parallel
 as_owner "$BIN/pg_restore" --exit-on-error -j4 -L "$WORK/second.list" -d parallel "$WORK/custom.dump"
 examine parallel
 
-# A superuser who restores for him acts as him: an extension belongs to whoever creates it, and the
-# dumped GRANTs are the owner's.
+# A superuser must restore with --role set to the owner, because an extension belongs to the role that creates it, and
+# the owner is the grantor of the dumped privileges.
 run -d postgres -c 'CREATE DATABASE by_superuser TEMPLATE template0 OWNER idempotency_test_bank'
 "$BIN/pg_restore" --exit-on-error --role=idempotency_test_bank -d by_superuser "$WORK/custom.dump"
 examine by_superuser

@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
-# Whoever gives a call up while it waits, at each place where a call can wait, ends it at once and leaves
-# nothing behind: by pg_cancel_backend, by pg_terminate_backend, by statement_timeout. What it waited for
-# goes on undisturbed, and the key can be used again and is performed once.
+# Interrupts a call at each point where it can wait, using pg_cancel_backend, pg_terminate_backend and
+# statement_timeout. The call must end promptly and leave no locks or rows. The blocking session is unaffected, and a
+# retry runs the effect once.
 set -euo pipefail
 BIN=${PG_BINDIR:-${CLUSTER_BIN:?}}
 PSQL=${PSQL:-$BIN/psql}
 WORK=$(mktemp -d)
 run() { "$PSQL" -X -q -A -t -v ON_ERROR_STOP=1 -v VERBOSITY=sqlstate -d given_up "$@" 2>&1; }
-# Whatever became of the test, no session of it stays.
+# Terminates the test's sessions at exit, whether it passed or failed.
 leave() {
     run -c "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name IN ('ready', 'holder', 'keeper', 'caller')" >/dev/null || true
     rm -rf "$WORK"
@@ -28,7 +28,7 @@ BEGIN
     END IF;
     RETURN request;
 END $$;
--- An index that waits while a gate is closed: a speculative insert that lasts.
+-- An index expression that blocks while app.gate is 'closed', which pauses a speculative insert midway.
 CREATE FUNCTION gate(n timestamptz) RETURNS int LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
     IF current_setting('app.gate', true) = 'closed' THEN
@@ -38,8 +38,9 @@ BEGIN
     RETURN 1;
 END $$;
 SQL
-# given_up PLACE HOLDER... -- CALL AGAIN: a session runs the holder's statements and stays; another one calls, is seen
-# to wait, and is given up in each way; then the holder rolls back, and AGAIN is called twice.
+# given_up LABEL HOLDER... -- CALL RETRY: one session runs the HOLDER statements and keeps its transaction open. Another
+# runs CALL, which is interrupted while it waits. The holder is then terminated, and RETRY runs twice. This is repeated
+# for each kind of interruption.
 N=0
 given_up() {
     local place=$1 holder=() call again way got
@@ -57,7 +58,7 @@ given_up() {
         local input=${HOLDER[1]} process=$HOLDER_PID
         printf '%s;\n' BEGIN "${holder[@]//KEY/k$N}" "SET application_name = 'ready'" >&"$input"
         until_one "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'ready' OR (application_name = 'holder' AND wait_event_type IS NOT NULL AND wait_event IN ('advisory'))"
-        # Where the time-out is to come, it comes while the call waits, for it waits for as long as that takes.
+        # The call is blocked until the test releases it, so statement_timeout expires during the wait.
         PGAPPNAME=caller run -c "SET statement_timeout = '$([ "$way" = statement_timeout ] && echo 700ms || echo 0)'" -c "${call//KEY/k$N}" >"$WORK/caller" 2>&1 &
         local caller=$!
         if [ "$way" != statement_timeout ]; then
@@ -110,7 +111,7 @@ for access in auto spi; do
     given_up "the table of accounts, $access" 'LOCK TABLE account IN ACCESS EXCLUSIVE MODE' -- "$debit" "$debit_again"
     given_up "an effect that runs, $access" 'SELECT 1' -- "SET app.slow = 'yes'; $request" "$request_again"
 done
-# A holder that is still inserting.
+# The holder is paused in the middle of its speculative insert.
 run -c 'CREATE INDEX own ON idempotency_record (gate(created_at))'
 PGAPPNAME=keeper run -c 'SELECT pg_advisory_lock(1)' -c 'SELECT pg_sleep(600)' >/dev/null 2>&1 &
 until_one "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND granted"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# On a hot standby retries are answered, on the direct way, and first calls are refused with 25006;
-# what the primary does to a table is noticed there; promoted, the standby goes on.
+# A hot standby replays retries, also on the direct access path, and rejects first calls with 25006. It detects table
+# changes made on the primary, and accepts first calls after promotion.
 set -euo pipefail
 BIN=${PG_BINDIR:-${CLUSTER_BIN:?}}
 PSQL=${PSQL:-$BIN/psql}
@@ -21,7 +21,7 @@ STANDBY=$(mktemp -d /tmp/idem.XXXXXX)
 standby_ctl() {
     as_server_user env -i PATH=/usr/bin:/bin LC_ALL=C "$BIN/pg_ctl" --pgdata "$STANDBY/data" "$@" >>"$STANDBY/pg_ctl.log" 2>&1 </dev/null
 }
-# The primary is the harness's own to stop.
+# Stops only the standby. The harness stops the primary.
 standby_stop() {
     if [ -e "$STANDBY/data/postmaster.pid" ]; then standby_ctl stop -m immediate -w || true; fi
     rm -rf "$STANDBY"
@@ -74,7 +74,7 @@ for access in auto spi; do
     check_match "a first request, $access" 'ERROR:  25006' "$(on_standby -c "$set_access" -c "SELECT state FROM run_sql_once('s', 'test:v1', 'new', '1', 'SELECT 7')")"
     check_match "a reservation, $access" 'ERROR:  25006' "$(on_standby -c "$set_access" -c "SELECT state FROM reserve_request('s', 'test:v1', 'new', '1')")"
 done
-# One session of the standby's, over changes of the primary's.
+# One session stays open on the standby while the primary alters the table.
 coproc LIVE { PGHOST=$STANDBY/socket "$PSQL" -X -q -A -t -d standby 2>&1; }
 ask() {
     printf '%s\n' "$1" '\echo @' >&"${LIVE[1]}"
@@ -90,7 +90,7 @@ PGHOST=$PRIMARY run -c 'ALTER TABLE request_result DROP COLUMN extra' -c 'VACUUM
 caught_up
 check_match 'so is that it is gone, and a rebuilt table' $'^900\ndirect$' "$(ask "$asked")"
 check_match 'a later debit is replayed' '^904$' "$(ask "SELECT debit_once(1, 'later', 1) ->> 'balance';")"
-# Paused, it does not know what the primary has done since. It says so, and performs nothing.
+# With WAL replay paused, the standby does not find the primary's newer keys, and must not run their effects.
 on_standby -c 'SELECT pg_wal_replay_pause()' >/dev/null
 for _ in $(seq 300); do
     [ "$(on_standby -c 'SELECT pg_get_wal_replay_pause_state()')" = paused ] && break

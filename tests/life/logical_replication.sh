@@ -1,8 +1,7 @@
 #!/usr/bin/env bash
-# A subscriber sees every change that calls make on the direct way to the tables, also where keys
-# collide and transactions are rolled back; and a table that publishes changes without a replica
-# identity is refused as it is for plain SQL. Grants and contracts that arrive, by the initial copy or later, are
-# in force at the next call of a session that lives on.
+# A subscriber receives every change that calls make on the direct access path, also with colliding keys and rollbacks.
+# Updating a published table without a replica identity fails, as it does in plain SQL. Replicated grants and contracts,
+# from the initial copy or later, apply to the next call of an existing session.
 set -euo pipefail
 # shellcheck source=tests/harness/logical.sh
 . "$(dirname "${BASH_SOURCE[0]}")/../harness/logical.sh"
@@ -12,7 +11,7 @@ for name in publisher subscriber; do
     "$PSQL" -X -q -d postgres -c "CREATE DATABASE $name TEMPLATE template0"
     run "$name" -c 'CREATE EXTENSION idempotency'
 done
-# Within one server the slot cannot be made by the subscription.
+# Creates the slot separately, because CREATE SUBSCRIPTION would hang creating it on its own server.
 run publisher >/dev/null <<'SQL'
 INSERT INTO account SELECT n, 1000000 FROM generate_series(1, 10) AS n;
 SELECT debit_once(1, 'before', 10);
@@ -40,7 +39,7 @@ caught_up() { # [SLOT]
     echo 'FAILED: the subscriber does not catch up'
     exit 1
 }
-equal() { # WHAT
+equal() { # DESCRIPTION: checks that the subscriber has the same rows as the publisher.
     caught_up
     run publisher -c "$everything" >"$WORK/publisher"
     run subscriber -c "$everything" >"$WORK/subscriber"
@@ -74,7 +73,7 @@ COMMIT;
 SELECT debit_once(1, 's1', 1);
 SQL
 equal 'what is rolled back does not, and a large message does'
-# Colliding keys, by several sessions.
+# Concurrent sessions send colliding keys.
 cat >"$WORK/calls" <<'SQL'
 \set account random(1, 10)
 \set n random(1, 60)
@@ -89,7 +88,7 @@ check 'and nothing twice' 't' "$(run subscriber -c "SELECT (SELECT sum(balance) 
     - (SELECT sum((request ->> 'amount')::bigint) FROM request_result) + (SELECT sum(amount) FROM processed_message)")"
 run publisher -c 'ALTER TABLE account REPLICA IDENTITY FULL' -c "SELECT debit_once(1, 'full', 1)" >/dev/null
 equal 'with the whole row as identity'
-# No identity, and changes that are published.
+# A table that publishes updates but has no replica identity.
 for access in auto spi; do
     run publisher -c 'ALTER TABLE account REPLICA IDENTITY NOTHING'
     check "without an identity, $access: refused" 'ERROR:  cannot update table "account" because it does not have a replica identity and publishes updates' \
@@ -99,7 +98,8 @@ for access in auto spi; do
 done
 equal 'with one again, the same calls arrive'
 
-# Grants and contracts. The subscriber's own privileges are given as for a grant, and its rows arrive.
+# Grants and contracts. Privileges are not replicated, so grant on the subscriber too, and then delete its grant rows so
+# that they must arrive by replication.
 run postgres -c 'CREATE ROLE idempotency_test_app LOGIN'
 for name in publisher subscriber; do
     run "$name" -c "SELECT grant_idempotency('idempotency_test_app', 'use', scopes => '{*}')" >/dev/null
@@ -111,17 +111,17 @@ CREATE PUBLICATION trust FOR TABLE idempotency_grant, operation_contract;
 SELECT pg_create_logical_replication_slot('of_trust', 'pgoutput');
 SQL
 coproc LIVE { PGUSER=idempotency_test_app "$PSQL" -X -q -A -t -v VERBOSITY=sqlstate -d subscriber 2>&1; }
-ask() { # STATEMENT: what the live session answers
+ask() { # STATEMENT: runs it in the open session, and prints the result.
     local line
     printf '%s\n\\echo .\n' "$1" >&"${LIVE[1]}"
     while IFS= read -r -t 60 line <&"${LIVE[0]}" && [ "$line" != . ]; do printf '%s\n' "$line"; done
 }
 n=0
-live() { # WHAT WANTED [KEY]: a first call of the live session, under a key of its own that is three bytes long or more
+live() { # DESCRIPTION EXPECTED [KEY]: checks a first call in the open session, by default with a new three-byte key.
     n=$((n + 1))
     check "$1" "$2" "$(ask "SELECT state FROM run_sql_once('s', 'test:v1', '${3:-k$((10 + n))}', '1', 'SELECT 7');")"
 }
-change() { # STATEMENT: on the publisher, until it has been applied
+change() { # STATEMENT: runs it on the publisher, and waits until the subscriber has applied it.
     run publisher -c "$1" >/dev/null
     caught_up of_trust
 }
@@ -155,7 +155,7 @@ live 'contracts that are truncated' completed 'longer than this'
 change 'TRUNCATE idempotency_grant'
 live 'grants that are truncated' 'ERROR:  42501'
 # shellcheck disable=SC2153
-live_pid=$LIVE_PID # which bash unsets when that session has ended
+live_pid=$LIVE_PID # Saved because bash unsets LIVE_PID when the session exits.
 eval "exec ${LIVE[1]}>&-"
 wait "$live_pid" 2>/dev/null || true
 

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Whatever is refused, the server's log shows nothing that is stored: no request, no reply, no other scope's key.
-# What the log has of the caller's own statement is the caller's.
+# When a call is rejected, the server log must not reveal stored data: requests, responses or another scope's keys. The
+# log may contain the caller's own statement.
 set -euo pipefail
 BIN=${PG_BINDIR:-${CLUSTER_BIN:?}}
 PSQL=${PSQL:-$BIN/psql}
@@ -15,7 +15,7 @@ INSERT INTO account VALUES (1, 7654321), (2, 1000);
 SELECT grant_idempotency('idempotency_test_log', 'use', scopes => '{2,mine}');
 CREATE FUNCTION answer(request jsonb) RETURNS jsonb LANGUAGE sql AS $$ SELECT jsonb_build_object('reply', md5('reply')) $$;
 SQL
-# Stored by statements that are not logged themselves, since they fail in nothing.
+# These statements store the secret values. They succeed, so the server does not log them.
 run -v ON_ERROR_STOP=1 >/dev/null <<'SQL'
 SELECT debit_once(1, md5('key'), 321);
 SELECT state FROM run_once('theirs', 'test:v1', md5('key'), jsonb_build_object('asked', md5('asked')), 'answer(jsonb)');

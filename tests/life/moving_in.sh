@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# An application moves from its own key table to the extension under load, by the SQL of docs/moving-in.md: both
-# versions at once, a crash in the middle, back to the old version and forward again. Every key has one effect, and
-# every reply to it is the same.
+# Migrates an application from its own key table to the extension under load, using the SQL in docs/moving-in.md. This
+# covers two versions running concurrently, a crash, a rollback to the old version and a second rollout. Every key must
+# have one effect and always receive the same response.
 set -euo pipefail
 BIN=${PG_BINDIR:-${CLUSTER_BIN:?}}
 PSQL=${PSQL:-$BIN/psql}
@@ -14,7 +14,7 @@ if [ -z "${HARNESS_CLUSTER:-}" ]; then
     echo 'SKIPPED: no cluster of the harness to kill'
     exit 77
 fi
-# page PATTERN: those blocks of the page's SQL in which this stands.
+# page PATTERN: prints the SQL blocks of docs/moving-in.md that match PATTERN.
 page() {
     awk -v pattern="$1" '/^```/ { if (inside && block ~ pattern) print block; inside = /^```sql/; block = ""; next }
         inside { block = block $0 "\n" }' "$(dirname "${BASH_SOURCE[0]}")/../../docs/moving-in.md"
@@ -25,7 +25,8 @@ run -c 'CREATE SCHEMA idempotency' -c 'CREATE EXTENSION idempotency SCHEMA idemp
 {
     page 'CREATE FUNCTION'
     echo 'TRUNCATE customer_order, idempotency_keys, idempotency.idempotency_record;'
-    # What each version has answered. A name with a colon cannot stand in a script of pgbench.
+    # One function per application version, which logs each response. pgbench scripts cannot contain the operation name,
+    # because pgbench would treat its colon as a variable reference.
     cat <<'SQL'
 CREATE TABLE answer (key text, response jsonb);
 CREATE FUNCTION by_old(key text) RETURNS void LANGUAGE sql AS $$
@@ -40,7 +41,7 @@ $$;
 SQL
 } | run >"$WORK/made" || { cat "$WORK/made"; exit 1; }
 
-# calls PHASE VERSION...: 4,000 calls that choose among these versions, with keys that earlier phases have used too.
+# calls VERSION...: makes 4,000 calls, each through one of these versions. The keys overlap those of earlier phases.
 PHASE=0
 calls() {
     local version scripts=()
@@ -79,7 +80,7 @@ for _ in $(seq 300); do
 done
 holds 'a crash in the middle'
 
-# What ran in the background has counted its phase for itself alone.
+# The background job incremented PHASE only in its subshell.
 PHASE=3
 moves 'back to the old version' old
 moves 'forward again' both

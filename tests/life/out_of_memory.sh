@@ -16,7 +16,7 @@ check_survives() { # DESCRIPTION PATTERN OUTPUT: the whole output matches, and t
     check_match "$1" "^($2)\$" "$3"
     if grep -E 'terminated by signal|PANIC' "$LOG"; then exit 1; fi
 }
-# limited MEGABYTES STATEMENT: runs the statement in a new session that may grow by that much.
+# limited MEGABYTES STATEMENT: runs the statement in a new session whose address space may grow by at most MEGABYTES.
 limited() { run -c "CALL limit_memory($1)" -c "$2" || true; }
 
 "$PSQL" -X -q -d postgres -c 'CREATE DATABASE memory TEMPLATE template0' -c 'ALTER DATABASE memory SET jit = off'
@@ -25,11 +25,12 @@ CREATE EXTENSION idempotency;
 CREATE PROCEDURE limit_memory(megabytes bigint) LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM find_request('s', 'plain:v1', 'load the library');
-    -- The server runs prlimit, because only its operating-system user may be allowed to.
+    -- Runs prlimit as the server's operating system user, because the test's user may not be allowed to limit a
+    -- backend.
     EXECUTE format('COPY (SELECT WHERE false) TO PROGRAM %L', format('prlimit --pid %s --as=%s', pg_backend_pid(),
         1024 * (substring(pg_read_file('/proc/self/status') FROM 'VmSize:\s*(\d+)')::bigint + 1024 * megabytes)));
 END $$;
--- About 3 MB each.
+-- Each body is about 3 MB.
 CREATE TABLE body (shape text, value jsonb);
 INSERT INTO body SELECT 'array', jsonb_agg(0) FROM generate_series(1, 250000);
 INSERT INTO body SELECT 'object', jsonb_object_agg(n, true) FROM generate_series(1, 220000) AS n;
@@ -51,7 +52,7 @@ BEGIN
 END $$;
 SQL
 
-# The argument itself, and four times as much.
+# The 15 MB limit allows for the 3 MB argument plus four times its size.
 for access in spi auto; do
     run -c 'TRUNCATE idempotency_record' -c "ALTER DATABASE memory SET idempotency.table_access = $access"
     for shape in array object; do

@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# A logical subscriber of all tables purges, notes its own late transactions and has a secret of its own, and so does its
-# publisher: the subscription goes on, and each keeps what is its own.
+# A publisher of all tables and its subscriber each purge, record their late transactions and create a provider secret.
+# Replication must continue without conflicts, and each server must keep its local state.
 set -euo pipefail
 # shellcheck source=tests/harness/logical.sh
 . "$(dirname "${BASH_SOURCE[0]}")/../harness/logical.sh"
 
-# What each server writes of its own accord, before they are connected and after.
+# Makes a server write its local state: a provider secret, a late transaction and purge progress.
 work() { # DATABASE KEY
     run "$1" >/dev/null <<SQL
 SELECT state FROM begin_attempt('$1', 'call:v1', '$2', '{}');
@@ -20,7 +20,7 @@ SQL
 local_rows="SELECT (SELECT md5(string_agg(p::text, ';' ORDER BY p.relation::oid)) FROM idempotency_purge_state AS p),
     (SELECT md5(string_agg(l::text, ';' ORDER BY l.seen_at)) FROM idempotency_late_transaction AS l),
     (SELECT secret FROM idempotency_provider_secret)"
-arrives() { # WHAT QUERY: on the subscriber, before a minute has passed
+arrives() { # DESCRIPTION QUERY: checks that QUERY returns true on the subscriber within a minute.
     for _ in $(seq 600); do
         [ "$(run subscriber -c "$2")" = t ] && break
         sleep 0.1
@@ -54,7 +54,7 @@ run publisher -c "SELECT debit_once(1, 'at last', 1)" >/dev/null
 arrives 'and so does one after the subscriber has purged again' "SELECT count(*) = 2 FROM request_result"
 check 'the subscriber has purged its own' 0 "$(run subscriber -c "SELECT count(*) FROM accepted_message WHERE accepted_at < now() - interval '1 day'")"
 
-# A server without a secret takes that of its publisher: after a switch-over a provider knows the same keys.
+# A subscriber without a secret adopts the publisher's, so that provider keys stay the same after a switchover.
 run subscriber -c 'ALTER SUBSCRIPTION of_all DISABLE' -c 'ALTER SUBSCRIPTION of_all SET (slot_name = NONE)' -c 'DROP SUBSCRIPTION of_all' \
     -c 'TRUNCATE account, idempotency_record, accepted_message, idempotency_attempt_history, operation_contract, idempotency_provider_secret CASCADE'
 run subscriber <<SQL

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Purging on a schedule with pg_cron, as docs/retention.md says it: as a role that may do nothing else, in a
-# transaction a batch. And with the server's own record of commits, which knows when plain SQL of sessions
-# without the extension could first be seen.
+# Schedules purging with pg_cron as docs/retention.md describes, using a dedicated role and one transaction per batch.
+# Also checks that with track_commit_timestamp, retention counts from the commit, even for rows that plain SQL inserted
+# without loading the library.
 set -euo pipefail
 BIN=${PG_BINDIR:-${CLUSTER_BIN:?}}
 PSQL=${PSQL:-$BIN/psql}
@@ -20,7 +20,7 @@ restart_with() {
     printf '%s\n' "$@" >>"$CLUSTER/data/postgresql.conf"
     cluster_ctl restart -m fast -w -t 60 --log "$CLUSTER/server.log"
 }
-expired() { # TABLE: how many records are there that are past their retention
+expired() { # TABLE: prints its row count. In this test, every row's timestamp is past the retention period.
     run -c "SELECT count(*) FROM $1"
 }
 
@@ -32,7 +32,7 @@ CREATE EXTENSION idempotency SCHEMA idempotency;
 ALTER DATABASE scheduled SET search_path = public, idempotency;
 SET search_path = public, idempotency;
 SELECT define_operation('accept:v1', retention => '30 days'), define_operation('debit:v1', retention => '30 days', tombstone_retention => '30 days');
--- Of a session that has not loaded the library, in a transaction that ends long after.
+-- Simulates rows that committed long after their timestamps, in a session that has not loaded the library.
 INSERT INTO accepted_message (subscriber, message_id, accepted_at) VALUES ('s', 'seen now', now() - interval '31 days');
 INSERT INTO account VALUES (1, 1000);
 INSERT INTO request_result VALUES (1, 'debit:v1', 'gone', 'null', '"gone"', now() - interval '61 days');
@@ -53,7 +53,7 @@ CREATE ROLE purger LOGIN;
 GRANT USAGE ON SCHEMA cron, idempotency TO purger;
 INSERT INTO accepted_message (subscriber, message_id, accepted_at) SELECT 's', n, now() - interval '31 days' FROM generate_series(1, 2500) AS n;
 SQL
-# What the manual recommends, the block that begins with this comment.
+# Extracts the manual's SQL block that begins with the comment '-- The schedule'.
 awk '/^```/ { inside = /^```pgsql/; first = 1; next }
     inside && first { here = index($0, "-- The schedule") == 1; first = 0 }
     inside && here { print }' "$(dirname "${BASH_SOURCE[0]}")/../../docs/retention.md" >"$CLUSTER/schedule.sql"
@@ -61,7 +61,7 @@ check 'the manual has a schedule' 1 "$(grep -c cron.schedule "$CLUSTER/schedule.
 run -c "SELECT grant_idempotency('purger', 'operate', scopes => '{*}')" >/dev/null
 PGUSER=purger run -f "$CLUSTER/schedule.sql" >/dev/null
 check 'it is taken' 'purger|*/10 * * * *' "$(run -c 'SELECT username, schedule FROM cron.job')"
-# Nobody waits for the hour: the same command when the server starts.
+# Instead of waiting for the schedule, run the same command at server start.
 PGUSER=purger run -c "SELECT cron.schedule(jobname, '@reboot', command) FROM cron.job" >/dev/null
 restart_with ''
 for _ in $(seq 300); do

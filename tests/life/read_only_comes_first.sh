@@ -1,7 +1,6 @@
 #!/usr/bin/env bash
-# Where a call may not write, a first call is told so at once, whatever the limit of its wait and whoever
-# holds its key: on a hot standby, where a transaction of the primary's holds it, and in a read-only
-# transaction, where another session does. Answered while the holder still holds; a retry is replayed.
+# On a hot standby or in a read-only transaction, a first call fails immediately with 25006, regardless of wait_timeout.
+# It must not wait for another transaction that holds the key. Retries of finished calls are replayed.
 set -euo pipefail
 BIN=${PG_BINDIR:-${CLUSTER_BIN:?}}
 PSQL=${PSQL:-$BIN/psql}
@@ -18,7 +17,7 @@ SELECT debit_once(1, 'old', 100), consume_once('s', md5('old')::uuid, 1, 5);
 SELECT state FROM run_sql_once('s', 'test:v1', 'old', '1', 'SELECT 7');
 SELECT accept_message('s', 'old');
 SQL
-# One session of the primary's holds every key, each in its own table.
+# One open transaction on the primary holds the key in each record table.
 coproc HOLDER { "$PSQL" -X -q -A -t -d readonly 2>&1; }
 printf '%s\n' 'BEGIN;' "SELECT debit_once(1, 'k', 100);" "SELECT consume_once('s', md5('k')::uuid, 1, 5);" \
     "SELECT state FROM run_sql_once('s', 'test:v1', 'k', '1', 'SELECT 7');" \
@@ -30,8 +29,8 @@ holder_pid=$(run -c "SELECT pid FROM pg_stat_activity WHERE datname = 'readonly'
 still_held() { [ "$(PGHOST=$PRIMARY run -c "SELECT count(*) FROM pg_stat_activity WHERE pid = $holder_pid AND state = 'idle in transaction'")" = 1 ]; }
 PRIMARY=$PGHOST
 
-# The doors of a first call; none of them may write here. KEY is the key.
-DOORS=(
+# A first call through each entry point. KEY is a placeholder.
+CALLS=(
     "SELECT debit_once(1, 'KEY', 100)"
     "SELECT state FROM debit_request(1, 'KEY', 100)"
     "SELECT consume_once('s', md5('KEY')::uuid, 1, 5)"
@@ -50,34 +49,34 @@ DOORS=(
 )
 LIMITS=(0 60s -1)
 if [ -n "${LONG:-}" ]; then LIMITS+=(1s); fi
-# all WHERE PREAMBLE: every door, every limit, both ways. The statement_timeout only ends a wait that
-# has no end.
+# all LABEL PREAMBLE: checks every entry point with every wait_timeout, on both access paths. statement_timeout only
+# keeps a call that wrongly waits from hanging the test.
 all() {
-    local where=$1 preamble=$2 access limit door statement
+    local where=$1 preamble=$2 access limit call statement
     for access in auto spi; do
         for limit in "${LIMITS[@]}"; do
-            for door in "${DOORS[@]}"; do
-                statement=${door//KEY/k}
+            for call in "${CALLS[@]}"; do
+                statement=${call//KEY/k}
                 check_match "$where, $access, a limit of $limit: ${statement%%(*}" 'ERROR:  25006:' "$(run -c "SET statement_timeout = '3s'" \
                     -c "SET idempotency.table_access = '$access'" -c "SET idempotency.wait_timeout = '$limit'" -c "$preamble" -c "$statement" || true)"
             done
         done
         still_held || { echo "FAILED: $where: the holder has gone"; exit 1; }
-        for door in "${DOORS[@]:0:7}"; do
-            statement=${door//KEY/old}
-            # The effect differs in one of them; that is no part of a request.
+        for call in "${CALLS[@]:0:7}"; do
+            statement=${call//KEY/old}
+            # run_once replays the record that run_sql_once stored, because the effect is not part of the request.
             check_match "$where, $access, a retry: ${statement%%(*}" '^([{]"balance": 900[}]|completed|f|duplicate|)$' "$(run -c "SET idempotency.table_access = '$access'" -c "SET idempotency.wait_timeout = 0" -c "$preamble" -c "$statement" || true)"
         done
     done
 }
 all 'in a read-only transaction' 'SET default_transaction_read_only = on'
-# Also where it became so within the transaction, after a savepoint, and above READ COMMITTED.
+# The same applies at every isolation level, and when the transaction becomes read-only after a savepoint.
 for level in 'READ COMMITTED' 'REPEATABLE READ' SERIALIZABLE; do
-    check_match "read-only at $level" 'ERROR:  25006:' "$(run -c "SET statement_timeout = '3s'" -c 'SET idempotency.wait_timeout = 0' -c "BEGIN ISOLATION LEVEL $level READ ONLY" -c "${DOORS[0]//KEY/k}" || true)"
+    check_match "read-only at $level" 'ERROR:  25006:' "$(run -c "SET statement_timeout = '3s'" -c 'SET idempotency.wait_timeout = 0' -c "BEGIN ISOLATION LEVEL $level READ ONLY" -c "${CALLS[0]//KEY/k}" || true)"
 done
-check_match 'read-only since a savepoint' 'ERROR:  25006:' "$(run -c "SET statement_timeout = '3s'" -c 'SET idempotency.wait_timeout = 0' -c BEGIN -c "SAVEPOINT s" -c 'SET transaction_read_only = on' -c "${DOORS[3]//KEY/k}" || true)"
-# A key that nobody holds, and what may always be looked at.
-check_match 'a key that is free' 'ERROR:  25006:' "$(run -c 'SET idempotency.wait_timeout = 0' -c 'SET default_transaction_read_only = on' -c "${DOORS[0]//KEY/free}" || true)"
+check_match 'read-only since a savepoint' 'ERROR:  25006:' "$(run -c "SET statement_timeout = '3s'" -c 'SET idempotency.wait_timeout = 0' -c BEGIN -c "SAVEPOINT s" -c 'SET transaction_read_only = on' -c "${CALLS[3]//KEY/k}" || true)"
+# A key that no transaction holds is rejected too, and lookups still work.
+check_match 'a key that is free' 'ERROR:  25006:' "$(run -c 'SET idempotency.wait_timeout = 0' -c 'SET default_transaction_read_only = on' -c "${CALLS[0]//KEY/free}" || true)"
 check_match 'find_request answers' '^0$' "$(run -c 'SET default_transaction_read_only = on' -c "SELECT count(*) FROM find_request('s', 'test:v1', 'k')")"
 
 if [ -n "${HARNESS_CLUSTER:-}" ] && [ -x "$BIN/pg_basebackup" ] && [ -e "$("$BIN/pg_config" --pkglibdir)/libpqwalreceiver.so" ]; then
@@ -89,7 +88,7 @@ if [ -n "${HARNESS_CLUSTER:-}" ] && [ -x "$BIN/pg_basebackup" ] && [ -e "$("$BIN
     standby_ctl() {
         as_server_user env -i PATH=/usr/bin:/bin LC_ALL=C "$BIN/pg_ctl" --pgdata "$STANDBY/data" "$@" >>"$STANDBY/pg_ctl.log" 2>&1 </dev/null
     }
-    # The primary is the harness's own to stop.
+    # Stops only the standby. The harness stops the primary.
     standby_stop() {
         if [ -e "$STANDBY/data/postmaster.pid" ]; then standby_ctl stop -m immediate -w || true; fi
         rm -rf "$STANDBY" "$WORK"
@@ -98,7 +97,7 @@ if [ -n "${HARNESS_CLUSTER:-}" ] && [ -x "$BIN/pg_basebackup" ] && [ -e "$("$BIN
     chmod 755 "$STANDBY"
     mkdir "$STANDBY/socket"
     if is_root; then chown -R "$SERVER_USER:" "$STANDBY"; fi
-    # Its checkpoint does not wait for the transaction that is open.
+    # The backup's checkpoint does not wait for the holder's open transaction.
     as_server_user env -i PATH=/usr/bin:/bin LC_ALL=C "$BIN/pg_basebackup" --host "$PRIMARY" --port "$PGPORT" --username "$PGUSER" \
         --pgdata "$STANDBY/data" --write-recovery-conf --wal-method stream --checkpoint fast --no-sync >"$STANDBY/backup.log" 2>&1 ||
         { cat "$STANDBY/backup.log"; exit 1; }
@@ -118,7 +117,7 @@ fi
 still_held || { echo 'FAILED: the holder has gone'; exit 1; }
 printf 'COMMIT;\n' >&"${HOLDER[1]}"
 # shellcheck disable=SC2153
-holder=$HOLDER_PID # which bash unsets when that session has ended
+holder=$HOLDER_PID # Saved because bash unsets HOLDER_PID when the session exits.
 eval "exec ${HOLDER[1]}>&-"
 wait "$holder" || true
 check_match 'nobody but the holder and the first calls has written' '^2 2 2 2$' "$(run -F ' ' -c 'SELECT (SELECT count(*) FROM request_result), (SELECT count(*) FROM processed_message), (SELECT count(*) FROM idempotency_record), (SELECT count(*) FROM accepted_message)')"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# A broker that delivers again and again: a hundred redeliveries of every kind leave no WARNING and no ERROR in
-# the server's log, no version of a row, and take no transaction id; by either way to the tables.
+# On both access paths, 100 redeliveries of each kind of message must log no WARNING or ERROR, write no row version and
+# consume no transaction ID.
 set -euo pipefail
 BIN=${PG_BINDIR:-${CLUSTER_BIN:?}}
 PSQL=${PSQL:-$BIN/psql}
@@ -8,7 +8,7 @@ LOG=${HARNESS_CLUSTER:?}/server.log
 run() { "$PSQL" -X -q -A -t -v ON_ERROR_STOP=1 -d silent "$@"; }
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/../harness/assertions.sh"
-# What the server does by itself must not be taken for ours.
+# Disables autovacuum, whose activity could be mistaken for writes by the calls.
 "$PSQL" -X -q -d postgres -c 'ALTER SYSTEM SET autovacuum = off' -c 'SELECT pg_reload_conf()' \
     -c 'CREATE DATABASE silent TEMPLATE template0' >/dev/null
 run >/dev/null <<'SQL'
@@ -54,7 +54,7 @@ for way in auto spi; do
     check "$way: no row has another version" "$rows" "$(rows)"
     check "$way: nothing was inserted, updated or deleted" "$written" "$(written)"
 done
-# What is looked for would be found.
+# Verifies that the checks above can detect a logged error and a consumed transaction ID.
 run -c "SELECT accept_message('s', 'two', '{\"n\": 3}')" >/dev/null 2>&1 || true
 check 'a message with another content does log an ERROR' "$((before + 1))" "$(alarms)"
 run -c "SELECT accept_message('s', 'three')" >/dev/null

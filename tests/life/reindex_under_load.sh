@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
-# Calls go on while their tables' indexes are built anew under a lock, made and dropped, and the tables
-# clustered and packed, all of it not concurrently: no call fails, on either way to the tables, where a bare
-# INSERT ... ON CONFLICT does not, and neither does what the DBA does.
+# Runs calls concurrently with REINDEX, CREATE INDEX, DROP INDEX, CLUSTER and VACUUM FULL, all without CONCURRENTLY. A
+# plain INSERT ... ON CONFLICT does not fail under these conditions, so no call may fail on either access path. The
+# maintenance commands must not fail either.
 set -euo pipefail
 BIN=${PG_BINDIR:-${CLUSTER_BIN:?}}
 PSQL=${PSQL:-$BIN/psql}
 WORK=$(mktemp -d)
 trap 'rm -rf "$WORK"' EXIT
-# Of each kind, beside each of some thirty changes.
+# The number of calls in each of the 27 scenarios below.
 CALLS=400
 if [ -n "${LONG:-}" ]; then CALLS=10000; fi
 run() { "$PSQL" -X -q -A -t -v ON_ERROR_STOP=1 -d rebuilt "$@" 2>&1; }
@@ -59,7 +59,7 @@ cat >"$WORK/bounded" <<'SQL'
 \set n random(1, 1000000)
 SELECT call(format('SELECT state FROM run_once(''load'', ''test:v1'', %L, to_jsonb(%L::text), ''effect(jsonb)'', wait_timeout => ''10 s'')', 'b' || :n, 'b' || :n));
 SQL
-# under CALL STATEMENT...: four clients make calls of a kind while the statements run over and over.
+# under CALL STATEMENT...: four clients run the pgbench script CALL while the statements run in a loop.
 under() {
     local call=$1 statement load
     shift
@@ -76,7 +76,7 @@ under() {
 }
 for access in auto spi; do
     run -c "ALTER DATABASE rebuilt SET idempotency.table_access = '$access'"
-    # What plain SQL does, for comparison.
+    # A plain INSERT ... ON CONFLICT, as the baseline.
     [ "$access" = spi ] || under bare 'REINDEX TABLE bare' 'CREATE INDEX extra ON bare (created_at)' 'DROP INDEX extra' 'VACUUM FULL bare'
     under request 'REINDEX TABLE idempotency_record'
     under bounded 'REINDEX TABLE idempotency_record'

@@ -20,12 +20,12 @@ clean_up() {
 }
 on_exit clean_up
 
-run() { # STATEMENT...: in one session; prints results and errors
+run() { # STATEMENT...: runs them in one session, and prints results and errors.
     sql -v VERBOSITY=verbose "${@/#/--command=}" 2>&1 || true
 }
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/../harness/assertions.sh"
-await() { # QUERY: until it returns true
+await() { # QUERY: waits until it returns true.
     for _ in $(seq 1200); do
         if [ "$(run "$1")" = t ]; then return; fi
         sleep 0.05
@@ -37,7 +37,7 @@ require_standbys() {
     await "SELECT current_setting('synchronous_standby_names') = '$1'"
 }
 WAITING="FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND backend_type = 'client backend'"
-start_waiting() { # STATEMENT...: runs in the background until it waits for the standby
+start_waiting() { # STATEMENT...: starts them in the background, and returns once they wait for the standby.
     run "$@" >"$STANDBY/result" &
     WAITER=$!
     await "SELECT count(*) = 1 $WAITING"
@@ -62,7 +62,7 @@ SQL
 
 # ---- Without a standby. The WAL writer is suspended, so an asynchronous commit stays unflushed.
 WAL_WRITER=$(run "SELECT pid FROM pg_stat_activity WHERE backend_type = 'walwriter'")
-# It must not be suspended while it holds a lock.
+# Retries until the WAL writer is suspended while idle, when it holds no lock.
 until kill -STOP "$WAL_WRITER" && [ "$(run "SELECT wait_event FROM pg_stat_activity WHERE pid = $WAL_WRITER")" = WalWriterMain ]; do
     kill -CONT "$WAL_WRITER"
     sleep 0.05
@@ -99,7 +99,7 @@ start_waiting "$call" "$call" 'SET synchronous_commit = remote_apply' "$call"
 PGHOST=$STANDBY run 'SELECT pg_wal_replay_resume()' >/dev/null
 check_waiter 'remote_apply waits for a record that is only flushed' $'^t\nf\nf$'
 
-# A session caches what is replicated while two transactions are open: a prepared one, and its own.
+# Makes a session cache which transactions are replicated while two are still open: a prepared one, and its own.
 coproc SESSION { sql -v ON_ERROR_STOP=0 -v VERBOSITY=verbose 2>&1; }
 ask() {
     local line
@@ -179,13 +179,13 @@ start_waiting "$DEBIT"
 require_standbys ''
 check_waiter 'clearing synchronous_standby_names ends the wait' '^900$'
 
-# A session reads a changed setting only between statements. The prepared transaction's lock pauses this one.
+# A session reloads settings only between statements, so pause a DO block on the prepared transaction's lock.
 run BEGIN 'SELECT pg_advisory_xact_lock(1)' "PREPARE TRANSACTION 'pause'" >/dev/null
 run "$NO_WAIT" "DO \$\$ BEGIN PERFORM pg_advisory_lock(1); PERFORM accept_message('s', 'unreplicated'); END \$\$" >"$STANDBY/procedure" &
 PROCEDURE=$!
 await "SELECT count(*) = 1 FROM pg_stat_activity WHERE wait_event = 'advisory'"
 require_standbys '*'
-# The checkpointer sets the shared flag, and reads the configuration before it begins a checkpoint.
+# The checkpointer updates the shared flag for synchronous standbys. It reloads the configuration before a checkpoint.
 run CHECKPOINT
 run 'SET synchronous_commit = local' "SELECT accept_message('s', 'unreplicated')" "ROLLBACK PREPARED 'pause'" >/dev/null
 wait "$PROCEDURE"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# With old_snapshot_threshold a place in a table may be another row's after a minute, even while a call waits
-# that has seen its account there. The call debits its own account, wherever that stands by then.
+# With old_snapshot_threshold, VACUUM can remove an account's row version while a call that has read it is waiting, and
+# another row can reuse its TID. The call must still debit the correct account.
 set -euo pipefail
 BIN=${PG_BINDIR:-${CLUSTER_BIN:?}}
 PSQL=${PSQL:-$BIN/psql}
@@ -9,7 +9,7 @@ trap 'rm -rf "$WORK"' EXIT
 run() { "$PSQL" -X -q -A -t -v ON_ERROR_STOP=1 -d moved "$@" 2>&1; }
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/../harness/assertions.sh"
-until_one() { # QUERY: until it answers 1
+until_one() { # QUERY: waits until it returns 1.
     for _ in $(seq 300); do
         [ "$(run -c "$1")" = 1 ] && return
         sleep 0.1
@@ -30,7 +30,8 @@ fi
 run -c 'CREATE EXTENSION idempotency' -c 'INSERT INTO account SELECT n, 1000 FROM generate_series(1, 50) AS n' >/dev/null
 check 'the accounts stand first' '(0,1) (0,2)' "$(run -c "SELECT string_agg(ctid::text, ' ' ORDER BY account_id) FROM account WHERE account_id < 3")"
 
-# Whoever builds an index lets look-ups through, and has no number that would keep old rows.
+# Takes the lock that CREATE INDEX takes, which blocks writes but not lookups. The holder has no transaction ID, so it
+# does not keep VACUUM from removing old rows.
 coproc HOLDER { PGAPPNAME=holder "$PSQL" -X -q -A -t -d moved 2>&1; }
 holder=$HOLDER_PID
 printf '%s\n' 'BEGIN;' 'LOCK TABLE request_result IN SHARE MODE;' >&"${HOLDER[1]}"

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# What a client can pass when it connects, before the library is loaded: it reaches no grant, no
-# table and no other way to the tables. The known limit is pinned: idempotency.unknown_operations
-# guards against mistakes and not against clients, unless the library is preloaded.
+# Connection options, which take effect before the library is loaded, must not give a client access to other scopes or
+# tables, or change the access path. Also tests a known limitation: unless the library is preloaded, a client can
+# override idempotency.unknown_operations, which therefore only guards against mistakes.
 set -euo pipefail
 BIN=${PG_BINDIR:-${CLUSTER_BIN:?}}
 PSQL=${PSQL:-$BIN/psql}
@@ -35,12 +35,12 @@ for option in idempotency.access=all idempotency.grant='{*}' idempotency.scopes=
     check_match "  nor shows a balance: $option" '^[^{]*$' "$got"
 done
 
-# A name of the extension's own that does not exist: the server warns and forgets it.
+# The server warns about an unknown setting with the extension's prefix, and removes it.
 check_match 'an unknown name with the prefix is removed' 'invalid configuration parameter name "idempotency.access"' \
     "$(as_app '-c idempotency.access=all' "SELECT bank.debit_once(1, 'k', 1)")"
 check_match 'and the call is made' '"balance": 999' "$(as_app '-c idempotency.access=all' "SELECT bank.debit_once(1, 'k', 1)")"
 
-# Values that cannot be.
+# Invalid values.
 for option in idempotency.wait_timeout=never idempotency.wait_timeout=-2 idempotency.wait_timeout=99999999999; do
     got=$(as_app "-c $option" "SELECT bank.debit_once(1, 'k', 1)")
     check_match "a value that cannot be is refused with a warning, and the call is made: $option" '"balance": 999' "$got"
@@ -50,7 +50,7 @@ done
 check_match 'a value that can be is taken' '250ms$' "$(PGUSER=idempotency_test_app PGOPTIONS='-c idempotency.wait_timeout=250ms' run \
     -c "SELECT bank.debit_once(1, 'k', 1)" -c 'SHOW idempotency.wait_timeout')"
 
-# A superuser's setting of the database: a client cannot force the other way to the tables...
+# A superuser sets unknown_operations for the database, and a role cannot override it with ALTER ROLE.
 unknown="SELECT state FROM bank.run_sql_once('s', 'never:v1', 'k', '{}', 'SELECT 1')"
 run -c "ALTER DATABASE start_up SET idempotency.unknown_operations = 'refuse'"
 check_match 'a database refuses unknown operations' 'operation ".*" is not defined' "$(as_app '' "$unknown")"
@@ -58,14 +58,14 @@ check_match 'an application that only makes a mistake is refused' 'operation ".*
     "$(as_app '-c idempotency.wait_timeout=0' "$unknown")"
 check_match 'a role cannot set it for itself' 'permission denied' \
     "$(as_app '' "ALTER ROLE idempotency_test_app SET idempotency.unknown_operations = 'allow'; $unknown")"
-# Before the library is loaded anybody may set the placeholder, and it falls back to the default.
-# Known and documented: this is why what protects is in a table.
+# Before the library is loaded, any client can set a placeholder for the setting. Loading rejects that value and falls
+# back to the default, not the database's value. This documented limitation is why access rules are stored in a table.
 got=$(as_app '-c idempotency.unknown_operations=allow' "$unknown")
 check_match 'KNOWN LIMIT: a start-up option displaces unknown_operations' 'completed' "$got"
 check_match '  with a warning' 'permission denied to set parameter "idempotency.unknown_operations"' "$got"
 run -c 'DELETE FROM bank.idempotency_record'
 
-# In shared_preload_libraries it cannot.
+# With the library in shared_preload_libraries, the connection option is rejected.
 "$PSQL" -X -q -d postgres -c "ALTER SYSTEM SET shared_preload_libraries = 'idempotency'"
 if [ -n "${HARNESS_CLUSTER:-}" ]; then
     "$(dirname "${BASH_SOURCE[0]}")/../harness/restart.sh"

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Calls go on while their tables are analysed, vacuumed, rebuilt and altered, and triggers come and go:
-# no call fails for it but with errors that say to try again, every record has its reply, nothing is
-# debited twice, and a trigger that is there fires. And autovacuum comes by itself.
+# Runs calls while their tables are analyzed, vacuumed, rebuilt and altered, and while triggers are created and dropped.
+# Calls may fail only with retryable errors, every record has its response, nothing is debited twice, and existing
+# triggers fire. Also checks that the calls' writes trigger autovacuum.
 set -euo pipefail
 BIN=${PG_BINDIR:-${CLUSTER_BIN:?}}
 PSQL=${PSQL:-$BIN/psql}
@@ -22,7 +22,7 @@ CREATE FUNCTION effect(request jsonb) RETURNS jsonb LANGUAGE sql AS
     'INSERT INTO effect (key) VALUES (request #>> ''{}'') RETURNING to_jsonb(n)';
 CREATE TABLE seen (what text);
 CREATE FUNCTION see() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO seen VALUES (TG_TABLE_NAME); RETURN NEW; END';
--- A call, and what it raised if that does not say to try again.
+-- call() runs a statement, and logs any non-retryable error in this table.
 CREATE TABLE failed (code text, message text);
 CREATE FUNCTION call(statement text) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
@@ -48,7 +48,7 @@ load() { # CLIENTS [OPTION...]
     "${CLIENT_BIN:-$BIN}/pgbench" -n -c "$1" -j 2 "${@:2}" -T "$SECONDS_OF_LOAD" -f "$WORK/calls" churn >"$WORK/pgbench" 2>&1 &
     LOAD=$!
 }
-# A statement over and over, until the load is over.
+# Repeats the statements until the load ends.
 over_and_over() { # STATEMENT...
     local statement
     while kill -0 "$LOAD" 2>/dev/null; do
@@ -65,7 +65,7 @@ holds() { # WHEN
     check "$1: each effect has its record, once" '0|0' "$(run -c "SELECT count(*) FILTER (WHERE r.response IS DISTINCT FROM to_jsonb(e.n)), count(*) - count(DISTINCT e.key)
         FROM effect AS e LEFT JOIN idempotency_record AS r ON r.request_key = e.key")"
     check "$1: each retry is a replay" 0 "$(run -c "SELECT count(*) FROM request_result AS r, debit_request(account_id, request_key, 3) AS o WHERE NOT o.replayed OR o.response <> r.response")"
-    # pg_regress does not see this output: what a change itself met is for the reader.
+    # The maintenance commands may fail only with a deadlock or a failed unique index build.
     if grep -vE 'deadlock detected|^$|DETAIL|HINT|CONTEXT|Process [0-9]|could not create unique' "$WORK/changes" >"$WORK/odd" && [ -s "$WORK/odd" ]; then
         printf 'FAILED: %s: a change was refused\n' "$1"
         sort "$WORK/odd" | uniq -c | head
@@ -90,7 +90,7 @@ over_and_over 'ALTER TABLE account ADD COLUMN extra int DEFAULT 7' 'ALTER TABLE 
     'ALTER TABLE idempotency_record ADD COLUMN extra text' 'ALTER TABLE idempotency_record DROP COLUMN extra'
 holds 'ALTER TABLE'
 
-# By sessions that live on, and by ones that are new at each call.
+# REINDEX CONCURRENTLY with long-lived sessions, and then with a new session for each pgbench transaction.
 load 4
 over_and_over 'REINDEX TABLE CONCURRENTLY request_result' 'REINDEX TABLE CONCURRENTLY account' 'REINDEX TABLE CONCURRENTLY idempotency_record' \
     'CREATE INDEX CONCURRENTLY extra ON account (balance)' 'DROP INDEX CONCURRENTLY extra'
@@ -103,7 +103,7 @@ load 4
 over_and_over 'VACUUM FULL account' 'CLUSTER request_result USING request_result_pkey' 'VACUUM FULL idempotency_record' 'REINDEX TABLE account' 'VACUUM FULL processed_message'
 holds 'VACUUM FULL and CLUSTER'
 
-# A trigger that has been committed is seen by every call that began after it.
+# A committed trigger must fire for every call that begins afterwards.
 run -c 'TRUNCATE seen' -c 'CREATE TRIGGER see AFTER INSERT ON request_result FOR EACH ROW EXECUTE FUNCTION see()'
 before=$(run -c 'SELECT count(*) FROM request_result')
 load 4

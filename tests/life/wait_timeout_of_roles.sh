@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Retries of a key that is held take every connection there is, unless waiting is bounded; and who can
-# set the bound for whom, in a session that has loaded the library and in one that has not. What the
-# server does not let an extension do is pinned beside what works instead.
+# Shows that retries of a held key can exhaust a connection pool unless wait_timeout is set. Then checks who can set
+# wait_timeout for a role or database, before and after the library is loaded. The tests cover both the restrictions
+# that PostgreSQL imposes and their workarounds.
 set -euo pipefail
 BIN=${PG_BINDIR:-${CLUSTER_BIN:?}}
 PSQL=${PSQL:-$BIN/psql}
@@ -21,7 +21,7 @@ ALTER DATABASE pool OWNER TO idempotency_test_app;
 SQL
 
 # ---- a pool of four connections
-until_sessions() { # NUMBER CONDITION: so many of the role's sessions are so
+until_sessions() { # COUNT CONDITION: waits until exactly COUNT of the role's sessions match CONDITION.
     for _ in $(seq 200); do
         if [ "$(run -c "SELECT count(*) FROM pg_stat_activity WHERE usename = 'idempotency_test_app' AND $2")" = "$1" ]; then return; fi
         sleep 0.05
@@ -53,7 +53,7 @@ until_sessions 0 true
 run -c 'ALTER ROLE idempotency_test_app CONNECTION LIMIT -1'
 check_match '  and the retry, once the holder has committed' '^."balance": 999.$' "$(as_app -c "SELECT debit_once(1, 'held', 1)")"
 
-# ---- who sets the bound
+# ---- who can set wait_timeout
 LOAD='SELECT * FROM current_request()'
 setting() { as_app -c "$LOAD" -c 'SHOW idempotency.wait_timeout'; }
 set_it="ALTER ROLE idempotency_test_app SET idempotency.wait_timeout = '2s'"
@@ -81,7 +81,7 @@ check_match '  and sees what holds before any call' '^2s$' "$(as_app -c 'SHOW id
 run -c 'ALTER ROLE idempotency_test_app RESET ALL'
 check_match 'a client can pass it when it connects' '^2s$' "$(PGOPTIONS='-c idempotency.wait_timeout=2s' setting)"
 
-# ---- a value that is none
+# ---- invalid values and misspelled names
 misspelt="ALTER ROLE idempotency_test_app SET idempotency.wait_timeout = 'soon'"
 check_match 'KNOWN LIMIT: a superuser who has not loaded the library may misspell it' '^$' "$(run -c "$misspelt")"
 check_match '  which ends as for ever, with a warning' 'WARNING:  invalid value for parameter "idempotency.wait_timeout": "soon".*-1$' "$(setting)"

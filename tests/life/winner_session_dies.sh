@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# The session that holds a key ends without a word: terminated, killed by its client, or crashed with
-# the whole server. Whoever waits for the key performs the effect, once; nothing is left of the dead.
+# The session that holds a key is terminated or canceled. A session that is waiting for the key must then run the effect
+# exactly once. The interrupted session leaves nothing behind, also if the whole server crashes.
 set -euo pipefail
 BIN=${PG_BINDIR:-${CLUSTER_BIN:?}}
 PSQL=${PSQL:-$BIN/psql}
@@ -9,7 +9,7 @@ trap 'rm -rf "$WORK"' EXIT
 run() { "$PSQL" -X -q -A -t -v ON_ERROR_STOP=1 -d wt "$@" 2>&1; }
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/../harness/assertions.sh"
-# Waits until a query answers 1.
+# Waits until a query returns 1.
 until_one() {
     for _ in $(seq 200); do
         [ "$(run -c "$1")" = 1 ] && return
@@ -27,7 +27,7 @@ SQL
 command="SELECT state || ' ' || replayed FROM run_sql_once('s', 'test:v1', 'KEY', '{}', 'INSERT INTO effect DEFAULT VALUES RETURNING n')"
 debit="SELECT debit_once(1, 'KEY', 100)"
 
-# winner_and_loser KEY: the winner holds the key and sleeps; the loser waits for it.
+# winner_and_loser KEY [WAIT_TIMEOUT]: starts a session that holds the key and sleeps, and another that waits for it.
 winner_and_loser() {
     printf '%s\n' 'BEGIN;' "${debit//KEY/$1};" "${command//KEY/$1};" 'SELECT pg_sleep(600);' |
         PGAPPNAME=winner run >"$WORK/winner" 2>&1 &
@@ -54,7 +54,7 @@ wait "$LOSER"
 check 'cancelled: the loser performs' $'{"balance": 800}\ncompleted false' "$(cat "$WORK/loser")"
 check 'cancelled: once' '800 2 2 2' "$(stored)"
 
-# Whoever waits for ever may be ended himself, and leaves no trace.
+# A session that waits indefinitely can itself be terminated, and leaves nothing behind.
 winner_and_loser waiting -1
 run -c "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'loser'" >/dev/null
 wait "$LOSER" || true
@@ -65,7 +65,7 @@ wait "$WINNER" || true
 check 'both are ended: nothing is stored' '800 2 2 2' "$(stored)"
 check 'and the key is free' '{"balance": 700}' "$(run -c "${debit//KEY/waiting}")"
 
-# The whole server goes down under them.
+# The server crashes while both sessions are open.
 if [ -n "${HARNESS_CLUSTER:-}" ]; then
     winner_and_loser crashed
     "$(dirname "${BASH_SOURCE[0]}")/../harness/restart.sh" immediate
