@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# 'make deb': what is in the package, and its files in the server that the release was built for.
+# Checks the contents of the package from 'make deb', and that its files work in the server that they were built for.
 set -euo pipefail
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
@@ -33,11 +33,11 @@ check 'every licence that is named has its text' '' "$(comm -23 \
     <(sed -n 's/^License: //p' "$copyright" | sed 's/,* \(or\|and\) /\n/g' | sort -u) \
     <(awk '/^License: / && previous == "" { print $2 } { previous = $0 }' "$copyright" | sort -u))"
 
-# Laid out as this server has it.
+# Installs the package's files into this server's directories, which differ from Debian's.
 in_source uninstall
 here=$WORK/here
 mkdir -p "$here/$("$PG_CONFIG" --pkglibdir)" "$here/$("$PG_CONFIG" --sharedir)/extension"
 cp "$files/usr/lib/postgresql/$MAJOR/lib/"* "$here/$("$PG_CONFIG" --pkglibdir)/"
 cp "$extension"/* "$here/$("$PG_CONFIG" --sharedir)/extension/"
 install_files "$here"
-check 'its files in a server' "$ANSWER" "$(main_job)"
+check 'its files in a server' "$EXPECTED" "$(main_job)"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# The Debian package on a bare Debian whose archive has that version of PostgreSQL: apt brings the server, the main job is
-# answered, and a session goes on while the package is replaced.
+# Installs the Debian package on a minimal Debian system that has this PostgreSQL version. apt must install the server
+# as a dependency, a debit and its retry must work, and an open session must survive reinstalling the package.
 set -euo pipefail
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
@@ -21,7 +21,7 @@ tree=$BARE/package-$suite
 debian_tree "$suite" "$tree"
 on_exit rm -rf --one-file-system "$tree"
 cp "$(package_file)" "$tree/root/"
-# Its cluster, which the package of the server makes, listens on its socket only: the network is the machine's.
+# The cluster that the server package creates must listen only on its socket, because it shares the host's network.
 cat >"$tree/root/try" <<EOF
 set -e
 export DEBIAN_FRONTEND=noninteractive LC_ALL=C.UTF-8
@@ -42,6 +42,6 @@ psql -c "SELECT count(*) FROM pg_available_extensions WHERE name = 'idempotency'
 pg_ctlcluster $MAJOR main stop -m immediate
 EOF
 inside "$tree" root 'bash /root/try'
-check "on $suite" "$ANSWER" "$(cat "$tree/root/answer")"
+check "on $suite" "$EXPECTED" "$(cat "$tree/root/answer")"
 check 'a session while the package is replaced' '{"balance": 800} {"balance": 700}' "$(cat "$tree/root/session")"
 check 'removed' 0 "$(cat "$tree/root/removed")"

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# The library of a running server is replaced by rename, as 'make install', dpkg, 'install' and 'cp --remove-destination' do:
-# its sessions go on with the one that they have, and new ones get the new one. With shared_preload_libraries new sessions
-# have the old one too, until a restart. Written over by 'cp', it takes the server down.
+# Replaces a running server's library with a new file, as 'make install', dpkg, 'install' and 'cp --remove-destination'
+# do. Existing sessions keep the old library, and new sessions load the new one. With shared_preload_libraries, all
+# sessions use the old one until a restart. Overwriting the file in place with 'cp' crashes the server.
 set -euo pipefail
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
@@ -9,10 +9,10 @@ library=$("$PG_CONFIG" --pkglibdir)/idempotency.so
 in_source install
 cp "$library" "$WORK/release.so"
 
-# A session that stays: ask STATEMENT prints its answer.
+# begin KEY opens a persistent session. ask STATEMENT runs a statement in it, and prints the result.
 begin() {
     coproc SESSION { sql 2>&1; }
-    # The library is loaded by its first call.
+    # The first call loads the library.
     ask "SELECT debit_once(1, '$1', 1) IS NOT NULL" >/dev/null
 }
 ask() {
@@ -25,7 +25,7 @@ end() {
     echo '\q' >&"${SESSION[1]}"
     wait "$SESSION_PID" || true
 }
-# loaded: whether the session has mapped the file that is there now.
+# loaded: prints 'new' if the session has mapped the installed library, or 'old' if its file has been replaced.
 loaded() {
     local maps
     maps=$(grep -F "$library" "/proc/$(ask 'SELECT pg_backend_pid()')/maps")
@@ -34,7 +34,7 @@ loaded() {
 
 for preloaded in '' idempotency; do
     say "with shared_preload_libraries = '$preloaded'"
-    # What is installed already is left alone, so that there has to be something else.
+    # 'make install' skips unchanged files, so start with a different build.
     cp --remove-destination "$OTHER_BUILD" "$library"
     cluster_start "$PG_CONFIG" "shared_preload_libraries = '$preloaded'"
     sql -c 'CREATE EXTENSION idempotency' -c 'INSERT INTO account VALUES (1, 1000)'
@@ -54,7 +54,7 @@ for preloaded in '' idempotency; do
     cluster_stop
 done
 
-# The other build is the larger one: where a session has its code, the release's file has ended.
+# The debug build is larger, so overwriting it with the release truncates code that the session has mapped.
 cluster_start "$PG_CONFIG"
 sql -c 'CREATE EXTENSION idempotency' -c 'INSERT INTO account VALUES (1, 1000)'
 begin a

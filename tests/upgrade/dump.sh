@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# pg_dump of a database of the release, before its update and after it, by a superuser and by an owner who is none,
-# restores into a fresh installation; there an application goes on at once, with the rights that it had.
+# Dumps a database of the release before and after its update, as a superuser and as an unprivileged owner. Each dump
+# must restore into a new installation, where the application works immediately with its previous privileges.
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
 make_roles
@@ -17,7 +17,7 @@ restores() { # DATABASE ROLE
     check "$1 at $(version "$1"): restored" "$CURRENT" "$(version restored)"
     check "$1: an application's retries are replays" '{"balance": 900}|completed|t|{"r": 2}' "$(PGUSER=app sql -d restored \
         -c "SELECT debit_once(1, 'checkout-42', 100), state, replayed, response FROM run_sql_once('shop', 'plain:v1', 'p-1', '{\"a\": 1}', 'SELECT 1')")"
-    # The dump of an earlier release has no privileges for the function that the view calls now.
+    # A dump from an earlier release lacks privileges on the function that the current view calls.
     if [ "$(version "$1")" = "$CURRENT" ]; then
         check "$1: an operator may read the metrics" t \
             "$(sql -d restored -c 'SET ROLE ops' -c 'SELECT count(*) IS NOT NULL FROM idempotency_metrics')"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Between a package's update and ALTER EXTENSION UPDATE: the release's SQL on today's library answers as it did. And
-# today's SQL has whatever the release's has: functions with their arguments, and columns at their places.
+# Tests the state between a package update and ALTER EXTENSION UPDATE: the release's SQL must return the same results
+# with the current library. Also checks that the current SQL keeps the release's functions, arguments and column order.
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
 (cd "$RELEASE" && sha256sum --check --quiet SHA256SUMS) || fail 'what was released is not changed any more'

@@ -1,8 +1,8 @@
 # shellcheck shell=bash
-# What is set here is used by the scripts that source this file.
+# The variables set here are used by the scripts that source this file.
 # shellcheck disable=SC2034
-# Words of the scripts of this folder: installing a release, a database that it has filled, and what is
-# compared. Sourced, never run. tests/harness/tiers_upgrade.sh tells what a script is given.
+# Helpers for the scripts in this folder, which source this file. They install a release, create its data and compare
+# results. tests/harness/tiers_upgrade.sh describes the variables that the scripts receive.
 set -euo pipefail
 HERE=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd -P)
 for library in common cluster; do
@@ -21,14 +21,14 @@ fail() {
 }
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/../harness/assertions.sh"
-same() { # WHAT FILE FILE
+same() { # DESCRIPTION EXPECTED_FILE ACTUAL_FILE
     diff "$2" "$3" || fail "$1 (< wanted, > got)"
     step "$1"
 }
 
 # ---- installing ----
 
-# replace FILE TARGET: by rename, as a package does it. Sessions that have the old file go on with it.
+# replace FILE TARGET: installs FILE by rename, as package managers do, so that running sessions keep the old file.
 replace() {
     cp "$1" "$2.new"
     chmod a+r "$2.new"
@@ -40,14 +40,14 @@ TODAYS=$("$TODAY" --sharedir)/extension
 TODAYS_LIBRARY=$("$TODAY" --pkglibdir)/idempotency.so
 CURRENT=$(sed -n "s/^default_version = '\(.*\)'/\1/p" "$TODAYS/idempotency.control")
 
-# install_earlier [LIBRARY]: the release's SQL, on today's library if no other is named.
+# install_earlier [LIBRARY]: installs the release's SQL with LIBRARY, by default the current library.
 install_earlier() {
     sed "s/^default_version = .*/default_version = '$EARLIER'/" "$TODAYS/idempotency.control" >"$WORK/control"
     replace "$WORK/control" "$SCRIPTS/idempotency.control"
     replace "$RELEASE/idempotency--$EARLIER.sql" "$SCRIPTS/idempotency--$EARLIER.sql"
     replace "${1:-$TODAYS_LIBRARY}" "$LIBRARY"
 }
-# install_today: what a package's update does, which leaves no script of the earlier release.
+# install_today: installs the current version. Like a package update, it removes the release's install script.
 install_today() {
     local file
     replace "$TODAYS_LIBRARY" "$LIBRARY"
@@ -57,11 +57,11 @@ install_today() {
 
 # ---- databases ----
 
-# The roles that data.sql, the dumps and replay.sql name.
+# Creates the roles that data.sql, replay.sql and the dumps refer to.
 make_roles() { sql -d postgres -c 'CREATE ROLE app LOGIN' -c 'CREATE ROLE ops' -c 'CREATE ROLE viewer'; }
-# make_owner: a role that is no superuser, who may act as the application.
+# Creates the owner role 'bank', which is not a superuser and is a member of the application's role.
 make_owner() { sql -d postgres -c 'CREATE ROLE bank LOGIN CREATEDB' -c 'GRANT app TO bank'; }
-# make_data DATABASE [OWNER]: a record of every kind, made by what is installed.
+# make_data DATABASE [OWNER]: creates a database with the installed version, and a record of every kind.
 make_data() {
     sql -d postgres -c "CREATE DATABASE $1 TEMPLATE template0 OWNER ${2:-postgres}"
     PGUSER=${2:-postgres} sql -d "$1" -f "$RELEASE/data.sql" >"$WORK/data" 2>&1 || { cat "$WORK/data"; fail "no data in $1"; }
@@ -69,7 +69,8 @@ make_data() {
 copy() { sql -d postgres -c "CREATE DATABASE $2 TEMPLATE $1 OWNER ${3:-postgres}"; }
 version() { sql -d "$1" -c "SELECT extversion FROM pg_extension WHERE extname = 'idempotency'"; }
 
-# replays DATABASE [ROLE]: answers as it did in the release. Once a database: it settles what is pending.
+# replays DATABASE [ROLE]: checks that retries return the same results as in the release. Run it only once per database,
+# because it also settles pending records.
 replays() {
     PGUSER=${2:-postgres} sql -v ON_ERROR_STOP=0 -d "$1" -f "$RELEASE/replay.sql" >"$WORK/replay" 2>&1
     sed -E 's/^psql:[^ ]+ //' "$WORK/replay" >"$WORK/replay.out"
@@ -78,14 +79,14 @@ replays() {
 
 # ---- a session that began before the update ----
 
-# require_library: ends the script where the release's own library could not be built.
+# Skips the test if the release's library could not be built.
 require_library() {
     if [ -e "${RELEASED_LIBRARY:-}" ]; then return; fi
     say "SKIPPED: no library of $EARLIER: ${RELEASED_LIBRARY:-not built}"
     exit 77
 }
 
-# open_session: a session of database live, with prepared statements.
+# Opens a persistent session in the database 'live', and prepares its statements.
 open_session() {
     mkfifo "$WORK/session"
     "$PSQL" -X -q -A -t -d live -f "$WORK/session" >"$WORK/answers" 2>&1 &
@@ -98,7 +99,7 @@ PREPARE attempt AS SELECT state FROM find_attempt('shop', 'charge:v1', 'a-done')
 PREPARE keys AS SELECT count(*) FROM idempotency_keys WHERE request_key = $1;
 SQL
 }
-# check_session WHEN WANTED: says each statement with a key that it has used and with a new one.
+# check_session WHEN EXPECTED: executes the session's prepared statements with a reused key and with a new key.
 CALLS=0
 check_session() {
     CALLS=$((CALLS + 1))

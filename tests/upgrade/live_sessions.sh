@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# The package and then the extension are updated beneath sessions that have the release's library: their prepared
-# statements go on, and no call that runs meanwhile fails.
+# Updates the package and then the extension while sessions have the release's library loaded. Their prepared statements
+# must keep working, and no concurrent call may fail.
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
 require_library
@@ -12,7 +12,7 @@ sql -d live <<'SQL'
 INSERT INTO account SELECT n, 1000000 FROM generate_series(101, 108) AS n;
 CREATE SEQUENCE calls;
 CREATE TABLE failed (code text, message text);
--- What a call raises, if it does not say to try again.
+-- Runs a statement, and logs any non-retryable error in the table 'failed'.
 CREATE FUNCTION call(statement text) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM nextval('calls');
@@ -22,20 +22,20 @@ WHEN OTHERS THEN
     INSERT INTO failed VALUES (SQLSTATE, SQLERRM);
 END $$;
 SQL
-# chr(58) is a colon: pgbench would take :v1 for a variable.
+# chr(58) is a colon, because pgbench would treat :v1 as a variable.
 cat >"$WORK/calls" <<'SQL'
 \set account random(101, 108)
 \set n random(1, 1000)
 SELECT call(format('SELECT debit_once(%s, %L, 3)', :account::int, 'load ' || :n::int));
 SELECT call(format('SELECT state FROM run_sql_once(''load'', ''load'' || chr(58) || ''v1'', %L, ''{}'', ''SELECT 1'')', 'k' || :n::int));
 SQL
-# Sessions that live on, and ones that are new at each call. They are ended when there is nothing more to see.
+# One load uses long-lived sessions, and the other reconnects for each transaction. Both are killed after the update.
 "$CLIENT_BIN/pgbench" -n -c 2 -T 120 -M prepared -f "$WORK/calls" live >"$WORK/load" 2>&1 &
 load=$!
 "$CLIENT_BIN/pgbench" -n -c 1 -C -T 120 -f "$WORK/calls" live >"$WORK/new_sessions" 2>&1 &
 new_sessions=$!
 on_exit kill $load $new_sessions
-run_more_calls() { # a hundred calls more
+run_more_calls() { # Waits until the load has made 100 more calls.
     local wanted
     wanted=$(($(sql -d live -c 'SELECT last_value FROM calls') + 100))
     for _ in $(seq 300); do

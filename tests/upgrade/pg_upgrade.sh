@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# pg_upgrade takes a server with the release's SQL to one that has today's extension alone, and today's database too.
+# Runs pg_upgrade to a server that has only the current extension's files. The cluster has a database on the release, an
+# updated one, and one created with the current version.
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
 make_roles
@@ -12,12 +13,13 @@ sql -d updated -c 'ALTER EXTENSION idempotency UPDATE'
 cluster_ctl stop -m fast -w
 
 later=$("${LATER:?}" --bindir)
-# Some minor versions mark each column with an option of their own, which an earlier minor version refuses.
+# Some minor versions dump each column with a pg_attver option, which earlier minor versions reject. In that case,
+# upgrade to the same server version.
 if grep -q pg_attver "$CLUSTER_BIN/postgres" && ! grep -q pg_attver "$later/postgres"; then later=$CLUSTER_BIN; fi
 mkdir "$CLUSTER/upgrade"
 if is_root; then chown "$SERVER_USER:" "$CLUSTER" "$CLUSTER/upgrade"; fi
 mv "$CLUSTER/data" "$CLUSTER/earlier"
-# Since 18 initdb has checksums if it is not told otherwise; both servers must have them, or none.
+# Since PostgreSQL 18, initdb enables checksums by default. pg_upgrade needs the same setting in both clusters.
 checksums=()
 if [[ $("$later/initdb" --help) = *--no-data-checksums* &&
     $("$CLUSTER_BIN/initdb" --help) != *--no-data-checksums* ]]; then checksums=(--no-data-checksums); fi

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# With shared_preload_libraries every session has the release's library until the server is restarted: calls go on,
-# and an update that needs the new one says so and changes nothing.
+# With shared_preload_libraries, all sessions use the release's library until the server restarts. Calls must keep
+# working, and an update that needs the new library must report that and change nothing.
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
 require_library

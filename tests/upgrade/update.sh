@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# ALTER EXTENSION UPDATE, by a superuser and by an owner who is none: afterwards the catalogs are those of a fresh
-# installation, comments and grants included, and every retry is answered as it was.
+# Runs ALTER EXTENSION UPDATE as a superuser and as an unprivileged owner. Afterwards, the catalogs must match a new
+# installation, including comments and grants, and every retry must return its original result.
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
 make_roles
 make_owner
-# In a schema whose name needs quotes, without data.
+# make_empty DATABASE: creates a database with the extension in a schema whose name needs quoting, and no data.
 make_empty() {
     sql -d postgres -c "CREATE DATABASE $1 TEMPLATE template0"
     sql -d "$1" -c 'CREATE SCHEMA "Its own"' -c 'CREATE EXTENSION idempotency SCHEMA "Its own"'
@@ -28,8 +28,8 @@ make_data fresh_superuser
 make_data fresh_owner bank
 make_empty fresh_elsewhere
 
-update() { # DATABASE WHO OWNER
-    # What the schema gives to others on new functions is not for those of the extension.
+update() { # DATABASE UPDATING_ROLE OWNER
+    # Default privileges must not apply to the objects that the update creates.
     sql -d "$1" -c 'ALTER DEFAULT PRIVILEGES GRANT EXECUTE ON FUNCTIONS TO viewer' -c 'ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO viewer'
     if [ "$1" != elsewhere ]; then as_roles "$1" >"$WORK/roles"; fi
     PGUSER=$2 sql -d "$1" -c 'ALTER EXTENSION idempotency UPDATE'
@@ -41,7 +41,8 @@ update() { # DATABASE WHO OWNER
     fi
     PGUSER=$3 sql -d "$1" <<<"SELECT format('SELECT %s.idempotency_sync_grants()', extnamespace::regnamespace) FROM pg_extension WHERE extname = 'idempotency' \\gexec" >/dev/null
 }
-# What each role gets, of functions and views. 0.2.0 wrongly omitted the retried attempt from idempotency_attention.
+# Prints what each role gets from functions and views. Excludes the retried attempt, which 0.2.0 wrongly omitted from
+# idempotency_attention.
 as_roles() { # DATABASE
     sql -d "$1" <<'SQL'
 SET ROLE app;
@@ -57,7 +58,7 @@ same_catalogs() { # FRESH UPDATED
     sql -d "$2" -f "$HERE/catalogs.sql" >"$WORK/updated"
     same "$2: the catalogs are those of a fresh installation" "$WORK/fresh" "$WORK/updated"
 }
-# By a superuser whose name has what the server accepts in no placeholder.
+# The superuser's name contains a quote, which the server rejects when it substitutes @extowner@.
 sql -d postgres -c "CREATE ROLE \"dba's\" LOGIN SUPERUSER"
 update elsewhere "dba's" postgres
 same_catalogs fresh_elsewhere elsewhere
@@ -67,8 +68,8 @@ replays by_superuser
 update by_owner bank bank
 same_catalogs fresh_owner by_owner
 replays by_owner bank
-# Tables that their owner has changed.
-# Only the update to 0.3.0 adds columns to operation_contract.
+# Updates a database whose owner has altered the extension's tables. An added column in operation_contract conflicts
+# only with the update to 0.3.0, which adds columns to that table.
 if [[ $(version changed) == 0.[12].0 ]]; then
     sql -d changed -c 'ALTER TABLE "Its own".operation_contract ADD COLUMN note text'
     check 'changed: an added contract column is reported' 1 \
@@ -77,12 +78,13 @@ if [[ $(version changed) == 0.[12].0 ]]; then
 fi
 sql -d changed -c 'ALTER EXTENSION idempotency UPDATE'
 check 'changed: updated' "$CURRENT" "$(version changed)"
-# A superuser may update what belongs to another.
+# A superuser can update an extension that another role owns.
 update for_owner postgres bank
 same_catalogs fresh_owner for_owner
 replays for_owner bank
 
-# A transaction that has called before the update, and commits when that waits for it. It has a late commit to note.
+# A transaction makes a call before the update, and commits while the update is waiting for it. It stays open long
+# enough that the extension must record a late commit.
 cat >"$WORK/open" <<'SQL'
 BEGIN;
 SELECT debit_once(1, 'open', 1);
