@@ -1,8 +1,8 @@
 # shellcheck shell=bash
-# What the server of the faults needs beside the others. Sourced by tests/harness/tiers_build.sh.
+# Additional server set-up for the fault test. Sourced by tests/harness/tiers_build.sh.
 
-# small_disks: moves the data and the WAL of the running server to file systems of their own, which can be filled.
-# Only root can mount them; elsewhere that fault does not come about.
+# small_disks: moves the running server's data and WAL to two small file systems that the 'disk' fault can fill. Only
+# root can mount them. For other users, that fault does nothing.
 small_disks() {
     local folder part
     folder=$(mktemp -d /tmp/idem.disks.XXXXXX)
@@ -28,7 +28,7 @@ remove_disks() {
     rm -rf "$1"
 }
 
-# The server panics where there is no room for its WAL, and that is no alarm.
+# Overrides cluster_alarms to ignore the expected PANIC and abort when the WAL disk is full.
 cluster_alarms() {
     awk -v alarm="$LOG_ALARM" '
         match($0, /\[[0-9]+\]/) { pid = substr($0, RSTART + 1, RLENGTH - 2) }
@@ -38,8 +38,8 @@ cluster_alarms() {
         END { exit !found }' "$CLUSTER/server.log"
 }
 
-# earlier_version: a copy of the installation, in INSTALLATION, that has the install script of the first release too.
-# There the extension can be updated, and its library replaced.
+# earlier_version: copies the installation, adds the install script of release 0.1.0, and sets INSTALLATION. The
+# 'update' fault can then replace the library and update the extension in that copy.
 earlier_version() {
     local release=$ROOT/tests/upgrade/0.1.0
     copy_installation "$SERVERS/stress/$MAJOR"

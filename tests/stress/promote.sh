@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Makes a standby of the server that the harness has started, lets the server die, and promotes the standby in its
-# place. Whatever a client was told is on the standby by then.
+# Fails over the harness's server: creates a synchronous standby, stops the primary abruptly, and promotes the standby
+# in its place. Every commit that was acknowledged to a client has reached the standby by then.
 #
 # promote.sh DATABASE ACCOUNT stops the standby first, terminates a debit on a new account while its commit waits, and
 # fails if the retry is acknowledged. After the promotion that debit must run again, exactly once.
@@ -13,7 +13,7 @@ for library in common cluster; do
 done
 : "${CLIENT_BIN:?}" "${PSQL:?}"
 
-# A data folder may be a link to a disk of its own, and its WAL to another.
+# The data and WAL directories may be symbolic links to separate file systems.
 data=$(realpath "$CLUSTER/data")
 wal=$(realpath "$data/pg_wal")
 standby=$data.standby
@@ -28,7 +28,7 @@ on_standby() {
     as_server_user env -i PATH=/usr/bin:/bin LC_ALL=C "$CLUSTER_BIN/pg_ctl" --pgdata "$standby" "$@" \
         >>"$CLUSTER/pg_ctl.log" 2>&1 </dev/null
 }
-await() { # until STATEMENT answers t
+await() { # QUERY: waits until it returns true.
     local tries
     for tries in $(seq 200); do
         if [ "$(ask -c "$1" || true)" = t ]; then return; fi
@@ -55,14 +55,14 @@ retry_unreplicated_debit() {
     [[ $retry = *'waiting for synchronous replication'* ]] || die "the retry of an unreplicated debit returned: $retry"
 }
 
-# The fault before this one may have left it recovering.
+# The server may still be recovering from the previous fault.
 await 'SELECT true'
 if [ -n "$account" ]; then ask -c "INSERT INTO account VALUES ($account, 1000)"; fi
 as_server_user env -i PATH=/usr/bin:/bin LC_ALL=C "$CLUSTER_BIN/pg_basebackup" --host "$PGHOST" --port "$PGPORT" \
     --username "$PGUSER" --pgdata "$standby" --write-recovery-conf --checkpoint fast --no-sync "${options[@]}" >&2
-# Nobody is let in before it is promoted: a client would be told that it can only read.
+# The standby accepts no connections until it is promoted, because clients would get read-only errors.
 on_standby start -w -t 60 --log "$CLUSTER/server.log" -o '-c port=5433 -c hot_standby=off'
-# From now on a commit is acknowledged when the standby has it.
+# From here on, a commit is acknowledged only after the standby has it.
 ask -c "ALTER SYSTEM SET synchronous_standby_names = '*'" -c 'SELECT pg_reload_conf()' >/dev/null
 await "SELECT count(*) = 1 FROM pg_stat_replication WHERE sync_state = 'sync'"
 sleep 0.1

@@ -1,4 +1,4 @@
-//! Calls that have to be refused, each with its SQLSTATE, and to leave nothing.
+//! Invalid calls. Each must be rejected with its SQLSTATE, and store nothing.
 
 use rand::rngs::StdRng;
 use rand::Rng;
@@ -58,7 +58,7 @@ const CALLS: [(&str, &str); 24] = [
     ("22023", "purge_idempotency_batch(0)"),
 ];
 
-/// Sends one of them; answers what is wrong.
+/// Sends a random invalid call. Returns an error unless it is rejected with the expected SQLSTATE.
 pub async fn send(session: &Session, rng: &mut StdRng) -> Result<(), Failure> {
     let (wanted, call) = CALLS[rng.random_range(0..CALLS.len())];
     let refusal = match session.batch(&format!("SELECT {call}")).await {

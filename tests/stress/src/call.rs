@@ -1,11 +1,11 @@
-//! A call that moves a balance, or asks what became of one: whose it is, what it asks, by which function.
+//! Calls that change a balance or look up such a change: their keys, requests and SQL functions.
 
 use rand::rngs::StdRng;
 use rand::Rng;
 
 use crate::session::Row;
 
-/// The accounts of the mixed workload, with what they hold at first: some plenty, some soon empty.
+/// The accounts of the mixed workload and their initial balances. Three are small enough to run out.
 pub const ACCOUNTS: [(i64, i64); 16] = {
     let mut accounts = [(0, 1_000_000); 16];
     let mut n = 0;
@@ -22,20 +22,20 @@ pub const ACCOUNTS: [(i64, i64); 16] = {
 const KEYS: u32 = 30;
 const MESSAGES: u32 = 100;
 const OWNERS: u32 = 2;
-/// The window of those in use moves on by one in so many transactions.
+/// The window of keys in use advances by one key after this many transactions.
 const TRANSACTIONS_A_KEY: usize = 4;
 
-/// What kind of record a key has. Of one kind, any of its functions may be asked.
+/// The kind of record that a key has. Any function of that kind can be called with the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Kind {
     Debit,
     /// A message of `consume_once`.
     Credit,
-    /// A request of the general functions, which pays into an account.
+    /// A request to `run_once` or a similar function, whose effect credits an account.
     Deposit,
-    /// A message of the general inbox, which pays into an account too.
+    /// A message to `accept_message` or a similar function, whose effect credits an account.
     Delivery,
-    /// Of work outside the database.
+    /// An attempt at work outside the database.
     Attempt,
     /// A log that a subscriber reads in order.
     Stream,
@@ -48,7 +48,7 @@ impl Kind {
             Self::Credit => "consume:v1",
             Self::Deposit => "deposit:v1",
             Self::Delivery => "accept:v1",
-            // An attempt names its own, a log has none.
+            // An attempt's operation is in `Identity::owner`, and a log has no operation.
             Self::Attempt | Self::Stream => "",
         }
     }
@@ -57,13 +57,13 @@ impl Kind {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Identity {
     pub kind: Kind,
-    /// The scope or the subscriber; the account of a debit.
+    /// The scope or subscriber. For a debit, this is the account, and for an attempt, the operation.
     pub owner: String,
     pub key: String,
 }
 
-/// The functions under test. Those that perform answer in the same way: whether from an earlier call's record,
-/// and the reply. The last two answer the state and the reply.
+/// The functions under test. The statements for `Find` and `Abandon` return the state and the response. All others
+/// return whether the call was replayed, and the response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Function {
     DebitOnce,
@@ -117,9 +117,9 @@ pub struct Call {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reply {
-    /// None where the function does not tell.
+    /// `None` if the function does not report it.
     pub replayed: Option<bool>,
-    /// None where there is none, as for messages.
+    /// `None` if there is no response, as for messages.
     pub response: Option<String>,
 }
 
@@ -132,18 +132,18 @@ impl Reply {
         }
     }
 
-    /// Surely answered from a record that was there before the call.
+    /// Whether the call is known to have replayed an existing record.
     pub fn is_replay(&self) -> bool {
         self.replayed == Some(true)
     }
-    /// Surely the one that had the effect.
+    /// Whether the call is known to have run the effect.
     pub fn is_effect(&self) -> bool {
         self.replayed == Some(false)
     }
 }
 
 impl Call {
-    /// Its parameters are text: the owner, the key, the amount and the account, as many as are needed.
+    /// Returns the SQL. Its text parameters are the owner, key, amount and account, omitting unused trailing ones.
     pub fn statement(&self) -> String {
         let operation = self.identity.kind.operation();
         let answer = "SELECT replayed::text, response::text FROM";
@@ -226,9 +226,8 @@ impl Call {
         }
     }
 
-    /// A key or message of a small space, which moves with the worker's transactions, so that there
-    /// are first calls to the end. Its amount is fixed by its identity, but for the few calls that
-    /// reuse it for another request.
+    /// Returns a random call. Its key comes from a small window that advances with the worker's transactions, so that
+    /// first calls occur throughout the run. The key determines the amount, except in a few deliberate mismatches.
     pub fn random(rng: &mut StdRng, transaction: usize) -> Self {
         let first = (transaction / TRANSACTIONS_A_KEY) as u32;
         let kind = match rng.random_range(0..10) {
@@ -274,7 +273,7 @@ impl Call {
             call.amount += 1;
         }
         if kind == Kind::Debit && rng.random_bool(0.02) {
-            call.amount = 1_000_000_000; // beyond every balance: refused, and the key stays free
+            call.amount = 1_000_000_000; // Exceeds every balance: rejected, and the key stays free.
         }
         call
     }

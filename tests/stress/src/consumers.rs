@@ -1,7 +1,7 @@
-//! Consumers of one subscriber poll crossing batches from a broker that delivers again whatever was not
-//! acknowledged, and sometimes what was, while their backends are ended and their connections dropped.
-//! They acknowledge after the commit, and what the messages have become is exact: each one once, those
-//! that are bad not at all, and a log in its order.
+//! Consumers of one subscriber poll overlapping batches from a simulated broker, while their backends are terminated
+//! and their connections dropped. The broker redelivers all unacknowledged messages, and some acknowledged ones.
+//! Consumers acknowledge after the commit. Each valid message must be applied exactly once, invalid ones never, and
+//! each log in order.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
@@ -20,9 +20,9 @@ use crate::session::{Failure, Session, Target};
 const CONSUMERS: usize = 12;
 const MESSAGES: i64 = 3_000;
 const MOST_OF_A_BATCH: usize = 60;
-/// Messages are polled from the first of those that are open, so that batches cross.
+/// Batches are drawn from this many of the oldest unacknowledged messages, so that they overlap.
 const WINDOW: usize = 150;
-/// One message in so many raises an error in its effect, always.
+/// The effect always fails for messages whose number is a multiple of this.
 const BAD: i64 = 37;
 const STREAMS: i64 = 4;
 const POSITIONS: i64 = 300;
@@ -35,7 +35,7 @@ const TABLES: &str = "
     CREATE FUNCTION take(message_ids text[], messages jsonb[]) RETURNS void LANGUAGE sql AS
         'INSERT INTO taken SELECT (m ->> ''n'')::bigint FROM unnest(messages) AS m';";
 
-/// What has not been acknowledged.
+/// A simulated broker, which holds the unacknowledged messages.
 struct Broker(Mutex<BTreeSet<i64>>);
 
 impl Broker {
@@ -45,8 +45,8 @@ impl Broker {
             .unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
-    /// Some of the first messages that are open, whoever has them already, in any order; and one that
-    /// nobody waits for any more.
+    /// Returns a shuffled batch of the oldest unacknowledged messages, even if other consumers are processing them.
+    /// Adds one random message, which may already be acknowledged.
     fn poll(&self, rng: &mut StdRng) -> Vec<i64> {
         let size = rng.random_range(1..=MOST_OF_A_BATCH);
         let mut batch = self
@@ -108,7 +108,7 @@ pub async fn run(target: &Target, seed: u64) -> Result<Vec<String>> {
     Ok(violations)
 }
 
-/// What the messages have become, against what they are.
+/// Checks that each valid message and each log position was applied exactly once.
 async fn check(control: &Session) -> Result<Vec<String>> {
     let good = MESSAGES - MESSAGES / BAD;
     let log = STREAMS * POSITIONS;
@@ -145,7 +145,7 @@ fn lock(violations: &Mutex<Vec<String>>) -> std::sync::MutexGuard<'_, Vec<String
 }
 
 impl Consumer {
-    /// One of the two ways to the tables for each session.
+    /// Opens a session that uses a randomly chosen access path.
     async fn connect(&self, rng: &mut StdRng) -> Result<Session> {
         let session = Session::open(&self.target).await?;
         let way = ["auto", "spi"][rng.random_range(0..2)];
@@ -161,7 +161,7 @@ impl Consumer {
         loop {
             let current = match session.take() {
                 Some(session) => session,
-                // The reaper may meet a connection that is only being opened.
+                // The reaper may terminate a connection while it is being opened.
                 None => match self.connect(&mut rng).await {
                     Ok(session) => session,
                     Err(_) => continue,
@@ -195,7 +195,7 @@ impl Consumer {
             };
             match consumed {
                 Ok(done) => {
-                    // After the commit, and only then.
+                    // Acknowledges only after the commit.
                     self.broker.open().retain(|n| !done.contains(n));
                     session = Some(current);
                 }
@@ -203,7 +203,7 @@ impl Consumer {
                     self.pid.store(0, Ordering::Relaxed);
                     self.counts.add("connections lost");
                 }
-                // Not even a deadlock: batches take their ids in one order.
+                // Any other error is a violation, even a deadlock: batches lock their IDs in a fixed order.
                 Err(failure) => {
                     lock(&self.violations).push(format!("a batch ended with {failure}"));
                     session = Some(current);
@@ -212,7 +212,7 @@ impl Consumer {
         }
     }
 
-    /// Applies a batch in one of the ways there are; answers what may be acknowledged.
+    /// Applies a batch through a randomly chosen function, and returns the messages to acknowledge.
     async fn consume(
         &self,
         session: &Session,
@@ -221,7 +221,7 @@ impl Consumer {
     ) -> Result<Vec<i64>, Failure> {
         let way = rng.random_range(0..4);
         let by_hand = way >= 2;
-        // By hand one bad message would hold up the others.
+        // Without consume_batch, one invalid message would fail the whole statement, so omit those.
         let batch: Vec<i64> = batch
             .iter()
             .copied()
@@ -272,7 +272,7 @@ impl Consumer {
     }
 }
 
-/// Reads a log on from where it was left; answers whether all of it was read.
+/// Reads a log from its last accepted position, and returns whether the end was reached.
 async fn read(session: &Session, stream: i64, rng: &mut StdRng) -> Result<bool, Failure> {
     let position = format!("SELECT coalesce(find_position('consumers', 'log/{stream}'), 0)");
     let from = session.number(&position).await? + 1;

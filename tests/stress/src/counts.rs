@@ -25,7 +25,7 @@ impl Counts {
         self.lock().get(what).copied().unwrap_or_default()
     }
 
-    /// The sum of all whose names begin so.
+    /// Sums the counts whose names begin with `prefix`.
     pub fn sum(&self, prefix: &str) -> u64 {
         let counts = self.lock();
         let counts = counts.iter().filter(|(what, _)| what.starts_with(prefix));

@@ -1,8 +1,8 @@
-//! Many real backends at once against the `idempotency` extension, and the totals they must keep.
+//! Stress test: runs many concurrent sessions against the `idempotency` extension, and checks its invariants.
 //!
-//! Needs a database of its own; creates the extension in it if it is not there. Each worker draws
-//! its calls from `seed + worker`, so the calls of a run are repeated by its seed (their
-//! interleaving is the server's). Exits with 1 and one line for each violation found.
+//! Needs a dedicated database, and creates the extension there if necessary. Each worker generates its calls from `seed
+//! + worker`, so a seed reproduces the calls but not their interleaving. If there are violations, prints them and exits
+//! with status 1.
 
 mod attempts;
 mod bad_input;
@@ -39,74 +39,74 @@ use crate::session::{Session, Target};
 #[derive(Parser)]
 #[command(about = "Stress test of the idempotency extension")]
 struct Options {
-    /// What to run; everything if none is given.
+    /// The mode to run. By default, all modes except faults.
     mode: Option<Mode>,
     /// The edition to install and test.
     #[arg(long, env = "EDITION", default_value = "extension")]
     edition: Edition,
-    /// Host name, or the folder of a Unix socket.
+    /// Host name, or the directory of a Unix socket.
     #[arg(long, env = "PGHOST", default_value = "/tmp")]
     host: String,
     #[arg(long, env = "PGPORT", default_value_t = 5432)]
     port: u16,
-    /// A superuser: it creates the extension and ends backends.
+    /// A superuser, needed to create the extension and terminate backends.
     #[arg(long, env = "PGUSER", default_value = "postgres")]
     user: String,
     #[arg(long, env = "PGDATABASE", default_value = "postgres")]
     dbname: String,
-    /// Random when left out; always printed.
+    /// Seed for generating calls. Random by default, and always printed.
     #[arg(long)]
     seed: Option<u64>,
-    /// Workers of the mixed workload.
+    /// Number of workers in the mixed workload.
     #[arg(long, default_value_t = 24)]
     clients: usize,
-    /// Transactions of each worker of the mixed workload; 500, or no limit where seconds are given.
+    /// Transactions per worker in the mixed workload. Default: 500, or unlimited with --seconds.
     #[arg(long)]
     calls: Option<usize>,
     /// Seconds after which the workers of the mixed workload stop.
     #[arg(long)]
     seconds: Option<u64>,
-    /// Rounds of the same-key mode.
+    /// Number of rounds in the same-key mode.
     #[arg(long, default_value_t = 40)]
     rounds: usize,
-    /// Sequences of the attempts mode.
+    /// Number of sequences in the attempts mode.
     #[arg(long, default_value_t = attempts::USUAL_SEQUENCES)]
     sequences: u64,
-    /// Seconds after which a mode counts as hanging; the mixed workload's own length comes on top.
+    /// Seconds after which a mode counts as hung, in addition to its requested duration.
     #[arg(long, default_value_t = 180)]
     patience: u64,
-    /// What is done to the server in the faults mode: all, none, or names with commas.
+    /// Faults to inject in the faults mode: all, none, or a comma-separated list.
     #[arg(long, default_value = "all")]
     faults: Faults,
-    /// Folder of a server that may be killed, with its 'data' in it.
+    /// Directory that contains the 'data' directory of a server that may be killed.
     #[arg(long, env = "HARNESS_CLUSTER")]
     cluster: Option<PathBuf>,
-    /// Program that starts that server again; its argument is a mode of pg_ctl.
+    /// Program that restarts that server. Its argument is a pg_ctl shutdown mode.
     #[arg(long, default_value = "tests/harness/restart.sh")]
     restart: PathBuf,
-    /// Program that puts a standby in its place.
+    /// Program that fails that server over to a new standby.
     #[arg(long, default_value = "tests/stress/promote.sh")]
     promote: PathBuf,
-    /// Folder of two small file systems, 'data' and 'wal', that the server's files are on.
+    /// Directory with two small file systems, 'data' and 'wal', that hold the server's files.
     #[arg(long, env = "STRESS_DISKS")]
     disks: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 enum Mode {
-    /// Random calls, retries, roll-backs, savepoints, levels, disconnects.
+    /// Random calls with retries, rollbacks, savepoints, isolation levels and disconnects.
     Mixed,
-    /// 64 sessions send one key at once, round after round.
+    /// 64 sessions send the same key concurrently, for several rounds.
     SameKey,
-    /// 50 sessions with keys of their own spend more than there is.
+    /// 50 sessions with distinct keys try to overdraw one account.
     Spend,
-    /// Consumers that are killed, and a broker that delivers again.
+    /// Consumers are terminated while a broker redelivers messages.
     Consumers,
-    /// Random sequences of calls on attempts, against a model.
+    /// Random sequences of calls on attempts, checked against a model.
     Attempts,
-    /// Attempts of the dead are taken over, beside sixteen workers who are alive.
+    /// Expired attempts are taken over while 16 workers run live ones.
     Recovery,
-    /// The mixed workload while the server is killed, stopped and changed. Only where it is asked for.
+    /// The mixed workload while the server is killed, stopped and altered. Runs only if selected.
     Faults,
 }
 

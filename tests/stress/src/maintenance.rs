@@ -1,4 +1,4 @@
-//! What a DBA, a completer or a monitor calls beside the clients. Each has to succeed, whoever calls meanwhile.
+//! Administrative and monitoring calls, which must succeed while clients make concurrent calls.
 
 use rand::rngs::StdRng;
 use rand::Rng;
@@ -8,7 +8,7 @@ use crate::session::{Failure, Session};
 
 pub const MAINTENANCE: &str = "maintenance calls";
 
-/// `{n}` is the client's number, `{k}` a random one. What stands in one line is one transaction.
+/// Each entry runs as one transaction. `{n}` is replaced by the client's number, and `{k}` by a random number.
 const CALLS: &[&str] = &[
     "SELECT kind, situation FROM idempotency_attention",
     "SELECT operation, retention FROM idempotency_operations",
@@ -38,7 +38,7 @@ const EXTENSION_CALLS: &[&str] = &[
 
 const SQL_EDITION_CALLS: &[&str] = &["SELECT grant_idempotency('stress_reader', 'read', scopes => '{*}'); SELECT revoke_idempotency('stress_reader')"];
 
-/// What they need.
+/// Creates the role that the grant calls need.
 pub const ROLE: &str =
     "DO $$ BEGIN CREATE ROLE stress_reader; EXCEPTION WHEN duplicate_object THEN END $$";
 

@@ -1,5 +1,5 @@
-//! The mixed workload: random calls over few accounts and a small key space, while a reaper ends
-//! backends at random moments, or other faults happen.
+//! The mixed workload: random calls on a few accounts and a small key space. Meanwhile, either a reaper task terminates
+//! random backends, or faults are injected.
 
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::sync::Arc;
@@ -20,19 +20,19 @@ use crate::plan::Memory;
 use crate::session::{Session, Target};
 use crate::worker::Worker;
 
-/// How long each worker goes on: whichever is reached first.
+/// How long each worker runs. It stops at whichever limit it reaches first.
 #[derive(Clone, Copy)]
 pub struct Length {
     pub calls: usize,
     pub time: Duration,
 }
 
-/// Transactions of a worker where nobody asks for another length.
+/// The default number of transactions per worker.
 pub const USUAL_CALLS: usize = 500;
 
 impl Length {
-    /// When it counts as hanging: the time that was asked for and some patience, of which more calls
-    /// than usual need in proportion.
+    /// Returns the time after which the run counts as hung: the requested duration plus `patience`. Without a duration,
+    /// it is `patience` for every `USUAL_CALLS` transactions.
     pub fn limit(self, patience: Duration) -> Duration {
         let limit = if self.time == Duration::MAX {
             let more = u32::try_from(self.calls.div_ceil(USUAL_CALLS)).unwrap_or(u32::MAX);
@@ -47,13 +47,13 @@ impl Length {
 const REAPER_PAUSE: Duration = Duration::from_millis(60);
 
 pub struct Load {
-    /// A database with no account in it.
+    /// A database without any accounts.
     pub target: Target,
     pub seed: u64,
     pub clients: usize,
     pub length: Length,
     pub faults: Arc<Faults>,
-    /// Where the faults are injected; without one there is the reaper.
+    /// The server to inject faults into. If `None`, only the reaper runs.
     pub server: Option<Server>,
     pub counts: Arc<Counts>,
 }
@@ -155,7 +155,7 @@ pub async fn play(load: Load) -> Result<Vec<String>> {
     is_over.store(true, Ordering::Relaxed);
     disturbance.await??;
 
-    // The one from before may have been ended.
+    // Reconnects, because a fault may have terminated the previous control session.
     let control = Session::open(&target).await?;
     wait_for_the_abandoned(&control).await?;
     oracle::check(
@@ -169,7 +169,7 @@ pub async fn play(load: Load) -> Result<Vec<String>> {
     .await
 }
 
-/// Ends backends at random moments until it is told that all is over; answers how many.
+/// Terminates random client backends until `is_over` is set, and returns how many it signaled.
 pub async fn reap(
     target: Target,
     seed: u64,
@@ -192,7 +192,8 @@ pub async fn reap(
     Ok(ended)
 }
 
-/// A backend that waits for a lock notices only afterwards that its client is gone.
+/// Waits for the transactions of disconnected clients to end. A backend that is waiting for a lock notices the
+/// disconnect only after it gets the lock.
 pub async fn wait_for_the_abandoned(control: &Session) -> Result<()> {
     let others = "SELECT count(*) FROM pg_stat_activity
                    WHERE application_name = 'stress' AND pid <> pg_backend_pid()

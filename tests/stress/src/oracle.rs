@@ -1,5 +1,5 @@
-//! Asks for every key once more when all is over, holds its history against what a key may do, and the balances
-//! against the records.
+//! The final checks of a run. Queries every key once more, checks its history against the model, and checks the
+//! balances against the records.
 
 use std::collections::BTreeMap;
 
@@ -17,22 +17,22 @@ use crate::work::Work;
 pub const KEYS: &str = "keys checked";
 pub const DOUBLE_EFFECTS: &str = "double effects";
 pub const LOST_RECORDS: &str = "lost records";
-/// Violations that are told; the shortest come first.
+/// The maximum number of violations to report, shortest first.
 const TOLD: usize = 20;
-/// The client who asks last.
+/// The client number under which the final calls appear in the history.
 const LAST: usize = 999;
 
 struct Record {
     account: i64,
     amount: i64,
-    /// Rows that the effect has left; None where the balance alone tells.
+    /// The number of rows that the effect inserted, or `None` if the effect only changes the balance.
     effects: Option<i64>,
-    /// False where it was refused for good, or abandoned.
+    /// False for a stored refusal or an abandoned key.
     is_paid: bool,
     state: String,
 }
 
-/// Of every movement: whose it is, what it moves, the effects, whether it was paid, and the state.
+/// Returns each movement's identity, account, amount, number of effects, whether it was paid, and state.
 const RECORDS: &str = "
     WITH effects AS (SELECT kind, owner, key, min(account_id) AS account, min(amount) AS amount, count(*) AS n, bool_and(is_paid) AS is_paid
                        FROM effect GROUP BY 1, 2, 3),
@@ -78,14 +78,14 @@ pub async fn check(
         classify(violation, counts);
         violations.push(history.tell(violation));
     }
-    // An index of that name is left by a REINDEX CONCURRENTLY that was interrupted, and rightly reported.
+    // Ignores the _ccnew and _ccold indexes of an interrupted REINDEX CONCURRENTLY, which are correctly reported.
     let verified = r"SELECT concat_ws(': ', table_name, problem, rows) FROM verify_idempotency() WHERE problem !~ '_cc(new|old)\d*\y'";
     if edition == Edition::Extension {
         for problem in session.send(verified, &[]).await? {
             violations.push(format!("verify_idempotency: {problem:?}"));
         }
     }
-    // Nothing has moved by the retries.
+    // The retries above must not have changed any balance.
     violations.extend(balances(session, accounts, &records).await?);
     violations.sort_by_key(|text| text.lines().count());
     violations.truncate(TOLD);
@@ -96,7 +96,7 @@ pub async fn check(
     Ok(violations)
 }
 
-/// What is asked of a key when all is over.
+/// Returns the calls that read a key's final state.
 fn last(identity: &Identity) -> Vec<Work> {
     match identity.kind {
         Kind::Attempt => Act::last(identity).map(Work::Attempt).to_vec(),
@@ -152,7 +152,7 @@ fn classify(violation: &Violation, counts: &Counts) {
     }
 }
 
-/// Initial balance, minus distinct debits, plus distinct messages and payments.
+/// Checks that each balance equals the initial balance, minus the recorded debits, plus the recorded credits.
 async fn balances(
     session: &Session,
     accounts: &[(i64, i64)],
@@ -186,7 +186,7 @@ async fn balances(
     Ok(violations)
 }
 
-/// A record has its effect once, and an effect its record.
+/// Checks that a record's effect ran exactly once (never, if abandoned), and that an effect has a record.
 fn hold(
     identity: &Identity,
     record: &Record,
@@ -195,7 +195,7 @@ fn hold(
 ) -> Option<String> {
     let is_performed = match record.state.as_str() {
         "abandoned" => false,
-        // What is left of a performed key and of an abandoned one looks alike.
+        // A tombstone does not show whether the key was performed or abandoned.
         "gone" => record.effects != Some(0) || history.has_performed(identity),
         _ => true,
     };

@@ -1,4 +1,4 @@
-//! What one transaction does, drawn beforehand, so that a retry does the same.
+//! The plan of one transaction. It is generated in advance, so that a retry makes the same calls.
 
 use std::collections::VecDeque;
 
@@ -10,17 +10,17 @@ use crate::attempts::Held;
 use crate::faults::{Fault, Faults};
 use crate::work::Work;
 
-/// What a client remembers: calls that it may have to send again, and the attempts that it holds.
+/// A client's recent calls, which it may retry, and the attempts that it holds.
 #[derive(Default)]
 pub struct Memory {
     sent: VecDeque<Work>,
     held: Vec<Held>,
 }
 
-/// So many of the latest calls, and of the latest attempts.
+/// How many recent calls (`REMEMBERED`) and attempts (`HELD`) a client keeps.
 const REMEMBERED: usize = 20;
 const HELD: usize = 4;
-/// One call in so many is a retry.
+/// The probability that a call is a retry.
 const RETRIES: f64 = 0.3;
 
 impl Memory {
@@ -50,7 +50,7 @@ impl Memory {
 
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// No explicit transaction: the one call is its own.
+    /// Whether the plan is a single call in autocommit mode.
     pub is_single: bool,
     pub level: &'static str,
     pub steps: Vec<Step>,
@@ -73,9 +73,9 @@ pub enum Savepoint {
 pub enum Ending {
     Commit,
     Rollback,
-    /// In two phases.
+    /// Two-phase commit.
     Prepare,
-    /// Drop the connection with the last call, or the commit, under way for so many microseconds.
+    /// Drops the connection this many microseconds after sending the last call or, for `VanishInCommit`, the COMMIT.
     VanishInCall(u64),
     VanishInCommit(u64),
 }
@@ -125,7 +125,7 @@ impl Plan {
                 savepoint: savepoint(rng),
             })
             .collect();
-        // A retry within the transaction, of what may have been rolled back to a savepoint.
+        // Retries a call within the transaction. The original may have been rolled back to a savepoint.
         if rng.random_bool(0.3) {
             let again = steps[rng.random_range(0..steps.len())].work.clone();
             steps.push(Step {

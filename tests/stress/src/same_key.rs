@@ -1,4 +1,4 @@
-//! 64 sessions send one key at once: one effect, 64 equal replies, nothing else reaches anyone.
+//! 64 sessions send the same key concurrently. There must be one effect, 64 identical responses and no errors.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! A connection that can be opened, used, and dropped as abruptly as a killed client drops it.
+//! Connections to the server, which can be dropped abruptly to simulate a killed client.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -13,7 +13,7 @@ use tokio_postgres::{Client, Config, Connection, Error, NoTls, Socket, Statement
 use crate::call::{Call, Reply};
 use crate::edition::Edition;
 
-/// How long a server may be away: it recovers, or all its slots are taken.
+/// How long to retry connecting while the server is recovering or has no free connection slots.
 const AWAY: Duration = Duration::from_secs(60);
 
 #[derive(Clone)]
@@ -31,7 +31,7 @@ impl Target {
             .user(user)
             .dbname(dbname)
             .application_name("stress");
-        // Deadlocks are part of the workload; waiting a second for each is not.
+        // The workload causes deadlocks, so detect them sooner than the default of one second.
         config.options("-c deadlock_timeout=20ms");
         Self { config, edition }
     }
@@ -46,22 +46,22 @@ impl Target {
         self.config.get_dbname().unwrap_or_default()
     }
 
-    /// A bare connection, without the statements of a session.
+    /// Opens a plain connection, without a `Session`'s statement cache and error classification.
     pub async fn connect(&self) -> Result<Client> {
         let (client, connection) = self.reach().await?;
-        // It ends with the client.
+        // The task ends when the client is dropped.
         tokio::spawn(connection);
         Ok(client)
     }
 
-    /// Once, for whoever wants to know why not.
+    /// Connects without retrying, so that the caller can inspect the error.
     pub async fn try_connect(&self) -> Result<Client, Error> {
         let (client, connection) = self.config.connect(NoTls).await?;
         tokio::spawn(connection);
         Ok(client)
     }
 
-    /// Tries until there is a server with a free slot.
+    /// Retries until the server accepts the connection, for at most `AWAY`.
     async fn reach(&self) -> Result<(Client, Connection<Socket, NoTlsStream>)> {
         let deadline = Instant::now() + AWAY;
         loop {
@@ -87,21 +87,21 @@ impl Target {
     }
 }
 
-/// A row of an answer, each value as text.
+/// A result row, with each value as text.
 pub type Row = Vec<Option<String>>;
-/// What a client is told: rows, or why it is refused.
+/// The outcome of a statement: its rows, or the server's error.
 pub type Told = Result<Vec<Row>, Refusal>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Refusal {
     pub sqlstate: String,
-    /// The error's constraint name; empty where it has none.
+    /// The error's constraint name, or empty if it has none.
     pub reason: String,
     pub message: String,
 }
 
 impl Refusal {
-    /// None where it is not the server that refuses.
+    /// Returns `None` if the error did not come from the server.
     pub fn of(error: &Error) -> Option<Self> {
         error.as_db_error().map(|db| Self {
             sqlstate: db.code().code().to_owned(),
@@ -121,18 +121,18 @@ impl std::fmt::Display for Refusal {
     }
 }
 
-/// Why a statement did not answer with rows.
+/// The reason why a statement failed.
 #[derive(Debug)]
 pub enum Failure {
-    /// The connection is gone; what was under way is committed or not.
+    /// The connection was lost, so the statement may or may not have committed.
     Lost,
-    /// 40001, 40P01 and the like: start the transaction again.
+    /// A transient error such as 40001 or 40P01. The transaction should be retried.
     Again(&'static str),
-    /// An interruption with this SQLSTATE: start the transaction again, if somebody interrupts here.
+    /// A cancel, timeout or resource error with this SQLSTATE. It is retried, but only a fault may cause it.
     Interrupted(&'static str),
-    /// There is no such function (yet).
+    /// The function does not exist, which is expected before an extension update.
     Absent,
-    /// For good, and rightly or not.
+    /// A non-retryable error, which may or may not be correct.
     Refused(Refusal),
 }
 
@@ -140,7 +140,7 @@ pub struct Session {
     client: Client,
     driver: JoinHandle<()>,
     pub pid: i32,
-    /// By their text; made when they are first sent.
+    /// Prepared statements by their SQL text. Each is prepared on first use.
     statements: Mutex<HashMap<String, Statement>>,
 }
 
@@ -148,7 +148,7 @@ impl Session {
     pub async fn open(target: &Target) -> Result<Self> {
         let (client, connection) = target.reach().await?;
         let driver = tokio::spawn(async move {
-            // An ended connection shows at the client's next call.
+            // A connection error also fails the client's next call, so it can be ignored here.
             let _ = connection.await;
         });
         let pid = client
@@ -163,12 +163,12 @@ impl Session {
         })
     }
 
-    /// Closes the socket without a word, as the kernel does for a killed client.
+    /// Closes the socket without a Terminate message, as the kernel does for a killed client.
     pub fn vanish(self) {
         self.driver.abort();
     }
 
-    /// A prepared statement, whose parameters and columns are all text.
+    /// Runs `sql` as a prepared statement. All its parameters and columns must be text.
     pub async fn send(&self, sql: &str, arguments: &[Option<String>]) -> Result<Vec<Row>, Failure> {
         let arguments: Vec<_> = arguments
             .iter()
@@ -236,12 +236,12 @@ impl std::fmt::Display for Failure {
 }
 impl std::error::Error for Failure {}
 
-/// Of a row that has only text.
+/// Converts a row whose columns are all text.
 pub fn texts(row: &tokio_postgres::Row) -> Row {
     (0..row.len()).map(|column| row.get(column)).collect()
 }
 
-/// By SQLSTATE and reason, never by text.
+/// Classifies an error by its SQLSTATE and reason code. Only the multixact error is recognized by its message.
 fn classify(error: &Error) -> Failure {
     let Some(refusal) = Refusal::of(error) else {
         return if error.is_closed() || std::error::Error::source(error).is_some() {
@@ -254,13 +254,13 @@ fn classify(error: &Error) -> Failure {
             })
         };
     };
-    // PostgreSQL's own, seen on 18.6 and with plain PL/pgSQL too: an update of a row whose updater
-    // is just being rolled back may meet it in clog and in the list of running ones at once.
+    // A PostgreSQL error, seen on 18.6 even with plain PL/pgSQL. An update can find that the row's previous updater,
+    // which is rolling back, is both aborted in the commit log and still listed as running.
     let multixact = "new multixact has more than one updating member";
     match refusal.sqlstate.as_str() {
         "40001" => Failure::Again("40001"),
         "40P01" => Failure::Again("40P01"),
-        // Too many transactions are prepared at once.
+        // max_prepared_transactions was reached.
         "53400" => Failure::Again("53400"),
         "XX000" if refusal.message.starts_with(multixact) => {
             Failure::Again("XX000 multixact of an update that is just being rolled back")
@@ -269,7 +269,7 @@ fn classify(error: &Error) -> Failure {
         "55P03" if refusal.reason.is_empty() => Failure::Interrupted("55P03"),
         "53100" => Failure::Interrupted("53100"),
         "53200" => Failure::Interrupted("53200"),
-        // The server ends the session: whoever asked it to, and whatever for.
+        // The server terminated the session because of an administrator command, a crash, a restart or a timeout.
         "57P01" | "57P02" | "57P03" | "25P03" | "57P05" => Failure::Lost,
         _ => Failure::Refused(refusal),
     }

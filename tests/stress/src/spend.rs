@@ -1,4 +1,5 @@
-//! 50 sessions with keys of their own spend more than there is: never below zero, and the sums match.
+//! 50 sessions with distinct keys try to overdraw one account. Its balance must never be negative, and must match the
+//! records.
 
 use anyhow::Result;
 use rand::rngs::StdRng;
@@ -13,7 +14,7 @@ const DEBITS: usize = 20;
 const ACCOUNT: i64 = 2001;
 const BALANCE: i64 = 5000;
 
-/// What one session did: spent in all, the refused calls, what may not happen.
+/// One session's total spending, rejected calls and violations.
 type Spent = (i64, Vec<Call>, Vec<String>);
 
 pub async fn run(target: &Target, seed: u64) -> Result<Vec<String>> {
@@ -57,7 +58,7 @@ pub async fn run(target: &Target, seed: u64) -> Result<Vec<String>> {
     if refused.is_empty() {
         violations.push("nobody was refused: the test tests nothing".to_owned());
     }
-    // Nobody pays in, so whoever was refused then is refused now, and a key that was refused is free.
+    // A rejected debit stores no record, and the balance never rises, so its retry must fail the same way.
     for call in &refused {
         match control.call(call).await {
             Err(Failure::Refused(refusal)) if refusal.is(INSUFFICIENT) => {}

@@ -1,4 +1,4 @@
-//! Subscribers who read a log in order: the highest position that was accepted counts.
+//! Subscribers that read a log in order. A position is accepted only if it exceeds all accepted positions.
 
 use rand::rngs::StdRng;
 use rand::Rng;
@@ -7,7 +7,7 @@ use crate::call::{Identity, Kind};
 use crate::session::{Row, Told};
 
 const STREAMS: usize = 40;
-/// A new set of streams comes after so many transactions of a client.
+/// A client switches to a new set of streams after this many transactions.
 const TRANSACTIONS_A_STREAM: usize = 100;
 const POSITIONS: i64 = 40;
 
@@ -78,7 +78,7 @@ impl Reading {
         (text.to_owned(), arguments)
     }
 
-    /// The highest position after the call, if it may have been answered so.
+    /// Returns the highest position after the call, or `None` if `outcome` is impossible.
     pub fn after(&self, highest: Option<i64>, told: Option<&Told>) -> Option<Option<i64>> {
         let (mut next, mut rows): (_, Vec<Row>) = (highest, vec![]);
         let mut accept = |position: i64| {

@@ -1,4 +1,4 @@
-//! One attempt at a plan: its transaction, and what was sent and told in it.
+//! Runs a plan once as a transaction, and records its calls and their results.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -10,42 +10,42 @@ use crate::plan::{Ending, Plan, Savepoint, Step};
 use crate::session::{Failure, Session};
 use crate::worker::{Worker, CALLS};
 
-/// How an attempt at a plan ended.
+/// How one execution of a plan ended.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum End {
     Committed,
-    /// On purpose, or because a call was refused: nothing stands.
+    /// Rolled back, either as planned or because a call was rejected.
     Undone,
-    /// Start again.
+    /// Failed with a transient error, and should be retried.
     Again,
-    /// Committed or not: the connection went first.
+    /// The connection was lost, so the transaction may or may not have committed.
     Unknown,
 }
 
-/// What was sent in a transaction.
+/// The calls that were sent in one transaction.
 #[derive(Default)]
 pub struct Transcript {
     pub calls: Vec<Sent>,
-    /// Whether a commit may be under way.
+    /// Whether the transaction may have reached its commit.
     pub may_stand: bool,
 }
 
 pub struct Sent {
     pub event: Event,
-    /// The transaction had used the same key before, so the answer may be its own.
+    /// The transaction had already used this key, so the result may reflect its uncommitted changes.
     pub is_own: bool,
     pub stands: bool,
 }
 
 impl Worker {
-    /// `None`: the client is to vanish now.
+    /// Runs the plan. Returns `None` if the caller must now drop the connection.
     pub async fn transact(
         &self,
         session: &Session,
         plan: &Plan,
         transcript: &mut Transcript,
     ) -> Result<Option<End>, Failure> {
-        // A transaction with one snapshot sees the keys as they were when it began.
+        // Above READ COMMITTED, every call sees the keys as of the transaction's start.
         let mut since = None;
         if !plan.is_single {
             if plan.level != "READ COMMITTED" {
@@ -61,7 +61,7 @@ impl Worker {
             let is_last = number + 1 == plan.steps.len();
             let mut event = self.history.begin(self.number, &step.work);
             event.sent = since.unwrap_or(event.sent);
-            // A claim may concern every key of attempts.
+            // A claim can affect the key of any attempt.
             has_claimed |= !plan.is_single && step.work.is_claim();
             let identity = step.work.identity();
             let is_claimed = has_claimed && identity.kind == Kind::Attempt;
@@ -103,7 +103,8 @@ impl Worker {
         }
     }
 
-    /// What is prepared stays so until somebody ends it, whatever becomes of the session.
+    /// Prepares and commits. A prepared transaction outlives its session, so after a failure this reconnects to commit
+    /// it.
     async fn commit_in_two_phases(&self, session: &Session) -> Result<End, Failure> {
         let name = format!("client-{}", self.number);
         let commit = format!("COMMIT PREPARED '{name}'");
@@ -123,7 +124,7 @@ impl Worker {
             };
             match session.number(&is_there).await {
                 Ok(0) => return Ok(end),
-                // From now on it is committed by us, even if we are not told so.
+                // The transaction was prepared, so this loop will commit it, even if the response is lost.
                 Ok(_) => {
                     end = End::Committed;
                     let _ = session.batch(&commit).await;
@@ -157,8 +158,8 @@ impl Worker {
                 self.counts.add(&format!("{} {saw}", step.work.name()));
                 call.event.told = Some(Ok(rows));
             }
-            // The driver reads no further than the description of a statement that it prepares, and so
-            // misses an interruption that follows it.
+            // When preparing a statement, the driver stops reading after its description and misses an interruption
+            // that follows. The next statement then finds the transaction already failed.
             Err(Failure::Refused(refusal)) if refusal.is(FAILED_TRANSACTION) => {
                 return Err(Failure::Interrupted(FAILED_TRANSACTION.0));
             }

@@ -1,4 +1,4 @@
-//! What one step of a transaction asks, of whichever kind.
+//! One step of a transaction: a balance change, a call on an attempt, or a read of a log.
 
 use rand::rngs::StdRng;
 use rand::Rng;
@@ -37,7 +37,7 @@ impl Work {
         matches!(self, Self::Attempt(act) if act.is_claim())
     }
 
-    /// The statement and its parameters, all of them text.
+    /// Returns the statement and its text parameters.
     pub fn sql(&self) -> (String, Vec<Option<String>>) {
         match self {
             Self::Movement(call) => (call.statement(), call.arguments()),
@@ -49,8 +49,8 @@ impl Work {
     pub async fn send(&self, session: &Session) -> Result<Vec<Row>, Failure> {
         let (sql, arguments) = self.sql();
         match session.send(&sql, &arguments).await {
-            // Another transaction has the key, and the call would not wait longer. Of an attempt it may be the
-            // answer: its lease runs.
+            // Another transaction holds the key and the wait timed out, so retry. For an attempt, this error can
+            // instead be the correct result, meaning that its lease is still running.
             Err(Failure::Refused(refusal))
                 if refusal.is(("55P03", "idempotency_in_progress"))
                     && self.identity().kind != Kind::Attempt =>
@@ -62,7 +62,7 @@ impl Work {
         }
     }
 
-    /// In a few words, for the counts.
+    /// A short name, under which the call is counted.
     pub fn name(&self) -> String {
         match self {
             Self::Movement(call) => format!("{:?}", call.function),
@@ -71,7 +71,7 @@ impl Work {
         }
     }
 
-    /// Whether the answer says that the effect was performed just now, or was there before.
+    /// Whether the call ran the effect (true) or was replayed (false). `None` if the result does not say.
     pub fn performed(&self, rows: &[Row]) -> Option<bool> {
         match self {
             Self::Movement(call) => Movement::performed(call, rows),

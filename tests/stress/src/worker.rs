@@ -1,5 +1,5 @@
-//! One client: draws plans, carries them out, retries as a client should, and writes down what it has sent
-//! and was told.
+//! One client of the mixed workload. It generates and runs plans, retries as a well-behaved client would, and records
+//! its calls and their results in the history.
 
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::sync::Arc;
@@ -21,23 +21,23 @@ use crate::session::{Failure, Session, Target};
 use crate::transaction::{End, Sent, Transcript};
 use crate::work::Work;
 
-/// Enough for a fair server; a plan that needs more is given up, and counted.
+/// The maximum number of tries per plan, ample on a healthy server. A plan that needs more is dropped and counted.
 const ATTEMPTS: u32 = 100;
 
 /// The name under which calls are counted.
 pub const CALLS: &str = "calls";
-/// So many calls with bad input, and so many of a DBA's, come to one transaction.
+/// The probability of an invalid call before each transaction, and likewise of a maintenance call.
 const OTHERS: f64 = 0.01;
 
 pub struct Worker {
     pub target: Target,
     pub session: Option<Session>,
     pub number: usize,
-    /// Where the reaper finds whom to end.
+    /// The PID of this client's backend, for the reaper and faults to target. 0 while disconnected.
     pub pid: Arc<AtomicI32>,
     pub history: Arc<History>,
     pub counts: Arc<Counts>,
-    /// What explains an interruption.
+    /// The enabled faults, which determine the errors that are expected.
     pub faults: Arc<Faults>,
     pub memory: Memory,
 }
@@ -66,7 +66,7 @@ impl Worker {
         Ok(())
     }
 
-    /// After an unknown outcome a client sends the same requests again, and is told the truth.
+    /// After an unknown outcome, retries each call until its outcome is known, as a real client would.
     async fn find_out(&mut self, plan: &Plan) {
         for step in &plan.steps {
             let single = Plan::single(step.work.clone());
@@ -78,7 +78,7 @@ impl Worker {
         for _ in 0..ATTEMPTS {
             let mut transcript = Transcript::default();
             let mut end = self.attempt(plan, &mut transcript).await;
-            // A transaction whose commit was never sent is rolled back for certain.
+            // A transaction whose commit was never sent has certainly rolled back.
             if end == End::Unknown && !transcript.may_stand {
                 end = End::Undone;
             }
@@ -116,7 +116,7 @@ impl Worker {
                 });
                 continue;
             }
-            // Its answer says how the key stood, if that was not by its own transaction.
+            // The result still shows the key's committed state, unless this transaction had already used the key.
             if is_answered && !is_own {
                 let fate = Fate::Undone;
                 self.history.add(Event {
@@ -149,7 +149,7 @@ impl Worker {
         }
     }
 
-    /// A call with bad input, which is refused, or one of a DBA, which succeeds.
+    /// Sends an invalid call, which must be rejected, or a maintenance call, which must succeed.
     async fn send_other(&mut self, name: &'static str, rng: &mut StdRng) {
         let Ok(session) = self.connect().await else {
             return;
@@ -170,7 +170,7 @@ impl Worker {
         self.session = Some(session);
     }
 
-    /// The session that there is, or a new one; every other client takes the way through SQL.
+    /// Returns the existing session, or opens one. Odd-numbered clients use the SPI access path.
     async fn connect(&mut self) -> Result<Session> {
         if let Some(session) = self.session.take() {
             return Ok(session);
@@ -186,7 +186,7 @@ impl Worker {
     }
 
     async fn attempt(&mut self, plan: &Plan, transcript: &mut Transcript) -> End {
-        // A fault may meet a connection that is only being opened.
+        // A fault may break the connection while it is being opened.
         let Ok(session) = self.connect().await else {
             return End::Again;
         };
@@ -205,7 +205,7 @@ impl Worker {
             }
             Err(failure) => {
                 self.judge(plan, &failure);
-                // Only a call may be refused, not what goes around it.
+                // Only a call may be rejected. An error from BEGIN, SAVEPOINT or COMMIT is a violation.
                 if let Failure::Refused(refusal) = &failure {
                     let of_call = transcript
                         .calls
@@ -229,8 +229,8 @@ impl Worker {
         end
     }
 
-    /// Counts a failure, and calls it a violation where it may not happen. Whether a call was rightly refused its
-    /// key's history tells.
+    /// Counts a failure, and records a violation if nothing explains it. Whether a rejection was correct is checked
+    /// later, against the key's history.
     pub fn judge(&self, plan: &Plan, failure: &Failure) {
         match failure {
             Failure::Lost => {}

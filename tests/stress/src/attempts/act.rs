@@ -1,4 +1,4 @@
-//! Clients who call on attempts beside each other: what they ask, and what an attempt has become by it.
+//! Calls on attempts in the mixed workload: generates them, and models their effect on an attempt.
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -11,22 +11,22 @@ use super::types::{Call, Lease, Token, Verdict};
 use crate::call::{Identity, Kind};
 use crate::session::{Row, Told};
 
-/// One that may not be repeated, and one that may.
+/// One non-repeatable and one repeatable operation.
 const OPERATIONS: [&str; 2] = ["once:v1", "again:v1"];
 pub const OPERATIONS_DEFINED: &str =
     "SELECT define_operation('once:v1'), define_operation('again:v1', repeatable => true)";
 const KEYS: usize = 40;
-/// The window of keys in use moves on by one in so many transactions.
+/// The window of keys in use advances by one key after this many transactions.
 const TRANSACTIONS_A_KEY: usize = 4;
 const MOST_CLAIMED: &str = "3";
 
 #[derive(Clone, Debug)]
 pub struct Act {
-    /// Its owner is the operation.
+    /// Its `owner` field holds the operation name.
     pub identity: Identity,
     call: Call,
     asks_history: bool,
-    /// With the tokens that this client was given.
+    /// Includes the tokens that the server has issued to this client.
     known: Known,
 }
 
@@ -63,7 +63,7 @@ impl Act {
         }
     }
 
-    /// What has become of an attempt, and what was done to it.
+    /// The calls that read an attempt's final state and its history.
     pub fn last(identity: &Identity) -> [Self; 2] {
         let look = Self::of(identity, Call::Look);
         let history = Self {
@@ -93,22 +93,22 @@ impl Act {
         (statement.text(), arguments)
     }
 
-    /// It may concern any key of its operation.
+    /// Whether this is `claim_stale_attempts`, which can affect any key of its operation.
     pub fn is_claim(&self) -> bool {
         matches!(self.call, Call::ClaimStale(_))
     }
 
-    /// The same for one of the keys.
+    /// Returns the same call for another key of the operation.
     pub fn at(&self, key: &str) -> Self {
         Self::of(&identity(&self.identity.owner, key), self.call)
     }
 
-    /// The key of a row of the answer.
+    /// Returns the request key of a result row.
     pub fn key_of(row: &Row) -> &str {
         row.get(KEY).and_then(Option::as_deref).unwrap_or_default()
     }
 
-    /// What the client holds by this answer.
+    /// Returns the attempt that the client acquired according to this result row, if any.
     pub fn acquired(&self, number: usize, row: &Row) -> Option<Held> {
         let (state, uuid) = (row.get(STATE)?.as_deref()?, row.get(TOKEN)?.as_deref()?);
         let token = match self.call {
@@ -173,7 +173,7 @@ fn as_anybody(rng: &mut StdRng, token: Token) -> Call {
     }
 }
 
-/// An attempt, as far as its calls tell.
+/// The modeled state of one attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Attempt {
     world: World,
@@ -188,7 +188,8 @@ impl Attempt {
         }
     }
 
-    /// After the call, if it may have been answered so. None: nobody was told.
+    /// Returns the state after the call, or `None` if the model cannot produce `outcome`. An `outcome` of `None` means
+    /// that the client received no result.
     pub fn after(&self, number: usize, act: &Act, told: Option<&Told>) -> Option<Self> {
         let mut next = self.clone();
         if act.asks_history {

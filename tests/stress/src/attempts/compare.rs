@@ -1,4 +1,4 @@
-//! What the server has answered, beside what the model says.
+//! Compares the server's results with the model's predictions.
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -11,28 +11,28 @@ use super::draw::Step;
 use super::types::{Answer, Event, Record, Token, Told, Verdict};
 use crate::session::{self, Refusal};
 
-/// A statement that is under way.
+/// A statement whose result is pending.
 pub type Sent<'a> = Pin<Box<dyn Future<Output = Result<Vec<Row>, Error>> + Send + 'a>>;
 
 pub const SCOPES: [&str; 2] = ["north", "south"];
-/// Columns of an answer.
+/// Column indexes in a result row.
 pub const KEY: usize = 1;
 pub const STATE: usize = 2;
 pub const TOKEN: usize = 5;
 const PROVIDER_KEY: usize = 10;
 const NEVER_ISSUED: &str = "ffffffff-0000-4000-8000-000000000000";
 
-/// What a statement is to answer.
+/// The expected result of a statement.
 pub struct Expected {
     step: Step,
     is_look: bool,
     answer: Answer,
 }
 
-/// What the model does not know: the tokens that the server has issued, and the provider's keys.
+/// Values that the model cannot predict and learns from results: server-issued tokens and provider keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Known {
-    /// The key's name, which is a number.
+    /// The request key, which is a number.
     name: String,
     tokens: HashMap<Token, String>,
     provider_keys: HashMap<(usize, u8), String>,
@@ -77,7 +77,7 @@ impl Known {
 
     pub fn uuid(&self, token: Token) -> String {
         match token {
-            // Nobody else has chosen it: sequences are numbered.
+            // Unique across sequences, because it includes the sequence's number.
             Token::Chosen(n) => format!("{n:08}-0000-4000-8000-{:0>12}", self.name),
             Token::Issued(..) => {
                 let issued = self.tokens.get(&token).cloned();
@@ -86,7 +86,7 @@ impl Known {
         }
     }
 
-    /// Waits for all that is under way. Answers the first answer that is another than the model's.
+    /// Awaits all pending statements, and describes the first result that differs from the model's.
     pub async fn compare(&mut self, sent: &mut Vec<(Expected, Sent<'_>)>) -> Option<String> {
         let (expected, sent): (Vec<_>, Vec<_>) = sent.drain(..).unzip();
         let answers = join_all(sent).await;
@@ -127,7 +127,7 @@ impl Known {
         ))
     }
 
-    /// Whether the model's answer is what was told.
+    /// Whether the server's outcome matches the model's prediction.
     pub fn agrees(&mut self, model: &Answer, told: &session::Told) -> bool {
         match (model, told) {
             (Ok(model), Ok(rows)) => {
@@ -142,12 +142,12 @@ impl Known {
         }
     }
 
-    /// How the model's words look. What the server alone knows is learnt from what it has told.
+    /// Formats a predicted row as the server would return it. Learns new tokens and provider keys from `actual`.
     fn row(&mut self, told: &Told, actual: &session::Row) -> session::Row {
         let own = |of: fn(&Record) -> Option<u8>| told.own.as_ref().and_then(of);
         let token = told.own.and_then(|own| own.token);
         if let (Some(token), Some(uuid)) = (token, &actual[TOKEN]) {
-            // Never one that was issued before.
+            // A new token must differ from all earlier ones. A duplicate is not learned, so the comparison fails.
             if !self.has(token) && !self.tokens.values().any(|known| known == uuid) {
                 self.tokens.insert(token, uuid.clone());
             }
@@ -166,7 +166,7 @@ impl Known {
             told.number.map(|number| number.to_string()),
             token.map(|token| self.uuid(token)),
             own(|own| own.point).map(|point| format!("point {point}")),
-            // It is needed no more where the attempt has ended.
+            // Recovery data is cleared when the attempt ends.
             own(|own| own.point.filter(|_| !own.has_ended()))
                 .map(|point| format!("{{\"p\": {point}}}")),
             told.reply.map(|reply| format!("{{\"r\": {reply}}}")),
@@ -176,7 +176,7 @@ impl Known {
     }
 }
 
-/// The events of a key as the table has them.
+/// Formats a key's events as the history query returns them.
 pub fn history(events: &[(Event, Option<Token>, i32)]) -> String {
     let names = events.iter().map(|(event, ..)| match event {
         Event::Begun => "begun".to_owned(),

@@ -1,4 +1,4 @@
-//! Draws sequences of calls. The model goes along, so that most of them lead somewhere.
+//! Generates random sequences of calls. It tracks the model's state, so that most calls are meaningful in that state.
 
 use std::mem::{discriminant, Discriminant};
 
@@ -11,14 +11,14 @@ use super::types::{Call, Lease, Token, Verdict};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// Which one it was when the sequence was drawn.
+    /// The step's position in the original sequence, which stays the same when the sequence is shortened.
     pub number: usize,
     pub key: usize,
     pub call: Call,
 }
 
 impl Step {
-    /// The token that is shown.
+    /// The token that the call passes, if any.
     pub fn token(&self) -> Option<Token> {
         match self.call {
             Call::Begin(_, token, _) | Call::Reconcile(_, _, token) => token,
@@ -38,7 +38,7 @@ impl Step {
 pub struct Sequence {
     pub is_repeatable: bool,
     pub steps: Vec<Step>,
-    /// What is answered to which kind of call.
+    /// Each kind of call with its predicted state or error reason, for measuring coverage.
     pub answers: Vec<(Discriminant<Call>, &'static str)>,
 }
 
@@ -48,7 +48,7 @@ pub fn sequence(rng: &mut StdRng) -> Sequence {
     let (mut steps, mut answers): (Vec<Step>, Vec<_>) = Default::default();
     for number in 0..rng.random_range(7..=15) {
         let step = match steps.last() {
-            // The reply was lost, and the client asks again.
+            // Retries the previous call, as a client would after a lost response.
             Some(last) if rng.random_bool(0.12) => Step { number, ..*last },
             _ => {
                 let key = usize::from(rng.random_bool(0.2));
@@ -129,7 +129,7 @@ fn begin(rng: &mut StdRng, lease: Lease) -> Call {
     Call::Begin(request, rng.random_bool(0.7).then_some(own), lease)
 }
 
-/// Mostly the one in force, else one that somebody has had, under this key or the other, or nobody.
+/// Usually returns the current token. Otherwise returns one from either key's history, or one that was never used.
 fn token(rng: &mut StdRng, world: &World, key: usize) -> Token {
     let in_force = world.key(key).record.and_then(|record| record.token);
     match in_force {

@@ -1,4 +1,4 @@
-//! Random sequences of calls on attempts, against a small model of their rules.
+//! Runs random sequences of calls on attempts, and checks them against a small model of the rules.
 
 mod act;
 mod compare;
@@ -24,16 +24,16 @@ use self::play::Player;
 use crate::session::Target;
 
 pub const USUAL_SEQUENCES: u64 = 10_000;
-/// Names beyond those of the sequences.
+/// Added to a sequence's number to get unused keys for its shortened variants.
 const NAMES: u64 = 1_000_000_000;
-/// Of answers to calls of some kind, in thousands of sequences.
+/// The minimum number of distinct (call, result) pairs that a run of 2,000 or more sequences must cover.
 const FEWEST_KINDS: usize = 65;
 const PLAYERS: usize = 6;
 
-/// Plays so many sequences, each by both ways to the tables.
+/// Runs the given number of sequences, divided among sessions on both access paths. Returns the violations.
 pub async fn run(target: &Target, seed: u64, sequences: u64) -> Result<Vec<String>> {
-    // The first attempt of a database makes the secret of the providers' keys. Beside it, one in a
-    // transaction with an older snapshot has to start again, which the model does not know.
+    // The first attempt in a database creates the provider secret. A concurrent attempt with an older snapshot would
+    // have to retry, which the model does not cover, so create the secret first.
     let first = target.connect().await?;
     first
         .batch_execute("SELECT begin_attempt('first', 'first:v1', 'first', '1')")
@@ -86,7 +86,7 @@ pub async fn run(target: &Target, seed: u64, sequences: u64) -> Result<Vec<Strin
     Ok(violations)
 }
 
-/// Leaves out steps for as long as something is still not as the model says.
+/// Removes steps from a failing sequence as long as it still differs from the model, and describes the result.
 async fn shorten(
     player: &Player,
     mut name: u64,

@@ -1,9 +1,8 @@
-//! Two keys beside those of the server, and the transaction in which they are changed. What a call makes of one
-//! of them says `rules`.
+//! Models two keys and the transaction that changes them. The `rules` module defines the effect of each call.
 
 use super::types::*;
 
-/// What a transaction can undo.
+/// The state that a rollback restores.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Undoable {
     pub keys: [Key; 2],
@@ -15,7 +14,7 @@ pub struct Undoable {
 pub struct World {
     pub is_repeatable: bool,
     pub now: Undoable,
-    /// As it was before the transaction, and at its savepoint.
+    /// The states at the start of the open transaction, and at its savepoint.
     before: Option<Undoable>,
     savepoint: Option<Undoable>,
     has_failed: bool,
@@ -33,7 +32,7 @@ impl World {
         &self.now.keys[key]
     }
 
-    /// What anybody sees who looks at the key.
+    /// Predicts the result of `find_attempt` for the key.
     pub fn look(&self, key: usize) -> Answer {
         if self.has_failed {
             return Err(FAILED_TRANSACTION);
@@ -45,7 +44,7 @@ impl World {
         Ok(self.key(key).record.map(told).into_iter().collect())
     }
 
-    /// Whether a step has a meaning now. One that has none is left out.
+    /// Whether the call is valid in the current transaction state. Invalid steps are skipped.
     pub fn allows(&self, call: Call) -> bool {
         match call {
             Call::Start | Call::StartRepeatableRead => self.before.is_none(),
@@ -56,7 +55,7 @@ impl World {
         }
     }
 
-    /// Makes a step, and answers what its caller is told.
+    /// Applies a step to the model, and returns its predicted result.
     pub fn make(&mut self, step: usize, key: usize, call: Call) -> Answer {
         match call {
             Call::Start | Call::StartRepeatableRead => self.before = Some(self.now.clone()),

@@ -1,7 +1,7 @@
-//! Plays sequences of calls on a real server, and compares every answer with the model's.
+//! Runs sequences of calls on a real server, and compares every result with the model's.
 //!
-//! A call and the look at what it left are sent without waiting for the answers of earlier ones, as
-//! long as none of them brings a token that is needed.
+//! Each call is followed by `find_attempt`, to check the resulting state. Statements are pipelined, except when a call
+//! needs a token from a pending result.
 
 use std::collections::HashMap;
 
@@ -16,12 +16,12 @@ use super::model::World;
 use super::statements::{self, Statement};
 use super::types::Call;
 
-/// So many answers may be outstanding.
+/// The number of pending results at which the player stops sending and waits.
 const AHEAD: usize = 24;
 pub struct Player {
     client: Client,
     statements: HashMap<Statement, Prepared>,
-    /// Its own, so that it claims no other's attempts: one that may be repeated, and one that may not.
+    /// A non-repeatable and a repeatable operation, dedicated to this player so that it claims only its attempts.
     operations: [String; 2],
 }
 
@@ -54,7 +54,7 @@ impl Player {
         })
     }
 
-    /// Plays a sequence under a key of its own. Answers the first thing that is not as the model says.
+    /// Runs a sequence with `name` as its request key. Returns the first difference from the model, if any.
     pub async fn play(&self, name: u64, sequence: &Sequence) -> Result<Option<String>> {
         let name = &name.to_string();
         let operation = &self.operations[usize::from(sequence.is_repeatable)];
@@ -100,7 +100,7 @@ impl Player {
             return Ok(Some(found));
         }
         for key in 0..2 {
-            // Not in a transaction that has failed.
+            // The history cannot be queried in a failed transaction.
             if world.look(key).is_err() {
                 break;
             }
@@ -128,7 +128,7 @@ impl Player {
         })
     }
 
-    /// The statements of a step.
+    /// Returns one future for each statement of a step.
     fn start(&self, step: Step, at: &[Option<String>; 3], known: &Known) -> Vec<Sent<'_>> {
         let command = match step.call {
             Call::Start => "BEGIN",
@@ -149,7 +149,7 @@ impl Player {
     }
 }
 
-/// How many a statement has.
+/// Returns the number of parameters in a statement.
 fn parameters(text: &str) -> usize {
     (1..=8)
         .rev()

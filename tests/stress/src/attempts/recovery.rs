@@ -1,5 +1,5 @@
-//! Completers take over what the dead have left, beside sixteen workers who are alive: they get all of the
-//! first, each once, and nothing of the second.
+//! Completers take over expired attempts while 16 workers run live ones. They must take over each expired attempt
+//! exactly once, and never a live one.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::Arc;
@@ -11,9 +11,9 @@ use crate::session::Target;
 
 const WORKERS: usize = 16;
 const COMPLETERS: usize = 2;
-/// What each worker performs, and leaves behind.
+/// In each round, a worker completes one attempt and lets another expire.
 const ROUNDS: usize = 30;
-/// What was there before they came.
+/// The number of attempts that have expired before the workers start.
 const LEFT: usize = 100;
 
 struct Worker {
@@ -101,7 +101,7 @@ impl Worker {
                 violations.push(format!("{key} is {}", begun.get::<_, &str>(0)));
                 continue;
             }
-            // And dies, as far as this one is concerned.
+            // Simulates a crashed worker: begins an attempt whose lease expires immediately, and never finishes it.
             let left = format!("left {number} {round}");
             (self.client)
                 .query_one(&self.begin, &[&left, &"1 microsecond"])
@@ -119,7 +119,7 @@ impl Worker {
         }
     }
 
-    /// Until the workers are through and nothing is left.
+    /// Claims and completes expired attempts until the workers have finished and none remain.
     async fn complete_others(&self, at_work: &AtomicUsize) -> Result<Vec<String>> {
         let mut violations = Vec::new();
         loop {

@@ -1,12 +1,12 @@
-//! What docs/external-calls.md says of attempts, as a small model: what each call makes of a key.
+//! A small model of the attempt rules in docs/external-calls.md: the effect of each call on a key.
 //!
-//! It knows no clock: a lease runs, or it has run out.
+//! The model has no clock. A lease is either running or expired.
 
 use super::model::World;
 use super::types::*;
 
 impl World {
-    /// Makes a call on a key. One that is refused may have changed something.
+    /// Applies a call to a key. A rejected call may leave partial changes, which `World::make` undoes.
     pub fn call(&mut self, step: usize, key: usize, call: Call) -> Answer {
         let told = match call {
             Call::Begin(request, token, lease) => self.begin(step, key, request, token, lease)?,
@@ -60,7 +60,7 @@ impl World {
         }
     }
 
-    /// Somebody gets the attempt, under a token that the key has never seen.
+    /// Gives the attempt to a new owner, whose token must not appear in the key's history.
     fn acquire(&mut self, key: usize, next: Record, event: Event) -> Result<Told, Refusal> {
         let mut seen = self.key(key).history.iter().map(|entry| entry.1);
         if seen.any(|token| token == next.token) {
@@ -106,7 +106,7 @@ impl World {
             .unwrap_or(Ok(found.to_other(key)))
     }
 
-    /// Takes the attempt over, or gives it up as unknown, where its lease does not run.
+    /// If the lease has expired or was released, takes the attempt over, or marks it unknown if that is unsafe.
     fn succeed(
         &mut self,
         key: usize,
@@ -313,7 +313,7 @@ impl World {
         Ok(self.put(key, ended).to_owner(key, ended.told()))
     }
 
-    /// Burns the key, if everybody who had it says that he has performed nothing.
+    /// Abandons the key, provided that no owner of the attempt may have called the provider.
     fn abandon(&mut self, key: usize) -> Result<Told, Refusal> {
         let found = self.key(key).record;
         if let Some(found) = found.filter(Record::has_ended) {
@@ -374,7 +374,7 @@ impl World {
         }
     }
 
-    /// What happens to a row without any call.
+    /// Applies a change that no extension function makes, such as lease expiry or a restore from backup.
     fn befall(&mut self, step: usize, key: usize, call: Call) {
         let key = &mut self.now.keys[key];
         match call {
@@ -403,7 +403,7 @@ impl World {
     }
 }
 
-/// What has ended is final: told again to whoever says the same, and refused to whoever says otherwise.
+/// A finished attempt is final: a call with the same state and response is replayed, and any other is rejected.
 fn answered_again(key: usize, found: Record, state: State, reply: u8) -> Result<Told, Refusal> {
     if found.state != state || found.reply != Some(reply) {
         return Err(WRONG_STATE);

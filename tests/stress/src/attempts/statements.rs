@@ -1,4 +1,4 @@
-//! The calls on attempts as SQL. Parameters and answers are text.
+//! The SQL statements for calls on attempts. All parameters and result columns are text.
 
 use super::compare::Known;
 use super::types::{Call, Lease, Verdict};
@@ -97,7 +97,8 @@ impl Statement {
     }
 }
 
-/// What a call sends, for the scope, operation and key `at`. What only begins or ends a transaction sends nothing.
+/// Returns a call's statements and arguments for the scope, operation and key in `at`. Returns none for transaction
+/// control.
 pub fn of(
     call: Call,
     step: usize,
@@ -179,7 +180,7 @@ fn json(name: &str, number: u8) -> Option<String> {
     Some(format!("{{\"{name}\": {number}}}"))
 }
 
-/// One that has run out is over by the next call.
+/// An expired lease is simulated by one so short that it ends before the next call.
 fn interval(lease: Lease) -> Option<String> {
     let interval = match lease {
         Lease::Runs => "1 hour",

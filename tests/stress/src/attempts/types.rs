@@ -1,11 +1,11 @@
-//! The words in which sequences of calls on attempts are drawn, predicted and played.
+//! Types shared by the generator, the model and the runner of attempt sequences.
 
-/// A fencing token, by where it comes from.
+/// A fencing token, identified by its origin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Token {
-    /// By its owner.
+    /// Chosen by the client.
     Chosen(u8),
-    /// By the server, in this step and for this key.
+    /// Issued by the server, in the given step and for the given key.
     Issued(usize, usize),
 }
 
@@ -32,7 +32,7 @@ pub enum Verdict {
     Retry,
 }
 
-/// A step of a sequence. Numbers stand for requests, replies, notes and points.
+/// A step of a sequence. Each `u8` identifies a request, response, note or recovery point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Call {
     Begin(u8, Option<Token>, Lease),
@@ -44,21 +44,21 @@ pub enum Call {
     Release(Token),
     Retry(Token),
     Reconcile(Verdict, u8, Option<Token>),
-    /// With another key for the provider.
+    /// Reconciles as a retry, with a new provider key.
     RetryAnew,
     ClaimStale(Lease),
     Abandon,
     Look,
-    /// The request is performed in a transaction, as if it had no effect outside.
+    /// Runs the request through `run_sql_once`, instead of as an attempt.
     RunOnce(u8),
-    /// What no call does: time passes, records are lost and come back.
+    /// The lease expires. This and the next five variants change the tables directly, without calling the extension.
     RunOut,
     /// The record becomes older than `repeatable_for`.
     Age,
     Delete,
     Purge,
     Save,
-    /// The row as it was saved in that step.
+    /// Restores the row that was saved in the given step.
     Restore(usize),
     Start,
     StartRepeatableRead,
@@ -71,15 +71,15 @@ pub enum Call {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Record {
     pub state: State,
-    /// None where nobody has asked for anything: the key was burnt.
+    /// `None` if the key was abandoned before any request used it.
     pub request: Option<u8>,
-    /// None where it was never an attempt.
+    /// The attempt number, or `None` if the record was never an attempt.
     pub number: Option<i32>,
     pub token: Option<Token>,
     pub lease: Lease,
     pub point: Option<u8>,
     pub reply: Option<u8>,
-    /// Which of the provider's keys it has.
+    /// The provider key's generation, which increases when the key is replaced.
     pub provider_key: Option<u8>,
     /// Created longer ago than `repeatable_for`.
     pub is_old: bool,
@@ -149,7 +149,7 @@ impl Key {
 
 const OWNERS: [Event; 2] = [Event::Begun, Event::TakenOver];
 
-/// How an attempt stands, as a call is told.
+/// The predicted result row of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Told {
     pub key: usize,
@@ -157,11 +157,11 @@ pub struct Told {
     pub replayed: bool,
     pub reply: Option<u8>,
     pub number: Option<i32>,
-    /// All that only its owner is told.
+    /// The full record, if the result includes its token, recovery point and provider key.
     pub own: Option<Record>,
 }
 
-/// The SQLSTATE and the reason.
+/// An error's SQLSTATE and reason code.
 pub type Refusal = (&'static str, &'static str);
 pub type Answer = Result<Vec<Told>, Refusal>;
 
@@ -174,7 +174,7 @@ pub const SAME_TRANSACTION: Refusal = ("55000", "idempotency_same_transaction");
 pub const FAILED_TRANSACTION: Refusal = ("25P02", "");
 
 impl Record {
-    /// Of a request that was never an attempt.
+    /// The default values for a record that was never an attempt.
     pub const BARE: Record = Record {
         state: State::Pending,
         request: None,
@@ -187,7 +187,7 @@ impl Record {
         is_old: false,
     };
 
-    /// The state as everybody is told it.
+    /// The state that functions report for this record.
     pub fn told(&self) -> &'static str {
         match (self.state, self.lease) {
             (State::Pending, Lease::Runs) => "in_progress",
@@ -215,7 +215,7 @@ impl Record {
         }
     }
 
-    /// To whoever asks for no attempt, but for the request.
+    /// The result of a function that works on requests, and so returns no attempt number.
     pub fn to_client(self, key: usize) -> Told {
         Told {
             number: None,

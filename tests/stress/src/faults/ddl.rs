@@ -1,4 +1,4 @@
-//! What a DBA does to the tables.
+//! Faults caused by DDL and maintenance commands on the tables.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ const TABLES: [&str; 5] = [
 ];
 const HELD: Duration = Duration::from_millis(100);
 
-/// False if it waited too long for a lock or was a deadlock's victim, as may happen to any DBA.
+/// Runs a statement. Returns false after a lock timeout or a deadlock, which are expected under load.
 async fn run(client: &Client, statement: &str) -> Result<bool> {
     match client.batch_execute(statement).await {
         Ok(()) => Ok(true),
@@ -35,7 +35,7 @@ async fn run(client: &Client, statement: &str) -> Result<bool> {
     }
 }
 
-/// Until it is done: what came has to go.
+/// Retries a statement until it succeeds, for example to drop an object that a fault has created.
 pub async fn insist(client: &Client, statement: &str) -> Result<()> {
     while !run(client, statement).await? {}
     Ok(())
@@ -47,7 +47,7 @@ fn table(scene: &mut Scene) -> &'static str {
 
 pub async fn reindex(scene: &mut Scene, client: &Client) -> Result<u64> {
     let table = table(scene);
-    // What an interrupted one has left.
+    // Drops the invalid indexes that an interrupted REINDEX CONCURRENTLY has left.
     let invalid = "SELECT indexrelid::regclass::text FROM pg_index WHERE NOT indisvalid";
     for row in client.query(invalid, &[]).await? {
         let name: String = row.get(0);
@@ -93,7 +93,7 @@ pub async fn columns(scene: &mut Scene, client: &Client) -> Result<u64> {
     Ok(u64::from(is_made))
 }
 
-/// What has been completed for a second is purged; the effects must not come again.
+/// Purges deposits that completed over a second ago. Their tombstones must keep the effects from running again.
 pub async fn purge(client: &Client) -> Result<u64> {
     client
         .batch_execute("CALL purge_idempotency(batch_size => 100)")

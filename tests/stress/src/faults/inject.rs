@@ -1,4 +1,4 @@
-//! Does one fault after the other, at random moments, until the workload is over.
+//! Injects faults one at a time, at random intervals, until the workload ends.
 
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::sync::Arc;
@@ -15,19 +15,19 @@ use crate::counts::Counts;
 use crate::history::History;
 use crate::session::Target;
 
-/// Between two faults, in milliseconds: enough for calls to be answered.
+/// The pause between faults in milliseconds, long enough for some calls to finish.
 const PAUSE: std::ops::Range<u64> = 50..500;
 
-/// What a fault needs to know.
+/// The context in which a fault is injected.
 pub struct Scene {
     pub target: Target,
     pub server: Server,
-    /// The clients' backends; 0 where one has no connection.
+    /// The PID of each client's backend, or 0 while the client has no connection.
     pub pids: Vec<Arc<AtomicI32>>,
     pub history: Arc<History>,
     pub counts: Arc<Counts>,
     pub rng: StdRng,
-    /// How many faults there were before.
+    /// The sequence number of the current fault.
     pub number: usize,
 }
 
@@ -59,15 +59,16 @@ pub async fn inject(mut scene: Scene, faults: Arc<Faults>, is_over: Arc<AtomicBo
 }
 
 impl Scene {
-    /// One of the clients' backends.
+    /// Returns the backend PID of a random client.
     pub fn client(&mut self) -> i32 {
         self.pids[self.rng.random_range(0..self.pids.len())].load(Ordering::Relaxed)
     }
 
-    /// Answers how often it has come about: a DBA may have to give way, a client to be gone.
+    /// Injects a fault, and returns how many times it took effect. That can be 0, for example if DDL timed out on a
+    /// lock or the target backend had exited.
     async fn strike(&mut self, fault: Fault) -> Result<u64> {
         match fault {
-            // The clients do it themselves.
+            // The clients inject this fault themselves.
             Fault::Vanish => Ok(0),
             Fault::Kill => processes::kill(self).await,
             Fault::Crash => processes::crash(self).await,
@@ -90,12 +91,12 @@ impl Scene {
         }
     }
 
-    /// A session that the timeouts of others do not end.
+    /// Opens a session that overrides the timeouts set by the `Timeouts` fault.
     async fn admin(&self) -> Result<Client> {
         let settings = "SET statement_timeout = 0; SET idle_in_transaction_session_timeout = 0; SET lock_timeout = '500ms'";
         loop {
             let client = self.target.connect().await?;
-            // The server may just be recovering, or the last fault's timeouts still be in force.
+            // Retry, because the server may be recovering or the previous fault's timeouts may still apply.
             if client.batch_execute(settings).await.is_ok() {
                 return Ok(client);
             }

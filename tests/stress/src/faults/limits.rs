@@ -1,4 +1,4 @@
-//! Faults of limits: time, connections, memory for locks or room on a disk run out.
+//! Faults that exhaust a resource: time, connections, lock table memory or disk space.
 
 use std::fs::{remove_file, File};
 use std::io::Write;
@@ -13,14 +13,14 @@ use tokio_postgres::Client;
 use super::Scene;
 
 const HELD: Duration = Duration::from_millis(300);
-/// Of one kind each: a transaction that is too slow for the first would never meet the others.
+/// Only one is set at a time, because the first timeout to fire would mask the others.
 const TIMEOUTS: [&str; 3] = [
     "statement_timeout",
     "lock_timeout",
     "idle_in_transaction_session_timeout",
 ];
 
-/// For all sessions but this one.
+/// Briefly sets one timeout to 2 ms for all sessions except this one.
 pub async fn timeouts(scene: &mut Scene, client: &Client) -> Result<u64> {
     let name = TIMEOUTS[scene.number % TIMEOUTS.len()];
     let reload = "SELECT pg_reload_conf()";
@@ -49,7 +49,7 @@ pub async fn connections(scene: &mut Scene) -> Result<u64> {
     Ok(u64::from(is_full))
 }
 
-/// Locks of a session stay when the statement that took them fails.
+/// Fills the lock table with session-level advisory locks, which remain held after the statement fails.
 pub async fn locks(client: &Client) -> Result<u64> {
     let filled = client
         .batch_execute("SELECT count(pg_advisory_lock(n)) FROM generate_series(1, 200000) AS n")
@@ -62,8 +62,8 @@ pub async fn locks(client: &Client) -> Result<u64> {
     Ok(u64::from(is_full))
 }
 
-/// Of the data there is an error for whoever needs a new page; of the WAL the server dies, and recovers when there
-/// is room again.
+/// Fills the data or the WAL disk. A full data disk fails statements that need a new page. A full WAL disk crashes the
+/// server, which is restarted after the space is freed.
 pub async fn disk(scene: &mut Scene) -> Result<u64> {
     let Some(disks) = scene.server.disks.clone() else {
         return Ok(0);
@@ -74,7 +74,7 @@ pub async fn disk(scene: &mut Scene) -> Result<u64> {
         .join("filler");
     let filled = fill(&filler);
     if is_wal {
-        // What has been recycled would last for a while.
+        // Switches WAL segments to use up the recycled ones, which would otherwise last for a while.
         if let Ok(client) = scene.target.try_connect().await {
             let _ = client
                 .batch_execute(
@@ -91,7 +91,7 @@ pub async fn disk(scene: &mut Scene) -> Result<u64> {
     filled.map(|()| 1)
 }
 
-/// Takes all the room that is left.
+/// Writes a file that takes all the free space on its file system.
 fn fill(path: &Path) -> Result<()> {
     let mut file = File::create(path)?;
     let block = vec![0; 1 << 20];

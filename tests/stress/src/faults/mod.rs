@@ -1,4 +1,4 @@
-//! What is done to the server and to its tables while clients call.
+//! Faults that are injected into the server and its tables while clients make calls.
 
 mod ddl;
 mod inject;
@@ -22,25 +22,25 @@ pub use self::server::Server;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub enum Fault {
-    /// Clients drop their connection while a call or a commit is under way.
+    /// Clients drop their connections during a call or a commit.
     Vanish,
-    /// kill -9 of a backend: the server ends all others and recovers.
+    /// kill -9 of a backend, which makes the server terminate all sessions and recover.
     Kill,
-    /// kill -9 of the postmaster, and a start.
+    /// kill -9 of the postmaster, followed by a restart.
     Crash,
-    /// An immediate stop, and a start.
+    /// An immediate shutdown, followed by a restart.
     Stop,
-    /// pg_cancel_backend of a client in its call.
+    /// pg_cancel_backend on clients.
     Cancel,
-    /// pg_terminate_backend of a client.
+    /// pg_terminate_backend on clients.
     Terminate,
-    /// Statement, lock and idle timeouts of a few milliseconds for everybody.
+    /// A server-wide statement, lock or idle-in-transaction timeout of 2 ms.
     Timeouts,
-    /// No free connection.
+    /// All connection slots are in use.
     Connections,
-    /// No room in the lock table.
+    /// The lock table is full.
     Locks,
-    /// A transaction is prepared, and the server stopped before its commit.
+    /// The server restarts between PREPARE TRANSACTION and COMMIT PREPARED.
     Prepared,
     /// Records are purged, and leave tombstones.
     Purge,
@@ -48,13 +48,13 @@ pub enum Fault {
     Reindex,
     /// VACUUM FULL.
     Rewrite,
-    /// A trigger comes and goes.
+    /// A trigger is created and dropped.
     Triggers,
-    /// A column comes and goes.
+    /// A column is added and dropped.
     Columns,
-    /// No room for data, or for the WAL.
+    /// The data or WAL disk is full.
     Disk,
-    /// The server dies, and its standby is promoted.
+    /// The server stops abruptly, and its standby is promoted.
     Promote,
     /// The synchronous standby misses a commit, the client retries, and then the standby is promoted.
     Unreplicated,
@@ -87,21 +87,21 @@ impl Fault {
         }
     }
 
-    /// What clients may be told because of it, beside a lost connection.
+    /// The SQLSTATEs that this fault may cause for clients, in addition to a lost connection.
     fn sqlstates(self) -> &'static [&'static str] {
         match self {
             Self::Cancel => &["57014", "25P02"],
             Self::Timeouts => &["57014", "55P03", "25P02"],
             Self::Locks => &["53200"],
             Self::Disk => &["53100"],
-            // A unique index that is being built may raise before the key's own does.
+            // A unique index that is being rebuilt may detect a conflict before the primary key does.
             Self::Reindex | Self::Purge => &["40001"],
             _ => &[],
         }
     }
 }
 
-/// The kinds of faults of a run: `all`, `none` or a list with commas.
+/// The faults of a run, parsed from `all`, `none` or a comma-separated list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Faults(Vec<Fault>);
 
@@ -110,7 +110,7 @@ impl Faults {
         Self(faults.to_vec())
     }
 
-    /// The SQL edition does not promise that a replay waits for the standbys.
+    /// Removes `Unreplicated` for the SQL edition, whose replays do not wait for standbys.
     pub fn supported_by(mut self, edition: Edition) -> Self {
         self.0
             .retain(|&fault| edition == Edition::Extension || fault != Fault::Unreplicated);
@@ -131,7 +131,7 @@ impl Faults {
     }
 }
 
-/// As it is read.
+/// Uses the format that `from_str` parses.
 impl Display for Faults {
     fn fmt(&self, f: &mut Formatter<'_>) -> std::fmt::Result {
         match self.0.len() {

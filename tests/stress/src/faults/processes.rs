@@ -1,4 +1,4 @@
-//! Faults of processes: they are killed, stopped, interrupted.
+//! Faults that kill, stop or interrupt server processes.
 
 use std::time::Duration;
 
@@ -36,12 +36,12 @@ pub async fn terminate(scene: &mut Scene, client: &Client) -> Result<u64> {
     signal(scene, client, "SELECT pg_terminate_backend($1)").await
 }
 
-/// To some of the clients, one after the other.
+/// Signals several randomly chosen clients in turn, and returns how many signals were delivered.
 async fn signal(scene: &mut Scene, client: &Client, statement: &str) -> Result<u64> {
     let mut reached = 0;
     for _ in 0..SIGNALS {
         let pid = scene.client();
-        // Of 0 there is none: its client has no connection now.
+        // A PID of 0 means that the client currently has no connection.
         if pid != 0 && client.query_one(statement, &[&pid]).await?.get(0) {
             reached += 1;
         }
@@ -51,7 +51,7 @@ async fn signal(scene: &mut Scene, client: &Client, statement: &str) -> Result<u
     Ok(reached)
 }
 
-/// A debit is prepared and the server stopped. It is there afterwards, and committed; then it is a replay.
+/// Prepares a debit, restarts the server, and commits the prepared transaction. A retry must then be a replay.
 pub async fn prepared(scene: &mut Scene) -> Result<u64> {
     let key = format!("prepared-{}", scene.number);
     let call = Call::debit(1, key.clone(), 1);
@@ -59,7 +59,7 @@ pub async fn prepared(scene: &mut Scene) -> Result<u64> {
     session.batch("BEGIN").await?;
     let first = session.call(&call).await?;
     match session.batch(&format!("PREPARE TRANSACTION '{key}'")).await {
-        // The clients have prepared as many as there may be.
+        // The clients have reached max_prepared_transactions.
         Err(Failure::Again(_)) => return Ok(0),
         prepared => prepared?,
     }

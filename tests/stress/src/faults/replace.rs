@@ -1,4 +1,4 @@
-//! Another server, another library, another version of the extension take the place of what there was.
+//! Faults that replace the server by failover, or the library and extension by an update.
 
 use std::fs;
 use std::path::PathBuf;
@@ -25,7 +25,8 @@ pub async fn unreplicated(scene: &mut Scene) -> Result<u64> {
     Ok(1)
 }
 
-/// As a package does it: the library by rename, so that sessions keep theirs, then the extension, once a database.
+/// Replaces the library by rename, as a package manager does, so that running sessions keep the old one. Then updates
+/// the extension, which takes effect only once per database. For the SQL edition, reruns its install script.
 pub async fn update(edition: Edition, client: &Client) -> Result<u64> {
     if edition == Edition::Sql {
         insist(client, &edition.install_script("")?).await?;
@@ -51,7 +52,7 @@ pub async fn update(edition: Edition, client: &Client) -> Result<u64> {
     Ok(1)
 }
 
-/// Only an installation that was made for it has its script.
+/// Whether the server can install version 0.1.0. Only an installation prepared for this test has that script.
 pub async fn has_first_release(client: &Client) -> Result<bool> {
     let versions = "SELECT count(*) FROM pg_available_extension_versions WHERE name = 'idempotency' AND version = '0.1.0'";
     Ok(client.query_one(versions, &[]).await?.get::<_, i64>(0) > 0)

@@ -1,5 +1,5 @@
-//! The mixed workload under faults, in rounds: each has a database, keys and a seed of its own, and is
-//! checked at its end.
+//! Runs the mixed workload under faults, in rounds. Each round has a separate database and seed, and is checked when it
+//! ends.
 
 use std::io::{IsTerminal, Write};
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::session::Target;
 use crate::worker::CALLS;
 
 const SECONDS_A_ROUND: u64 = 15;
-/// Between the seeds of two rounds: the clients of one draw from the next ones.
+/// The distance between the seeds of consecutive rounds. A round's clients use the seeds in between.
 const SEEDS_A_ROUND: u64 = 1000;
 
 pub struct Options {
@@ -27,7 +27,7 @@ pub struct Options {
     pub seconds: u64,
     pub clients: usize,
     pub faults: Faults,
-    /// Needed for all faults but those of clients.
+    /// The server to inject faults into. `run` fails without it.
     pub server: Option<Server>,
 }
 
@@ -48,7 +48,7 @@ pub async fn run(target: &Target, options: &Options) -> Result<Vec<String>> {
     violations
 }
 
-/// Until one fails.
+/// Runs rounds until the time is up or one has violations.
 async fn play_rounds(
     target: &Target,
     options: &Options,
@@ -58,7 +58,7 @@ async fn play_rounds(
     let faults = Arc::new(options.faults.clone());
     let started = Instant::now();
     for round in 0..rounds {
-        // On a busy machine a round takes longer than it should.
+        // On a busy machine, rounds overrun, so skip the remaining ones when the time is up.
         if round > 0 && started.elapsed().as_secs() >= options.seconds {
             break;
         }
@@ -103,14 +103,14 @@ async fn play_rounds(
     Ok(Vec::new())
 }
 
-/// What is to be updated meanwhile begins as the first release, where the server has that.
+/// Returns the VERSION clause for CREATE EXTENSION: 0.1.0 if the `Update` fault is enabled and the server has it.
 async fn first_version(load: &Load) -> Result<&'static str> {
     let is_updated = load.faults.contains(Fault::Update);
     let has_it = is_updated && has_first_release(&load.target.connect().await?).await?;
     Ok(if has_it { "VERSION '0.1.0'" } else { "" })
 }
 
-/// On a terminal, one line that changes.
+/// Keeps a progress line updated on the terminal.
 async fn show(counts: Arc<Counts>, seconds: u64) {
     let started = Instant::now();
     loop {
@@ -125,7 +125,7 @@ async fn show(counts: Arc<Counts>, seconds: u64) {
     }
 }
 
-/// What the name of a fault's count begins with.
+/// The prefix of the names under which faults are counted.
 pub const FAULT: &str = "fault: ";
 
 fn print(counts: &Counts, faults: &Faults) {

@@ -1,5 +1,5 @@
-//! The server that this run was given: its processes are known by its own pid file and by the data folder
-//! that they work in, so that no other can be met.
+//! Controls the server under test. Its processes are identified by its PID file and by their working directory, so that
+//! no unrelated process is killed.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -7,18 +7,18 @@ use std::time::{Duration, Instant};
 
 use anyhow::{bail, Context, Result};
 
-/// How long the children of a killed postmaster may take to end.
+/// How long the children of a killed postmaster may take to exit.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug)]
 pub struct Server {
-    /// With `data` in it.
+    /// The directory that contains the server's `data` directory.
     pub folder: PathBuf,
-    /// Called with the mode of pg_ctl; starts the server where none runs.
+    /// A program that restarts the server, or starts it if it is down. Its argument is a pg_ctl shutdown mode.
     pub restart: PathBuf,
-    /// Puts a standby in the server's place.
+    /// A program that fails over to a new standby.
     pub promote: PathBuf,
-    /// With the folders `data` and `wal`, each a small file system that the server's files are on.
+    /// A directory with the small file systems `data` and `wal`, which hold the server's files.
     pub disks: Option<PathBuf>,
 }
 
@@ -30,7 +30,7 @@ impl Server {
         first.parse().with_context(|| path.display().to_string())
     }
 
-    /// Ends one of this server's processes without a word; false if it is none, or no longer there.
+    /// Sends SIGKILL to one of this server's processes. Returns false if `pid` is not one, or has already exited.
     pub fn kill(&self, pid: i32) -> Result<bool> {
         let data = self.folder.join("data").canonicalize()?;
         match std::fs::read_link(format!("/proc/{pid}/cwd")) {
@@ -59,7 +59,7 @@ impl Server {
         tokio::task::spawn_blocking(move || {
             let deadline = Instant::now() + PATIENCE;
             loop {
-                // Fails for as long as children of the postmaster before hold its memory.
+                // Fails while children of the previous postmaster still hold its shared memory.
                 let done = Command::new(&server.restart).arg(mode).output()?;
                 if done.status.success() {
                     return Ok(());

@@ -1,4 +1,4 @@
-//! What each client has sent and was told, by key, and whether that can be.
+//! Records every call and its result by key, and checks that some serial order of the calls explains the results.
 
 mod model;
 mod movement;
@@ -20,13 +20,13 @@ use crate::call::Identity;
 use crate::session::Told;
 use crate::work::Work;
 
-/// What became of a call.
+/// Whether a call's changes were committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
     Committed,
-    /// Refused or rolled back: it was answered, and has changed nothing.
+    /// The call returned a result, but was rejected or rolled back, and so changed nothing.
     Undone,
-    /// Its client does not know.
+    /// The client does not know whether the call committed.
     Unknown,
 }
 
@@ -35,10 +35,11 @@ pub struct Event {
     pub number: usize,
     pub client: usize,
     pub work: Work,
-    /// In microseconds since the history began: from when on it could see the key, and until when it could change it.
+    /// The earliest time at which the call could read the key (`sent`) and the latest at which it could change it
+    /// (`ended`), in microseconds since the history began.
     pub sent: u64,
     pub ended: u64,
-    /// None where no answer came.
+    /// `None` if the client received no result.
     pub told: Option<Told>,
     pub fate: Fate,
 }
@@ -47,10 +48,10 @@ pub struct History {
     started: Instant,
     next: AtomicUsize,
     keys: Mutex<BTreeMap<Identity, Vec<Event>>>,
-    /// Without an answer, so that they may concern any key.
+    /// Claims whose result was lost, and which may therefore have affected any key of their operation.
     lost_claims: Mutex<Vec<(Act, Event)>>,
     violations: Mutex<Vec<String>>,
-    /// What was done to the server, and when.
+    /// The time and name of each injected fault.
     faults: Mutex<Vec<(u64, &'static str)>>,
 }
 
@@ -67,10 +68,10 @@ impl Default for History {
     }
 }
 
-/// What is wrong with a key.
+/// A key whose results no order of its calls can explain.
 pub struct Violation {
     pub identity: Identity,
-    /// The fewest calls that show it.
+    /// A minimal set of calls that shows the violation.
     pub events: Vec<Event>,
 }
 
@@ -79,7 +80,7 @@ impl History {
         self.started.elapsed().as_micros() as u64
     }
 
-    /// A call that is being sent.
+    /// Creates the event for a call that is about to be sent.
     pub fn begin(&self, client: usize, work: &Work) -> Event {
         let sent = self.now();
         Event {
@@ -104,7 +105,7 @@ impl History {
                 .or_default()
                 .push(event);
         }
-        // It is one call on each of the keys that it answers.
+        // A claim is recorded as one call on each key that it returned.
         match event.told.clone() {
             None => lock(&self.lost_claims).push((act.clone(), event)),
             Some(Err(refusal)) => self.violation(format!("claim_stale_attempts: {refusal}")),
@@ -136,7 +137,7 @@ impl History {
         lock(&self.violations).clone()
     }
 
-    /// Whether a client was told that its call had the effect.
+    /// Whether a committed call on this key reported that it ran the effect.
     pub fn has_performed(&self, identity: &Identity) -> bool {
         let keys = lock(&self.keys);
         keys.get(identity)
@@ -147,7 +148,7 @@ impl History {
         lock(&self.keys).keys().cloned().collect()
     }
 
-    /// The keys whose calls cannot have been answered as they were, and how many could not be decided.
+    /// Returns the keys whose results are impossible, and the number of keys with too many orders to check.
     pub fn check(&self, is_purged: bool) -> (Vec<Violation>, u64) {
         let (mut violations, mut undecided) = (Vec::new(), 0);
         for (identity, events) in lock(&self.keys).iter() {
@@ -175,7 +176,7 @@ impl History {
         (violations, undecided)
     }
 
-    /// The calls, a line each, as `make shell` takes them, and the faults meanwhile.
+    /// Formats a violation as one SQL statement per call, usable in `make shell`, with the intervening faults.
     pub fn tell(&self, violation: &Violation) -> String {
         let mut lines: Vec<(u64, String)> = (violation.events.iter())
             .map(|event| (event.sent, event.to_string()))
@@ -199,7 +200,7 @@ impl History {
 }
 
 impl Event {
-    /// Its client was told that it had the effect, and that stands.
+    /// Whether the call reported that it ran the effect, and then committed.
     pub fn has_performed(&self) -> bool {
         match &self.told {
             Some(Ok(rows)) if self.fate == Fate::Committed => {
@@ -229,7 +230,7 @@ impl std::fmt::Display for Event {
     }
 }
 
-/// The statement with its parameters written out, but for those of a statement within it.
+/// Replaces the statement's parameters with their values, except inside string literals such as nested statements.
 fn literal(sql: &str, arguments: &[Option<String>]) -> String {
     let sql = sql.split_whitespace().collect::<Vec<_>>().join(" ");
     let parts = sql.split('\'').enumerate().map(|(part, text)| {

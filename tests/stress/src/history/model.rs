@@ -1,4 +1,4 @@
-//! What the calls on one key make of it, whichever kind it is.
+//! The modeled state of a key of any kind, and how calls change it.
 
 use super::movement::Movement;
 use super::Event;
@@ -10,11 +10,11 @@ use crate::work::Work;
 pub enum State {
     Movement {
         key: Movement,
-        /// Whether keys of this kind are purged meanwhile.
+        /// Whether keys of this kind are purged during the run.
         is_purged: bool,
     },
     Attempt(Box<Attempt>),
-    /// The highest position.
+    /// The highest accepted position.
     Stream(Option<i64>),
 }
 
@@ -30,13 +30,13 @@ impl State {
         }
     }
 
-    /// Whether a call that changes nothing now would change nothing later either. A call on an attempt may: the
-    /// checkpoint that the attempt stands at does so once there has been another.
+    /// Whether a call that changes nothing now would also change nothing later. This does not hold for attempts:
+    /// repeating the current checkpoint changes nothing, but it does after another checkpoint has intervened.
     pub fn is_monotonic(&self) -> bool {
         !matches!(self, Self::Attempt(_))
     }
 
-    /// After the event, if it may have been answered so.
+    /// Returns the state after the event, or `None` if the event's result is impossible in this state.
     pub fn after(&self, event: &Event) -> Option<Self> {
         let told = event.told.as_ref();
         match (self, &event.work) {

@@ -1,4 +1,4 @@
-//! What a key of a movement is, one call after the other.
+//! The state machine for the key of a movement, which is a call that changes a balance.
 
 use crate::call::{Call, Function, Kind, Reply};
 use crate::session::{Refusal, Row, Told};
@@ -14,16 +14,17 @@ pub enum Movement {
     Free,
     Performed {
         amount: i64,
-        /// None until somebody was told it.
+        /// `None` until a client has received the response.
         reply: Option<Option<String>>,
     },
     Abandoned,
-    /// A mark of a purged or an abandoned key.
+    /// The tombstone of a purged key, which was either performed or abandoned.
     Gone,
 }
 
 impl Movement {
-    /// What the key is after the call, if that may have been answered so. None: nobody was told.
+    /// Returns the state after the call, or `None` if `outcome` is impossible in this state. An `outcome` of `None`
+    /// means that the client received no result.
     pub fn after(&self, call: &Call, told: Option<&Told>, is_purged: bool) -> Option<Self> {
         let next = match told {
             None => self.unseen(call),
@@ -78,7 +79,7 @@ impl Movement {
         }
     }
 
-    /// By `find_request` and `abandon_request`, which answer the state and the reply.
+    /// Handles a result of `find_request` or `abandon_request`, which return the state and the response.
     fn found(&self, call: &Call, rows: &[Row], is_purged: bool) -> Option<Self> {
         let value = |column: usize| rows.first().and_then(|row| row.get(column)?.as_deref());
         let has_reply = matches!(call.identity.kind, Kind::Debit | Kind::Deposit);
@@ -103,7 +104,7 @@ impl Movement {
         }
     }
 
-    /// Whether an answer says that the effect was performed just now, or was there before.
+    /// Whether the call ran the effect (true) or was replayed (false). `None` if the result does not say.
     pub fn performed(call: &Call, rows: &[Row]) -> Option<bool> {
         if call.function.performs() {
             Reply::read(rows).replayed.map(|replayed| !replayed)

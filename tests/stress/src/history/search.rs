@@ -1,12 +1,12 @@
-//! Whether there is an order of the calls on a key in which each could be answered as it was. A call may take its
-//! place at any moment between its sending and its end.
+//! Checks linearizability: searches for an order of the calls on a key that explains every result. A call may take
+//! effect at any time between its start and its end.
 
 use std::collections::HashMap;
 
 use super::model::State;
 use super::{Event, Fate};
 
-/// Orders that are tried for one key; beyond it the key counts as undecided.
+/// The maximum number of search states for one key. Beyond it, the key counts as undecided.
 const MOST_STATES: usize = 200_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +38,7 @@ pub fn judge(events: &[Event], first: &State) -> Verdict {
         if states > MOST_STATES {
             return Verdict::Undecided;
         }
-        // The earliest is tried first.
+        // Pushes in reverse, so that the earliest call is tried first.
         for (at, next) in branches.into_iter().rev() {
             let mut done = done.clone();
             done[at] = true;
@@ -48,13 +48,13 @@ pub fn judge(events: &[Event], first: &State) -> Verdict {
     Verdict::Impossible
 }
 
-/// Takes all calls that are answered rightly now and change nothing, now or later: no later place could be better for
-/// them. Answers the others that could come next.
+/// Marks as done every call whose result fits the current state and that changes nothing, now or later, since
+/// postponing it cannot help. Returns the other calls that could come next, each with its resulting state.
 fn advance(events: &[Event], done: &mut [bool], state: &State) -> Vec<(usize, State)> {
     loop {
         let mut branches = Vec::new();
         let mut is_further = false;
-        // A call that was sent after another had ended comes after it.
+        // A call that was sent after another had ended must be ordered after it.
         let deadline = (events.iter().zip(done.iter()))
             .filter(|(event, done)| !**done && event.fate != Fate::Unknown)
             .map(|(event, _)| event.ended)
@@ -72,7 +72,7 @@ fn advance(events: &[Event], done: &mut [bool], state: &State) -> Vec<(usize, St
                 done[at] = true;
                 is_further = true;
             } else if !changes_nothing || event.fate != Fate::Unknown {
-                // One of unknown fate needs no place where it changes nothing.
+                // A call of unknown fate can be omitted, so it needs no branch if it changes nothing.
                 branches.push((at, next));
             }
         }
@@ -82,7 +82,7 @@ fn advance(events: &[Event], done: &mut [bool], state: &State) -> Vec<(usize, St
     }
 }
 
-/// The fewest calls that cannot have been answered as they were, whatever all others did.
+/// Returns a minimal set of calls whose results are impossible, regardless of the outcomes of all other calls.
 pub fn shorten(events: &[Event], first: &State) -> Vec<Event> {
     let mut events = events.to_vec();
     let mut needed = vec![true; events.len()];

@@ -41,7 +41,7 @@ fn calls_that_overlap_may_have_come_in_any_order() {
     let first_call = event(2, (3, 9), 5, answer(false, "a"), Fate::Committed);
     let events = [replay.clone(), first_call.clone()];
     assert_eq!(judge(&events, &first()), Verdict::Possible);
-    // A replay that had ended before the first call was sent cannot be one.
+    // A replay cannot end before the first call was sent.
     let early = Event { ended: 2, ..replay };
     assert_eq!(judge(&[early, first_call], &first()), Verdict::Impossible);
 }
@@ -112,7 +112,7 @@ fn a_call_is_told_as_it_can_be_sent_again() {
     );
 }
 
-/// A committed call on an attempt. `point` is the recovery point that it answered; None where the answer does not matter.
+/// A committed call on an attempt. `point` is the recovery point that it returned, or `None` to accept any result.
 fn on_attempt((sent, ended): (u64, u64), call: types::Call, point: Option<u8>) -> Event {
     let identity = Identity {
         kind: Kind::Attempt,
