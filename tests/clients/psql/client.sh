@@ -8,13 +8,13 @@ REPEAT='^(a lost connection|40001|40P01|55P03|57P0[123])'
 # transaction NAME STATEMENT [VARIABLE=VALUE...]: prints the result, or prints the error and fails. psql replaces each
 # :'VARIABLE' in the statement with its quoted value, but leaves string literals such as 'take-payment:v1' unchanged.
 transaction() {
-    local name=$1 statement=$2 answer errors status=0
+    local name=$1 statement=$2 result errors status=0
     shift 2
     errors=$(mktemp)
-    answer=$(PGAPPNAME=$name "${PSQL:-psql}" -X -q -A -t -v ON_ERROR_STOP=1 -v VERBOSITY=verbose "${@/#/--set=}" \
+    result=$(PGAPPNAME=$name "${PSQL:-psql}" -X -q -A -t -v ON_ERROR_STOP=1 -v VERBOSITY=verbose "${@/#/--set=}" \
         2>"$errors" <<<"BEGIN; $statement; COMMIT;") || status=$?
     case $status in
-    0) echo "$answer" ;;
+    0) echo "$result" ;;
     2) echo 'a lost connection' ;;
     *) sed -nE 's/.*ERROR:  ([0-9A-Z]{5}):.*/\1/p; s/^CONSTRAINT NAME:  //p' "$errors" | paste -sd ' ' ;;
     esac
@@ -26,18 +26,18 @@ transaction() {
 # variable. The command in before_next runs before each retry.
 before_next=:
 repeating() {
-    local attempt answer
+    local attempt result
     for attempt in 1 2 3 4 5 6 7 8; do
-        if answer=$(transaction "$@"); then
-            echo "$answer"
+        if result=$(transaction "$@"); then
+            echo "$result"
             return
         fi
-        [[ $answer =~ $REPEAT ]] || break
-        echo "again after $answer"
+        [[ $result =~ $REPEAT ]] || break
+        echo "again after $result"
         $before_next
         sleep "$(awk -v most="0.0$((1 << (attempt < 6 ? attempt : 6)))" -v seed="$RANDOM" 'BEGIN { srand(seed); print rand() * most }')"
     done
-    echo "$answer"
+    echo "$result"
     return 1
 }
 uuid() { cat /proc/sys/kernel/random/uuid; }
@@ -91,10 +91,10 @@ echo
 queue=("id=$(uuid) account=1 amount=50")
 while [ ${#queue[@]} -gt 0 ]; do
     read -ra message <<<"${queue[0]}"
-    if answer=$(transaction unlucky-message "SELECT coalesce('balance ' || consume_once('billing', :'id', :'account', :'amount'), 'applied before')" "${message[@]}"); then
+    if result=$(transaction unlucky-message "SELECT coalesce('balance ' || consume_once('billing', :'id', :'account', :'amount'), 'applied before')" "${message[@]}"); then
         queue=("${queue[@]:1}")
-        echo "acknowledged, $answer"
+        echo "acknowledged, $result"
     else
-        echo "not acknowledged after $answer"
+        echo "not acknowledged after $result"
     fi
 done
