@@ -1,14 +1,14 @@
--- What docs/reference.md has to tell, as JSON: one object for each public function, view, composite type, table and
--- setting. An object that is commented as internal serves the extension itself: a page may name it, and need not.
+-- Lists, as JSON, the public functions, views, composite types, tables and settings that docs/reference.md must describe.
+-- Objects whose comment begins with "Internal:" are omitted; the page may still name them.
 LOAD 'idempotency';
--- So that its types are told without the schema.
+-- Prints the extension's types without their schema.
 SET search_path = idempotency, public;
 WITH member AS (
     SELECT d.classid, d.objid FROM pg_depend AS d JOIN pg_extension AS e ON e.oid = d.refobjid
      WHERE d.refclassid = 'pg_extension'::regclass AND d.deptype = 'e' AND e.extname = 'idempotency'
 ), entry (kind, name, signature, parts) AS (
     SELECT 'function', p.proname,
-           -- As it is written in a manual: the types of defaults go without saying.
+           -- The manual's notation: no argument modes except INOUT, and no casts on defaults.
            regexp_replace(regexp_replace(regexp_replace(
                format('%s(%s)%s', p.proname, pg_get_function_arguments(p.oid), ' → ' || pg_get_function_result(p.oid)),
                '\m(IN|DEFAULT) ', '\1 ', 'g'), '::[a-z]+(\[\])?', '', 'g'), '\m(OUT|IN) ', '', 'g'),

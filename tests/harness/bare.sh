@@ -1,14 +1,15 @@
 #!/usr/bin/env bash
-# Runs the README's commands in a bare Debian 12 tree that has only a Rust toolchain.
+# Runs the commands of the README and the quick start in a bare Debian 12 tree.
 #
-#   tests/harness/bare.sh [plain|conda|llvm|user]...      default: all
+#   tests/harness/bare.sh [plain|conda|llvm|user|quick_start]...      default: all
 #
-#   plain   'make demo' and 'make test' as root, with nothing installed
-#   conda   the same with this machine's micromamba on the PATH
-#   llvm    'make demo' as root with the package llvm, whose libraries resemble libclang
-#   user    'make demo' as an ordinary user, after root has installed the packages that the error names
+#   plain         'make demo' and 'make test' as root, with only a Rust toolchain installed
+#   conda         like plain, with this machine's micromamba on the PATH
+#   llvm          'make demo' as root with the package llvm, whose libraries resemble libclang
+#   user          'make demo' as an ordinary user, after root has installed the packages that the error names
+#   quick_start   every block of docs/quick-start.md, without Rust; only the apt-get block runs as root
 #
-# Needs root on Debian. Trees are created by debootstrap in target/bare; the output is in target/log.
+# Needs root on Debian. debootstrap creates the trees in target/bare, and the output is written to target/log.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 for library in common setup server debian; do
@@ -17,21 +18,23 @@ for library in common setup server debian; do
 done
 
 CASES=("$@")
-[ ${#CASES[@]} -gt 0 ] || CASES=(plain conda llvm user)
+[ ${#CASES[@]} -gt 0 ] || CASES=(plain conda llvm user quick_start)
 for name in "${CASES[@]}"; do
     case $name in
-    plain | llvm | user) ;;
+    plain | llvm | user | quick_start) ;;
     conda) have micromamba || die "the case conda needs micromamba on the PATH" ;;
-    *) die "no case '$name': plain, conda, llvm, user" ;;
+    *) die "unknown case '$name'; the cases are: plain conda llvm user quick_start" ;;
     esac
 done
-is_root || die "only root can make such a tree"
-setup_cargo
-# Lent to the trees.
-export TOOLCHAIN
-TOOLCHAIN=$(rustc --print sysroot)
+is_root || die "creating a Debian tree requires root"
+# inside() mounts this toolchain in the tree.
+export TOOLCHAIN=""
+if [ "${CASES[*]}" != quick_start ]; then
+    setup_cargo
+    TOOLCHAIN=$(rustc --print sysroot)
+fi
 
-# tree NAME: a fresh one, with these sources in it.
+# tree NAME: creates a new tree, and copies this repository's files into it.
 tree() {
     TREE=$BARE/$1
     debian_tree bookworm "$TREE"
@@ -43,19 +46,27 @@ sources() {
         while IFS= read -r -d '' name; do if [ -e "$ROOT/$name" ]; then printf '%s\0' "$name"; fi; done
 }
 
-# demo USER: whether 'make demo' works; its output is in LOG.
+# demo USER: succeeds if 'make demo' works. Writes its output to LOG.
 demo() {
     LOG=$LOGS/bare-$name.log
     inside "$TREE" "$1" "cd ~/idempotency && make demo" >"$LOG" 2>&1 </dev/null &&
         grep -q '^Done: each of the .* answers above was checked' "$LOG"
 }
 
-install() { # [OPTION] PACKAGE...: by the root of the tree
+# install [OPTION] PACKAGE...: installs Debian packages in the tree.
+install() {
     inside "$TREE" root "apt-get update -q && DEBIAN_FRONTEND=noninteractive apt-get install -y -q $*" \
         >"$LOGS/bare-$name-apt.log" 2>&1 </dev/null || {
         tail -n 20 "$LOGS/bare-$name-apt.log"
         return 1
     }
+}
+
+# Creates the ordinary user 'newcomer', and gives it the repository.
+add_newcomer() {
+    chroot "$TREE" useradd --create-home newcomer
+    mv "$TREE/root/idempotency" "$TREE/home/newcomer/"
+    chroot "$TREE" chown -R newcomer: /home/newcomer
 }
 
 case_plain() {
@@ -67,29 +78,38 @@ case_plain() {
 }
 case_conda() { cp "$(command -v micromamba)" "$TREE/usr/local/bin/" && case_plain; }
 case_llvm() {
-    # With what it recommends, which is where libclang-cpp is.
+    # libclang-cpp is among the recommended packages, so they are installed too.
     install llvm || return
     [ -n "$(compgen -G "$TREE/usr/lib/*/libclang-cpp.so.*")$(compgen -G "$TREE/usr/lib/llvm-*/lib/libclang-cpp.so*")" ] ||
-        die "the package llvm brings no libclang-cpp any more: this case tests nothing"
+        die "the package llvm no longer installs libclang-cpp, so this case tests nothing"
     demo root
 }
 case_user() {
-    local told
-    chroot "$TREE" useradd --create-home newcomer
-    mv "$TREE/root/idempotency" "$TREE/home/newcomer/"
-    chroot "$TREE" chown -R newcomer: /home/newcomer
+    local packages
+    add_newcomer
     if demo newcomer; then
-        say "it worked without what was to be installed?"
+        say "'make demo' should have failed without the packages"
         return 1
     fi
-    told=$(sed -n 's/^error: .*have root run: apt-get install //p' "$LOG")
-    [ -n "$told" ] || return 1
-    say "  told: apt-get install $told"
-    install --no-install-recommends "$told" && demo newcomer
+    packages=$(sed -n 's/^error: .*have root run: apt-get install //p' "$LOG")
+    [ -n "$packages" ] || return 1
+    say "  the error asks for: apt-get install $packages"
+    install --no-install-recommends "$packages" && demo newcomer
 }
+# The tree shares this machine's network, but the commands reach only the tree's servers: pg_virtualenv starts PostgreSQL
+# on a free port and exports that port, and quick_start.py gives Flask a Unix socket. inside() ends any remaining process.
+case_quick_start() {
+    local TOOLCHAIN="" output=$LOGS/bare-$name.out
+    LOG=$LOGS/bare-$name.log
+    add_newcomer
+    quick_start packages | inside "$TREE" root bash >"$LOG" 2>&1 &&
+        quick_start debian | inside "$TREE" newcomer 'cd ~/idempotency && bash' 2>>"$LOG" | tee "$output" >>"$LOG" &&
+        quick_start check <"$output" >>"$LOG"
+}
+quick_start() { python3 -B tests/docs/quick_start.py "$1"; }
 
 mkdir -p "$BARE" "$LOGS"
-# Nothing here touches what other runs in this tree use.
+# This script changes only target/bare and its own logs, so it can run concurrently with tests/run.
 exec 9>"$BARE/.lock"
 flock -n 9 || die "another run of this script holds $BARE"
 failed=0
@@ -102,6 +122,7 @@ for name in "${CASES[@]}"; do
     conda) case_conda ;;
     llvm) case_llvm ;;
     user) case_user ;;
+    quick_start) case_quick_start ;;
     esac || status=$?
     if [ "$status" = 0 ]; then
         say "ok      $name ($(since "$started") s): $(tail -n 1 "$LOG")"

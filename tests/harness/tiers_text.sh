@@ -1,15 +1,15 @@
 # shellcheck shell=bash
-# What is set here is used by the scripts that source this file.
+# The variables set here are used by the scripts that source this file.
 # shellcheck disable=SC2034
-# Tiers that run what people read: the manual, the demo, and scripts that need a server of their own.
+# Tiers that run the manual's examples, the demo, and the scripts that need a dedicated server.
 
 # ---- docs: README.md and docs/*.md --------------------------------------------------------------
 #
 # A chapter (a heading of the first or second level) is one psql session in a fresh database, with the
-# extension in the schema 'idempotency' unless the chapter creates it itself. tests/docs/pages.py says how its
-# blocks are marked. Chapters are named as links name them: requests/did-it-commit is
-# docs/requests.md#did-it-commit. Two more look at all pages: 'links', and 'reference', which holds
-# docs/reference.md against the extension's own objects.
+# extension in the schema 'idempotency' unless the chapter creates it itself. tests/docs/pages.py describes how
+# blocks are marked. A chapter is named after its anchor: requests/did-it-commit is docs/requests.md#did-it-commit.
+# The test 'links' checks the links and length of every page, and 'reference' compares docs/reference.md with the
+# extension's objects.
 
 tier_docs_files() {
     pages chapters
@@ -40,13 +40,37 @@ docs_chapter() {
 }
 docs_python() { [ -e "$TOOLS/psycopg" ] || pip_folder "$TOOLS/psycopg" 'psycopg[binary]==3.3.10'; }
 
+# ---- quick_start: docs/quick-start.md ------------------------------------------------------------
+#
+# Runs the page as a reader who has a server and owns an empty database. Each run downloads Python packages.
+# 'tests/harness/bare.sh quick_start' also runs the blocks that install and start PostgreSQL.
+
+tier_quick_start_files() { if [ "$MAJOR" = "${VERSIONS[0]}" ]; then say quick_start; fi; }
+tier_quick_start() { serve_tier each_file quick_start_one; }
+
+quick_start() { python3 -B "$ROOT/tests/docs/quick_start.py" "$1"; }
+quick_start_one() {
+    local output=$OUT/$1/session.out
+    (quick_start_tools) || return 1
+    sql -c 'CREATE ROLE newcomer LOGIN' -c "ALTER DATABASE $PGDATABASE OWNER TO newcomer" || return 1
+    # In the cluster's directory, which is removed afterward and is short enough for a socket's path.
+    mkdir "$CLUSTER/tmp"
+    quick_start own-server | (cd "$ROOT" && PGUSER=newcomer PATH=$CLIENT_BIN:$PATH TMPDIR=$CLUSTER/tmp \
+        PIP_CONSTRAINT=$ROOT/tests/conformance/requirements.txt timeout -k 10 "${TEST_TIMEOUT:-900}" bash 3>&-) |
+        tee "$output" && quick_start check <"$output"
+}
+quick_start_tools() {
+    have curl || install_packages curl
+    python3 -c 'import ensurepip' 2>/dev/null || install_packages python3-venv
+}
+
 # ---- demo: the transcript of 'make demo' checks itself -------------------------------------------
 
 tier_demo_files() { say demo; }
 tier_demo() { serve_tier each_file demo_one; }
 demo_one() { "$ROOT/tests/demo/transcript.sh"; }
 
-# ---- life: scripts that crash, restart, upgrade or dump a server: each gets one of its own -------
+# ---- life: scripts that crash, restart, upgrade or dump a server, each on a new cluster ----------
 
 tier_life_files() { in_dir tests/life '*.sh'; }
 tier_life() {

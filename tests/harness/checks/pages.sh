@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# The tier 'docs' finds what is wrong in a manual: an example that fails, output that was not printed, links that lead
-# nowhere, and a reference that is not as the catalog has it.
+# The docs tier detects a failing example, output that was not printed, broken links, and a reference that differs from
+# the catalog. The quick_start tier detects output that differs from its page.
 set -euo pipefail
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
@@ -79,3 +79,25 @@ MD
 check 'one that is not' \
     'not as the catalog has it: f_g(a text) → text|no heading names the view v_w|no place for one of the view v_w|no place for the setting s.t|docs/reference.md line 1: the extension has no old_f|no place for 22023|no place for idempotency_no' \
     "$(said reference <<<"$catalog")"
+
+# A copy of the script reads the quick start of the stub tree.
+mkdir -p "$TREE/tests"
+cp -r "$ROOT/tests/docs" "$TREE/tests/"
+cat >"$TREE/docs/quick-start.md" <<'MD'
+```sh
+echo one
+```
+```text
+one
+```
+```sh
+false
+echo two
+```
+MD
+quick_start() { python3 -B "$TREE/tests/docs/quick_start.py" "$1"; }
+check 'a failing command ends the quick start' '@@block 1|one|@@block 7|status 1' \
+    "$({ quick_start own-server | TMPDIR=$WORK bash || echo "status $?"; } | paste -sd'|')"
+check 'a quick start with other output, and a block that did not run' \
+    'quick-start.md line 7: the block did not run|quick-start.md line 4: not printed, or not in this order: one' \
+    "$(printf '%s\n' '@@block 1' two | quick_start check | paste -sd'|' || true)"
