@@ -1,4 +1,4 @@
-//! `accept_message` and `accept_messages`: whether a message is a subscriber's first delivery of it.
+//! `accept_message` and `accept_messages`: record a message for a subscriber, and report whether it is new.
 
 use crate::error::Result;
 use crate::identity::{Identity, Operation};
@@ -65,7 +65,7 @@ fn accept_many<'a>(
     Ok(call.rows(rows.iter().map(<[Value<'a>; 3]>::as_slice)))
 }
 
-/// The effect of `accept:v1`: none. What the caller does in the same transaction is its own.
+/// The effect of `accept:v1`, which does nothing: the caller processes the message itself, in the same transaction.
 pub struct AcceptEffect;
 
 impl<'a> Effect<'a> for AcceptEffect {
@@ -80,7 +80,8 @@ impl<'a> Effect<'a> for AcceptEffect {
     }
 }
 
-/// Accepts many deliveries, and counts what is new as performed: what the caller does with it is its own.
+/// Records the new messages of a batch and returns one decision per delivery. Each accepted message is counted as
+/// executed in the metrics, although the caller runs the effect.
 pub fn accept_batch<'a>(
     store: &Store<'a>,
     batch: &MessageBatch<'a>,

@@ -1,4 +1,4 @@
-//! Applying the effect of a batch, so that a message whose effect fails holds up no other.
+//! Runs the effect of `consume_batch` in subtransactions, so that one failing message does not abort the whole batch.
 
 use crate::error::{Error, Result};
 use crate::identity::{Identity, Operation};
@@ -16,26 +16,26 @@ use crate::value::{Json, Text};
 use core::cell::Cell;
 use std::collections::HashMap;
 
-/// Whether the messages after a failed one are applied.
+/// The `on_error` argument of `consume_batch`: whether the messages that follow a failed one are still applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnError {
     Continue,
     Stop,
 }
 
-/// What became of one delivery.
+/// The result of `consume_batch` for one delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MessageOutcome<'a> {
-    /// The effect has been performed, and answered this; one for all messages answers nothing.
+    /// The effect succeeded and returned this response. `None` for a set-based effect, which returns void.
     Applied(Option<Json<'a>>),
-    /// The effect has raised this, and was undone.
+    /// The message was invalid, or its effect raised an error and was rolled back.
     Failed {
         sqlstate: Text<'a>,
         message: Text<'a>,
     },
-    /// A message before it has failed, and that was to be the end.
+    /// The message was skipped because an earlier one failed and `on_error` is `stop`.
     NotReached,
-    /// It was not new, or not to be applied.
+    /// The effect was not run, for example because the message is a duplicate.
     Decided(MessageDecision),
 }
 
@@ -50,27 +50,28 @@ impl MessageOutcome<'_> {
     }
 }
 
-/// An effect that is called for one message after the other.
+/// A prepared effect that takes one message and returns its response.
 pub type OneByOne<'e, 'a> = Box<dyn Fn(Json<'a>) -> Json<'a> + 'e>;
 
-/// An effect that is called with many.
+/// A prepared set-based effect, which takes many messages in one call.
 pub type AtOnce<'e, 'a> = Box<dyn Fn(&[Delivery<'a>]) + 'e>;
 
-/// What is called for new messages. One without content is JSON's null to it. It is made for each
-/// stretch of messages: nothing of it is used again once it has failed.
+/// Closures that prepare the effect for new messages. The effect is prepared again for each range of messages, because
+/// its call state must not be reused after an error. A message without content is passed to the effect as JSON null.
 pub enum BatchEffect<'e, 'a> {
     Each(Box<dyn Fn() -> Result<OneByOne<'e, 'a>> + 'e>),
-    /// Called with all messages of a stretch.
+    /// Prepares an effect that is called once with all messages of a range.
     Set(Box<dyn Fn() -> Result<AtOnce<'e, 'a>> + 'e>),
 }
 
-/// The same, made.
+/// A [`BatchEffect`] that has been prepared for one range of messages.
 enum PreparedBatchEffect<'e, 'a> {
     Each(OneByOne<'e, 'a>),
     Set(AtOnce<'e, 'a>),
 }
 
-/// Applies what is new of a batch. `effect` is asked for only where something is.
+/// Runs the effect for the new messages of a batch, and returns one outcome per delivery. `effect` is called only if
+/// the batch has a new message to apply.
 pub fn apply<'e, 'a>(
     store: &Store<'a>,
     batch: &MessageBatch<'a>,
@@ -118,8 +119,8 @@ pub fn apply<'e, 'a>(
     Ok(outcomes)
 }
 
-/// What cannot be accepted has failed by itself, and holds up no other message; unless the batch was to stop at
-/// an earlier failure. Every delivery of a message tells what its first one does.
+/// Marks the deliveries that failed validation as `Failed`, or as `NotReached` if `on_error` is `stop` and an earlier
+/// delivery has failed. Later deliveries of an invalid message get the outcome of its first delivery.
 fn report_failed<'a>(
     store: &Store<'a>,
     failed: Vec<Option<Error>>,
@@ -148,7 +149,7 @@ fn report_failed<'a>(
     }
 }
 
-/// Performs the effect of new messages, which are at these places of the batch.
+/// Runs the effect for the `new` messages and fills in their `outcomes`. `places` holds their indexes in the batch.
 fn perform<'a>(
     store: &Store<'a>,
     subscriber: Text<'a>,
@@ -195,9 +196,10 @@ fn perform<'a>(
     Ok(())
 }
 
-/// Takes the marks back of what was not applied. Another delivery of it in the same batch shares its
-/// fate, one with other content too: there is nothing left to differ from, and whoever forgets a message
-/// by its id would else forget both.
+/// Deletes the records of the messages that were not applied, so that a redelivery is treated as new.
+///
+/// Other deliveries of the same ID in this batch get the same outcome, even if their content differs. No record remains
+/// for them to conflict with, and a consumer that discards a mismatch by its ID would otherwise lose both deliveries.
 fn take_back<'a>(
     store: &Store<'a>,
     subscriber: Text<'a>,
@@ -230,8 +232,8 @@ fn take_back<'a>(
     store.withdraw_many(subscriber, &ids)
 }
 
-/// How an attempt at a stretch of messages ended. The failure is that of the message at `place`, where
-/// the effect was called for each.
+/// The result of running the effect on a range of messages. `place` is the failing message's index within the range; it
+/// is `None` for a set-based effect.
 enum RangeResult<'a> {
     Applied(Vec<Json<'a>>),
     Failed {
@@ -247,7 +249,7 @@ fn try_stretch<'a>(
     effect: &BatchEffect<'_, 'a>,
 ) -> Result<RangeResult<'a>> {
     let place = Cell::new(None);
-    // That it cannot be called, or no longer, is the fault of no message.
+    // Prepare outside the subtransaction: a dropped or forbidden function must fail the whole call, not one message.
     let effect = match effect {
         BatchEffect::Each(make) => PreparedBatchEffect::Each(make()?),
         BatchEffect::Set(make) => PreparedBatchEffect::Set(make()?),

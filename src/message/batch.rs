@@ -1,4 +1,4 @@
-//! The arguments of functions on messages: an inbox, and the deliveries of a batch.
+//! Validates the arguments of the message functions: the subscriber, the message IDs and the message arrays.
 
 use crate::contract::Contract;
 use crate::error::{Error, Result};
@@ -12,42 +12,42 @@ use crate::store::Store;
 use crate::value::{Json, List, Text};
 use std::rc::Rc;
 
-/// A subscriber's inbox, open to the caller.
+/// The store and contract for a subscriber's messages. The caller's grants have been checked.
 pub struct Inbox<'a> {
     pub store: Store<'a>,
     pub contract: Rc<Contract>,
     pub subscriber: Text<'a>,
 }
 
-/// One message of it.
+/// The validated subscriber and message ID of an `accept_message` call.
 pub struct Acceptance<'a> {
     pub inbox: Inbox<'a>,
     pub message_id: Text<'a>,
 }
 
-/// One delivery of a batch.
+/// One element of a batch: a message ID and its optional content.
 #[derive(Clone, Copy, Debug)]
 pub struct Delivery<'a> {
-    /// As it was passed.
+    /// The ID as the caller passed it. It has not been validated, and may be NULL, empty or too long.
     pub message_id: Option<Text<'a>>,
     pub message: Option<Json<'a>>,
 }
 
 impl<'a> Delivery<'a> {
-    /// The id; where there is none the empty one, which no message has.
+    /// Returns the message ID, or the empty string if it is NULL. The empty string is never a valid ID.
     pub fn id(&self) -> Text<'a> {
         self.message_id.unwrap_or(constant_text!(""))
     }
 }
 
-/// Several messages for a subscriber.
+/// The deliveries that one call passes for a subscriber, with the contract of `accept:v1`.
 pub struct MessageBatch<'a> {
     pub contract: Rc<Contract>,
     pub subscriber: Text<'a>,
     pub deliveries: Vec<Delivery<'a>>,
 }
 
-/// Opens a subscriber's inbox: the subscriber is the scope.
+/// Checks the caller's grants, with the subscriber as the scope, and opens the store for `accepted_message`.
 fn inbox<'a>(call: &FunctionCall<'a>, subscriber: Text<'a>) -> Result<Inbox<'a>> {
     let store = enter(call, RecordTable::Accepted, || subscriber.bytes().to_vec())?;
     let contract = contract_of(call, &store, Operation::Accept)?;
@@ -118,7 +118,7 @@ fn deliveries<'a>(
     })))
 }
 
-/// A delivered message, with the identity that is part of its digest.
+/// Wraps a delivered message as an [`IncomingRequest`]. The subscriber and message ID become part of its digest.
 pub fn incoming<'a>(
     subscriber: Text<'a>,
     message_id: Text<'a>,
@@ -136,7 +136,8 @@ pub fn incoming<'a>(
     }
 }
 
-/// For each delivery why its id cannot be used, if that is so. It holds up no other.
+/// Returns, for each delivery, the error if its ID is NULL, empty or too long. The errors are returned instead of
+/// raised, so that the rest of the batch is still processed.
 pub fn unusable(deliveries: &[Delivery<'_>]) -> Vec<Option<Error>> {
     let error = |(place, delivery): (usize, &Delivery<'_>)| {
         let id = delivery.message_id;
@@ -148,7 +149,8 @@ pub fn unusable(deliveries: &[Delivery<'_>]) -> Vec<Option<Error>> {
     allocator::collect(deliveries.iter().enumerate().map(error))
 }
 
-/// The elements of a list that has as many as a batch may have.
+/// Returns the elements of the array argument named `what`. Fails with 22023 unless it is a one-dimensional array of 1
+/// to [`MAX_BATCH`] elements.
 pub fn elements_of_batch<T>(what: &str, list: Option<List<T>>) -> Result<Vec<Option<T>>> {
     let elements = elements(what, identity::required(what, list)?)?;
     let count = elements.len();
@@ -161,7 +163,7 @@ pub fn elements_of_batch<T>(what: &str, list: Option<List<T>>) -> Result<Vec<Opt
     Ok(elements)
 }
 
-/// The elements of a list, which is no table.
+/// Returns the elements of the array argument named `what`. Fails with 22023 if the array is multidimensional.
 fn elements<T>(what: &str, list: List<T>) -> Result<Vec<Option<T>>> {
     if list.dimensions > 1 {
         return Err(Error::argument(
@@ -194,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_is_two_lists_of_one_length() {
+    fn batch_arrays_must_be_one_dimensional_and_equally_long() {
         let id = Some(text("a"));
         let message = Some(json_number(1));
         let good = deliveries(list(&[id, id]), list(&[message, None])).expect("a batch");
@@ -219,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn an_id_that_cannot_be_used_is_named_and_holds_up_no_other() {
+    fn an_invalid_id_fails_only_its_own_delivery() {
         let (id, long) = (Some(text("a")), "x".repeat(256));
         let ids = [id, None, Some(text("")), Some(text(&long)), id];
         let batch = deliveries(list(&ids), None).expect("a batch");

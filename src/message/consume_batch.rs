@@ -1,4 +1,4 @@
-//! `consume_batch`: a caller's own effect for each message of a batch that is new, or for all of them.
+//! `consume_batch`: runs the caller's function on the new messages of a batch, either once per message or once for all.
 
 use crate::error::{Error, Result};
 use crate::identity;
@@ -64,8 +64,8 @@ fn row<'a>(
     ]
 }
 
-/// What a function is as the effect of a batch. A caller who may not call it is refused here, and not
-/// for each message; and so is every one where it is dropped meanwhile.
+/// Resolves `function` as a per-message or set-based effect. EXECUTE privilege is checked here, so that a missing
+/// privilege fails the whole call instead of each message. Dropping the function during the batch also fails the call.
 fn effect_of<'e, 'a: 'e>(call: &'e FunctionCall<'a>, function: Oid) -> Result<BatchEffect<'e, 'a>> {
     let memory = call.memory();
     let of = move |shape| {

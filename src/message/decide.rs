@@ -1,4 +1,4 @@
-//! Which deliveries of a batch are new: one decision for each, as single calls in this order would make it.
+//! Decides which deliveries of a batch are new, and inserts their records.
 
 use crate::error::{Error, Result};
 use crate::identity::{Identity, Operation};
@@ -12,22 +12,22 @@ use crate::record::{
 use crate::store::{Deadline, NewMessage, NewMessages, Store};
 use crate::value::Text;
 
-/// What became of one delivery of a batch.
+/// The classification of one delivery in a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MessageDecision {
-    /// The first delivery of its message: this transaction is to apply it.
+    /// The message is new, and this transaction must apply it.
     Accepted,
-    /// It was accepted before.
+    /// An earlier call accepted the same message.
     Duplicate,
-    /// Its id came before in this batch.
+    /// The same message appears earlier in this batch.
     DuplicateInBatch,
-    /// Its id was used for another message.
+    /// The message ID was already used with different content.
     Mismatch,
-    /// Its id was abandoned.
+    /// The message ID was abandoned with `abandon_request`.
     Abandoned,
-    /// It was accepted before, and its record purged.
+    /// The message ID was used before, and only a tombstone remains of its record.
     Gone,
-    /// Its id cannot be used, or its message is new and cannot be stored.
+    /// The message ID is invalid, or the message is new and exceeds the limits on stored content.
     Failed,
 }
 
@@ -45,17 +45,18 @@ impl MessageDecision {
     }
 }
 
-/// What was decided on many deliveries.
+/// The result of [`decide_many`]. Each vector has one element per delivery.
 pub struct Decided {
     pub decisions: Vec<MessageDecision>,
-    /// For each delivery the first one of its message.
+    /// For each delivery, the index of the first delivery with the same message ID.
     pub first: Vec<usize>,
-    /// Why a message has failed, at the first delivery of it.
+    /// The validation error of each failed message, stored at the index of its first delivery.
     pub failed: Vec<Option<Error>>,
 }
 
-/// Decides on each delivery, as calls of their own in this order would; but ids are taken in their own
-/// order, so that two batches cannot wait for each other.
+/// Classifies each delivery as separate `accept_message` calls in batch order would, and inserts records for the new
+/// messages. The inserts are sorted by ID, so that two batches cannot deadlock. Fails with 55P03 if `deadline` passes
+/// while waiting, and with 40001 after losing [`ROUNDS`] rounds of inserts.
 pub fn decide_many<'a>(
     store: &Store<'a>,
     batch: &MessageBatch<'a>,
@@ -83,7 +84,7 @@ pub fn decide_many<'a>(
         if open.is_empty() {
             break;
         }
-        // Before any wait: what may not write need not find out who holds an id.
+        // A read-only transaction cannot insert, so fail now instead of first waiting for another transaction.
         store.prevent_if_read_only();
         open.retain(|&n| {
             let what = format_args!("messages[{}]", n + 1);
@@ -124,7 +125,8 @@ pub fn decide_many<'a>(
             break;
         }
         if reserved.contains(&false) && !deadline.is_bounded() {
-            // For whoever has it now. A bounded wait is counted where it is waited.
+            // The insert lost to another transaction and is assumed to have waited for it. Waits with a timeout are
+            // already counted by the store.
             count::waited(Operation::Accept);
         }
         if reserved.contains(&false) && !reserved.contains(&true) {
@@ -157,7 +159,7 @@ pub fn decide_many<'a>(
         match verdict {
             ReplayVerdict::Replay(_) if first[n] == n => Ok(MessageDecision::Duplicate),
             ReplayVerdict::Replay(_) => Ok(MessageDecision::DuplicateInBatch),
-            // What cannot be stored was not stored: it is not the message that was accepted.
+            // This message exceeds the limits on any stored message, so it cannot equal the accepted one.
             ReplayVerdict::Incomparable(Error::Argument { .. }) => {
                 count::mismatched(Operation::Accept);
                 Ok(MessageDecision::Mismatch)
@@ -177,8 +179,9 @@ pub fn decide_many<'a>(
     })
 }
 
-/// For each delivery the first one of its id, and these first ones in the order of their ids' bytes. What has
-/// failed for its id is a message by itself, and none of these.
+/// Returns, for each delivery, the index of the first delivery with the same ID; and the indexes of those first
+/// deliveries, sorted bytewise by ID. A delivery with an invalid ID points to itself and is left out of the second
+/// list.
 fn first_deliveries(
     deliveries: &[Delivery<'_>],
     failed: &[Option<Error>],
@@ -187,7 +190,7 @@ fn first_deliveries(
     let mut first: Vec<usize> = (0..deliveries.len()).collect();
     let mut order = first.clone();
     order.retain(|&n| failed[n].is_none());
-    // Stable: of one id, the first comes first.
+    // The sort is stable, so deliveries with the same ID stay in batch order.
     order.sort_by_key(|&n| ids[n]);
     let mut firsts: Vec<usize> = allocator::with_capacity(order.len());
     for n in order {
@@ -199,7 +202,7 @@ fn first_deliveries(
     (first, firsts)
 }
 
-/// A record that this call has just made.
+/// Builds the in-memory record of a message that this call has just inserted.
 fn accepted(request: StoredRequest<'_>, now: i64) -> Record<'_> {
     Record {
         state: RecordState::Completed,

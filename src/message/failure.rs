@@ -1,27 +1,27 @@
-//! Failures within a batch: which are the server's fault, and which message is at fault.
+//! Classifies the errors that a batch's effect raises, and finds the message that caused an error.
 
 use core::ops::Range;
 
-/// Failures of the server, its files, locks, limits and connections: the batch is to come again, and not a
-/// message to be given up.
+/// Whether a SQLSTATE reports a problem of the server (connection, transaction state, locks, resources or files) rather
+/// than of a message. Such an error aborts the whole batch, so that no valid message is reported as failed.
 pub fn is_servers_fault(sqlstate: &str) -> bool {
     const CLASSES: [&str; 8] = ["08", "25", "40", "53", "57", "58", "72", "F0"];
     ["55P03", "XX001", "XX002"].contains(&sqlstate)
         || CLASSES.iter().any(|class| sqlstate.starts_with(class))
 }
 
-/// Whether it is the server's fault or the message's only another try tells: extensions raise XX000 for bad input, and
-/// the server where sessions meet at a bad moment, as at a row whose update is just being rolled back.
+/// Whether a SQLSTATE is XX000, whose cause only a retry reveals. Extensions raise it for bad input, but the server
+/// also raises it in rare races between sessions, such as on a row whose update is being rolled back.
 pub fn may_be_internal(sqlstate: &[u8]) -> bool {
     sqlstate == b"XX000"
 }
 
-/// Which messages are tried next, one stretch after the other, so that what fails is found by itself.
+/// Chooses the ranges of messages to run, narrowing a failed range until the failing message is isolated.
 #[derive(Debug)]
 pub struct FailureSearch {
     count: usize,
     next: Range<usize>,
-    /// One of the messages up to here fails, where it is not known which.
+    /// The end (exclusive) of a failed range that is being bisected because the failing message is not yet known.
     suspected: Option<usize>,
 }
 
@@ -38,13 +38,13 @@ impl FailureSearch {
         (!self.next.is_empty()).then(|| self.next.clone())
     }
 
-    /// The stretch stands.
+    /// Records that the current range was applied, and advances past it.
     pub fn has_succeeded(&mut self) {
         self.go_on_from(self.next.end);
     }
 
-    /// The stretch was undone, for the message at `place` where that is known. Answers the message
-    /// that was found to fail, which is then left out.
+    /// Records that the current range was rolled back. `place` is the index of the message that raised the error, if
+    /// known. Returns the failing message's index once it is isolated; the search then skips that message.
     pub fn has_failed(&mut self, place: Option<usize>) -> Option<usize> {
         let Range { start, end } = self.next;
         if end - start == 1 || place == Some(start) {
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_servers_fault_is_told_by_its_sqlstate() {
+    fn server_faults_are_recognized_by_sqlstate() {
         for server in [
             "40001", "40P01", "55P03", "57014", "57P01", "53100", "25006", "58030", "72000",
             "F0000", "F0001", "XX001", "XX002",
@@ -91,8 +91,9 @@ mod tests {
         }
     }
 
-    /// Searches among messages of which some fail; answers what stood, in the order in which it was
-    /// performed for good, what was found to fail, and how often a message was tried.
+    /// Runs a search over `count` messages, of which those in `failing` raise errors. `knows` is whether an error
+    /// identifies its message. Returns the applied messages in order, the failed messages, and the total number of
+    /// message executions.
     fn search(count: usize, failing: &[usize], knows: bool) -> (Vec<usize>, Vec<usize>, usize) {
         let (mut stood, mut failed, mut tried) = (vec![], vec![], 0);
         let mut search = FailureSearch::over(count);
@@ -114,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn what_fails_is_found_and_all_else_stands_in_its_order() {
+    fn failing_messages_are_isolated_and_the_rest_applied_in_order() {
         for knows in [true, false] {
             for failing in 0_u32..1 << 7 {
                 let failing: Vec<usize> = (0..7).filter(|n| failing >> n & 1 == 1).collect();
@@ -126,10 +127,10 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_costs_no_more_than_is_said() {
+    fn the_number_of_executions_is_bounded() {
         assert_eq!(search(1000, &[], true).2, 1000);
         assert_eq!(search(1000, &[], false).2, 1000);
-        // What came before it once more, and itself.
+        // The 500 messages before the failing one run twice, and so does the failing one.
         assert_eq!(search(1000, &[500], true).2, 1000 + 500 + 1);
         assert!(search(1000, &[500], false).2 <= 3 * 1000);
         let every_other: Vec<usize> = (0..1000).step_by(2).collect();
@@ -137,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_that_fails_only_sometimes_ends_the_search_too() {
+    fn the_search_ends_despite_intermittent_failures() {
         let mut search = FailureSearch::over(10);
         assert_eq!(search.has_failed(Some(7)), None);
         assert_eq!(search.next(), Some(0..7));
@@ -147,7 +148,7 @@ mod tests {
         assert_eq!(search.next(), Some(3..10));
         search.has_succeeded();
         assert_eq!(search.next(), None);
-        // Suspected among the first two, and then none of them.
+        // Bisection narrows the failure to the first two messages, but both then succeed.
         let mut search = FailureSearch::over(4);
         assert_eq!(search.has_failed(None), None);
         assert_eq!(search.has_failed(None), None);

@@ -1,4 +1,4 @@
-//! Messages that a subscriber accepts once: `accept_message`, `accept_messages`, `consume_batch`, `accept_position`.
+//! Message deduplication per subscriber: `accept_message`, `accept_messages`, `consume_batch` and `accept_position`.
 
 pub mod accept;
 mod apply;

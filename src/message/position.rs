@@ -1,5 +1,5 @@
-//! `accept_position`, `accept_positions` and `find_position`: one number a stream says of every message whether
-//! it was accepted.
+//! `accept_position`, `accept_positions` and `find_position`: deduplicate an ordered stream by storing only the highest
+//! position that each subscriber has accepted.
 
 use crate::error::{Error, Result};
 use crate::grant::Access;
@@ -76,7 +76,7 @@ fn find<'a>(
     Ok(call.value(position.map_or(Value::Null, Value::Bigint)))
 }
 
-/// Positions use the `wait_timeout` of the operation `accept:v1`.
+/// Returns the call's wait deadline. Position functions use the contract of the operation `accept:v1`.
 fn deadline<'a>(
     call: &FunctionCall<'a>,
     store: &Store<'a>,
@@ -86,7 +86,7 @@ fn deadline<'a>(
     arguments::deadline_for(&contract, wait_timeout)
 }
 
-/// A subscriber's position in a stream, open to the caller.
+/// A validated subscriber and stream, with the store. The caller's grants have been checked.
 pub struct StreamReader<'a> {
     pub store: Store<'a>,
     pub stream: Stream<'a>,
@@ -106,14 +106,14 @@ pub fn reader<'a>(
     })
 }
 
-/// What became of one position of a batch.
+/// The classification of one position in a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PositionDecision {
-    /// It is beyond all that was accepted before it: this transaction is to apply its message.
+    /// The position is higher than every position accepted so far, so this transaction must apply its message.
     Accepted,
-    /// It is not.
+    /// The position is at or below the highest accepted position.
     Duplicate,
-    /// It is none that a message can have.
+    /// The position is NULL or negative.
     Failed,
 }
 
@@ -127,8 +127,8 @@ impl PositionDecision {
     }
 }
 
-/// Moves a subscriber on to the highest of these positions, if that is beyond all that it has accepted of the
-/// stream, and decides on each as calls of their own in this order would.
+/// Classifies each position as separate `accept_position` calls in array order would, and advances the stored position
+/// to the highest accepted one. Fails with 55P03 if `deadline` passes while waiting.
 pub fn accept_positions<'a>(
     store: &Store<'a>,
     stream: Stream<'a>,
@@ -150,8 +150,8 @@ pub fn accept_positions<'a>(
     Ok(decisions)
 }
 
-/// If this transaction has advanced the position, the row no longer names the commit that accepted the earlier ones.
-/// The wait must then cover all commits.
+/// Makes the next durability wait cover all commits if this transaction has already updated the position row. The row's
+/// `xmin` then no longer identifies the transaction that accepted the earlier positions.
 fn include_overwritten_commit(store: &Store<'_>) {
     for xmin in store.take_xmins() {
         let is_own = durability::is_current(xmin);
@@ -178,7 +178,7 @@ fn decide(mut reached: Option<i64>, positions: &[Option<i64>]) -> Vec<PositionDe
     each.collect()
 }
 
-/// Returns the position that was stored before, and the decisions.
+/// Advances the stored position if any of `positions` is new. Returns the previously stored position and the decisions.
 fn move_on<'a>(
     store: &Store<'a>,
     stream: Stream<'a>,
@@ -194,15 +194,15 @@ fn move_on<'a>(
             .zip(positions)
             .filter(|(&decision, _)| decision == PositionDecision::Accepted)
             .filter_map(|(_, &position)| position);
-        // Each is beyond the one before it.
+        // Accepted positions are ascending, so the first and last give their range.
         let Some(first) = accepted.next() else {
             return Ok((stored, decisions));
         };
         let last = accepted.next_back().unwrap_or(first);
-        // Before any wait: what may not write need not find out who holds the stream.
+        // A read-only transaction cannot write, so fail now instead of first waiting for another transaction.
         store.prevent_if_read_only();
-        // Once, so that whoever comes second looks again before it writes; then in the row's own queue,
-        // where nobody is overtaken for ever.
+        // Wait for a concurrent writer once and reread the position, which may now be a duplicate. After that, unless
+        // there is a timeout, wait in the row lock's queue, where this call cannot starve.
         if !has_waited || deadline.is_bounded() {
             match store.wait_for_mover(stream, deadline)? {
                 WaitResult::TooLong => return Err(Error::InProgress),
@@ -213,7 +213,7 @@ fn move_on<'a>(
                 WaitResult::ForSomebody | WaitResult::ForNobody => {}
             }
         }
-        // Who has come no further than to before the first of them changes none of the decisions.
+        // The update succeeds if the stored position is still below `first`, in which case the decisions remain valid.
         if store.advance(stream, first..=last, deadline)? {
             return Ok((stored, decisions));
         }
