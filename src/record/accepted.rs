@@ -1,8 +1,7 @@
-//! The codec of `accepted_message`: message, comparison, accepted_at.
+//! Converts between records and rows of `accepted_message` (columns `message`, `comparison`, `accepted_at`).
 //!
-//! A message is there or is not, so that every row is a finished one. The comparison is NULL or an
-//! object; JSON's null says that there is nothing to compare with: without a message, that the id
-//! was abandoned; with JSON's null as the message too, that it was accepted and its record purged.
+//! The table has no pending state: inserting the row accepts the message. `comparison` is normally NULL or an object.
+//! JSON null in that column marks an abandoned ID if `message` is NULL, and a tombstone if `message` is also JSON null.
 
 use crate::pg::jsonb::is_null;
 use crate::record::state::RecordState;

@@ -1,4 +1,5 @@
-//! The attempt columns of `idempotency_record`, and history entries. Times are microseconds since 2000-01-01 UTC.
+//! Types for the attempt columns of `idempotency_record` and for an attempt's history entries. Times are microseconds
+//! since 2000-01-01 UTC.
 
 use crate::identity::RecordTable;
 use crate::limits::stored;
@@ -9,27 +10,28 @@ use crate::value::{Json, Row, Text, Value};
 /// The `lease_until` of a released attempt: `-infinity`.
 pub const GIVEN_BACK: i64 = i64::MIN;
 
-/// A fencing token.
+/// A fencing token: the UUID that identifies the current owner of an attempt.
 pub type FencingToken = [u8; 16];
 
-/// The attempt columns that every lookup reads.
+/// The attempt columns that are read with every record of `idempotency_record`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AttemptSummary {
-    /// Counts the owners of the key, from 1.
+    /// The attempt number: 1 for the key's first owner, incremented at each takeover.
     pub number: i32,
-    /// The end of the owner's lease.
+    /// When the current owner's lease expires.
     pub lease_until: Option<i64>,
 }
 
 /// The state of a lease at a given time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lease {
-    /// Valid for this many more microseconds.
+    /// The lease is valid for this many more microseconds.
     Runs(i64),
     HasRunOut,
     /// The attempt was released and has no owner.
     GivenBack,
-    /// Absent or implausibly long. The token holder may continue, but the attempt is never taken over.
+    /// `lease_until` is NULL or further ahead than the longest possible lease. The token holder may continue, but the
+    /// attempt is never taken over.
     Missing,
 }
 
@@ -48,17 +50,17 @@ impl Lease {
     }
 }
 
-/// All attempt columns.
+/// All attempt columns of a row in `idempotency_record`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AttemptDetails<'a> {
     pub number: i32,
     pub lease_until: Option<i64>,
     /// The owner's token; `None` if there is no owner.
     pub token: Option<FencingToken>,
-    /// The last checkpoint.
+    /// The name of the last checkpoint, as passed to `checkpoint_attempt`.
     pub recovery_point: Option<Text<'a>>,
     pub recovery_data: Option<Json<'a>>,
-    /// The idempotency key for the provider.
+    /// The idempotency key that the owner sends to the external provider.
     pub provider_key: Option<Text<'a>>,
 }
 
@@ -67,12 +69,13 @@ pub struct AttemptDetails<'a> {
 pub struct AttemptRecord<'a> {
     pub record: Record<'a>,
     pub details: AttemptDetails<'a>,
-    /// Identifies the row version that was read; 0 for a version that this call has written.
+    /// The `xmin` of the row version that was read, or 0 if this call wrote the version.
     pub xmin: u32,
 }
 
 impl<'a> AttemptRecord<'a> {
-    /// Decodes the columns of every lookup, followed by the remaining attempt columns and `xmin`.
+    /// Decodes a row that has the usual record columns, followed by the remaining attempt columns and `xmin`. Returns
+    /// `None` if the row has a different shape.
     pub fn read(row: &[Value<'a>]) -> Option<Self> {
         let (rest, &[token, recovery_point, recovery_data, provider_key, Value::Bigint(xmin)]) =
             row.split_last_chunk()?
@@ -98,7 +101,7 @@ impl<'a> AttemptRecord<'a> {
         })
     }
 
-    /// The record after an update.
+    /// Returns this record as it is after an update that stores `result` and `details`.
     pub fn with(&self, result: &RecordResult<'a>, details: &AttemptDetails<'a>) -> Self {
         AttemptRecord {
             record: Record {
@@ -117,7 +120,7 @@ impl<'a> AttemptRecord<'a> {
     }
 }
 
-/// Encodes the attempt columns.
+/// Returns the values to write to the attempt columns of `idempotency_record`.
 pub fn attempt_columns<'a>(
     details: &AttemptDetails<'a>,
     token: Option<&'a FencingToken>,
@@ -132,24 +135,24 @@ pub fn attempt_columns<'a>(
     ]
 }
 
-/// The event of a history entry.
+/// The kinds of event in an attempt's history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AttemptEvent {
     Begun,
     TakenOver,
-    /// The attempt was unsettled and not repeatable, so its outcome became unknown.
+    /// The provider may have been called and the request cannot safely be sent again, so the outcome became unknown.
     Expired,
     MarkedUnknown,
     Released,
-    /// The provider did not respond, and may be called again.
+    /// `retry_attempt` released the attempt: the provider did not respond, and may be called again.
     Retried,
     Completed,
     Refused,
-    /// Recorded by `reconcile_attempt`, like the next two.
+    /// An operator settled the attempt with `reconcile_attempt`. The next two variants are its other verdicts.
     ReconciledCompleted,
     ReconciledRefused,
     ReconciledRetry,
-    /// Restarts `repeatable_for`.
+    /// The attempt got a new provider key, which restarts the contract's `repeatable_for` period.
     ProviderKeyReplaced,
     Abandoned,
 }
@@ -196,7 +199,7 @@ impl AttemptEvent {
     }
 }
 
-/// An entry of the history.
+/// One event in the history of a key's attempts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HistoryEntry<'a> {
     pub event: AttemptEvent,
@@ -208,7 +211,8 @@ pub struct HistoryEntry<'a> {
 }
 
 impl<'a> HistoryEntry<'a> {
-    /// Decodes a row. Returns `None` for an event that a later version has written.
+    /// Decodes a history row. Returns `None` for an unknown event, which a later version of the extension may have
+    /// written.
     pub fn read(row: &[Value<'a>]) -> Option<Self> {
         let &[Value::Text(event), Value::Int(number), token, note, Value::Timestamp(happened_at)] =
             row
@@ -236,7 +240,7 @@ fn uuid(value: Value<'_>) -> Option<FencingToken> {
 }
 
 impl Record<'_> {
-    /// Whether the record has no outcome yet.
+    /// Whether the request is still unfinished: its state is pending or unknown.
     pub fn is_open(&self) -> bool {
         matches!(self.state, RecordState::Pending | RecordState::Unknown)
     }

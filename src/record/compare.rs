@@ -1,4 +1,4 @@
-//! Whether a call's request is the one that a record was made for.
+//! Compares an incoming request with the request stored in a record.
 
 use crate::body;
 use crate::contract::Contract;
@@ -11,13 +11,13 @@ use crate::record::StoredRequest;
 use crate::value::Json;
 use core::cell::OnceCell;
 
-/// A record's request. Its comparison rules are parsed once, however many requests it is compared with.
+/// A stored request prepared for comparison. Its rules are parsed once, however many requests it is compared with.
 pub struct StoredComparison<'r, 'a> {
     request: &'r StoredRequest<'a>,
     ready: OnceCell<Recorded<'a>>,
 }
 
-/// How much is reported about a mismatch.
+/// Whether a comparison only detects a mismatch, or also collects the differing paths.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Report {
     Verdict,
@@ -32,12 +32,14 @@ impl<'r, 'a> StoredComparison<'r, 'a> {
         }
     }
 
-    /// Where a request differs from it; nothing where it is the same.
+    /// Returns the paths at which `incoming` differs from the stored request, or `None` if it matches. Fails if
+    /// `incoming` exceeds the limits on any stored body, or if a later version wrote the comparison rules.
     pub fn mismatch(&self, incoming: &IncomingRequest<'a>) -> Result<Option<Vec<Difference>>> {
         self.compare(incoming, Report::Paths)
     }
 
-    /// Whether a request is another one. This takes as long as that one is large, not as the stored one is.
+    /// Whether `incoming` differs from the stored request. The time depends on the size of `incoming`, not on the size
+    /// of the stored request. Fails like [`Self::mismatch`].
     pub fn is_another(&self, incoming: &IncomingRequest<'a>) -> Result<bool> {
         Ok(self.compare(incoming, Report::Verdict)?.is_some())
     }
@@ -79,11 +81,11 @@ impl<'r, 'a> StoredComparison<'r, 'a> {
                 },
             ) => {
                 if kept_account != account_id {
-                    // Another account's message, of which this one's caller learns nothing.
+                    // The message belongs to another account, so do not reveal whether its amount or content differs.
                     return Ok(Some(vec![Difference::column("account_id")]));
                 }
                 let mut found = Vec::new();
-                // A row that knows the account alone says nothing of the rest.
+                // A row that the application inserted itself has no amount, so only its account is compared.
                 if let Some(kept_amount) = kept_amount {
                     if kept_amount != amount {
                         found.push(Difference::column("amount"));
@@ -157,7 +159,7 @@ fn read(comparison: Json<'_>) -> Result<RecordedComparison> {
     RecordedComparison::read(Node::of(comparison)).ok_or(Error::NewerRecord)
 }
 
-/// Whether a record has nothing to compare with, and says so.
+/// Whether a `comparison` column says that no request was stored, so that every request matches.
 fn compares_nothing(comparison: Json<'_>) -> Result<bool> {
     Ok(read(comparison)?.is_of_nothing())
 }

@@ -1,15 +1,17 @@
-//! The codec of `request_result`: request, response, created_at.
+//! Converts between records and rows of `request_result` (columns `request`, `response`, `created_at`).
 //!
-//! Neither column may be NULL. JSON's null as the response says that the transaction which made the
-//! record has not finished it. JSON's null as the request as well says that the key was abandoned; a
-//! response of `"gone"` beside it, that it was used and its record purged.
+//! `request` and `response` are NOT NULL, so JSON null encodes the states other than completed:
+//!
+//! - pending: `response` is JSON null;
+//! - abandoned: both columns are JSON null;
+//! - gone (a tombstone): `request` is JSON null and `response` is `"gone"`.
 
 use crate::pg::jsonb::is_null;
 use crate::record::state::RecordState;
 use crate::record::{json, timestamp, EffectOutput, Record, RecordResult, StoredRequest};
 use crate::value::{Json, Row, Value};
 
-/// The status of a debit that was made, as `run_once` answers it by default.
+/// The HTTP status reported for a successful debit. It equals the default status of `run_once`.
 pub const DEBIT_STATUS: i32 = 200;
 
 pub fn read<'a>(row: &[Value<'a>]) -> Option<Record<'a>> {
@@ -42,7 +44,7 @@ pub fn read<'a>(row: &[Value<'a>]) -> Option<Record<'a>> {
         },
         attempt: None,
         created_at,
-        // A debit is finished in the transaction that made it.
+        // A debit completes in the transaction that created its record, so the creation time serves as both.
         completed_at: (state != RecordState::Pending).then_some(created_at),
     })
 }

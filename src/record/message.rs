@@ -1,7 +1,8 @@
-//! The codec of `processed_message`: account_id, amount, message, processed_at.
+//! Converts between records and rows of `processed_message` (columns `account_id`, `amount`, `message`,
+//! `processed_at`).
 //!
-//! A message is there or is not, so that every row is a finished one. No delivery has an amount of
-//! zero: it says that the message was applied and what was kept of it is purged.
+//! The table has no pending state: a row means that the message was applied. Valid amounts are positive, so an amount
+//! of zero marks a tombstone.
 
 use crate::record::state::RecordState;
 use crate::record::{json, or_null, timestamp, EffectOutput, Record, StoredRequest};

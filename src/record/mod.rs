@@ -1,8 +1,7 @@
-//! A record, typed: its states and what they may become, and one codec a table between it and the
-//! table's columns.
+//! The in-memory form of an idempotency record, its states, and its conversion to and from the rows of each table.
 //!
-//! The marks by which a table says "pending", "abandoned" or "purged" in a column that is there for
-//! something else are known to its codec alone.
+//! Some tables have no state column, and encode "pending", "abandoned" or "gone" as special values in other columns.
+//! Each table's submodule hides that encoding from the rest of the Rust code.
 
 mod accepted;
 mod attempt;
@@ -27,24 +26,24 @@ pub use state::RecordState;
 use crate::identity::RecordTable;
 use crate::value::{Json, Row, Text, Value};
 
-/// What a record stores of its request.
+/// The request as it is stored in a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StoredRequest<'a> {
-    /// A request of its own operation: as much of it as its contract stores, and how it is compared
-    /// where that is not plain equality with a request stored whole.
+    /// A JSON request. `request` holds as much of it as the contract stores. `comparison` holds the comparison rules,
+    /// or `None` if the whole request is stored and compared for plain equality.
     Body {
         request: Option<Json<'a>>,
         comparison: Option<Json<'a>>,
     },
-    /// A message that credits an account. A row that a statement of the application's own inserted
-    /// knows the account alone.
+    /// A message of `consume_once`, which credits an account. A row that the application inserted itself may have only
+    /// `account_id`.
     Credit {
         account_id: i64,
         amount: Option<i64>,
         message: Option<Json<'a>>,
     },
-    /// A message that a subscriber has accepted, if there was more of it than its id: as much of it
-    /// as the contract stores, and how it is compared where that is not plain equality.
+    /// A message of `accept_message`. The fields have the same meaning as in `Body`; both are `None` for a message
+    /// without content.
     Message {
         message: Option<Json<'a>>,
         comparison: Option<Json<'a>>,
@@ -52,23 +51,23 @@ pub enum StoredRequest<'a> {
 }
 
 impl StoredRequest<'_> {
-    /// Asks for nothing, as the record of an abandoned key does.
+    /// An empty request, as stored in the record of an abandoned key.
     pub const NOTHING: StoredRequest<'static> = StoredRequest::Body {
         request: None,
         comparison: None,
     };
 }
 
-/// What answers a retry.
+/// The output of an effect, which is stored in the record and returned to retries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EffectOutput<'a> {
     pub response: Option<Json<'a>>,
     pub http_status: Option<i32>,
-    /// The error that a refusal was, where it was one.
+    /// The error that the effect raised, if it was stored as a business refusal.
     pub refusal: Option<Refusal<'a>>,
 }
 
-/// A stored error.
+/// The fields of an error that is stored as a business refusal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Refusal<'a> {
     pub sqlstate: Text<'a>,
@@ -77,7 +76,7 @@ pub struct Refusal<'a> {
     pub hint: Option<Text<'a>>,
 }
 
-/// A record. Times are microseconds since 2000-01-01 00:00:00 UTC.
+/// The stored state of one idempotency key. Times are microseconds since 2000-01-01 00:00:00 UTC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Record<'a> {
     pub state: RecordState,
@@ -85,11 +84,11 @@ pub struct Record<'a> {
     pub output: EffectOutput<'a>,
     pub attempt: Option<AttemptSummary>,
     pub created_at: i64,
-    /// When the reply was there, for a record that is finished.
+    /// When the request finished, or `None` if it has not.
     pub completed_at: Option<i64>,
 }
 
-/// What is written of a record when it is made or changed.
+/// The result columns of a record: the part that is written at insertion and updated when the request finishes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordResult<'a> {
     pub state: RecordState,
@@ -98,7 +97,7 @@ pub struct RecordResult<'a> {
 }
 
 impl RecordResult<'_> {
-    /// A record whose effect is still to come.
+    /// The result of a record whose effect has not finished yet.
     pub const PENDING: RecordResult<'static> = RecordResult {
         state: RecordState::Pending,
         output: EffectOutput {
@@ -109,15 +108,15 @@ impl RecordResult<'_> {
         completed_at: None,
     };
 
-    /// A record whose being there is its whole result.
+    /// A completed result without a response, for messages: the existence of the row is all that is stored.
     pub const PRESENT: RecordResult<'static> = RecordResult {
         state: RecordState::Completed,
         ..RecordResult::PENDING
     };
 }
 
-/// The record that a row is. The columns are the table's request, result, attempt and creation, in
-/// the order of its layout.
+/// Decodes a row of `table`. The row must have the request, result and attempt columns and the creation time, in the
+/// order of the table's layout. Returns `None` if it has a different shape or an unknown state.
 pub fn read<'a>(table: RecordTable, row: &[Value<'a>]) -> Option<Record<'a>> {
     match table {
         RecordTable::Debits => debit::read(row),
@@ -127,7 +126,7 @@ pub fn read<'a>(table: RecordTable, row: &[Value<'a>]) -> Option<Record<'a>> {
     }
 }
 
-/// The values of a table's request columns.
+/// Encodes a request as the values of the request columns of `table`.
 pub fn request_columns<'a>(table: RecordTable, request: &StoredRequest<'a>) -> Row<'a> {
     match table {
         RecordTable::Debits => debit::request_columns(request),
@@ -137,11 +136,11 @@ pub fn request_columns<'a>(table: RecordTable, request: &StoredRequest<'a>) -> R
     }
 }
 
-/// The values of a table's result columns.
+/// Encodes a result as the values of the result columns of `table`.
 pub fn result_columns<'a>(table: RecordTable, result: &RecordResult<'a>) -> Row<'a> {
     match table {
         RecordTable::Debits => debit::result_columns(result),
-        // Being there is a message's whole result.
+        // The message tables have no result columns: the existence of the row is the result.
         RecordTable::Messages | RecordTable::Accepted => Row::new(),
         RecordTable::Requests => request::result_columns(result),
     }

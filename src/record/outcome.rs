@@ -1,20 +1,20 @@
-//! What a general function answers: one row, whose columns only ever grow at the end.
+//! The outcome of a request as it is reported to the caller, in the SQL type `idempotency_outcome`.
 
 use crate::record::attempt::Lease;
 use crate::record::state::RecordState;
 use crate::record::{EffectOutput, Record};
 use crate::value::Text;
 
-/// The state that a caller is told. What is pending is his own to perform, or another's.
+/// The state reported to the caller. A pending record is reported according to who holds it and the state of its lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReportedState {
-    /// Reserved for this transaction, or an attempt that is the caller's: perform it.
+    /// The caller holds the reservation or attempt, and must perform the request.
     Acquired,
-    /// An attempt of another's, whose lease runs.
+    /// Another caller owns the attempt, and its lease has not expired.
     InProgress,
-    /// An attempt whose lease has run out.
+    /// The attempt's lease has expired.
     Expired,
-    /// Nothing was performed, and whoever comes next may.
+    /// The attempt was released or the effect was rolled back, so the next caller may perform the request.
     Released,
     Of(RecordState),
 }
@@ -37,14 +37,14 @@ pub struct Outcome<'a> {
     /// Whether an earlier call performed the effect.
     pub replayed: bool,
     pub output: EffectOutput<'a>,
-    /// Absent where no record was made.
+    /// When the record was created, or `None` if the call stored no record.
     pub created_at: Option<i64>,
     pub completed_at: Option<i64>,
 }
 
 impl<'a> Outcome<'a> {
-    /// Until when the reply is stored at least, by a retention in microseconds; nothing where that is
-    /// for ever, or where there is no reply.
+    /// Returns the earliest time at which the record may be purged, given a `retention` in microseconds. Returns `None`
+    /// if the retention is unlimited, or if there is no stored completed or refused record.
     pub fn expires_at(&self, retention: Option<i64>) -> Option<i64> {
         let is_kept = matches!(self.state, ReportedState::Of(state) if state.is_final());
         let completed_at = self
@@ -53,7 +53,7 @@ impl<'a> Outcome<'a> {
         completed_at.checked_add(retention?)
     }
 
-    /// The key is this transaction's own to perform.
+    /// The outcome for a caller that holds the key and must perform the request.
     pub fn acquired(created_at: i64) -> Self {
         Outcome {
             state: ReportedState::Acquired,
@@ -64,7 +64,8 @@ impl<'a> Outcome<'a> {
         }
     }
 
-    /// A record as a look-up reports it at a time, where it is not this transaction's own.
+    /// The outcome of a record that this transaction has not reserved. A pending record is reported by the state of its
+    /// lease at `now`.
     pub fn at(record: &Record<'a>, now: i64) -> Self {
         if record.state != RecordState::Pending {
             return Outcome::of(record);
@@ -84,7 +85,8 @@ impl<'a> Outcome<'a> {
         }
     }
 
-    /// A record that stays as it is, or is this transaction's.
+    /// The outcome of a record, ignoring any lease. Use it for a record that is not pending, or that this transaction
+    /// has reserved.
     pub fn of(record: &Record<'a>) -> Self {
         if record.state == RecordState::Pending && record.attempt.is_none() {
             return Outcome::acquired(record.created_at);
@@ -120,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_stored_reply_expires() {
+    fn only_a_stored_response_expires() {
         let completed = Outcome::of(&record(RecordState::Completed, None));
         assert_eq!(completed.expires_at(Some(5)), Some(14));
         assert_eq!(completed.expires_at(None), None);
@@ -134,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn an_attempt_is_told_by_its_lease_until_it_has_ended() {
+    fn a_pending_attempt_is_reported_by_its_lease() {
         let reported = |state, lease_until| Outcome::at(&record(state, lease_until), 100).state;
         for (lease_until, state) in [
             (Some(101), ReportedState::InProgress),

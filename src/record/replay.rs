@@ -1,5 +1,4 @@
-//! What a record answers to a call under its key. Every function comes here for it, so that a verdict is
-//! made in one place.
+//! Decides whether a call that finds an existing record is replayed or rejected. All SQL functions share this logic.
 
 use crate::error::{Error, Result};
 use crate::json::Difference;
@@ -10,26 +9,26 @@ use crate::record::request::IncomingRequest;
 use crate::record::state::RecordState;
 use crate::record::Record;
 
-/// What stands at a key means this to a call.
+/// The result of checking a call against the existing record of its key.
 #[derive(Debug, PartialEq, Eq)]
 pub enum ReplayVerdict<'a> {
-    /// It is finished: this is the first reply.
+    /// The request has finished, and the call gets this stored outcome.
     Replay(Outcome<'a>),
-    /// It was made for another request.
+    /// The key was used with a different request, which differs at these paths.
     Mismatch(Vec<Difference>),
     Abandoned,
     Gone,
-    /// An attempt whose lease runs holds it.
+    /// An attempt holds the key, and its lease has not expired.
     InProgress,
-    /// An attempt holds it whose lease does not run, or whose outcome is unknown.
+    /// An attempt holds the key, but it has no valid lease or its outcome is unknown.
     Unsettled,
-    /// An effect of this transaction that is still running has it.
+    /// This transaction holds the key, for a running effect or an unfinished reservation.
     OwnEffect,
-    /// The request cannot be compared with it, for this reason.
+    /// Comparing the requests failed with this error.
     Incomparable(Error),
 }
 
-/// Judges a record for a call that gives a request. `now` is the clock, in the record's own units.
+/// Checks `incoming` against the existing record of its key. `now` is in microseconds since 2000-01-01 UTC.
 pub fn replay<'a>(
     record: &Record<'a>,
     incoming: &IncomingRequest<'a>,
@@ -39,7 +38,8 @@ pub fn replay<'a>(
     decide(record, incoming, now, mismatch)
 }
 
-/// The same for one of many calls on the record, which `stored` is of. A mismatch has no paths.
+/// Like [`replay`], for checking many requests against one record. `stored` must be built from that record's request. A
+/// mismatch is reported without paths.
 pub fn replay_one_of_many<'a>(
     record: &Record<'a>,
     stored: &StoredComparison<'_, 'a>,
@@ -58,11 +58,11 @@ fn decide<'a>(
     mismatch: impl FnOnce() -> Result<Option<Vec<Difference>>>,
 ) -> ReplayVerdict<'a> {
     match (record.state, incoming) {
-        // Whoever only asks is told.
+        // A call without a request, such as `abandon_request`, gets the state instead of an error.
         (RecordState::Abandoned | RecordState::Gone, IncomingRequest::Nothing) => {
             return ReplayVerdict::Replay(Outcome::of(record))
         }
-        // Neither has a request to compare with.
+        // Abandoned records and tombstones store no request, so there is nothing to compare.
         (RecordState::Abandoned, _) => return ReplayVerdict::Abandoned,
         (RecordState::Gone, _) => return ReplayVerdict::Gone,
         _ => {}
@@ -87,7 +87,7 @@ fn decide<'a>(
 }
 
 impl<'a> ReplayVerdict<'a> {
-    /// The outcome to answer with, or the error to raise.
+    /// Converts the verdict into the outcome to return, or the error to raise.
     pub fn settle(self) -> Result<Outcome<'a>> {
         match self {
             ReplayVerdict::Replay(outcome) => Ok(outcome),

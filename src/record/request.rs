@@ -1,7 +1,8 @@
-//! The codec of `idempotency_record`, and how a request is stored and compared.
+//! Converts between records and rows of `idempotency_record`, and applies a contract's storage settings to requests,
+//! responses and refusals.
 //!
-//! Columns: request, comparison; state, response, http_status, sqlstate, message, detail, hint,
-//! completed_at; attempt, lease_until; created_at.
+//! A row has these columns, in order: `request`, `comparison`, `state`, `response`, `http_status`, `sqlstate`,
+//! `message`, `detail`, `hint`, `completed_at`, `attempt`, `lease_until`, `created_at`.
 
 use crate::contract::Contract;
 use crate::json::storage::StoredDigest;
@@ -92,34 +93,34 @@ pub fn result_columns<'a>(result: &RecordResult<'a>) -> Row<'a> {
     ]
 }
 
-/// A request as a call gives it: what a record is made from, or compared with.
+/// The request that a call passed. A first call stores it, and a retry is compared with the stored one.
 #[derive(Clone, Debug)]
 pub enum IncomingRequest<'a> {
-    /// A body, under an identity whose parts go into a digest, so that equal requests under two
-    /// keys do not show as equal, and under today's contract, where its operation has one.
+    /// A JSON request. `identity` (scope, operation and key) is hashed into its digest, so that digests do not reveal
+    /// equal requests under different keys. `contract` is the operation's current contract, if one applies.
     Body {
         request: Json<'a>,
         identity: [&'a [u8]; 3],
         contract: Option<Rc<Contract>>,
     },
-    /// A message that credits an account.
+    /// A message of `consume_once`, which credits an account.
     Credit {
         account_id: i64,
         amount: i64,
         message: Option<Json<'a>>,
     },
-    /// A message for a subscriber, if there is more of it than its id, under an identity and a contract as above.
+    /// A message of `accept_message`, with optional content. `identity` and `contract` are used as in `Body`.
     Message {
         message: Option<Json<'a>>,
         identity: [&'a [u8]; 3],
         contract: Rc<Contract>,
     },
-    /// It asks for nothing: whatever stands at the key is what it wants to know.
+    /// No request: the call only asks for the key's record, and matches any stored request.
     Nothing,
 }
 
 impl<'a> IncomingRequest<'a> {
-    /// What a new record stores of it, under a contract that may be the plain one.
+    /// Returns the form of this request that a new record stores. Without a contract, the whole request is stored.
     pub fn stored(&self, memory: Memory<'a>, contract: Option<&Contract>) -> StoredRequest<'a> {
         match *self {
             IncomingRequest::Nothing => StoredRequest::NOTHING,
@@ -156,7 +157,8 @@ impl<'a> IncomingRequest<'a> {
     }
 }
 
-/// What a new record stores of a body, and how it is compared where that is not plain equality.
+/// Returns the values of the `request` and `comparison` columns for a new record. `comparison` is `None` if the whole
+/// body is stored and compared for plain equality.
 fn stored_body<'a>(
     memory: Memory<'a>,
     contract: Option<&Contract>,
@@ -183,7 +185,7 @@ fn stored_body<'a>(
     }
 }
 
-/// What a new record stores of a response, under an identity whose parts go into a digest.
+/// Returns the form of a response that the contract's `keep_response` stores. `identity` is hashed into a digest.
 pub fn stored_response<'a>(
     memory: Memory<'a>,
     contract: &Contract,
@@ -210,7 +212,8 @@ fn redacted<'a>(memory: Memory<'a>, body: Json<'_>, paths: &Paths) -> Json<'a> {
     jsonb::build(memory, |writer| view.write(writer))
 }
 
-/// What a new record stores of an error. Its texts may show what the contract does not want to be stored.
+/// Returns the form of a refusal that the contract stores. Its texts can contain response data, so they are dropped
+/// unless whole responses are stored. Long texts are truncated.
 pub fn stored_refusal<'a>(
     memory: Memory<'a>,
     contract: &Contract,
@@ -253,7 +256,7 @@ mod tests {
     use pgrx::prelude::*;
 
     #[pg_test]
-    fn no_more_of_a_body_is_stored_than_its_contract_says() {
+    fn the_contract_limits_the_stored_body() {
         let (memory, body) = (Memory::of_a_test(), Json::null());
         let stored = |keep_request| {
             let contract = Contract {
@@ -270,7 +273,7 @@ mod tests {
     }
 
     #[pg_test]
-    fn no_more_of_a_refusal_is_stored_than_its_contract_says() {
+    fn the_contract_limits_the_stored_refusal() {
         let stored = |keep_response, content: &str| {
             let contract = Contract {
                 keep_response,

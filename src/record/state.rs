@@ -1,18 +1,18 @@
-//! The states of a record, and what each may become.
+//! The states of a record, and the allowed transitions between them.
 
 use crate::value::Text;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordState {
-    /// Reserved, and not finished: by this transaction, or by an attempt.
+    /// The key is held by this transaction or by an attempt, and the request has not finished.
     Pending,
     Completed,
     Refused,
-    /// An attempt whose outcome nobody knows.
+    /// An attempt ended without a known outcome, so the external effect may or may not have happened.
     Unknown,
-    /// Cancelled with nothing performed: every call with the key is refused.
+    /// The key was cancelled before any effect ran. Later requests with the key are rejected.
     Abandoned,
-    /// It was used, and its record has been purged.
+    /// The key was used, and its record has been purged or erased, leaving only a tombstone.
     Gone,
 }
 
@@ -26,7 +26,7 @@ impl RecordState {
         RecordState::Gone,
     ];
 
-    /// The state as the tables and SQL have it.
+    /// Returns the state's name, as stored in tables and returned to SQL.
     pub fn name(self) -> Text<'static> {
         match self {
             RecordState::Pending => constant_text!("pending"),
@@ -44,17 +44,16 @@ impl RecordState {
             .find(|state| state.name().bytes() == name)
     }
 
-    /// Whether a retry is answered from a record in this state.
+    /// Whether a record in this state has an outcome that retries replay.
     pub fn is_final(self) -> bool {
         matches!(self, RecordState::Completed | RecordState::Refused)
     }
 
-    /// Whether a record in this state may come to be in another. What is final stays so, until it
-    /// is purged and only remembered.
+    /// Whether the transition from this state to `next` is allowed. A finished record can only become a tombstone.
     pub fn may_become(self, next: RecordState) -> bool {
         match self {
-            // To itself: an attempt that is taken over, released or renewed. Abandoned: by the transaction
-            // that has just reserved it.
+            // A takeover, release or renewal keeps an attempt pending. `abandon_request` abandons a key that it has
+            // just reserved, or a released attempt.
             RecordState::Pending => next != RecordState::Gone,
             RecordState::Unknown => matches!(
                 next,

@@ -1,4 +1,4 @@
-//! The codecs, and what a record answers.
+//! Tests of row encoding and decoding, state transitions and replay verdicts.
 
 #[pgrx::pg_schema]
 mod tests {
@@ -42,7 +42,7 @@ mod tests {
         }
     }
 
-    /// What a table holds of a record, read again.
+    /// Encodes a request and result as a row of `table`, and decodes the row again.
     fn stored(
         table: RecordTable,
         request: &StoredRequest<'static>,
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[pg_test]
-    fn a_row_that_no_call_has_written_is_not_read() {
+    fn a_malformed_row_is_not_decoded() {
         for table in [
             RecordTable::Debits,
             RecordTable::Messages,
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[pg_test]
-    fn states_change_only_as_they_may() {
+    fn only_the_listed_state_transitions_are_allowed() {
         use RecordState::{Abandoned, Completed, Gone, Pending, Refused, Unknown};
         let allowed = [
             (Pending, Pending),
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[pg_test]
-    fn what_is_finished_is_replayed_to_the_same_request_alone() {
+    fn a_finished_record_is_replayed() {
         for state in [RecordState::Completed, RecordState::Refused] {
             let record = record(state, None);
             let ReplayVerdict::Replay(outcome) = replay(&record, &incoming(NUMBER), 0) else {
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[pg_test]
-    fn what_is_burnt_or_purged_is_refused_and_told_to_who_only_asks() {
+    fn an_abandoned_or_purged_key_rejects_requests() {
         for (state, error) in [
             (RecordState::Abandoned, Error::Abandoned),
             (RecordState::Gone, Error::Gone),
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[pg_test]
-    fn what_is_pending_is_ours_or_an_attempts() {
+    fn a_pending_record_belongs_to_this_transaction_or_an_attempt() {
         let attempt = |lease_until| {
             Some(AttemptSummary {
                 number: 1,
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[pg_test]
-    fn an_accepted_message_is_compared_whether_there_or_not() {
+    fn an_accepted_message_is_compared_with_or_without_content() {
         let stored = |message| StoredRequest::Message {
             message,
             comparison: None,
