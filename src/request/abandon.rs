@@ -1,4 +1,5 @@
-//! `abandon_request`: returns the finished record, or abandons the key so that a late call with it is refused.
+//! `abandon_request`: returns the finished record of a key, or marks the key as abandoned so that a late request with
+//! it is rejected.
 
 use crate::attempt::abandon;
 use crate::error::{Error, Result};
@@ -35,12 +36,12 @@ fn abandon<'a>(
 
 fn abandon_request<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Result<Outcome<'a>> {
     let outcome = abandon_or_find(checked, deadline)?;
-    // The client acts on the result, so it must survive a crash. Another transaction's record is durable by now; one
-    // that this transaction has written becomes so at commit.
+    // The client acts on the result, so it must survive a crash. A record that another transaction wrote is already
+    // durable at this point; a record that this transaction wrote needs a synchronous commit.
     if transaction::has_id() {
         transaction::force_synchronous_commit();
     } else {
-        // A write on another Citus node assigns no local transaction ID.
+        // The record may still have been written on another Citus node, which assigns no local transaction ID.
         citus::force_synchronous_commit();
     }
     Ok(outcome)
@@ -62,7 +63,8 @@ fn abandon_or_find<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Resu
         state: RecordState::Abandoned,
         ..RecordResult::PENDING
     };
-    // Only `idempotency_record` has `completed_at`, which is known after the key was won.
+    // `idempotency_record` has a `completed_at` column, which is set by an update after the insert has won the key. The
+    // other tables get their final row in the insert.
     let at_once = !matches!(call.identity, Identity::Request { .. });
     match crate::once::reserve(store, &call, || Ok(at_once.then_some(ABANDONED)), None)? {
         Reservation::Acquired { created_at, .. } => {
@@ -76,7 +78,8 @@ fn abandon_or_find<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Resu
             Ok(performed(abandoned, Some(created_at)))
         }
         Reservation::Found(record) if record.is_open() && record.attempt.is_some() => {
-            // It locks the table again, which must come before the locks on its indexes.
+            // Release the index locks first: `abandon` locks the table again, and a table must be locked before its
+            // indexes.
             store.close();
             abandon::abandon(checked, deadline)
         }
@@ -86,13 +89,13 @@ fn abandon_or_find<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Resu
     }
 }
 
-/// Returns the record of a message, after waiting for a delivery in progress. A message without one cannot be
-/// abandoned: a record needs an account, which only the delivery names.
+/// Returns the record of a `consume_once` message, after waiting for any delivery in progress. Fails with 22023 if
+/// there is none: a record needs an account ID, which only the delivery provides, so the message cannot be abandoned.
 fn abandon_message<'a>(checked: &CheckedRequest<'a>, call: &KeyedCall<'a>) -> Result<Outcome<'a>> {
     let store = &checked.store;
     let mut found = store.find(call.identity)?;
     if found.is_none() {
-        // A read-only transaction does not wait either: on a standby there is no transaction to wait for.
+        // Fail in a read-only transaction instead of waiting: a standby cannot wait for a transaction on the primary.
         store.prevent_if_read_only();
         if !store.wait_for_holder(call.identity, call.deadline)? {
             return Err(Error::InProgress);

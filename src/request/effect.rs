@@ -1,4 +1,5 @@
-//! Runs a caller's effect, and makes its reply, or an error that is a business refusal, the result to store.
+//! Runs the caller's effect for `run_once` and `run_sql_once`, and converts its response or business refusal into the
+//! result to store.
 
 use crate::error::{Error, Result};
 use crate::once::arguments::{self, CheckedRequest};
@@ -12,18 +13,18 @@ use crate::record::{EffectOutput, Outcome, RecordResult, RecordState, Refusal, R
 use crate::store::Store;
 use crate::value::Json;
 
-/// The member of a reply that sets the HTTP status. It is not stored in the response.
+/// The JSON key with which an effect's response can set its HTTP status. It is removed before the response is stored.
 const STATUS_MEMBER: &[u8] = b"$http_status";
 
-/// The HTTP status of a refusal whose SQLSTATE does not name one.
+/// The HTTP status of a refusal whose SQLSTATE is not of the form `PTnnn`.
 const DEFAULT_REFUSAL_STATUS: i32 = 422;
 
-/// A function or SQL command of the caller, for one request.
+/// The function or SQL command that the caller passed as the effect of a request.
 pub(super) struct UserEffect<'e, 'a> {
     pub checked: &'e CheckedRequest<'a>,
-    /// The HTTP status of a reply without `$http_status`.
+    /// The HTTP status to use if the response has no `$http_status` member.
     pub http_status: i32,
-    /// Runs the effect and returns its reply.
+    /// Runs the effect and returns its response.
     pub run: &'e dyn Fn() -> Result<Json<'a>>,
 }
 
@@ -44,22 +45,22 @@ impl<'a> Effect<'a> for UserEffect<'_, 'a> {
     }
 }
 
-/// How an effect ended.
+/// Whether an effect's result is stored or its changes were rolled back.
 enum EffectEnd<'a> {
     Final(RecordResult<'a>),
-    /// Rolled back, because the HTTP status of its reply is transient.
+    /// The effect was rolled back because the contract lists its HTTP status as transient.
     RolledBack(RecordResult<'a>),
 }
 
-/// Why an effect is rolled back.
+/// The reason for rolling back an effect's subtransaction.
 enum RollbackReason<'a> {
     Error(Error),
     Transient(RecordResult<'a>),
 }
 
 impl<'a> UserEffect<'_, 'a> {
-    /// Runs the effect: in a subtransaction if the contract saves refusals or has transient statuses, so that these can
-    /// roll it back.
+    /// Runs the effect. If the contract stores refusals or has transient statuses, the effect runs in a subtransaction,
+    /// so that its changes can be rolled back without aborting the caller's transaction.
     fn run(&self, store: &Store<'a>) -> Result<EffectEnd<'a>> {
         let contract = &self.checked.contract;
         let complete = || {
@@ -118,7 +119,7 @@ impl<'a> UserEffect<'_, 'a> {
     }
 }
 
-/// The outcome of an effect that was rolled back: the caller gets the reply, but nothing is stored.
+/// The outcome of an effect that was rolled back: the caller gets the response, but nothing is stored.
 fn released(result: RecordResult<'_>) -> Outcome<'_> {
     Outcome {
         state: ReportedState::Released,
@@ -127,7 +128,8 @@ fn released(result: RecordResult<'_>) -> Outcome<'_> {
     }
 }
 
-/// Splits a reply into the response and its HTTP status, `http_status` unless the reply sets one.
+/// Removes `$http_status` from an effect's output. Returns the response and that status, or `http_status` if the member
+/// is absent. Fails with 22023 unless the member is an integer from 100 to 599.
 fn split_status<'a>(
     memory: Memory<'a>,
     output: Json<'a>,
@@ -157,7 +159,7 @@ fn split_status<'a>(
     Ok((response, status))
 }
 
-/// The HTTP status of a refusal: `PT409` is 409, as in PostgREST.
+/// Returns the HTTP status for a refusal's SQLSTATE. As in PostgREST, `PT409` gives 409.
 fn status_of(sqlstate: &str) -> i32 {
     let status = sqlstate.strip_prefix("PT").map(str::parse);
     match status {

@@ -1,4 +1,5 @@
-//! `find_request` and `current_request`, and the look-up behind `explain_request`: reads that wait for no transaction.
+//! `find_request`, `current_request` and the lookup that `explain_request` uses. They do not wait for the transaction
+//! that holds a key.
 
 use crate::attempt::this_transaction;
 use crate::error::{Error, Result};
@@ -55,8 +56,8 @@ fn current(call: &FunctionCall<'_>) -> Result<Datum> {
     Ok(call.rows(row.as_ref().map(<[Value<'_>; 4]>::as_slice)))
 }
 
-/// The state of a key for `explain_request`: its record without request and response, and the transaction that holds
-/// it.
+/// Returns the row that `explain_request` describes: the key's record without its request and response, and the
+/// transaction that holds the key.
 fn look<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,
@@ -72,7 +73,7 @@ fn look<'a>(
     let expires_at = record.and_then(|record| Outcome::of(record).expires_at(contract.retention));
     let holder = match status.holder.transaction() {
         Some(transaction) => Some(probe::topmost(transaction).into_inner().into()),
-        // A negative number is the ID of the Citus node on which the key is held.
+        // If the holder runs on another Citus node, return that node's ID, negated.
         None => status.holder_node.map(|node| -node),
     };
     Ok(call.row(&[
@@ -94,7 +95,7 @@ fn look<'a>(
     ]))
 }
 
-/// The outcome in the key's record, if there is one that the caller may see.
+/// Returns the outcome of the key's record, or `None` if there is no record or row security hides its account.
 fn find_request<'a>(checked: &CheckedRequest<'a>) -> Result<Option<Outcome<'a>>> {
     let store = &checked.store;
     let identity = checked.identity()?;
@@ -119,7 +120,8 @@ struct KeyStatus<'a> {
     holder: Holder,
     /// The Citus node on which a transaction holds the key, if that is another node.
     holder_node: Option<i64>,
-    /// When the holder inserted the record, in microseconds since 2000-01-01 UTC. `None` if it has not.
+    /// When the holder inserted its uncommitted record, in microseconds since 2000-01-01 UTC, or `None` if it has
+    /// inserted none.
     held_since: Option<i64>,
 }
 
@@ -127,7 +129,8 @@ struct KeyStatus<'a> {
 fn inspect<'a>(checked: &CheckedRequest<'a>) -> Result<KeyStatus<'a>> {
     let store = &checked.store;
     let identity = checked.identity()?;
-    // Before the record, so that a holder that commits in between is not missed: its record is then found.
+    // Look for the holder before reading the record. If the holder commits in between, its record is then found; in the
+    // opposite order both would be missed.
     let (holder, held_since) = store.holder_since(identity)?;
     let holder_node = match holder.transaction() {
         Some(_) => None,
@@ -156,7 +159,7 @@ fn inspect<'a>(checked: &CheckedRequest<'a>) -> Result<KeyStatus<'a>> {
     })
 }
 
-/// Whether the caller may see a record: row security may hide its account.
+/// Whether the caller may see a record. The record of a credit is hidden if row security hides its account.
 pub(super) fn is_visible(checked: &CheckedRequest<'_>, record: &Record<'_>) -> Result<bool> {
     match record.request {
         StoredRequest::Credit { account_id, .. } => {

@@ -1,4 +1,4 @@
-//! What `import_requests`, which is written in SQL, stores of a request that was performed without the extension.
+//! The helper that the SQL function `import_requests` calls to validate and encode each imported request.
 
 use crate::error::{Error, Result};
 use crate::identity;
@@ -12,8 +12,8 @@ sql_functions! {
     idempotency_imported_0_2(Text, Text, Text, Jsonb, Jsonb, Int) = imported;
 }
 
-/// Returns why the request cannot be imported; otherwise whether a transaction holds the key, and the request, its
-/// comparison and the response in the form in which the contract stores them.
+/// Returns a row of five columns: the reason why the request cannot be imported (NULL if it can), whether a transaction
+/// holds the key, and the `request`, `comparison` and `response` values to store under the contract.
 fn imported<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,

@@ -1,5 +1,5 @@
-//! Requests of any operation whose effect is in the database: `run_once`, `run_sql_once`, `reserve_request` and the
-//! functions that finish it, `find_request`, `abandon_request`, `import_requests`.
+//! The functions for requests whose effect is inside the database: `run_once`, `run_sql_once`, `reserve_request`,
+//! `complete_request`, `refuse_request`, `find_request`, `abandon_request` and `import_requests`.
 
 pub mod abandon;
 mod effect;

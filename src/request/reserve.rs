@@ -1,5 +1,4 @@
-//! `reserve_request`, and `complete_request` and `refuse_request`, which finish the reservation in the same
-//! transaction.
+//! `reserve_request` reserves a key; `complete_request` or `refuse_request` finishes it in the same transaction.
 
 use crate::error::{Error, Result};
 use crate::identity;
@@ -71,7 +70,8 @@ fn refuse<'a>(
     finish(call, &checked, RecordState::Refused, response, http_status)
 }
 
-/// Completes the transaction's only open reservation.
+/// The form of `complete_request` without a key. Fails with 55000 unless the transaction has exactly one open
+/// reservation.
 fn complete_only<'a>(
     call: &FunctionCall<'a>,
     response: Option<Json<'a>>,
@@ -116,7 +116,7 @@ fn finish<'a>(
     Ok(pack(call, &outcome, &checked.contract))
 }
 
-/// Reserves the key for this transaction, or returns its record.
+/// Reserves the key for this transaction, or replays the outcome of its existing record.
 fn reserve_request<'a>(
     checked: &CheckedRequest<'a>,
     request: Json<'a>,
@@ -151,7 +151,8 @@ fn reserve_request<'a>(
     }
 }
 
-/// Finishes a reservation of this transaction. Repeated with an equal response, it returns the same again.
+/// Stores the result of a reservation that this transaction holds. A second call with an equal result returns the
+/// stored outcome; a different result, or a key that is not reserved, fails with 55000.
 fn finish_request<'a>(
     checked: &CheckedRequest<'a>,
     state: RecordState,
