@@ -1,4 +1,4 @@
-//! `consume_once`: a message's amount onto an account, once for a subscriber.
+//! `consume_once`: credits a message's amount to an account, at most once per subscriber and message ID.
 
 use crate::account::{move_balance, positive};
 use crate::balance::Direction;
@@ -50,7 +50,7 @@ fn consume<'a>(
     }))
 }
 
-/// The checked arguments of `consume_once`.
+/// The validated arguments of `consume_once`.
 pub struct ConsumeArguments<'a> {
     pub subscriber: Text<'a>,
     pub message_id: &'a [u8; 16],
@@ -65,7 +65,8 @@ pub fn consumption<'a>(
     amount: Option<i64>,
 ) -> Result<ConsumeArguments<'a>> {
     Ok(ConsumeArguments {
-        // Whether it is blank is asked of a first call: 0.1.0 has accepted such, and a redelivery is still one.
+        // Only a first call rejects a blank subscriber. Version 0.1.0 accepted blank ones, and redeliveries of those
+        // messages must still be recognized.
         subscriber: identity::name("subscriber", subscriber)?,
         message_id: identity::required("message_id", message_id)?,
         account_id: identity::required("account_id", account_id)?,
@@ -73,7 +74,7 @@ pub fn consumption<'a>(
     })
 }
 
-/// The effect of `consume:v1`. Being there is all that its record says.
+/// The effect of `consume:v1`, which credits the account. The new balance is returned but not stored in the record.
 pub struct CreditEffect {
     pub account_id: i64,
     pub amount: i64,

@@ -1,4 +1,4 @@
-//! `debit_once` and `debit_request`: an amount off an account, once for a key.
+//! `debit_once` and `debit_request`: subtract an amount from an account's balance, at most once per request key.
 
 use crate::account::{move_balance, positive};
 use crate::balance::Direction;
@@ -105,7 +105,7 @@ fn perform<'a>(
     })
 }
 
-/// The checked arguments of `debit_once`.
+/// The validated arguments of `debit_once` and `debit_request`.
 pub struct DebitArguments<'a> {
     pub account_id: i64,
     pub request_key: Text<'a>,
@@ -127,11 +127,12 @@ pub fn debit(
     })
 }
 
-/// The effect of `debit:v1`.
+/// The effect of `debit:v1`, which subtracts the amount from the account's balance.
 pub struct DebitEffect<'a> {
     pub account_id: i64,
     pub amount: i64,
-    /// The reply for a balance: the one that was predicted is nearly always the one that comes.
+    /// Caches the last balance and the response built for it, because the actual balance nearly always equals the
+    /// predicted one.
     latest: Cell<Option<(i64, Json<'a>)>>,
 }
 
@@ -195,7 +196,7 @@ mod tests {
     use crate::value::tests::text;
 
     #[test]
-    fn key_and_amount_are_refused_before_anything_else() {
+    fn key_and_amount_are_validated_first() {
         let key = Some(text("k"));
         let empty = Some(text(""));
         for (key, amount) in [

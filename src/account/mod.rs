@@ -1,4 +1,4 @@
-//! Moving a balance once: `debit_once`, `debit_request`, `consume_once`.
+//! The functions that change an account's balance at most once: `debit_once`, `debit_request` and `consume_once`.
 
 use crate::balance::Direction;
 use crate::error::{Error, Result};
@@ -16,7 +16,8 @@ fn positive(amount: Option<i64>) -> Result<i64> {
         .ok_or(Error::KeyAndAmount)
 }
 
-/// Moves an amount and returns the new balance, or says why that was not possible.
+/// Debits or credits an account, and returns the new balance. Fails if the account is missing or hidden, the balance is
+/// insufficient or overflows, or a trigger, rule or policy suppresses the update.
 fn move_balance(
     store: &Store<'_>,
     table: RecordTable,
@@ -28,8 +29,8 @@ fn move_balance(
         if let Some(balance) = store.move_balance(account_id, amount, direction)? {
             return Ok(balance);
         }
-        // The update and this look at the balance are two statements: between them the balance
-        // may have risen, which deserves another try.
+        // No row was updated, so read the balance to find out why. A concurrent credit may have made it sufficient
+        // since the update, in which case the loop tries again.
         match store.balance(account_id)? {
             None => return Err(missing(store, table, account_id)),
             Some(balance) if direction.apply(balance, amount)?.is_none() => {
