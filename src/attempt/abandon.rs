@@ -1,4 +1,4 @@
-//! `abandon_request` for a key that has an attempt.
+//! The part of `abandon_request` that handles a key with an unfinished attempt.
 
 use crate::attempt::change::{AttemptStore, Change};
 use crate::attempt::state_machine::AttemptState;
@@ -9,8 +9,8 @@ use crate::once::{count, ROUNDS};
 use crate::record::{AttemptEvent, Outcome, RecordResult, RecordState, ReportedState};
 use crate::store::Deadline;
 
-/// Abandons the key if no attempt can have performed the request; otherwise returns the attempt's state. Fails with
-/// `HeldByAttempt` while a lease has not expired.
+/// Abandons the key if no owner can have called the provider. Otherwise returns the finished outcome, or the state
+/// `unknown`. Fails with 55P03 if the lease has not expired or `deadline` passes.
 pub fn abandon<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Result<Outcome<'a>> {
     let attempts = AttemptStore::of(checked, deadline)?;
     for _ in 0..ROUNDS {

@@ -49,9 +49,9 @@ fn begin<'a>(
 
 struct BeginOptions<'a> {
     request: Json<'a>,
-    /// In microseconds.
+    /// The length of the lease, in microseconds.
     lease: i64,
-    /// A token that the caller has chosen, so that it can repeat a call whose answer was lost.
+    /// A fencing token chosen by the caller, which lets it retry `begin_attempt` if the response was lost.
     token: Option<FencingToken>,
     /// How long to wait for another transaction that is changing the record.
     deadline: Deadline,
@@ -107,7 +107,7 @@ fn begin_or_find<'a>(
                 None => continue,
             }
         };
-        // Before anything else, so that a caller with another request learns nothing of the attempt.
+        // Compare the requests first, so that a caller with a different request learns nothing about the attempt.
         match replay(&found.record, &call.incoming, now) {
             ReplayVerdict::InProgress | ReplayVerdict::Unsettled | ReplayVerdict::OwnEffect => {}
             verdict => {
@@ -129,10 +129,10 @@ fn begin_or_find<'a>(
             BeginDecision::InProgress => Some(in_progress(&found, now)),
             _ if !is_current => Some(in_progress(&found, now)),
             BeginDecision::AlreadyOwned(next) => {
-                // The answer to the first call was lost, perhaps in a crash that could lose its record too.
+                // The caller is retrying after a lost response, so the first call's commit may not be durable yet.
                 transaction::force_synchronous_commit();
                 let mut change = Change::of(&found, next);
-                // The stored key, even if the secret has changed since.
+                // Reuse the stored provider key, even if the secret has changed since it was derived.
                 let key = attempts.provider_key(found.details.provider_key, false)?;
                 change.details.provider_key = Some(key);
                 let changed = attempts.update(&found, &change)?;
@@ -152,7 +152,8 @@ fn begin_or_find<'a>(
             if report.outcome.state == ReportedState::InProgress {
                 count::in_progress(checked.operation);
             }
-            // The provider is sent the request of the first attempt, unless that was redacted.
+            // Return the first attempt's request, so that the provider always receives the same one. If the stored
+            // request is redacted, `begin_attempt` falls back to the caller's.
             let request = report
                 .request
                 .filter(|_| !is_redacted(&found.record.request));
@@ -162,7 +163,8 @@ fn begin_or_find<'a>(
     Err(Error::SerializationFailure)
 }
 
-/// Whether a request was stored in part, whatever the current contract says. Such a request is compared by digest.
+/// Whether the record stores less than the whole request, regardless of the current contract. Such a record has a
+/// digest in its comparison rules.
 fn is_redacted(request: &StoredRequest<'_>) -> bool {
     matches!(*request, StoredRequest::Body { comparison: Some(rules), .. } if jsonb::has_member(rules, "digest"))
 }
@@ -182,7 +184,8 @@ impl<'a> AttemptStore<'_, 'a> {
             contract.repeatable && contract.repeatable_for.is_none_or(|limit| age < limit)
         };
         let (state, created_at) = (AttemptState::of(found), found.record.created_at);
-        // The history can only permit a takeover: the attempt may be settled, or its provider key may be newer.
+        // Read the history only if it could permit a takeover: it may show that no earlier owner called the provider,
+        // or that the provider key was issued after the record was created.
         let history = self.history_if(
             !is_repeatable(created_at) && (state.is_released() || contract.repeatable),
         )?;
@@ -190,8 +193,9 @@ impl<'a> AttemptStore<'_, 'a> {
         Ok(state.begin(token, until, is_repeatable(key_issued_at), &history, now))
     }
 
-    /// Refuses a token chosen by the caller that the key has had before: an owner that was replaced may still use it.
-    /// `false` if the record is no longer as it was found: the same token may have come to the key only since then.
+    /// Fails with `StaleAttempt` if the caller's chosen token appears in the key's history, because a replaced owner
+    /// may still be using it. Returns `false` if the record has changed since `found` was read: a concurrent call may
+    /// have just used the token, so the caller must read the record again.
     fn require_unused(
         &self,
         token: Option<FencingToken>,
@@ -210,14 +214,14 @@ impl<'a> AttemptStore<'_, 'a> {
         Ok(false)
     }
 
-    /// Inserts the record of a first attempt. `None` if another transaction has inserted one.
+    /// Inserts the record of a key's first attempt. Returns `None` if another transaction has inserted a record first.
     fn insert(
         &self,
         call: &KeyedCall<'a>,
         lease: AttemptState,
     ) -> Result<Option<AttemptReport<'a>>> {
-        // Before the insert: a transaction that held a record while it waited for the secret to be created could
-        // deadlock.
+        // Derive the provider key before the insert. Waiting for another transaction to create the secret while holding
+        // the new record could deadlock.
         let provider_key = self.provider_key(None, false)?;
         let details = AttemptDetails {
             number: lease.number,
@@ -256,8 +260,8 @@ impl<'a> AttemptStore<'_, 'a> {
         })))
     }
 
-    /// Gives an attempt that was released, or whose lease has expired, to a new owner. `None` if another transaction
-    /// has changed the record.
+    /// Transfers a released or expired attempt to a new owner. Returns `None` if another transaction has changed the
+    /// record.
     pub(super) fn take_over(
         &self,
         found: &AttemptRecord<'a>,
@@ -270,7 +274,8 @@ impl<'a> AttemptStore<'_, 'a> {
         Ok(changed.map(|changed| self.acquired(&changed)))
     }
 
-    /// Stores that the outcome of an unsettled attempt is unknown. `None` if another transaction has changed the record.
+    /// Marks the attempt's outcome as unknown because it cannot be taken over safely. Returns `None` if another
+    /// transaction has changed the record.
     pub(super) fn expire(
         &self,
         found: &AttemptRecord<'a>,

@@ -1,4 +1,4 @@
-//! Changes the record of an attempt by compare-and-set, and writes the history of its key.
+//! Updates an attempt's record by compare-and-set, and appends events to its history.
 
 use crate::attempt::history::History;
 use crate::attempt::report::AttemptReport;
@@ -19,15 +19,15 @@ use crate::store::{Deadline, Store};
 use crate::value::Text;
 use crate::{body, settings};
 
-/// What a call on an attempt leads to.
+/// The action that a call takes after reading an attempt's record.
 pub(super) enum Decision<'a> {
-    /// Nothing is changed.
+    /// Return this report without changing the record.
     Report(AttemptReport<'a>),
-    /// The record is changed, and the caller gets the outcome.
+    /// Apply the change, then return the outcome.
     Change(Change<'a>, Outcome<'a>),
 }
 
-/// A change of a record, with its event for the history.
+/// The new values for an attempt's record, and an optional event to append to its history.
 pub(super) struct Change<'a> {
     pub result: RecordResult<'a>,
     pub details: AttemptDetails<'a>,
@@ -36,7 +36,7 @@ pub(super) struct Change<'a> {
 }
 
 impl<'a> Change<'a> {
-    /// The attempt with another state of its lease.
+    /// Builds a change that moves the attempt to `next`, keeping its checkpoint and provider key.
     pub fn of(found: &AttemptRecord<'a>, next: AttemptState) -> Self {
         Change {
             result: RecordResult {
@@ -62,7 +62,7 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// The attempt ends with this result. Its recovery data is deleted.
+    /// Makes the change store a final result and delete the attempt's recovery data.
     pub fn with_result(self, result: RecordResult<'a>) -> Self {
         Change {
             result,
@@ -75,7 +75,7 @@ impl<'a> Change<'a> {
     }
 }
 
-/// The attempts of one key.
+/// Reads and updates the attempt record and history of one key.
 pub(super) struct AttemptStore<'s, 'a> {
     pub store: &'s Store<'a>,
     pub identity: Identity<'a>,
@@ -94,9 +94,9 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
         })
     }
 
-    /// Makes the change that `decide` asks for, and decides again if another transaction has changed the record
-    /// meanwhile. `None` if there is no record. `owner` is the token of an owner's call: if it is not the current one,
-    /// the call waits for nobody.
+    /// Reads the record and applies the decision of `decide`, starting over if another transaction changes the record
+    /// first. Returns `None` if there is no record. `owner` is the caller's fencing token, if it passed one; a call
+    /// with a stale token does not wait for concurrent writers.
     pub fn decide(
         &self,
         owner: Option<FencingToken>,
@@ -107,7 +107,7 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
             let may_change = found.is_some_and(|found| {
                 found.record.is_open() && (owner.is_none() || owner == found.details.token)
             });
-            // Before the decision, which reads the clock: a new lease must not lose the time of the wait.
+            // Wait before calling `decide`, which reads the clock, so that the wait does not shorten a new lease.
             if may_change
                 && !transaction::is_read_only()
                 && self.store.is_being_changed(self.identity)?
@@ -136,8 +136,8 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
         Err(Error::SerializationFailure)
     }
 
-    /// Waits for a transaction that is changing the record, and reads it. `false` if the deadline has passed: the
-    /// record is then as it was before that transaction.
+    /// Reads the record after waiting for any transaction that is changing it. The flag is `false` if the deadline
+    /// passed first, in which case the record is the version from before that transaction.
     pub fn find_current(
         &self,
         checked: &CheckedRequest<'a>,
@@ -146,7 +146,7 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
         if found.is_some_and(|found| !found.record.is_open()) {
             return Ok((found, true));
         }
-        // Before the wait, which would be for nothing in a read-only transaction.
+        // A read-only transaction cannot change the record, so fail now instead of after the wait.
         checked.store.prevent_if_read_only();
         if self.store.is_being_changed(self.identity)? {
             let has_ended = if self.deadline.is_bounded() {
@@ -163,12 +163,13 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
         Ok((found, true))
     }
 
-    /// Waits for a transaction that is inserting or changing the record. `false` if the deadline has passed.
+    /// Waits for a transaction that is inserting or changing the record. Returns `false` if the deadline passes first.
     fn wait(&self) -> Result<bool> {
         self.store.wait_for_change(self.identity, self.deadline)
     }
 
-    /// Waits until a stored outcome is durable, before it is reported. A pending attempt has no outcome.
+    /// Waits until the record is durable, so that its outcome can be reported. Returns immediately for a pending
+    /// attempt, which has no outcome.
     pub fn wait_until_durable(&self, found: &AttemptRecord<'a>) -> Result<()> {
         if found.record.state == RecordState::Pending {
             return Ok(());
@@ -191,7 +192,8 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
         self.store.history(self.identity).map(History)
     }
 
-    /// Changes the record and adds the event to the history. `None` if the record is no longer as it was found.
+    /// Applies the change and appends its event to the history. Returns `None` if the record has changed since `found`
+    /// was read.
     pub fn update(
         &self,
         found: &AttemptRecord<'a>,
@@ -214,7 +216,8 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
         Ok(Some(found.with(result, details)))
     }
 
-    /// Adds an event to the history. The commit is synchronous, since the caller acts outside the database on it.
+    /// Appends an event to the history. Forces a synchronous commit, because the caller will act on the change outside
+    /// the database.
     pub fn add_history(
         &self,
         event: AttemptEvent,
@@ -233,7 +236,8 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
         self.store.add_history(self.identity, &entry)
     }
 
-    /// The idempotency key for the provider: the stored one, or a new one if there is none or `is_replaced`.
+    /// Returns the idempotency key to send to the provider: `stored`, or a newly derived key if `stored` is `None` or
+    /// `is_replaced` is true.
     pub fn provider_key(&self, stored: Option<Text<'a>>, is_replaced: bool) -> Result<Text<'a>> {
         match stored {
             Some(stored) if !is_replaced => Ok(stored),
@@ -251,7 +255,7 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
         }
     }
 
-    /// Refuses a key that this transaction has reserved and not finished.
+    /// Fails with 55000 if this transaction has an unfinished reservation or a running effect for the key.
     pub fn require_not_reserved(&self) -> Result<()> {
         if unfinished::is_busy() && unfinished::is_open(&self.identity.to_owned()).is_some() {
             return Err(Error::KeyUsedByOwnEffect);
@@ -259,8 +263,8 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
         Ok(())
     }
 
-    /// Refuses to finish an attempt that this transaction has begun: an effect was performed before the record was
-    /// durable. `idempotency.transactional_tests` allows it, and then refuses the commit.
+    /// Fails with 55000 if this transaction began the attempt, because the external effect then ran before the record
+    /// was durable. With `idempotency.transactional_tests`, the call succeeds and the commit fails instead.
     pub fn require_durable(&self, token: FencingToken) -> Result<()> {
         if this_transaction::has_begun(self.identity.to_owned(), token) {
             if !settings::has_transactional_tests() {
@@ -273,7 +277,7 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
     }
 }
 
-/// Makes the attempt the one that `current_request` returns.
+/// Records this attempt as the transaction's current one, which `current_request` returns.
 pub(super) fn set_current(checked: &CheckedRequest<'_>, report: &AttemptReport<'_>) -> Result<()> {
     let (identity, number) = (checked.identity()?.to_owned(), report.details.number);
     this_transaction::set_current(identity, number, transaction::subtransaction_id());
@@ -285,7 +289,8 @@ pub(super) const ENDED_DIFFERENTLY: Error = Error::WrongState {
     hint: "Get the stored response with find_attempt().",
 };
 
-/// Answers a call that ends an attempt which has already ended: the same if the result is equal, else an error.
+/// Handles a call that tries to end an attempt that has already ended. Replays the stored outcome if `result` equals
+/// it, and otherwise fails with 55000.
 pub(super) fn replay_end<'a>(
     found: &AttemptRecord<'a>,
     checked: &CheckedRequest<'a>,
@@ -302,7 +307,7 @@ pub(super) fn replay_end<'a>(
     }
 }
 
-/// What a caller gets that has released an attempt.
+/// The outcome returned to a caller that has just released an attempt.
 pub(super) fn released<'a>(found: &AttemptRecord<'a>) -> Outcome<'a> {
     Outcome {
         state: ReportedState::Released,

@@ -1,4 +1,4 @@
-//! The arguments of functions on attempts, checked.
+//! Validates the arguments of the attempt functions.
 
 use crate::contract::Contract;
 use crate::error::{Error, Result};
@@ -10,7 +10,7 @@ use crate::once::arguments::{request_by, CheckedRequest};
 use crate::pg::call::FunctionCall;
 use crate::value::Text;
 
-/// Checks the identity of an attempt, and that the caller has this access to its scope.
+/// Validates the scope, operation and key of an attempt, and checks that the caller has `access` to the scope.
 pub(super) fn attempt<'a>(
     call: &FunctionCall<'a>,
     access: Access,
@@ -24,12 +24,12 @@ pub(super) fn attempt<'a>(
     Ok(checked)
 }
 
-/// The lease in microseconds: the argument, or the contract's where it is NULL.
+/// Returns the lease in microseconds: the validated argument, or the contract's lease if the argument is NULL.
 pub(super) fn lease(contract: &Contract, lease: Option<i128>) -> Result<i64> {
     lease.map_or(Ok(contract.lease), explicit_lease)
 }
 
-/// Checks a lease that was passed, in microseconds.
+/// Rejects a lease, given in microseconds, that is not positive or exceeds [`MAX_LEASE`].
 pub(super) fn explicit_lease(lease: i128) -> Result<i64> {
     match i64::try_from(lease) {
         Ok(lease @ 1..=MAX_LEASE) => Ok(lease),
@@ -40,7 +40,7 @@ pub(super) fn explicit_lease(lease: i128) -> Result<i64> {
     }
 }
 
-/// Refuses a note that is blank or too long. NULL is allowed.
+/// Rejects a note that is blank or longer than [`MAX_NOTE_BYTES`]. NULL is allowed.
 pub(super) fn note(note: Option<Text<'_>>) -> Result<Option<Text<'_>>> {
     let Some(note) = note else { return Ok(None) };
     if note.bytes().iter().all(u8::is_ascii_whitespace) {

@@ -76,7 +76,8 @@ fn check_operation(operation: Option<Text<'_>>) -> Result<()> {
     Ok(())
 }
 
-/// The scopes that the caller may operate on; `None` for all.
+/// Returns the scopes to which the caller has `operate` access, or `None` for all scopes. Fails with 42501 if there are
+/// none.
 fn operated_scopes<'a>(store: &Store<'a>, memory: Memory<'a>) -> Result<Option<Vec<Text<'a>>>> {
     let caller = CallerGrants::of_current_user(store.installation(), memory)?;
     let mut grants = caller.grants.iter();
@@ -96,14 +97,14 @@ fn operated_scopes<'a>(store: &Store<'a>, memory: Memory<'a>) -> Result<Option<V
         scopes.extend(scope.map(|scope| memory.text(&scope)));
     }
     if scopes.is_empty() {
-        // Raises the error of a caller without a grant.
+        // Checking an empty list of grants produces the usual permission error.
         permit(&[], Access::Operate, Vec::new, setting::value)?;
     }
     Ok(Some(scopes))
 }
 
-/// Takes over the expired attempts of repeatable operations, and marks the others as unknown. Returns both, with
-/// their contracts. `lease` is in microseconds; `None` for that of each contract.
+/// Takes over the expired attempts that can safely be sent again, and marks the others as unknown. Returns both kinds,
+/// with their contracts. `lease` is in microseconds; `None` uses each contract's lease.
 fn take_over<'a>(
     store: &Store<'a>,
     query: &StaleAttemptQuery<'_, 'a>,

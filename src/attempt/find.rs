@@ -31,7 +31,8 @@ fn find<'a>(
     Ok(call.rows(row.as_deref()))
 }
 
-/// Checks the arguments, and returns the caller's widest access to the scope.
+/// Validates the arguments, and returns the caller's access level for the scope: the first that it has of `use`,
+/// `operate`, `support` and `read`.
 fn check<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,

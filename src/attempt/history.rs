@@ -1,4 +1,4 @@
-//! Questions about earlier owners of an attempt that only its history can answer. Pure.
+//! Derives facts about an attempt's earlier owners from its history entries. Does not call the server.
 
 use crate::record::{AttemptEvent, FencingToken, HistoryEntry};
 
@@ -18,7 +18,7 @@ impl<'a> History<'a> {
             .filter(move |entry| acquires.contains(&entry.event))
     }
 
-    /// The number of the last attempt, up to `number`, that received the verdict `retry`.
+    /// Returns the highest attempt number, at most `number`, that `reconcile_attempt` settled with the verdict `retry`.
     pub fn last_reconciled(&self, number: i32) -> Option<i32> {
         let numbers = self
             .events(AttemptEvent::ReconciledRetry)
@@ -26,12 +26,12 @@ impl<'a> History<'a> {
         numbers.filter(|&reconciled| reconciled <= number).max()
     }
 
-    /// Whether the owners of the attempts after `after`, up to `number`, all called `release_attempt`. False if their
-    /// entries were deleted. Attempt numbers order the events, because the clock may have been set back.
+    /// Whether every owner of the attempts numbered `after + 1` to `number` called `release_attempt`. Returns false if
+    /// their entries were deleted. Events are ordered by attempt number, because the clock may have been set back.
     pub fn all_released(&self, after: i32, number: i32) -> bool {
         let is_later = |entry: &&HistoryEntry<'_>| entry.number > after;
         let expected = usize::try_from(number.saturating_sub(after)).unwrap_or(0);
-        // A record restored from a backup may have had more owners than its number says.
+        // If the record was restored from a backup, the history can show more owners than the attempt number implies.
         let owners = self.owners().filter(is_later).count().max(expected);
         self.events(AttemptEvent::Released).filter(is_later).count() >= owners
     }

@@ -1,7 +1,7 @@
 //! Attempts: requests whose effect is outside the database, such as a payment.
 //!
-//! The record is committed before the effect is performed. A lease says from when on another caller may take the
-//! attempt over, and a fencing token who may still finish it.
+//! The record is committed before the effect is performed. A lease determines when another caller may take over the
+//! attempt, and a fencing token determines who may finish it.
 
 pub mod abandon;
 pub mod begin;

@@ -1,5 +1,5 @@
-//! The functions for the owner of an attempt, who passes its token: `renew_attempt`, `checkpoint_attempt`,
-//! `complete_attempt`, `refuse_attempt`, `mark_attempt_unknown`, `release_attempt`, `retry_attempt`.
+//! The functions that an attempt's owner calls with its fencing token: `renew_attempt`, `checkpoint_attempt`,
+//! `complete_attempt`, `refuse_attempt`, `mark_attempt_unknown`, `release_attempt` and `retry_attempt`.
 
 use crate::attempt::change::{
     released, replay_end, set_current, AttemptStore, Change, Decision, ENDED_DIFFERENTLY,
@@ -136,7 +136,7 @@ fn retry<'a>(
     })
 }
 
-/// Checks the identity and that a token was passed, and returns what `act` answers.
+/// Validates the identity and token arguments, runs `act`, and returns its report as an `idempotency_attempt` row.
 fn by_owner<'a>(
     call: &FunctionCall<'a>,
     [scope, operation, request_key]: [Option<Text<'a>>; 3],
@@ -152,7 +152,7 @@ fn by_owner<'a>(
     pack(call, &checked, &act(&owner)?)
 }
 
-/// A call by the owner of an attempt, if its token is still the current one.
+/// A call that passes a fencing token. Each method checks whether that token is still the current one.
 struct AttemptOwner<'o, 'a> {
     checked: &'o CheckedRequest<'a>,
     token: FencingToken,
@@ -164,7 +164,8 @@ impl<'a> AttemptOwner<'_, 'a> {
         self.checked.store.now()
     }
 
-    /// Extends the lease to `lease` microseconds from now. A stale token is no error: the answer then has the state.
+    /// Extends the lease to `lease` microseconds from now. A stale token is not an error: the call then only reports
+    /// the attempt's current state.
     fn renew(&self, lease: i64) -> Result<AttemptReport<'a>> {
         let report = self.attempts.decide(Some(self.token), |found| {
             let (state, now) = (AttemptState::of(found), self.now());
@@ -209,7 +210,7 @@ impl<'a> AttemptOwner<'_, 'a> {
         })
     }
 
-    /// Ends the attempt as completed or refused. Repeated with an equal response, it answers the same again.
+    /// Ends the attempt as completed or refused. A retry with an equal response returns the stored outcome.
     fn finish(
         &self,
         state: RecordState,
@@ -242,7 +243,7 @@ impl<'a> AttemptOwner<'_, 'a> {
         Ok(report)
     }
 
-    /// Stores that the outcome is unknown. Repeated with an equal note, it answers the same again.
+    /// Marks the attempt's outcome as unknown. A retry with an equal note changes nothing and returns the same outcome.
     fn mark_unknown(&self, note: Option<Text<'a>>) -> Result<AttemptReport<'a>> {
         self.decide(|found| {
             let next = AttemptState::of(found).mark_unknown(self.token, self.now())?;
@@ -254,7 +255,7 @@ impl<'a> AttemptOwner<'_, 'a> {
                 let is_mark = |entry: &&HistoryEntry<'_>| {
                     entry.event == AttemptEvent::MarkedUnknown && entry.token == Some(self.token)
                 };
-                // The latest one: a record restored from a backup may have been marked again.
+                // Use the latest matching entry: a record restored from a backup may have been marked more than once.
                 match history.iter().rfind(is_mark) {
                     Some(entry) if entry.note == note => {
                         return Ok(Decision::Report(AttemptReport::to_owner(outcome, found)))
@@ -267,8 +268,8 @@ impl<'a> AttemptOwner<'_, 'a> {
         })
     }
 
-    /// Releases the attempt, so that the next caller can begin it at once: because nothing was performed, or, for
-    /// `Retried`, because the provider deduplicates.
+    /// Releases the attempt, so that the next caller can begin it immediately. `event` is `Released` if the provider
+    /// was not called, or `Retried` if it was called and deduplicates requests.
     fn release(&self, event: AttemptEvent, note: Option<Text<'a>>) -> Result<AttemptReport<'a>> {
         self.decide(|found| {
             let next = AttemptState::of(found).release(self.token)?;
@@ -276,7 +277,7 @@ impl<'a> AttemptOwner<'_, 'a> {
                 if !self.checked.contract.repeatable {
                     return Err(NOT_REPEATABLE);
                 }
-                // The provider was called.
+                // A retry implies that the provider was called, which is only safe after the record has been committed.
                 self.attempts.require_durable(self.token)?;
             }
             let change = Change::of(found, next).with_event(event, note);

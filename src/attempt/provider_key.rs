@@ -1,26 +1,26 @@
-//! The idempotency key that a provider is sent, so that it recognises a retry. Pure.
+//! Derives the idempotency key that is sent to an external provider, so that the provider can recognize a retry.
 //!
-//! It is an HMAC of the identity: the same on every retry, and without the secret nobody can tell which request it
-//! belongs to. It has the form of a UUID, which every provider accepts.
+//! The key is an HMAC of the request's identity. It is the same on every retry, and does not reveal the identity to
+//! anyone without the secret. It is formatted as a UUID, which providers generally accept.
 
 use sha2::{Digest, Sha256};
 
 /// The block size of SHA-256, in bytes.
 const BLOCK: usize = 64;
 
-/// The provider key of an identity, given as scope, operation and request key. `replaced` is the key that a new one
-/// must differ from.
+/// Returns the provider key for `identity` (scope, operation and request key). To replace a key, pass the old one as
+/// `replaced`, which makes the result differ from it.
 pub(super) fn of(secret: &[u8; 16], identity: &[&[u8]], replaced: Option<&[u8]>) -> String {
     let mut message = Vec::with_capacity(2 * BLOCK);
     for part in identity.iter().copied().chain(replaced) {
-        // With its length before each part, two identities cannot give the same message.
+        // Prefix each part with its length, so that different identities never produce the same HMAC input.
         message.extend((part.len() as u64).to_be_bytes());
         message.extend(part);
     }
     let digest = hmac(secret, &message);
     let mut uuid = [0; 16];
     uuid.copy_from_slice(&digest[..16]);
-    // Version 8 (custom) and the variant of RFC 9562.
+    // Set the UUID version (8, custom) and variant bits, as RFC 9562 specifies.
     uuid[6] = uuid[6] & 0x0F | 0x80;
     uuid[8] = uuid[8] & 0x3F | 0x80;
     let hex = format!("{:032x}", u128::from_be_bytes(uuid));
@@ -53,7 +53,7 @@ mod tests {
 
     #[test]
     fn the_digest_is_an_hmac() {
-        // Computed by another implementation.
+        // The expected value was computed with an independent HMAC implementation.
         let digest = hmac(&[0x0B; 16], b"Hi There");
         let hex: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(
@@ -64,7 +64,7 @@ mod tests {
 
     #[test]
     fn a_key_is_the_same_as_in_0_1_0() {
-        // Taken from a database of that release. With another key the provider would charge again.
+        // These values come from a 0.1.0 database. If the derivation changed, a provider would treat a retry as new.
         let secret = 0xe872_8812_6054_47f2_92ad_6648_4712_b7ac_u128.to_be_bytes();
         let first = of(&secret, &[b"shop", b"charge:v1", b"a-pending"], None);
         assert_eq!(first, "e5bb23cf-5199-8642-be2a-360c092c2fab");
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_stable_and_tells_identities_apart() {
+    fn a_key_is_stable_and_differs_between_identities() {
         let key = |secret: u8, identity: &[&[u8]], replaced| of(&[secret; 16], identity, replaced);
         let first = key(1, &[b"s", b"o:v1", b"k"], None);
         assert_eq!(first.len(), 36);

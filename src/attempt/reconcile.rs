@@ -79,13 +79,13 @@ fn reconcile<'a>(
 
 const TRANSIENT: &str = "Pass a final http_status, or use verdict retry to permit another attempt.";
 
-/// An operator's decision on an attempt.
+/// The validated arguments of `reconcile_attempt`.
 struct Reconciliation<'a> {
     verdict: ReconcileVerdict,
     note: Text<'a>,
     response: Option<Json<'a>>,
     http_status: i32,
-    /// The token of the attempt that the operator has looked at, so that no later one is settled.
+    /// The token of the attempt that the operator examined. If given, it prevents settling a later attempt by mistake.
     expected: Option<FencingToken>,
     deadline: Deadline,
 }

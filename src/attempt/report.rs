@@ -1,4 +1,4 @@
-//! What functions on attempts return: all of the attempt to its owner, only its state to others.
+//! The result of the attempt functions. The owner sees all attempt columns; other callers see only the state and lease.
 
 use crate::contract::Contract;
 use crate::error::Result;
@@ -23,7 +23,7 @@ pub(super) fn pack<'a>(
     Ok(call.row(&columns(call, identity, report, &checked.contract)))
 }
 
-/// The columns of `idempotency_attempt`.
+/// Returns the column values of an `idempotency_attempt` row.
 pub(super) fn columns<'a>(
     call: &FunctionCall<'a>,
     identity: Identity<'a>,
@@ -42,7 +42,7 @@ pub(super) fn columns<'a>(
         details
             .token
             .map_or(Value::Null, |token| Value::Uuid(memory.uuid(token))),
-        // 0 is the record of a request that was performed without an attempt.
+        // Number 0 means that the request was performed without an attempt.
         match details.number {
             0 => Value::Null,
             number => Value::Int(number),
@@ -64,14 +64,14 @@ pub(super) fn columns<'a>(
 pub(super) struct AttemptReport<'a> {
     pub outcome: Outcome<'a>,
     pub details: AttemptDetails<'a>,
-    /// How long another owner's lease still lasts, in microseconds.
+    /// The time left on another owner's lease, in microseconds.
     pub retry_after: Option<i64>,
-    /// The request, for the caller that is to perform it.
+    /// The request body, returned to the caller that must perform it.
     pub request: Option<Json<'a>>,
 }
 
 impl<'a> AttemptReport<'a> {
-    /// For a caller that has passed the current token or is given it.
+    /// Builds the full report, for a caller that passed the current token or has just acquired the attempt.
     pub fn to_owner(outcome: Outcome<'a>, attempt: &AttemptRecord<'a>) -> Self {
         AttemptReport {
             outcome,
@@ -86,8 +86,8 @@ impl<'a> AttemptReport<'a> {
         }
     }
 
-    /// For any other caller: without token, recovery data and provider key, which would let it act on the attempt.
-    /// `now` is in microseconds since 2000-01-01 UTC.
+    /// Builds the report for a caller that does not own the attempt. It omits the token, recovery data and provider
+    /// key, which would let that caller act on the attempt. `now` is in microseconds since 2000-01-01 UTC.
     pub fn to_other(outcome: Outcome<'a>, attempt: &AttemptRecord<'a>, now: i64) -> Self {
         let details = AttemptDetails {
             number: attempt.details.number,
@@ -109,7 +109,7 @@ impl<'a> AttemptReport<'a> {
 }
 
 impl AttemptReport<'_> {
-    /// For an owner whose record was purged.
+    /// The report that `renew_attempt` returns if the record no longer exists, as after a purge.
     pub const GONE: AttemptReport<'static> = AttemptReport {
         outcome: Outcome {
             state: ReportedState::Of(RecordState::Gone),

@@ -1,8 +1,8 @@
-//! The transitions of an attempt. Pure: the clock is passed in.
+//! The state transitions of an attempt. This module does not call the server: the current time is an argument.
 //!
-//! Only the holder of the current token may act on an attempt. The clock decides from when on another caller may take
-//! it over: an owner whose lease has expired may still finish if nobody has. The caller stores a transition by
-//! compare-and-set on the state that it was made from.
+//! Only the holder of the current token may act on an attempt. The lease only determines when another caller may take
+//! it over, so an owner whose lease has expired may still finish until that happens. The caller stores a transition by
+//! compare-and-set against the state from which it was computed.
 //!
 //! Times are microseconds since 2000-01-01 UTC.
 
@@ -10,13 +10,13 @@ use crate::attempt::history::History;
 use crate::error::{Error, Result};
 use crate::record::{AttemptEvent, AttemptRecord, FencingToken, Lease, RecordState, GIVEN_BACK};
 
-/// The part of an attempt that transitions depend on and change.
+/// The fields of an attempt that transitions read and change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct AttemptState {
     pub state: RecordState,
-    /// Counts the attempts of the key, from 1.
+    /// The attempt number: 1 for the key's first owner, incremented at each takeover.
     pub number: i32,
-    /// `None` if nobody holds the attempt.
+    /// The owner's fencing token, or `None` if the attempt has no owner.
     pub token: Option<FencingToken>,
     pub lease_until: Option<i64>,
 }
@@ -24,23 +24,23 @@ pub(super) struct AttemptState {
 /// The result of finishing or reconciling an attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Transition {
-    /// The new state, and its event for the history.
+    /// The attempt moves to this state, and the event is appended to its history.
     Becomes(AttemptState, AttemptEvent),
-    /// It had already ended, in this state or in another.
+    /// The attempt had already ended, possibly with a different result.
     HasEnded,
 }
 
-/// What a caller gets that wants to begin an attempt.
+/// The result of trying to begin an attempt on a key that already has an unfinished one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BeginDecision {
-    /// The caller holds it already: an earlier answer was lost.
+    /// The caller's token is already the current one: it is retrying after a lost response.
     AlreadyOwned(AttemptState),
     TakenOver(AttemptState),
     /// The lease of another owner has not expired.
     InProgress,
-    /// The attempt is unsettled and not repeatable: its outcome becomes unknown.
+    /// The provider may have been called and the request cannot safely be sent again, so the outcome becomes unknown.
     Expired(AttemptState),
-    /// The outcome is unknown already.
+    /// The attempt's outcome was already marked as unknown.
     Unknown,
 }
 
@@ -49,9 +49,9 @@ pub(super) enum BeginDecision {
 pub(super) enum ReconcileVerdict {
     Completed,
     Refused,
-    /// It may be performed again.
+    /// The request may be sent again with the same provider key.
     Retry,
-    /// It may be performed again, as a new request to the provider.
+    /// The request may be sent again with a new provider key, so that the provider treats it as new.
     RetryWithNewKey,
 }
 
@@ -80,7 +80,7 @@ impl AttemptState {
         }
     }
 
-    /// The first attempt of a key.
+    /// The state of a key's first attempt, held by `token` with a lease that ends at `until`.
     pub fn first(token: FencingToken, until: i64) -> Self {
         AttemptState {
             state: RecordState::Pending,
@@ -115,13 +115,13 @@ impl AttemptState {
     fn unknown(self, now: i64) -> Self {
         AttemptState {
             state: RecordState::Unknown,
-            // An expired lease keeps its time.
+            // End the lease now, unless it has already expired.
             lease_until: Some(self.lease_until.map_or(now, |until| until.min(now))),
             ..self
         }
     }
 
-    /// Without an owner: the token is no longer valid.
+    /// Returns the state after a release: still pending, but without an owner or a valid token.
     fn released(self) -> Self {
         AttemptState {
             state: RecordState::Pending,
@@ -147,8 +147,8 @@ impl AttemptState {
         }
     }
 
-    /// Begins an attempt that has not ended, with a lease `until` and this token. `history` is used only if the
-    /// attempt was released.
+    /// Decides whether the caller with `token` acquires this unfinished attempt, with a lease that ends at `until`.
+    /// `history` is used only if the attempt was released.
     pub fn begin(
         self,
         token: FencingToken,
@@ -166,12 +166,13 @@ impl AttemptState {
         match Lease::at(self.lease_until, now) {
             Lease::Runs(_) => BeginDecision::InProgress,
             Lease::GivenBack if !is_repeatable && history.is_unsettled(self.number) => {
-                // Monitoring reports lease_until as the time since which the attempt needs attention.
+                // Set `lease_until` to the time of the release: the monitoring views show it as the time when the
+                // problem began.
                 let released_at = history.last_event_at().unwrap_or(now);
                 BeginDecision::Expired(self.until(released_at).unknown(now))
             }
             Lease::GivenBack => BeginDecision::TakenOver(self.next(token, until)),
-            // Without a token the record was not written by the extension.
+            // An expired attempt always has a token, unless the record was modified outside the extension.
             Lease::HasRunOut if is_repeatable && self.token.is_some() => {
                 BeginDecision::TakenOver(self.next(token, until))
             }
@@ -179,23 +180,25 @@ impl AttemptState {
         }
     }
 
-    /// Extends the lease. `None` if the token is stale or the attempt has ended.
+    /// Extends the lease to `until`. Returns `None` if the token is stale or the attempt is no longer pending.
     pub fn renew(self, token: FencingToken, until: i64) -> Option<Self> {
         (self.state == RecordState::Pending && self.is_held_by(token)).then(|| self.until(until))
     }
 
-    /// Extends the lease with a recovery point.
+    /// Returns the state after a checkpoint, which extends the lease of a pending attempt. Fails if the token is stale
+    /// or the attempt has ended.
     pub fn checkpoint(self, token: FencingToken, until: i64) -> Result<Self> {
         self.require(token)?;
         match self.state {
             RecordState::Pending => Ok(self.until(until)),
-            // The owner may be slow, not dead; the recovery point helps whoever reconciles.
+            // The owner may only have been slow. Accept its checkpoint, which helps the operator who reconciles the
+            // attempt.
             RecordState::Unknown => Ok(self),
             _ => Err(ENDED),
         }
     }
 
-    /// Ends the attempt as completed or refused.
+    /// Ends the attempt in `state`, which is completed or refused. Fails if the token is stale.
     pub fn finish(self, token: FencingToken, state: RecordState) -> Result<Transition> {
         self.require(token)?;
         let event = match state {
@@ -210,7 +213,7 @@ impl AttemptState {
         })
     }
 
-    /// Stops the lease, with an unknown outcome.
+    /// Ends the lease and marks the outcome as unknown. Fails if the token is stale or the attempt has ended.
     pub fn mark_unknown(self, token: FencingToken, now: i64) -> Result<Self> {
         self.require(token)?;
         match self.state {
@@ -219,7 +222,7 @@ impl AttemptState {
         }
     }
 
-    /// Releases the attempt.
+    /// Releases a pending attempt. Fails if the token is stale, the outcome is unknown or the attempt has ended.
     pub fn release(self, token: FencingToken) -> Result<Self> {
         self.require(token)?;
         match self.state {
@@ -252,7 +255,7 @@ impl AttemptState {
                 })
             }
             (RecordState::Pending, Lease::GivenBack) => {
-                // Of two operators who examine the same attempt, only the first may decide.
+                // If two operators reconcile the same attempt, only the first verdict is accepted.
                 let has_verdict = history.last_reconciled(self.number) == Some(self.number);
                 if has_verdict || verdict == ReconcileVerdict::Retry && !is_unsettled {
                     return Err(RELEASED);
@@ -275,8 +278,8 @@ impl AttemptState {
         })
     }
 
-    /// Abandons the key. `None` if a provider may have been called: there is a recovery point, or an owner in the
-    /// history that has not released its attempt.
+    /// Returns the abandoned state, or `None` if the provider may have been called: the attempt has a checkpoint, or
+    /// one of its owners did not release it.
     pub fn abandon(self, has_checkpoint: bool, history: &History<'_>) -> Option<Self> {
         (self.is_released() && !has_checkpoint && history.all_released(0, self.number))
             .then(|| self.ended(RecordState::Abandoned))

@@ -1,7 +1,7 @@
-//! What the current transaction has done with attempts: which it has begun, so that none is finished before its record
-//! is durable, and which is the current one for `current_request`.
+//! Tracks the attempts that the current transaction has touched. This prevents finishing an attempt before its record
+//! is durable, and provides the attempt that `current_request` returns.
 //!
-//! A rollback to a savepoint undoes what was noted since.
+//! Rolling back to a savepoint restores the current attempt and cancels any later `prevent_commit`.
 
 use crate::error::{Error, Result};
 use crate::identity::OwnedIdentity;
@@ -13,12 +13,12 @@ use std::collections::HashSet;
 
 #[derive(Default)]
 struct TransactionAttempts {
-    /// Those begun or taken over. A rollback to a savepoint leaves them here, which is harmless: their tokens are never
-    /// valid again, except in this transaction.
+    /// The attempts that this transaction began or took over. Entries survive a rollback to a savepoint, which is
+    /// harmless: a rolled-back token can become valid again only if this transaction reuses it.
     begun: HashSet<(OwnedIdentity, FencingToken)>,
-    /// The subtransactions in which one of these was finished, the innermost last. Each is here once.
+    /// The subtransactions that finished an attempt listed in `begun`, innermost last and without duplicates.
     prevent_commit: Vec<SubTransactionId>,
-    /// The attempt, with its number, that each subtransaction has acted on last; the innermost last.
+    /// For each subtransaction, the identity and number of the attempt that it last acted on; innermost last.
     current: Vec<(SubTransactionId, OwnedIdentity, i32)>,
 }
 
@@ -39,13 +39,14 @@ impl TransactionAttempts {
         number: i32,
         subtransaction: SubTransactionId,
     ) {
-        // A transaction may act on thousands, of which only the last is asked for.
+        // Keep only the latest entry per subtransaction, because a transaction may act on thousands of attempts.
         self.current
             .pop_if(|(created_in, ..)| *created_in == subtransaction);
         allocator::push(&mut self.current, (subtransaction, identity, number));
     }
 
-    /// The subtransaction that ends is the innermost one, whose entries are the last.
+    /// Moves the entries of `ended` to its parent `into`, or discards them on rollback. Only the innermost
+    /// subtransaction can end, so its entries are the last ones.
     fn subtransaction_ended(&mut self, ended: SubTransactionId, into: Option<SubTransactionId>) {
         let prevents = self
             .prevent_commit
@@ -63,7 +64,7 @@ impl TransactionAttempts {
     }
 }
 
-/// Notes that this transaction has begun an attempt or taken it over.
+/// Records that this transaction has begun or taken over an attempt.
 pub(super) fn add_begun(identity: OwnedIdentity, token: FencingToken) {
     ATTEMPTS.with_borrow_mut(|attempts| {
         allocator::reserve(|| attempts.begun.try_reserve(1));
@@ -75,17 +76,17 @@ pub(super) fn has_begun(identity: OwnedIdentity, token: FencingToken) -> bool {
     ATTEMPTS.with_borrow(|attempts| attempts.begun.contains(&(identity, token)))
 }
 
-/// Lets the commit fail, unless this subtransaction is rolled back.
+/// Makes the transaction's commit fail, unless `subtransaction` is rolled back first.
 pub(super) fn prevent_commit(subtransaction: SubTransactionId) {
     ATTEMPTS.with_borrow_mut(|attempts| attempts.prevent_commit(subtransaction));
 }
 
-/// Makes an attempt the current one of this subtransaction.
+/// Records the attempt that `subtransaction` last acted on, for `current_request`.
 pub(super) fn set_current(identity: OwnedIdentity, number: i32, subtransaction: SubTransactionId) {
     ATTEMPTS.with_borrow_mut(|attempts| attempts.set_current(identity, number, subtransaction));
 }
 
-/// The attempt that the transaction has acted on last, and its number.
+/// Returns the identity and number of the attempt that the transaction last acted on.
 pub fn current() -> Option<(OwnedIdentity, i32)> {
     ATTEMPTS.with_borrow(|attempts| {
         let last = attempts.current.last();
@@ -101,15 +102,15 @@ pub fn check() -> Result<()> {
     })
 }
 
-/// Called at the end of a subtransaction, with its parent if it was committed.
+/// Called at the end of a subtransaction. `into` is its parent if it committed, and `None` if it was rolled back.
 pub fn subtransaction_ended(ended: SubTransactionId, into: Option<SubTransactionId>) {
     ATTEMPTS.with_borrow_mut(|attempts| attempts.subtransaction_ended(ended, into));
 }
 
-/// Called at the end of a transaction.
+/// Discards the tracked attempts. Called at the end of a transaction.
 pub fn clear() {
     ATTEMPTS.with_borrow_mut(|attempts| {
-        // Assigned only if needed, since most transactions have none. It frees the memory of those with thousands.
+        // Most transactions have no attempts and skip this. Replacing the whole value also frees its memory.
         if !attempts.begun.is_empty() || !attempts.current.is_empty() {
             *attempts = TransactionAttempts::default();
         }
@@ -133,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_begun_and_finished_is_known_until_the_transaction_ends() {
+    fn attempts_are_tracked_until_the_transaction_ends() {
         let (own, other) = ([1; 16], [2; 16]);
         add_begun(identity("k"), own);
         assert!(has_begun(identity("k"), own) && !has_begun(identity("k"), other));

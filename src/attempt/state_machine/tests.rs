@@ -1,4 +1,4 @@
-//! Unit tests of the transitions, and a random walk through them.
+//! Unit tests of the attempt state machine, including a randomized test of call sequences.
 
 use super::*;
 use crate::error::Error;
@@ -9,7 +9,7 @@ const OWN: FencingToken = [1; 16];
 
 const OTHER: FencingToken = [2; 16];
 
-/// An attempt held by the token `OWN`. The tests' time is 100.
+/// Builds an attempt that is held by the token `OWN`. In these tests the current time is 100.
 fn lease(state: RecordState, lease_until: Option<i64>) -> AttemptState {
     AttemptState {
         state,
@@ -85,7 +85,7 @@ fn only_the_current_token_may_act() {
 }
 
 #[test]
-fn an_owner_s_word_is_kept_as_it_is() {
+fn the_owner_can_renew_checkpoint_and_finish() {
     let renewed = lease(RecordState::Pending, Some(200));
     assert_eq!(live().renew(OWN, 200), Some(renewed));
     assert_eq!(live().checkpoint(OWN, 200), Ok(renewed));
@@ -145,7 +145,7 @@ fn an_attempt_is_reconciled_only_after_its_lease() {
 }
 
 #[test]
-fn a_record_that_no_call_has_written_becomes_unknown() {
+fn a_malformed_attempt_becomes_unknown() {
     let no_lease = lease(RecordState::Pending, None);
     let no_token = AttemptState {
         token: None,
@@ -163,7 +163,7 @@ fn a_record_that_no_call_has_written_becomes_unknown() {
     }
 }
 
-/// The owner of attempt `n` has the token `[n; 16]`.
+/// Builds a history from `events`, in which the owner of attempt `n` has the token `[n; 16]`.
 fn history(events: &[AttemptEvent]) -> History<'static> {
     let mut number = 0;
     let entry = |&event| {
@@ -200,9 +200,9 @@ fn a_released_attempt_depends_on_its_earlier_owners() {
             true,
             false,
         ),
-        // The history was deleted.
+        // The history was deleted, so nothing proves that the owner released the attempt.
         (&[], 1, true, false),
-        // The record was restored from a backup.
+        // The record was restored from a backup, so the history has a later owner than the record.
         (&[Begun, Released, TakenOver], 1, true, false),
     ] {
         let (history, released) = (
@@ -243,7 +243,7 @@ impl Random {
     }
 }
 
-/// Owners that know only the tokens they were given make random calls at random times.
+/// Simulates owners that make random calls at random times, each with a token that was issued earlier.
 #[test]
 fn no_sequence_of_calls_lets_two_owners_act() {
     let (mut replaced, mut ended) = (0, 0);
@@ -251,7 +251,7 @@ fn no_sequence_of_calls_lets_two_owners_act() {
         let mut random = Random(0x9E37_79B9_7F4A_7C15_u64.wrapping_mul(seed));
         let is_repeatable = random.below(2) == 0;
         let mut now = 100;
-        // Every token that was issued; the last one may be the current one.
+        // All tokens issued so far. Only the last can be the current one.
         let mut issued: Vec<FencingToken> = vec![[1; 16]];
         let mut lease = AttemptState::first([1; 16], now + 10);
         for step in 0..200 {
