@@ -1,4 +1,4 @@
-//! The arguments that several subjects share, checked: scope, operation, key, status, waiting time.
+//! Validates the arguments that many SQL functions share: scope, operation, request key, HTTP status and wait timeout.
 
 use crate::contract::Contract;
 use crate::error::{Error, Result};
@@ -17,18 +17,19 @@ use core::fmt::Display;
 use core::time::Duration;
 use std::rc::Rc;
 
-/// The checked arguments that name a request: scope, operation and request key.
+/// A validated scope, operation and request key, with the open store and the operation's contract.
 pub struct CheckedRequest<'a> {
     pub memory: Memory<'a>,
     pub store: Store<'a>,
     pub contract: Rc<Contract>,
     pub scope: Text<'a>,
     pub operation: Operation<'a>,
-    /// Absent where the contract does without and the caller gave none.
+    /// `None` if the caller passed NULL and the contract does not require a key.
     pub request_key: Option<Text<'a>>,
 }
 
-/// Admits a call by its first three arguments.
+/// Validates the scope, operation and request key (22023), and checks that the caller has `use` access to the scope
+/// (42501).
 pub fn request<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,
@@ -38,7 +39,7 @@ pub fn request<'a>(
     request_by(call, Access::Use, scope, operation, request_key)
 }
 
-/// Like [`request`], for another access level.
+/// Like [`request`], but requires the given access level instead of `use`.
 pub fn request_by<'a>(
     call: &FunctionCall<'a>,
     access: Access,
@@ -49,7 +50,8 @@ pub fn request_by<'a>(
     let scope = identity::name("scope", scope)?;
     let operation = Operation::parse(operation)?;
     if operation != Operation::Consume {
-        // Version 0.1.0 stored messages under blank subscribers, and those must still be found.
+        // Reject a blank scope, except for `consume:v1`: version 0.1.0 stored messages under blank subscribers, and
+        // those must still be found.
         identity::scope("scope", Some(scope))?;
     }
     let table = match operation {
@@ -63,8 +65,8 @@ pub fn request_by<'a>(
     let request_key = match request_key {
         None if !contract.key_required => None,
         key => {
-            // A key that some contract could have allowed may have a record, whatever the limit
-            // is now.
+            // A key may have a record from before `max_key_bytes` was lowered, so accept any length that a contract can
+            // allow. The current limit is enforced later, on a first call.
             let could_be = key.is_some_and(|key| key.bytes().len() <= CONTRACT_KEY_LIMIT);
             let max_bytes = if could_be {
                 CONTRACT_KEY_LIMIT
@@ -85,7 +87,7 @@ pub fn request_by<'a>(
 }
 
 impl<'a> CheckedRequest<'a> {
-    /// Rejects the operations that only their own functions may perform.
+    /// Rejects a built-in operation such as `debit:v1`, which only its dedicated SQL functions may perform.
     pub fn reject_built_in(&self) -> Result<()> {
         if self.operation.is_built_in() {
             return Err(Error::argument(
@@ -96,12 +98,13 @@ impl<'a> CheckedRequest<'a> {
         Ok(())
     }
 
-    /// The key, where the call cannot do without.
+    /// Returns the request key. Fails with 22023 if it is NULL.
     fn key(&self) -> Result<Text<'a>> {
         identity::required("request_key", self.request_key)
     }
 
-    /// The identity in the form of its own table.
+    /// Returns the identity as a primary key of the operation's table. Fails with 22023 if the key is NULL, or if the
+    /// scope or key has the wrong format for a built-in operation.
     pub fn identity(&self) -> Result<Identity<'a>> {
         let request_key = self.key()?;
         match self.operation {
@@ -135,13 +138,14 @@ impl<'a> CheckedRequest<'a> {
         })
     }
 
-    /// What goes into a digest, so that equal requests under two keys do not show as equal.
+    /// Returns the scope, operation and key to hash into a digest, so that digests do not reveal equal requests under
+    /// different keys.
     pub fn parts(&self) -> [&'a [u8]; 3] {
         let key = self.request_key.map_or(b"".as_slice(), Text::bytes);
         [self.scope.bytes(), self.operation.name().bytes(), key]
     }
 
-    /// A request under this identity.
+    /// Combines a request body with this identity and contract, for storage or comparison.
     pub fn incoming(&self, request: Json<'a>) -> IncomingRequest<'a> {
         IncomingRequest::Body {
             request,
@@ -150,7 +154,7 @@ impl<'a> CheckedRequest<'a> {
         }
     }
 
-    /// Rejects a key that is longer than the contract allows, where it has no record.
+    /// Rejects a key that is longer than the contract currently allows. Call this only if the key has no record.
     pub fn admit_key(&self) -> Result<()> {
         match self.request_key {
             Some(key) => identity::request_key(Some(key), self.contract.max_key_bytes).map(drop),
@@ -158,15 +162,15 @@ impl<'a> CheckedRequest<'a> {
         }
     }
 
-    /// Rejects what the contract does not allow to a call without a key.
+    /// Applies the first-call checks to a call without a key: the operation must be allowed, and the request within the
+    /// contract's limits.
     pub fn admit_without_key(&self, request: Json<'a>) -> Result<()> {
         first_call::is_known(&self.contract, self.operation)?;
         body::admit("request", request, self.contract.max_request_bytes)
     }
 }
 
-/// Rejects a message that is larger than the contract of accepted messages allows. `what` is the
-/// argument's name.
+/// Rejects a message or recovery data that exceeds the contract's `max_request_bytes`. `what` is the argument's name.
 pub fn accepted(contract: &Contract, what: impl Display, message: Json<'_>) -> Result<()> {
     body::admit(what, message, contract.max_request_bytes)
 }
@@ -176,7 +180,7 @@ pub fn response(contract: &Contract, response: Json<'_>) -> Result<()> {
     body::admit("response", response, contract.max_response_bytes)
 }
 
-/// Rejects a status under which, by its contract, nothing is final.
+/// Rejects an HTTP status that the contract lists as transient, because such a response must not be stored.
 pub fn final_status(contract: &Contract, http_status: i32, hint: &'static str) -> Result<()> {
     if contract.is_transient(http_status) {
         return Err(Error::Transient { http_status, hint });
@@ -200,7 +204,7 @@ pub fn deadline_for(contract: &Contract, wait_timeout: Option<i128>) -> Result<D
     }
 }
 
-/// Rejects a status that HTTP does not have.
+/// Rejects an HTTP status that is NULL or outside the range 100 to 599.
 pub fn http_status(status: Option<i32>) -> Result<i32> {
     let status = identity::required("http_status", status)?;
     if (100..=599).contains(&status) {

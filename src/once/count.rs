@@ -1,11 +1,11 @@
-//! Maps call results to the counters of `idempotency_metrics`. The store counts most waits.
+//! Maps call results to the counters of `idempotency_metrics`. Most waits are counted in `store` instead.
 
 use crate::error::Error;
 use crate::identity::{Identity, Operation};
 use crate::record::{Record, RecordState, ReplayVerdict};
 use crate::store::counters::{self, Count};
 
-/// Counts the final verdict of a retry.
+/// Counts a call that found an existing record, under the counter for its verdict.
 pub fn verdict<'a>(
     identity: Identity<'a>,
     record: &Record<'a>,
@@ -27,7 +27,7 @@ pub fn verdict<'a>(
     self::count(identity.operation(), count);
 }
 
-/// Counts a call that has performed its effect and left this state.
+/// Counts a call that ran its effect, as refused or executed according to the record's final `state`.
 pub fn performed(operation: Operation<'_>, state: RecordState) {
     count(
         operation,
@@ -38,34 +38,34 @@ pub fn performed(operation: Operation<'_>, state: RecordState) {
     );
 }
 
-/// Counts a call that had no key, besides what it has performed.
+/// Counts a call that had no request key. The call is also counted by [`performed`].
 pub fn without_key(operation: Operation<'_>) {
     count(operation, Count::WithoutKey);
 }
 
-/// Counts a call whose effect has failed, if that is a refusal.
+/// Counts a failed effect as a refusal if the error is an insufficient balance. Other errors are not counted.
 pub fn failed(operation: Operation<'_>, error: &Error) {
     if *error == Error::InsufficientBalance {
         count(operation, Count::Refused);
     }
 }
 
-/// Counts a delivery whose message cannot even be compared with the one that was accepted.
+/// Counts a mismatch for a delivery that exceeds the limits for comparison with the accepted message.
 pub fn mismatched(operation: Operation<'_>) {
     count(operation, Count::Mismatched);
 }
 
-/// Counts a call that has waited where the store could not tell.
+/// Counts a wait that the store could not observe, such as one inside a batch insert.
 pub fn waited(operation: Operation<'_>) {
     count(operation, Count::Waited);
 }
 
-/// Counts a call that must be retried later.
+/// Counts a call that could not proceed and must be retried later, for example because the key is held.
 pub fn in_progress(operation: Operation<'_>) {
     count(operation, Count::InProgress);
 }
 
-/// Counts a call on an attempt that would have to wait longer than it may, and returns its error.
+/// Counts an attempt call whose wait timed out, and returns the 55P03 error to raise.
 pub fn too_long(operation: Operation<'_>) -> Error {
     in_progress(operation);
     Error::InProgress
@@ -75,7 +75,8 @@ fn count(operation: Operation<'_>, count: Count) {
     counters::count(operation.name().bytes(), count);
 }
 
-/// Counts a message by its position. Of a redelivery it is not known when its message was accepted.
+/// Counts a stream position as executed if it is new (`is_beyond`), and otherwise as replayed. The replay's age is
+/// recorded as 0, because the time of the first delivery is not stored.
 pub fn by_position(is_beyond: bool) {
     let count = if is_beyond {
         Count::Executed

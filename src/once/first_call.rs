@@ -47,7 +47,7 @@ pub fn first_call(
     }
 }
 
-/// Rejects an operation that nobody has defined, where only defined ones may be used.
+/// Rejects an operation without a contract if `idempotency.unknown_operations` is `refuse`.
 pub fn is_known(contract: &Contract, operation: Operation<'_>) -> Result<()> {
     if !contract.defined && !operation.is_built_in() && settings::rejects_unknown_operations() {
         return Err(Error::argument(

@@ -1,4 +1,5 @@
-//! The steps that all subjects share: checking grants and arguments, reserving a key, running an effect and replaying.
+//! The steps that the SQL functions share: checking grants and arguments, reserving a key, running an effect and
+//! replaying.
 
 pub mod arguments;
 pub mod count;

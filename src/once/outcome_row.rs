@@ -1,4 +1,4 @@
-//! The row of type `idempotency_outcome` that functions on requests answer.
+//! Builds the `idempotency_outcome` row that the request functions return.
 
 use crate::contract::Contract;
 use crate::pg::call::FunctionCall;
@@ -6,12 +6,12 @@ use crate::record::Outcome;
 use crate::value::Value;
 use pgrx::pg_sys::Datum;
 
-/// Answers with an outcome under a contract.
+/// Returns an outcome as an `idempotency_outcome` datum. The contract's retention determines `expires_at`.
 pub fn pack<'a>(call: &FunctionCall<'a>, outcome: &Outcome<'a>, contract: &Contract) -> Datum {
     call.row(&columns(outcome, contract))
 }
 
-/// An outcome's columns, as `idempotency_outcome` has them.
+/// Returns the column values of an `idempotency_outcome` row.
 pub fn columns<'a>(outcome: &Outcome<'a>, contract: &Contract) -> [Value<'a>; 11] {
     let output = outcome.output;
     let refusal = output.refusal;

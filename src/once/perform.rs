@@ -1,7 +1,7 @@
 //! Reserves a key and runs its effect once, in the caller's transaction.
 //!
-//! The primary key arbitrates; the initial lookup is only a fast path for replays. The call whose insert succeeds runs
-//! the effect. Any other call reads the record again with a new snapshot.
+//! The primary key decides between concurrent calls; the initial lookup is only a fast path for replays. The call whose
+//! insert succeeds runs the effect. Any other call reads the record again with a new snapshot.
 
 use crate::contract::Contract;
 use crate::error::{Error, Result};
@@ -19,16 +19,17 @@ use std::rc::Rc;
 pub struct KeyedCall<'a> {
     pub identity: Identity<'a>,
     pub incoming: IncomingRequest<'a>,
-    /// The account that the record belongs to, where there is one.
+    /// The account that the record belongs to. Only debits and credits have one.
     pub account_id: Option<i64>,
-    /// What a first call must satisfy, where its operation has a contract that says so.
+    /// The contract whose limits and storage settings apply to a first call. `debit_once` and `consume_once` pass
+    /// `None`.
     pub contract: Option<Rc<Contract>>,
     /// How long to wait for another transaction that holds the key.
     pub deadline: Deadline,
 }
 
 impl<'a> KeyedCall<'a> {
-    /// A call under a general identity, for checked arguments.
+    /// Builds a call from a validated scope, operation and request key. Fails like [`CheckedRequest::identity`].
     pub fn of(
         checked: &CheckedRequest<'a>,
         incoming: IncomingRequest<'a>,
@@ -47,8 +48,8 @@ impl<'a> KeyedCall<'a> {
         })
     }
 
-    /// Compares the call with the record of its key, and counts the verdict. A verdict that the request is finished is
-    /// returned only when the record is durable.
+    /// Checks the call against the existing record of its key, and counts the verdict in the metrics. If the record is
+    /// finished, waits until it is durable before reporting that; fails with 55P03 if the wait times out.
     pub fn evaluate(
         &self,
         store: &Store<'a>,
@@ -79,13 +80,13 @@ impl<'a> KeyedCall<'a> {
     }
 }
 
-/// What a first call does.
+/// The work that [`once`] runs for the first call with a key.
 pub trait Effect<'a> {
     /// The value returned to the caller, in addition to the stored result.
     type Returned;
 
-    /// The expected result, if it is known without waiting. It is inserted with the key, which saves a row version.
-    /// [`once`] corrects the record if the actual result differs.
+    /// Returns the result that the effect is expected to have, if that is known without waiting. It is inserted with
+    /// the key, which saves a row version. [`once`] corrects the record if the actual result differs.
     fn predict(&self, store: &Store<'a>) -> Result<Option<RecordResult<'a>>>;
 
     /// Runs the effect and returns the result to store. `None` means that the effect rolled itself back, which frees
@@ -93,24 +94,25 @@ pub trait Effect<'a> {
     fn perform(&self, store: &Store<'a>) -> Result<(Option<RecordResult<'a>>, Self::Returned)>;
 }
 
-/// What a call ended with.
+/// The result of [`once`]: the effect either ran or was replayed.
 pub enum OnceResult<'a, T> {
     /// This call ran the effect. `created_at` is `None` if it was rolled back.
     Performed {
         returned: T,
         created_at: Option<i64>,
     },
-    /// An earlier call did: its stored outcome.
+    /// An earlier call ran the effect, and this is its stored outcome.
     Replayed(Outcome<'a>),
 }
 
-/// Performs an effect if this call is the first under its identity.
+/// Runs the effect if the key has no record, and otherwise replays the stored outcome. Fails if the record belongs to a
+/// different request or cannot be replayed, and passes on the errors of [`reserve`] and of the effect.
 pub fn once<'a, E: Effect<'a>>(
     store: &Store<'a>,
     call: &KeyedCall<'a>,
     effect: &E,
 ) -> Result<OnceResult<'a, E::Returned>> {
-    // Every effect on an account moves its balance.
+    // An effect with an account always updates its balance, so the account is also the `moved_account`.
     match reserve(store, call, || effect.predict(store), call.account_id)? {
         Reservation::Found(record) => {
             let verdict = call.evaluate(store, &record, Durability::Session)?;
@@ -124,8 +126,8 @@ pub fn once<'a, E: Effect<'a>>(
                 (call.identity.to_owned(), transaction::subtransaction_id());
             unfinished::open(identity, ReservationKind::Running, subtransaction);
             let operation = call.identity.operation();
-            // An error, such as an insufficient balance, leaves the call and so rolls back the caller's
-            // transaction or savepoint, and the key's record with it: that is how a refused key becomes free.
+            // An error, such as an insufficient balance, aborts the caller's transaction or subtransaction. That rolls
+            // back the record too, which frees the key.
             let (result, returned) = effect
                 .perform(store)
                 .inspect_err(|error| count::failed(operation, error))?;
@@ -147,23 +149,26 @@ pub fn once<'a, E: Effect<'a>>(
     }
 }
 
-/// How often a call may lose the insert and then find no record, before it fails with 40001.
+/// How many times a call starts over after losing a race with another transaction, before it gives up, normally with
+/// 40001.
 pub const ROUNDS: usize = 100;
 
 /// The result of [`reserve`].
 pub enum Reservation<'a> {
-    /// The key is ours since now.
+    /// This call inserted the record, and now holds the key.
     Acquired {
         created_at: i64,
-        /// What is stored with it.
+        /// The result that was inserted: the predicted one, or pending.
         result: RecordResult<'a>,
     },
     Found(Record<'a>),
 }
 
-/// Reserves the key, or returns its record. `predict` is what is stored if the key is won, where
-/// that can be told before the effect; else the record is pending. `moved_account` is the account whose
-/// balance this call moves if it wins.
+/// Inserts a record for the key, or returns the existing one. The new record holds the result of `predict`, or is
+/// pending if that is `None`. `moved_account` is the account whose balance the call will update if it acquires the key.
+///
+/// Fails with 55P03 if the deadline passes while another transaction holds the key, and with 40001 after [`ROUNDS`]
+/// lost inserts.
 pub fn reserve<'a>(
     store: &Store<'a>,
     call: &KeyedCall<'a>,
@@ -180,7 +185,7 @@ pub fn reserve<'a>(
         if let Some(record) = store.find(call.identity)? {
             return Ok(Reservation::Found(record));
         }
-        // A read-only transaction fails before waiting for the holder.
+        // A read-only transaction cannot insert, so fail now instead of first waiting for the key's holder.
         store.prevent_if_read_only();
         if call.deadline.is_bounded() && !store.wait_for_holder(call.identity, call.deadline)? {
             return Err(Error::InProgress);

@@ -11,7 +11,7 @@ use crate::store::{contracts, Store};
 use crate::value::Text;
 use std::rc::Rc;
 
-/// Opens the store for a call on a table of records, by a caller who may use a scope.
+/// Opens the store for `table`. Fails with 42501 unless the caller has `use` access to the scope.
 pub fn enter<'a>(
     call: &FunctionCall<'a>,
     table: RecordTable,
@@ -20,7 +20,7 @@ pub fn enter<'a>(
     enter_by(call, table, Access::Use, scope)
 }
 
-/// The same by a caller who has another access to the scope.
+/// Like [`enter`], but requires the given access level instead of `use`.
 pub fn enter_by<'a>(
     call: &FunctionCall<'a>,
     table: RecordTable,
@@ -30,7 +30,7 @@ pub fn enter_by<'a>(
     open(call, access, scope)?.on(table)
 }
 
-/// Opens the tables for a caller who has this access to a scope.
+/// Opens the store without selecting a table. Fails with 42501 unless the caller has `access` to the scope.
 pub fn open<'a>(
     call: &FunctionCall<'a>,
     access: Access,
@@ -42,7 +42,7 @@ pub fn open<'a>(
         grant::permit(&permit.grants, access, scope, setting::value)?;
     }
     if access == Access::Operate {
-        // Purging and erasure reach the tables through SQL functions, which do not check this.
+        // On a Citus worker, require distributed tables here, because the SQL functions that purge and erase do not.
         store.installation().require_shared_records()?;
     }
     Ok(match access {
@@ -51,7 +51,7 @@ pub fn open<'a>(
     })
 }
 
-/// Whether the caller has an access to a scope, or to every scope where none is given.
+/// Whether the caller has `access` to `scope`, or to every scope if `scope` is `None`.
 pub fn has_access(
     call: &FunctionCall<'_>,
     access: Access,

@@ -1,4 +1,4 @@
-//! Responds to a retry from its record, once that record is durable.
+//! Delays a replay until the record that it reports is durable.
 
 pub use crate::pg::durability::Durability;
 
@@ -9,7 +9,8 @@ use crate::pg::durability;
 use crate::store::{Deadline, Store};
 use core::time::Duration;
 
-/// A shorter `wait_timeout`, typically zero, would fail on the normal round trip to a healthy standby.
+/// The minimum time to wait for synchronous standbys. A shorter `wait_timeout`, typically zero, would expire during the
+/// normal round trip to a healthy standby.
 const MIN_WAIT: Duration = Duration::from_secs(1);
 
 /// Waits until the records that this call has read are durable. Call it before reporting that a request is already

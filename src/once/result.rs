@@ -1,4 +1,5 @@
-//! The result of an effect: what a record stores of it, and whether a record ended with it.
+//! Builds the result of an effect, reduces it to the form that the contract stores, and compares it with a stored
+//! result.
 
 use crate::contract::Contract;
 use crate::identity::Identity;
@@ -11,13 +12,13 @@ use crate::record::{
 };
 use crate::value::Json;
 
-/// The part of a result that its contract stores.
+/// Returns the form of a result that the contract stores: whole, redacted, as a digest or without the response.
 pub fn stored<'a>(checked: &CheckedRequest<'a>, whole: RecordResult<'a>) -> RecordResult<'a> {
     stored_by(&checked.contract, checked, whole)
 }
 
-/// Whether a record ended with this result, in whatever form the contract of that time stored it. Of
-/// paths that were redacted then, only those of today are known.
+/// Whether the record holds this result, allowing for a change of `keep_response` since it was stored. A redacted
+/// response is recognized only under the current redaction settings, because the earlier paths are not stored.
 pub fn has_ended_as<'a>(
     checked: &CheckedRequest<'a>,
     record: &Record<'a>,
@@ -31,8 +32,8 @@ pub fn has_ended_as<'a>(
         };
         is_finished_as(record, &stored_by(&contract, checked, whole))
     };
-    // Not by a contract that stores nothing, unless that is today's: who has settled it without a reply has
-    // not had this one.
+    // `Nothing` is tried only if it is the current mode. Otherwise a record that was reconciled without a response
+    // would match any response.
     [today, StorageMode::Whole, StorageMode::Digest]
         .into_iter()
         .any(is_kept_by)
@@ -56,7 +57,7 @@ fn stored_by<'a>(
     }
 }
 
-/// Whether a record ended in this way, whenever that was.
+/// Whether the record has the same state, response, HTTP status and refusal as `result`. Timestamps are ignored.
 pub fn is_finished_as(record: &Record<'_>, result: &RecordResult<'_>) -> bool {
     let (a, b) = (record.output, result.output);
     let same_response = match (a.response, b.response) {
@@ -69,7 +70,7 @@ pub fn is_finished_as(record: &Record<'_>, result: &RecordResult<'_>) -> bool {
         && a.refusal == b.refusal
 }
 
-/// A result as it is told to whoever has just made it.
+/// Converts a result into the outcome for the call that produced it, as opposed to a replay.
 pub fn performed<'a>(result: RecordResult<'a>, created_at: Option<i64>) -> Outcome<'a> {
     Outcome {
         state: ReportedState::Of(result.state),
@@ -80,7 +81,7 @@ pub fn performed<'a>(result: RecordResult<'a>, created_at: Option<i64>) -> Outco
     }
 }
 
-/// A record as a look-up reports it, which may be this transaction's own.
+/// Returns the outcome that a lookup reports for a record, taking into account whether this transaction holds its key.
 pub fn found<'a>(identity: Identity<'a>, record: &Record<'a>, now: i64) -> Outcome<'a> {
     if unfinished::is_busy() && unfinished::is_open(&identity.to_owned()).is_some() {
         Outcome::of(record)
@@ -89,7 +90,7 @@ pub fn found<'a>(identity: Identity<'a>, record: &Record<'a>, now: i64) -> Outco
     }
 }
 
-/// A reply that ends a request.
+/// Builds the result of a request that finishes at `now` in `state`, with this response and HTTP status.
 pub fn finished<'a>(
     state: RecordState,
     response: Json<'a>,

@@ -1,11 +1,11 @@
-//! What this transaction has open: an unfinished reservation cannot commit.
+//! Tracks the transaction's running effects and open reservations, so that an unfinished reservation cannot commit.
 //!
-//! A savepoint that is rolled back forgets the reservations made after it and opens those again
-//! that were finished after it. Pure book-keeping; `pg::transaction` tells what happens.
+//! Rolling back to a savepoint drops the reservations created after it, and reopens those finished after it. This
+//! module only keeps the state; the callbacks in `pg::transaction` report transaction events to it.
 //!
-//! Reservations have a log of what was done to them, in which each subtransaction that did
-//! something has a mark where it began: to roll it back is to undo the log down to its mark, and to
-//! commit it is to forget the mark. The cost of either does not depend on how much else is open.
+//! Changes to reservations go into an undo log, and a subtransaction's first change sets a mark in that log. A rollback
+//! undoes the log back to the mark, and a commit merges the mark into the parent's. The cost of either is independent
+//! of the number of other open reservations.
 
 use crate::error::{Error, Result};
 use crate::identity::OwnedIdentity;
@@ -13,19 +13,19 @@ use crate::pg::memory::allocator;
 use core::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
 
-/// A subtransaction, or the transaction itself, by Postgres's number.
+/// PostgreSQL's `SubTransactionId`, which also identifies the top-level transaction.
 pub type SubTransactionId = u32;
 
-/// Why an identity is open.
+/// The reason why this transaction holds a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReservationKind {
-    /// Its effect is running further up.
+    /// The key's effect is running, further up the call stack.
     Running,
-    /// It was reserved, and is to be completed or refused.
+    /// `reserve_request` reserved the key, and it has not been completed or refused yet.
     Reserved,
 }
 
-/// A running effect. Effects nest as calls do.
+/// An effect that is currently running. Effects can nest, so they are kept on a stack.
 #[derive(Debug)]
 struct RunningEffect {
     identity: OwnedIdentity,
@@ -33,14 +33,14 @@ struct RunningEffect {
     number: u64,
 }
 
-/// What was done to a reservation, by its number.
+/// An undo log entry: the reservation with this sequence number was opened or finished.
 #[derive(Debug)]
 enum ReservationEvent {
     Opened(u64),
     Finished(u64, OwnedIdentity),
 }
 
-/// Where in the log a subtransaction began to do something.
+/// The position in the undo log of a subtransaction's first change.
 #[derive(Debug)]
 struct SubtransactionMark {
     subtransaction: SubTransactionId,
@@ -50,16 +50,16 @@ struct SubtransactionMark {
 #[derive(Debug, Default)]
 struct Reservations {
     running: Vec<RunningEffect>,
-    /// Those that are open, by number.
+    /// The open reservations, by sequence number.
     open: BTreeMap<u64, OwnedIdentity>,
-    /// The numbers under which an identity is open: more than one only where its record was
-    /// deleted in between.
+    /// The sequence numbers of each identity's open reservations. An identity has more than one only if its record was
+    /// deleted and it was reserved again.
     numbers: HashMap<OwnedIdentity, Vec<u64>>,
-    /// How often an identity was finished.
+    /// How many times each identity was finished in this transaction.
     finished: HashMap<OwnedIdentity, usize>,
     log: Vec<ReservationEvent>,
     marks: Vec<SubtransactionMark>,
-    /// Counts what was opened in the transaction.
+    /// The last sequence number assigned to an effect or reservation in this transaction.
     opened: u64,
 }
 
@@ -68,7 +68,8 @@ thread_local! {
 }
 
 impl Reservations {
-    /// Allocates for one more event before anything changes, so that 53200 leaves the state consistent.
+    /// Allocates space for one more event before any change, so that an out-of-memory error leaves the state
+    /// consistent.
     fn make_room(&mut self) {
         allocator::reserve(|| {
             self.numbers.try_reserve(1)?;
@@ -193,7 +194,7 @@ impl Reservations {
     }
 }
 
-/// Opens an identity.
+/// Records that `subtransaction` has reserved a key or started its effect.
 pub fn open(identity: OwnedIdentity, how: ReservationKind, subtransaction: SubTransactionId) {
     RESERVATIONS.with_borrow_mut(|reservations| {
         reservations.opened += 1;
@@ -213,17 +214,17 @@ pub fn open(identity: OwnedIdentity, how: ReservationKind, subtransaction: SubTr
     });
 }
 
-/// Closes the identity whose effect has just ended.
+/// Removes the innermost running effect, which has just returned.
 pub fn close_running() {
     RESERVATIONS.with_borrow_mut(|reservations| reservations.running.pop());
 }
 
-/// Whether anything is open at all.
+/// Whether the transaction has any running effect or open reservation.
 pub fn is_busy() -> bool {
     RESERVATIONS.with_borrow(Reservations::is_busy)
 }
 
-/// Why an identity is open, if it is.
+/// Returns how this transaction holds the key, or `None` if it has no running effect or open reservation for it.
 pub fn is_open(identity: &OwnedIdentity) -> Option<ReservationKind> {
     RESERVATIONS.with_borrow(|reservations| {
         let is_this = |running: &RunningEffect| running.identity == *identity;
@@ -236,7 +237,7 @@ pub fn is_open(identity: &OwnedIdentity) -> Option<ReservationKind> {
     })
 }
 
-/// Marks a reservation as finished; answers false where there is none.
+/// Marks the identity's reservation as finished. Returns false if it has no open reservation.
 pub fn finish(identity: &OwnedIdentity, subtransaction: SubTransactionId) -> bool {
     RESERVATIONS.with_borrow_mut(|reservations| reservations.finish(identity, subtransaction))
 }
@@ -246,7 +247,7 @@ pub fn has_finished(identity: &OwnedIdentity) -> bool {
     RESERVATIONS.with_borrow(|reservations| reservations.finished.contains_key(identity))
 }
 
-/// The only reservation that is open, or how many are.
+/// Returns the identity of the only open reservation. If there is not exactly one, the error is their number.
 pub fn only_reserved() -> core::result::Result<OwnedIdentity, usize> {
     RESERVATIONS.with_borrow(|reservations| {
         let mut open = reservations.open.values();
@@ -257,7 +258,8 @@ pub fn only_reserved() -> core::result::Result<OwnedIdentity, usize> {
     })
 }
 
-/// The current identity: the innermost running effect, or the latest reservation.
+/// Returns the identity for `current_request`: the innermost running effect or the latest open reservation, whichever
+/// began later.
 pub fn current() -> Option<OwnedIdentity> {
     RESERVATIONS.with_borrow(|reservations| {
         let running = reservations.running.last();
@@ -272,7 +274,7 @@ pub fn current() -> Option<OwnedIdentity> {
     })
 }
 
-/// The end of a subtransaction.
+/// Called at the end of a subtransaction. `committed_into` is its parent, or `None` if it was rolled back.
 pub fn subtransaction_ended(
     subtransaction: SubTransactionId,
     committed_into: Option<SubTransactionId>,
@@ -283,15 +285,15 @@ pub fn subtransaction_ended(
     });
 }
 
-/// Refuses the end of a transaction that has something open.
+/// Called before commit or PREPARE. Fails with 55000 if an effect is running or a reservation is open.
 pub fn check() -> Result<()> {
     RESERVATIONS.with_borrow(Reservations::check)
 }
 
-/// The end of a transaction.
+/// Discards all tracked state. Called at the end of a transaction.
 pub fn clear() {
     RESERVATIONS.with_borrow_mut(|reservations| {
-        // Most transactions have nothing here; what one of thousands has taken is given back.
+        // Most transactions have opened nothing and skip this. Replacing the whole value also frees its memory.
         if reservations.opened > 0 {
             *reservations = Reservations::default();
         }

@@ -1,15 +1,15 @@
-//! Accounts that row security may hide from a caller.
+//! Applies the row security policies of `account` to the records that belong to an account.
 
 use crate::error::{Error, Result};
 use crate::identity::RecordTable;
 use crate::store::{layout, Store};
 
-/// Whether the caller may know of an account: always, where row security does not apply to it.
+/// Whether the caller may see the account. Always true if row security does not apply, even for a missing account.
 pub fn is_visible(store: &Store<'_>, account_id: i64) -> Result<bool> {
     Ok(!store.row_security_applies() || store.balance(account_id)?.is_some())
 }
 
-/// The account does not exist, or row security hides it: worded as the foreign key would.
+/// Builds the error for an account that does not exist or that row security hides. It imitates a foreign key violation.
 pub fn missing(store: &Store<'_>, table: RecordTable, account_id: i64) -> Error {
     let layout = layout::of(table);
     Error::NoAccount {

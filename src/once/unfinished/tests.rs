@@ -1,4 +1,4 @@
-//! Reservations beside savepoints, without a server.
+//! Tests of reservation tracking across savepoints. They need no server.
 
 use super::*;
 use crate::error::Error;
@@ -19,7 +19,7 @@ fn reserve(key: &str, subtransaction: SubTransactionId) {
 }
 
 #[test]
-fn an_unfinished_reservation_is_refused_and_a_finished_one_is_not() {
+fn only_an_unfinished_reservation_prevents_commit() {
     reserve("a", 1);
     reserve("b", 1);
     assert!(finish(&identity("a"), 1));
@@ -31,7 +31,7 @@ fn an_unfinished_reservation_is_refused_and_a_finished_one_is_not() {
 }
 
 #[test]
-fn a_rollback_forgets_what_was_made_and_reopens_what_was_finished() {
+fn a_rollback_drops_new_reservations_and_reopens_finished_ones() {
     reserve("outer", 1);
     reserve("inner", 2);
     assert!(finish(&identity("outer"), 2));
@@ -46,7 +46,7 @@ fn a_rollback_forgets_what_was_made_and_reopens_what_was_finished() {
 }
 
 #[test]
-fn an_identity_finished_twice_is_reopened_where_it_was_first_made() {
+fn a_reopened_reservation_keeps_its_original_order() {
     reserve("a", 1);
     reserve("later", 1);
     assert!(finish(&identity("a"), 2));
@@ -62,7 +62,7 @@ fn an_identity_finished_twice_is_reopened_where_it_was_first_made() {
 }
 
 #[test]
-fn a_committed_subtransaction_hands_on_to_its_parent() {
+fn a_committed_subtransaction_passes_reservations_to_its_parent() {
     reserve("a", 3);
     subtransaction_ended(3, Some(2));
     assert!(finish(&identity("a"), 2));
@@ -72,7 +72,7 @@ fn a_committed_subtransaction_hands_on_to_its_parent() {
 }
 
 #[test]
-fn a_parent_that_did_something_before_and_after_is_rolled_back_as_one() {
+fn a_rollback_includes_committed_child_subtransactions() {
     reserve("before", 2);
     reserve("within", 3);
     subtransaction_ended(3, Some(2));
@@ -88,7 +88,7 @@ fn a_parent_that_did_something_before_and_after_is_rolled_back_as_one() {
 }
 
 #[test]
-fn an_effect_that_ran_in_a_subtransaction_goes_with_it() {
+fn a_running_effect_is_dropped_with_its_subtransaction() {
     open(identity("a"), ReservationKind::Running, 2);
     subtransaction_ended(3, None);
     assert_eq!(is_open(&identity("a")), Some(ReservationKind::Running));
@@ -101,7 +101,7 @@ fn an_effect_that_ran_in_a_subtransaction_goes_with_it() {
 }
 
 #[test]
-fn what_is_reserved_or_running_is_open() {
+fn reservations_and_running_effects_count_as_open() {
     assert!(!is_busy());
     reserve("a", 1);
     assert!(is_busy());
@@ -130,12 +130,12 @@ fn the_innermost_is_the_current_one() {
     assert_eq!(only_reserved(), Err(0));
 }
 
-/// Each savepoint and each reservation is one step, however many there are: quadratic work
-/// would be some hundred million of them here.
+/// Each savepoint and reservation must take constant time. A quadratic implementation would need hundreds of millions
+/// of steps here.
 #[test]
-fn many_reservations_in_many_subtransactions_are_no_more_than_their_sum() {
+fn many_reservations_in_many_subtransactions_take_linear_time() {
     const MANY: u32 = 20_000;
-    // Each nested in the one before, half of them committed, and all undone from the inside.
+    // Nest the subtransactions, then end them from the innermost outward, alternating commit and rollback.
     for n in 1..=MANY {
         reserve(&n.to_string(), n + 1);
     }
@@ -143,7 +143,7 @@ fn many_reservations_in_many_subtransactions_are_no_more_than_their_sum() {
         subtransaction_ended(n + 1, (n % 2 == 0).then_some(n));
     }
     assert_eq!(check(), Ok(()));
-    // One after the other.
+    // Run the subtransactions sequentially, and commit each into the top-level transaction.
     for n in 1..=MANY {
         reserve(&n.to_string(), n + 1);
         subtransaction_ended(n + 1, Some(1));
