@@ -1,7 +1,7 @@
-//! How an operation compares its requests.
+//! The rules by which an operation compares requests: ignored paths and default values.
 //!
-//! Each record stores the comparison that it was made under, so that a changed contract turns no
-//! replay into a mismatch and no completed key into a new one.
+//! Each record stores the rules in effect when it was created, so that changing a contract never turns a replay into a
+//! mismatch or makes a completed key new.
 
 use crate::json::path::Paths;
 use crate::json::storage::StorageMode;
@@ -11,16 +11,16 @@ use crate::json::{defaults, digest};
 use crate::pg::jsonb::{Node, OwnedJson};
 use serde::{Deserialize, Serialize};
 
-/// The rules by which a comparison is carried out: their version is stored with every record that
-/// needs one, and what one version says never changes.
+/// The version of the comparison algorithm. Records store it with their rules, so a version's behavior must never
+/// change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(u32)]
 pub enum ComparisonRules {
-    /// Defaults are filled in, then ignored paths are taken away. `*` is a name.
+    /// Adds the default values, then removes the ignored paths. `*` is an ordinary key.
     #[default]
     One = 1,
-    /// Ignored paths are taken away from request and defaults, then defaults are left out. `*` is
-    /// every element of an array.
+    /// Removes the ignored paths from the request and the defaults, then omits members that equal their default. `*`
+    /// matches every element of an array.
     Two = 2,
 }
 
@@ -34,33 +34,33 @@ impl ComparisonRules {
     }
 }
 
-/// What a record's column `comparison` holds, but for the member `defaults`, which may be nested as deeply as a
-/// request.
+/// The JSON in a record's `comparison` column. Its member `defaults` is handled separately, because it can be nested
+/// too deeply for recursive deserialization.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct ComparisonColumn {
     pub version: u32,
     pub ignored: Option<Vec<String>>,
-    /// Of the request as it is compared, where it is not stored whole.
+    /// The digest of the normalized request, if the request is redacted or stored only as a digest.
     pub digest: Option<String>,
-    /// The scope that the digest was made under, where the record has another one by now.
+    /// The scope that was hashed into the digest, if the record has since moved to another scope.
     pub digest_scope: Option<String>,
-    /// Whether every request is taken for the one that the record was made for.
+    /// Set if neither the request nor a digest is stored, so that every request matches.
     pub nothing: Option<bool>,
 }
 
-/// How requests are compared.
+/// The ignored paths and default values that are applied to requests before they are compared.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Comparison {
     rules: ComparisonRules,
     ignored: Paths,
     /// The values assumed for missing members.
     defaults: Option<OwnedJson>,
-    /// The defaults without the ignored paths. Set under version 2 only.
+    /// The default values with the ignored paths removed. Only version 2 of the rules uses this.
     omitted: Option<OwnedJson>,
 }
 
 impl Comparison {
-    /// The comparison of a contract. Without wildcards both versions of the rules agree, so records keep version 1.
+    /// Builds the comparison for a contract. Without wildcards the two algorithm versions agree, so version 1 is used.
     pub fn new(ignored: Paths, defaults: Option<Node<'_>>) -> Self {
         let has_wildcard = ignored.have_wildcard() || defaults.is_some_and(defaults::have_wildcard);
         let rules = if has_wildcard {
@@ -90,8 +90,8 @@ impl Comparison {
         self.ignored.texts().is_empty() && self.defaults.is_none()
     }
 
-    /// This comparison for a record that was stored under `before`. The record's defaults take precedence, because
-    /// changing a default does not change what the stored request meant.
+    /// Merges these rules with those of a record that was stored under `before`. The record's defaults take precedence,
+    /// because changing a default does not change what the stored request meant.
     pub fn after(&self, before: &Comparison) -> Self {
         let current = self.defaults.as_ref().map(OwnedJson::node);
         let merged = before.defaults.as_ref().map(|before| {
@@ -104,7 +104,7 @@ impl Comparison {
         )
     }
 
-    /// A request as it is compared.
+    /// Returns a view of the request with the ignored paths and default values applied.
     pub fn normalise<'a>(&'a self, request: Node<'a>) -> View<'a> {
         let defaults = match (&self.omitted, &self.defaults) {
             (Some(omitted), _) => Defaults::Omit(omitted.node()),
@@ -114,8 +114,9 @@ impl Comparison {
         View::without(request, &self.ignored).with_defaults(defaults)
     }
 
-    /// The `comparison` column of a new record: `None` if the request is stored whole and compared for plain equality.
-    /// `identity` is part of the digest, so that digests do not reveal equal requests under different keys.
+    /// Returns the `comparison` column for a new record, or `None` if the whole request is stored and compared for
+    /// plain equality. `identity` is hashed into the digest, so that digests do not reveal equal requests under
+    /// different keys.
     pub fn describe(
         &self,
         mode: StorageMode,
@@ -147,7 +148,7 @@ mod tests {
     use crate::json::tests::parse;
 
     #[test]
-    fn a_plain_comparison_leaves_nothing_behind() {
+    fn a_plain_comparison_stores_no_rules() {
         assert!(Comparison::default()
             .describe(StorageMode::Whole, parse("{}"), &[])
             .is_none());

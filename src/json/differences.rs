@@ -1,4 +1,4 @@
-//! Where two requests differ. A report names paths, never values.
+//! Finds the paths at which two requests differ, for a mismatch error. The error shows paths but never values.
 
 use crate::json::view::{Children, Paired, View};
 use crate::limits::{MAX_DIFFERENCES, MAX_PATH_BYTES};
@@ -7,7 +7,7 @@ use crate::pg::memory::allocator;
 use core::cmp::Reverse;
 use core::iter::{Enumerate, Zip};
 
-/// How the request at hand differs from the stored one at a path.
+/// How the incoming request differs from the stored one at a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DifferenceKind {
     Changed,
@@ -23,7 +23,7 @@ pub struct Difference {
 }
 
 impl Difference {
-    /// A column of its own, outside any JSON.
+    /// A difference in a value that is stored in a table column, such as `amount`, rather than inside the JSON.
     pub fn column(name: &str) -> Self {
         Difference {
             kind: DifferenceKind::Changed,
@@ -64,12 +64,12 @@ pub fn differences<'a>(root: &str, stored: View<'a>, incoming: View<'a>) -> Vec<
 #[derive(Default)]
 struct Search<'a> {
     found: Vec<Difference>,
-    /// The containers that are being compared, with their paths.
+    /// The stack of arrays and objects that are being compared, with their paths.
     open: Vec<(String, Remaining<'a>)>,
 }
 
 /// The children of two containers that remain to be compared.
-// Not boxed, so that the stack is one fallible allocation.
+// The large variant is not boxed, so that growing the stack is the only allocation, and its failure can be reported.
 #[allow(clippy::large_enum_variant)]
 enum Remaining<'a> {
     Elements(Enumerate<Zip<Children<'a>, Children<'a>>>),
@@ -78,7 +78,7 @@ enum Remaining<'a> {
 }
 
 impl<'a> Search<'a> {
-    /// Handles two values that are not known to be equal.
+    /// Compares two values that may differ. Reports differences at this level, and pushes containers onto the stack.
     fn visit(&mut self, path: String, stored: View<'a>, incoming: View<'a>) {
         let remaining = match (stored.node(), incoming.node()) {
             (Node::Array(a), Node::Array(b)) => {
@@ -136,7 +136,7 @@ impl<'a> Search<'a> {
     }
 }
 
-/// Inserts into a sorted list that keeps only as many keys as a report can show.
+/// Inserts `key` into a sorted list, and keeps only the [`MAX_DIFFERENCES`] smallest entries.
 fn keep_smallest<T: Ord>(sorted: &mut Vec<T>, key: T) {
     sorted.insert(sorted.partition_point(|other| *other < key), key);
     sorted.truncate(MAX_DIFFERENCES);
@@ -146,16 +146,17 @@ fn element_path(path: &str, index: usize) -> String {
     member_path(path, index.to_string().as_bytes())
 }
 
-/// Appends a key to a JSON pointer. A path that is too long loses its beginning.
+/// Appends a key to a JSON pointer. A path longer than [`MAX_PATH_BYTES`] is truncated at the start.
 fn member_path(path: &str, key: &[u8]) -> String {
-    // A key can be as large as a request. A character that is split here is dropped below.
+    // A key can be as large as a request, so convert only its end. If that splits a character, the truncation below
+    // removes it.
     let step = String::from_utf8_lossy(&key[key.len().saturating_sub(2 * MAX_PATH_BYTES)..]);
     let mut shown = String::with_capacity(step.len());
     for c in step.chars() {
         match c {
             '~' => shown.push_str("~0"),
             '/' => shown.push_str("~1"),
-            // Keep the report on one line.
+            // Escape control characters, so that the error detail stays on one line.
             c if c.is_control() => shown.extend(c.escape_default()),
             c => shown.push(c),
         }
@@ -172,7 +173,7 @@ fn member_path(path: &str, key: &[u8]) -> String {
     whole
 }
 
-/// The differing paths as a sentence for an error's detail.
+/// Formats the differing paths as a sentence for an error's DETAIL.
 pub fn describe(differences: &[Difference]) -> String {
     if differences.is_empty() {
         return "The requests differ.".to_owned();
@@ -245,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_stays_on_its_line_and_keeps_its_end() {
+    fn a_path_is_escaped_and_truncated_at_the_start() {
         let path = |name: &str| member_path("", name.as_bytes());
         assert_eq!(path("a\nb"), "/a\\nb");
         let fits = "x".repeat(MAX_PATH_BYTES - 1);
@@ -261,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deep_value_neither_overflows_nor_floods() {
+    fn a_deep_value_gives_a_short_path_without_stack_overflow() {
         let deep = |leaf| nested(50_000, None, leaf);
         let found = differences("", deep("1"), deep("2"));
         assert_eq!(found.len(), 1);

@@ -1,4 +1,5 @@
-//! The digest that identifies a request or response that is not stored. Digests are stored, so the format is frozen.
+//! Computes the digest that a record stores in place of a request or response. The format must never change, because
+//! existing records depend on it.
 
 use crate::json::view::{Children, View};
 use crate::pg::jsonb::Node;
@@ -63,7 +64,7 @@ fn text(hash: &mut Sha256, kind: u8, content: &[u8]) {
     hash.update(content);
 }
 
-/// A length prefix keeps the form unambiguous.
+/// Hashes a type tag and a length. The length prefix prevents different values from producing the same hash input.
 fn count(hash: &mut Sha256, kind: u8, length: usize) {
     hash.update([kind]);
     hash.update((length as u64).to_be_bytes());
@@ -95,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn an_exponent_is_a_way_of_writing_zeros() {
+    fn exponent_notation_does_not_change_the_digest() {
         let digest = |text: &str| of(View::of(parse(text)), &[]);
         for (short, full) in [
             ("12e3000", format!("12{}", "0".repeat(3000))),
@@ -108,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_values_have_equal_digests_and_others_have_others() {
+    fn only_equal_values_have_equal_digests() {
         let digest = |text| of(View::of(parse(text)), &[]);
         assert_eq!(digest(r#"{"a":1,"b":[2]}"#), digest(r#"{"b":[2],"a":1}"#));
         let values = [

@@ -1,13 +1,13 @@
-//! Paths into JSON values.
+//! JSON pointers with a wildcard, as used for a contract's ignored and redacted paths.
 
 use core::cmp::Ordering;
 use serde::{Deserialize, Serialize};
 
-/// The step that leads to every element of an array.
+/// The wildcard path step, which matches every element of an array.
 pub const EACH: &str = "*";
 
-/// A JSON pointer, RFC 6901: `/items/0/price`, with `~1` for a slash and `~0` for a tilde. Beyond
-/// the RFC, a step `*` is every element of an array; in an object it is the member of that name.
+/// A JSON pointer (RFC 6901) such as `/items/0/price`, with `~1` for a slash and `~0` for a tilde. As an extension, the
+/// step `*` matches every element of an array; in an object it matches only the member named `*`.
 #[derive(Deserialize)]
 #[serde(try_from = "String")]
 pub struct Path {
@@ -17,7 +17,7 @@ pub struct Path {
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Step {
-    /// The member with this key, or the element whose index is written this way, without sign or leading zero.
+    /// The object member with this key, or the array element with this index (decimal, without sign or leading zeros).
     To(String),
     /// Every element of an array, or the member named `*`.
     Each,
@@ -31,7 +31,7 @@ impl Path {
         })
     }
 
-    /// A pointer in which `*` is a name like any other.
+    /// Parses a pointer in which `*` is an ordinary key instead of a wildcard. Returns `None` if the syntax is invalid.
     pub fn parse_literally(text: &str) -> Option<Self> {
         Self::read(text, Step::To)
     }
@@ -61,7 +61,7 @@ impl TryFrom<String> for Path {
     }
 }
 
-/// A set of paths in which a step is found by binary search.
+/// A set of paths, sorted so that the paths with a given next step can be found by binary search.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Vec<Path>", into = "Vec<String>")]
 pub struct Paths {
@@ -75,12 +75,12 @@ impl Paths {
         &self.texts
     }
 
-    /// Whether a path may lead to more than one place.
+    /// Whether any path contains the wildcard step `*`.
     pub fn have_wildcard(&self) -> bool {
         self.sorted.iter().any(|steps| steps.contains(&Step::Each))
     }
 
-    /// All paths, at the top level of a value. `None` if there are none.
+    /// Returns the branch for the top level of a value, which contains all paths. Returns `None` if the set is empty.
     pub fn root(&self) -> Option<Branch<'_>> {
         Branch::of(&self.sorted, 0)
     }
@@ -113,18 +113,18 @@ impl<'a> Branch<'a> {
         (!sorted.is_empty()).then_some(Branch { sorted, depth })
     }
 
-    /// Whether a path ends here.
+    /// Whether one of the paths ends at this depth, and so selects the current value.
     pub fn is_target(self) -> bool {
         self.sorted[0].len() == self.depth
     }
 
-    /// The paths that continue to the member of an object.
+    /// Returns the branches that continue into the object member `key`: one by name and one by wildcard.
     pub fn member(self, key: &[u8]) -> [Option<Self>; 2] {
         let each = (key == EACH.as_bytes()).then(|| self.each());
         [self.named(key), each.flatten()]
     }
 
-    /// The paths that continue to the element of an array.
+    /// Returns the branches that continue into the array element `index`: one by index and one by wildcard.
     pub fn element(self, index: usize) -> [Option<Self>; 2] {
         let has_names = self.sorted[0].get(self.depth) != Some(&Step::Each);
         let named = has_names.then(|| self.named(index.to_string().as_bytes()));
@@ -142,7 +142,7 @@ impl<'a> Branch<'a> {
         self.narrow(|step| step.cmp(&Step::Each))
     }
 
-    /// The paths whose next step `compare` finds equal.
+    /// Returns the branch of the paths for whose next step `compare` returns `Equal`.
     fn narrow(self, compare: impl Fn(&Step) -> Ordering) -> Option<Self> {
         let order = |steps: &Vec<Step>| steps.get(self.depth).map_or(Ordering::Less, &compare);
         let rest = &self.sorted[self.sorted.partition_point(|steps| order(steps).is_lt())..];
@@ -151,7 +151,7 @@ impl<'a> Branch<'a> {
     }
 }
 
-/// Compares by identity, in constant time.
+/// Compares branches by address instead of content, which takes constant time.
 impl PartialEq for Branch<'_> {
     fn eq(&self, other: &Self) -> bool {
         core::ptr::eq(self.sorted, other.sorted) && self.depth == other.depth

@@ -1,5 +1,5 @@
-//! Whether a request matches a record, by the record's own rules or by the current contract. Loosening a contract
-//! therefore also helps retries that were rejected before.
+//! Checks whether a request matches a record, under either the record's own rules or the current contract. Loosening a
+//! contract therefore also admits retries that were rejected before.
 
 use crate::json::comparison_rules::{Comparison, ComparisonColumn, ComparisonRules};
 use crate::json::differences::{differences, Difference};
@@ -10,19 +10,19 @@ use crate::json::view::View;
 use crate::pg::jsonb::Node;
 use core::cell::OnceCell;
 
-/// The comparison of one record, with what its request left behind.
+/// A record's parsed `comparison` column: its rules, and the request's digest if it has one.
 #[derive(Debug, Default)]
 pub struct RecordedComparison {
     comparison: Comparison,
     digest: Option<String>,
-    /// The scope that the digest was made under, where the record has another one by now.
+    /// The scope that was hashed into the digest, if the record has since moved to another scope.
     digest_scope: Option<String>,
     nothing: bool,
 }
 
 impl RecordedComparison {
-    /// Reads what [`Comparison::describe`] wrote; nothing where a version wrote it whose rules are
-    /// not known here.
+    /// Parses a column that [`Comparison::describe`] wrote. Returns `None` if it is malformed or has an unknown
+    /// version.
     pub fn read(column: Node<'_>) -> Option<Self> {
         let ComparisonColumn {
             version,
@@ -49,12 +49,13 @@ impl RecordedComparison {
         })
     }
 
-    /// Whether every request is taken for the one that the record was made for.
+    /// Whether the record stores neither a request nor a digest, so that every request matches.
     pub fn is_of_nothing(&self) -> bool {
         self.nothing
     }
 
-    /// Whether a request has left the digest that the record has. The identity begins with the scope.
+    /// Whether `incoming` hashes to `digest` under the record's rules. The first element of `identity` must be the
+    /// scope.
     fn has_digest(&self, digest: &str, incoming: Node<'_>, identity: &[&[u8]]) -> bool {
         let mut identity = identity.to_vec();
         if let (Some(scope), Some(original)) = (identity.first_mut(), &self.digest_scope) {
@@ -69,12 +70,13 @@ pub struct Recorded<'a> {
     record: RecordedComparison,
     /// The request, if it is stored whole.
     whole: Option<Node<'a>>,
-    /// The current contract's rules, merged with the record's. Computed only when the record's own rules fail.
+    /// The current contract's rules, merged with the record's. Computed only if a request does not match under the
+    /// record's own rules.
     current: OnceCell<Comparison>,
 }
 
 impl<'a> Recorded<'a> {
-    /// `request` is the record's `request` column.
+    /// Prepares a record for comparison. `request` is the value of its `request` column.
     pub fn new(record: RecordedComparison, request: Option<Node<'a>>) -> Self {
         Recorded {
             whole: request.filter(|_| record.digest.is_none() && !record.nothing),
@@ -83,8 +85,9 @@ impl<'a> Recorded<'a> {
         }
     }
 
-    /// Whether `incoming` matches, in time proportional to its size. `identity` begins with the scope. `current` must
-    /// be the same in every call.
+    /// Whether `incoming` matches the record, in time proportional to the size of `incoming`. The first element of
+    /// `identity` must be the scope. `current` is the current contract's comparison; it is cached, so every call must
+    /// pass the same one.
     pub fn matches(
         &self,
         incoming: Node<'_>,
@@ -102,7 +105,8 @@ impl<'a> Recorded<'a> {
             .any(|(stored, incoming)| stored.equals(&incoming))
     }
 
-    /// The differing paths, by the rules that find fewer. Empty if only a digest is stored.
+    /// Returns the differing paths under the record's rules or the current ones, whichever gives fewer. The result is
+    /// empty unless the whole request is stored.
     pub fn differences(&self, incoming: Node<'_>, current: Option<&Comparison>) -> Vec<Difference> {
         self.views(incoming, current)
             .map(|(stored, incoming)| differences("", stored, incoming))
@@ -110,7 +114,7 @@ impl<'a> Recorded<'a> {
             .unwrap_or_default()
     }
 
-    /// Both requests as they are compared, first by the record's rules and then by the current ones.
+    /// Yields the stored and incoming requests, normalized first by the record's rules and then by the current ones.
     fn views<'r>(
         &'r self,
         incoming: Node<'r>,
@@ -157,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn every_way_of_keeping_tells_a_request_from_another() {
+    fn every_storage_mode_except_nothing_detects_a_mismatch() {
         let plain = comparison(&[], None);
         for keep in [
             StorageMode::Whole,
@@ -183,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_says_that_it_has_kept_nothing_to_compare_with() {
+    fn storage_mode_nothing_is_recorded() {
         for (keep, is_of_nothing) in [(StorageMode::Digest, false), (StorageMode::Nothing, true)] {
             let column = Comparison::default().describe(keep, parse("{}"), &[b"s"]);
             let recorded = column.and_then(read);
@@ -219,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn every_element_of_an_array_is_spoken_of_by_a_star() {
+    fn a_wildcard_applies_to_every_array_element() {
         let lenient = comparison(&["/l/*/t"], Some(r#"{"l":{"*":{"q":1}}}"#));
         for keep in [
             StorageMode::Whole,
@@ -248,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_is_read_by_the_rules_that_it_was_made_by() {
+    fn a_record_is_compared_by_its_stored_rules_version() {
         let version = |comparison: &Comparison| {
             let column = comparison.describe(StorageMode::Whole, parse("{}"), &[])?;
             let column: ComparisonColumn = deserialize(column.node()).expect("a column");
@@ -275,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn a_digest_is_known_again_after_its_scope_was_renamed() {
+    fn a_digest_still_matches_after_its_scope_is_renamed() {
         let comparison = Comparison::default();
         let record = comparison.describe(StorageMode::Digest, parse("1"), &[b"old", b"k"]);
         let mut record = record.expect("a digest");
@@ -289,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn todays_rules_count_as_well_where_the_request_is_kept_whole() {
+    fn current_rules_also_apply_if_the_whole_request_is_stored() {
         let request = r#"{"secret":"x","n":1,"trace":"a"}"#;
         let retry = parse(r#"{"secret":"x","trace":"b"}"#);
         let today = comparison(&["/trace"], Some(r#"{"n":1}"#));
@@ -312,7 +316,8 @@ mod tests {
         let whole = || Some(parse(request));
         let plain = Recorded::new(RecordedComparison::default(), whole());
         assert!(plain.matches(retry, &[], Some(&today)));
-        // What still differs is named alone, and a rule that is stricter by now takes nothing away.
+        // Only the paths that still differ under the current rules are reported. Stricter current rules do not reject a
+        // retry that the record's rules accept.
         let found = plain.differences(parse(r#"{"secret":"y","trace":"b"}"#), Some(&today));
         assert_eq!(found, [Difference::column("secret")]);
         let lenient = RecordedComparison {
@@ -325,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn a_default_that_was_changed_makes_no_other_request_of_a_record() {
+    fn changing_a_default_does_not_change_a_stored_request() {
         for (before, today) in [
             (r#"{"currency":"EUR"}"#, r#"{"currency":"USD","by":"web"}"#),
             (

@@ -1,32 +1,33 @@
-//! How much of a request, a response or an error's texts a record stores.
+//! The storage modes for requests and responses, and the truncation of stored error texts.
 
 use crate::limits::REFUSAL_BYTES;
 use crate::pg::memory::allocator;
 use serde::{Deserialize, Serialize};
 
-/// How much of a body a record stores.
+/// How much of a request or response a record stores: the contract's `keep_request` or `keep_response`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum StorageMode {
     #[default]
     Whole,
-    /// Some paths replaced by a mark.
+    /// The body is stored with the values at the contract's redacted paths replaced by `"[redacted]"`.
     Redacted,
-    /// Only a digest.
+    /// Only a SHA-256 digest of the body is stored.
     Digest,
     Nothing,
 }
 
-/// What is stored for a response of which only the digest is stored.
+/// The JSON object that is stored in place of a response when `keep_response` is `digest`.
 #[derive(Serialize)]
 pub struct StoredDigest {
     pub sha256: String,
 }
 
-/// Appended to a truncated text.
+/// The suffix that marks a truncated text.
 const CUT: &str = " [truncated]";
 
-/// Truncates an error's texts so that together they fit the response limit of `most` bytes. `None` for a text that fits.
+/// Truncates an error's texts so that together they fit `most` bytes, clamped to [`REFUSAL_BYTES`]. Returns `None` for
+/// each text that needs no truncation.
 pub fn stored_texts<const N: usize>(texts: [&[u8]; N], most: usize) -> [Option<String>; N] {
     let mut left = most.clamp(REFUSAL_BYTES.0, REFUSAL_BYTES.1);
     texts.map(|text| {
@@ -66,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn the_texts_share_what_there_is() {
+    fn the_texts_share_one_size_limit() {
         let text = "x".repeat(6000);
         let lengths = |most| {
             stored_texts([text.as_bytes(), text.as_bytes(), b"thirteen long"], most)

@@ -19,7 +19,7 @@ pub fn deserialize<'de, T: Deserialize<'de>>(node: Node<'de>) -> Result<T, Error
 pub fn serialize(structure: &impl Serialize) -> OwnedJson {
     let mut value = match serde_json::to_value(structure) {
         Ok(value) => value,
-        // Only non-string map keys or a custom implementation could fail.
+        // Serialization fails only for non-string map keys or in a custom `Serialize` implementation.
         Err(error) => unreachable!("structure is not JSON: {error}"),
     };
     if let Value::Object(members) = &mut value {
@@ -28,7 +28,7 @@ pub fn serialize(structure: &impl Serialize) -> OwnedJson {
     OwnedJson::build(|writer| write(&value, writer))
 }
 
-/// An object with one more member.
+/// Returns a copy of `object` with the member `key` added.
 pub fn with_member(object: &OwnedJson, key: &str, value: Node<'_>) -> OwnedJson {
     let member = OwnedJson::build(|writer| {
         writer.begin_object([key.as_bytes()].into_iter());
@@ -64,7 +64,7 @@ fn write(value: &Value, writer: &mut Writer<'_>) {
     }
 }
 
-/// The elements of an array of any number of dimensions, as `unnest` returns them.
+/// Iterates over the elements of a multidimensional array as one flat list, like `unnest`.
 fn flattened(array: Node<'_>) -> impl Iterator<Item = NodeDeserializer<'_>> {
     let mut open = vec![array.children()];
     core::iter::from_fn(move || loop {
@@ -117,7 +117,7 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'de> {
         visitor.visit_newtype_struct(self)
     }
 
-    /// Supports unit variants only.
+    /// Deserializes an enum from the name of its variant. Only unit variants are supported.
     fn deserialize_enum<V: Visitor<'de>>(
         self,
         _name: &'static str,

@@ -1,4 +1,4 @@
-//! Tests of views, and helpers for the other tests of this module.
+//! Tests of [`View`], and helpers for the other tests in the `json` module.
 
 use crate::json::defaults::have_wildcard;
 use crate::json::path::{Path, Paths};
@@ -14,12 +14,12 @@ fn leak(json: OwnedJson) -> Node<'static> {
 
 pub fn parse(text: &str) -> Node<'static> {
     let value: Value = serde_json::from_str(text).expect("JSON");
-    // In an array, because serialize() omits top-level null members.
+    // Wrap the value in an array, because `serialize` omits top-level null members.
     let array = leak(serialize(&json!([value])));
     array.children().next().expect("an element").1
 }
 
-/// A value inside nested arrays, or inside nested objects if `key` is given.
+/// Builds `leaf` wrapped in `levels` nested arrays, or in nested objects if `key` is given.
 pub fn nested(levels: usize, key: Option<&str>, leaf: &str) -> Node<'static> {
     leak(OwnedJson::build(|writer| {
         for _ in 0..levels {
@@ -90,7 +90,7 @@ fn a_star_matches_every_element() {
             r#"{"l":[[1,2],{"0":1}]}"#,
             r#"{"l":[[null,2],{}]}"#,
         ),
-        // An object's member of that name, and no other.
+        // In an object, `*` matches only the member named `*`.
         (
             "/l/*/t",
             r#"{"l":{"*":{"t":1},"x":{"t":1}}}"#,
@@ -123,7 +123,7 @@ fn equality_is_of_values() {
     }
 }
 #[test]
-fn what_equals_its_default_is_left_out_at_any_depth() {
+fn members_equal_to_their_default_are_omitted_at_any_depth() {
     let defaults = r#"{"a":{"b":1,"c":[1,{}]},"e":{},"n":7}"#;
     for equal in [
         "{}",
@@ -163,7 +163,7 @@ fn a_star_is_for_every_element_and_adds_nothing() {
         assert!(same(left(request, defaults), stored), "{request}");
     }
     assert!(same(left(r#"[{"q":1}]"#, r#"{"*":{"q":1}}"#), "[{}]"));
-    // What stands beside it is added, and then so is the object.
+    // A default that is a sibling of `*` is implied, and therefore so is the object that contains it.
     assert!(same(
         left(r#"{"l":{"a":1}}"#, r#"{"l":{"*":{},"a":1}}"#),
         "{}"

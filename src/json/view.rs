@@ -1,6 +1,6 @@
-//! A `jsonb` value as it appears after paths and default values are applied. Nothing is copied.
+//! A view of a `jsonb` value with ignored paths, redaction and default values applied, without copying the value.
 //!
-//! Traversals keep an explicit stack, so memory grows with the depth of a value only and deep values cannot overflow
+//! Traversals keep an explicit stack, so memory grows only with the depth of a value, and deep values cannot overflow
 //! the call stack.
 
 use crate::json::defaults;
@@ -10,20 +10,20 @@ use crate::pg::memory::allocator;
 use core::cmp::Ordering;
 use core::iter::{Enumerate, Peekable};
 
-/// Replaces a redacted value.
+/// The string that replaces a redacted value.
 const REDACTED: Node<'static> = Node::String(b"[redacted]");
 
-/// Containers are first compared bytewise, but large ones only near the top: at every level it would take quadratic
-/// time.
+/// Limits on the bytewise comparison that shortcuts equal containers. Below the top `BYTEWISE_LEVELS` levels it is
+/// tried only for containers of at most `BYTEWISE_BYTES` bytes, because trying it at every level takes quadratic time.
 const BYTEWISE_LEVELS: usize = 8;
 const BYTEWISE_BYTES: usize = 1024;
 
 #[derive(Clone)]
 pub struct View<'a> {
     node: Node<'a>,
-    /// The paths that lead into this value.
+    /// The ignored or redacted paths that continue into this value's children.
     paths: Vec<Branch<'a>>,
-    /// Whether the target of a path is redacted instead of removed.
+    /// Whether a value that a path selects is redacted instead of removed.
     redacts: bool,
     defaults: Defaults<'a>,
 }
@@ -34,13 +34,13 @@ pub enum Defaults<'a> {
     None,
     /// Missing members are added. `*` is an ordinary key.
     Add(Node<'a>),
-    /// Members that equal their default are omitted. This makes the same requests equal as adding would, but cannot
+    /// Members that equal their default are omitted. This gives the same comparison results as `Add`, but cannot
     /// inflate an array of many small elements. `*` applies to every element of an array.
     Omit(Node<'a>),
 }
 
 impl<'a> View<'a> {
-    /// The value unchanged.
+    /// Returns a view that shows the value unchanged.
     pub fn of(node: Node<'a>) -> Self {
         View {
             node,
@@ -50,7 +50,8 @@ impl<'a> View<'a> {
         }
     }
 
-    /// The value without the targets of the paths. An array element becomes null, so the others keep their indexes.
+    /// Returns a view that omits the values at `paths`. An omitted array element becomes null, so that the others keep
+    /// their indexes.
     pub fn without(node: Node<'a>, paths: &'a Paths) -> Self {
         View {
             paths: Vec::from_iter(paths.root()),
@@ -58,7 +59,7 @@ impl<'a> View<'a> {
         }
     }
 
-    /// The value with the targets of the paths replaced by `"[redacted]"`.
+    /// Returns a view in which the values at `paths` are replaced by `"[redacted]"`.
     pub fn redacted(node: Node<'a>, paths: &'a Paths) -> Self {
         View {
             redacts: true,
@@ -70,12 +71,12 @@ impl<'a> View<'a> {
         View { defaults, ..self }
     }
 
-    /// The underlying value. Its type, and the length of an array, are those of the view.
+    /// Returns the underlying value. It has the same JSON type as the view and, if it is an array, the same length.
     pub fn node(&self) -> Node<'a> {
         self.node
     }
 
-    /// Like [`Node::children`].
+    /// Iterates over the members or elements like [`Node::children`], with the view's paths and defaults applied.
     pub fn children(&self) -> Children<'a> {
         let added = match (self.node, self.defaults) {
             (Node::Object(_), Defaults::Add(defaults @ Node::Object(_))) => defaults,
@@ -87,7 +88,7 @@ impl<'a> View<'a> {
         }
     }
 
-    /// The value of a key that [`View::children`] has returned for this object.
+    /// Returns the view of this object's member `key`, which must be a key that [`View::children`] returned.
     pub fn member(&self, key: &[u8]) -> Option<View<'a>> {
         let added = match self.defaults {
             Defaults::Add(defaults) => defaults.member(key),
@@ -124,7 +125,8 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Applies the paths to a child. `None` if one of them removes it.
+    /// Returns the view of a child `node`, with the paths that `follow` continues into it. Returns `None` if a path
+    /// removes the child.
     fn descend(
         &self,
         node: Node<'a>,
@@ -143,8 +145,8 @@ impl<'a> View<'a> {
         Some(child)
     }
 
-    /// Compares two values at nesting level `depth` without visiting their children. `None` if the children decide.
-    /// Both views must apply the same default values.
+    /// Compares two values at nesting level `depth` without visiting their children. Returns `None` if the result
+    /// depends on the children. Both views must apply the same default values.
     pub fn equals_shallowly(&self, other: &View<'_>, depth: usize) -> Option<bool> {
         match (self.node, other.node) {
             (Node::Array(a), Node::Array(b)) | (Node::Object(a), Node::Object(b)) => {
@@ -155,8 +157,8 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Equality as by the `jsonb` operator `=`. Stops at the first difference, so the smaller value bounds the time.
-    /// Both views must apply the same default values.
+    /// Compares like the `jsonb` operator `=`. It stops at the first difference, so the time is bounded by the size of
+    /// the smaller value. Both views must apply the same default values.
     pub fn equals(&self, other: &View<'_>) -> bool {
         if let Some(is_equal) = self.equals_shallowly(other, 0) {
             return is_equal;
@@ -214,9 +216,10 @@ impl<'a> View<'a> {
     }
 }
 
-/// Whether a member says no more than its default value. `member` applies no defaults itself.
+/// Whether a member is equivalent to its default value, and so can be omitted. The view `member` must apply no
+/// defaults.
 fn is_redundant<'a>(key: &[u8], member: &View<'a>, default: Node<'a>) -> bool {
-    // A non-empty object is redundant if all its members are, which are then checked in turn.
+    // A non-empty object is redundant if all its members are. Push it onto the stack to check them later.
     let check = |key: &[u8], member: &View<'a>, default: Node<'a>, open: &mut Vec<_>| match (
         member.node,
         default,
@@ -248,7 +251,7 @@ fn is_redundant<'a>(key: &[u8], member: &View<'a>, default: Node<'a>) -> bool {
     true
 }
 
-/// See [`View::children`].
+/// The iterator that [`View::children`] returns.
 #[derive(Clone)]
 pub struct Children<'a> {
     parent: View<'a>,
