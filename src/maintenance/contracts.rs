@@ -1,4 +1,5 @@
-//! The defaults of contracts, and the trigger that invalidates cached contracts and grants.
+//! The function that returns the default contract settings, and the trigger that invalidates cached contracts and
+//! grants.
 
 use crate::contract::Contract;
 use crate::error::Result;
@@ -21,7 +22,8 @@ pub fn defaults(call: &FunctionCall<'_>) -> Result<Datum> {
 pub fn changed(call: &FunctionCall<'_>) -> Result<Datum> {
     if let Some(table) = call.triggering_table() {
         extension::announce_change(table);
-        // On Citus the trigger fires on a shard, which no session watches.
+        // On Citus the trigger fires on a shard, whose invalidations sessions ignore. Invalidate the contracts table
+        // too.
         let schema = extension::schema_of_function(call.function());
         if let Some(contracts) = extension::look_up(CONTRACT, schema) {
             extension::announce_change(contracts.oid);

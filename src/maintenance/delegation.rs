@@ -14,8 +14,8 @@ sql_functions! {
     idempotency_plan_call_0_3(SupportRequest) = plan_call;
 }
 
-/// Keeps Citus from delegating a call that is part of a larger statement, has no scope, needs this session's settings,
-/// or belongs to a role that Citus cannot connect as.
+/// The planner support function. It keeps Citus from delegating a call that is part of a larger statement, has a NULL
+/// scope, depends on this session's settings or transaction mode, or is made by a role that Citus cannot connect as.
 fn plan_call<'a>(
     call: &FunctionCall<'a>,
     request: Option<Option<PlannedCall<'a>>>,
@@ -39,8 +39,9 @@ fn plan_call<'a>(
     })
 }
 
-/// Rewrites a debit or credit so that it takes the session's timeout to the worker. Returns `None` for other calls:
-/// their effects may need local tables, and an attempt's history names the caller's application.
+/// Rewrites a debit or credit so that it passes this session's `wait_timeout` to the worker. Returns `None` for other
+/// calls, which must then run locally: their effects may need local tables, and an attempt's history records the
+/// caller's `application_name`.
 fn with_wait_timeout(
     call: &FunctionCall<'_>,
     planned: &PlannedCall<'_>,
@@ -51,12 +52,13 @@ fn with_wait_timeout(
         "consume_once" => 3,
         _ => return Ok(None),
     };
-    // On the worker, the call already has the caller's timeout, which the worker's setting must not replace.
+    // On a worker, the call already carries the caller's timeout, which the worker's setting must not replace. A plan
+    // that may be reused must not embed the setting's current value either.
     if citus::is_internal_session() || !planned.is_executed_at_once() {
         return Ok(None);
     }
     let store = Store::open(call.function(), call.memory())?;
-    // Policies and lock_timeout also depend on the session.
+    // Row security policies and `lock_timeout` also depend on this session, so the call must run locally.
     if store.row_security_applies() || citus::has_lock_timeout() {
         return Ok(None);
     }

@@ -15,7 +15,8 @@ sql_functions! {
     idempotency_read_distributed_0_3(Text) = read;
 }
 
-/// Readers can call this function directly, so it applies their grants itself.
+/// Returns the rows of `source` in the scopes that the caller may read. Roles can call this function directly instead
+/// of through a view, so it must check their grants itself.
 fn read<'a>(call: &FunctionCall<'a>, source: Option<Text<'a>>) -> Result<Datum> {
     let source = identity::required("source", source)?;
     let store = Store::open(call.function(), call.memory())?;
@@ -25,12 +26,12 @@ fn read<'a>(call: &FunctionCall<'a>, source: Option<Text<'a>>) -> Result<Datum> 
     store.with_distributed_queries(source, scopes, |queries| forward::rows_of(call, queries))
 }
 
-/// The scopes to which the caller has an access, as a `text[]`, or NULL for all.
+/// Returns the scopes in which the caller has `access`, as a `text[]`, or NULL if that is every scope.
 fn granted_scopes<'a>(caller: &CallerGrants, access: Access, memory: Memory<'a>) -> Value<'a> {
     if caller.free || grant::permits_all(&caller.grants, access) {
         return Value::Null;
     }
-    // `arrays::texts` needs an element. The empty string grants nothing.
+    // `arrays::texts` requires at least one element. No scope is empty, so the empty string grants nothing.
     let mut scopes = vec![memory.text(b"")];
     for grant in &caller.grants {
         let scope = match &grant.scopes {

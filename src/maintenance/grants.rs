@@ -1,4 +1,5 @@
-//! Whether the caller has access to a scope, and the privileges that `grant_idempotency` gives with a grant.
+//! `idempotency_has_access` checks the caller's grants, and `idempotency_sync_grants` gives grantees the SQL privileges
+//! that their grants require.
 
 use crate::error::{Error, Result};
 use crate::grant::Access;
@@ -14,7 +15,7 @@ sql_functions! {
     idempotency_sync_grants_0_1() = sync_grants;
 }
 
-/// Whether the caller has this access to the scope; to every scope if it is NULL.
+/// Returns whether the caller has `access` to `scope`, or to every scope if `scope` is NULL.
 fn has_access<'a>(
     call: &FunctionCall<'a>,
     access: Option<Text<'a>>,
@@ -31,7 +32,8 @@ fn has_access<'a>(
     Ok(call.value(Value::Bool(has)))
 }
 
-/// Runs as the owner of the tables, so that the owner's triggers and policies do not run with a superuser's privileges.
+/// Gives grantees the SQL privileges that their grants require. This runs as the table owner, so that the owner's
+/// triggers and policies do not run with a superuser's privileges.
 fn sync_grants(call: &FunctionCall<'_>) -> Result<Datum> {
     Store::open(call.function(), call.memory())?.sync_grants()?;
     Ok(call.nothing())

@@ -1,4 +1,4 @@
-//! The counters behind `idempotency_metrics`.
+//! The functions that read the call counters for the view `idempotency_metrics`.
 
 use crate::error::Result;
 use crate::grant::Access;
@@ -13,13 +13,14 @@ sql_functions! {
     idempotency_counters_0_1() = released_counters;
 }
 
-/// One row per operation, for callers that may read every scope. If calls are not counted, one row whose last column
-/// says why.
+/// Returns one row of counters per operation, or no rows unless the caller may read every scope. If the counters are
+/// unavailable, returns one row whose last column gives the reason.
 fn call_counts(call: &FunctionCall<'_>) -> Result<Datum> {
     Ok(call.rows(rows(call)?.iter().map(Vec::as_slice)))
 }
 
-/// For the view of 0.3.0, which reads the number of calls without a key from the text column of the reason.
+/// Returns the counters in the row format that the 0.3.0 view expects. That format has no `without_key` column, and
+/// carries the count as text in the reason column.
 fn released_counters(call: &FunctionCall<'_>) -> Result<Datum> {
     let mut rows = rows(call)?;
     for row in &mut rows {

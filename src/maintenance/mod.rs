@@ -1,4 +1,4 @@
-//! The functions for a DBA: retention, contracts, grants, metrics, access paths.
+//! Administrative functions: retention, contracts, grants, metrics, access paths and Citus support.
 
 pub mod contracts;
 pub mod delegation;

@@ -1,4 +1,4 @@
-//! Purges records past their retention, and erases requests before that on demand.
+//! Purges records whose retention has expired, and erases stored requests on demand (`forget_scope`, `forget_request`).
 
 use crate::error::{Error, Result};
 use crate::grant::Access;
@@ -23,8 +23,8 @@ sql_functions! {
 /// The time between two progress notices of a purge, in microseconds.
 const PROGRESS_INTERVAL: i64 = 10_000_000;
 
-/// Purges all expired records, one transaction per batch. After a commit no statement looks a name up: the owner of the
-/// tables could have redefined it, and would get the caller's privileges.
+/// Purges expired records, with one transaction per batch. No statement may resolve a name after a commit: the table
+/// owner could have redefined the object, and its code would run with the caller's privileges.
 fn purge(
     call: &FunctionCall<'_>,
     batch_size: Option<i32>,
@@ -61,7 +61,7 @@ fn purge(
             noticed = transaction::clock();
         }
     }
-    // So that nothing the caller does next can undo the last batch.
+    // Commit the last batch here, so that a later error in the caller cannot roll it back.
     transaction::commit();
     let rest = if round.is_some() {
         ", more may be left"
@@ -82,7 +82,7 @@ fn purge_once(
     store.purge(max_rows, round)
 }
 
-/// Called for each record of a purge, so that it yields the processor to other sessions.
+/// Yields the CPU to other sessions. The purge statements call this for each record.
 fn offer_processor(call: &FunctionCall<'_>) -> Result<Datum> {
     throttle::yield_cpu();
     Ok(call.value(Value::Bool(true)))
@@ -129,14 +129,15 @@ fn forget_request<'a>(
     Ok(call.value(Value::Bool(erased > 0)))
 }
 
-/// Opens the store, if the caller has access `operate` to the scope; to every scope if it is `None`.
+/// Opens the store. Fails with 42501 unless the caller has `operate` access to `scope`, or to every scope if it is
+/// `None`.
 fn operate<'a>(call: &FunctionCall<'a>, scope: Option<Text<'a>>) -> Result<Store<'a>> {
-    // No scope is empty, so the empty one is allowed only by a grant for every scope.
+    // Real scopes are never empty, so only a grant for every scope permits the empty string.
     let scope = || scope.map_or_else(Vec::new, |scope| scope.bytes().to_vec());
     permission::open(call, Access::Operate, scope)
 }
 
-/// Checks a number of rows. `what` is the argument's name.
+/// Rejects a row count that is NULL or less than 1. `what` is the argument's name.
 fn require_rows(what: &str, rows: Option<i32>) -> Result<i32> {
     let rows = identity::required(what, rows)?;
     if rows < 1 {
@@ -148,16 +149,16 @@ fn require_rows(what: &str, rows: Option<i32>) -> Result<i32> {
     Ok(rows)
 }
 
-/// The scope whose requests are erased.
+/// The validated scope of a `forget_scope` or `forget_request` call, with the store.
 struct Erasure<'a> {
     store: Store<'a>,
     scope: Text<'a>,
-    /// The scope as an account's id, if it is one.
+    /// The scope parsed as an account ID, or `None` if it is not one.
     account_id: Option<i64>,
 }
 
 fn erasure<'a>(call: &FunctionCall<'a>, scope: Option<Text<'a>>) -> Result<Erasure<'a>> {
-    // May be blank: 0.1.0 accepted messages of a blank subscriber.
+    // A blank scope is allowed here, because version 0.1.0 stored messages under blank subscribers.
     let scope = identity::name("scope", scope)?;
     Ok(Erasure {
         store: operate(call, Some(scope))?,
@@ -167,7 +168,7 @@ fn erasure<'a>(call: &FunctionCall<'a>, scope: Option<Text<'a>>) -> Result<Erasu
 }
 
 impl Erasure<'_> {
-    /// Checks the operation and key of one request of the scope.
+    /// Validates the operation and key of the request to erase, and returns both.
     fn request<'a>(
         &self,
         operation: Option<Text<'a>>,

@@ -1,4 +1,4 @@
-//! The access path that calls take to each table, and the changes of the tables since installation.
+//! Reports the access path (direct or SPI) for each table, and how the tables have been altered since installation.
 
 use crate::error::Result;
 use crate::pg::call::FunctionCall;
@@ -12,13 +12,14 @@ sql_functions! {
     idempotency_table_changes_0_1() = changes;
 }
 
-/// The access path of the last call in this session.
+/// Returns the access path that the session's most recent call used, or NULL if there was none.
 fn last(call: &FunctionCall<'_>) -> Result<Datum> {
     let text = |text: &str| Value::Text(call.memory().text(text.as_bytes()));
     Ok(call.value(access_path::last_table_access().map_or(Value::Null, text)))
 }
 
-/// One row per table: the access path that a call in this transaction would take, and why not the direct one.
+/// Returns one row per table: the access path that a call in this transaction would use, and the reason if it cannot
+/// use direct access.
 fn access_paths(call: &FunctionCall<'_>) -> Result<Datum> {
     let text = |text: &str| Value::Text(call.memory().text(text.as_bytes()));
     let store = Store::open(call.function(), call.memory())?;
@@ -37,7 +38,7 @@ fn access_paths(call: &FunctionCall<'_>) -> Result<Datum> {
     Ok(call.rows(rows.iter().map(Vec::as_slice)))
 }
 
-/// One row per change of a table since installation.
+/// Returns one row for each difference between a table and its definition at installation.
 fn changes(call: &FunctionCall<'_>) -> Result<Datum> {
     let text = |text: &str| Value::Text(call.memory().text(text.as_bytes()));
     let store = Store::open(call.function(), call.memory())?;
