@@ -1,21 +1,22 @@
-//! What an amount makes of a balance. Pure.
+//! Computes the balance that results from a debit or credit.
 //!
-//! The table's check (`sql/account.sql`) and the SQL access path (`store/statements.rs`) have the same rule, and the
-//! heap access path runs no checks: whoever changes one changes all three.
+//! The CHECK constraint in `sql/account.sql` and the statements in `store/statements.rs` implement the same rule.
+//! Direct table access does not evaluate CHECK constraints, so keep all three consistent.
 
 use crate::error::{Error, Result};
 
-/// Which way an amount goes.
+/// Whether an amount is subtracted from a balance or added to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
-    /// Off the balance, if it holds the amount.
+    /// Subtracts the amount, provided that the balance is sufficient.
     Debit,
-    /// Onto the balance.
+    /// Adds the amount.
     Credit,
 }
 
 impl Direction {
-    /// What the balance becomes; nothing where a debit is more than it holds.
+    /// Returns the new balance, or `None` if a debit exceeds the balance. Fails with 22003 if a credit overflows
+    /// `bigint`.
     pub fn apply(self, balance: i64, amount: i64) -> Result<Option<i64>> {
         match self {
             Direction::Debit => Ok((balance >= amount).then(|| balance - amount)),
@@ -29,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_balance_is_neither_overdrawn_nor_overflown() {
+    fn a_balance_cannot_be_overdrawn_or_overflow() {
         assert_eq!(Direction::Debit.apply(5, 5), Ok(Some(0)));
         assert_eq!(Direction::Debit.apply(5, 6), Ok(None));
         assert_eq!(Direction::Credit.apply(5, 6), Ok(Some(11)));

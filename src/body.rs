@@ -16,7 +16,8 @@ pub fn admit(what: impl Display, json: Json<'_>, most: usize) -> Result<()> {
     within(what, json, most, hint)
 }
 
-/// Rejects a retry's body only if no contract could have allowed it, since the limit may have been lowered.
+/// Checks a retry's body against the fixed maximum instead of the contract's limit, which may have been lowered since
+/// the first call.
 pub fn admit_compared(what: impl Display, json: Json<'_>) -> Result<()> {
     within(what, json, BODY_BYTES, "Pass a smaller value.")
 }

@@ -1,4 +1,4 @@
-//! What an operation promises: defaults in code, and what a DBA has set instead.
+//! The contract of an operation: its built-in default settings, overridden by its row in `operation_contract`.
 
 use crate::json::{self, Comparison, Paths, StorageMode};
 use crate::limits::{DEFAULT_BODY_BYTES, DEFAULT_LEASE, MAX_LEASE, MAX_NAME_BYTES};
@@ -6,17 +6,17 @@ use crate::pg::jsonb::{Node, OwnedJson};
 use serde::de::value::Error;
 use serde::{Deserialize, Serialize};
 
-/// A contract in force. Sizes are in bytes, intervals in microseconds.
+/// The effective settings of an operation. Sizes are in bytes, and intervals in microseconds.
 ///
-/// A setting has the name of its column in the table `operation_contract` (`sql/maintenance/contracts.sql`), whose comment says what it is for. A
-/// column that the table does not have yet, or that is NULL, keeps the default.
+/// Each field is named after a column of `operation_contract`, which `sql/maintenance/contracts.sql` documents. A field
+/// keeps its default if the column is NULL, or does not exist in the installed version.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Contract {
-    /// Whether a DBA has defined the operation.
+    /// Whether the operation has a row in `operation_contract`.
     #[serde(skip)]
     pub defined: bool,
-    /// By `ignored_paths` and `default_values`.
+    /// The rules for comparing requests, derived from `ignored_paths` and `default_values`.
     #[serde(skip)]
     pub comparison: Comparison,
     #[serde(with = "microseconds")]
@@ -36,10 +36,10 @@ pub struct Contract {
     pub redacted_request_paths: Paths,
     pub keep_response: StorageMode,
     pub redacted_response_paths: Paths,
-    /// `None` is unlimited.
+    /// How long after the provider key was issued an attempt may be taken over and sent again. `None` means no limit.
     #[serde(with = "microseconds")]
     pub repeatable_for: Option<i64>,
-    /// Not negative. `None` defers to `idempotency.wait_timeout`.
+    /// How long to wait for the holder of a key; never negative. `None` means that `idempotency.wait_timeout` applies.
     #[serde(with = "microseconds")]
     pub wait_timeout: Option<i64>,
 }
@@ -70,11 +70,12 @@ impl Default for Contract {
     }
 }
 
-/// The one setting that may be nested as deeply as a request, and so is no field.
+/// The column `default_values` is not a field of [`Contract`], because it can be nested too deeply for recursive
+/// deserialization.
 const DEFAULT_VALUES: &str = "default_values";
 
 impl Contract {
-    /// The contract that a row of the table is, as an object of its columns.
+    /// Parses a row of `operation_contract`, given as a JSON object. Fails if a column has an unexpected type.
     pub fn of_row(row: Node<'_>) -> Result<Self, Error> {
         let contract: Contract = json::deserialize(row)?;
         let default_values = row
@@ -82,35 +83,37 @@ impl Contract {
             .filter(|values| matches!(values, Node::Object(_)));
         Ok(Contract {
             defined: true,
-            // The table's check accepts an interval such as '361 days -1 year', and a purge ignores it.
+            // The CHECK constraint accepts intervals such as '361 days -1 year' that are not positive by our count.
+            // Purging ignores such a retention, so ignore it here too.
             retention: contract.retention.filter(|&retention| retention > 0),
-            // The table's check counts a year as 360 days.
+            // The CHECK constraint counts a year as 360 days, so a lease that it accepts can be out of range here.
             lease: contract.lease.clamp(1, MAX_LEASE),
             comparison: Comparison::new(contract.ignored_paths.clone(), default_values),
             ..contract
         })
     }
 
-    /// The defaults, as an object of columns.
+    /// Returns the default settings as a JSON object keyed by column name.
     pub fn defaults() -> OwnedJson {
         let row = json::serialize(&Contract::default());
         let empty = json::serialize(&serde_json::Map::new());
         json::with_member(&row, DEFAULT_VALUES, empty.node())
     }
 
-    /// Whether a record stores its request as it is, and compares it by plain equality.
+    /// Whether records store the whole request and compare it for plain equality.
     pub fn stores_requests_plainly(&self) -> bool {
         self.comparison.is_plain() && self.keep_request == StorageMode::Whole
     }
 
-    /// Whether a reply with this status is not final.
+    /// Whether the contract lists this HTTP status as transient, so that a response with it is not stored.
     pub fn is_transient(&self, http_status: i32) -> bool {
         self.transient_statuses.contains(&http_status)
     }
 
-    /// Whether an error of this SQLSTATE is a business refusal that is to be stored.
+    /// Whether an error with this SQLSTATE is stored as a business refusal.
     pub fn saves(&self, sqlstate: &str) -> bool {
-        // Server failures that the table's CHECK must accept, so that old dumps restore.
+        // Classes 72 and F0 are server failures and are never stored. The CHECK constraint still accepts them, so that
+        // old dumps can be restored.
         let is_server_failure = sqlstate.starts_with("72") || sqlstate.starts_with("F0");
         self.save_refusals
             && !is_server_failure
@@ -121,7 +124,8 @@ impl Contract {
     }
 }
 
-/// An `interval` of the server's as microseconds, as `EXTRACT(epoch ...)` counts them; one without an end as the most.
+/// Serde conversion between an `interval` and microseconds, counted as by `EXTRACT(epoch ...)`. An infinite or
+/// oversized interval becomes `i64::MAX`.
 mod microseconds {
     use crate::value::interval_microseconds;
     use pgrx::datum::Interval;
@@ -158,7 +162,7 @@ mod tests {
     }
 
     #[pg_test]
-    fn a_row_says_what_is_stored_and_what_is_final() {
+    fn a_contract_is_parsed_from_its_row() {
         let plain = contract("{}");
         assert!(plain.defined && plain.stores_requests_plainly());
         assert!(!plain.is_transient(503) && !plain.saves("P0001"));
@@ -168,7 +172,7 @@ mod tests {
         assert!(set.saves("PT409") && !set.saves("P0001"));
         assert!(set.is_transient(503) && !set.is_transient(500));
         assert_eq!(contract(r#"{"lease": "400 days"}"#).lease, MAX_LEASE);
-        // As one list, whatever its dimensions.
+        // A multidimensional array is flattened.
         assert!(contract(r#"{"transient_statuses": [[502], [503]]}"#).is_transient(503));
         for other in [
             r#"{"keep_request": "digest"}"#,
@@ -180,7 +184,7 @@ mod tests {
     }
 
     #[pg_test]
-    fn a_setting_of_any_type_is_read_once_it_is_declared() {
+    fn settings_are_parsed_in_every_interval_style() {
         #[derive(Debug, PartialEq, Deserialize)]
         struct Declared {
             #[serde(with = "microseconds")]

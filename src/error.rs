@@ -1,10 +1,10 @@
 //! The errors that the Rust modules share. The text of an argument error or a wrong-state error is written where it is
 //! detected; `pg` and the functions in `sql/` raise some errors directly.
 //!
-//! The reason is the error's constraint name, repeated in DETAIL because some drivers drop that field. The
-//! SQLSTATE alone tells a client what to do: 22023 is never retried with the same key; 55P03, 40001, 40P01 and a
-//! lost connection are; 55000 is a fault in the program. No text shows a stored request, a response or another
-//! scope's key.
+//! An error's machine-readable reason is sent as its constraint name, and repeated in DETAIL because some drivers drop
+//! that field. The SQLSTATE alone determines what a client should do: never retry 22023 with the same key; retry 55P03,
+//! 40001, 40P01 and a lost connection; treat 55000 as a bug in the application. No message may show a stored request, a
+//! response or another scope's key.
 
 use crate::json::Difference;
 use crate::pg::errors::ErrorReport;
@@ -12,25 +12,25 @@ use crate::pg::spi::PlanMismatch;
 
 pub type Result<T> = core::result::Result<T, Error>;
 
-/// Why a call failed.
+/// An error that a call reports to the client. [`Error::report`] gives its SQLSTATE and text.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Error {
-    /// A missing or empty key, or a missing or non-positive amount.
+    /// A debit or credit has a NULL or empty key, or a NULL or non-positive amount.
     KeyAndAmount,
-    /// Another invalid argument. The message names it and what is wrong with it.
+    /// Any other invalid argument. The message names the argument and the problem.
     Argument { message: String, hint: &'static str },
     /// The key was used before with a different request.
     Mismatch(Vec<Difference>),
     /// The balance is lower than the amount: a business refusal.
     InsufficientBalance,
-    /// The account does not exist, or row security hides it. Reported as the server reports a foreign key violation.
+    /// The account does not exist, or row security hides it. The report imitates a foreign key violation.
     NoAccount {
         schema: String,
         table: &'static str,
         constraint: &'static str,
         account_id: i64,
     },
-    /// The new balance exceeds `bigint`. Reported as the server reports it.
+    /// The new balance is out of range for `bigint`. The report imitates the server's own overflow error.
     Overflow,
     /// A trigger, rule or policy suppressed the update of the balance.
     BalanceUnchanged,
@@ -42,9 +42,9 @@ pub enum Error {
     NotReplicated,
     /// An attempt holds the key: its lease has not expired (`is_live`), or its outcome is not settled.
     HeldByAttempt { is_live: bool },
-    /// The token is not the attempt's current one.
+    /// The caller's fencing token is not the attempt's current token.
     StaleAttempt,
-    /// The attempt was begun by this transaction, so its record is not durable yet.
+    /// The call would finish an attempt that this transaction began, whose record is not durable yet.
     SameTransaction,
     /// The transaction finished an attempt that it began, which `idempotency.transactional_tests` allows only if it
     /// rolls back.
@@ -56,7 +56,7 @@ pub enum Error {
     },
     /// `purge_idempotency()` commits each batch, and was called in a transaction block.
     InTransaction,
-    /// An effect used the key that it is performed for.
+    /// A running effect made a call with its own idempotency key.
     KeyUsedByOwnEffect,
     /// The transaction has this many reservations that are neither completed nor refused.
     Unfinished(usize),
@@ -67,7 +67,7 @@ pub enum Error {
     },
     /// The key was abandoned by `abandon_request`.
     Abandoned,
-    /// The key was used, and a tombstone is left of its purged record.
+    /// The key was used before, and only a tombstone remains of its record.
     Gone,
     /// The effect's function does not exist.
     NoEffect,
@@ -75,7 +75,7 @@ pub enum Error {
     SerializationFailure,
     /// A table of the extension is missing from its schema.
     NoTable { schema: String, table: &'static str },
-    /// A relation of another kind has the name of a table of the extension.
+    /// The name of one of the extension's tables refers to another kind of relation, such as a view.
     NotATable {
         schema: String,
         table: &'static str,
@@ -165,7 +165,7 @@ impl Error {
                     .more_detail("The operation's contract lists the status in transient_statuses.")
                     .hint(hint)
             }
-            // The server's message for VACUUM.
+            // Worded like the server's error for VACUUM in a transaction block.
             Error::InTransaction => ErrorReport::new("25001", "purge_idempotency() cannot run inside a transaction block")
                 .reason("idempotency_in_transaction")
                 .hint("The procedure commits after each batch. Call it outside a transaction block, or call purge_idempotency_batch() in your transaction."),
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn the_sqlstate_says_whether_to_retry() {
+    fn the_sqlstate_determines_whether_to_retry() {
         let sqlstate = |error: Error| error.report().sqlstate;
         for never in [
             Error::KeyAndAmount,
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_of_a_table_names_it_in_its_fields() {
+    fn table_errors_set_the_schema_and_table_fields() {
         let (schema, table) = ("s".to_owned(), "t");
         let errors = [
             Error::NoAccount {

@@ -1,16 +1,16 @@
-//! Grants to roles, and whether they permit a call. Pure.
+//! The grants of `grant_idempotency`, and the rules that decide whether they permit a call. Does not call the server.
 
 use crate::error::{Error, Result};
 use core::cell::LazyCell;
 use core::ffi::CStr;
 use std::ffi::CString;
 
-/// What a grant allows.
+/// The access level of a grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
     Use,
     Read,
-    /// Reads requests and responses too.
+    /// Like `Read`, but also shows stored requests and responses.
     Support,
     Operate,
 }
@@ -26,7 +26,7 @@ impl Access {
         }
     }
 
-    /// Whether a grant of this access also gives the other.
+    /// Whether a grant of this access level also gives the level `other`.
     fn includes(self, other: Access) -> bool {
         match other {
             Access::Read => self != Access::Use,
@@ -36,24 +36,24 @@ impl Access {
     }
 }
 
-/// The scopes of a grant.
+/// The scopes to which a grant applies.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Scopes {
     Every,
     One(Box<[u8]>),
-    /// The value of this setting at the time of the call.
+    /// The single scope that this configuration parameter names at the time of the call.
     Setting(CString),
 }
 
-/// A grant to a role whose privileges the caller has, by membership or as itself.
+/// A grant that applies to the caller, directly or through role membership.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Grant {
     pub access: Access,
     pub scopes: Scopes,
 }
 
-/// Fails unless a grant gives the access to the scope. An unset or empty setting gives access to none. `scope` is only
-/// called if a grant is limited to some scopes.
+/// Fails with 42501 unless a grant gives `access` to the scope. A grant whose configuration parameter is unset or empty
+/// matches no scope. The `scope` closure is called only for grants that are limited to one scope.
 pub fn permit(
     grants: &[Grant],
     access: Access,
@@ -78,7 +78,7 @@ pub fn permit(
     }
 }
 
-/// Whether a grant gives the access to every scope.
+/// Whether any of the grants gives `access` to every scope.
 pub fn permits_all(grants: &[Grant], access: Access) -> bool {
     grants
         .iter()

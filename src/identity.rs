@@ -1,6 +1,6 @@
-//! The identity of a request: scope, operation, request key. Their grammar, and their form in each table. Pure.
+//! The identity of a request (scope, operation and request key): its validation, and its primary key in each table.
 //!
-//! All three are compared bytewise: no case folding, no normalisation, no trimming.
+//! All three parts are compared bytewise, without case folding, normalization or trimming.
 
 #[cfg(test)]
 mod tests;
@@ -15,13 +15,13 @@ use std::io::Write;
 /// The tables that store records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum RecordTable {
-    /// `request_result`: requests against one account.
+    /// `request_result`: the debits of `debit_once` and `debit_request`.
     Debits,
-    /// `processed_message`: messages that were applied to an account.
+    /// `processed_message`: the messages that `consume_once` has credited to an account.
     Messages,
     /// `accepted_message`: messages that a subscriber has accepted.
     Accepted,
-    /// `idempotency_record`: any operation's requests.
+    /// `idempotency_record`: the requests and attempts of application-defined operations.
     Requests,
 }
 
@@ -32,14 +32,15 @@ pub enum Operation<'a> {
     Debit,
     /// `consume:v1`, performed by `consume_once`.
     Consume,
-    /// `accept:v1`, the general inbox, performed by `accept_message` and `accept_messages`.
+    /// `accept:v1`, performed by `accept_message`, `accept_messages` and `consume_batch`.
     Accept,
-    /// An application's operation.
+    /// An operation that the application has named.
     Named(Text<'a>),
 }
 
 impl<'a> Operation<'a> {
-    /// Checks and parses an operation: `^[a-z0-9][a-z0-9_.-]*:v[0-9]+$`, at most 255 bytes.
+    /// Parses an operation name. Fails with 22023 unless it matches `^[a-z0-9][a-z0-9_.-]*:v[0-9]+$` and has at most
+    /// 255 bytes.
     pub fn parse(text: Option<Text<'a>>) -> Result<Self> {
         let text = name("operation", text)?;
         if !is_operation(text.bytes()) {
@@ -64,7 +65,7 @@ impl<'a> Operation<'a> {
         }
     }
 
-    /// Whether it has functions of its own, which alone may perform it.
+    /// Whether this is a built-in operation, which only its dedicated SQL functions may perform.
     pub fn is_built_in(self) -> bool {
         !matches!(self, Operation::Named(_))
     }
@@ -111,7 +112,7 @@ pub enum Identity<'a> {
     },
 }
 
-/// The values of a primary key's columns, in its order.
+/// The values of a primary key, in column order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyValues<'a> {
     values: [Value<'a>; MAX_KEY_COLUMNS],
@@ -143,7 +144,7 @@ impl<'a> Identity<'a> {
         }
     }
 
-    /// The values of the primary key.
+    /// Returns the values of the record's primary key columns.
     pub fn key(self) -> KeyValues<'a> {
         let operation = |operation: Operation<'a>| Value::Text(operation.name());
         match self {
@@ -195,14 +196,14 @@ impl<'a> Identity<'a> {
         }
     }
 
-    /// The identity as `current_request` returns it.
+    /// Copies the identity into the text form that `current_request` returns.
     pub fn to_owned(self) -> OwnedIdentity {
         match self {
             Identity::Debit {
                 account_id,
                 request_key,
             } => OwnedIdentity::build(
-                // Writing to memory does not fail.
+                // The result is dropped because writing to a `Vec` cannot fail.
                 |bytes| drop(write!(bytes, "{account_id}")),
                 Operation::Debit,
                 |bytes| bytes.extend_from_slice(request_key.bytes()),
@@ -236,11 +237,11 @@ impl<'a> Identity<'a> {
     }
 }
 
-/// Scope, operation and request key as texts, in one allocation.
+/// A scope, operation and request key in text form, concatenated in one allocation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct OwnedIdentity {
     bytes: Vec<u8>,
-    /// The offsets of the operation and of the request key.
+    /// The positions in `bytes` at which the operation and the request key start.
     offsets: [usize; 2],
 }
 
@@ -250,7 +251,7 @@ impl OwnedIdentity {
         operation: Operation<'_>,
         request_key: impl FnOnce(&mut Vec<u8>),
     ) -> Self {
-        // Enough for an account's id and a UUID.
+        // The capacity fits a typical identity: an account ID, an operation and a UUID key.
         let mut bytes = Vec::with_capacity(80);
         scope(&mut bytes);
         let operation_offset = bytes.len();
@@ -282,7 +283,8 @@ fn write_uuid(uuid: &[u8; 16], bytes: &mut Vec<u8>) {
     }
 }
 
-/// The account of a debit's scope: its id in digits, without leading zeros or a plus sign.
+/// Parses a debit's scope as an account ID. Fails with 22023 unless it is a `bigint` without leading zeros or a plus
+/// sign.
 pub fn account_of_scope(scope: Text<'_>) -> Result<i64> {
     core::str::from_utf8(scope.bytes())
         .ok()
@@ -295,12 +297,12 @@ pub fn account_of_scope(scope: Text<'_>) -> Result<i64> {
         })
 }
 
-/// The scope of an account: its id in digits.
+/// Returns the scope of an account, which is its ID in decimal.
 pub fn scope_of_account(account_id: i64) -> Vec<u8> {
     account_id.to_string().into_bytes()
 }
 
-/// The message of a request key of `consume:v1`: a UUID with dashes, as PostgreSQL prints it.
+/// Parses a request key of `consume:v1` as a message ID. Fails with 22023 unless it is a UUID in the hyphenated form.
 pub fn message_of_key(request_key: Text<'_>) -> Result<[u8; 16]> {
     parse_uuid(request_key.bytes()).ok_or_else(|| {
         Error::argument(

@@ -1,10 +1,10 @@
 //! `idempotency`: a retried database call runs once and returns the first response.
 //!
-//! A call enters through its subject (`account`, `request`, `message`, `attempt`, `maintenance`) and passes through
-//! `once` to `store`. Unsafe code is confined to `pg` and `store::heap`. See `docs/architecture.md`.
+//! A call enters through the module of its SQL function (`account`, `request`, `message`, `attempt` or `maintenance`)
+//! and passes through `once` to `store`. Unsafe code is confined to `pg` and `store::heap`. See `docs/architecture.md`.
 
 #![deny(unsafe_code)]
-// A test fails by a panic.
+// Tests may panic, because that is how they report failure.
 #![cfg_attr(test, allow(clippy::expect_used, clippy::panic, clippy::unwrap_used))]
 
 #[macro_use]
@@ -40,7 +40,7 @@ use core::cell::Cell;
 
 pgrx::pg_module_magic!();
 
-/// The initialization steps, in order.
+/// The steps that `_PG_init` runs, in order.
 const STEPS: [fn(); 7] = [
     settings::define,
     pg::shared::reserve,
@@ -79,7 +79,8 @@ pub extern "C-unwind" fn _PG_init() {
     }
 }
 
-/// Fails if the transaction may not commit.
+/// The pre-commit check. Fails if the transaction has an unfinished reservation, or has finished an attempt that it
+/// began.
 fn check_transaction() -> error::Result<()> {
     once::unfinished::check()?;
     attempt::this_transaction::check()

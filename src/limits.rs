@@ -1,58 +1,60 @@
-//! The limits on what callers pass and on what is stored. `sql/limits.sql` defines them for SQL code, and the regression
-//! test `limits_agree` compares both with the reference.
+//! The limits on arguments and stored values. `sql/limits.sql` defines them for SQL code, and the regression test
+//! `limits_agree` compares both files with `docs/reference.md`.
 
-/// What records of any release may hold. These limits only grow: a record is found, compared and answered by them, so
-/// that no lower limit of today changes how it is read.
+/// Upper bounds on the records that any release may have stored. They may only be raised: lookups, comparisons and
+/// replays use them, so that lowering a limit on new input never makes an existing record unusable.
 pub mod stored {
-    /// A request, message or response, in bytes of `jsonb` and of its text: 200 MiB. A row with two, in which a dump
-    /// escapes what is escaped once more, stays below the gigabyte that the server can put into a line.
+    /// The maximum size of a request, message or response, both as `jsonb` and as text: 200 MiB. A row with two such
+    /// values stays below the server's 1 GB limit on a COPY line, even if a dump doubles every backslash.
     pub const BODY_BYTES: usize = 200 * 1024 * 1024;
 
-    /// The nesting of a body. The server can make deeper values than it can read, so that a dump of them could not be
-    /// restored; this much it reads with less than half of its stack.
+    /// The maximum nesting depth of a JSON body. The server can build deeper values than it can parse, and a dump of
+    /// those could not be restored. Parsing this depth takes less than half of the server's stack.
     pub const BODY_LEVELS: usize = 5_000;
 
-    /// A lease, in days.
+    /// The maximum length of a lease, in days.
     pub const LEASE_DAYS: i64 = 30;
 
-    /// The same in microseconds.
+    /// The maximum length of a lease, in microseconds.
     pub const LEASE: i64 = LEASE_DAYS * 86_400_000_000;
 }
 
-/// The longest scope, subscriber or operation, in bytes, and the default limit of request keys. The three together must
-/// fit into an index entry.
+/// The maximum length of a scope, subscriber or operation, and the default limit for a request key, in bytes. Scope,
+/// operation and key together must fit in one B-tree index entry.
 pub const MAX_NAME_BYTES: usize = 255;
 
 /// The longest request key that a contract may allow, in bytes.
 pub const CONTRACT_KEY_LIMIT: usize = 1024;
 
-/// The most messages of one batch.
+/// The maximum number of messages or positions in one batch.
 pub const MAX_BATCH: usize = 10_000;
 
-/// The most attempts that one call claims.
+/// The maximum `max_rows` of `claim_stale_attempts`.
 pub const MAX_CLAIMED: i32 = 10_000;
 
-/// The longest note, in bytes.
+/// The maximum length of a note in an attempt's history, in bytes.
 pub const MAX_NOTE_BYTES: usize = 8192;
 
-/// The largest request, message and response where no contract says more, in bytes of `jsonb` and of its text.
+/// The default size limit of a request, message or response, in bytes. It applies to both the `jsonb` and the text
+/// form.
 pub const DEFAULT_BODY_BYTES: usize = 16 * 1024 * 1024;
 
-/// The longest lease, in microseconds. Whoever needs longer renews.
+/// The longest lease that a call may request, in microseconds. An owner that needs more time must renew its lease.
 pub const MAX_LEASE: i64 = stored::LEASE;
 
-/// The lease of an attempt where nothing else is set, in microseconds: a minute.
+/// The default lease of an attempt, in microseconds: one minute.
 pub const DEFAULT_LEASE: i64 = 60_000_000;
 
-/// How many bytes of a refusal's message, detail and hint together are stored: as many as a response may have, but
-/// within these, since a short limit for replies is not meant for errors.
+/// The lower and upper bounds, in bytes, on the space for a stored refusal's message, detail and hint together. The
+/// contract's response limit is clamped to this range, so that a small response limit does not truncate errors.
 pub const REFUSAL_BYTES: (usize, usize) = (8 * 1024, 16 * 1024 * 1024);
 
-/// How many differing paths the report of a mismatch names.
+/// The maximum number of differing paths that a mismatch error lists.
 pub const MAX_DIFFERENCES: usize = 8;
 
-/// How many bytes of each such path it shows.
+/// The maximum length of each path in a mismatch error, in bytes.
 pub const MAX_PATH_BYTES: usize = 120;
 
-/// How many contracts a session remembers: a client that makes operations up gets no more memory.
+/// The maximum number of contracts that a session caches. It bounds memory use if a client sends arbitrary operation
+/// names.
 pub const MAX_CACHED_CONTRACTS: usize = 1000;

@@ -1,5 +1,5 @@
-//! Tests inside a server, in one rolled-back transaction each. What takes several sessions, or a
-//! commit, is tested under `tests/`.
+//! Tests that run inside a server, each in one transaction that is rolled back. Tests that need several sessions or a
+//! commit are in `tests/`.
 
 /// The set-up hooks that pgrx-tests requires.
 #[cfg(test)]
@@ -24,7 +24,7 @@ mod tests {
     }
 
     #[pg_test]
-    fn a_debit_is_replayed_with_the_first_reply() {
+    fn a_debit_is_replayed_with_the_first_response() {
         setup();
         let debit =
             |key, amount| query_text(&format!("SELECT debit_once(1, '{key}', {amount})::text"));
@@ -46,14 +46,15 @@ mod tests {
         assert_eq!(consume(), Ok(None));
     }
 
-    /// Install scripts of earlier releases: the library serves their functions until a database is updated.
+    /// The install scripts of earlier releases. The library must provide their C symbols for databases that are not yet
+    /// updated.
     const RELEASED: &[&str] = &[
         include_str!("../tests/upgrade/0.1.0/idempotency--0.1.0.sql"),
         include_str!("../tests/upgrade/0.2.0/idempotency--0.2.0.sql"),
         include_str!("../tests/upgrade/0.3.0/idempotency--0.3.0.sql"),
     ];
 
-    /// Declares what a release has in C once more, beside what the extension has today.
+    /// Creates the C functions of an earlier release's install script in a new schema, alongside the current extension.
     fn declare(script: &str, schema: &str) {
         let run = |sql: &str| Spi::run(sql).unwrap_or_else(|error| panic!("{sql}: {error}"));
         run(&format!("CREATE SCHEMA {schema}"));
@@ -68,7 +69,7 @@ mod tests {
         }
     }
 
-    /// The functions that the library exports.
+    /// The signatures of all C functions that the library exports.
     const SIGNATURES: &[&[crate::pg::sql_function::Signature]] = &[
         crate::account::consume::SIGNATURES,
         crate::account::debit::SIGNATURES,
@@ -95,7 +96,7 @@ mod tests {
     ];
 
     #[pg_test]
-    fn every_function_in_c_is_declared_in_sql_and_the_other_way_round() {
+    fn c_symbols_match_the_sql_declarations() {
         for (number, script) in RELEASED.iter().enumerate() {
             declare(script, &format!("released_{number}"));
         }
@@ -129,7 +130,7 @@ mod tests {
     }
 
     #[pg_test(error = "idempotency key reused with different request")]
-    fn a_key_is_for_one_request() {
+    fn a_key_cannot_be_reused_with_another_request() {
         setup();
         Spi::run("SELECT debit_once(1, 'a', 100)").unwrap_or_else(|error| panic!("{error}"));
         Spi::run("SELECT debit_once(1, 'a', 101)").unwrap_or_else(|error| panic!("{error}"));

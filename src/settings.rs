@@ -1,4 +1,4 @@
-//! The settings `idempotency.*`.
+//! The extension's configuration parameters, `idempotency.*`.
 
 use crate::pg::setting;
 use core::cell::OnceCell;
@@ -6,7 +6,7 @@ use core::ffi::CStr;
 use core::time::Duration;
 use pgrx::{GucContext, GucFlags, GucRegistry, GucSetting, PostgresGucEnum};
 
-/// `idempotency.unknown_operations`.
+/// The values of `idempotency.unknown_operations`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PostgresGucEnum)]
 pub enum UnknownOperations {
     #[name = c"allow"]
@@ -15,7 +15,7 @@ pub enum UnknownOperations {
     Reject,
 }
 
-/// `idempotency.table_access`.
+/// The values of `idempotency.table_access`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PostgresGucEnum)]
 pub enum TableAccess {
     #[name = c"auto"]
@@ -35,7 +35,8 @@ static TRANSACTIONAL_TESTS: GucSetting<bool> = GucSetting::<bool>::new(false);
 
 static WAIT_TIMEOUT: GucSetting<i32> = GucSetting::<i32>::new(-1);
 
-/// Defines the settings that this backend does not have yet: it may have come only half way before.
+/// Defines the configuration parameters. Those already defined are skipped, because an earlier call may have failed
+/// partway.
 pub fn define() {
     unless_defined(c"idempotency.wait_timeout", |name| {
         GucRegistry::define_int_guc(
@@ -106,23 +107,24 @@ pub fn wait_timeout() -> Option<Duration> {
         .map(Duration::from_millis)
 }
 
-/// Whether operations without a definition are refused.
+/// Whether `idempotency.unknown_operations` rejects operations that have no contract.
 pub fn rejects_unknown_operations() -> bool {
     UNKNOWN_OPERATIONS.get() == UnknownOperations::Reject
 }
 
-/// Whether calls are counted.
+/// Whether `idempotency.track_counts` is on, so that calls update the counters of `idempotency_metrics`.
 pub fn counts_calls() -> bool {
     TRACK_COUNTS.get()
 }
 
-/// Whether a transaction may finish an attempt that it has begun; it then cannot commit.
+/// Whether `idempotency.transactional_tests` is on. A transaction may then finish an attempt that it began, but cannot
+/// commit afterwards.
 pub fn has_transactional_tests() -> bool {
     TRANSACTIONAL_TESTS.get()
 }
 
-/// Whether the library pg_readonly is loaded. It makes a server read-only by refusing SQL statements that write, so it
-/// would miss a write by the table access method.
+/// Whether pg_readonly is preloaded. That extension makes a server read-only by rejecting SQL statements that write, so
+/// it would miss writes made through direct table access.
 pub fn has_pg_readonly() -> bool {
     thread_local! {
         /// Cached: `shared_preload_libraries` cannot change while the server runs.
@@ -135,7 +137,7 @@ pub fn has_pg_readonly() -> bool {
     IS_LOADED.with(|known| *known.get_or_init(is_loaded))
 }
 
-/// Whether every table is accessed by SQL.
+/// Whether `idempotency.table_access` disables direct table access, so that all tables are accessed through SQL.
 pub fn table_access_is_spi() -> bool {
     TABLE_ACCESS.get() == TableAccess::Spi
 }

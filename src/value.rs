@@ -1,7 +1,7 @@
-//! The SQL values that functions get, store and return, and the definition of a table's column.
+//! Rust representations of the SQL values that functions receive, store and return, and of column definitions.
 //!
-//! A value borrows the memory of Postgres: `Text` and `Json` are varlena images with a four-byte header, which are
-//! stored without copying. Only `pg` makes them from a pointer.
+//! Values borrow PostgreSQL's memory: `Text` and `Json` are varlena images with a four-byte header, so they can be
+//! stored without copying. Only the `pg` module creates them from pointers.
 
 use core::fmt;
 
@@ -10,7 +10,7 @@ pub const VARLENA_HEADER: usize = 4;
 
 /// The header of an uncompressed varlena of `size` bytes, including the header, as `SET_VARSIZE_4B` writes it.
 pub const fn varlena_header(size: usize) -> [u8; VARLENA_HEADER] {
-    // The two flag bits are in the first byte.
+    // The two flag bits are in the first byte, so the length is shifted only on little-endian machines.
     let shift = if cfg!(target_endian = "little") { 2 } else { 0 };
     ((size as u32) << shift).to_ne_bytes()
 }
@@ -33,7 +33,7 @@ pub struct Array<'a>(&'a [u8]);
 /// The elements of an array argument; each may be NULL.
 #[derive(Clone, Debug)]
 pub struct List<T> {
-    /// 0 for an empty array.
+    /// The number of array dimensions, which is 0 for an empty array.
     pub dimensions: i32,
     pub elements: Vec<Option<T>>,
 }
@@ -46,13 +46,13 @@ macro_rules! varlena {
                 self.0
             }
 
-            /// The content without the header.
+            /// Returns the content of the varlena, without its header.
             pub fn bytes(self) -> &'a [u8] {
                 &self.0[VARLENA_HEADER..]
             }
         }
 
-        // Without the content, which may be a request: no log shows one.
+        // Debug output shows only the length, because the content may be a request and must not reach a log.
         impl fmt::Debug for $name<'_> {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 write!(f, "{}({} bytes)", stringify!($name), self.bytes().len())
@@ -67,12 +67,12 @@ varlena!(Json);
 
 varlena!(Array);
 
-/// A varlena image that is a constant, aligned as Postgres aligns its own.
+/// A compile-time varlena of `N` bytes, with the alignment that PostgreSQL gives its own allocations.
 #[repr(C, align(8))]
 pub struct Image<const N: usize>([u8; N]);
 
 impl<const N: usize> Image<N> {
-    /// The image of a content of `N - 4` bytes.
+    /// Builds a varlena by prefixing `content`, which must have `N - 4` bytes, with a header.
     pub const fn of(content: &[u8]) -> Self {
         assert!(content.len() + VARLENA_HEADER == N);
         let header = varlena_header(N);
@@ -89,13 +89,13 @@ impl<const N: usize> Image<N> {
         Image(image)
     }
 
-    /// The image as a text.
+    /// Returns the varlena as a `text` value.
     pub const fn text(&'static self) -> Text<'static> {
         Text(&self.0)
     }
 }
 
-/// A constant `Text`.
+/// Builds a `Text<'static>` from a string literal at compile time.
 #[macro_export]
 macro_rules! constant_text {
     ($content:literal) => {{
@@ -106,8 +106,8 @@ macro_rules! constant_text {
 }
 
 impl Json<'static> {
-    /// The `jsonb` value `null`: an array of one element that is marked as a scalar, and the entry of that element. A
-    /// test compares it with the server's.
+    /// The `jsonb` value `null`, encoded as a one-element array with the scalar flag, followed by the element's
+    /// `JEntry`. A test compares it with the server's encoding.
     pub const fn null() -> Self {
         const CONTAINER: [u8; 4] = 0x5000_0001_u32.to_ne_bytes();
         const ENTRY: [u8; 4] = 0xC000_0000_u32.to_ne_bytes();
@@ -126,7 +126,7 @@ impl Json<'static> {
     }
 }
 
-/// One column's value.
+/// The value of one column in a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Value<'a> {
     Null,
@@ -138,9 +138,9 @@ pub enum Value<'a> {
     Json(Json<'a>),
     Texts(Array<'a>),
     Jsons(Array<'a>),
-    /// Microseconds since 2000-01-01 00:00:00 UTC, as `timestamptz` counts.
+    /// A `timestamptz`, in microseconds since 2000-01-01 00:00:00 UTC.
     Timestamp(i64),
-    /// An `interval` as the server lays it out.
+    /// An `interval` in the server's 16-byte binary layout.
     Interval(&'a [u8; 16]),
 }
 
@@ -168,12 +168,12 @@ pub enum ColumnType {
     Timestamp,
 }
 
-/// A column of a table.
+/// The expected definition of a column in one of the extension's tables.
 #[derive(Debug)]
 pub struct Column {
     pub name: &'static str,
     pub kind: ColumnType,
-    /// The rest of the column's definition as the server prints it, such as `NOT NULL`.
+    /// The part of the column's definition that follows the type, as the server prints it, such as `NOT NULL`.
     pub rest: &'static str,
 }
 
@@ -187,7 +187,7 @@ pub const fn column(name: &'static str, kind: ColumnType) -> Column {
 }
 
 impl Column {
-    /// The same column with the rest of its definition.
+    /// Returns this column with `rest`, such as `NOT NULL`, as the part of its definition that follows the type.
     pub const fn that(self, rest: &'static str) -> Self {
         Column { rest, ..self }
     }
@@ -197,19 +197,19 @@ impl Column {
 pub mod tests {
     use super::*;
 
-    /// A varlena image, leaked.
+    /// Builds a varlena from `content`, and leaks it to get a static lifetime.
     fn image(content: &[u8]) -> &'static [u8] {
         let header = varlena_header(VARLENA_HEADER + content.len());
         let image = [&header, content].concat();
         Box::leak(image.into_boxed_slice())
     }
 
-    /// A text for tests without a server.
+    /// Builds a `text` value for tests that run without a server.
     pub fn text(content: &str) -> Text<'static> {
         Text(image(content.as_bytes()))
     }
 
-    /// A `jsonb` number for tests without a server. `number` is the image of a `numeric`.
+    /// Builds a `jsonb` number for tests that run without a server. `number` is the varlena image of a `numeric`.
     pub fn json_of_numeric(number: &[u8]) -> Json<'static> {
         let scalar = 0x5000_0001_u32.to_ne_bytes();
         let entry = (0x9000_0000 | number.len() as u32).to_ne_bytes();

@@ -1,4 +1,4 @@
-//! Tests of the grammar of identities.
+//! Tests of the validation and conversion of scopes, operations and request keys.
 
 use super::*;
 use crate::value::tests::text;
@@ -88,7 +88,7 @@ fn the_parts_of_an_identity_stay_separate() {
 }
 
 #[test]
-fn a_scope_is_an_account_s_id_in_canonical_form() {
+fn a_debit_scope_must_be_a_canonical_account_id() {
     assert_eq!(account_of_scope(text("-7")), Ok(-7));
     assert_eq!(scope_of_account(-7), b"-7");
     for bad in ["", "07", "+7", "7 ", "x", "9223372036854775808"] {
@@ -97,7 +97,7 @@ fn a_scope_is_an_account_s_id_in_canonical_form() {
 }
 
 #[test]
-fn a_request_key_is_a_message_s_uuid_in_canonical_form() {
+fn a_message_key_must_be_a_canonical_uuid() {
     let uuid = "123e4567-E89B-12d3-a456-426614174000";
     assert_eq!(message_of_key(text(uuid)), Ok(MESSAGE));
     for bad in [
