@@ -3,7 +3,7 @@
 use rand::rngs::StdRng;
 use rand::Rng;
 
-use crate::session::{Failure, Refusal, Session};
+use crate::session::{Failure, Rejection, Session};
 
 pub const BAD_INPUTS: &str = "bad inputs";
 
@@ -61,17 +61,17 @@ const CALLS: [(&str, &str); 24] = [
 /// Sends a random invalid call. Returns an error unless it is rejected with the expected SQLSTATE.
 pub async fn send(session: &Session, rng: &mut StdRng) -> Result<(), Failure> {
     let (wanted, call) = CALLS[rng.random_range(0..CALLS.len())];
-    let refusal = match session.batch(&format!("SELECT {call}")).await {
-        Err(Failure::Refused(refusal)) if refusal.sqlstate == wanted => return Ok(()),
-        Err(Failure::Refused(refusal)) => refusal,
+    let rejection = match session.batch(&format!("SELECT {call}")).await {
+        Err(Failure::Rejected(rejection)) if rejection.sqlstate == wanted => return Ok(()),
+        Err(Failure::Rejected(rejection)) => rejection,
         Err(interrupted) => return Err(interrupted),
-        Ok(()) => Refusal::default(),
+        Ok(()) => Rejection::default(),
     };
-    Err(Failure::Refused(Refusal {
+    Err(Failure::Rejected(Rejection {
         message: format!(
             "{call} was to be refused with {wanted}: {}",
-            refusal.message
+            rejection.message
         ),
-        ..refusal
+        ..rejection
     }))
 }

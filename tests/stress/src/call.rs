@@ -116,14 +116,14 @@ pub struct Call {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Reply {
+pub struct CallResult {
     /// `None` if the function does not report it.
     pub replayed: Option<bool>,
     /// `None` if there is no response, as for messages.
     pub response: Option<String>,
 }
 
-impl Reply {
+impl CallResult {
     pub fn read(rows: &[Row]) -> Self {
         let value = |column: usize| rows.first().and_then(|row| row.get(column).cloned()?);
         Self {
@@ -146,22 +146,22 @@ impl Call {
     /// Returns the SQL. Its text parameters are the owner, key, amount and account, omitting unused trailing ones.
     pub fn statement(&self) -> String {
         let operation = self.identity.kind.operation();
-        let answer = "SELECT replayed::text, response::text FROM";
+        let select = "SELECT replayed::text, response::text FROM";
         let found = "SELECT state, response::text FROM";
         let movement = "movement($4::bigint, $3::bigint)";
         match self.function {
             Function::DebitOnce => "SELECT NULL, debit_once($1::bigint, $2, $3::bigint)::text".to_owned(),
-            Function::DebitRequest => format!("{answer} debit_request($1::bigint, $2, $3::bigint)"),
+            Function::DebitRequest => format!("{select} debit_request($1::bigint, $2, $3::bigint)"),
             Function::ConsumeOnce => {
                 "SELECT (consume_once($1, $2::uuid, $4::bigint, $3::bigint, to_jsonb($3::bigint)) IS NULL)::text, NULL".to_owned()
             }
-            Function::RunOnce => format!("{answer} run_once($1, 'deposit:v1', $2, {movement}, 'deposit(jsonb)')"),
+            Function::RunOnce => format!("{select} run_once($1, 'deposit:v1', $2, {movement}, 'deposit(jsonb)')"),
             Function::RunOnceBounded => {
-                format!("{answer} run_once($1, 'deposit:v1', $2, {movement}, 'deposit(jsonb)', wait_timeout => '5 ms')")
+                format!("{select} run_once($1, 'deposit:v1', $2, {movement}, 'deposit(jsonb)', wait_timeout => '5 ms')")
             }
-            Function::RunSqlOnce => format!("{answer} run_sql_once($1, 'deposit:v1', $2, {movement}, 'SELECT deposit($1)')"),
-            Function::Reserve => format!("{answer} deposit_by_hand($1, $2, {movement}, NULL)"),
-            Function::ReserveBounded => format!("{answer} deposit_by_hand($1, $2, {movement}, '5 ms')"),
+            Function::RunSqlOnce => format!("{select} run_sql_once($1, 'deposit:v1', $2, {movement}, 'SELECT deposit($1)')"),
+            Function::Reserve => format!("{select} deposit_by_hand($1, $2, {movement}, NULL)"),
+            Function::ReserveBounded => format!("{select} deposit_by_hand($1, $2, {movement}, '5 ms')"),
             Function::AcceptMessage => format!("SELECT (NOT deliver($1, $2, {movement}))::text, NULL"),
             Function::AcceptMessages => format!("SELECT (NOT deliver_in_batch($1, $2, {movement}))::text, NULL"),
             Function::ConsumeBatch => format!("SELECT (NOT deliver_by_effect($1, $2, {movement}))::text, NULL"),

@@ -148,9 +148,9 @@ impl Consumer {
     /// Opens a session that uses a randomly chosen access path.
     async fn connect(&self, rng: &mut StdRng) -> Result<Session> {
         let session = Session::open(&self.target).await?;
-        let way = ["auto", "spi"][rng.random_range(0..2)];
+        let access_path = ["auto", "spi"][rng.random_range(0..2)];
         session
-            .batch(&format!("SET idempotency.table_access = '{way}'"))
+            .batch(&format!("SET idempotency.table_access = '{access_path}'"))
             .await?;
         Ok(session)
     }
@@ -219,8 +219,8 @@ impl Consumer {
         batch: &[i64],
         rng: &mut StdRng,
     ) -> Result<Vec<i64>, Failure> {
-        let way = rng.random_range(0..4);
-        let by_hand = way >= 2;
+        let choice = rng.random_range(0..4);
+        let by_hand = choice >= 2;
         // Without consume_batch, one invalid message would fail the whole statement, so omit those.
         let batch: Vec<i64> = batch
             .iter()
@@ -235,7 +235,7 @@ impl Consumer {
         let messages = format!("ARRAY[{}]::jsonb[]", list(|n| format!("'{{\"n\": {n}}}'")));
         let on_error = ["continue", "stop"][rng.random_range(0..2)];
         let arguments = format!("'consumers', {ids}, {messages}");
-        let statement = match way {
+        let statement = match choice {
             0 => format!("SELECT ordinality, verdict FROM consume_batch({arguments}, 'take(jsonb)', '{on_error}')"),
             1 => format!("SELECT ordinality, verdict FROM consume_batch({arguments}, 'take(text[],jsonb[])', '{on_error}')"),
             2 => format!(

@@ -48,20 +48,20 @@ BEGIN
 END $$;
 
 -- A batch reports as a verdict what accept_message raises: here it is raised too.
-CREATE FUNCTION judge(verdict text, sqlstate text DEFAULT NULL, message text DEFAULT NULL) RETURNS boolean LANGUAGE plpgsql AS $$
+CREATE FUNCTION is_accepted(verdict text, sqlstate text DEFAULT NULL, message text DEFAULT NULL) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
     CASE verdict
         WHEN 'accepted', 'applied' THEN RETURN true;
         WHEN 'duplicate' THEN RETURN false;
         WHEN 'mismatch' THEN RAISE 'mismatch' USING ERRCODE = '22023', CONSTRAINT = 'idempotency_request_mismatch';
         WHEN 'abandoned' THEN RAISE 'abandoned' USING ERRCODE = '22023', CONSTRAINT = 'idempotency_abandoned';
-        WHEN 'failed' THEN RAISE '%', judge.message USING ERRCODE = judge.sqlstate;
+        WHEN 'failed' THEN RAISE '%', is_accepted.message USING ERRCODE = is_accepted.sqlstate;
     END CASE;
 END $$;
 
 CREATE FUNCTION deliver_in_batch(subscriber text, id text, message jsonb) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
-    IF NOT (SELECT judge(verdict) FROM accept_messages(subscriber, ARRAY[id], ARRAY[message])) THEN
+    IF NOT (SELECT is_accepted(verdict) FROM accept_messages(subscriber, ARRAY[id], ARRAY[message])) THEN
         RETURN false;
     END IF;
     PERFORM pay_in('Delivery', subscriber, id, message);

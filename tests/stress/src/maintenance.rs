@@ -56,10 +56,10 @@ pub async fn send(
         .replace("{n}", &client.to_string())
         .replace("{k}", &rng.random_range(0..1000).to_string());
     match session.batch(&call).await {
-        Err(Failure::Refused(mut refusal)) => {
-            refusal.message = format!("{}: {call}", refusal.message);
-            Err(Failure::Refused(refusal))
+        Err(Failure::Rejected(mut rejection)) => {
+            rejection.message = format!("{}: {call}", rejection.message);
+            Err(Failure::Rejected(rejection))
         }
-        answer => answer,
+        result => result,
     }
 }

@@ -18,7 +18,7 @@ pub const KEYS: &str = "keys checked";
 pub const DOUBLE_EFFECTS: &str = "double effects";
 pub const LOST_RECORDS: &str = "lost records";
 /// The maximum number of violations to report, shortest first.
-const TOLD: usize = 20;
+const MAX_REPORTED: usize = 20;
 /// The client number under which the final calls appear in the history.
 const LAST: usize = 999;
 
@@ -76,7 +76,7 @@ pub async fn check(
     let (broken, undecided) = history.check(is_purged);
     for violation in &broken {
         classify(violation, counts);
-        violations.push(history.tell(violation));
+        violations.push(history.describe(violation));
     }
     // Ignores the _ccnew and _ccold indexes of an interrupted REINDEX CONCURRENTLY, which are correctly reported.
     let verified = r"SELECT concat_ws(': ', table_name, problem, rows) FROM verify_idempotency() WHERE problem !~ '_cc(new|old)\d*\y'";
@@ -88,7 +88,7 @@ pub async fn check(
     // The retries above must not have changed any balance.
     violations.extend(balances(session, accounts, &records).await?);
     violations.sort_by_key(|text| text.lines().count());
-    violations.truncate(TOLD);
+    violations.truncate(MAX_REPORTED);
     counts.add_many(KEYS, identities.len() as u64);
     if undecided > 0 {
         counts.add_many("keys with too many orders to check", undecided);
@@ -126,13 +126,13 @@ fn retry(identity: &Identity, record: &Record) -> Call {
 
 async fn ask(session: &Session, history: &History, work: Work) -> Result<()> {
     let event = history.begin(LAST, &work);
-    let (told, fate) = match work.send(session).await {
+    let (outcome, fate) = match work.send(session).await {
         Ok(rows) => (Ok(rows), Fate::Committed),
-        Err(Failure::Refused(refusal)) => (Err(refusal), Fate::Undone),
+        Err(Failure::Rejected(rejection)) => (Err(rejection), Fate::Undone),
         Err(failure) => return Err(failure.into()),
     };
     history.add(Event {
-        told: Some(told),
+        outcome: Some(outcome),
         ended: history.now(),
         fate,
         ..event

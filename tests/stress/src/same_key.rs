@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anyhow::Result;
 use tokio::sync::Barrier;
 
-use crate::call::{Call, Reply};
+use crate::call::{Call, CallResult};
 use crate::session::{Failure, Session, Target};
 
 const SESSIONS: usize = 64;
@@ -23,25 +23,26 @@ pub async fn run(target: &Target, rounds: usize) -> Result<Vec<String>> {
         let session = Session::open(target).await?;
         let barrier = barrier.clone();
         sessions.push(tokio::spawn(async move {
-            let mut replies = Vec::new();
+            let mut results = Vec::new();
             for round in 0..rounds {
                 barrier.wait().await;
-                replies.push(session.call(&call(round)).await);
+                results.push(session.call(&call(round)).await);
             }
-            replies
+            results
         }));
     }
-    let mut by_round: Vec<Vec<Result<Reply, Failure>>> = (0..rounds).map(|_| Vec::new()).collect();
+    let mut by_round: Vec<Vec<Result<CallResult, Failure>>> =
+        (0..rounds).map(|_| Vec::new()).collect();
     for session in sessions {
-        for (round, reply) in session.await?.into_iter().enumerate() {
-            by_round[round].push(reply);
+        for (round, result) in session.await?.into_iter().enumerate() {
+            by_round[round].push(result);
         }
     }
     let mut violations: Vec<String> = by_round
         .iter()
         .enumerate()
-        .filter_map(|(round, replies)| {
-            verdict(replies).map(|text| format!("round {round}: {text}"))
+        .filter_map(|(round, results)| {
+            verdict(results).map(|text| format!("round {round}: {text}"))
         })
         .collect();
 
@@ -78,14 +79,14 @@ fn call(round: usize) -> Call {
     }
 }
 
-fn verdict(replies: &[Result<Reply, Failure>]) -> Option<String> {
+fn verdict(results: &[Result<CallResult, Failure>]) -> Option<String> {
     let mut effects = 0;
     let mut responses = BTreeSet::new();
-    for reply in replies {
-        match reply {
-            Ok(reply) => {
-                effects += usize::from(reply.is_effect());
-                responses.insert(&reply.response);
+    for result in results {
+        match result {
+            Ok(result) => {
+                effects += usize::from(result.is_effect());
+                responses.insert(&result.response);
             }
             Err(failure) => return Some(format!("a session was told {failure}")),
         }

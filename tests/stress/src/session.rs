@@ -10,7 +10,7 @@ use tokio_postgres::tls::NoTlsStream;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Config, Connection, Error, NoTls, Socket, Statement};
 
-use crate::call::{Call, Reply};
+use crate::call::{Call, CallResult};
 use crate::edition::Edition;
 
 /// How long to retry connecting while the server is recovering or has no free connection slots.
@@ -90,17 +90,17 @@ impl Target {
 /// A result row, with each value as text.
 pub type Row = Vec<Option<String>>;
 /// The outcome of a statement: its rows, or the server's error.
-pub type Told = Result<Vec<Row>, Refusal>;
+pub type Outcome = Result<Vec<Row>, Rejection>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Refusal {
+pub struct Rejection {
     pub sqlstate: String,
     /// The error's constraint name, or empty if it has none.
     pub reason: String,
     pub message: String,
 }
 
-impl Refusal {
+impl Rejection {
     /// Returns `None` if the error did not come from the server.
     pub fn of(error: &Error) -> Option<Self> {
         error.as_db_error().map(|db| Self {
@@ -115,7 +115,7 @@ impl Refusal {
     }
 }
 
-impl std::fmt::Display for Refusal {
+impl std::fmt::Display for Rejection {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{} {}: {}", self.sqlstate, self.reason, self.message)
     }
@@ -133,7 +133,7 @@ pub enum Failure {
     /// The function does not exist, which is expected before an extension update.
     Absent,
     /// A non-retryable error, which may or may not be correct.
-    Refused(Refusal),
+    Rejected(Rejection),
 }
 
 pub struct Session {
@@ -174,11 +174,11 @@ impl Session {
             .iter()
             .map(|argument| argument as &(dyn ToSql + Sync))
             .collect();
-        let answer = async {
+        let result = async {
             let statement = self.statement(sql, arguments.len()).await?;
             self.client.query(&statement, &arguments).await
         };
-        let rows = answer.await.map_err(|error| classify(&error))?;
+        let rows = result.await.map_err(|error| classify(&error))?;
         Ok(rows.iter().map(texts).collect())
     }
 
@@ -197,9 +197,9 @@ impl Session {
         Ok(statement)
     }
 
-    pub async fn call(&self, call: &Call) -> Result<Reply, Failure> {
+    pub async fn call(&self, call: &Call) -> Result<CallResult, Failure> {
         let rows = self.send(&call.statement(), &call.arguments()).await?;
-        Ok(Reply::read(&rows))
+        Ok(CallResult::read(&rows))
     }
 
     pub async fn batch(&self, sql: &str) -> Result<(), Failure> {
@@ -230,7 +230,7 @@ impl std::fmt::Display for Failure {
             Self::Lost => f.write_str("connection lost"),
             Self::Again(state) | Self::Interrupted(state) => f.write_str(state),
             Self::Absent => f.write_str("no such function"),
-            Self::Refused(refusal) => refusal.fmt(f),
+            Self::Rejected(rejection) => rejection.fmt(f),
         }
     }
 }
@@ -243,11 +243,11 @@ pub fn texts(row: &tokio_postgres::Row) -> Row {
 
 /// Classifies an error by its SQLSTATE and reason code. Only the multixact error is recognized by its message.
 fn classify(error: &Error) -> Failure {
-    let Some(refusal) = Refusal::of(error) else {
+    let Some(rejection) = Rejection::of(error) else {
         return if error.is_closed() || std::error::Error::source(error).is_some() {
             Failure::Lost
         } else {
-            Failure::Refused(Refusal {
+            Failure::Rejected(Rejection {
                 sqlstate: String::new(),
                 reason: String::new(),
                 message: error.to_string(),
@@ -257,27 +257,27 @@ fn classify(error: &Error) -> Failure {
     // A PostgreSQL error, seen on 18.6 even with plain PL/pgSQL. An update can find that the row's previous updater,
     // which is rolling back, is both aborted in the commit log and still listed as running.
     let multixact = "new multixact has more than one updating member";
-    match refusal.sqlstate.as_str() {
+    match rejection.sqlstate.as_str() {
         "40001" => Failure::Again("40001"),
         "40P01" => Failure::Again("40P01"),
         // max_prepared_transactions was reached.
         "53400" => Failure::Again("53400"),
-        "XX000" if refusal.message.starts_with(multixact) => {
+        "XX000" if rejection.message.starts_with(multixact) => {
             Failure::Again("XX000 multixact of an update that is just being rolled back")
         }
         "57014" => Failure::Interrupted("57014"),
-        "55P03" if refusal.reason.is_empty() => Failure::Interrupted("55P03"),
+        "55P03" if rejection.reason.is_empty() => Failure::Interrupted("55P03"),
         "53100" => Failure::Interrupted("53100"),
         "53200" => Failure::Interrupted("53200"),
         // The server terminated the session because of an administrator command, a crash, a restart or a timeout.
         "57P01" | "57P02" | "57P03" | "25P03" | "57P05" => Failure::Lost,
-        _ => Failure::Refused(refusal),
+        _ => Failure::Rejected(rejection),
     }
 }
 
 fn describe(error: &Error) -> String {
-    match Refusal::of(error) {
-        Some(refusal) => refusal.to_string(),
+    match Rejection::of(error) {
+        Some(rejection) => rejection.to_string(),
         None => error.to_string(),
     }
 }

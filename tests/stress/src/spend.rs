@@ -33,11 +33,11 @@ pub async fn run(target: &Target, seed: u64) -> Result<Vec<String>> {
             seed.wrapping_add(number as u64),
         )));
     }
-    let (mut spent, mut refused, mut violations) = (0, Vec::new(), Vec::new());
+    let (mut spent, mut rejected, mut violations) = (0, Vec::new(), Vec::new());
     for session in sessions {
         let (amount, calls, found) = session.await?;
         spent += amount;
-        refused.extend(calls);
+        rejected.extend(calls);
         violations.extend(found);
     }
 
@@ -55,13 +55,13 @@ pub async fn run(target: &Target, seed: u64) -> Result<Vec<String>> {
             "{BALANCE} held, {spent} spent, {recorded} recorded, {balance} left"
         ));
     }
-    if refused.is_empty() {
+    if rejected.is_empty() {
         violations.push("nobody was refused: the test tests nothing".to_owned());
     }
     // A rejected debit stores no record, and the balance never rises, so its retry must fail the same way.
-    for call in &refused {
+    for call in &rejected {
         match control.call(call).await {
-            Err(Failure::Refused(refusal)) if refusal.is(INSUFFICIENT) => {}
+            Err(Failure::Rejected(rejection)) if rejection.is(INSUFFICIENT) => {}
             other => violations.push(format!(
                 "refused before, now {other:?}: {call:?}, {balance} left"
             )),
@@ -69,14 +69,14 @@ pub async fn run(target: &Target, seed: u64) -> Result<Vec<String>> {
     }
     println!(
         "  {spent:>7} of {BALANCE} spent by {SESSIONS} sessions, {} debits refused",
-        refused.len()
+        rejected.len()
     );
     Ok(violations)
 }
 
 async fn spend(session: Session, number: usize, seed: u64) -> Spent {
     let mut rng = StdRng::seed_from_u64(seed);
-    let (mut spent, mut refused, mut violations) = (0, Vec::new(), Vec::new());
+    let (mut spent, mut rejected, mut violations) = (0, Vec::new(), Vec::new());
     for debit in 0..DEBITS {
         let call = Call::debit(
             ACCOUNT,
@@ -84,10 +84,10 @@ async fn spend(session: Session, number: usize, seed: u64) -> Spent {
             rng.random_range(1..=20),
         );
         match session.call(&call).await {
-            Ok(reply) if reply.is_effect() => spent += call.amount,
-            Err(Failure::Refused(refusal)) if refusal.is(INSUFFICIENT) => refused.push(call),
+            Ok(result) if result.is_effect() => spent += call.amount,
+            Err(Failure::Rejected(rejection)) if rejection.is(INSUFFICIENT) => rejected.push(call),
             other => violations.push(format!("a first call was answered {other:?}: {call:?}")),
         }
     }
-    (spent, refused, violations)
+    (spent, rejected, violations)
 }

@@ -4,7 +4,7 @@ use rand::rngs::StdRng;
 use rand::Rng;
 
 use crate::call::{Identity, Kind};
-use crate::session::{Row, Told};
+use crate::session::{Outcome, Row};
 
 const STREAMS: usize = 40;
 /// A client switches to a new set of streams after this many transactions.
@@ -79,7 +79,7 @@ impl Reading {
     }
 
     /// Returns the highest position after the call, or `None` if `outcome` is impossible.
-    pub fn after(&self, highest: Option<i64>, told: Option<&Told>) -> Option<Option<i64>> {
+    pub fn after(&self, highest: Option<i64>, outcome: Option<&Outcome>) -> Option<Option<i64>> {
         let (mut next, mut rows): (_, Vec<Row>) = (highest, vec![]);
         let mut accept = |position: i64| {
             let is_new = next.is_none_or(|highest| position > highest);
@@ -100,6 +100,8 @@ impl Reading {
             })),
             Ask::Find => rows.push(vec![highest.map(|position| position.to_string())]),
         }
-        told.is_none_or(|told| *told == Ok(rows)).then_some(next)
+        outcome
+            .is_none_or(|outcome| *outcome == Ok(rows))
+            .then_some(next)
     }
 }

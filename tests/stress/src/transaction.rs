@@ -145,10 +145,10 @@ impl Worker {
         if savepoint.is_some() {
             session.batch("SAVEPOINT around").await?;
         }
-        let answer = step.work.send(session).await;
+        let result = step.work.send(session).await;
         self.counts.add(CALLS);
         call.event.ended = self.history.now();
-        match answer {
+        match result {
             Ok(rows) => {
                 let saw = match step.work.performed(&rows) {
                     Some(true) => "executed",
@@ -156,21 +156,21 @@ impl Worker {
                     None => "answered",
                 };
                 self.counts.add(&format!("{} {saw}", step.work.name()));
-                call.event.told = Some(Ok(rows));
+                call.event.outcome = Some(Ok(rows));
             }
             // When preparing a statement, the driver stops reading after its description and misses an interruption
             // that follows. The next statement then finds the transaction already failed.
-            Err(Failure::Refused(refusal)) if refusal.is(FAILED_TRANSACTION) => {
+            Err(Failure::Rejected(rejection)) if rejection.is(FAILED_TRANSACTION) => {
                 return Err(Failure::Interrupted(FAILED_TRANSACTION.0));
             }
-            Err(Failure::Refused(refusal)) => {
+            Err(Failure::Rejected(rejection)) => {
                 call.stands = false;
-                call.event.told = Some(Err(refusal.clone()));
-                let failure = Failure::Refused(refusal);
+                call.event.outcome = Some(Err(rejection.clone()));
+                let failure = Failure::Rejected(rejection);
                 if savepoint.is_none() {
                     return Err(failure);
                 }
-                self.judge(plan, &failure);
+                self.check_failure(plan, &failure);
                 return session.batch("ROLLBACK TO around; RELEASE around").await;
             }
             Err(failure) => return Err(failure),

@@ -51,14 +51,16 @@ impl Work {
         match session.send(&sql, &arguments).await {
             // Another transaction holds the key and the wait timed out, so retry. For an attempt, this error can
             // instead be the correct result, meaning that its lease is still running.
-            Err(Failure::Refused(refusal))
-                if refusal.is(("55P03", "idempotency_in_progress"))
+            Err(Failure::Rejected(rejection))
+                if rejection.is(("55P03", "idempotency_in_progress"))
                     && self.identity().kind != Kind::Attempt =>
             {
                 Err(Failure::Again("55P03 in progress"))
             }
-            Err(Failure::Refused(refusal)) if refusal.sqlstate == "42883" => Err(Failure::Absent),
-            answer => answer,
+            Err(Failure::Rejected(rejection)) if rejection.sqlstate == "42883" => {
+                Err(Failure::Absent)
+            }
+            result => result,
         }
     }
 

@@ -105,8 +105,8 @@ impl Worker {
             stands,
         } in transcript.calls
         {
-            let is_answered = event.told.is_some();
-            if stands && end == End::Committed && is_answered {
+            let has_outcome = event.outcome.is_some();
+            if stands && end == End::Committed && has_outcome {
                 self.remember(&event);
                 let (ended, fate) = (now, Fate::Committed);
                 self.history.add(Event {
@@ -117,7 +117,7 @@ impl Worker {
                 continue;
             }
             // The result still shows the key's committed state, unless this transaction had already used the key.
-            if is_answered && !is_own {
+            if has_outcome && !is_own {
                 let fate = Fate::Undone;
                 self.history.add(Event {
                     fate,
@@ -141,7 +141,7 @@ impl Worker {
     }
 
     fn remember(&mut self, event: &Event) {
-        if let (Work::Attempt(act), Some(Ok(rows))) = (&event.work, &event.told) {
+        if let (Work::Attempt(act), Some(Ok(rows))) = (&event.work, &event.outcome) {
             let held = rows
                 .iter()
                 .filter_map(|row| act.acquired(event.number, row));
@@ -161,9 +161,9 @@ impl Worker {
         };
         match sent {
             Ok(()) => self.counts.add(name),
-            Err(Failure::Refused(refusal))
-                if refusal.sqlstate == "42883" && self.may_lack_functions() => {}
-            Err(Failure::Refused(refusal)) => self.history.violation(refusal.to_string()),
+            Err(Failure::Rejected(rejection))
+                if rejection.sqlstate == "42883" && self.may_lack_functions() => {}
+            Err(Failure::Rejected(rejection)) => self.history.violation(rejection.to_string()),
             Err(Failure::Lost) => return,
             Err(_) => {}
         }
@@ -204,19 +204,19 @@ impl Worker {
                 return End::Unknown;
             }
             Err(failure) => {
-                self.judge(plan, &failure);
+                self.check_failure(plan, &failure);
                 // Only a call may be rejected. An error from BEGIN, SAVEPOINT or COMMIT is a violation.
-                if let Failure::Refused(refusal) = &failure {
+                if let Failure::Rejected(rejection) = &failure {
                     let of_call = transcript
                         .calls
                         .last()
-                        .and_then(|call| call.event.told.as_ref());
-                    if of_call != Some(&Err(refusal.clone())) {
-                        self.history.violation(format!("{refusal}: {plan:?}"));
+                        .and_then(|call| call.event.outcome.as_ref());
+                    if of_call != Some(&Err(rejection.clone())) {
+                        self.history.violation(format!("{rejection}: {plan:?}"));
                     }
                 }
                 let end = match failure {
-                    Failure::Refused(_) | Failure::Absent => End::Undone,
+                    Failure::Rejected(_) | Failure::Absent => End::Undone,
                     _ => End::Again,
                 };
                 if !plan.is_single && session.batch("ROLLBACK").await.is_err() {
@@ -231,7 +231,7 @@ impl Worker {
 
     /// Counts a failure, and records a violation if nothing explains it. Whether a rejection was correct is checked
     /// later, against the key's history.
-    pub fn judge(&self, plan: &Plan, failure: &Failure) {
+    pub fn check_failure(&self, plan: &Plan, failure: &Failure) {
         match failure {
             Failure::Lost => {}
             Failure::Again(state) => {
@@ -257,10 +257,10 @@ impl Worker {
                         .violation(format!("no such function: {plan:?}"));
                 }
             }
-            Failure::Refused(refusal) => {
-                let reason = &refusal.reason;
+            Failure::Rejected(rejection) => {
+                let reason = &rejection.reason;
                 self.counts
-                    .add(&format!("{} refused: {reason}", refusal.sqlstate));
+                    .add(&format!("{} refused: {reason}", rejection.sqlstate));
             }
         }
     }

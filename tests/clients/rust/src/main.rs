@@ -35,13 +35,13 @@ async fn connect(name: &str) -> Result<Client> {
 
 /// Returns the server's error, or `None` if the connection was lost. A lost connection has either no server error or a
 /// FATAL one, such as the 08P01 that a pooler sends when it loses its server.
-fn refused(error: &Error) -> Option<&DbError> {
+fn server_error(error: &Error) -> Option<&DbError> {
     error
         .as_db_error()
         .filter(|error| error.severity() != "FATAL")
 }
 fn describe(error: &Error) -> String {
-    match refused(error) {
+    match server_error(error) {
         None => "a lost connection".to_owned(),
         Some(error) => format!(
             "{} {}",
@@ -55,7 +55,7 @@ fn describe(error: &Error) -> String {
 
 /// Reports a transient error and waits before the retry. Returns any other error.
 async fn before_next(attempt: u32, error: Error) -> Result<()> {
-    if refused(&error).is_some_and(|refusal| !REPEAT.contains(&refusal.code().code())) {
+    if server_error(&error).is_some_and(|error| !REPEAT.contains(&error.code().code())) {
         return Err(error);
     }
     println!("again after {}", describe(&error));
@@ -69,16 +69,16 @@ macro_rules! repeating {
     ($name:expr, |$transaction:ident| $call:expr) => {{
         let mut attempt = 0;
         loop {
-            let answer = async {
+            let result = async {
                 let mut client = connect($name).await?;
                 let $transaction = client.transaction().await?;
-                let answer = $call.await?;
+                let result = $call.await?;
                 $transaction.commit().await?;
-                Ok(answer)
+                Ok(result)
             };
-            match answer.await {
+            match result.await {
                 Err(error) if attempt < 8 => before_next(attempt, error).await?,
-                answer => break answer,
+                result => break result,
             }
             attempt += 1;
         }
@@ -118,11 +118,11 @@ async fn pay(
     } else {
         "new"
     };
-    let reply: Value = row.get("response");
-    let customer = reply["customer"].as_str().unwrap_or_default();
+    let response: Value = row.get("response");
+    let customer = response["customer"].as_str().unwrap_or_default();
     Ok(format!(
         "payment {} of {customer}, {how}",
-        reply["payment_id"]
+        response["payment_id"]
     ))
 }
 
@@ -150,10 +150,10 @@ async fn main() -> Result<()> {
     let mismatch: Result<String> =
         async { repeating!("shop", |t| pay(&t, key, &other, None)) }.await;
     let key = Uuid::new_v4();
-    let refusal: Result<String> = async { repeating!("shop", |t| debit(&t, 1, key, 5000)) }.await;
-    for error in [mismatch, refusal]
+    let overdraft: Result<String> = async { repeating!("shop", |t| debit(&t, 1, key, 5000)) }.await;
+    for error in [mismatch, overdraft]
         .into_iter()
-        .filter_map(|answer| answer.err())
+        .filter_map(|result| result.err())
     {
         println!("{}", describe(&error));
     }
@@ -165,11 +165,11 @@ async fn main() -> Result<()> {
     pay(&holder, key, &request, None).await?;
     let mut holder = Some(holder);
     let held = repeating!("shop", |t| async {
-        let answer = pay(&t, key, &request, Some("0")).await;
+        let result = pay(&t, key, &request, Some("0")).await;
         if let Some(holder) = holder.take() {
             holder.commit().await?;
         }
-        answer
+        result
     });
     println!("{}", held?);
 
@@ -194,7 +194,7 @@ async fn main() -> Result<()> {
     let client = connect("shop").await?;
     print!("failed with");
     for sqlstate in ["22023", "40001", "40P01", "55P03", "55000", "P0001"] {
-        let answer = client
+        let result = client
             .query_one(
                 "SELECT state FROM run_once($1, $2, $3::uuid::text, $4, $5::text::regprocedure)",
                 &[
@@ -206,7 +206,7 @@ async fn main() -> Result<()> {
                 ],
             )
             .await;
-        if let Some(code) = answer.err().as_ref().and_then(Error::code) {
+        if let Some(code) = result.err().as_ref().and_then(Error::code) {
             print!(" {}", code.code());
         }
     }
@@ -231,7 +231,7 @@ async fn main() -> Result<()> {
                     balance.map_or("applied before".to_owned(), |b| format!("balance {b}"))
                 );
             }
-            Err(error) if refused(&error).is_none() => {
+            Err(error) if server_error(&error).is_none() => {
                 println!("not acknowledged after {}", describe(&error))
             }
             Err(error) => return Err(error),

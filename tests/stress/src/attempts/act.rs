@@ -9,7 +9,7 @@ use super::model::World;
 use super::statements::{self, Statement};
 use super::types::{Call, Lease, Token, Verdict};
 use crate::call::{Identity, Kind};
-use crate::session::{Row, Told};
+use crate::session::{Outcome, Row};
 
 /// One non-repeatable and one repeatable operation.
 const OPERATIONS: [&str; 2] = ["once:v1", "again:v1"];
@@ -165,7 +165,7 @@ fn as_anybody(rng: &mut StdRng, token: Token) -> Call {
             let verdicts = [Verdict::Completed, Verdict::Refused, Verdict::Retry];
             Call::Reconcile(verdicts[rng.random_range(0..3)], small, None)
         }
-        72..74 => Call::RetryAnew,
+        72..74 => Call::RetryWithNewKey,
         74..80 => Call::ClaimStale(lease(rng)),
         80..85 => Call::Abandon,
         85..88 => Call::RunOnce(small),
@@ -190,15 +190,15 @@ impl Attempt {
 
     /// Returns the state after the call, or `None` if the model cannot produce `outcome`. An `outcome` of `None` means
     /// that the client received no result.
-    pub fn after(&self, number: usize, act: &Act, told: Option<&Told>) -> Option<Self> {
+    pub fn after(&self, number: usize, act: &Act, outcome: Option<&Outcome>) -> Option<Self> {
         let mut next = self.clone();
         if act.asks_history {
             let history = compare::history(&self.world.key(0).history);
-            let is_so = told.is_none_or(|told| *told == Ok(vec![vec![Some(history)]]));
+            let is_so = outcome.is_none_or(|outcome| *outcome == Ok(vec![vec![Some(history)]]));
             return is_so.then_some(next);
         }
-        let answer = next.world.make(number, 0, act.call);
-        let is_so = told.is_none_or(|told| next.known.agrees(&answer, told));
+        let result = next.world.make(number, 0, act.call);
+        let is_so = outcome.is_none_or(|outcome| next.known.agrees(&result, outcome));
         is_so.then_some(next)
     }
 }

@@ -8,8 +8,8 @@ use futures_util::future::join_all;
 use tokio_postgres::{Error, Row};
 
 use super::draw::Step;
-use super::types::{Answer, Event, Record, Token, Told, Verdict};
-use crate::session::{self, Refusal};
+use super::types::{Event, PredictedRow, Prediction, Record, Token, Verdict};
+use crate::session::{self, Rejection};
 
 /// A statement whose result is pending.
 pub type Sent<'a> = Pin<Box<dyn Future<Output = Result<Vec<Row>, Error>> + Send + 'a>>;
@@ -26,7 +26,7 @@ const NEVER_ISSUED: &str = "ffffffff-0000-4000-8000-000000000000";
 pub struct Expected {
     step: Step,
     is_look: bool,
-    answer: Answer,
+    result: Prediction,
 }
 
 /// Values that the model cannot predict and learns from results: server-issued tokens and provider keys.
@@ -39,21 +39,21 @@ pub struct Known {
 }
 
 impl Expected {
-    pub fn of(step: Step, answer: Answer) -> Self {
+    pub fn of(step: Step, result: Prediction) -> Self {
         let is_look = false;
         Expected {
             step,
             is_look,
-            answer,
+            result,
         }
     }
 
-    pub fn look(step: Step, answer: Answer) -> Self {
+    pub fn look(step: Step, result: Prediction) -> Self {
         let is_look = true;
         Expected {
             step,
             is_look,
-            answer,
+            result,
         }
     }
 }
@@ -89,31 +89,31 @@ impl Known {
     /// Awaits all pending statements, and describes the first result that differs from the model's.
     pub async fn compare(&mut self, sent: &mut Vec<(Expected, Sent<'_>)>) -> Option<String> {
         let (expected, sent): (Vec<_>, Vec<_>) = sent.drain(..).unzip();
-        let answers = join_all(sent).await;
+        let results = join_all(sent).await;
         expected
             .iter()
-            .zip(answers)
-            .find_map(|(expected, answer)| self.difference(expected, answer))
+            .zip(results)
+            .find_map(|(expected, result)| self.difference(expected, result))
     }
 
     fn difference(
         &mut self,
         expected: &Expected,
-        answer: Result<Vec<Row>, Error>,
+        result: Result<Vec<Row>, Error>,
     ) -> Option<String> {
         let Expected {
             step,
             is_look,
-            answer: model,
+            result: model,
         } = expected;
-        let told = match answer {
+        let outcome = match result {
             Ok(rows) => Ok(rows.iter().map(session::texts).collect()),
-            Err(error) => match Refusal::of(&error) {
-                Some(refusal) => Err(refusal),
+            Err(error) => match Rejection::of(&error) {
+                Some(rejection) => Err(rejection),
                 None => return Some(format!("step {}: {error}", step.number)),
             },
         };
-        if self.agrees(model, &told) {
+        if self.agrees(model, &outcome) {
             return None;
         }
         let what = if *is_look {
@@ -122,14 +122,14 @@ impl Known {
             "its answer"
         };
         Some(format!(
-            "step {}: {what} is to be\n    {model:?}\n  and is\n    {told:?}",
+            "step {}: {what} is to be\n    {model:?}\n  and is\n    {outcome:?}",
             step.number
         ))
     }
 
     /// Whether the server's outcome matches the model's prediction.
-    pub fn agrees(&mut self, model: &Answer, told: &session::Told) -> bool {
-        match (model, told) {
+    pub fn agrees(&mut self, model: &Prediction, outcome: &session::Outcome) -> bool {
+        match (model, outcome) {
             (Ok(model), Ok(rows)) => {
                 model.len() == rows.len()
                     && model
@@ -137,15 +137,15 @@ impl Known {
                         .zip(rows)
                         .all(|(model, row)| self.row(model, row) == *row)
             }
-            (Err(model), Err(refusal)) => refusal.is(*model),
+            (Err(model), Err(rejection)) => rejection.is(*model),
             _ => false,
         }
     }
 
     /// Formats a predicted row as the server would return it. Learns new tokens and provider keys from `actual`.
-    fn row(&mut self, told: &Told, actual: &session::Row) -> session::Row {
-        let own = |of: fn(&Record) -> Option<u8>| told.own.as_ref().and_then(of);
-        let token = told.own.and_then(|own| own.token);
+    fn row(&mut self, predicted: &PredictedRow, actual: &session::Row) -> session::Row {
+        let own = |of: fn(&Record) -> Option<u8>| predicted.own.as_ref().and_then(of);
+        let token = predicted.own.and_then(|own| own.token);
         if let (Some(token), Some(uuid)) = (token, &actual[TOKEN]) {
             // A new token must differ from all earlier ones. A duplicate is not learned, so the comparison fails.
             if !self.has(token) && !self.tokens.values().any(|known| known == uuid) {
@@ -154,23 +154,29 @@ impl Known {
         }
         let provider_key = own(|own| own.provider_key).map(|generation| {
             let sent = actual[PROVIDER_KEY].clone();
-            let known = self.provider_keys.entry((told.key, generation));
+            let known = self.provider_keys.entry((predicted.key, generation));
             known.or_insert(sent.unwrap_or_default()).clone()
         });
-        let status = if told.state == "refused" { 422 } else { 200 };
+        let status = if predicted.state == "refused" {
+            422
+        } else {
+            200
+        };
         vec![
-            Some(SCOPES[told.key].to_owned()),
+            Some(SCOPES[predicted.key].to_owned()),
             Some(self.name.clone()),
-            Some(told.state.to_owned()),
-            Some(told.replayed.to_string()),
-            told.number.map(|number| number.to_string()),
+            Some(predicted.state.to_owned()),
+            Some(predicted.replayed.to_string()),
+            predicted.number.map(|number| number.to_string()),
             token.map(|token| self.uuid(token)),
             own(|own| own.point).map(|point| format!("point {point}")),
             // Recovery data is cleared when the attempt ends.
             own(|own| own.point.filter(|_| !own.has_ended()))
                 .map(|point| format!("{{\"p\": {point}}}")),
-            told.reply.map(|reply| format!("{{\"r\": {reply}}}")),
-            told.reply.map(|_| status.to_string()),
+            predicted
+                .response
+                .map(|response| format!("{{\"r\": {response}}}")),
+            predicted.response.map(|_| status.to_string()),
             provider_key,
         ]
     }

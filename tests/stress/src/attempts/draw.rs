@@ -39,13 +39,13 @@ pub struct Sequence {
     pub is_repeatable: bool,
     pub steps: Vec<Step>,
     /// Each kind of call with its predicted state or error reason, for measuring coverage.
-    pub answers: Vec<(Discriminant<Call>, &'static str)>,
+    pub results: Vec<(Discriminant<Call>, &'static str)>,
 }
 
 pub fn sequence(rng: &mut StdRng) -> Sequence {
     let is_repeatable = rng.random_bool(0.5);
     let mut world = World::new(is_repeatable);
-    let (mut steps, mut answers): (Vec<Step>, Vec<_>) = Default::default();
+    let (mut steps, mut results): (Vec<Step>, Vec<_>) = Default::default();
     for number in 0..rng.random_range(7..=15) {
         let step = match steps.last() {
             // Retries the previous call, as a client would after a lost response.
@@ -59,8 +59,10 @@ pub fn sequence(rng: &mut StdRng) -> Sequence {
         if world.allows(step.call) {
             let kind = discriminant(&step.call);
             match world.make(number, step.key, step.call) {
-                Ok(told) => answers.extend(told.iter().map(|told| (kind, told.state))),
-                Err((_, reason)) => answers.push((kind, reason)),
+                Ok(predicted) => {
+                    results.extend(predicted.iter().map(|predicted| (kind, predicted.state)))
+                }
+                Err((_, reason)) => results.push((kind, reason)),
             }
             steps.push(step);
         }
@@ -68,7 +70,7 @@ pub fn sequence(rng: &mut StdRng) -> Sequence {
     Sequence {
         is_repeatable,
         steps,
-        answers,
+        results,
     }
 }
 
@@ -96,7 +98,7 @@ fn call(rng: &mut StdRng, world: &World, key: usize, steps: &[Step]) -> Call {
             let verdict = verdicts[rng.random_range(0..3)];
             Call::Reconcile(verdict, small, rng.random_bool(0.5).then_some(token))
         }
-        62..64 => Call::RetryAnew,
+        62..64 => Call::RetryWithNewKey,
         64..69 => Call::ClaimStale(lease),
         69..73 => Call::Abandon,
         73..75 => Call::RunOnce(small),

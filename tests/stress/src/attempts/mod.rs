@@ -42,26 +42,26 @@ pub async fn run(target: &Target, seed: u64, sequences: u64) -> Result<Vec<Strin
     let mut players = Vec::new();
     for number in 0..PLAYERS {
         let client = target.connect().await?;
-        let way = if number % 2 == 0 { "auto" } else { "spi" };
+        let access_path = if number % 2 == 0 { "auto" } else { "spi" };
         client
-            .batch_execute(&format!("SET idempotency.table_access = '{way}'"))
+            .batch_execute(&format!("SET idempotency.table_access = '{access_path}'"))
             .await?;
         let player = Player::new(client, number).await?;
         let next = next.clone();
         players.push(tokio::spawn(async move {
-            let mut answers = HashMap::new();
+            let mut results = HashMap::new();
             loop {
                 let number = next.fetch_add(1, Ordering::Relaxed);
                 if number >= sequences {
-                    return Ok((answers, None));
+                    return Ok((results, None));
                 }
                 let drawn = draw::sequence(&mut StdRng::seed_from_u64(seed.wrapping_add(number)));
-                for answer in &drawn.answers {
-                    *answers.entry(*answer).or_insert(0) += 1;
+                for result in &drawn.results {
+                    *results.entry(*result).or_insert(0) += 1;
                 }
                 if let Some(found) = player.play(number, &drawn).await? {
                     let found = shorten(&player, number, drawn, found).await?;
-                    return Ok((answers, Some(found)));
+                    return Ok((results, Some(found)));
                 }
             }
         }));
@@ -69,9 +69,9 @@ pub async fn run(target: &Target, seed: u64, sequences: u64) -> Result<Vec<Strin
     let (mut violations, mut kinds) = (Vec::new(), HashMap::new());
     for player in players {
         let played: Result<_> = player.await?;
-        let (answers, found) = played?;
+        let (results, found) = played?;
         violations.extend(found);
-        for (kind, count) in answers {
+        for (kind, count) in results {
             *kinds.entry(kind).or_insert(0) += count;
         }
     }

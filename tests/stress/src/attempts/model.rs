@@ -33,15 +33,15 @@ impl World {
     }
 
     /// Predicts the result of `find_attempt` for the key.
-    pub fn look(&self, key: usize) -> Answer {
+    pub fn look(&self, key: usize) -> Prediction {
         if self.has_failed {
             return Err(FAILED_TRANSACTION);
         }
-        let told = |record: Record| Told {
+        let predicted = |record: Record| PredictedRow {
             own: Some(record),
             ..record.to_other(key)
         };
-        Ok(self.key(key).record.map(told).into_iter().collect())
+        Ok(self.key(key).record.map(predicted).into_iter().collect())
     }
 
     /// Whether the call is valid in the current transaction state. Invalid steps are skipped.
@@ -56,7 +56,7 @@ impl World {
     }
 
     /// Applies a step to the model, and returns its predicted result.
-    pub fn make(&mut self, step: usize, key: usize, call: Call) -> Answer {
+    pub fn make(&mut self, step: usize, key: usize, call: Call) -> Prediction {
         match call {
             Call::Start | Call::StartRepeatableRead => self.before = Some(self.now.clone()),
             Call::Savepoint => self.savepoint = Some(self.now.clone()),
@@ -77,15 +77,15 @@ impl World {
             _ if self.has_failed => return Err(FAILED_TRANSACTION),
             _ => {
                 let before = self.now.clone();
-                let answer = self.call(step, key, call);
-                if answer.is_err() {
+                let result = self.call(step, key, call);
+                if result.is_err() {
                     self.now = before;
                     self.has_failed = self.before.is_some();
                 }
                 if self.before.is_none() {
                     self.now.begun.clear();
                 }
-                return answer;
+                return result;
             }
         }
         Ok(vec![])

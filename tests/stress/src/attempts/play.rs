@@ -89,9 +89,9 @@ impl Player {
                     return Ok(Some(found));
                 }
             }
-            let answer = world.make(step.number, step.key, step.call);
+            let result = world.make(step.number, step.key, step.call);
             for statement in self.start(step, &at(step.key), &known) {
-                sent.push((Expected::of(step, answer.clone()), statement));
+                sent.push((Expected::of(step, result.clone()), statement));
             }
             let look = Expected::look(step, world.look(step.key));
             sent.push((look, self.send(Statement::Find, at(step.key).to_vec())));
@@ -105,11 +105,11 @@ impl Player {
                 break;
             }
             let rows = self.send(Statement::History, at(key).to_vec()).await?;
-            let told: String = rows[0].get(0);
+            let actual: String = rows[0].get(0);
             let history = compare::history(&world.key(key).history);
-            if told != history {
+            if actual != history {
                 return Ok(Some(format!(
-                    "the history of key {key} is to be [{history}], and is [{told}]"
+                    "the history of key {key} is to be [{history}], and is [{actual}]"
                 )));
             }
         }

@@ -31,22 +31,22 @@ pub async fn run(target: &Target) -> Result<Vec<String>> {
                FROM generate_series(1, {LEFT}) AS n"
         ))
         .await?;
-    let at_work = Arc::new(AtomicUsize::new(WORKERS));
+    let running = Arc::new(AtomicUsize::new(WORKERS));
     let mut tasks = Vec::new();
     for number in 0..WORKERS {
         let worker = Worker::new(target).await?;
-        let at_work = at_work.clone();
+        let running = running.clone();
         tasks.push(tokio::spawn(async move {
             let violations = worker.work(number).await;
-            at_work.fetch_sub(1, Ordering::Release);
+            running.fetch_sub(1, Ordering::Release);
             violations
         }));
     }
     for _ in 0..COMPLETERS {
         let worker = Worker::new(target).await?;
-        let at_work = at_work.clone();
+        let running = running.clone();
         tasks.push(tokio::spawn(async move {
-            worker.complete_others(&at_work).await
+            worker.complete_others(&running).await
         }));
     }
     let mut violations = Vec::new();
@@ -120,10 +120,10 @@ impl Worker {
     }
 
     /// Claims and completes expired attempts until the workers have finished and none remain.
-    async fn complete_others(&self, at_work: &AtomicUsize) -> Result<Vec<String>> {
+    async fn complete_others(&self, running: &AtomicUsize) -> Result<Vec<String>> {
         let mut violations = Vec::new();
         loop {
-            let is_last = at_work.load(Ordering::Acquire) == 0;
+            let is_last = running.load(Ordering::Acquire) == 0;
             let claimed = (self.client)
                 .query(
                     "SELECT request_key, token::text FROM claim_stale_attempts(5, 'recovered:v1', '1 hour')",

@@ -7,20 +7,22 @@ use super::types::*;
 
 impl World {
     /// Applies a call to a key. A rejected call may leave partial changes, which `World::make` undoes.
-    pub fn call(&mut self, step: usize, key: usize, call: Call) -> Answer {
-        let told = match call {
+    pub fn call(&mut self, step: usize, key: usize, call: Call) -> Prediction {
+        let predicted = match call {
             Call::Begin(request, token, lease) => self.begin(step, key, request, token, lease)?,
             Call::Renew(token, lease) => self.renew(key, token, lease),
             Call::Checkpoint(token, point, lease) => self.checkpoint(key, token, point, lease)?,
-            Call::Complete(token, reply) => self.finish(key, token, State::Completed, reply)?,
-            Call::Refuse(token, reply) => self.finish(key, token, State::Refused, reply)?,
+            Call::Complete(token, response) => {
+                self.finish(key, token, State::Completed, response)?
+            }
+            Call::Refuse(token, response) => self.finish(key, token, State::Refused, response)?,
             Call::MarkUnknown(token, note) => self.mark_unknown(key, token, note)?,
             Call::Release(token) => self.release(key, token, Event::Released)?,
             Call::Retry(token) => self.release(key, token, Event::Retried)?,
-            Call::Reconcile(verdict, reply, expected) => {
-                self.reconcile(key, verdict, reply, expected, false)?
+            Call::Reconcile(verdict, response, expected) => {
+                self.reconcile(key, verdict, response, expected, false)?
             }
-            Call::RetryAnew => self.reconcile(key, Verdict::Retry, 0, None, true)?,
+            Call::RetryWithNewKey => self.reconcile(key, Verdict::Retry, 0, None, true)?,
             Call::ClaimStale(lease) => {
                 return Ok((0..2)
                     .filter_map(|key| self.claim(step, key, lease))
@@ -29,14 +31,14 @@ impl World {
             Call::Abandon => self.abandon(key)?,
             Call::RunOnce(request) => self.run_once(key, request)?,
             _ => {
-                self.befall(step, key, call);
+                self.change_directly(step, key, call);
                 return Ok(vec![]);
             }
         };
-        Ok(vec![told])
+        Ok(vec![predicted])
     }
 
-    fn held(&self, key: usize, token: Token) -> Result<Record, Refusal> {
+    fn held(&self, key: usize, token: Token) -> Result<Record, Rejection> {
         let record = self.key(key).record;
         record
             .filter(|record| record.token == Some(token))
@@ -53,7 +55,7 @@ impl World {
         self.now.keys[key].history.push((event, token, number));
     }
 
-    fn require_durable(&self, key: usize, token: Option<Token>) -> Result<(), Refusal> {
+    fn require_durable(&self, key: usize, token: Option<Token>) -> Result<(), Rejection> {
         match token {
             Some(token) if self.now.begun.contains(&(key, token)) => Err(SAME_TRANSACTION),
             _ => Ok(()),
@@ -61,7 +63,12 @@ impl World {
     }
 
     /// Gives the attempt to a new owner, whose token must not appear in the key's history.
-    fn acquire(&mut self, key: usize, next: Record, event: Event) -> Result<Told, Refusal> {
+    fn acquire(
+        &mut self,
+        key: usize,
+        next: Record,
+        event: Event,
+    ) -> Result<PredictedRow, Rejection> {
         let mut seen = self.key(key).history.iter().map(|entry| entry.1);
         if seen.any(|token| token == next.token) {
             return Err(STALE);
@@ -79,7 +86,7 @@ impl World {
         request: u8,
         token: Option<Token>,
         lease: Lease,
-    ) -> Result<Told, Refusal> {
+    ) -> Result<PredictedRow, Rejection> {
         let new = token.unwrap_or(Token::Issued(step, key));
         let Some(found) = self.key(key).record else {
             let first = Record {
@@ -113,7 +120,7 @@ impl World {
         found: Record,
         token: Token,
         lease: Lease,
-    ) -> Option<Result<Told, Refusal>> {
+    ) -> Option<Result<PredictedRow, Rejection>> {
         if found.state != State::Pending || found.lease == Lease::Runs {
             return None;
         }
@@ -136,19 +143,19 @@ impl World {
         Some(Ok(self.put(key, unknown).to_other(key)))
     }
 
-    fn claim(&mut self, step: usize, key: usize, lease: Lease) -> Option<Told> {
+    fn claim(&mut self, step: usize, key: usize, lease: Lease) -> Option<PredictedRow> {
         let found = self.key(key).record?;
         self.succeed(key, found, Token::Issued(step, key), lease)?
             .ok()
     }
 
-    fn renew(&mut self, key: usize, token: Token, lease: Lease) -> Told {
+    fn renew(&mut self, key: usize, token: Token, lease: Lease) -> PredictedRow {
         let Some(found) = self.key(key).record else {
-            return Told {
+            return PredictedRow {
                 key,
                 state: "gone",
                 replayed: false,
-                reply: None,
+                response: None,
                 number: None,
                 own: None,
             };
@@ -159,7 +166,7 @@ impl World {
             let renewed = Record { lease, ..found };
             self.put(key, renewed).to_owner(key, "acquired")
         } else {
-            Told {
+            PredictedRow {
                 own: Some(found),
                 ..found.to_other(key)
             }
@@ -172,7 +179,7 @@ impl World {
         token: Token,
         point: u8,
         lease: Lease,
-    ) -> Result<Told, Refusal> {
+    ) -> Result<PredictedRow, Rejection> {
         let found = self.held(key, token)?;
         let (lease, state) = match found.state {
             State::Pending => (lease, "acquired"),
@@ -192,27 +199,32 @@ impl World {
         key: usize,
         token: Token,
         state: State,
-        reply: u8,
-    ) -> Result<Told, Refusal> {
+        response: u8,
+    ) -> Result<PredictedRow, Rejection> {
         let found = self.held(key, token)?;
         if found.has_ended() {
-            return answered_again(key, found, state, reply);
+            return replay_finished(key, found, state, response);
         }
         self.require_durable(key, Some(token))?;
-        let (event, told) = match state {
+        let (event, reported) = match state {
             State::Completed => (Event::Completed, "completed"),
             _ => (Event::Refused, "refused"),
         };
         self.note(key, event, Some(token));
         let ended = Record {
             state,
-            reply: Some(reply),
+            response: Some(response),
             ..found
         };
-        Ok(self.put(key, ended).to_owner(key, told))
+        Ok(self.put(key, ended).to_owner(key, reported))
     }
 
-    fn mark_unknown(&mut self, key: usize, token: Token, note: u8) -> Result<Told, Refusal> {
+    fn mark_unknown(
+        &mut self,
+        key: usize,
+        token: Token,
+        note: u8,
+    ) -> Result<PredictedRow, Rejection> {
         let found = self.held(key, token)?;
         if found.has_ended() {
             return Err(WRONG_STATE);
@@ -237,7 +249,12 @@ impl World {
         Ok(self.put(key, unknown).to_owner(key, "unknown"))
     }
 
-    fn release(&mut self, key: usize, token: Token, event: Event) -> Result<Told, Refusal> {
+    fn release(
+        &mut self,
+        key: usize,
+        token: Token,
+        event: Event,
+    ) -> Result<PredictedRow, Rejection> {
         let found = self.held(key, token)?;
         if found.state != State::Pending || event == Event::Retried && !self.is_repeatable {
             return Err(WRONG_STATE);
@@ -249,7 +266,7 @@ impl World {
         Ok(self.give_back(key, found))
     }
 
-    fn give_back(&mut self, key: usize, found: Record) -> Told {
+    fn give_back(&mut self, key: usize, found: Record) -> PredictedRow {
         let free = Record {
             state: State::Pending,
             token: None,
@@ -263,10 +280,10 @@ impl World {
         &mut self,
         key: usize,
         verdict: Verdict,
-        reply: u8,
+        response: u8,
         expected: Option<Token>,
         is_new_to_provider: bool,
-    ) -> Result<Told, Refusal> {
+    ) -> Result<PredictedRow, Rejection> {
         let found = self.key(key).record.ok_or(WRONG_STATE)?;
         let is_unsettled = self.key(key).is_unsettled();
         let last_owner = self.key(key).last_owner().filter(|_| is_unsettled);
@@ -279,7 +296,7 @@ impl World {
             Verdict::Retry => State::Pending,
         };
         if found.has_ended() {
-            return answered_again(key, found, state, reply);
+            return replay_finished(key, found, state, response);
         }
         let is_redundant = verdict == Verdict::Retry && !is_unsettled && !is_new_to_provider;
         let is_rejected = match found.lease {
@@ -307,14 +324,14 @@ impl World {
         }
         let ended = Record {
             state,
-            reply: Some(reply),
+            response: Some(response),
             ..found
         };
-        Ok(self.put(key, ended).to_owner(key, ended.told()))
+        Ok(self.put(key, ended).to_owner(key, ended.reported_state()))
     }
 
     /// Abandons the key, provided that no owner of the attempt may have called the provider.
-    fn abandon(&mut self, key: usize) -> Result<Told, Refusal> {
+    fn abandon(&mut self, key: usize) -> Result<PredictedRow, Rejection> {
         let found = self.key(key).record;
         if let Some(found) = found.filter(Record::has_ended) {
             return Ok(found.to_client(key));
@@ -325,7 +342,7 @@ impl World {
         };
         let Some(found) = found else {
             self.put(key, burnt);
-            return Ok(Told {
+            return Ok(PredictedRow {
                 replayed: false,
                 ..burnt.to_client(key)
             });
@@ -333,11 +350,11 @@ impl World {
         if found.state == State::Pending && found.lease == Lease::Runs {
             return Err(HELD);
         }
-        let is_performed = found.told() != "released"
+        let is_performed = found.reported_state() != "released"
             || found.point.is_some()
             || self.key(key).may_have_called_after(0);
         if is_performed {
-            return Ok(Told {
+            return Ok(PredictedRow {
                 state: "unknown",
                 ..found.to_client(key)
             });
@@ -347,22 +364,22 @@ impl World {
             state: State::Abandoned,
             ..found
         };
-        Ok(Told {
+        Ok(PredictedRow {
             replayed: false,
             ..self.put(key, abandoned).to_client(key)
         })
     }
 
-    fn run_once(&mut self, key: usize, request: u8) -> Result<Told, Refusal> {
+    fn run_once(&mut self, key: usize, request: u8) -> Result<PredictedRow, Rejection> {
         match self.key(key).record {
             None => {
                 let performed = Record {
                     state: State::Completed,
                     request: Some(request),
-                    reply: Some(0),
+                    response: Some(0),
                     ..Record::BARE
                 };
-                Ok(Told {
+                Ok(PredictedRow {
                     replayed: false,
                     ..self.put(key, performed).to_client(key)
                 })
@@ -375,7 +392,7 @@ impl World {
     }
 
     /// Applies a change that no extension function makes, such as lease expiry or a restore from backup.
-    fn befall(&mut self, step: usize, key: usize, call: Call) {
+    fn change_directly(&mut self, step: usize, key: usize, call: Call) {
         let key = &mut self.now.keys[key];
         match call {
             Call::RunOut => {
@@ -404,11 +421,16 @@ impl World {
 }
 
 /// A finished attempt is final: a call with the same state and response is replayed, and any other is rejected.
-fn answered_again(key: usize, found: Record, state: State, reply: u8) -> Result<Told, Refusal> {
-    if found.state != state || found.reply != Some(reply) {
+fn replay_finished(
+    key: usize,
+    found: Record,
+    state: State,
+    response: u8,
+) -> Result<PredictedRow, Rejection> {
+    if found.state != state || found.response != Some(response) {
         return Err(WRONG_STATE);
     }
-    Ok(Told {
+    Ok(PredictedRow {
         own: Some(found),
         ..found.to_other(key)
     })

@@ -122,18 +122,22 @@ pub fn of(
             let rest = [uuid(token), name, json("p", point), interval(lease)];
             one(Statement::Checkpoint, &rest)
         }
-        Call::Complete(token, reply) => one(Statement::Complete, &[uuid(token), json("r", reply)]),
-        Call::Refuse(token, reply) => one(Statement::Refuse, &[uuid(token), json("r", reply)]),
+        Call::Complete(token, response) => {
+            one(Statement::Complete, &[uuid(token), json("r", response)])
+        }
+        Call::Refuse(token, response) => {
+            one(Statement::Refuse, &[uuid(token), json("r", response)])
+        }
         Call::MarkUnknown(token, note) => one(
             Statement::MarkUnknown,
             &[uuid(token), Some(note.to_string())],
         ),
         Call::Release(token) => one(Statement::Release, &[uuid(token)]),
         Call::Retry(token) => one(Statement::Retry, &[uuid(token)]),
-        Call::Reconcile(verdict, reply, expected) => {
-            let (verdict, reply, status) = match verdict {
-                Verdict::Completed => ("completed", json("r", reply), Some("200".to_owned())),
-                Verdict::Refused => ("refused", json("r", reply), Some("422".to_owned())),
+        Call::Reconcile(verdict, response, expected) => {
+            let (verdict, response, status) = match verdict {
+                Verdict::Completed => ("completed", json("r", response), Some("200".to_owned())),
+                Verdict::Refused => ("refused", json("r", response), Some("422".to_owned())),
                 Verdict::Retry => ("retry", None, None),
             };
             let verdict = Some(verdict.to_owned());
@@ -141,12 +145,12 @@ pub fn of(
             let same = Some("false".to_owned());
             one(
                 Statement::Reconcile,
-                &[verdict, reply, status, expected, same],
+                &[verdict, response, status, expected, same],
             )
         }
-        Call::RetryAnew => {
-            let (verdict, anew) = (Some("retry".to_owned()), Some("true".to_owned()));
-            one(Statement::Reconcile, &[verdict, None, None, None, anew])
+        Call::RetryWithNewKey => {
+            let (verdict, new_key) = (Some("retry".to_owned()), Some("true".to_owned()));
+            one(Statement::Reconcile, &[verdict, None, None, None, new_key])
         }
         Call::ClaimStale(lease) => {
             let all = Some("100".to_owned());

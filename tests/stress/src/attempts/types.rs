@@ -45,7 +45,7 @@ pub enum Call {
     Retry(Token),
     Reconcile(Verdict, u8, Option<Token>),
     /// Reconciles as a retry, with a new provider key.
-    RetryAnew,
+    RetryWithNewKey,
     ClaimStale(Lease),
     Abandon,
     Look,
@@ -78,7 +78,7 @@ pub struct Record {
     pub token: Option<Token>,
     pub lease: Lease,
     pub point: Option<u8>,
-    pub reply: Option<u8>,
+    pub response: Option<u8>,
     /// The provider key's generation, which increases when the key is replaced.
     pub provider_key: Option<u8>,
     /// Created longer ago than `repeatable_for`.
@@ -151,27 +151,27 @@ const OWNERS: [Event; 2] = [Event::Begun, Event::TakenOver];
 
 /// The predicted result row of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Told {
+pub struct PredictedRow {
     pub key: usize,
     pub state: &'static str,
     pub replayed: bool,
-    pub reply: Option<u8>,
+    pub response: Option<u8>,
     pub number: Option<i32>,
     /// The full record, if the result includes its token, recovery point and provider key.
     pub own: Option<Record>,
 }
 
 /// An error's SQLSTATE and reason code.
-pub type Refusal = (&'static str, &'static str);
-pub type Answer = Result<Vec<Told>, Refusal>;
+pub type Rejection = (&'static str, &'static str);
+pub type Prediction = Result<Vec<PredictedRow>, Rejection>;
 
-pub const STALE: Refusal = ("22023", "idempotency_stale_attempt");
-pub const MISMATCH: Refusal = ("22023", "idempotency_request_mismatch");
-pub const ABANDONED: Refusal = ("22023", "idempotency_abandoned");
-pub const HELD: Refusal = ("55P03", "idempotency_in_progress");
-pub const WRONG_STATE: Refusal = ("55000", "idempotency_wrong_state");
-pub const SAME_TRANSACTION: Refusal = ("55000", "idempotency_same_transaction");
-pub const FAILED_TRANSACTION: Refusal = ("25P02", "");
+pub const STALE: Rejection = ("22023", "idempotency_stale_attempt");
+pub const MISMATCH: Rejection = ("22023", "idempotency_request_mismatch");
+pub const ABANDONED: Rejection = ("22023", "idempotency_abandoned");
+pub const HELD: Rejection = ("55P03", "idempotency_in_progress");
+pub const WRONG_STATE: Rejection = ("55000", "idempotency_wrong_state");
+pub const SAME_TRANSACTION: Rejection = ("55000", "idempotency_same_transaction");
+pub const FAILED_TRANSACTION: Rejection = ("25P02", "");
 
 impl Record {
     /// The default values for a record that was never an attempt.
@@ -182,13 +182,13 @@ impl Record {
         token: None,
         lease: Lease::GivenBack,
         point: None,
-        reply: None,
+        response: None,
         provider_key: None,
         is_old: false,
     };
 
     /// The state that functions report for this record.
-    pub fn told(&self) -> &'static str {
+    pub fn reported_state(&self) -> &'static str {
         match (self.state, self.lease) {
             (State::Pending, Lease::Runs) => "in_progress",
             (State::Pending, Lease::HasRunOut) => "expired",
@@ -204,27 +204,27 @@ impl Record {
         !matches!(self.state, State::Pending | State::Unknown)
     }
 
-    pub fn to_other(self, key: usize) -> Told {
-        Told {
+    pub fn to_other(self, key: usize) -> PredictedRow {
+        PredictedRow {
             key,
-            state: self.told(),
+            state: self.reported_state(),
             replayed: self.has_ended(),
-            reply: self.reply,
+            response: self.response,
             number: self.number,
             own: None,
         }
     }
 
     /// The result of a function that works on requests, and so returns no attempt number.
-    pub fn to_client(self, key: usize) -> Told {
-        Told {
+    pub fn to_client(self, key: usize) -> PredictedRow {
+        PredictedRow {
             number: None,
             ..self.to_other(key)
         }
     }
 
-    pub fn to_owner(self, key: usize, state: &'static str) -> Told {
-        Told {
+    pub fn to_owner(self, key: usize, state: &'static str) -> PredictedRow {
+        PredictedRow {
             state,
             replayed: false,
             own: Some(self),

@@ -65,32 +65,32 @@ pub async fn rewrite(scene: &mut Scene, client: &Client) -> Result<u64> {
 
 pub async fn triggers(scene: &mut Scene, client: &Client) -> Result<u64> {
     let table = table(scene);
-    let is_made = run(
+    let is_created = run(
         client,
         &format!(
             "CREATE TRIGGER passing AFTER INSERT OR UPDATE ON {table} FOR EACH ROW EXECUTE FUNCTION pass()"
         ),
     )
     .await?;
-    if is_made {
+    if is_created {
         tokio::time::sleep(HELD).await;
         insist(client, &format!("DROP TRIGGER passing ON {table}")).await?;
     }
-    Ok(u64::from(is_made))
+    Ok(u64::from(is_created))
 }
 
 pub async fn columns(scene: &mut Scene, client: &Client) -> Result<u64> {
     let table = table(scene);
-    let is_made = run(
+    let is_created = run(
         client,
         &format!("ALTER TABLE {table} ADD COLUMN passing text DEFAULT 'there'"),
     )
     .await?;
-    if is_made {
+    if is_created {
         tokio::time::sleep(HELD).await;
         insist(client, &format!("ALTER TABLE {table} DROP COLUMN passing")).await?;
     }
-    Ok(u64::from(is_made))
+    Ok(u64::from(is_created))
 }
 
 /// Purges deposits that completed over a second ago. Their tombstones must keep the effects from running again.

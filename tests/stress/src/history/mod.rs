@@ -17,7 +17,7 @@ pub use self::movement::{Movement, INSUFFICIENT};
 use self::search::Verdict;
 use crate::attempts::Act;
 use crate::call::Identity;
-use crate::session::Told;
+use crate::session::Outcome;
 use crate::work::Work;
 
 /// Whether a call's changes were committed.
@@ -40,7 +40,7 @@ pub struct Event {
     pub sent: u64,
     pub ended: u64,
     /// `None` if the client received no result.
-    pub told: Option<Told>,
+    pub outcome: Option<Outcome>,
     pub fate: Fate,
 }
 
@@ -89,7 +89,7 @@ impl History {
             work: work.clone(),
             sent,
             ended: u64::MAX,
-            told: None,
+            outcome: None,
             fate: Fate::Unknown,
         }
     }
@@ -106,16 +106,16 @@ impl History {
                 .push(event);
         }
         // A claim is recorded as one call on each key that it returned.
-        match event.told.clone() {
+        match event.outcome.clone() {
             None => lock(&self.lost_claims).push((act.clone(), event)),
-            Some(Err(refusal)) => self.violation(format!("claim_stale_attempts: {refusal}")),
+            Some(Err(rejection)) => self.violation(format!("claim_stale_attempts: {rejection}")),
             Some(Ok(rows)) => {
                 for row in rows {
                     let act = act.at(Act::key_of(&row));
                     let identity = act.identity.clone();
                     let event = Event {
                         work: Work::Attempt(act),
-                        told: Some(Ok(vec![row])),
+                        outcome: Some(Ok(vec![row])),
                         ..event.clone()
                     };
                     lock(&self.keys).entry(identity).or_default().push(event);
@@ -164,7 +164,7 @@ impl History {
             }
             events.sort_by_key(|event| event.sent);
             let first = State::first(identity, is_purged);
-            match search::judge(&events, &first) {
+            match search::check_order(&events, &first) {
                 Verdict::Possible => {}
                 Verdict::Undecided => undecided += 1,
                 Verdict::Impossible => violations.push(Violation {
@@ -177,7 +177,7 @@ impl History {
     }
 
     /// Formats a violation as one SQL statement per call, usable in `make shell`, with the intervening faults.
-    pub fn tell(&self, violation: &Violation) -> String {
+    pub fn describe(&self, violation: &Violation) -> String {
         let mut lines: Vec<(u64, String)> = (violation.events.iter())
             .map(|event| (event.sent, event.to_string()))
             .collect();
@@ -202,7 +202,7 @@ impl History {
 impl Event {
     /// Whether the call reported that it ran the effect, and then committed.
     pub fn has_performed(&self) -> bool {
-        match &self.told {
+        match &self.outcome {
             Some(Ok(rows)) if self.fate == Fate::Committed => {
                 self.work.performed(rows) == Some(true)
             }
@@ -216,9 +216,9 @@ impl std::fmt::Display for Event {
         let (sql, arguments) = self.work.sql();
         let sql = literal(&sql, &arguments);
         write!(f, "{sql}; -- client {}, {:?}: ", self.client, self.fate)?;
-        match &self.told {
+        match &self.outcome {
             None => f.write_str("no answer"),
-            Some(Err(refusal)) => refusal.fmt(f),
+            Some(Err(rejection)) => rejection.fmt(f),
             Some(Ok(rows)) => {
                 let values = rows.iter().flatten();
                 let values: Vec<_> = values

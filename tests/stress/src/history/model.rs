@@ -38,19 +38,19 @@ impl State {
 
     /// Returns the state after the event, or `None` if the event's result is impossible in this state.
     pub fn after(&self, event: &Event) -> Option<Self> {
-        let told = event.told.as_ref();
+        let outcome = event.outcome.as_ref();
         match (self, &event.work) {
             (Self::Movement { key, is_purged }, Work::Movement(call)) => {
-                let key = key.after(call, told, *is_purged)?;
+                let key = key.after(call, outcome, *is_purged)?;
                 let is_purged = *is_purged;
                 Some(Self::Movement { key, is_purged })
             }
             (Self::Attempt(attempt), Work::Attempt(act)) => {
-                let next = attempt.after(event.number, act, told)?;
+                let next = attempt.after(event.number, act, outcome)?;
                 Some(Self::Attempt(Box::new(next)))
             }
             (Self::Stream(highest), Work::Stream(reading)) => {
-                reading.after(*highest, told).map(Self::Stream)
+                reading.after(*highest, outcome).map(Self::Stream)
             }
             _ => None,
         }

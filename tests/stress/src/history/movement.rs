@@ -1,7 +1,7 @@
 //! The state machine for the key of a movement, which is a call that changes a balance.
 
-use crate::call::{Call, Function, Kind, Reply};
-use crate::session::{Refusal, Row, Told};
+use crate::call::{Call, CallResult, Function, Kind};
+use crate::session::{Outcome, Rejection, Row};
 
 const MISMATCH: (&str, &str) = ("22023", "idempotency_request_mismatch");
 const GONE: (&str, &str) = ("22023", "idempotency_gone");
@@ -15,7 +15,7 @@ pub enum Movement {
     Performed {
         amount: i64,
         /// `None` until a client has received the response.
-        reply: Option<Option<String>>,
+        response: Option<Option<String>>,
     },
     Abandoned,
     /// The tombstone of a purged key, which was either performed or abandoned.
@@ -25,12 +25,12 @@ pub enum Movement {
 impl Movement {
     /// Returns the state after the call, or `None` if `outcome` is impossible in this state. An `outcome` of `None`
     /// means that the client received no result.
-    pub fn after(&self, call: &Call, told: Option<&Told>, is_purged: bool) -> Option<Self> {
-        let next = match told {
+    pub fn after(&self, call: &Call, outcome: Option<&Outcome>, is_purged: bool) -> Option<Self> {
+        let next = match outcome {
             None => self.unseen(call),
-            Some(Err(refusal)) => return self.refused(call, refusal, is_purged),
+            Some(Err(rejection)) => return self.after_rejection(call, rejection, is_purged),
             Some(Ok(rows)) if call.function.performs() => {
-                return self.answered(call, Reply::read(rows))
+                return self.after_result(call, CallResult::read(rows))
             }
             Some(Ok(rows)) => return self.found(call, rows, is_purged),
         };
@@ -42,36 +42,38 @@ impl Movement {
             (Self::Free, Function::Abandon) => Self::Abandoned,
             (Self::Free, function) if function.performs() => Self::Performed {
                 amount: call.amount,
-                reply: None,
+                response: None,
             },
             _ => self.clone(),
         }
     }
 
-    fn answered(&self, call: &Call, told: Reply) -> Option<Self> {
+    fn after_result(&self, call: &Call, outcome: CallResult) -> Option<Self> {
         let is_so = match self {
-            Self::Free => !told.is_replay(),
-            Self::Performed { amount, reply } => {
+            Self::Free => !outcome.is_replay(),
+            Self::Performed { amount, response } => {
                 *amount == call.amount
-                    && !told.is_effect()
-                    && reply.as_ref().is_none_or(|reply| *reply == told.response)
+                    && !outcome.is_effect()
+                    && response
+                        .as_ref()
+                        .is_none_or(|response| *response == outcome.response)
             }
             Self::Abandoned | Self::Gone => false,
         };
         is_so.then_some(Self::Performed {
             amount: call.amount,
-            reply: Some(told.response),
+            response: Some(outcome.response),
         })
     }
 
-    fn refused(&self, call: &Call, refusal: &Refusal, is_purged: bool) -> Option<Self> {
+    fn after_rejection(&self, call: &Call, rejection: &Rejection, is_purged: bool) -> Option<Self> {
         let is_so = match self {
-            Self::Free => refusal.is(INSUFFICIENT) && call.identity.kind == Kind::Debit,
-            Self::Performed { amount, .. } => refusal.is(MISMATCH) && *amount != call.amount,
-            Self::Abandoned => refusal.is(ABANDONED),
+            Self::Free => rejection.is(INSUFFICIENT) && call.identity.kind == Kind::Debit,
+            Self::Performed { amount, .. } => rejection.is(MISMATCH) && *amount != call.amount,
+            Self::Abandoned => rejection.is(ABANDONED),
             Self::Gone => false,
         };
-        let is_gone = refusal.is(GONE) && is_purged && *self != Self::Free;
+        let is_gone = rejection.is(GONE) && is_purged && *self != Self::Free;
         match (is_so, is_gone) {
             (_, true) => Some(Self::Gone),
             (true, _) => Some(self.clone()),
@@ -82,20 +84,27 @@ impl Movement {
     /// Handles a result of `find_request` or `abandon_request`, which return the state and the response.
     fn found(&self, call: &Call, rows: &[Row], is_purged: bool) -> Option<Self> {
         let value = |column: usize| rows.first().and_then(|row| row.get(column)?.as_deref());
-        let has_reply = matches!(call.identity.kind, Kind::Debit | Kind::Deposit);
+        let has_response = matches!(call.identity.kind, Kind::Debit | Kind::Deposit);
         match (self, value(0)) {
             (Self::Free, None) if call.function == Function::Find => Some(Self::Free),
             (Self::Free | Self::Abandoned, Some("abandoned")) => {
                 let is_there = *self == Self::Abandoned || call.function == Function::Abandon;
                 is_there.then_some(Self::Abandoned)
             }
-            (Self::Performed { amount, reply }, Some("completed" | "refused")) => {
-                let told = value(1).map(str::to_owned);
-                let is_same = !has_reply || reply.as_ref().is_none_or(|reply| *reply == told);
-                let reply = if has_reply { Some(told) } else { reply.clone() };
+            (Self::Performed { amount, response }, Some("completed" | "refused")) => {
+                let outcome = value(1).map(str::to_owned);
+                let is_same = !has_response
+                    || response
+                        .as_ref()
+                        .is_none_or(|response| *response == outcome);
+                let response = if has_response {
+                    Some(outcome)
+                } else {
+                    response.clone()
+                };
                 is_same.then_some(Self::Performed {
                     amount: *amount,
-                    reply,
+                    response,
                 })
             }
             (Self::Free, Some("gone")) => None,
@@ -107,7 +116,7 @@ impl Movement {
     /// Whether the call ran the effect (true) or was replayed (false). `None` if the result does not say.
     pub fn performed(call: &Call, rows: &[Row]) -> Option<bool> {
         if call.function.performs() {
-            Reply::read(rows).replayed.map(|replayed| !replayed)
+            CallResult::read(rows).replayed.map(|replayed| !replayed)
         } else {
             None
         }

@@ -16,7 +16,7 @@ pub enum Verdict {
     Undecided,
 }
 
-pub fn judge(events: &[Event], first: &State) -> Verdict {
+pub fn check_order(events: &[Event], first: &State) -> Verdict {
     let mut open = vec![(vec![false; events.len()], first.clone())];
     let mut seen: HashMap<Vec<bool>, Vec<State>> = HashMap::new();
     let mut states = 0;
@@ -88,9 +88,9 @@ pub fn shorten(events: &[Event], first: &State) -> Vec<Event> {
     let mut needed = vec![true; events.len()];
     for at in (0..events.len()).rev() {
         let kept = events[at].clone();
-        events[at].told = None;
+        events[at].outcome = None;
         events[at].fate = Fate::Unknown;
-        needed[at] = judge(&events, first) != Verdict::Impossible;
+        needed[at] = check_order(&events, first) != Verdict::Impossible;
         if needed[at] {
             events[at] = kept;
         }

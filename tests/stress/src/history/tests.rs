@@ -1,14 +1,14 @@
-use super::search::{judge, shorten, Verdict};
+use super::search::{check_order, shorten, Verdict};
 use super::*;
 use crate::attempts::types;
 use crate::call::{Call, Kind};
-use crate::session::Refusal;
+use crate::session::Rejection;
 
 fn event(
     client: usize,
     (sent, ended): (u64, u64),
     amount: i64,
-    told: Option<Told>,
+    outcome: Option<Outcome>,
     fate: Fate,
 ) -> Event {
     let mut call = Call::debit(1, "k".to_owned(), amount);
@@ -20,13 +20,13 @@ fn event(
         work,
         sent,
         ended,
-        told,
+        outcome,
         fate,
     }
 }
 
-fn answer(is_replayed: bool, reply: &str) -> Option<Told> {
-    let row = vec![Some(is_replayed.to_string()), Some(reply.to_owned())];
+fn result(is_replayed: bool, response: &str) -> Option<Outcome> {
+    let row = vec![Some(is_replayed.to_string()), Some(response.to_owned())];
     Some(Ok(vec![row]))
 }
 
@@ -37,42 +37,48 @@ fn first() -> State {
 
 #[test]
 fn calls_that_overlap_may_have_come_in_any_order() {
-    let replay = event(1, (0, 9), 5, answer(true, "a"), Fate::Committed);
-    let first_call = event(2, (3, 9), 5, answer(false, "a"), Fate::Committed);
+    let replay = event(1, (0, 9), 5, result(true, "a"), Fate::Committed);
+    let first_call = event(2, (3, 9), 5, result(false, "a"), Fate::Committed);
     let events = [replay.clone(), first_call.clone()];
-    assert_eq!(judge(&events, &first()), Verdict::Possible);
+    assert_eq!(check_order(&events, &first()), Verdict::Possible);
     // A replay cannot end before the first call was sent.
     let early = Event { ended: 2, ..replay };
-    assert_eq!(judge(&[early, first_call], &first()), Verdict::Impossible);
+    assert_eq!(
+        check_order(&[early, first_call], &first()),
+        Verdict::Impossible
+    );
 }
 
 #[test]
 fn a_lost_call_may_have_had_the_effect_or_not() {
     let lost = event(1, (0, u64::MAX), 5, None, Fate::Unknown);
-    let replay = event(2, (3, 4), 5, answer(true, "a"), Fate::Committed);
-    let execution = event(2, (3, 4), 5, answer(false, "a"), Fate::Committed);
+    let replay = event(2, (3, 4), 5, result(true, "a"), Fate::Committed);
+    let execution = event(2, (3, 4), 5, result(false, "a"), Fate::Committed);
     for next in [replay.clone(), execution] {
-        assert_eq!(judge(&[lost.clone(), next], &first()), Verdict::Possible);
+        assert_eq!(
+            check_order(&[lost.clone(), next], &first()),
+            Verdict::Possible
+        );
     }
-    assert_eq!(judge(&[replay], &first()), Verdict::Impossible);
+    assert_eq!(check_order(&[replay], &first()), Verdict::Impossible);
 }
 
 #[test]
 fn what_was_rolled_back_has_left_nothing() {
-    let undone = event(1, (0, 1), 5, answer(false, "a"), Fate::Undone);
-    let next = event(2, (2, 3), 7, answer(false, "b"), Fate::Committed);
-    assert_eq!(judge(&[undone, next], &first()), Verdict::Possible);
+    let undone = event(1, (0, 1), 5, result(false, "a"), Fate::Undone);
+    let next = event(2, (2, 3), 7, result(false, "b"), Fate::Committed);
+    assert_eq!(check_order(&[undone, next], &first()), Verdict::Possible);
 }
 
 #[test]
 fn the_shortest_history_has_the_calls_that_contradict_each_other() {
     let events = [
-        event(1, (0, 1), 5, answer(false, "a"), Fate::Committed),
-        event(2, (2, 3), 5, answer(true, "a"), Fate::Committed),
-        event(3, (4, 5), 5, answer(false, "b"), Fate::Committed),
-        event(4, (6, 7), 5, answer(true, "a"), Fate::Committed),
+        event(1, (0, 1), 5, result(false, "a"), Fate::Committed),
+        event(2, (2, 3), 5, result(true, "a"), Fate::Committed),
+        event(3, (4, 5), 5, result(false, "b"), Fate::Committed),
+        event(4, (6, 7), 5, result(true, "a"), Fate::Committed),
     ];
-    assert_eq!(judge(&events, &first()), Verdict::Impossible);
+    assert_eq!(check_order(&events, &first()), Verdict::Impossible);
     let clients: Vec<_> = shorten(&events, &first())
         .iter()
         .map(|event| event.client)
@@ -82,28 +88,28 @@ fn the_shortest_history_has_the_calls_that_contradict_each_other() {
 }
 
 #[test]
-fn only_a_mismatch_is_refused_as_one() {
-    let refusal = |amount| {
-        let told = Refusal {
+fn only_a_different_request_is_a_mismatch() {
+    let rejection = |amount| {
+        let outcome = Rejection {
             sqlstate: "22023".to_owned(),
             reason: "idempotency_request_mismatch".to_owned(),
             message: String::new(),
         };
-        event(2, (2, 3), amount, Some(Err(told)), Fate::Undone)
+        event(2, (2, 3), amount, Some(Err(outcome)), Fate::Undone)
     };
-    let performed = event(1, (0, 1), 5, answer(false, "a"), Fate::Committed);
+    let performed = event(1, (0, 1), 5, result(false, "a"), Fate::Committed);
     assert_eq!(
-        judge(&[performed.clone(), refusal(6)], &first()),
+        check_order(&[performed.clone(), rejection(6)], &first()),
         Verdict::Possible
     );
     assert_eq!(
-        judge(&[performed, refusal(5)], &first()),
+        check_order(&[performed, rejection(5)], &first()),
         Verdict::Impossible
     );
 }
 
 #[test]
-fn a_call_is_told_as_it_can_be_sent_again() {
+fn a_call_is_printed_as_runnable_sql() {
     let statement = "SELECT run($1, 'SELECT f($1)', $2::jsonb)";
     let arguments = [Some("s".to_owned()), None];
     assert_eq!(
@@ -119,7 +125,7 @@ fn on_attempt((sent, ended): (u64, u64), call: types::Call, point: Option<u8>) -
         owner: "again:v1".to_owned(),
         key: "1".to_owned(),
     };
-    let told = point.map(|point| {
+    let outcome = point.map(|point| {
         let token = "00000002-0000-4000-8000-000000000001";
         let row =
             format!("north|1|in_progress|false|1|{token}|point {point}|{{\"p\": {point}}}|||p");
@@ -128,7 +134,7 @@ fn on_attempt((sent, ended): (u64, u64), call: types::Call, point: Option<u8>) -
     });
     Event {
         work: Work::Attempt(Act::of(&identity, call)),
-        told,
+        outcome,
         ..event(1, (sent, ended), 0, None, Fate::Committed)
     }
 }
@@ -145,7 +151,7 @@ fn a_checkpoint_may_be_repeated_after_another() {
             repeated,
             on_attempt((10, 11), types::Call::Look, Some(1)),
         ];
-        judge(&events, &State::first(events[0].work.identity(), false))
+        check_order(&events, &State::first(events[0].work.identity(), false))
     };
     let in_one_transaction = checkpoint((5, 8), 1);
     let lost = Event {
