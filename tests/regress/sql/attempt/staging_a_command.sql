@@ -1,4 +1,4 @@
--- The recipes of docs/external-calls.md: a request stages a command in an outbox of the application's own, and a worker performs it; what a
+-- The recipes of docs/external-call-recipes.md: a request stages a command in an outbox of the application's own, and a worker performs it; what a
 -- dead worker left, another finishes.
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/attempts.psql
