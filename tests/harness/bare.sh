@@ -96,8 +96,9 @@ case_user() {
     say "  the error asks for: apt-get install $packages"
     install --no-install-recommends "$packages" && demo newcomer
 }
-# The tree shares this machine's network, but the commands reach only the tree's servers: pg_virtualenv starts PostgreSQL
-# on a free port and exports that port, and quick_start.py gives Flask a Unix socket. inside() ends any remaining process.
+# The tree shares this machine's network, but the commands reach only the tree's servers: pg_virtualenv starts
+# PostgreSQL on a free port and exports that port, and quick_start.py gives Flask a Unix socket. inside() ends any
+# remaining process.
 case_quick_start() {
     local TOOLCHAIN="" output=$LOGS/bare-$name.out
     LOG=$LOGS/bare-$name.log
