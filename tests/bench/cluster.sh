@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Prepares three Citus nodes as docs/citus.md says, with the benchmark's caller and the table of the bare UPDATE.
+# Sets up three Citus nodes as docs/citus.md describes, and creates the benchmark's role and baseline tables.
 set -euo pipefail
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/../cluster/nodes.sh"

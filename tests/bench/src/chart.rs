@@ -1,5 +1,5 @@
-//! The rates as a chart: a panel for each group of contenders, a bar for each median, a line from the
-//! lowest to the highest round.
+//! Draws the results as bar charts, with one panel per group of contenders. A bar shows the median, and a line shows
+//! the range from the lowest to the highest round.
 
 use std::path::Path;
 
@@ -12,7 +12,7 @@ use crate::load::{Contender, BARE, BY_APP, BY_HAND, DEBIT, ONE_STATEMENT};
 use crate::measures::calls;
 use crate::report::{median, number, range, Rate, Report};
 
-/// Groups worth a picture, and whether less is better there.
+/// The groups to draw, each with its unit and whether lower is better.
 const PANELS: [(&str, &str, bool); 5] = [
     ("new calls, async commit", "calls per second", false),
     ("new calls, sync commit", "calls per second", false),
@@ -21,7 +21,7 @@ const PANELS: [(&str, &str, bool); 5] = [
     ("replay, in backend", "microseconds per call", true),
 ];
 
-/// What the README compares, from the slowest: what an application, a DBA and nobody at all does for safety.
+/// The README's debit comparison, slowest first: hand-written alternatives, the extension, and an unprotected UPDATE.
 const HEADLINE: [Contender; 5] = [BY_APP, BY_HAND, ONE_STATEMENT, DEBIT, BARE];
 
 const WIDTH: u32 = 860;
@@ -87,7 +87,7 @@ fn draw_panels(path: &Path, panels: &[(String, Vec<&Rate>)]) -> Result<()> {
 }
 
 fn paint(root: Area<'_>, panels: &[(String, Vec<&Rate>)]) -> Result<()> {
-    // A ground of its own: pages are read in the dark, too.
+    // An opaque background keeps the chart readable in dark themes.
     root.fill(&WHITE)?;
     let mut rest = root.clone();
     for (title, rates) in panels {
@@ -136,7 +136,7 @@ fn panel(area: &Area<'_>, title: &str, rates: &[&Rate]) -> Result<()> {
     Ok(())
 }
 
-/// The extension's own way stands out from what it is compared with.
+/// Highlights the extension's bars.
 fn colour(name: &str) -> RGBColor {
     match name {
         "debit_once" | "run_once" | "replay" | calls::EXTENSION => OURS,

@@ -1,4 +1,4 @@
-//! One line on what was measured where, without which no figure means anything.
+//! Describes the server, machine and parameters of a run, which are needed to interpret its results.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! The databases that are measured in.
+//! Creates and fills the benchmark databases.
 
 use anyhow::{bail, Context, Result};
 use postgres::Client;
@@ -6,10 +6,10 @@ use postgres::Client;
 use crate::server::{Server, CALLER, OWNER, SPI_CALLER};
 use crate::Bench;
 
-/// What an account has to begin with: more than will ever be taken.
+/// An account's initial balance, large enough never to run out.
 const BALANCE: i64 = 1_000_000_000_000;
 
-/// Every table of accounts; each contender has its own.
+/// The schemas that have an `account` table. Each contender uses a separate one.
 const ACCOUNTS: [&str; 8] = [
     "public",
     "bare",
@@ -21,12 +21,12 @@ const ACCOUNTS: [&str; 8] = [
     "plain_insert",
 ];
 
-/// Roles belong to the server and not to a database: once a run.
+/// Creates the roles. They are server-wide, so call this once per run.
 pub fn roles(server: &Server) -> Result<()> {
     server.run("postgres", include_str!("../sql/roles.sql"))
 }
 
-/// Makes a database with that many accounts for each contender and no records.
+/// Creates a database with `accounts` accounts for each contender, and no records.
 pub fn create(server: &Server, name: &str, accounts: u64) -> Result<()> {
     server.run(
         "postgres",
@@ -48,10 +48,10 @@ pub fn add_accounts(server: &Server, name: &str, schema: &str, accounts: u64) ->
     )
 }
 
-/// A key as the scripts draw it, in SQL.
+/// An SQL expression for a random key in the format that the pgbench scripts use.
 pub const RANDOM_KEY: &str = "(1e18 + trunc(random() * 8e18))::numeric(19, 0)::text";
 
-/// Adds records as debits of random accounts would have. `key` and `created_at` are SQL expressions.
+/// Inserts records that look like debits of random accounts. `key` and `created_at` are SQL expressions.
 pub fn add_debits(
     bench: &Bench,
     name: &str,
@@ -77,8 +77,8 @@ pub fn drop(server: &Server, name: &str) -> Result<()> {
     server.run("postgres", &format!("DROP DATABASE {name} WITH (FORCE)"))
 }
 
-/// Gives every account one finished record under the key 'replay', with every contender: the
-/// retries' first calls, and something for the planner to know the tables by.
+/// Stores one finished record with the key 'replay' for each account and contender. The replay benchmarks retry these
+/// calls, and the rows give the planner statistics.
 pub fn seed(server: &Server, name: &str, accounts: u64) -> Result<()> {
     server.run(
         name,
@@ -98,7 +98,7 @@ pub fn seed(server: &Server, name: &str, accounts: u64) -> Result<()> {
     server.settle(name)
 }
 
-/// The measures would mean something else if a call did not go the way it is said to go.
+/// Checks that each role's calls use the intended access path, since the results would otherwise be mislabeled.
 pub fn check_ways(server: &Server, name: &str) -> Result<()> {
     let calls = [
         "SELECT debit_once(1, $1, 1)",

@@ -1,4 +1,4 @@
-//! One run of the server's own pgbench: cheap, so that the clients cost the measure little.
+//! Runs a load with the server's pgbench, whose low client overhead has little effect on the measurements.
 
 use std::fs;
 use std::path::Path;
@@ -11,7 +11,7 @@ use crate::server::{Server, CALLER, SPI_CALLER, UNCOUNTED_CALLER};
 /// An order of 8 kB, which scripts use as `:large`.
 pub const LARGE_BODY: &str = include_str!("../scripts/order.json");
 
-/// A script of `scripts/`, and who runs it.
+/// One variant in a comparison: a script in `scripts/`, and the role that runs it.
 #[derive(Clone, Copy)]
 pub struct Contender {
     pub name: &'static str,
@@ -62,7 +62,7 @@ pub const REPLAY_BY_HAND: Contender = contender("replay, PL/pgSQL by hand", "rep
 #[derive(Clone, Copy)]
 pub enum Length {
     Seconds(u64),
-    /// Of all clients together.
+    /// The total for all clients.
     Transactions(u64),
 }
 
@@ -71,11 +71,11 @@ pub struct Load<'a> {
     pub database: &'a str,
     pub clients: u64,
     pub length: Length,
-    /// The accounts 1 to this are drawn from.
+    /// Account IDs are drawn from 1 to this number.
     pub accounts: u64,
-    /// Whether a commit waits for the disk.
+    /// The value of `synchronous_commit`.
     pub synchronous: bool,
-    /// Equal seeds draw equal accounts and keys.
+    /// The same seed produces the same accounts and keys.
     pub seed: Option<u64>,
 }
 
@@ -84,17 +84,17 @@ pub struct Done {
     pub transactions: u64,
 }
 
-/// What each transaction of a run took.
+/// The latency of each transaction in a run.
 pub struct Latencies(Vec<Latency>);
 
 struct Latency {
-    /// In seconds since 1970.
+    /// The end time, in seconds since the Unix epoch.
     ended: f64,
     milliseconds: f64,
 }
 
 impl Latencies {
-    /// What 99 of 100 transactions stayed below that ended between two times, in milliseconds.
+    /// Returns the p99 latency in milliseconds of the transactions that ended between `from` and `to` (Unix time).
     pub fn p99(&self, from: f64, to: f64) -> Result<f64> {
         let within = self.0.iter().filter(|one| (from..=to).contains(&one.ended));
         let mut sorted: Vec<f64> = within.map(|one| one.milliseconds).collect();
@@ -112,7 +112,7 @@ impl Load<'_> {
         self.run_with(server, contender, &[])
     }
 
-    /// The same, telling of each transaction.
+    /// Like `run`, but returns the latency of each transaction.
     pub fn latencies(&self, server: &Server, contender: Contender) -> Result<Latencies> {
         let folder = std::env::temp_dir().join(format!("idempotency-bench-{}", std::process::id()));
         fs::create_dir_all(&folder)
@@ -135,7 +135,7 @@ impl Load<'_> {
             name if name.starts_with("reserve") || name.starts_with("attempt") => "order:v1",
             _ => "debit:v1",
         };
-        // More threads than processors would only get in each other's way.
+        // More threads than CPUs would only add contention.
         let processors = std::thread::available_parallelism().map_or(1, |n| n.get() as u64);
         let mut command = Command::new(&server.pgbench);
         command
@@ -186,8 +186,8 @@ impl Load<'_> {
     }
 }
 
-/// Reads what pgbench has logged: of each transaction its client, number, microseconds, script, and when
-/// it ended, in seconds and microseconds.
+/// Reads pgbench's transaction logs. A line has the client, the transaction number, the latency in microseconds, the
+/// script, and the end time as seconds and microseconds.
 fn read_logs(folder: &Path) -> Result<Latencies> {
     let mut latencies = Vec::new();
     for file in fs::read_dir(folder)? {
@@ -208,7 +208,7 @@ fn read_logs(folder: &Path) -> Result<Latencies> {
     Ok(Latencies(latencies))
 }
 
-/// The number after a label of pgbench's report.
+/// Parses the number that follows `label` in pgbench's output.
 fn figure(report: &str, label: &str) -> Result<f64> {
     let number = report
         .split_once(label)

@@ -1,9 +1,8 @@
-//! What the `idempotency` extension costs, measured side by side with doing it without.
+//! Benchmarks the `idempotency` extension against hand-written and unprotected SQL.
 //!
-//! `make bench` builds, starts a throwaway server and runs this. Each measure is a file in
-//! `measures/`; `load.rs` runs pgbench, `rounds.rs` alternates the contenders, `report.rs` and
-//! `chart.rs` write what came out. A measure that fails is reported and fails the run; a figure that
-//! is missed does not.
+//! `make bench` builds the extension, starts a temporary server and runs this program. The benchmarks are in
+//! `measures/`. `load.rs` runs pgbench, `rounds.rs` alternates the contenders, and `report.rs` and `chart.rs` write the
+//! results. An error in a benchmark fails the run, but a missed performance target does not.
 
 mod chart;
 mod circumstances;
@@ -31,26 +30,26 @@ use crate::server::Server;
 #[derive(Parser)]
 #[command(about = "Benchmark of the idempotency extension")]
 struct Options {
-    /// The folder of the server's Unix socket. The server must be this machine's.
+    /// The directory of the server's Unix socket. The server must run on this machine.
     #[arg(long)]
     host: String,
     #[arg(long, default_value_t = 5432)]
     port: u16,
     #[arg(long, default_value = "pgbench")]
     pgbench: PathBuf,
-    /// The port of a PgBouncer before that server, on the loopback interface.
+    /// The loopback port of a PgBouncer in front of that server.
     #[arg(long)]
     pooler: Option<u16>,
-    /// The folder of a Citus coordinator's Unix socket.
+    /// The directory of a Citus coordinator's Unix socket.
     #[arg(long)]
     coordinator: Option<String>,
-    /// The folder for figures.md, figures.svg and headline.svg.
+    /// The output directory for figures.md, figures.svg and headline.svg.
     #[arg(long)]
     out: PathBuf,
-    /// Which state of the source this is, for the report.
+    /// The source revision, to be named in the report.
     #[arg(long, default_value = "")]
     commit: String,
-    /// Of one run of one contender; each round has one of each.
+    /// The duration of one contender's run. A round runs each contender once.
     #[arg(long, default_value_t = 3)]
     seconds: u64,
     #[arg(long, default_value_t = 4)]
@@ -59,21 +58,21 @@ struct Options {
     rounds: usize,
     #[arg(long, default_value_t = 100_000)]
     accounts: u64,
-    /// Records after which space is measured, 200,000; --long makes it a million.
+    /// The number of records for measuring disk space. Default: 200,000, or 1,000,000 with --long.
     #[arg(long)]
     rows: Option<u64>,
-    /// Measures growth to ten million records instead of one, and space and memory after a million.
+    /// Measures growth to ten million records instead of one million, and space and memory at one million.
     #[arg(long)]
     long: bool,
-    /// Only these measures (see --list), separated by commas; results go to the subfolder `partial`.
+    /// Runs only these comma-separated benchmarks (see --list), and saves results in the subdirectory `partial`.
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
-    /// Lists the measures.
+    /// Lists the benchmarks.
     #[arg(long)]
     list: bool,
 }
 
-/// What every measure works with.
+/// The servers and parameters that all benchmarks share.
 pub struct Bench {
     server: Server,
     pooler: Option<u16>,
@@ -88,7 +87,7 @@ pub struct Bench {
 }
 
 impl Bench {
-    /// The usual load on a database, with asynchronous commit.
+    /// Returns the default load for a database, with asynchronous commit.
     fn load<'a>(&self, database: &'a str) -> Load<'a> {
         Load {
             database,
@@ -101,7 +100,7 @@ impl Bench {
     }
 }
 
-/// The database that most measures share.
+/// The database that most benchmarks share.
 const DATABASE: &str = "bench";
 
 fn main() -> ExitCode {
@@ -115,7 +114,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Whether everything could be measured.
+/// Runs the selected benchmarks, and returns whether all finished without an error.
 fn run() -> Result<bool> {
     let options = Options::parse();
     if options.list {

@@ -1,5 +1,5 @@
-//! Thousands of clients behind PgBouncer, each with a connection of its own. Not by pgbench, whose clients end at
-//! the first 55P03.
+//! Runs thousands of clients through PgBouncer, each with one connection. pgbench is unsuitable, because its clients
+//! abort at the first 55P03.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,22 +19,22 @@ pub struct Pool {
     clients: Vec<Arc<(Client, Statement)>>,
 }
 
-/// What a client sends: a debit of 1.
+/// A request to debit an account by 1.
 pub struct Debit {
     pub account: i64,
     pub key: String,
 }
 
-/// What a client has got in the end.
+/// A client's final result, after any retries.
 pub struct Answer {
     pub account: i64,
     pub reply: String,
-    /// Since the first client began to send.
+    /// The time from the start of the whole run until this result arrived.
     pub seconds: f64,
 }
 
 impl Pool {
-    /// Connects clients to the pooler at a port of the loopback interface.
+    /// Connects `count` clients to the pooler on a loopback port.
     pub async fn connect(port: u16, database: &str, count: usize) -> Result<Self> {
         let console = session(port, "pgbouncer", "admin").await?;
         let limit = format!("SET max_client_conn = {}", count + 100);
@@ -48,7 +48,7 @@ impl Pool {
         Ok(Pool { console, clients })
     }
 
-    /// Replaces the connections to the server by so many new ones, which read their role's settings anew.
+    /// Sets the pool size and reopens the server connections, so that they pick up changed role and database settings.
     pub async fn resize(&self, connections: u32) -> Result<()> {
         let size = format!("SET default_pool_size = {connections}");
         for command in [&size, "RECONNECT", "WAIT_CLOSE"] {
@@ -57,7 +57,7 @@ impl Pool {
         Ok(())
     }
 
-    /// All clients send at once, each the debit for its number (from 1), and again after 55P03.
+    /// All clients send concurrently, and retry after 55P03. `debit` maps a client's number (from 1) to its request.
     pub async fn send(&self, debit: impl Fn(i64) -> Debit) -> Result<Vec<Answer>> {
         let started = Instant::now();
         let mut calls = JoinSet::new();

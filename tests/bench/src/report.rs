@@ -1,14 +1,14 @@
-//! What was found: figures with a target, plain rates, and measures that failed; as Markdown.
+//! Collects the results (metrics with targets, raw rates and failed benchmarks) and formats them as Markdown.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
-/// What a figure has to be.
+/// The target for a metric.
 #[derive(Clone, Copy)]
 pub enum Reach {
     AtLeast(f64),
     AtMost(f64),
-    /// It is told for comparison, and has to be nothing.
+    /// The metric is informational, and has no target.
     Told,
 }
 
@@ -19,7 +19,7 @@ pub struct Figure {
     pub samples: Vec<f64>,
 }
 
-/// What a contender did, for the record and the chart.
+/// One contender's raw samples, for the report's second table and the chart.
 pub struct Rate {
     pub group: &'static str,
     pub name: String,
@@ -34,7 +34,7 @@ pub struct Failure {
 
 #[derive(Default)]
 pub struct Report {
-    /// Under what all of it was measured.
+    /// A description of the server, machine and parameters.
     pub circumstances: String,
     pub figures: Vec<Figure>,
     pub rates: Vec<Rate>,
@@ -86,12 +86,12 @@ impl Report {
         }
     }
 
-    /// Tells what this machine cannot measure, and why. That is no failure.
+    /// Notes a benchmark that cannot run on this machine, with the reason. This is not a failure.
     pub fn skip(&mut self, what: &'static str) {
         self.skipped.insert(what);
     }
 
-    /// The whole report. Its tables are aligned, so that it can be read as it stands.
+    /// Formats the whole report. The tables are aligned, so that they are readable as plain text.
     pub fn markdown(&self) -> String {
         let mut figures = vec![row(["measurement", "target", "median", "range", "verdict"])];
         for figure in &self.figures {
@@ -145,7 +145,7 @@ impl Figure {
         }
     }
 
-    /// Of what is printed, so that nobody reads 0.90 and "missed".
+    /// Compares the rounded median with the target, so that a printed 0.90 never misses a target of 0.90.
     pub fn verdict(&self) -> &'static str {
         let median = round(median(&self.samples));
         let reached = match self.reach {
@@ -161,7 +161,7 @@ impl Figure {
     }
 }
 
-/// NaN, which reaches nothing, where there are no samples.
+/// Returns NaN, which meets no target, if there are no samples.
 pub fn median(samples: &[f64]) -> f64 {
     let mut sorted = samples.to_vec();
     sorted.sort_by(f64::total_cmp);
@@ -198,7 +198,7 @@ fn round(value: f64) -> f64 {
     (value * 100.0).round() / 100.0
 }
 
-/// Two digits after the point below 100, none above, where thousands are told apart.
+/// Formats a value below 100 with two decimals, and a larger one with no decimals and with thousands separators.
 pub fn number(value: f64) -> String {
     if value == 0.0 {
         return "0".to_owned();
@@ -221,7 +221,7 @@ fn row<const N: usize>(cells: [&str; N]) -> Vec<String> {
     cells.iter().map(|cell| (*cell).to_owned()).collect()
 }
 
-/// The first row is the heading.
+/// Formats a Markdown table whose first row is the header.
 fn table(rows: &[Vec<String>]) -> String {
     let columns = rows.first().map_or(0, Vec::len);
     let widths: Vec<usize> = (0..columns)

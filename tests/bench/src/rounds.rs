@@ -1,5 +1,5 @@
-//! Contenders side by side: short runs that alternate, so that whatever else the machine does meets
-//! all of them alike, and ratios that are taken within a round.
+//! Compares contenders in short alternating runs, so that background load affects all of them equally. Ratios are
+//! computed within each round.
 
 use anyhow::Result;
 
@@ -7,10 +7,10 @@ use crate::load::{Contender, Length, Load};
 use crate::report::{Rate, Report};
 use crate::server::Server;
 
-/// One sample a round for each contender.
+/// One sample per round for each contender.
 pub struct Rounds(Vec<(Contender, Vec<f64>)>);
 
-/// Runs each contender once a round, in an order that turns round with every round.
+/// Runs each contender once per round, reversing the order after each round.
 pub fn alternate(
     contenders: &[Contender],
     rounds: usize,
@@ -30,8 +30,8 @@ pub fn alternate(
     Ok(Rounds(samples))
 }
 
-/// Calls a second of each contender under the same load, after a run of each that does not count:
-/// pages are then cached, and their first images since the checkpoint logged.
+/// Measures each contender's calls per second under the same load. An unmeasured first run caches the pages and logs
+/// their full-page images.
 pub fn rates(
     server: &Server,
     load: Load<'_>,
@@ -41,7 +41,7 @@ pub fn rates(
     rates_at(contenders, rounds, |_| (server, load))
 }
 
-/// The same, where contenders differ in their server or database.
+/// Like `rates`, for contenders that use different servers or databases.
 pub fn rates_at<'a>(
     contenders: &[Contender],
     rounds: usize,
@@ -66,7 +66,7 @@ impl Rounds {
             .map_or(&[], |(_, samples)| samples)
     }
 
-    /// The first against the second, round by round.
+    /// Returns the ratio of `first` to `second` for each round.
     pub fn ratios(&self, first: Contender, second: Contender) -> Vec<f64> {
         self.of(first)
             .iter()
@@ -75,7 +75,7 @@ impl Rounds {
             .collect()
     }
 
-    /// Adds every contender's own samples to the report, under a heading.
+    /// Adds each contender's samples to the report, under the heading `group`.
     pub fn tell(&self, report: &mut Report, group: &'static str, unit: &'static str) {
         for (contender, samples) in &self.0 {
             report.rates.push(Rate {

@@ -1,17 +1,17 @@
-//! The server that is measured: sessions on it, and what it says about itself.
+//! Connections to the server under test, and queries for its state.
 
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use postgres::{Client, Config, NoTls};
 
-/// Who sets up and looks; superuser.
+/// The superuser, used for set-up and inspection.
 pub const OWNER: &str = "postgres";
-/// Who makes the calls that are measured: an ordinary role with a grant.
+/// The role that makes the measured calls. It is unprivileged, apart from its grant.
 pub const CALLER: &str = "bench";
-/// The same, with every table reached through SPI.
+/// Like `CALLER`, but with `table_access = spi`.
 pub const SPI_CALLER: &str = "bench_spi";
-/// The same, whose calls are not counted.
+/// Like `CALLER`, but with `track_counts = off`.
 pub const UNCOUNTED_CALLER: &str = "bench_uncounted";
 
 #[derive(Clone)]
@@ -33,7 +33,7 @@ impl Server {
             .with_context(|| format!("cannot connect to {database} as {user}"))
     }
 
-    /// A look at the server that must not disturb what is looked at: one short query.
+    /// Returns the result of one query, run in a short-lived session so that it does not disturb the measurement.
     pub fn number(&self, database: &str, query: &str) -> Result<i64> {
         number(&mut self.session(database, OWNER)?, query)
     }
@@ -44,7 +44,7 @@ impl Server {
             .with_context(|| first_line(commands))
     }
 
-    /// Dead rows gone, statistics fresh, everything written: where each measure begins.
+    /// Vacuums, analyzes and checkpoints, so that each benchmark starts from the same state.
     pub fn settle(&self, database: &str) -> Result<()> {
         self.run(database, "VACUUM (ANALYZE)")?;
         self.run(database, "CHECKPOINT")
@@ -75,9 +75,9 @@ impl Server {
     }
 }
 
-/// Where the next record of the write-ahead log goes, in bytes.
+/// The current WAL insert position, in bytes.
 pub const WAL_POSITION: &str = "SELECT pg_wal_lsn_diff(pg_current_wal_insert_lsn(), '0/0')::bigint";
-/// The next transaction id, as far as the finished ones tell.
+/// One more than the highest completed transaction ID.
 pub const NEXT_TRANSACTION: &str = "SELECT pg_snapshot_xmax(pg_current_snapshot())::text::bigint";
 /// The next multixact id, as of the latest checkpoint.
 pub const NEXT_MULTIXACT: &str =

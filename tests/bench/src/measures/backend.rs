@@ -1,4 +1,4 @@
-//! One call without client, network and commit: many in one statement of one session.
+//! Measures the time per call without client, network or commit overhead, by making many calls in one statement.
 
 use std::time::Instant;
 
@@ -12,12 +12,12 @@ use crate::report::{Reach, Report};
 use crate::rounds;
 use crate::{Bench, DATABASE};
 
-/// Calls of one statement, each on an account of its own.
+/// The number of calls per statement, each on a different account.
 const CALLS: u64 = 20_000;
 
 pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
     bench.server.settle(DATABASE)?;
-    // The first round warms up: plans, caches, the pages' first images.
+    // An unmeasured first round warms up plans and caches, and logs the full-page images.
     let new = in_backend(bench, &[DEBIT, BY_HAND, DEBIT_SPI, DEBIT_UNCOUNTED])?;
     new.tell(report, "new debit, in backend", "us");
     report.figure(
@@ -58,7 +58,7 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
     Ok(())
 }
 
-/// Microseconds a call.
+/// Measures each contender's time per call, in microseconds.
 fn in_backend(bench: &Bench, contenders: &[Contender]) -> Result<rounds::Rounds> {
     let calls = CALLS.min(bench.accounts);
     let mut sessions = Vec::new();
@@ -90,7 +90,7 @@ fn in_backend(bench: &Bench, contenders: &[Contender]) -> Result<rounds::Rounds>
     })
 }
 
-/// Many calls in one statement: $1 is the key, $2 the number of accounts.
+/// Returns a statement that makes one call per account. $1 is the key, and $2 the number of accounts.
 fn statement(contender: Contender) -> String {
     const ACCOUNTS: &str = "generate_series(1::bigint, $2) AS n";
     const IDENTITY: &str = "n::text, 'take:v1', $1";
@@ -104,7 +104,7 @@ fn statement(contender: Contender) -> String {
         "plain_insert" => {
             format!("(SELECT plain_insert.run({IDENTITY}, {REQUEST}) AS response)")
         }
-        // It has no key.
+        // The effect alone takes no key, so the WHERE clause only makes use of $1.
         "effect" => {
             format!("(SELECT effect.take({REQUEST}) AS response WHERE $1::text IS NOT NULL)")
         }

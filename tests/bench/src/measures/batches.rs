@@ -1,5 +1,5 @@
-//! Messages a second through one connection, by the size of the batch: against the multi-row INSERT that
-//! a consumer would write by hand, and with an effect for the whole set.
+//! Measures messages per second on one connection, by batch size. Compares accepting a batch with a hand-written
+//! multi-row INSERT, and also measures batches that run an effect.
 
 use std::error::Error;
 use std::time::Instant;
@@ -16,9 +16,9 @@ use crate::{Bench, DATABASE};
 
 const UNIT: &str = "/s";
 const SIZES: [usize; 4] = [1, 10, 100, 1000];
-/// Messages of one run: enough for a tenth of a second at least.
+/// The number of messages per run, enough to take at least 0.1 seconds.
 const MESSAGES: usize = 10_000;
-/// Calls of one run where a batch is small.
+/// The maximum number of calls per run, which limits runs with small batches.
 const CALLS: usize = 1_000;
 
 const fn contender(name: &'static str, script: &'static str) -> Contender {
@@ -105,7 +105,7 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
     Ok(())
 }
 
-/// Messages a second, each call a transaction of its own that does not wait for the disk.
+/// Measures messages per second, with one asynchronously committed transaction per call.
 fn rates(bench: &Bench, contenders: &[Contender], size: usize) -> Result<rounds::Rounds> {
     let mut session = bench.server.session(DATABASE, CALLER)?;
     session.batch_execute("SET synchronous_commit = off")?;
@@ -146,13 +146,13 @@ fn batch(prefix: &str, size: usize) -> (Vec<String>, Vec<Json>) {
     )
 }
 
-/// A jsonb, as its text.
+/// A jsonb parameter, held as text.
 #[derive(Debug)]
 struct Json(String);
 
 impl ToSql for Json {
     fn to_sql(&self, _: &Type, out: &mut BytesMut) -> Result<IsNull, Box<dyn Error + Sync + Send>> {
-        // The version of its format, and the text.
+        // The binary format of jsonb is a version byte followed by the text.
         out.extend_from_slice(&[1]);
         out.extend_from_slice(self.0.as_bytes());
         Ok(IsNull::No)

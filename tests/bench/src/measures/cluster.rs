@@ -1,5 +1,5 @@
-//! Three Citus nodes beside one server. All share this machine, so it shows what a call costs there, and not what
-//! more machines gain.
+//! Compares three Citus nodes with a single server. All run on this machine, so the results show Citus's overhead per
+//! call, not the gain from more machines.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::Arc;
@@ -24,7 +24,7 @@ const BARE_ON_CLUSTER: Contender = Contender {
     ..BARE
 };
 
-/// The statements of first calls, with `KEY` for the request key, and the number of remote commands that is the target.
+/// Each first call's name, its target number of remote commands, and its statements. `KEY` stands for the request key.
 const FIRST_CALLS: [(&str, Reach, &[&str]); 4] = [
     (
         "debit_once with wait_timeout set",
@@ -125,7 +125,7 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
             (&coordinator, DISTRIBUTED)
         };
         let mut load = bench.load(database);
-        // As on the workers, to which Citus does not pass a session's setting.
+        // Matches the workers, which commit synchronously because Citus does not propagate the session's setting.
         load.synchronous = true;
         (server, load)
     })?;

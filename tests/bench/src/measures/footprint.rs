@@ -1,5 +1,5 @@
-//! WAL bytes a debit, and heap and index bytes a record, against the routine by hand: the same
-//! accounts and keys, in slices that alternate, each from a checkpoint on.
+//! Compares WAL bytes per debit, and heap and index bytes per record, with the hand-written function. Both use the same
+//! accounts and keys, in alternating runs that each begin with a checkpoint.
 
 use anyhow::Result;
 
@@ -11,7 +11,7 @@ use crate::server::{Server, WAL_POSITION};
 use crate::Bench;
 
 const DATABASE: &str = "footprint";
-/// So that the planner knows the tables.
+/// The number of initial records, which give the planner statistics.
 const SEEDS: u64 = 1_000;
 
 pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {

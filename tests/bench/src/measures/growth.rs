@@ -1,4 +1,4 @@
-//! Whether a debit gets slower as records pile up: two databases that differ in nothing else.
+//! Measures whether debits slow down as records accumulate, using two databases that differ only in their record count.
 
 use anyhow::Result;
 
@@ -10,10 +10,10 @@ use crate::{rounds, Bench};
 
 const FEW: u64 = 100_000;
 
-/// A kind of request keys.
+/// A format of request keys.
 struct Keys {
     name: &'static str,
-    /// An SQL expression that makes one.
+    /// An SQL expression that generates a key.
     expression: &'static str,
     debit: Contender,
     reach: f64,
@@ -41,7 +41,7 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
 fn with(keys: &Keys, bench: &Bench, report: &mut Report) -> Result<()> {
     let server = &bench.server;
     let records = if bench.long { 10_000_000 } else { 1_000_000 };
-    // Each is named as its database.
+    // Each contender is named after its database.
     let [few, many] = ["few", "many"].map(|name| Contender { name, ..keys.debit });
     let sizes = [(few, FEW), (many, records)];
     let fill = |database, records| {
@@ -55,9 +55,8 @@ fn with(keys: &Keys, bench: &Bench, report: &mut Report) -> Result<()> {
         fill(size.name, records)?;
         server.settle(size.name)?;
     }
-    // Over a checkpoint's interval nearly every page has been logged whole long before a debit comes
-    // to it. That state is measured: enough debits to come to every leaf of the index go before, and
-    // no checkpoint follows.
+    // For most of a checkpoint interval, nearly every page already has its full-page image in the WAL. To measure that
+    // state, first run enough debits to touch every index leaf, and request no further checkpoint.
     for (size, records) in sizes {
         let warming = Load {
             length: Length::Transactions((records / 20).max(bench.accounts)),
@@ -67,7 +66,7 @@ fn with(keys: &Keys, bench: &Bench, report: &mut Report) -> Result<()> {
     }
 
     let rounds = rounds::alternate(&[few, many], bench.rounds, |size, _| {
-        // What the rounds add is little to many, and would be much to few.
+        // Resets the small table, because each round would grow it significantly. The large one is barely affected.
         if size.name == few.name {
             fill(few.name, FEW)?;
         }

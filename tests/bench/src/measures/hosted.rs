@@ -9,7 +9,7 @@ use crate::{database, rounds, Bench};
 const DATABASE: &str = "hosted";
 const EDITION: &str = include_str!("../../../../sql/hosted/idempotency.sql");
 
-/// The report's group, the script, and the transactions of one run.
+/// Each call's report group, script and number of transactions per run.
 const CALLS: [(&str, &str, u64); 11] = [
     ("SQL edition: debit_once", "debit_once", 3000),
     ("SQL edition: consume_once", "hosted_consume", 3000),
@@ -28,7 +28,7 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
     let server = &bench.server;
     let create = format!("CREATE DATABASE {DATABASE} TEMPLATE template0");
     server.run("postgres", &create)?;
-    // Attempts ignore `synchronous_commit = off`.
+    // Turns off fsync, because attempts ignore `synchronous_commit = off`.
     let result = server.with_setting("fsync", "off", || compare(bench, report));
     database::drop(server, DATABASE)?;
     let drop_roles = "DROP ROLE IF EXISTS bench_edition, bench_handwritten";

@@ -1,5 +1,5 @@
-//! What a backend still holds after very many calls in one statement: to Postgres's own books, and to
-//! the operating system, which also sees what the extension allocates past them.
+//! Measures the memory that a backend retains after many calls in one statement. It uses both PostgreSQL's memory
+//! contexts and the operating system's accounting, which also covers allocations outside those contexts.
 
 use std::fs;
 
@@ -11,7 +11,7 @@ use crate::server::{self, CALLER};
 use crate::{Bench, DATABASE};
 
 const MIB: f64 = 1024.0 * 1024.0;
-/// One after the other in the same session: a leak would show in each, and only grow.
+/// The number of consecutive statements in one session. A leak would grow with each.
 const STATEMENTS: i64 = 3;
 const BOOKS: &str = "SELECT sum(total_bytes)::bigint FROM pg_backend_memory_contexts";
 
@@ -23,14 +23,14 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
         (debits, "debits", "'memory' || n"),
     ] {
         let mut session = bench.server.session(DATABASE, CALLER)?;
-        // The numbers come one by one: as a table they would be kept, and counted as memory.
+        // generate_series is in the select list because in FROM it would be materialized, and count as memory.
         let many = format!(
             "SELECT count(debit_once(1 + n % {}, {key}, 1)) \
              FROM (SELECT generate_series($1::bigint, $2) AS n) AS numbers",
             bench.accounts
         );
         let many = session.prepare(&many)?;
-        // What a session holds anyway once it has called: caches, plans.
+        // Warms up the caches and plans that any session holds after its first calls.
         for start in [0_i64, 1_000] {
             session.query_one(&many, &[&start, &(start + 999)])?;
         }
@@ -73,7 +73,7 @@ impl Memory {
     fn of(session: &mut Client) -> Result<Self> {
         let pid = server::number(session, "SELECT pg_backend_pid()::bigint")?;
         let books = server::number(session, BOOKS)? as f64;
-        // Not the shared buffers that the backend has touched.
+        // RssAnon excludes the shared buffers that the backend has touched.
         let path = format!("/proc/{pid}/status");
         let status = fs::read_to_string(&path).with_context(|| format!("cannot read {path}"))?;
         let kilobytes: f64 = status

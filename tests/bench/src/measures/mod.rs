@@ -1,4 +1,4 @@
-//! What is measured, in the order of the report.
+//! The list of benchmarks, in report order.
 
 mod backend;
 mod batches;
@@ -40,7 +40,7 @@ const fn measure(
     Measure { name, title, run }
 }
 
-/// The measure that needs its own server settings, and is therefore not part of a complete run.
+/// The benchmark that needs different server settings, and is therefore not part of a complete run.
 pub const STEADY: &str = "steady";
 
 pub const MEASURES: &[Measure] = &[

@@ -1,4 +1,4 @@
-//! Multixacts: what a foreign key's share lock and an update of the same row cost on hot accounts.
+//! Counts the multixacts per debit on contended accounts, where a foreign key's share lock meets an update of the row.
 
 use anyhow::Result;
 
@@ -21,7 +21,7 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
         seed: None,
     };
     let next = || {
-        // What can be asked for is as of the latest checkpoint.
+        // pg_control_checkpoint() reports the value as of the latest checkpoint.
         bench.server.run(DATABASE, "CHECKPOINT")?;
         bench.server.number(DATABASE, NEXT_MULTIXACT)
     };

@@ -1,5 +1,5 @@
-//! Ten thousand clients that send at once through a pooler: how many connections to the server they need, and what
-//! their retries cost others. Commits are synchronous.
+//! 10,000 clients call concurrently through a pooler. Measures how many server connections they need, and how much
+//! their retries delay other clients. Commits are synchronous.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ const USUAL_POOL_SIZE: u32 = 16;
 const WAIT_TIMEOUTS: [&str; 4] = ["-1", "2s", "100ms", "0"];
 /// How long a slow first call holds its key.
 const HELD: Duration = Duration::from_secs(3);
-/// The account of a key that clients share.
+/// The account that clients use when they share a key.
 const SHARED: i64 = 1;
 
 struct Clients<'a> {
@@ -62,8 +62,8 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
 }
 
 impl Clients<'_> {
-    /// Measures first calls, their retries, and one new key that all send. Answers the retries' time as a part of the
-    /// first calls'.
+    /// Measures first calls, their retries, and one new key sent by all clients. Returns the ratio of the retries'
+    /// duration to the first calls'.
     fn send_and_retry(&self, size: u32, round: usize, report: &mut Report) -> Result<f64> {
         self.configure(size, "-1")?;
         let key = format!("{size} connections, round {round}");
@@ -85,7 +85,8 @@ impl Clients<'_> {
         Ok(slowest(&again) / slowest(&first))
     }
 
-    /// Nine of ten clients retry a key whose first call is slow. Answers the seconds until the others have their replies.
+    /// 90% of the clients retry a key whose first call is slow. Returns the seconds until the rest have their
+    /// responses.
     fn retry_a_held_key(&self, timeout: &str, round: usize) -> Result<f64> {
         self.configure(USUAL_POOL_SIZE, timeout)?;
         let key = format!("held, {timeout}, round {round}");
@@ -108,11 +109,11 @@ impl Clients<'_> {
             format!("ALTER DATABASE {DATABASE} SET idempotency.wait_timeout = '{timeout}'");
         self.server.run(DATABASE, &setting)?;
         self.runtime.block_on(self.pool.resize(size))?;
-        // The pooler connects only when clients wait.
+        // Warms up the pool, because the pooler opens server connections only when clients are waiting.
         self.send_unchecked("warming", |client| client).map(drop)
     }
 
-    /// The answers by account. Fails unless so many debits were performed, and each has one reply.
+    /// Returns the results sorted by account. Fails unless exactly `debits` debits ran, and each key got one response.
     fn send(&self, key: &str, debits: usize, account: fn(i64) -> i64) -> Result<Vec<Answer>> {
         let total = || {
             self.server

@@ -1,4 +1,4 @@
-//! A long log taken in at once: a hundred thousand positions of a stream in one transaction.
+//! Measures accepting 100,000 positions of one stream in a single transaction.
 
 use std::time::Instant;
 

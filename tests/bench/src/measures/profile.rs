@@ -1,4 +1,4 @@
-//! Whose code the server's processes run during a load, as `perf` samples it.
+//! Uses `perf` to measure how the server's CPU time is divided among the extension, B-tree code and the kernel.
 
 use std::fs;
 use std::process::Command;
@@ -10,12 +10,12 @@ use crate::report::Report;
 use crate::{Bench, DATABASE};
 
 const SECONDS: u64 = 4;
-/// Every processor, by a timer: virtual machines often have no hardware counters.
+/// Samples all CPUs with a timer, because virtual machines often have no hardware counters.
 const RECORD: &str = "record --all-cpus --event=cpu-clock --no-buildid --quiet";
 const REPORT: &str =
     "report --comms=postgres --sort=comm,dso,symbol --percentage=relative --stdio --quiet";
 
-/// A part of a profile, and what is in each of its lines.
+/// Each part of the profile, and the text that identifies its lines in the output of `perf report`.
 const PARTS: [(&str, &str); 3] = [
     ("profile: the extension's own code", " idempotency.so "),
     ("profile: the server's B-tree code", " _bt_"),

@@ -1,4 +1,4 @@
-//! Purging expired records: how fast alone, and what those feel who go on making records meanwhile.
+//! Measures the purge rate on an idle server, and the effect of a purge on the latency of concurrent writers.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -13,14 +13,14 @@ use crate::Bench;
 
 const DATABASE: &str = "purge";
 const WRITERS: u64 = 8;
-/// Besides the expired ones there are fresh records, which a purge reads and leaves.
+/// The number of unexpired records, which a purge reads but keeps.
 const FRESH: u64 = 100_000;
 /// The `created_at` of an expired record.
 const PAST_RETENTION: &str = "now() - interval '31 days'";
 
 pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
     let server = &bench.server;
-    // A million in a long run.
+    // With --long, this defaults to one million.
     let expired = if bench.long {
         bench.rows
     } else {
@@ -53,19 +53,20 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
         let load = Load {
             database: DATABASE,
             clients: WRITERS,
-            // Until the purge is over, which works for a ninth of the time while others do.
+            // Long enough to outlast the purge, which works only a ninth of the time while other sessions are active.
             length: Length::Seconds(bench.seconds.max((12.0 * expired as f64 / rate) as u64 + 1)),
             accounts: bench.accounts,
             synchronous: true,
             seed: None,
         };
-        // The first change of a page after a checkpoint logs the whole page, which would slow the baseline alone.
+        // The first change to a page after a checkpoint logs the whole page. Without a warm-up, that would slow only
+        // the baseline.
         let warm_up = Load {
             length: Length::Seconds(bench.seconds),
             ..load
         };
         warm_up.run(server, DEBIT)?;
-        // As long as the run beside the purge: a few stalls of the disk decide the p99 of a short one.
+        // The baseline runs as long as the load during the purge, because a few disk stalls dominate a short run's p99.
         let before = load.latencies(server, DEBIT)?.p99(0.0, f64::INFINITY)?;
         let (latencies, purged) = std::thread::scope(|scope| {
             let writers = scope.spawn(|| load.latencies(server, DEBIT));
@@ -103,17 +104,17 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
     database::drop(server, DATABASE)
 }
 
-/// Adds records of that age.
+/// Adds records whose `created_at` is the given SQL expression.
 fn fill(bench: &Bench, records: u64, created_at: &str) -> Result<()> {
     database::add_debits(bench, DATABASE, records, database::RANDOM_KEY, created_at)?;
-    // The summaries cannot know about rows that plain SQL has backdated.
+    // Resets the purge summaries, which do not account for rows that plain SQL has backdated.
     bench
         .server
         .run(DATABASE, "SELECT reset_purge_summaries()")?;
     bench.server.settle(DATABASE)
 }
 
-/// Purges all that is expired, and tells when it began and ended.
+/// Purges all expired records, and returns the start and end times in seconds since the Unix epoch.
 fn purge(server: &Server, expired: u64) -> Result<(f64, f64)> {
     let from = now()?;
     server.run(DATABASE, "CALL purge_idempotency()")?;

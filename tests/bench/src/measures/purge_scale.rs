@@ -1,4 +1,4 @@
-//! The share of a large table that a purge reads when nothing, or the oldest 1%, is due.
+//! Measures the share of a large table that a purge reads when no records, or the oldest 1%, have expired.
 
 use std::time::Instant;
 
@@ -11,12 +11,12 @@ use crate::{database, Bench};
 
 const DATABASE: &str = "purge_scale";
 
-/// How the table is filled. Before each generation, the one-day records of the generation before the last are
-/// deleted and vacuumed, so that their space is reused.
+/// How the table is filled. Before generation N is inserted, the one-day records of generation N - 2 are deleted and
+/// vacuumed, so that their space is reused.
 struct Layout {
     name: &'static str,
     generations: u64,
-    /// Rows per generation, in eighths of the final number.
+    /// Rows per generation, in eighths of the final row count.
     eighths: u64,
     /// Whether every third record is retained for 90 days.
     mixed: bool,
@@ -74,7 +74,8 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
     Ok(())
 }
 
-/// The oldest 1% of each operation's remaining records is as old as its retention; the others are new.
+/// Fills the table so that the oldest 1% of each operation's records are as old as their retention, and the rest are
+/// new.
 fn fill(session: &mut Client, layout: &Layout, records: u64) -> Result<()> {
     let Layout {
         generations, mixed, ..

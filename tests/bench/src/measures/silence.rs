@@ -1,4 +1,4 @@
-//! A replay writes nothing: no transaction id, no WAL.
+//! Checks that a replay consumes no transaction ID and writes no WAL.
 
 use anyhow::Result;
 
@@ -21,7 +21,7 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
         Ok(())
     };
 
-    // The first read may set hint bits, as that of a plain SELECT does.
+    // The first pass is not measured, because it may set hint bits, as any SELECT does.
     pass()?;
     let (mut transactions, mut bytes) = (Vec::new(), Vec::new());
     for _ in 0..bench.rounds {

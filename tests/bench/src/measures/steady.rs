@@ -40,7 +40,7 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
     let server = &bench.server;
     database::create(server, DATABASE, 1)?;
     server.run(DATABASE, SETUP)?;
-    // PostgreSQL's default, which the benchmark server overrides.
+    // Restores PostgreSQL's default naptime, which the benchmark server may override.
     let series = server.with_setting("autovacuum_naptime", "1min", || observe(server))?;
     draw(&bench.out.join("steady.svg"), &series)?;
 

@@ -1,4 +1,4 @@
-//! Calls a second through connections of their own, with prepared statements.
+//! Measures calls per second, with one connection per client and prepared statements.
 
 use anyhow::Result;
 
@@ -10,11 +10,11 @@ use crate::report::{Reach, Report};
 use crate::{database, rounds, Bench, DATABASE};
 
 const UNIT: &str = "/s";
-/// What contends for the hot account.
+/// The number of clients that contend for the hot account.
 const CROWD: u64 = 32;
 
-/// For contenders that write the tables of `debit_once` and `run_once`, which would otherwise grow twice as fast as
-/// those that they are compared with.
+/// A separate database for contenders that share the tables of `debit_once` and `run_once`. Those tables would
+/// otherwise grow twice as fast as the baselines' tables.
 const SECOND_DATABASE: &str = "second";
 
 pub fn asynchronous(bench: &Bench, report: &mut Report) -> Result<()> {
