@@ -1,4 +1,5 @@
-//! The pure rules of the extension, without PostgreSQL: `tests/mutants/run` puts their files beside this one.
+//! The crate root for testing the extension's pure logic without PostgreSQL. `tests/mutants/run` copies the modules
+//! here.
 #![allow(dead_code, unused_imports)]
 
 #[macro_use]

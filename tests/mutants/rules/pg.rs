@@ -1,4 +1,4 @@
-//! What the pure rules name of `src/pg`, as far as their unit tests need it.
+//! Stubs for the parts of `src/pg` that the pure modules and their unit tests need.
 
 mod error_report;
 pub mod numeric;
@@ -84,7 +84,7 @@ pub mod jsonb {
     }
 }
 
-/// An interval, which only a server can read: here each is a very long one.
+/// Only a server can parse an interval, so this stub treats every interval as very long.
 #[derive(serde::Serialize, serde::Deserialize)]
 pub struct Interval(String);
 
