@@ -11,8 +11,7 @@ use core::fmt::Display;
 /// Rejects a body that exceeds `most` bytes, is nested too deeply or has a number that is not finite. Call this before
 /// storing anything.
 pub fn admit(what: impl Display, json: Json<'_>, most: usize) -> Result<()> {
-    let hint =
-        "Pass a smaller value, or raise the limit with define_operation() or alter_operation().";
+    let hint = "Pass a smaller value, or raise the limit with configure_operation().";
     within(what, json, most, hint)
 }
 

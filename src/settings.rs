@@ -64,7 +64,7 @@ pub fn define() {
     unless_defined(c"idempotency.unknown_operations", |name| {
         GucRegistry::define_enum_guc(
             name,
-            c"Allows or rejects operations that define_operation() has not defined.",
+            c"Allows or rejects operations that have no contract.",
             c"With refuse, a mistyped operation fails with SQLSTATE 22023.",
             &UNKNOWN_OPERATIONS,
             GucContext::Suset,

@@ -52,7 +52,7 @@ pub fn is_known(contract: &Contract, operation: Operation<'_>) -> Result<()> {
     if !contract.defined && !operation.is_built_in() && settings::rejects_unknown_operations() {
         return Err(Error::argument(
             format!("operation \"{operation}\" is not defined"),
-            "Define it with define_operation(), or correct its spelling.",
+            "Define it with configure_operation(), or correct its spelling.",
         ));
     }
     Ok(())

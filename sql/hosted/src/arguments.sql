@@ -159,7 +159,7 @@ BEGIN
     IF contract.operation IS NULL AND NOT idempotency_is_built_in(operation)
        AND lower(current_setting('idempotency.unknown_operations', true)) = 'refuse' THEN
         PERFORM idempotency_invalid(format('operation "%s" is not defined', operation),
-            'Define it with define_operation(), or correct its spelling.');
+            'Define it with configure_operation(), or correct its spelling.');
     ELSIF request_key IS NOT NULL THEN
         PERFORM idempotency_check_key(request_key, contract);
     END IF;

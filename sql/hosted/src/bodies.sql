@@ -74,7 +74,7 @@ END $$;
 
 CREATE FUNCTION @extschema@.idempotency_check_body(
     argument text, body jsonb, max_bytes int4,
-    advice text DEFAULT 'Pass a smaller value, or raise the limit with define_operation() or alter_operation().'
+    advice text DEFAULT 'Pass a smaller value, or raise the limit with configure_operation().'
 ) RETURNS void
 LANGUAGE plpgsql AS $$
 DECLARE

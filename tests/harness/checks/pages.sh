@@ -49,15 +49,15 @@ mkdir "$WORK/programs"
 pages session second/did-it-commit "$WORK/programs" >"$WORK/session"
 check 'a program is called by the session' 'print(2)' "$(cat "$(sed -n "s/.*python3 '\(.*\)'.*/\1/p" "$WORK/session")")"
 
-judged() { said judge readme/two--more; }
+compared() { said judge readme/two--more; }
 check 'all as the page says' '' "$(printf '%s\n' '@@block 4' ' one ' '-----' '   1' '(1 row)' '@@end 4' \
-    '@@block 12' 'psql:x.sql:9: ERROR:  22012: division by zero' '@@end 12' | judged)"
+    '@@block 12' 'psql:x.sql:9: ERROR:  22012: division by zero' '@@end 12' | compared)"
 check 'other output, and another error' \
     'README.md line 7: this was not printed, or not in this order: 1|README.md line 12: nothing failed with 22012|README.md line 12: failed with 42601' \
-    "$(printf '%s\n' '@@block 4' ' one ' '-----' '   2' '@@end 4' '@@block 12' 'psql:x.sql:9: ERROR:  42601: syntax error' '@@end 12' | judged)"
+    "$(printf '%s\n' '@@block 4' ' one ' '-----' '   2' '@@end 4' '@@block 12' 'psql:x.sql:9: ERROR:  42601: syntax error' '@@end 12' | compared)"
 check 'a session that ends early' \
     'README.md line 4: did not get to its end|README.md line 7: this was not printed, or not in this order: one|README.md line 12: nothing failed with 22012|README.md line 12: did not get to its end' \
-    "$(echo '@@block 4' | judged)"
+    "$(echo '@@block 4' | compared)"
 
 echo 'Report::new("22023", "no").reason("idempotency_no")' >"$TREE/src/error.rs"
 catalog='{"others": ["f_g"], "entries": [
