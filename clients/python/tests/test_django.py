@@ -11,6 +11,7 @@ import pg_idempotency
 import pytest
 from comparison import compare, new_key, reason, rows
 from django.core.exceptions import PermissionDenied
+from django.core.files.uploadedfile import SimpleUploadedFile
 from django.core.management import call_command
 from django.db import connection, connections, transaction
 from django.db.migrations.state import ProjectState
@@ -19,7 +20,8 @@ from django.http import HttpResponse
 from django.test import RequestFactory, override_settings
 from django.test.utils import CaptureQueriesContext
 from django_support import add, sender
-from ninja import NinjaAPI
+from ninja import NinjaAPI, Router
+from ninja.testing import TestClient
 from pg_idempotency import UNPROTECTED, ConfigurationError
 from pg_idempotency.django import idempotent, migration
 from rest_framework.decorators import api_view
@@ -90,6 +92,11 @@ def test_anonymous_caller(serve):
     assert reason(serve(create, scope=lambda _: UNPROTECTED, required=True)(new_key())) == (500, "configuration")
 
 
+@pytest.mark.parametrize("scope", [None, " ", "a\0", "é" * 128, True])
+def test_invalid_scope(serve, scope):
+    assert reason(serve(create, scope=lambda _: scope)(new_key())) == (500, "configuration")
+
+
 def test_other_database(serve, logged):
     send = serve(lambda request: HttpResponse(), using="sqlite")
     assert (send({}).status_code, reason(send(new_key()))) == (200, (500, "configuration"))
@@ -121,6 +128,36 @@ def test_ninja_openapi_and_decorator_order():
     assert {200, 409, 422} <= described["responses"].keys()
     with pytest.raises(ConfigurationError, match="below"):
         protected(view)
+
+
+def upload(content):
+    return {"data": {"count": 1}, "FILES": {"file": SimpleUploadedFile("a.txt", content)}}
+
+
+@pytest.mark.parametrize(
+    ("first", "different"),
+    [
+        (dict, lambda: {"path": "/?page=2"}),
+        (lambda: {"json": {"item": "a"}}, lambda: {"json": {"item": "b"}}),
+        (lambda: {"data": {"count": 1}}, lambda: {"data": {"count": 2}}),
+        (lambda: upload(b"a"), lambda: upload(b"b")),
+    ],
+)
+def test_ninja_test_client(database, monkeypatch, first, different):
+    monkeypatch.setenv("NINJA_SKIP_REGISTRY", "true")
+    database.execute("DELETE FROM entry")
+    router, key = Router(), new_key()
+
+    @router.post("/")
+    @idempotent(scope=lambda _: "ada", required=True)
+    def view(request):
+        return add(request.FILES["file"].read().decode() if request.FILES else "a").item
+
+    client = TestClient(router)
+    responses = [client.post(**{"path": "/", "headers": key} | each()) for each in (first, first, different)]
+    assert [response.status_code for response in responses] == [200, 200, 422]
+    assert (responses[1]["Idempotent-Replayed"], rows(database)) == ("true", ["a"])
+    assert reason(client.post("/")) == (400, "invalid_key")
 
 
 @pytest.mark.parametrize("alias", ["default", "sqlite"])

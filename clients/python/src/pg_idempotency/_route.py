@@ -83,9 +83,9 @@ class Route:
                 raise ConfigurationError("scope must not return UNPROTECTED on a route with required or scope_setting")
             return None
         name = str(scope) if isinstance(scope, str | int | UUID) and not isinstance(scope, bool) else ""
-        if not name.strip() or len(name.encode()) > 255:
+        if not name.strip() or "\0" in name or len(name.encode()) > 255:
             raise ConfigurationError(
-                "scope must return a string of 1 to 255 bytes, an integer or a UUID; "
+                "scope must return a string of 1 to 255 bytes without NUL, an integer or a UUID; "
                 "authenticate the request first, or return UNPROTECTED for an anonymous caller"
             )
         return Key(self.schema, name, self.operation, parse_key(header), self.scope_setting)

@@ -18,7 +18,7 @@ from .._sync import install
 from ..errors import ConfigurationError
 from . import _ninja, _rest_framework
 from ._exchange import CLIENT_ERRORS, Exchange, problem_response
-from ._request import fingerprint, request_key
+from ._request import fingerprint, key_header, request_key
 
 __all__ = ["InstallIdempotency", "fingerprint", "idempotent", "map_errors", "migration", "request_key"]
 
@@ -37,7 +37,7 @@ def idempotent(
     route = Route(**options)
 
     def prepare(request: Any) -> Exchange | None:
-        header, connection = request.META.get("HTTP_IDEMPOTENCY_KEY"), connections[using]
+        header, connection = key_header(request), connections[using]
         # A decorated method may call another, as with super().
         started = vars(getattr(request, "_request", request)).setdefault("_idempotency", {})
         if not route.applies(request.method, header) or (using in started and started[using].is_open):

@@ -30,7 +30,7 @@ class Exchange(Reservation):
     """
 
     def __init__(self, route: Route, key: Key, request: Any, using: str) -> None:
-        match = request.resolver_match
+        match = getattr(request, "resolver_match", None)
         super().__init__(route, key, f"/{match.route} ({match.view_name})" if match else "a view")
         self.request, self.using, self.connection = request, using, connections[using]
         self.database = Django(self.connection)

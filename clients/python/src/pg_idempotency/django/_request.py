@@ -8,6 +8,8 @@ from typing import Any
 from django.core.exceptions import RequestDataTooBig
 from django.http import HttpRequest, RawPostDataException
 from django.http.multipartparser import MultiPartParser
+from django.utils.datastructures import MultiValueDict
+from django.utils.encoding import force_bytes
 
 from .. import http
 from .._fingerprint import MULTIPART, media_type
@@ -15,13 +17,21 @@ from .._route import MAX_REQUEST_BYTES, check_request_size
 from ..errors import ConfigurationError, InvalidArgumentError, RequestTooLargeError
 
 
+def key_header(request: HttpRequest) -> str | None:
+    if _is_from_ninja_test_client(request):  # It does not convert header names to upper case in META.
+        return request.headers.get("Idempotency-Key")
+    return request.META.get("HTTP_IDEMPOTENCY_KEY")
+
+
 def request_key(request: HttpRequest) -> str:
     """Returns the request's Idempotency-Key, or raises `InvalidKeyError`."""
-    return http.parse_key(request.META.get("HTTP_IDEMPOTENCY_KEY"))
+    return http.parse_key(key_header(request))
 
 
 def fingerprint(request: HttpRequest, max_request_bytes: int = MAX_REQUEST_BYTES) -> dict[str, str]:
     """Returns the request's fingerprint. Call it before reading `request.data` or the request stream."""
+    if _is_from_ninja_test_client(request):
+        return _ninja_test_fingerprint(request, max_request_bytes)
     content_type, length = request.META.get("CONTENT_TYPE"), int(request.META.get("CONTENT_LENGTH") or 0)
     check_request_size(length, max_request_bytes)
     is_multipart = media_type(content_type) == MULTIPART
@@ -34,7 +44,7 @@ def fingerprint(request: HttpRequest, max_request_bytes: int = MAX_REQUEST_BYTES
             if length <= MAX_REQUEST_BYTES:
                 with suppress(RawPostDataException, RequestDataTooBig):  # Keeps the bytes for a view that reads them.
                     _ = request.body
-            body = http.multipart_digest(_parts(request))
+            body = http.multipart_digest(_parts(*_multipart_form(request)))
         else:
             check_request_size(len(request.body), max_request_bytes)
             body = http.body_digest(content_type, request.body)
@@ -46,15 +56,32 @@ def fingerprint(request: HttpRequest, max_request_bytes: int = MAX_REQUEST_BYTES
     return http.fingerprint(request.method or "", request.path, query, body)
 
 
-def _parts(request: Any) -> Iterator[http.Part]:
+def _is_from_ninja_test_client(request: HttpRequest) -> bool:
+    return getattr(vars(request).get("build_absolute_uri"), "__module__", None) == "ninja.testing.client"
+
+
+def _ninja_test_fingerprint(request: Any, max_request_bytes: int) -> dict[str, str]:
+    """django-ninja's TestClient provides a query and a form only in parsed form, and a body without its media type."""
+    if data := force_bytes(request.body):
+        check_request_size(len(data), max_request_bytes)
+        body = http.body_digest("application/json", data)
+    else:
+        files: MultiValueDict[str, Any] = MultiValueDict()
+        files.update(request.FILES)
+        body = http.multipart_digest(_parts(request.POST, files))
+    return http.fingerprint(request.method, request.path.partition("?")[0], request.GET.urlencode().encode(), body)
+
+
+def _multipart_form(request: Any) -> tuple[Any, Any]:
     if request.method == "POST" or hasattr(request, "parser_context") or request.POST or request.FILES:
-        fields, files = request.POST, request.FILES
-    else:  # Django itself parses only POST.
-        fields, files = MultiPartParser(
-            request.META, BytesIO(request.body), request.upload_handlers, request.encoding
-        ).parse()
+        return request.POST, request.FILES
+    # Django itself parses only POST.
+    return MultiPartParser(request.META, BytesIO(request.body), request.upload_handlers, request.encoding).parse()
+
+
+def _parts(fields: Any, files: Any) -> Iterator[http.Part]:
     for name, values in fields.lists():
-        yield from (http.Part(name, [value.encode()]) for value in values)
+        yield from (http.Part(name, [force_bytes(value)]) for value in values)
     for name, uploads in files.lists():
         for upload in uploads:
             yield http.Part(name, upload.chunks(), upload.name, upload.content_type)
