@@ -189,6 +189,32 @@ def test_propagated_exception_rolls_back(database):
     assert rows(database) == []
 
 
+CHUNKED = {"HTTP_TRANSFER_ENCODING": "chunked", "wsgi.input_terminated": True}
+
+
+@pytest.mark.parametrize("environment", [{}, CHUNKED], ids=["content length", "chunked"])
+@pytest.mark.parametrize("body", ["json", "data", "multipart"])
+@pytest.mark.parametrize("reader", ["stream", "get_data", "form"])
+def test_body_that_was_read_before_the_decorator(database, reader, body, environment):
+    def send(item):
+        arguments = {"json" if body == "json" else "data": {"item": item}}
+        if body == "multipart":
+            arguments["content_type"] = "multipart/form-data"
+        return app.test_client().post("/", headers=key, environ_overrides=environment, **arguments)
+
+    database.execute("DELETE FROM entry")
+    app, key = application(idempotent()(create)), new_key()
+
+    @app.before_request
+    def read():
+        {"stream": lambda: request.stream.read(), "get_data": request.get_data, "form": lambda: request.form}[reader]()
+
+    if reader == "stream":
+        assert (reason(send("a")), rows(database)) == ((500, "configuration"), [])
+    else:
+        assert [send(item).status_code for item in "aab"] == [200, 200, 422]
+
+
 def test_anonymous_caller(database):
     send = sender(application(idempotent()(lambda: abort(401)), user=UNPROTECTED))
     assert send(new_key()).status_code == 401

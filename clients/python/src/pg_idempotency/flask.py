@@ -13,7 +13,7 @@ from sqlalchemy.orm import Session
 from . import http
 from ._after_commit import after_commit
 from ._drivers import SqlAlchemy
-from ._fingerprint import FORM, MULTIPART, form_digest
+from ._fingerprint import MULTIPART, form_digest
 from ._route import MAX_REQUEST_BYTES, Options, Owner, Route, check_request_size
 from ._session import SessionReservation
 from .errors import ConfigurationError, InvalidArgumentError
@@ -22,6 +22,7 @@ __all__ = ["Idempotency", "after_commit", "fingerprint", "map_errors", "request_
 
 View = TypeVar("View", bound=Callable[..., Any])
 _RESERVATION = "pg_idempotency.reservation"
+_ALREADY_READ = "the request stream was already read; call request.get_data() before that"
 
 
 class Idempotency:
@@ -91,21 +92,27 @@ def fingerprint(max_request_bytes: int = MAX_REQUEST_BYTES) -> dict[str, str]:
     """Returns the current request's fingerprint. Call it before reading `request.stream`."""
     length = request.content_length
     check_request_size(length or 0, max_request_bytes)
+    state = request.__dict__
+    has_form = "form" in state
+    # A chunked body has no length that would reveal missing bytes.
+    if "Transfer-Encoding" in request.headers and "stream" in state and not has_form and "_cached_data" not in state:
+        raise ConfigurationError(_ALREADY_READ)
     if length is None:
         _buffer_chunked_body(max_request_bytes)
     is_large_upload = request.mimetype == MULTIPART and (length or 0) > MAX_REQUEST_BYTES
     data = b"" if is_large_upload else request.get_data()
     check_request_size(len(data), max_request_bytes)
+    is_parsed = has_form and not data and (request.mimetype == MULTIPART or bool(request.form))
+    if len(data) < (length or 0) and not is_parsed and not is_large_upload:
+        raise ConfigurationError(_ALREADY_READ)
     if data:
         request.stream = BytesIO(data)
     if request.mimetype == MULTIPART:
         if not request.mimetype_params.get("boundary"):  # Flask would treat any such body as an empty form.
             raise InvalidArgumentError("the Content-Type of a multipart form must name its boundary")
         body = http.multipart_digest(_parts())
-    elif request.mimetype == FORM and not data and request.form:  # Flask has parsed it without keeping its bytes.
+    elif is_parsed:  # Flask has parsed it without keeping its bytes.
         body = form_digest((name.encode(), value.encode()) for name, value in request.form.items(multi=True))
-    elif len(data) < (length or 0):
-        raise ConfigurationError("the request stream was already read; call request.get_data() before that")
     else:
         body = http.body_digest(request.content_type, data)
     return http.fingerprint(request.method, request.root_path + request.path, request.query_string, body)
