@@ -154,6 +154,33 @@ def test_inner_call_cannot_commit_an_outer_one(subject):
     assert subject.count() == 0
 
 
+def test_commit_inside_a_block_is_rejected(subject):
+    if subject.kind == "psycopg2":
+        subject.connection.autocommit = True  # Otherwise, psycopg2 does not reveal its blocks.
+    if "sqlalchemy" in subject.kind:
+        block = subject.connection.begin()
+    elif subject.kind == "django":
+        block = django.db.transaction.atomic()
+    else:
+        block = subject.connection if subject.kind == "psycopg2" else subject.connection.transaction()
+
+    def call():
+        subject.write()
+        subject.once(never, commit=True)
+
+    async def call_in_block():
+        async with block:
+            await greenlet_spawn(call)
+
+    with pytest.raises(package.InTransactionError, match="commit=False"):
+        if "async" in subject.kind:
+            subject.wait(call_in_block())
+        else:
+            with block:
+                call()
+    assert subject.count() == 0
+
+
 def test_callback_that_has_not_run_is_rejected(subject):
     def generator(_):
         yield

@@ -12,6 +12,7 @@ from alembic.migration import MigrationContext
 from alembic.operations import Operations
 from pg_idempotency import aio
 from pg_idempotency.testing import reset
+from psycopg.sql import SQL, Identifier
 
 SCHEMA = 'Off\'line "%s" :a \\'
 
@@ -19,12 +20,16 @@ SCHEMA = 'Off\'line "%s" :a \\'
 def offline_script(dialect):
     options = {"as_sql": True, "output_buffer": (output := StringIO())}
     context = MigrationContext.configure(dialect_name=dialect, dialect_opts={"paramstyle": "named"}, opts=options)
-    package.install(Operations(context).get_bind(), schema=SCHEMA)
+    connection = Operations(context).get_bind()
+    package.install(connection, schema=SCHEMA)
+    package.set_retention(connection, "work:v1", timedelta(days=7), schema=SCHEMA)
     return output.getvalue()
 
 
 def test_offline_migration_and_reset(database):
     database.execute(offline_script("postgresql"))
+    contract = SQL("SELECT retention FROM {}.operation_contract WHERE operation = 'work:v1'").format(Identifier(SCHEMA))
+    assert database.execute(contract).fetchone() == (timedelta(days=7),)
     for _ in range(2):
         assert not package.once(database, "s", "work:v1", "k", {}, id, schema=SCHEMA).replayed
         assert not package.attempt(database, "s", "call:v1", "k", {}, id, schema=SCHEMA).replayed
@@ -45,6 +50,29 @@ def test_other_databases_are_left_alone():
         package.set_retention(connection, "http:v1", timedelta(days=1))
         reset(connection)
         assert sqlalchemy.inspect(connection).get_table_names() == []
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        lambda connection: package.once(connection, "s", "work:v1", "k", {}, pytest.fail),
+        lambda connection: package.attempt(connection, "s", "call:v1", "k", {}, pytest.fail),
+        lambda connection: package.consume(connection, "s", "m", None, pytest.fail),
+        package.purge,
+    ],
+)
+def test_core_functions_reject_other_databases(call):
+    with sqlalchemy.create_engine("sqlite://").connect() as connection:
+        with pytest.raises(package.ConfigurationError, match="needs PostgreSQL"):
+            call(connection)
+
+
+def test_derived_dialect_is_postgresql(database):
+    engine = sqlalchemy.create_engine("postgresql+psycopg://shop@", poolclass=sqlalchemy.NullPool)
+    with engine.connect() as connection:
+        connection.dialect.name = "derived"
+        package.install(connection, schema="derived")
+        assert package.once(connection, "s", "work:v1", "k", {}, lambda _: 1, schema="derived").response == 1
 
 
 def test_retention_and_purge(database):

@@ -4,7 +4,7 @@ import sys
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Iterator
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager, closing, contextmanager
-from typing import Any, cast
+from typing import Any, Self, cast
 
 from ._exclusive import exclusive
 from ._sql import Call, Placeholder, Row
@@ -24,6 +24,11 @@ class _Base(ABC):
 
     def is_postgresql(self) -> bool:
         return True
+
+    def require_postgresql(self) -> Self:
+        if not self.is_postgresql():
+            raise ConfigurationError("this function needs PostgreSQL, but the connection is to another database")
+        return self
 
     @abstractmethod
     def in_transaction(self) -> bool: ...
@@ -117,6 +122,9 @@ class AsyncDriver(_Base):
 class _PsycopgBase(_Base):
     def in_transaction(self) -> bool:
         return self.connection.info.transaction_status.name not in ("IDLE", "UNKNOWN")
+
+    def in_block(self) -> bool:
+        return bool(getattr(self.connection, "_num_transactions", 0))
 
     def begin(self) -> Any:
         return self.connection.transaction()
@@ -234,7 +242,7 @@ class _SqlAlchemyBase(_Base):
         return self.connection.get_bind() if hasattr(self.connection, "get_bind") else self.connection
 
     def is_postgresql(self) -> bool:
-        return bool(self.bind().dialect.name == "postgresql")
+        return is_postgresql_dialect(self.bind().dialect)
 
     def placeholder(self) -> Placeholder:
         return "$n" if self.bind().dialect.paramstyle == "numeric_dollar" else "%s"
@@ -242,6 +250,11 @@ class _SqlAlchemyBase(_Base):
     def in_transaction(self) -> bool:
         bind = self.bind()
         return bool(self.connection.in_transaction() or (hasattr(bind, "in_transaction") and bind.in_transaction()))
+
+    def in_block(self) -> bool:
+        # SQLAlchemy lets commit() end the transaction of a "with" block, which then can no longer roll back.
+        inner = getattr(self.connection, "sync_session", getattr(self.connection, "sync_connection", self.connection))
+        return getattr(inner, "_trans_context_manager", None) is not None
 
     def begin(self) -> Any:
         return self.connection.begin_nested() if self.connection.in_transaction() else self.connection.begin()
@@ -275,6 +288,11 @@ class AsyncSqlAlchemy(_SqlAlchemyBase, AsyncDriver):
 
 def _is(connection: object, module: str, name: str) -> bool:
     return isinstance(connection, getattr(sys.modules.get(module), name, ()))
+
+
+def is_postgresql_dialect(dialect: object) -> bool:
+    """Includes derived SQLAlchemy dialects, which can have another name."""
+    return _is(dialect, "sqlalchemy.dialects.postgresql.base", "PGDialect")
 
 
 def current_session(session: Any) -> Any:

@@ -59,6 +59,12 @@ class Call(NamedTuple):
         values = tuple(value for argument in self.arguments for value in argument[1:])
         return _select(self.schema, self.function, self.columns, arguments, placeholder), values
 
+    def inline(self) -> str:
+        """Returns the statement with its values as literals, for a script."""
+        arguments = ", ".join(sql.replace("?", "{}").format(*map(literal, values)) for sql, *values in self.arguments)
+        schema = self.schema.replace('"', '""')
+        return f'SELECT {self.columns} FROM "{schema}".{self.function}({arguments})'
+
 
 @lru_cache(256)
 def _select(schema: str, function: str, columns: str, arguments: str, placeholder: Placeholder) -> str:
@@ -68,6 +74,10 @@ def _select(schema: str, function: str, columns: str, arguments: str, placeholde
     for index in range(arguments.count("?")):
         arguments = arguments.replace("?", f"${index + 1}", 1)
     return f'SELECT {columns} FROM "{schema}".{function}({arguments})'
+
+
+def literal(value: str | None) -> str:
+    return "NULL" if value is None else "E'" + value.replace("\\", "\\\\").replace("'", "''") + "'"
 
 
 def text(value: str | None) -> Argument:

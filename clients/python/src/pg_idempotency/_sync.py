@@ -5,7 +5,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from datetime import timedelta
-from typing import Any, TypeVar, cast
+from typing import Any, TypeVar
 
 from ._attempt import (
     DEFAULT_LEASE,
@@ -18,8 +18,19 @@ from ._attempt import (
     raise_if_misleading,
 )
 from ._callbacks import check_callback, finished
-from ._drivers import Driver, driver, is_offline
-from ._sql import DEFAULT_SCHEMA, Key, Outcome, Result, accept, choose_schema, purge_batch, retention, sql_edition
+from ._drivers import Driver, driver, is_offline, is_postgresql_dialect
+from ._sql import (
+    DEFAULT_SCHEMA,
+    Key,
+    Outcome,
+    Result,
+    accept,
+    choose_schema,
+    literal,
+    purge_batch,
+    retention,
+    sql_edition,
+)
 from .errors import InTransactionError, WrongStateError
 
 C = TypeVar("C")
@@ -44,7 +55,7 @@ def once(
     An exception rolls back the work and frees the key.
     `wait_timeout` is in seconds; None uses the database's setting.
     """
-    database, record = driver(connection), Key(schema, scope, operation, key)
+    database, record = driver(connection).require_postgresql(), Key(schema, scope, operation, key)
     with database.transaction(commit):
         row = database.call(record.reserve(request, wait_timeout))
         if row[0] == "acquired":
@@ -67,7 +78,7 @@ def consume(
 
     `commit` is as in `once`. Acknowledge the message only after the commit.
     """
-    database = driver(connection)
+    database = driver(connection).require_postgresql()
     with database.transaction(commit):
         first = bool(database.call(accept(schema, subscriber, message_id, message, wait_timeout))[0])
         if first:
@@ -99,7 +110,7 @@ def attempt(
     """
     check_callback(fn)
     check_callback(record)
-    database, owner = driver(connection), Lease(Key(schema, scope, operation, key), lease)
+    database, owner = driver(connection).require_postgresql(), Lease(Key(schema, scope, operation, key), lease)
     if database.in_transaction() and not database.execute(TRANSACTIONAL_TESTS)[0]:
         raise InTransactionError(OPEN_TRANSACTION)
     current = begun(database.commit(owner.begin(request, wait_timeout)))
@@ -133,8 +144,8 @@ def attempt(
 def install(connection: object, *, schema: str = DEFAULT_SCHEMA) -> None:
     """Installs or updates the SQL edition, creating the schema if necessary. Does nothing on other databases."""
     if is_offline(connection):
-        if cast(Any, connection).dialect.name == "postgresql":
-            _print_install(connection, schema)
+        setting = "idempotency_sql.install_schema"
+        _print(connection, f"SET {setting} = {literal(schema)}", sql_edition(), f"RESET {setting}")
     elif (database := driver(connection)).is_postgresql():
         with database.transaction():
             database.call(choose_schema(schema))
@@ -150,8 +161,9 @@ def set_retention(
     schema: str = DEFAULT_SCHEMA,
 ) -> None:
     """Sets how long the operation's records are kept; None keeps them indefinitely. `commit` is as in `once`."""
-    database = driver(connection)
-    if database.is_postgresql():
+    if is_offline(connection):
+        _print(connection, retention(schema, operation, duration).inline())
+    elif (database := driver(connection)).is_postgresql():
         with database.transaction(commit):
             database.call(retention(schema, operation, duration))
 
@@ -163,7 +175,7 @@ def purge(
 
     No batch starts after `time_limit` seconds. Raises `InTransactionError` inside a transaction block.
     """
-    database, started, total = driver(connection), time.monotonic(), 0
+    database, started, total = driver(connection).require_postgresql(), time.monotonic(), 0
     while True:
         with database.transaction(commit=True):
             count: int = database.call(purge_batch(schema, batch_size))[0]
@@ -172,11 +184,13 @@ def purge(
             return total
 
 
-def _print_install(connection: Any, schema: str) -> None:
+def _print(connection: Any, *statements: str) -> None:
+    """Adds statements to the script of "alembic upgrade --sql", unless it is for another database."""
     from sqlalchemy import DDL
 
-    setting = "idempotency_sql.install_schema"
-    for sql in (f"SET {setting} = '" + schema.replace("'", "''") + "'", sql_edition(), f"RESET {setting}"):
+    if not is_postgresql_dialect(connection.dialect):
+        return
+    for sql in statements:
         connection.execute(DDL(sql.replace("%", "%%")))  # type: ignore[no-untyped-call]
 
 

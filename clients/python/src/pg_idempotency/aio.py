@@ -40,7 +40,7 @@ async def once(
     schema: str = DEFAULT_SCHEMA,
 ) -> Outcome:
     """The asynchronous version of `pg_idempotency.once`."""
-    database, record = async_driver(connection), Key(schema, scope, operation, key)
+    database, record = async_driver(connection).require_postgresql(), Key(schema, scope, operation, key)
     async with database.transaction(commit):
         row = await database.call(record.reserve(request, wait_timeout))
         if row[0] == "acquired":
@@ -60,7 +60,7 @@ async def consume(
     schema: str = DEFAULT_SCHEMA,
 ) -> bool:
     """The asynchronous version of `pg_idempotency.consume`."""
-    database = async_driver(connection)
+    database = async_driver(connection).require_postgresql()
     async with database.transaction(commit):
         first = bool((await database.call(accept(schema, subscriber, message_id, message, wait_timeout)))[0])
         if first:
@@ -85,7 +85,7 @@ async def attempt(
     """The asynchronous version of `pg_idempotency.attempt`."""
     check_callback(fn)
     check_callback(record)
-    database, owner = async_driver(connection), Lease(Key(schema, scope, operation, key), lease)
+    database, owner = async_driver(connection).require_postgresql(), Lease(Key(schema, scope, operation, key), lease)
     if database.in_transaction() and not (await database.execute(TRANSACTIONAL_TESTS))[0]:
         raise InTransactionError(OPEN_TRANSACTION)
     current = begun(await database.commit(owner.begin(request, wait_timeout)))
@@ -144,7 +144,7 @@ async def purge(
     connection: object, *, batch_size: int = 1000, time_limit: float | None = None, schema: str = DEFAULT_SCHEMA
 ) -> int:
     """The asynchronous version of `pg_idempotency.purge`."""
-    database, started, total = async_driver(connection), time.monotonic(), 0
+    database, started, total = async_driver(connection).require_postgresql(), time.monotonic(), 0
     while True:
         async with database.transaction(commit=True):
             count: int = (await database.call(purge_batch(schema, batch_size)))[0]
