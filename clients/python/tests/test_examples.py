@@ -1,0 +1,84 @@
+"""Runs the examples that the manual quotes and that the conformance suite does not serve."""
+
+import runpy
+from datetime import timedelta
+from pathlib import Path
+from types import SimpleNamespace
+
+import psycopg
+import pytest
+import sqlalchemy
+from alembic.migration import MigrationContext
+from alembic.operations import Operations
+from comparison import new_key
+from django.db import connection
+from django.db.migrations.state import ProjectState
+from django.http import HttpResponse
+from pg_idempotency.django import idempotent
+from rest_framework.decorators import api_view
+from rest_framework.test import APIRequestFactory, force_authenticate
+
+EXAMPLES = Path(__file__).parents[3] / "examples/http"
+ADA = SimpleNamespace(pk="ada", is_authenticated=True)
+
+
+@pytest.fixture
+def empty_database(database):
+    """A connection to a database that has neither edition. The role "shop" owns it."""
+    name = f"{database.info.dbname}_empty"
+    database.execute(f"CREATE DATABASE {name} OWNER shop")
+    with psycopg.connect(dbname=name, autocommit=True) as empty:
+        yield empty
+    database.execute(f"DROP DATABASE {name} WITH (FORCE)")
+
+
+def retention(database):
+    query = "SELECT retention FROM idempotency.operation_contract WHERE operation = 'http:v1'"
+    return database.execute(query).fetchone()[0]
+
+
+def test_django_migration(empty_database, monkeypatch):
+    migration = runpy.run_path(EXAMPLES / "django_migration.py")["Migration"]("0002_idempotency", "shop")
+    connection.close()
+    monkeypatch.setitem(connection.settings_dict, "NAME", empty_database.info.dbname)
+    try:
+        with connection.schema_editor() as editor:
+            migration.apply(ProjectState(), editor)
+    finally:
+        connection.close()
+    assert retention(empty_database) == timedelta(days=7)
+
+
+def test_alembic_migration(empty_database):
+    engine = sqlalchemy.create_engine(f"postgresql+psycopg2://shop@/{empty_database.info.dbname}")
+    with engine.begin() as bind, Operations.context(MigrationContext.configure(bind)):
+        runpy.run_path(EXAMPLES / "alembic_migration.py")["upgrade"]()
+    engine.dispose()
+    assert retention(empty_database) == timedelta(days=7)
+
+
+@pytest.fixture(scope="module")
+def example():
+    return runpy.run_path(EXAMPLES / "django_viewset.py")
+
+
+def post(view, user, headers):
+    request = APIRequestFactory().post("/", {"item": "viewset"}, format="json", headers=headers)
+    force_authenticate(request, user)
+    response = view(request)
+    return response.status_code, "Idempotent-Replayed" in response
+
+
+def test_viewset(database, example):
+    view, key = example["OrderViewSet"].as_view({"post": "create"}), new_key()
+    assert [post(view, ADA, key) for _ in range(2)] == [(201, False), (201, True)]
+    assert database.execute("SELECT FROM orders WHERE item = 'viewset'").rowcount == 1
+
+
+def test_anonymous_caller(database, example):
+    protected = idempotent(scope=example["user_or_guest"], unused_transaction="ignore")
+    view, key = api_view(["POST"])(protected(lambda request: HttpResponse())), new_key()
+    guest = SimpleNamespace(pk=None, is_authenticated=False)
+    assert [post(view, ADA, key) for _ in range(2)] == [(200, False), (200, True)]
+    assert [post(view, guest, key) for _ in range(2)] == [(200, False)] * 2
+    assert post(view, guest, key | {"Authorization": "Bearer expired"})[0] in (401, 403)
