@@ -1,8 +1,9 @@
 # shellcheck shell=bash
-# ---- python: the tests and checks in clients/python ---------------------------------------------
+# ---- python: tests, linters and type checks of the Python package ------------------------------
 #
-# The first version runs both editions with the newest and the oldest supported frameworks. The others run only the core
-# functions. PYTEST_ADDOPTS='-k NAME' selects tests.
+# On the first selected PostgreSQL version, this tier runs the linters, and tests both editions with the newest and the
+# oldest supported framework releases. On the other PostgreSQL versions, it tests only the core functions with psycopg.
+# To select tests, set PYTEST_ADDOPTS='-k NAME'.
 
 tier_python_files() {
     if [ "$MAJOR" = "${VERSIONS[0]}" ]; then
@@ -29,7 +30,8 @@ python_one() {
     */core) EDITION=${1%/*} python_run python pytest tests/test_core.py -k 'psycopg and not async' ;;
     esac
 }
-# python_run FOLDER MODULE ARGUMENT...: -S hides the packages that are installed on the machine.
+# python_run FOLDER MODULE ARGUMENT...: runs a Python module in clients/python, with the dependencies in $WEB/FOLDER.
+# Python's -S option keeps system-wide packages from replacing a missing dependency.
 python_run() (
     cd "$ROOT/clients/python" &&
         PYTHONPATH=$WEB/$1 PYTHONPYCACHEPREFIX=$WEB/pycache PYTHONDONTWRITEBYTECODE='' \
