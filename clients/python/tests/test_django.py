@@ -162,12 +162,15 @@ def test_ninja_test_client(database, monkeypatch, first, different):
 
 @pytest.mark.parametrize("alias", ["default", "sqlite"])
 def test_squashed_migration(database, alias):
-    source, imports = OperationWriter(migration(schema="migrated"), indentation=0).serialize()
-    assert imports == {"import pg_idempotency.django"}
+    original = migration(schema="migrated", retention={"work:v1": timedelta(days=7)})
+    source, imports = OperationWriter(original, indentation=0).serialize()
+    exec("\n".join(imports), namespace := {})
     with connections[alias].schema_editor() as editor:
-        eval(source)[0].database_forwards("app", editor, ProjectState(), None)
+        eval(source, namespace)[0].database_forwards("app", editor, ProjectState(), None)
     if alias == "default":
         assert pg_idempotency.once(connection, "s", "work:v1", "k", {}, lambda _: 1, schema="migrated").response == 1
+        contract = database.execute("SELECT retention FROM migrated.operation_contract WHERE operation = 'work:v1'")
+        assert contract.fetchone() == (timedelta(days=7),)
 
 
 def test_purge_command(database):

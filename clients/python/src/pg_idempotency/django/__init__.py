@@ -1,7 +1,8 @@
 """Idempotency-Key support for Django, Django REST framework and django-ninja views."""
 
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from datetime import timedelta
 from functools import partial, wraps
 from typing import Any, ParamSpec, TypeVar, Unpack, cast
 
@@ -14,7 +15,7 @@ from .. import http
 from .._drivers import Django
 from .._route import Options, Owner, Route
 from .._sql import DEFAULT_SCHEMA
-from .._sync import install
+from .._sync import install, set_retention
 from ..errors import ConfigurationError
 from . import _ninja, _rest_framework
 from ._exchange import CLIENT_ERRORS, Exchange, problem_response
@@ -99,23 +100,31 @@ def map_errors(view: Callable[P, HttpResponseBase]) -> Callable[P, HttpResponseB
 class InstallIdempotency(migrations.RunPython):
     """The operation that `migration` returns. Squashed migrations refer to it by this name."""
 
-    def __init__(self, schema: str = DEFAULT_SCHEMA) -> None:
-        super().__init__(lambda _, editor: install(editor.connection, schema=schema), migrations.RunPython.noop)
-        self.schema = schema
+    def __init__(self, schema: str = DEFAULT_SCHEMA, retention: Mapping[str, timedelta | None] | None = None) -> None:
+        super().__init__(self._apply, migrations.RunPython.noop)
+        self.schema, self.retention = schema, dict(retention or {})
+
+    def _apply(self, _apps: object, editor: Any) -> None:
+        install(editor.connection, schema=self.schema)
+        for operation, duration in self.retention.items():
+            set_retention(editor.connection, operation, duration, schema=self.schema)
 
     def deconstruct(self) -> tuple[str, list[Any], dict[str, Any]]:
-        return type(self).__name__, [], {"schema": self.schema}
+        return type(self).__name__, [], {"schema": self.schema, "retention": self.retention}
 
     def describe(self) -> str:
         return f"Install or update the SQL edition of idempotency in schema {self.schema}"
 
 
-def migration(*, schema: str = DEFAULT_SCHEMA) -> migrations.RunPython:
+def migration(
+    *, schema: str = DEFAULT_SCHEMA, retention: Mapping[str, timedelta | None] | None = None
+) -> migrations.RunPython:
     """Returns a migration operation that installs or updates the SQL edition.
 
-    It does nothing on other databases. Reversing it keeps the keys.
+    `retention` maps operations, such as "http:v1", to a duration as in `set_retention`.
+    The migration does nothing on other databases. Reversing it keeps the keys and the retentions.
     """
-    return InstallIdempotency(schema)
+    return InstallIdempotency(schema, retention)
 
 
 def _run(exchange: Exchange, handler: Callable[[], Any]) -> Any:
