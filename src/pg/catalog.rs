@@ -18,7 +18,7 @@ pub struct CatalogTable(pg_sys::Relation);
 pub struct Part {
     pub kind: &'static str,
     pub name: String,
-    /// The definition without the name, as text that is compared with the installed definition.
+    /// The definition without the name, in a text form that can be compared with the installed definition.
     pub facts: String,
 }
 
@@ -47,8 +47,7 @@ impl CatalogTable {
     pub fn open(oid: Oid) -> Option<Self> {
         // SAFETY: returns an open relation or null; `Drop` closes it.
         let relation = unsafe { pg_sys::try_relation_open(oid, pg_sys::NoLock as i32) };
-        // Uses `then`, because `then_some` would construct the table even for a null pointer, and `Drop` would close
-        // it.
+        // `then_some` would construct a `CatalogTable` even for a null pointer, which `Drop` would then close.
         (!relation.is_null()).then(|| CatalogTable(relation))
     }
 

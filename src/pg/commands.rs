@@ -67,7 +67,7 @@ impl Drop for Running {
 }
 
 /// Returns the cached plan of a command, if there is one. On a miss, all plans are evicted if the cache is stale or
-/// full.
+/// full, unless `MOST_KEPT` evicted plans are still waiting to be freed.
 fn kept(key: &PlanKey) -> Option<pg_sys::SPIPlanPtr> {
     let names = names();
     let mut retired = vec![];
@@ -232,7 +232,7 @@ const STABLE_TYPES: [Oid; 20] = [
 ];
 
 /// Whether parsing the command again would give the same constants. The server replans after a change to a table, a
-/// function or the search path, but not to other settings or the clock.
+/// function or the search path, but not when another setting changes or time passes.
 ///
 /// # Safety
 /// `source` belongs to a prepared plan and has been analyzed.

@@ -1,14 +1,14 @@
 //! Builds result rows for functions that return a composite type or a set.
 //!
 //! Values are matched by position to the type's current definition. If the installed extension is newer or older than
-//! this library, extra trailing columns are NULL and missing ones are omitted.
+//! this library, extra trailing columns are set to NULL, and values without a column are omitted.
 
 use crate::pg::errors::ErrorReport;
 use crate::pg::{values, versions};
 use crate::value::Value;
 use pgrx::pg_sys::{self, Datum};
 
-/// The error that a function's result type was altered, so that a column no longer has the expected type.
+/// The error for a result type that was altered, so that a column no longer has the expected type.
 pub struct Altered;
 
 impl Altered {

@@ -31,7 +31,7 @@ enum RunsAs {
     /// A role that the extension has switched to, such as the table owner. Its fixed search path no longer applies at
     /// COMMIT.
     Switched,
-    /// Like `Switched`, while this module finishes one of the role's statements as a security-restricted operation.
+    /// Like `Switched`, while this module runs `ExecutorFinish` for that role as a security-restricted operation.
     Restricted(Oid),
 }
 

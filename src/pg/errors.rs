@@ -92,8 +92,7 @@ impl RaisedError {
 
     /// Reads a string field of the copied error; `None` if the field is not set.
     fn field(&self, field: *const c_char) -> Option<Cow<'_, str>> {
-        // SAFETY: the strings of a copied error are NUL-terminated or null, and live as long as
-        // the copy does.
+        // SAFETY: the strings of a copied error are NUL-terminated or null, and live as long as the copy does.
         (!field.is_null()).then(|| unsafe { CStr::from_ptr(field) }.to_string_lossy())
     }
 

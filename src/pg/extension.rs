@@ -12,8 +12,8 @@ thread_local! {
     static EPOCH: Cell<u64> = const { Cell::new(0) };
 }
 
-/// A counter that increases whenever one of the watched tables, or any schema, may have changed. Caches compare it to
-/// detect stale entries.
+/// A counter that increases whenever one of the watched tables, or any schema, may have changed. A cache is stale if
+/// the counter has changed since the cache was filled.
 pub fn epoch() -> u64 {
     EPOCH.get()
 }
@@ -63,8 +63,8 @@ pub struct NamedRelation {
     pub other_kind: Option<&'static str>,
 }
 
-/// Looks up a relation in a schema, without a lock: a call must not wait for a table that it does not use. A concurrent
-/// change is noticed when the table is locked.
+/// Looks up a relation in a schema without locking it, because a call must not wait for a table that it does not use. A
+/// concurrent change is detected later, when the call locks the table.
 pub fn look_up(name: &str, schema: Oid) -> Option<NamedRelation> {
     let name = CString::new(name).ok()?;
     // SAFETY: the name is NUL-terminated.

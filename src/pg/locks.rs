@@ -40,8 +40,8 @@ pub fn without_index_locks<T>(table: Oid, f: impl FnOnce() -> T) -> T {
         .flat_map(|index| modes.map(|mode| (index, mode)))
         .filter(|&(index, mode)| !is_held(index, mode))
         .collect();
-    // A closed cursor passes its locks to the transaction's resource owner. Running `f` under that owner puts all index
-    // locks in one resource owner, from which they are released below.
+    // Closing a cursor transfers its locks to the transaction's resource owner. Running `f` under that owner ensures
+    // that it holds all index locks, so that they can be released below.
     let owner = ResourceOwnerGuard::of_transaction();
     let result = f();
     for (index, mode) in free {

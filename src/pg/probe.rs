@@ -38,7 +38,7 @@ pub fn holder(table: Oid, columns: &[Column], identity: &[Value<'_>]) -> Holder 
     look_up(table, columns, identity, None).0
 }
 
-/// Like [`holder`], but also returns the record's timestamp column `since` if the holder inserted the record.
+/// Like [`holder`], but also returns the value of the timestamp column `since` if the holder inserted the record.
 pub fn holder_since(
     table: Oid,
     columns: &[Column],
@@ -62,8 +62,8 @@ pub fn topmost(transaction: TransactionId) -> TransactionId {
     unsafe { pg_sys::SubTransGetTopmostTransaction(transaction) }
 }
 
-/// Probes the primary key. If `time` is the attribute number of a `timestamptz` column, also returns that column of an
-/// uncommitted insert.
+/// Probes the primary key. If `time` is the attribute number of a `timestamptz` column and the row found is an
+/// uncommitted insert, also returns the value of that column.
 fn look_up(
     table: Oid,
     columns: &[Column],
@@ -131,8 +131,8 @@ unsafe fn is_over(index: pg_sys::Relation, table: Oid, columns: &[Column]) -> bo
     }
 }
 
-/// Scans the primary key with a dirty snapshot, and returns the key's holder and the column `time` of an uncommitted
-/// insert.
+/// Scans the primary key with a dirty snapshot. Returns the key's holder and, if the row found is an uncommitted
+/// insert, the value of its column `time`.
 ///
 /// # Safety
 /// `index` is the primary key of `heap`, and both are open. `identity` matches the types of the key columns. `time` is

@@ -144,8 +144,8 @@ fn as_role<T>(owner: pg_sys::Oid, flags: i32, f: impl FnOnce() -> T) -> T {
     }
 }
 
-/// Runs `f` with the caller's privileges and search path on a table of `owner`. The owner's triggers and policies have
-/// the same restrictions as in [`as_owner`].
+/// Runs `f` with the caller's privileges and search path, to access a table that `owner` owns. The owner's triggers and
+/// policies have the same restrictions as in [`as_owner`].
 ///
 /// After an error the abort of the (sub)transaction restores the security context.
 pub fn as_caller<T>(owner: pg_sys::Oid, f: impl FnOnce() -> T) -> T {
@@ -180,9 +180,9 @@ fn is_switched(context: i32) -> bool {
     context & pg_sys::SECURITY_LOCAL_USERID_CHANGE as i32 != 0
 }
 
-/// Whether the current, outer, session or authenticated user has privileges that `other` lacks. If so, triggers of
-/// `other` must not leave behind anything that would later run with those privileges: a cursor WITH HOLD, a deferred
-/// trigger or a temporary object.
+/// Whether the current, outer, session or authenticated user has privileges that the role `other` lacks. If so, code
+/// that runs as `other` must not leave behind anything that would later run with those privileges: a cursor WITH HOLD,
+/// a deferred trigger or a temporary object.
 fn session_outranks(other: pg_sys::Oid) -> bool {
     // SAFETY: reads the system caches and backend-local variables.
     unsafe {

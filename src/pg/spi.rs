@@ -93,9 +93,10 @@ pub struct PreparedPlan {
 impl PreparedPlan {
     /// Replans the statement if it was invalidated, takes its locks, and returns whether it has a plan.
     ///
-    /// Sequential scans are disabled: a plan built for a small table would keep scanning it as it grows, and would
-    /// conflict with every other key at SERIALIZABLE. Changing settings for each execution is slow, so a plan that the
-    /// server rebuilt under the caller's settings is detected by its generation and discarded.
+    /// Sequential scans are disabled, because a plan built for a small table would keep scanning it as it grows, and at
+    /// SERIALIZABLE such a scan conflicts with writes of every other key. Changing the settings for each execution
+    /// would be slow. Instead, a plan that the server rebuilt under the caller's settings is recognized by its
+    /// generation number and discarded.
     ///
     /// JIT is disabled because, before PostgreSQL 18, an unavoidable sequential scan gets a cost that would trigger
     /// compilation on every execution.
@@ -128,8 +129,8 @@ impl PreparedPlan {
         }
     }
 
-    /// Validates the plan, and returns whether its table name still resolves to this table and owner. The locks taken
-    /// here keep the name from resolving differently during execution.
+    /// Validates the plan, and returns whether the table name in it still resolves to the OID and owner in `table`. The
+    /// locks taken here keep the name from resolving differently during execution.
     fn resolves_to(self, table: &NamedTable<'_>) -> bool {
         let (Ok(schema), Ok(name)) = (CString::new(table.schema), CString::new(table.name)) else {
             return false;
@@ -170,10 +171,10 @@ impl PreparedPlan {
                 pg_sys::SPI_execute_plan(self.plan, values, nulls, read_only, 0);
                 return;
             }
-            // With plan_cache_mode = force_custom_plan, the server would ignore the saved generic plan, which was built
-            // with enable_seqscan off, and might choose a sequential scan. (The statements that return no rows scan
-            // nothing.) So the setting is overridden while a cursor is opened, which plans the statement. The fetch
-            // executes it, so triggers never see the changed setting.
+            // With `plan_cache_mode = force_custom_plan`, the server would ignore the saved generic plan, which was
+            // built with `enable_seqscan` off, and might choose a sequential scan. The setting is therefore overridden
+            // while opening a cursor plans the statement. Execution happens later, in the fetch, so triggers never see
+            // the changed setting. Statements that return no rows scan no table and need no override.
             let cursor = setting::with(&[(c"plan_cache_mode", c"auto")], || {
                 pg_sys::SPI_cursor_open(core::ptr::null(), self.plan, values, nulls, read_only)
             });

@@ -42,8 +42,8 @@ thread_local! {
     static IS_COMMIT_FORCED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Makes this transaction's commit wait for the local flush and the synchronous standbys, even if it wrote nothing. The
-/// rows that it has read are then durable too.
+/// Makes this transaction's commit wait for the local flush and the synchronous standbys, even if the transaction wrote
+/// nothing. That also makes the rows that it has read durable.
 pub fn force_synchronous_commit() {
     // SAFETY: `RecoveryInProgress` only reads the recovery state, and may be called at any time.
     if unsafe { pg_sys::RecoveryInProgress() } {
@@ -122,8 +122,8 @@ pub fn with_snapshot<T>(f: impl for<'a> FnOnce(Memory<'a>) -> T) -> T {
     }
 }
 
-/// Commits and begins a new transaction. The caller must be a procedure that may commit, and must hold no memory of the
-/// old transaction.
+/// Commits and begins a new transaction. The caller must be a procedure that may commit, and must not keep pointers
+/// into the old transaction's memory contexts.
 pub fn commit() {
     // SAFETY: the caller is a procedure that is allowed to commit, and this SPI connection is used for nothing else.
     unsafe {

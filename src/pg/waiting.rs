@@ -14,7 +14,7 @@ use core::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use core::time::Duration;
 use pgrx::pg_sys::{self, LockTagType, TransactionId};
 
-/// After the deadline the timer fires at this interval, in milliseconds, to cancel a wait that begins late.
+/// After the deadline the timer repeats at this interval, in milliseconds, to cancel a wait that begins later.
 const AGAIN_MS: c_int = 10;
 
 /// The trigger depth of the statement that the timer applies to.

@@ -3,7 +3,7 @@
 //! Citus uses two-phase commit only if it has itself written through more than one connection, or to a local shard. It
 //! does not notice writes to ordinary tables, so it would commit on a single worker before the local commit, which can
 //! still fail. No setting changes this. However, Citus always uses two-phase commit after an INSERT ... SELECT that it
-//! runs through COPY. This module runs such an insert with no rows, which contacts no other node.
+//! runs through COPY. This module runs such an insert with zero rows, so that no other node is contacted.
 
 use crate::pg::spi::Connection;
 use crate::pg::{extension, roles, setting, transaction};
@@ -12,8 +12,8 @@ use core::ffi::CStr;
 use pgrx::pg_sys::{self, Oid};
 use std::ffi::CString;
 
-/// The target of the zero-row insert that forces two-phase commit: a table that Citus manages. Its shards cannot move
-/// until the commit ends.
+/// The target of the zero-row insert that forces two-phase commit: a table that Citus manages. The insert blocks moves
+/// of that table's shards until the commit ends.
 pub struct EmptyInsert {
     pub table: Oid,
     /// The column to insert into, which must be the distribution column if the table has one. The name must need no
@@ -66,7 +66,7 @@ pub fn require_atomic_commit() {
 
 impl EmptyInsert {
     fn run(&self) {
-        // If the transaction has dropped the table, that has already caused two-phase commit.
+        // Dropping the table in this transaction has already forced two-phase commit.
         let Some(owner) = extension::owner_of(self.table) else {
             return;
         };

@@ -55,8 +55,8 @@ impl<'a> PlannedCall<'a> {
         })
     }
 
-    /// Whether the plan of a top-level statement is used once, so that it may contain the current value of a setting.
-    /// That holds for a simple query, and for a prepared statement that is planned with its parameter values.
+    /// Whether the plan of a top-level statement is used only once, and can therefore embed the current value of a
+    /// setting. That holds for a simple query, and for a prepared statement that is planned with its parameter values.
     pub fn is_executed_at_once(&self) -> bool {
         // SAFETY: `ActivePortal` is a backend-local variable. It is null while a simple query is planned, but not
         // during EXECUTE.

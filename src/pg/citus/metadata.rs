@@ -20,14 +20,14 @@ pub fn is_installed() -> bool {
         && unsafe { pg_sys::get_extension_oid(c"citus".as_ptr(), true) } != Oid::INVALID
 }
 
-/// The ID of this node's group, which consists of a primary and its standbys. It is 0 on the coordinator.
+/// The ID of this node's group (a primary and its standbys). The coordinator's group ID is 0.
 pub fn local_group() -> i64 {
     let mut group = select_bigints("SELECT groupid::int8 FROM pg_dist_local_group", &[]);
     group.pop().unwrap_or(0)
 }
 
 /// The tables of a schema whose rows are in shards: distributed, reference and Citus-managed local tables. Citus
-/// invalidates a table's relcache entry when this changes.
+/// invalidates a table's relcache entry when it starts or stops managing the table.
 pub fn managed_tables(schema: Oid) -> Vec<Oid> {
     select_oids(&format!(
         "SELECT c.oid::int8 FROM pg_dist_partition AS p JOIN pg_class AS c ON c.oid = p.logicalrelid

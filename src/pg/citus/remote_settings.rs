@@ -24,8 +24,8 @@ pub fn force_synchronous_commit() {
     }
 }
 
-/// Runs `f` with `limit` as the lock timeout of the other nodes. If it expires, returns `timed_out()`, which the caller
-/// must raise: nothing has been rolled back. Without Citus, `f` runs without a timeout.
+/// Runs `f` with `limit` as the lock timeout of the other nodes. On a timeout, returns the error `timed_out()`, which
+/// the caller must raise because nothing has been rolled back. Without Citus, `f` runs without a timeout.
 pub fn limit_remote_waits<T, E>(
     limit: Duration,
     f: impl FnOnce() -> Result<T, E>,
@@ -44,7 +44,7 @@ pub fn limit_remote_waits<T, E>(
         timeout = timeout.min(session_timeout);
         previous = session_timeout.to_string();
     }
-    // If the session's `lock_timeout` is shorter than `limit`, its error is passed through, as on a single server.
+    // If the session's `lock_timeout` is shorter than `limit`, a timeout is not translated, as on a single server.
     let is_our_limit = session_timeout <= 0 || limit.as_millis() <= session_timeout as u128;
     // `timed_out` increments a shared counter. Attaching to the counters starts a subtransaction, which is fatal after
     // a remote statement has failed, so attach now. If that fails, the remote error passes through unchanged.
@@ -72,8 +72,8 @@ fn is_remote_timeout(error: &RaisedError) -> bool {
 fn set_remotely(name: &str, value: &str) {
     let command = CString::new(format!("SET LOCAL {name} TO {value}")).unwrap_or_default();
     setting::with(&[(c"citus.propagate_set_commands", c"local")], || {
-        // Citus propagates the SET only inside two nested executor runs. The enclosing call provides one and SET
-        // provides none, so `atomically` adds the second.
+        // Citus propagates a SET only inside two nested `ExecutorRun` calls. The enclosing function call provides the
+        // first, and SET does not use the executor, so `atomically` adds the second.
         atomically(|| {
             let _connection = Connection::open();
             // SAFETY: SPI is connected, and the command is NUL-terminated.

@@ -28,7 +28,7 @@ impl Horizon {
             let mut running: Vec<u64> = top.chain(nested).map(widen).collect();
             running.sort_unstable();
             // The snapshot's arrays omit overflowed subtransactions and this transaction's own IDs, so `end` must not
-            // exceed those IDs. None of them is below the snapshot's xmin.
+            // exceed any omitted ID. All omitted IDs are at or above the snapshot's `xmin`.
             let own = pg_sys::GetTopTransactionIdIfAny();
             let end = if snapshot.suboverflowed {
                 widen(snapshot.xmin)

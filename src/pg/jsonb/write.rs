@@ -19,8 +19,8 @@ pub struct Writer<'b> {
 }
 
 struct OpenContainer {
-    /// This and the next two fields are byte offsets: of the first entry, the first child's data and the next child's
-    /// data.
+    /// The byte offset of the first entry. `data` and `child` are the byte offsets of the first child's data and of the
+    /// next child's data.
     entries: usize,
     data: usize,
     child: usize,

@@ -1,6 +1,6 @@
 //! Keeps a failed Rust allocation from aborting the process, which would restart the whole server.
 //!
-//! 1. Collections whose size depends on input grow through [`reserve`], which raises SQLSTATE 53200.
+//! 1. Collections whose size depends on input grow through [`reserve`], which raises SQLSTATE 53200 on failure.
 //! 2. Other allocations are small. If one fails, a spare block is freed to make room for it, and the next call raises
 //!    53200 unless the block can be allocated again.
 //! 3. If that is not enough, as when pgrx copies a huge error message, only this session ends, with FATAL 53200. An
@@ -74,8 +74,8 @@ pub fn collect<T>(elements: impl IntoIterator<Item = T>) -> Vec<T> {
 
 /// Runs the body of an SQL function with the spare block allocated. Raises 53200 if it cannot be allocated.
 ///
-/// The block is also freed when the server raises 53200. pgrx copies every error that passes through it, and if that
-/// copy fails, it tries again until the error stack overflows, which is a PANIC.
+/// The block is also freed when the server raises 53200, to make room for pgrx's copy of the error. If that copy fails,
+/// pgrx retries until the error stack overflows, which is a PANIC.
 pub fn with_spare_block<T>(body: impl FnOnce() -> T) -> T {
     struct RestoreCallbacks(*mut pg_sys::ErrorContextCallback);
     impl Drop for RestoreCallbacks {
