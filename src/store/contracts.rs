@@ -17,7 +17,7 @@ use std::rc::Rc;
 
 #[derive(Default)]
 struct Cache {
-    /// The value of the installation's invalidation counter when the contracts were read.
+    /// The value of [`Installation::epoch`] when the contracts were read.
     epoch: u64,
     contracts: HashMap<Box<[u8]>, Rc<Contract>>,
 }

@@ -30,7 +30,7 @@ pub enum Count {
     Gone,
     /// The call waited for another transaction that held the key.
     Waited,
-    /// The call gave up because another transaction or a running attempt held the key.
+    /// The call failed because another transaction or a running attempt held the key.
     InProgress,
     /// The call had no key. Counted in addition to `Executed` or `Refused`.
     WithoutKey,
@@ -59,7 +59,7 @@ impl Count {
 pub struct Counted {
     /// When the operation was first counted, in microseconds since 2000-01-01 UTC.
     pub since: i64,
-    /// One counter for each [`Count`] variant, in declaration order.
+    /// One counter for each [`Count`] variant except `WithoutKey`, in declaration order.
     pub counts: [u64; KINDS],
     /// Age of the oldest replayed record, in microseconds.
     pub oldest_replay: u64,
@@ -78,16 +78,16 @@ const RESERVED_SLOTS: usize = 63;
 /// After finding no slot, a session waits this many microseconds before it searches again.
 const SEARCH_INTERVAL: u64 = 1_000_000;
 
-// The following constants are word offsets within a slot. The layout is shared with sessions that still run an older
-// library.
+// The following constants are word offsets within a slot. Sessions that still run an older library use the same memory,
+// so the layout must stay compatible.
 /// A sequence lock: zero if the slot was never used, odd while it is being assigned.
 const STATE: usize = 0;
 
 /// The database OID in the upper half, the length of the operation name in the lower.
 const OWNER: usize = 1;
 
-/// The time of last use in version 0.1.0, which reassigns slots that look idle. It is set to [`ALWAYS_IN_USE`] to
-/// prevent that.
+/// Version 0.1.0 stores the time of last use here, and reassigns slots that look idle. This version stores
+/// [`ALWAYS_IN_USE`] to prevent that.
 const USED_AT: usize = 2;
 
 const ALWAYS_IN_USE: u64 = i64::MAX as u64;
@@ -111,7 +111,7 @@ const SIZE: usize = 48;
 
 const _: () = assert!(WITHOUT_KEY < SIZE);
 
-/// Iterates over the slots. The last one is skipped because older libraries use it for the overflow of all databases.
+/// Iterates over the slots, except the last, in which older libraries count all operations that found no free slot.
 fn slots(memory: &[AtomicU64]) -> impl ExactSizeIterator<Item = &[AtomicU64]> {
     memory[..memory.len() - SIZE].chunks_exact(SIZE)
 }
@@ -281,8 +281,8 @@ fn counted(
         if found.database != database || since == 0 {
             continue;
         }
-        // An operation can have two slots, if two sessions reclaimed different ones while a database was being dropped.
-        // Their counts are added up.
+        // An operation can have two slots if two sessions each reclaimed a slot while a database was being dropped. The
+        // counts of both slots are added up.
         let sum = counters.entry(found.operation).or_insert(Counted {
             since,
             ..Counted::default()
@@ -309,8 +309,8 @@ pub fn count(operation: &[u8], count: Count) {
     }
     if let Ok(memory) = shared::words() {
         let (database, now) = (shared::database(), transaction::statement_start());
-        // Only these outcomes may reclaim a dropped database's slot, which needs a catalog lookup. The others can be
-        // counted while an error is being handled, when the catalog must not be read.
+        // Only these outcomes may reclaim a dropped database's slot, which needs a catalog lookup. Other outcomes may
+        // be counted during error handling, when the catalog must not be read.
         let may_reclaim = matches!(
             count,
             Count::Executed | Count::Replayed(_) | Count::WithoutKey

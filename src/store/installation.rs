@@ -137,7 +137,7 @@ impl Installation {
     }
 
     fn look_up(extension: Oid, namespace: Oid) -> Result<Installation> {
-        // Read the epoch first, so that an invalidation during the look-up marks the result as stale.
+        // Read the epoch first, so that an invalidation during the lookup marks the result as stale.
         let epoch = extension::epoch();
         let schema = extension::schema_name(namespace).ok_or(Error::NoTable {
             schema: String::new(),
@@ -275,8 +275,8 @@ impl Installation {
         Ok(())
     }
 
-    /// Returns a table that all nodes of a cluster must share. Fails on a worker that has only a local copy, where a
-    /// retry would run its effect again.
+    /// Returns a table that all nodes of a cluster must share. Fails on a worker where the table is not distributed: a
+    /// retry that reaches another node would not find the record, and would run its effect again.
     fn shared_table(&self, member: ExtensionTable) -> Result<TableRef> {
         let table = self.table(member)?;
         if self.is_cluster_worker && !self.is_distributed(table) {

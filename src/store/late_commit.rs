@@ -1,6 +1,6 @@
 //! Records transactions that commit long after the timestamps in their records.
 //!
-//! Retention counts from when a record became visible, and a row does not store its commit time.
+//! Retention is measured from the time when a record became visible, but a row does not store its commit time.
 
 use crate::pg::memory::allocator;
 use crate::pg::spi::{self, StatementRun};
@@ -11,7 +11,7 @@ use crate::store::statements::{purge, Action};
 use crate::value::Value;
 use core::cell::Cell;
 
-/// A commit is late if it comes this many microseconds after the transaction's earliest record timestamp.
+/// A commit is late if it comes at least this many microseconds after the transaction's earliest record timestamp.
 const LATE: i64 = 1_000_000;
 
 thread_local! {
@@ -22,8 +22,9 @@ thread_local! {
     static HAS_WRITTEN: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Returns the current time for a record's timestamp, in microseconds since 2000-01-01 UTC. The transaction's first
-/// value is saved for detecting a late commit, because a wait can delay the write itself.
+/// Returns the current time for a record's timestamp, in microseconds since 2000-01-01 UTC. Lateness is measured from
+/// the transaction's first call of this function, because a wait can separate taking the timestamp from writing the
+/// record.
 pub fn now() -> i64 {
     let now = transaction::clock();
     if FIRST_TIME.get().is_none() {

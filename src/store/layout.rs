@@ -1,7 +1,7 @@
 //! The installed definition of each table, used to find its columns and to detect changes.
 //!
 //! A record has a key (the primary key), a request that is compared with each retry, and a result that is replayed.
-//! The codecs read columns in the order of [`Layout::read`].
+//! The decoders in `record` expect columns in the order of [`Layout::read`].
 
 mod auxiliary;
 

@@ -20,7 +20,7 @@ pub struct SeenAccount {
 
 impl Store<'_> {
     /// Reads an account. Returns `None` if the call must use SQL, and `Some(None)` if the account does not exist. The
-    /// table's write lock is taken only for the update, so that both access paths lock the record table first.
+    /// write lock on `account` is not taken until the update, so that both access paths lock the record table first.
     fn read_account(&self, account_id: i64) -> Option<Option<SeenAccount>> {
         let open = self.open_account(pg_sys::AccessShareLock)?;
         let seen = self.fetch_account(&open, account_id);
@@ -91,8 +91,8 @@ impl Store<'_> {
     }
 
     /// Reads the balance for a prediction on the SQL access path. Returns `None` if an added trigger, constraint or
-    /// index could observe a predicted response. The read may bypass SQL because the balance that the UPDATE returns
-    /// is authoritative.
+    /// index could observe a predicted response. The read may bypass SQL because it is only used for the prediction:
+    /// the final response comes from the balance that the UPDATE returns.
     fn balance_for_prediction(&self, account_id: i64) -> Result<Option<i64>> {
         let Some(table) = self.heap.table else {
             return Ok(None);

@@ -16,7 +16,7 @@ use pgrx::pg_sys::{self, TupleTableSlot};
 const TABLE: RecordTable = RecordTable::Requests;
 
 impl<'a> Store<'a> {
-    /// Reads a record including its attempt columns. Takes its snapshot in the same way as [`Store::find`].
+    /// Reads a record including its attempt columns. Uses the same kind of snapshot as [`Store::find`].
     pub fn find_attempt(&self, identity: Identity<'a>) -> Result<Option<AttemptRecord<'a>>> {
         let heap = &self.heap;
         heap.attempt.set(None);
@@ -133,7 +133,7 @@ impl<'a> Store<'a> {
     }
 
     /// The secret from which provider keys are derived, created at first use. It is not cached, because deleting its
-    /// row sends no invalidation and must take effect immediately.
+    /// row must take effect immediately but sends no cache invalidation.
     pub fn secret(&self, deadline: Deadline) -> Result<[u8; 16]> {
         let row = self
             .open_auxiliary(self.installation.secret()?, pg_sys::AccessShareLock)

@@ -4,8 +4,8 @@
 //! The catalog is read again after each invalidation. The comparison covers everything that could make a statement do
 //! more than store a row: relation kind, columns, defaults, indexes, constraints, triggers, rules, row security,
 //! inheritance and the owner's privileges. Definitions are compared as well as names, because a CHECK constraint can
-//! be tightened under its old name. The regression tests `path_to_the_tables` and `additions_are_honoured` try each
-//! change, and `verify_idempotency()` reports the same differences.
+//! be tightened under its old name. The regression tests `path_to_the_tables` and `additions_are_honoured` cover each
+//! kind of change, and `verify_idempotency()` reports the same differences.
 
 use crate::error::Result;
 use crate::identity::RecordTable;

@@ -12,8 +12,8 @@ use crate::value::Text;
 use pgrx::pg_sys;
 
 impl<'a> Store<'a> {
-    /// Looks up the record of each message ID, in order; an element is `None` if there is no record. Takes its snapshot
-    /// in the same way as [`Store::find`].
+    /// Looks up the record of each message ID, in order; an element is `None` if there is no record. Uses the same kind
+    /// of snapshot as [`Store::find`].
     pub fn find_many(
         &self,
         subscriber: Text<'a>,
@@ -46,7 +46,7 @@ impl<'a> Store<'a> {
             let record = found.row().map(|row| spi::read(layout, &row));
             results.push(record.transpose()?);
         }
-        // Keeps the table open only if inserts follow. Otherwise an effect may run next, whose DDL would fail on an
+        // Keep the table open only if inserts follow. Otherwise an effect may run next, and its DDL would fail on an
         // open table.
         if results.iter().any(Option::is_none) {
             self.heap.record.set(Some(open.handle));

@@ -1,8 +1,8 @@
 //! The direct access path: the table access method and the primary key index, without the executor.
 //!
-//! It is used only where it is equivalent to SQL. If a table turns out to have changed, the rest of the call uses
-//! SQL. An "FFI guard" in this module is `pg_guard_ffi_boundary`: a PostgreSQL error jumps to it without running the
-//! destructors inside.
+//! It is used only where it is equivalent to SQL. If a table turns out to have changed, the rest of the call uses SQL.
+//! A "guarded closure" in this module is one passed to `pg_guard_ffi_boundary`: a PostgreSQL error jumps out of it
+//! without running destructors.
 
 use crate::error::Result;
 use crate::identity::{Identity, RecordTable};
@@ -37,8 +37,8 @@ pub struct HeapAccess<'a> {
     /// Whether the rest of the call must use SQL, because direct access was ruled out at the start or a table has
     /// changed since.
     given_up: Cell<bool>,
-    /// The row of `account` that this call read last. It is cleared after any wait, during which its TID may have been
-    /// reused.
+    /// The row of `account` that this call read last. It is cleared after any wait, because the row's TID may have been
+    /// reused meanwhile.
     seen: Cell<Option<SeenAccount>>,
     /// Whether the call's key had no index entry at the last lookup.
     pub is_free: Cell<bool>,
@@ -258,8 +258,8 @@ impl<'a> Store<'a> {
             return Ok(true);
         }
         self.heap.seen.set(None);
-        // Releases the lock on the index of `account`: the key's holder may be waiting behind a REINDEX that needs
-        // it.
+        // Release the lock on the index of `account`, because the key's holder may be waiting behind a REINDEX that
+        // needs that lock.
         relation::close([None, self.heap.account.take()]);
         self.wait_until_settled(identity, deadline)
     }
@@ -289,8 +289,8 @@ impl<'a> Store<'a> {
         } else {
             if !is_free {
                 self.count_wait_for(new.identity)?;
-                // Releases the lock on the index of `account`: the key's holder may be waiting behind a REINDEX that
-                // needs it.
+                // Release the lock on the index of `account`, because the key's holder may be waiting behind a REINDEX
+                // that needs that lock.
                 relation::close([None, self.heap.account.take()]);
             }
             write::insert(&open, &row, is_free)

@@ -119,8 +119,8 @@ impl Pair {
     /// The caller must not use `stored` afterwards.
     unsafe fn open(oid: Oid, lock: u32, stored: Option<Self>) -> Option<(Self, bool)> {
         let (access_share, no_lock) = (pg_sys::AccessShareLock as i32, pg_sys::NoLock as i32);
-        // SAFETY: the caller provides the error boundary and gives up `stored`. The table is locked before it is
-        // opened.
+        // SAFETY: the caller provides the error boundary and transfers ownership of `stored`. The table is locked
+        // before it is opened.
         unsafe {
             let at_once = unguarded::ConditionalLockRelationOid(oid, lock as i32);
             if let Some(pair) = stored.filter(|_| at_once) {

@@ -20,8 +20,8 @@ pub struct Inserted {
     pub waited: bool,
 }
 
-/// Inserts a row unless its key is taken, after waiting for concurrent inserts of the key. `is_free` skips the first
-/// conflict check, for a key that had no index entry at the last lookup.
+/// Inserts a row unless its key is taken, after waiting for concurrent inserts of the key. Pass `is_free` if the key
+/// had no index entry at the last lookup; the first conflict check is then skipped.
 pub fn insert(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>, is_free: bool) -> Inserted {
     let mut waited = false;
     let mut is_free = is_free;
@@ -113,11 +113,11 @@ pub fn insert_unique(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>) {
 }
 
 /// Builds a virtual slot with these columns. The other columns are copied from `from`, or are NULL if `from` is null.
-/// The caller drops the slot before `from`.
+/// The caller must drop the new slot before dropping `from`.
 ///
 /// # Safety
-/// Called inside `pg_guard_ffi_boundary`. The table is open, `from` is null or holds one of its rows, and the column values
-/// outlive the slot.
+/// Called inside `pg_guard_ffi_boundary`. The table is open, `from` is null or holds one of its rows, and the column
+/// values outlive the slot.
 unsafe fn row(
     table: pg_sys::Relation,
     from: *mut TupleTableSlot,
@@ -157,8 +157,8 @@ unsafe fn row(
 /// Adds a row to an index. With UNIQUE_CHECK_PARTIAL, returns false if the key may conflict.
 ///
 /// # Safety
-/// Called inside `pg_guard_ffi_boundary`. The table and its B-tree index on `columns` are locked for writing. The slot holds a
-/// row that was stored in the table, and none of `columns` is NULL.
+/// Called inside `pg_guard_ffi_boundary`. The table and its B-tree index on `columns` are locked for writing. The slot
+/// holds a row that was stored in the table, and none of `columns` is NULL.
 unsafe fn insert_entry(
     table: pg_sys::Relation,
     index: pg_sys::Relation,
@@ -188,10 +188,11 @@ unsafe fn insert_entry(
     }
 }
 
-/// Adds a row to the index of unfinished attempts if it has a lease.
+/// Adds a row to the index of unfinished attempts if the row has a lease.
 ///
 /// # Safety
-/// Called inside `pg_guard_ffi_boundary`. The table is locked for writing, and the slot holds a row that was stored in it.
+/// Called inside `pg_guard_ffi_boundary`. The table is locked for writing, and the slot holds a row that was stored in
+/// it.
 unsafe fn insert_lease_entry(open: &OpenTable<'_>, slot: *mut TupleTableSlot) {
     let Some((index, columns @ [_, lease_until])) = open.columns.lease_index else {
         return;
@@ -224,8 +225,8 @@ pub enum UpdateResult {
 /// copied from `from`, or become NULL if `from` is null. The primary key must not change.
 ///
 /// # Safety
-/// `tid` was read from this table in this transaction; `from` is null or holds a row of it; the
-/// table is locked for writing.
+/// `tid` was read from this table in this transaction. `from` is null or holds a row of this table. The table is locked
+/// for writing.
 pub unsafe fn update(
     open: &OpenTable<'_>,
     tid: &mut ItemPointerData,

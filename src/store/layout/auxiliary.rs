@@ -56,7 +56,7 @@ pub static HISTORY: AuxiliaryTable = AuxiliaryTable {
     )],
 };
 
-/// The columns of the history table that make up a `HistoryEntry`: all except the key and the caller's identity.
+/// The history columns that make up a `HistoryEntry`: all except the key, the roles and the application name.
 pub fn entry() -> &'static [Column] {
     &HISTORY.rest[..5]
 }

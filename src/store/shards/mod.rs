@@ -1,10 +1,10 @@
 //! Protects statements on Citus's shards against shard moves and one-phase commits.
 //!
 //! Until a transaction ends, a worker keeps using the connection through which it first read a shard, even if the shard
-//! has moved since. A later write would then go to the old copy and be lost. Citus blocks moves only from the first
-//! write, so this module takes the same lock before the first read. The application may have read the table even
-//! earlier, so it also checks which node the connection leads to. The coordinator is not affected, because there a
-//! moved shard gets a new placement ID.
+//! has moved since. A later write would then go to the old copy and be lost. Citus takes the lock that blocks moves
+//! only at the first write, so this module takes that lock before the first read. The application may have read the
+//! table even earlier, so this module also checks which node the connection leads to. The coordinator is not affected,
+//! because there a moved shard gets a new placement ID.
 
 mod placement;
 
@@ -21,7 +21,7 @@ use crate::store::statements::{quoted, Action, OnAttempts, OnPurge, Statement};
 use crate::store::{plans, Store};
 use crate::value::{ColumnType, Value};
 
-/// The SQL call that takes the shard metadata lock that Citus takes for a write, which blocks shard moves. Mode 5 is
+/// The SQL call that blocks moves of a shard, with the same metadata lock that Citus takes for a write. Mode 5 is
 /// `ShareLock`.
 const LOCK: &str = "pg_catalog.lock_shard_metadata(5, ARRAY[shardid])";
 
@@ -136,7 +136,7 @@ impl<'a> Store<'a> {
                 &[],
             )?;
             // Look up the shard again, because a move or split may have finished while we waited for the lock. The
-            // lookup also processes its invalidations.
+            // lookup also processes the resulting cache invalidations.
             let locked = core::mem::replace(&mut shard, self.shard_of(table, key)?);
             if locked == shard && epoch == extension::epoch() {
                 break;
@@ -179,8 +179,8 @@ impl<'a> Store<'a> {
     }
 
     fn shard_of(&self, table: TableRef, key: ShardKey<'a>) -> Result<i64> {
-        // The trailing SQL comment names the key's type, which differs between tables, because plans are cached by
-        // their text.
+        // Plans are cached by their text, but the key's type differs between tables. The trailing SQL comment names the
+        // type, so that each type gets a separate plan.
         let text = format!(
             "SELECT pg_catalog.get_shard_id_for_distribution_column($1::pg_catalog.regclass, $2) -- {:?}",
             key.kind

@@ -52,7 +52,7 @@ fn cached<K: Eq + Hash, V: Copy, E>(
     Ok(value)
 }
 
-/// Runs `check` unless it has succeeded for the current role since shards last moved.
+/// Runs `check` unless it has already succeeded for this shard and the current role since the last shard move.
 pub fn check_once<E>(shard: i64, check: impl FnOnce() -> Result<(), E>) -> Result<(), E> {
     cached(
         |known| &mut known.checked,

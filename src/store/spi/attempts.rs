@@ -17,7 +17,7 @@ use crate::value::{ColumnType, Row, Value};
 use pgrx::pg_sys::ACL_SELECT;
 use std::collections::HashSet;
 
-/// A function that runs a statement: `Store::on_attempts`, which uses the usual snapshot, or `Store::latest`.
+/// A function that runs a statement: `Store::on_attempts` (the isolation level's snapshot) or `Store::latest`.
 type StatementRunner<'a> =
     fn(&Store<'a>, TableRef, OnAttempts, &[Value<'a>], &[ColumnType]) -> Result<Vec<Row<'a>>>;
 
@@ -178,7 +178,7 @@ impl<'a> Store<'a> {
         Ok(!changed.is_empty())
     }
 
-    /// Locks and returns expired attempts, oldest first, and then released ones. Skips locked rows.
+    /// Locks and returns expired attempts, oldest first, followed by released attempts. Skips locked rows.
     ///
     /// Lists the candidates first and locks them by key, because Citus cannot lock rows on several shards in one
     /// statement.
@@ -315,8 +315,8 @@ impl<'a> Store<'a> {
         Err(Error::SerializationFailure)
     }
 
-    /// Runs a write whose waits for other transactions end at the deadline. A timeout returns the error from the last
-    /// argument, which the caller must raise.
+    /// Runs a write whose waits for other transactions end at the deadline. A timeout returns the error `too_long()`,
+    /// which the caller must raise.
     pub(in crate::store) fn until<T>(
         deadline: Deadline,
         statement: impl FnOnce() -> Result<T>,

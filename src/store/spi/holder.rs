@@ -77,7 +77,8 @@ impl<'a> Store<'a> {
         }
     }
 
-    /// Counts a wait if another transaction holds the key. An INSERT does not report whether it waited.
+    /// Counts a wait if another transaction holds the key. The probe is needed because an INSERT does not report
+    /// whether it waited.
     pub fn count_wait_for(&self, identity: Identity<'a>) -> Result<()> {
         if self.holder(identity)?.transaction().is_some() {
             self.count_wait(identity.operation());

@@ -33,7 +33,7 @@ impl<'a> Store<'a> {
         }))
     }
 
-    /// Waits until the deadline for another transaction that is advancing the stream's position, if there is one.
+    /// If another transaction is advancing the stream's position, waits for it, at most until the deadline.
     pub fn wait_for_mover(&self, stream: Stream<'a>, deadline: Deadline) -> Result<WaitResult> {
         let relation = self.installation.positions()?;
         let holder = probe::holder(relation.oid, POSITIONS.key, &key(stream));

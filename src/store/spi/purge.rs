@@ -1,5 +1,5 @@
 //! Purges a table in block order, so that no index is needed. A round is one pass over all blocks, and can span many
-//! transactions. It skips the block ranges whose summary shows that no record is due
+//! transactions. A round skips the block ranges whose summary shows that no record is due for purging
 //! (`sql/maintenance/purge_summary.sql`).
 
 mod progress;
@@ -17,7 +17,7 @@ use core::ffi::CStr;
 use pgrx::pg_sys::Oid;
 use progress::{Batch, Progress};
 
-/// The maximum number of blocks per batch. Reading these 32 MB takes less than a second even from a slow disk.
+/// The maximum number of blocks per batch. That is 32 MB, which takes less than a second to read even from a slow disk.
 const MAX_BLOCKS: i64 = 4096;
 
 /// The maximum number of blocks per batch in each shard of a distributed table. Citus creates 32 shards by default.
@@ -111,7 +111,7 @@ impl<'a> Store<'a> {
         Ok((purged, Some(round)))
     }
 
-    /// Purges the next run of blocks, advances the progress, and returns the number of records purged.
+    /// Purges the next range of blocks, advances the progress, and returns the number of records purged.
     fn purge_claimed(&self, claimed: &mut Claimed, max_rows: i32) -> Result<i64> {
         let (id, is_updated) = (claimed.id(), claimed.is_updated);
         let is_sharded = is_updated

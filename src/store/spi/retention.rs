@@ -9,7 +9,8 @@ use crate::value::{ColumnType, Row, Text, Value};
 use std::ffi::CString;
 
 impl<'a> Store<'a> {
-    /// Erases the stored bodies of one request (operation and key) or of a whole scope. Returns the number of records.
+    /// Erases the stored bodies of one request (operation and key) or of a whole scope. Returns the number of records
+    /// affected.
     pub fn erase(
         &self,
         scope: Text<'a>,
@@ -30,8 +31,8 @@ impl<'a> Store<'a> {
         })
     }
 
-    /// Makes privileges match `idempotency_grant`, including USAGE on the schema, which a restore without privileges
-    /// also omits.
+    /// Makes the SQL privileges match `idempotency_grant`. This includes USAGE on the schema, which is also missing
+    /// after a restore without privileges.
     pub fn sync_grants(&self) -> Result<()> {
         self.maintain(Action::SyncGrants, &[], &[ColumnType::Bigint])
             .map(drop)
@@ -48,7 +49,7 @@ impl<'a> Store<'a> {
     ) -> Result<T> {
         use ColumnType::{Text, Texts};
         let table = self.installation.contracts()?;
-        // The owner cannot evaluate the caller's policies, so under row security the keys of all accounts are hidden.
+        // The owner cannot evaluate the caller's policies, so if row security applies, no account's keys are shown.
         let shows_accounts = !self.has_row_security();
         let statement = Statement {
             text: format!(

@@ -27,8 +27,8 @@ pub enum OnPurge {
     PurgeShards,
 }
 
-/// Result of [`OnPurge::Claim`]: the OIDs of the table and of `idempotency_purge_state`, the table's SQL fragments and
-/// its progress. The start time is NULL in a new round.
+/// The result types of [`OnPurge::Claim`]: the OIDs of the table and of `idempotency_purge_state`, the fields of
+/// [`Purged`], and the table's progress. The start time is NULL in a new round.
 pub const CLAIMED: [ColumnType; 15] = [
     Bigint, Bigint, Text, Text, Text, Text, Text, Text, Text, Bigint, Int, Bigint, Bigint, Bigint,
     Timestamp,
@@ -158,8 +158,8 @@ const ARE_POSITIVE: &str = "LEAST(pg_catalog.date_part('epoch', c.retention), \
     pg_catalog.date_part('epoch', c.lease)) OPERATOR(pg_catalog.>) 0";
 
 /// The statement that purges up to `$3` due records with a ctid from `$1` up to, but not including, `$2`. It returns
-/// the numbers of records purged and found, the block and item of the last one found, and the number of operations with
-/// a retention.
+/// the number of records purged, the number found, the block and item of the last record found, and the number of
+/// operations that have a retention period.
 ///
 /// The contracts are locked until the batch commits, so that a retention cannot be extended meanwhile. An operation
 /// whose contract is being changed is skipped. Due records are found, locked without waiting, and purged if they are
@@ -183,8 +183,9 @@ pub fn step(table: &Purged, schema: &str, features: Features) -> Statement {
             "c.operation OPERATOR(pg_catalog.<>) ALL (SELECT {schema}.idempotency_built_in_operations())"
         ),
     };
-    // For each record, the jsonb object `lookup.positions` gives its operation's array index by binary search. NULL is
-    // stored as 'infinity', because subscripting takes constant time only in an array without NULLs.
+    // The jsonb object `lookup.positions` maps each operation to its index in the other arrays of `lookup`, so a
+    // record's operation is found by binary search. NULL is stored as 'infinity', because subscripting takes constant
+    // time only in an array without NULLs.
     let terms_of_record = match built_in {
         Some(_) => "terms",
         None => {
@@ -212,8 +213,8 @@ pub fn step(table: &Purged, schema: &str, features: Features) -> Statement {
     let fate = format!(
         "{schema}.idempotency_fate(c.state, c.completed_at, c.expired_before, c.forgotten_before)"
     );
-    // A tombstone keeps its record's timestamp but can be written to any block, so that block's summary must be
-    // dropped.
+    // A tombstone keeps its record's timestamp but can be written to any block, so the summary that covers the new
+    // block must be dropped.
     let drop_summaries = if features.summaries {
         format!(
             ", {schema}.idempotency_drop_summaries((SELECT m.tableoid FROM marked AS m LIMIT 1), \
