@@ -152,8 +152,8 @@ fn begin_or_find<'a>(
             if report.outcome.state == ReportedState::InProgress {
                 count::in_progress(checked.operation);
             }
-            // Return the first attempt's request, so that the provider always receives the same one. If the stored
-            // request is redacted, `begin_attempt` falls back to the caller's.
+            // Return the first attempt's request, so that the provider receives an identical request every time. If the
+            // stored request is redacted, `begin_attempt` falls back to the caller's request.
             let request = report
                 .request
                 .filter(|_| !is_redacted(&found.record.request));
@@ -164,7 +164,7 @@ fn begin_or_find<'a>(
 }
 
 /// Whether the record stores less than the whole request, regardless of the current contract. Such a record has a
-/// digest in its comparison rules.
+/// digest in its `comparison` column.
 fn is_redacted(request: &StoredRequest<'_>) -> bool {
     matches!(*request, StoredRequest::Body { comparison: Some(rules), .. } if jsonb::has_member(rules, "digest"))
 }

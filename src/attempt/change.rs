@@ -136,8 +136,8 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
         Err(Error::SerializationFailure)
     }
 
-    /// Reads the record after waiting for any transaction that is changing it. The flag is `false` if the deadline
-    /// passed first, in which case the record is the version from before that transaction.
+    /// Reads the record after waiting for any transaction that is changing it. The returned flag is `false` if the
+    /// deadline passed first; the record then does not include that transaction's changes.
     pub fn find_current(
         &self,
         checked: &CheckedRequest<'a>,
@@ -183,8 +183,8 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
         )
     }
 
-    /// Reads the history if a decision needs it, and otherwise returns an empty one. Every entry is committed with a
-    /// new version of the record, so an update that is based on an outdated history fails.
+    /// Reads the history if `is_needed`, and otherwise returns an empty history. Every entry is committed together with
+    /// a new version of the record, so an update that is based on an outdated history fails its compare-and-set.
     pub fn history_if(&self, is_needed: bool) -> Result<History<'a>> {
         if !is_needed {
             return Ok(History::default());
@@ -263,8 +263,8 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
         Ok(())
     }
 
-    /// Fails with 55000 if this transaction began the attempt, because the external effect then ran before the record
-    /// was durable. With `idempotency.transactional_tests`, the call succeeds and the commit fails instead.
+    /// Fails with 55000 if this transaction began the attempt, because the external effect must then have run before
+    /// the record was durable. With `idempotency.transactional_tests`, the call succeeds and the commit fails instead.
     pub fn require_durable(&self, token: FencingToken) -> Result<()> {
         if this_transaction::has_begun(self.identity.to_owned(), token) {
             if !settings::has_transactional_tests() {

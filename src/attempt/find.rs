@@ -31,8 +31,8 @@ fn find<'a>(
     Ok(call.rows(row.as_deref()))
 }
 
-/// Validates the arguments, and returns the caller's access level for the scope: the first that it has of `use`,
-/// `operate`, `support` and `read`.
+/// Validates the arguments, and returns the caller's access level for the scope. The levels are tried in the order
+/// `use`, `operate`, `support`, `read`.
 fn check<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,

@@ -27,7 +27,8 @@ impl<'a> History<'a> {
     }
 
     /// Whether every owner of the attempts numbered `after + 1` to `number` called `release_attempt`. Returns false if
-    /// their entries were deleted. Events are ordered by attempt number, because the clock may have been set back.
+    /// their entries were deleted. Entries are selected by attempt number instead of time, because the clock may have
+    /// been set back.
     pub fn all_released(&self, after: i32, number: i32) -> bool {
         let is_later = |entry: &&HistoryEntry<'_>| entry.number > after;
         let expected = usize::try_from(number.saturating_sub(after)).unwrap_or(0);

@@ -277,7 +277,8 @@ impl<'a> AttemptOwner<'_, 'a> {
                 if !self.checked.contract.repeatable {
                     return Err(NOT_REPEATABLE);
                 }
-                // A retry implies that the provider was called, which is only safe after the record has been committed.
+                // `retry_attempt` implies that the provider was called, which is safe only after the record was
+                // committed.
                 self.attempts.require_durable(self.token)?;
             }
             let change = Change::of(found, next).with_event(event, note);

@@ -8,8 +8,8 @@ use sha2::{Digest, Sha256};
 /// The block size of SHA-256, in bytes.
 const BLOCK: usize = 64;
 
-/// Returns the provider key for `identity` (scope, operation and request key). To replace a key, pass the old one as
-/// `replaced`, which makes the result differ from it.
+/// Returns the provider key for `identity` (scope, operation and request key). To derive a replacement that differs
+/// from an existing key, pass that key as `replaced`.
 pub(super) fn of(secret: &[u8; 16], identity: &[&[u8]], replaced: Option<&[u8]>) -> String {
     let mut message = Vec::with_capacity(2 * BLOCK);
     for part in identity.iter().copied().chain(replaced) {

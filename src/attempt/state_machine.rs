@@ -1,8 +1,8 @@
 //! The state transitions of an attempt. This module does not call the server: the current time is an argument.
 //!
 //! Only the holder of the current token may act on an attempt. The lease only determines when another caller may take
-//! it over, so an owner whose lease has expired may still finish until that happens. The caller stores a transition by
-//! compare-and-set against the state from which it was computed.
+//! the attempt over, so an owner whose lease has expired may still finish it before a takeover. The caller stores a
+//! transition by compare-and-set against the state from which it was computed.
 //!
 //! Times are microseconds since 2000-01-01 UTC.
 
@@ -30,10 +30,10 @@ pub(super) enum Transition {
     HasEnded,
 }
 
-/// The result of trying to begin an attempt on a key that already has an unfinished one.
+/// The result of trying to begin an attempt on a key that already has an unfinished attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BeginDecision {
-    /// The caller's token is already the current one: it is retrying after a lost response.
+    /// The caller already holds the current token, so it is retrying after a lost response.
     AlreadyOwned(AttemptState),
     TakenOver(AttemptState),
     /// The lease of another owner has not expired.
@@ -191,8 +191,8 @@ impl AttemptState {
         self.require(token)?;
         match self.state {
             RecordState::Pending => Ok(self.until(until)),
-            // The owner may only have been slow. Accept its checkpoint, which helps the operator who reconciles the
-            // attempt.
+            // The owner may still be running, just late. Accept its checkpoint, which helps the operator who reconciles
+            // the attempt.
             RecordState::Unknown => Ok(self),
             _ => Err(ENDED),
         }

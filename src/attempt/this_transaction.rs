@@ -1,7 +1,8 @@
 //! Tracks the attempts that the current transaction has touched. This prevents finishing an attempt before its record
 //! is durable, and provides the attempt that `current_request` returns.
 //!
-//! Rolling back to a savepoint restores the current attempt and cancels any later `prevent_commit`.
+//! Rolling back to a savepoint restores the current attempt, and undoes the `prevent_commit` calls made after that
+//! savepoint.
 
 use crate::error::{Error, Result};
 use crate::identity::OwnedIdentity;
