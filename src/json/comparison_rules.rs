@@ -115,8 +115,8 @@ impl Comparison {
     }
 
     /// Returns the `comparison` column for a new record, or `None` if the whole request is stored and compared for
-    /// plain equality. `identity` is hashed into the digest, so that digests do not reveal equal requests under
-    /// different keys.
+    /// plain equality. `identity` is hashed into the digest, so that equal requests under different keys get different
+    /// digests.
     pub fn describe(
         &self,
         mode: StorageMode,

@@ -148,8 +148,8 @@ fn element_path(path: &str, index: usize) -> String {
 
 /// Appends a key to a JSON pointer. A path longer than [`MAX_PATH_BYTES`] is truncated at the start.
 fn member_path(path: &str, key: &[u8]) -> String {
-    // A key can be as large as a request, so convert only its end. If that splits a character, the truncation below
-    // removes it.
+    // A key can be as large as a request, so convert only its last bytes. If the cut splits a character, the truncation
+    // below removes the fragment.
     let step = String::from_utf8_lossy(&key[key.len().saturating_sub(2 * MAX_PATH_BYTES)..]);
     let mut shown = String::with_capacity(step.len());
     for c in step.chars() {

@@ -142,7 +142,7 @@ impl<'a> Branch<'a> {
         self.narrow(|step| step.cmp(&Step::Each))
     }
 
-    /// Returns the branch of the paths for whose next step `compare` returns `Equal`.
+    /// Returns the branch with only the paths whose next step makes `compare` return `Equal`.
     fn narrow(self, compare: impl Fn(&Step) -> Ordering) -> Option<Self> {
         let order = |steps: &Vec<Step>| steps.get(self.depth).map_or(Ordering::Less, &compare);
         let rest = &self.sorted[self.sorted.partition_point(|steps| order(steps).is_lt())..];

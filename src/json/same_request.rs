@@ -65,7 +65,7 @@ impl RecordedComparison {
     }
 }
 
-/// A record's request, ready to be compared with any number of incoming ones.
+/// A record's request, ready to be compared with any number of incoming requests.
 pub struct Recorded<'a> {
     record: RecordedComparison,
     /// The request, if it is stored whole.
@@ -86,8 +86,8 @@ impl<'a> Recorded<'a> {
     }
 
     /// Whether `incoming` matches the record, in time proportional to the size of `incoming`. The first element of
-    /// `identity` must be the scope. `current` is the current contract's comparison; it is cached, so every call must
-    /// pass the same one.
+    /// `identity` must be the scope. `current` holds the current contract's rules; they are cached, so every call must
+    /// pass the same value.
     pub fn matches(
         &self,
         incoming: Node<'_>,

@@ -26,8 +26,8 @@ pub struct StoredDigest {
 /// The suffix that marks a truncated text.
 const CUT: &str = " [truncated]";
 
-/// Truncates an error's texts so that together they fit `most` bytes, clamped to [`REFUSAL_BYTES`]. Returns `None` for
-/// each text that needs no truncation.
+/// Truncates an error's texts so that together they fit in `most` bytes, with `most` clamped to the range
+/// [`REFUSAL_BYTES`]. Returns `None` for each text that needs no truncation.
 pub fn stored_texts<const N: usize>(texts: [&[u8]; N], most: usize) -> [Option<String>; N] {
     let mut left = most.clamp(REFUSAL_BYTES.0, REFUSAL_BYTES.1);
     texts.map(|text| {

@@ -163,7 +163,7 @@ fn a_star_is_for_every_element_and_adds_nothing() {
         assert!(same(left(request, defaults), stored), "{request}");
     }
     assert!(same(left(r#"[{"q":1}]"#, r#"{"*":{"q":1}}"#), "[{}]"));
-    // A default that is a sibling of `*` is implied, and therefore so is the object that contains it.
+    // The default for `a`, a sibling of `*`, applies even if `l` is missing, so the whole object `l` is omitted.
     assert!(same(
         left(r#"{"l":{"a":1}}"#, r#"{"l":{"*":{},"a":1}}"#),
         "{}"

@@ -13,7 +13,7 @@ use core::iter::{Enumerate, Peekable};
 /// The string that replaces a redacted value.
 const REDACTED: Node<'static> = Node::String(b"[redacted]");
 
-/// Limits on the bytewise comparison that shortcuts equal containers. Below the top `BYTEWISE_LEVELS` levels it is
+/// Limits on the bytewise comparison, a fast path for equal containers. Below the top `BYTEWISE_LEVELS` levels it is
 /// tried only for containers of at most `BYTEWISE_BYTES` bytes, because trying it at every level takes quadratic time.
 const BYTEWISE_LEVELS: usize = 8;
 const BYTEWISE_BYTES: usize = 1024;
@@ -34,8 +34,9 @@ pub enum Defaults<'a> {
     None,
     /// Missing members are added. `*` is an ordinary key.
     Add(Node<'a>),
-    /// Members that equal their default are omitted. This gives the same comparison results as `Add`, but cannot
-    /// inflate an array of many small elements. `*` applies to every element of an array.
+    /// Members that equal their default are omitted. This gives the same comparison results as `Add`, but does not
+    /// enlarge the value, as adding defaults to each of many small array elements would. `*` applies to every element
+    /// of an array.
     Omit(Node<'a>),
 }
 
@@ -125,8 +126,8 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Returns the view of a child `node`, with the paths that `follow` continues into it. Returns `None` if a path
-    /// removes the child.
+    /// Returns the view of a child `node`. `follow` selects the paths that continue into that child. Returns `None` if
+    /// a path removes the child.
     fn descend(
         &self,
         node: Node<'a>,
@@ -216,7 +217,7 @@ impl<'a> View<'a> {
     }
 }
 
-/// Whether a member is equivalent to its default value, and so can be omitted. The view `member` must apply no
+/// Whether a member is equivalent to its default value, and so can be omitted. `member` must be a view without
 /// defaults.
 fn is_redundant<'a>(key: &[u8], member: &View<'a>, default: Node<'a>) -> bool {
     // A non-empty object is redundant if all its members are. Push it onto the stack to check them later.
@@ -275,7 +276,7 @@ impl<'a> Iterator for Children<'a> {
     }
 }
 
-/// Joins the members of two objects by key. Yields each key with its value on either side.
+/// Joins the members of two objects by key. Yields each key with its value in each object, if present.
 #[derive(Clone)]
 pub struct Paired<I: Iterator<Item: Clone>>(Peekable<I>, Peekable<I>);
 
