@@ -57,7 +57,8 @@ pub type OneByOne<'e, 'a> = Box<dyn Fn(Json<'a>) -> Json<'a> + 'e>;
 pub type AtOnce<'e, 'a> = Box<dyn Fn(&[Delivery<'a>]) + 'e>;
 
 /// Closures that prepare the effect for new messages. The effect is prepared again for each range of messages, because
-/// its call state must not be reused after an error. A message without content is passed to the effect as JSON null.
+/// its call state (`fn_extra`) must not be reused after an error. A message without content is passed to the effect as
+/// JSON null.
 pub enum BatchEffect<'e, 'a> {
     Each(Box<dyn Fn() -> Result<OneByOne<'e, 'a>> + 'e>),
     /// Prepares an effect that is called once with all messages of a range.
@@ -198,8 +199,9 @@ fn perform<'a>(
 
 /// Deletes the records of the messages that were not applied, so that a redelivery is treated as new.
 ///
-/// Other deliveries of the same ID in this batch get the same outcome, even if their content differs. No record remains
-/// for them to conflict with, and a consumer that discards a mismatch by its ID would otherwise lose both deliveries.
+/// Other deliveries of such a message ID in this batch get the outcome of the unapplied delivery, even if their content
+/// differs. No record remains for them to conflict with. If they were reported as mismatches, a consumer that discards
+/// mismatches by ID would lose both deliveries.
 fn take_back<'a>(
     store: &Store<'a>,
     subscriber: Text<'a>,

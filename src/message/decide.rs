@@ -56,7 +56,7 @@ pub struct Decided {
 
 /// Classifies each delivery as separate `accept_message` calls in batch order would, and inserts records for the new
 /// messages. The inserts are sorted by ID, so that two batches cannot deadlock. Fails with 55P03 if `deadline` passes
-/// while waiting, and with 40001 after losing [`ROUNDS`] rounds of inserts.
+/// while waiting, and with 40001 after [`ROUNDS`] rounds in which every insert conflicted.
 pub fn decide_many<'a>(
     store: &Store<'a>,
     batch: &MessageBatch<'a>,
@@ -125,8 +125,8 @@ pub fn decide_many<'a>(
             break;
         }
         if reserved.contains(&false) && !deadline.is_bounded() {
-            // The insert lost to another transaction and is assumed to have waited for it. Waits with a timeout are
-            // already counted by the store.
+            // An insert conflicted with another transaction, and is assumed to have waited for it. Waits with a timeout
+            // are already counted by the store.
             count::waited(Operation::Accept);
         }
         if reserved.contains(&false) && !reserved.contains(&true) {
@@ -159,7 +159,7 @@ pub fn decide_many<'a>(
         match verdict {
             ReplayVerdict::Replay(_) if first[n] == n => Ok(MessageDecision::Duplicate),
             ReplayVerdict::Replay(_) => Ok(MessageDecision::DuplicateInBatch),
-            // This message exceeds the limits on any stored message, so it cannot equal the accepted one.
+            // This message is too large or too deep to have been stored, so it cannot equal the accepted message.
             ReplayVerdict::Incomparable(Error::Argument { .. }) => {
                 count::mismatched(Operation::Accept);
                 Ok(MessageDecision::Mismatch)
@@ -179,9 +179,9 @@ pub fn decide_many<'a>(
     })
 }
 
-/// Returns, for each delivery, the index of the first delivery with the same ID; and the indexes of those first
-/// deliveries, sorted bytewise by ID. A delivery with an invalid ID points to itself and is left out of the second
-/// list.
+/// Returns two lists. The first gives, for each delivery, the index of the first delivery with the same ID. The second
+/// holds the indexes of those first deliveries, sorted bytewise by ID. A delivery with an invalid ID points to itself
+/// in the first list and is left out of the second.
 fn first_deliveries(
     deliveries: &[Delivery<'_>],
     failed: &[Option<Error>],

@@ -10,8 +10,9 @@ pub fn is_servers_fault(sqlstate: &str) -> bool {
         || CLASSES.iter().any(|class| sqlstate.starts_with(class))
 }
 
-/// Whether a SQLSTATE is XX000, whose cause only a retry reveals. Extensions raise it for bad input, but the server
-/// also raises it in rare races between sessions, such as on a row whose update is being rolled back.
+/// Whether a SQLSTATE is XX000, for which only a retry shows whether the message is at fault. Extensions raise it for
+/// bad input, but the server also raises it in rare races between sessions, such as on a row whose update is being
+/// rolled back.
 pub fn may_be_internal(sqlstate: &[u8]) -> bool {
     sqlstate == b"XX000"
 }

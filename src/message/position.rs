@@ -201,8 +201,9 @@ fn move_on<'a>(
         let last = accepted.next_back().unwrap_or(first);
         // A read-only transaction cannot write, so fail now instead of first waiting for another transaction.
         store.prevent_if_read_only();
-        // Wait for a concurrent writer once and reread the position, which may now be a duplicate. After that, unless
-        // there is a timeout, wait in the row lock's queue, where this call cannot starve.
+        // Wait once for a concurrent writer, then reread the stored position, because the new positions may have become
+        // duplicates. After that, unless there is a timeout, wait in the row lock's queue, where this call cannot
+        // starve.
         if !has_waited || deadline.is_bounded() {
             match store.wait_for_mover(stream, deadline)? {
                 WaitResult::TooLong => return Err(Error::InProgress),
