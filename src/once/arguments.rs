@@ -138,8 +138,8 @@ impl<'a> CheckedRequest<'a> {
         })
     }
 
-    /// Returns the scope, operation and key to hash into a digest, so that digests do not reveal equal requests under
-    /// different keys.
+    /// Returns the scope, operation and key to hash into a digest, so that equal requests under different keys get
+    /// different digests.
     pub fn parts(&self) -> [&'a [u8]; 3] {
         let key = self.request_key.map_or(b"".as_slice(), Text::bytes);
         [self.scope.bytes(), self.operation.name().bytes(), key]

@@ -50,7 +50,7 @@ pub fn failed(operation: Operation<'_>, error: &Error) {
     }
 }
 
-/// Counts a mismatch for a delivery that exceeds the limits for comparison with the accepted message.
+/// Counts a mismatch for a delivery that is too large or too deep to be compared with the accepted message.
 pub fn mismatched(operation: Operation<'_>) {
     count(operation, Count::Mismatched);
 }

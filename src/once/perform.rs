@@ -49,7 +49,7 @@ impl<'a> KeyedCall<'a> {
     }
 
     /// Checks the call against the existing record of its key, and counts the verdict in the metrics. If the record is
-    /// finished, waits until it is durable before reporting that; fails with 55P03 if the wait times out.
+    /// finished, first waits until it is durable; fails with 55P03 if that wait times out.
     pub fn evaluate(
         &self,
         store: &Store<'a>,
@@ -68,8 +68,8 @@ impl<'a> KeyedCall<'a> {
         Ok(verdict)
     }
 
-    /// Rejects an account that row security hides. This comes first, so that no replay, mismatch or wait reveals the
-    /// account.
+    /// Rejects an account that row security hides. This check comes first, so that no replay, mismatch or wait reveals
+    /// the account.
     fn require_visible_account(&self, store: &Store<'a>) -> Result<()> {
         match self.account_id {
             Some(account_id) if !visibility::is_visible(store, account_id)? => Err(
@@ -85,8 +85,8 @@ pub trait Effect<'a> {
     /// The value returned to the caller, in addition to the stored result.
     type Returned;
 
-    /// Returns the result that the effect is expected to have, if that is known without waiting. It is inserted with
-    /// the key, which saves a row version. [`once`] corrects the record if the actual result differs.
+    /// Returns the result that the effect is expected to have, if that is known without waiting. The result is inserted
+    /// with the key, which avoids a later update. [`once`] corrects the record if the actual result differs.
     fn predict(&self, store: &Store<'a>) -> Result<Option<RecordResult<'a>>>;
 
     /// Runs the effect and returns the result to store. `None` means that the effect rolled itself back, which frees
@@ -149,7 +149,7 @@ pub fn once<'a, E: Effect<'a>>(
     }
 }
 
-/// How many times a call starts over after losing a race with another transaction, before it gives up, normally with
+/// How many times a call starts over after losing a race with another transaction. The call then fails, normally with
 /// 40001.
 pub const ROUNDS: usize = 100;
 
@@ -168,7 +168,7 @@ pub enum Reservation<'a> {
 /// pending if that is `None`. `moved_account` is the account whose balance the call will update if it acquires the key.
 ///
 /// Fails with 55P03 if the deadline passes while another transaction holds the key, and with 40001 after [`ROUNDS`]
-/// lost inserts.
+/// conflicting inserts.
 pub fn reserve<'a>(
     store: &Store<'a>,
     call: &KeyedCall<'a>,

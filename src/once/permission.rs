@@ -42,7 +42,8 @@ pub fn open<'a>(
         grant::permit(&permit.grants, access, scope, setting::value)?;
     }
     if access == Access::Operate {
-        // On a Citus worker, require distributed tables here, because the SQL functions that purge and erase do not.
+        // On a Citus worker, check here that the tables are distributed, because the SQL functions that purge and erase
+        // do not check it.
         store.installation().require_shared_records()?;
     }
     Ok(match access {

@@ -247,7 +247,7 @@ pub fn has_finished(identity: &OwnedIdentity) -> bool {
     RESERVATIONS.with_borrow(|reservations| reservations.finished.contains_key(identity))
 }
 
-/// Returns the identity of the only open reservation. If there is not exactly one, the error is their number.
+/// Returns the identity of the only open reservation. If there is not exactly one, returns their count as the error.
 pub fn only_reserved() -> core::result::Result<OwnedIdentity, usize> {
     RESERVATIONS.with_borrow(|reservations| {
         let mut open = reservations.open.values();
