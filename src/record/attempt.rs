@@ -101,7 +101,7 @@ impl<'a> AttemptRecord<'a> {
         })
     }
 
-    /// Returns this record as it is after an update that stores `result` and `details`.
+    /// Returns a copy of this record that reflects an update storing `result` and `details`.
     pub fn with(&self, result: &RecordResult<'a>, details: &AttemptDetails<'a>) -> Self {
         AttemptRecord {
             record: Record {
@@ -148,7 +148,7 @@ pub enum AttemptEvent {
     Retried,
     Completed,
     Refused,
-    /// An operator settled the attempt with `reconcile_attempt`. The next two variants are its other verdicts.
+    /// An operator settled the attempt with `reconcile_attempt`. This and the next two variants are its three verdicts.
     ReconciledCompleted,
     ReconciledRefused,
     ReconciledRetry,

@@ -44,7 +44,7 @@ pub fn read<'a>(row: &[Value<'a>]) -> Option<Record<'a>> {
         },
         attempt: None,
         created_at,
-        // A debit completes in the transaction that created its record, so the creation time serves as both.
+        // A debit completes in the transaction that created its record, so `created_at` is also its completion time.
         completed_at: (state != RecordState::Pending).then_some(created_at),
     })
 }

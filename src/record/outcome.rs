@@ -5,7 +5,7 @@ use crate::record::state::RecordState;
 use crate::record::{EffectOutput, Record};
 use crate::value::Text;
 
-/// The state reported to the caller. A pending record is reported according to who holds it and the state of its lease.
+/// The state reported to the caller. For a pending record, it depends on the record's holder and lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReportedState {
     /// The caller holds the reservation or attempt, and must perform the request.

@@ -96,8 +96,8 @@ pub fn result_columns<'a>(result: &RecordResult<'a>) -> Row<'a> {
 /// The request that a call passed. A first call stores it, and a retry is compared with the stored one.
 #[derive(Clone, Debug)]
 pub enum IncomingRequest<'a> {
-    /// A JSON request. `identity` (scope, operation and key) is hashed into its digest, so that digests do not reveal
-    /// equal requests under different keys. `contract` is the operation's current contract, if one applies.
+    /// A JSON request. `identity` (scope, operation and key) is hashed into its digest, so that equal requests under
+    /// different keys get different digests. `contract` is the operation's current contract, if one applies.
     Body {
         request: Json<'a>,
         identity: [&'a [u8]; 3],

@@ -10,7 +10,7 @@ pub enum RecordState {
     Refused,
     /// An attempt ended without a known outcome, so the external effect may or may not have happened.
     Unknown,
-    /// The key was cancelled before any effect ran. Later requests with the key are rejected.
+    /// The key was canceled before any effect ran. Later requests with the key are rejected.
     Abandoned,
     /// The key was used, and its record has been purged or erased, leaving only a tombstone.
     Gone,
