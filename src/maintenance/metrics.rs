@@ -31,7 +31,7 @@ fn released_counters(call: &FunctionCall<'_>) -> Result<Datum> {
     Ok(call.rows(rows.iter().map(Vec::as_slice)))
 }
 
-/// The index of the column `without_key`, which follows the operation, the start time, the counts and the oldest replay.
+/// The index of column `without_key`, which follows the operation, the start time, the counts and the oldest replay.
 const WITHOUT_KEY: usize = counters::KINDS + 3;
 
 fn rows<'a>(call: &FunctionCall<'a>) -> Result<Vec<Row<'a>>> {

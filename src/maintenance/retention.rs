@@ -23,8 +23,9 @@ sql_functions! {
 /// The time between two progress notices of a purge, in microseconds.
 const PROGRESS_INTERVAL: i64 = 10_000_000;
 
-/// Purges expired records, with one transaction per batch. No statement may resolve a name after a commit: the table
-/// owner could have redefined the object, and its code would run with the caller's privileges.
+/// Purges expired records, with one transaction per batch. After a commit, no statement may resolve a name as the
+/// caller: the table owner could have redefined the object, and the owner's code would run with the caller's
+/// privileges.
 fn purge(
     call: &FunctionCall<'_>,
     batch_size: Option<i32>,
