@@ -83,8 +83,8 @@ impl Contract {
             .filter(|values| matches!(values, Node::Object(_)));
         Ok(Contract {
             defined: true,
-            // The CHECK constraint accepts intervals such as '361 days -1 year' that are not positive by our count.
-            // Purging ignores such a retention, so ignore it here too.
+            // The CHECK constraint accepts intervals such as '361 days -1 year', which are negative when a year counts
+            // as 365.25 days. Purging ignores such a retention, so ignore it here too.
             retention: contract.retention.filter(|&retention| retention > 0),
             // The CHECK constraint counts a year as 360 days, so a lease that it accepts can be out of range here.
             lease: contract.lease.clamp(1, MAX_LEASE),

@@ -3,8 +3,8 @@
 //!
 //! An error's machine-readable reason is sent as its constraint name, and repeated in DETAIL because some drivers drop
 //! that field. The SQLSTATE alone determines what a client should do: never retry 22023 with the same key; retry 55P03,
-//! 40001, 40P01 and a lost connection; treat 55000 as a bug in the application. No message may show a stored request, a
-//! response or another scope's key.
+//! 40001, 40P01 and a lost connection; treat 55000 as a bug in the application. An error message must never show a
+//! stored request, a response or another scope's key.
 
 use crate::json::Difference;
 use crate::pg::errors::ErrorReport;
@@ -46,8 +46,8 @@ pub enum Error {
     StaleAttempt,
     /// The call would finish an attempt that this transaction began, whose record is not durable yet.
     SameTransaction,
-    /// The transaction finished an attempt that it began, which `idempotency.transactional_tests` allows only if it
-    /// rolls back.
+    /// The transaction is committing after it finished an attempt that it began. `idempotency.transactional_tests`
+    /// allows that only in a transaction that rolls back.
     TransactionalTest,
     /// The contract lists the HTTP status in `transient_statuses`, so a response with it is not stored.
     Transient {
@@ -85,7 +85,7 @@ pub enum Error {
     NotDistributed { table: &'static str },
     /// The type of a column of the extension's tables was changed.
     ColumnType,
-    /// The record was written by a later version, in a format that this one cannot read.
+    /// The record was written by a later version of the extension, in a format that this version cannot read.
     NewerRecord,
 }
 

@@ -1,15 +1,15 @@
 //! The limits on arguments and stored values. `sql/limits.sql` defines them for SQL code, and the regression test
 //! `limits_agree` compares both files with `docs/reference.md`.
 
-/// Upper bounds on the records that any release may have stored. They may only be raised: lookups, comparisons and
-/// replays use them, so that lowering a limit on new input never makes an existing record unusable.
+/// Upper bounds on the records that any release may have stored. Lookups, comparisons and replays use these bounds, so
+/// that lowering a limit on new input never makes an existing record unusable. Never lower them.
 pub mod stored {
     /// The maximum size of a request, message or response, both as `jsonb` and as text: 200 MiB. A row with two such
     /// values stays below the server's 1 GB limit on a COPY line, even if a dump doubles every backslash.
     pub const BODY_BYTES: usize = 200 * 1024 * 1024;
 
-    /// The maximum nesting depth of a JSON body. The server can build deeper values than it can parse, and a dump of
-    /// those could not be restored. Parsing this depth takes less than half of the server's stack.
+    /// The maximum nesting depth of a JSON body. The server can build values that are too deep for it to parse, and a
+    /// dump that contains them could not be restored. Parsing this depth takes less than half of the server's stack.
     pub const BODY_LEVELS: usize = 5_000;
 
     /// The maximum length of a lease, in days.

@@ -1,7 +1,7 @@
 //! Tests that run inside a server, each in one transaction that is rolled back. Tests that need several sessions or a
 //! commit are in `tests/`.
 
-/// The set-up hooks that pgrx-tests requires.
+/// The setup hooks that pgrx-tests requires.
 #[cfg(test)]
 pub mod pg_test {
     pub fn setup(_options: Vec<&str>) {}

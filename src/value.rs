@@ -173,7 +173,7 @@ pub enum ColumnType {
 pub struct Column {
     pub name: &'static str,
     pub kind: ColumnType,
-    /// The part of the column's definition that follows the type, as the server prints it, such as `NOT NULL`.
+    /// The column's other properties, in the format of `Part::facts`, such as `not null = clock_timestamp()`.
     pub rest: &'static str,
 }
 
@@ -187,7 +187,7 @@ pub const fn column(name: &'static str, kind: ColumnType) -> Column {
 }
 
 impl Column {
-    /// Returns this column with `rest`, such as `NOT NULL`, as the part of its definition that follows the type.
+    /// Returns this column with its other properties set to `rest`, such as `not null`.
     pub const fn that(self, rest: &'static str) -> Self {
         Column { rest, ..self }
     }

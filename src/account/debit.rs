@@ -131,8 +131,8 @@ pub fn debit(
 pub struct DebitEffect<'a> {
     pub account_id: i64,
     pub amount: i64,
-    /// Caches the last balance and the response built for it, because the actual balance nearly always equals the
-    /// predicted one.
+    /// Caches the last balance and the response built for it. The actual balance nearly always equals the predicted
+    /// balance, so the response is usually built only once.
     latest: Cell<Option<(i64, Json<'a>)>>,
 }
 

@@ -63,8 +63,8 @@ fn abandon_or_find<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Resu
         state: RecordState::Abandoned,
         ..RecordResult::PENDING
     };
-    // `idempotency_record` has a `completed_at` column, which is set by an update after the insert has won the key. The
-    // other tables get their final row in the insert.
+    // `idempotency_record` has a `completed_at` column, which is set by an update after the insert has acquired the
+    // key. In the other tables, the insert writes the final row.
     let at_once = !matches!(call.identity, Identity::Request { .. });
     match crate::once::reserve(store, &call, || Ok(at_once.then_some(ABANDONED)), None)? {
         Reservation::Acquired { created_at, .. } => {
