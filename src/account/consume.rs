@@ -65,8 +65,8 @@ pub fn consumption<'a>(
     amount: Option<i64>,
 ) -> Result<ConsumeArguments<'a>> {
     Ok(ConsumeArguments {
-        // Only a first call rejects a blank subscriber. Version 0.1.0 accepted blank ones, and redeliveries of those
-        // messages must still be recognized.
+        // A blank subscriber is rejected later, and only if the message has no record. Version 0.1.0 accepted blank
+        // subscribers, and redeliveries of their messages must still be recognized.
         subscriber: identity::name("subscriber", subscriber)?,
         message_id: identity::required("message_id", message_id)?,
         account_id: identity::required("account_id", account_id)?,

@@ -29,8 +29,8 @@ fn move_balance(
         if let Some(balance) = store.move_balance(account_id, amount, direction)? {
             return Ok(balance);
         }
-        // No row was updated, so read the balance to find out why. A concurrent credit may have made it sufficient
-        // since the update, in which case the loop tries again.
+        // No row was updated, so read the balance to find out why. If a concurrent credit has made the balance
+        // sufficient since the update, the loop tries again.
         match store.balance(account_id)? {
             None => return Err(missing(store, table, account_id)),
             Some(balance) if direction.apply(balance, amount)?.is_none() => {

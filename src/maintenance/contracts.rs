@@ -22,8 +22,8 @@ pub fn defaults(call: &FunctionCall<'_>) -> Result<Datum> {
 pub fn changed(call: &FunctionCall<'_>) -> Result<Datum> {
     if let Some(table) = call.triggering_table() {
         extension::announce_change(table);
-        // On Citus the trigger fires on a shard, whose invalidations sessions ignore. Invalidate the contracts table
-        // too.
+        // On Citus the trigger fires on a shard, but sessions watch only the extension's own tables for invalidations.
+        // Invalidate `operation_contract` too, so that sessions discard their cached contracts and grants.
         let schema = extension::schema_of_function(call.function());
         if let Some(contracts) = extension::look_up(CONTRACT, schema) {
             extension::announce_change(contracts.oid);

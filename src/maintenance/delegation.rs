@@ -39,9 +39,9 @@ fn plan_call<'a>(
     })
 }
 
-/// Rewrites a debit or credit so that it passes this session's `wait_timeout` to the worker. Returns `None` for other
-/// calls, which must then run locally: their effects may need local tables, and an attempt's history records the
-/// caller's `application_name`.
+/// Rewrites a debit or credit so that it passes this session's `idempotency.wait_timeout` to the Citus worker. Returns
+/// `None` if the call must run on this node instead. Calls of all other functions must, because their effects may need
+/// local tables, and because an attempt's history records the caller's `application_name`.
 fn with_wait_timeout(
     call: &FunctionCall<'_>,
     planned: &PlannedCall<'_>,
@@ -52,13 +52,15 @@ fn with_wait_timeout(
         "consume_once" => 3,
         _ => return Ok(None),
     };
-    // On a worker, the call already carries the caller's timeout, which the worker's setting must not replace. A plan
-    // that may be reused must not embed the setting's current value either.
+    // Do not rewrite a call that another node has delegated: it already carries the original caller's timeout, which
+    // this node's setting must not replace. Do not rewrite a reusable plan either, because it would keep the setting's
+    // current value.
     if citus::is_internal_session() || !planned.is_executed_at_once() {
         return Ok(None);
     }
     let store = Store::open(call.function(), call.memory())?;
-    // Row security policies and `lock_timeout` also depend on this session, so the call must run locally.
+    // Row security policies and `lock_timeout` depend on this session's state, which the worker does not have. If
+    // either applies, the call must run on this node.
     if store.row_security_applies() || citus::has_lock_timeout() {
         return Ok(None);
     }

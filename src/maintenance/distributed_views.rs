@@ -15,8 +15,8 @@ sql_functions! {
     idempotency_read_distributed_0_3(Text) = read;
 }
 
-/// Returns the rows of `source` in the scopes that the caller may read. Roles can call this function directly instead
-/// of through a view, so it must check their grants itself.
+/// Returns the rows of the monitoring view's data source `source`, limited to the scopes that the caller may read. A
+/// role can call this function directly, bypassing the view, so the function checks the caller's grants itself.
 fn read<'a>(call: &FunctionCall<'a>, source: Option<Text<'a>>) -> Result<Datum> {
     let source = identity::required("source", source)?;
     let store = Store::open(call.function(), call.memory())?;
@@ -31,7 +31,8 @@ fn granted_scopes<'a>(caller: &CallerGrants, access: Access, memory: Memory<'a>)
     if caller.free || grant::permits_all(&caller.grants, access) {
         return Value::Null;
     }
-    // `arrays::texts` requires at least one element. No scope is empty, so the empty string grants nothing.
+    // Start with the empty string, because `arrays::texts` requires at least one element. It matches no row, because no
+    // scope is empty.
     let mut scopes = vec![memory.text(b"")];
     for grant in &caller.grants {
         let scope = match &grant.scopes {

@@ -32,8 +32,8 @@ fn has_access<'a>(
     Ok(call.value(Value::Bool(has)))
 }
 
-/// Gives grantees the SQL privileges that their grants require. This runs as the table owner, so that the owner's
-/// triggers and policies do not run with a superuser's privileges.
+/// Gives grantees the SQL privileges that their grants require. The statements run as the table owner even if the
+/// caller is a superuser, so that the owner's triggers and policies never run with superuser privileges.
 fn sync_grants(call: &FunctionCall<'_>) -> Result<Datum> {
     Store::open(call.function(), call.memory())?.sync_grants()?;
     Ok(call.nothing())

@@ -19,8 +19,8 @@ fn call_counts(call: &FunctionCall<'_>) -> Result<Datum> {
     Ok(call.rows(rows(call)?.iter().map(Vec::as_slice)))
 }
 
-/// Returns the counters in the row format that the 0.3.0 view expects. That format has no `without_key` column, and
-/// carries the count as text in the reason column.
+/// Returns the counters in the row format of the 0.3.0 view. That format has no `without_key` column, so that count is
+/// returned as text in the last column, which otherwise gives the reason why the counters are unavailable.
 fn released_counters(call: &FunctionCall<'_>) -> Result<Datum> {
     let mut rows = rows(call)?;
     for row in &mut rows {

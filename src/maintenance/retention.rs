@@ -23,9 +23,10 @@ sql_functions! {
 /// The time between two progress notices of a purge, in microseconds.
 const PROGRESS_INTERVAL: i64 = 10_000_000;
 
-/// Purges expired records, with one transaction per batch. After a commit, no statement may resolve a name as the
-/// caller: the table owner could have redefined the object, and the owner's code would run with the caller's
-/// privileges.
+/// Purges expired records, with one transaction per batch.
+///
+/// After the first commit, no statement may resolve an object name while running as the caller. The table owner could
+/// have redefined the object between transactions, and the owner's code would then run with the caller's privileges.
 fn purge(
     call: &FunctionCall<'_>,
     batch_size: Option<i32>,
@@ -133,7 +134,7 @@ fn forget_request<'a>(
 /// Opens the store. Fails with 42501 unless the caller has `operate` access to `scope`, or to every scope if it is
 /// `None`.
 fn operate<'a>(call: &FunctionCall<'a>, scope: Option<Text<'a>>) -> Result<Store<'a>> {
-    // Real scopes are never empty, so only a grant for every scope permits the empty string.
+    // `None` is checked as the empty string. No real scope is empty, so only a grant for every scope matches it.
     let scope = || scope.map_or_else(Vec::new, |scope| scope.bytes().to_vec());
     permission::open(call, Access::Operate, scope)
 }
@@ -150,7 +151,7 @@ fn require_rows(what: &str, rows: Option<i32>) -> Result<i32> {
     Ok(rows)
 }
 
-/// The validated scope of a `forget_scope` or `forget_request` call, with the store.
+/// The target of a `forget_scope` or `forget_request` call: the validated scope and the open store.
 struct Erasure<'a> {
     store: Store<'a>,
     scope: Text<'a>,
@@ -159,7 +160,7 @@ struct Erasure<'a> {
 }
 
 fn erasure<'a>(call: &FunctionCall<'a>, scope: Option<Text<'a>>) -> Result<Erasure<'a>> {
-    // A blank scope is allowed here, because version 0.1.0 stored messages under blank subscribers.
+    // Accept a scope that consists only of whitespace, because version 0.1.0 stored messages under such subscribers.
     let scope = identity::name("scope", scope)?;
     Ok(Erasure {
         store: operate(call, Some(scope))?,

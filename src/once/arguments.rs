@@ -28,8 +28,8 @@ pub struct CheckedRequest<'a> {
     pub request_key: Option<Text<'a>>,
 }
 
-/// Validates the scope, operation and request key (22023), and checks that the caller has `use` access to the scope
-/// (42501).
+/// Validates the scope, operation and request key, and opens the store. Fails with 22023 if an argument is invalid, and
+/// with 42501 unless the caller has `use` access to the scope.
 pub fn request<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,
@@ -65,8 +65,9 @@ pub fn request_by<'a>(
     let request_key = match request_key {
         None if !contract.key_required => None,
         key => {
-            // A key may have a record from before `max_key_bytes` was lowered, so accept any length that a contract can
-            // allow. The current limit is enforced later, on a first call.
+            // The key's record may have been stored before the contract's `max_key_bytes` was lowered, so accept any
+            // length up to the highest limit that a contract can set. `max_key_bytes` is enforced later, if the key has
+            // no record.
             let could_be = key.is_some_and(|key| key.bytes().len() <= CONTRACT_KEY_LIMIT);
             let max_bytes = if could_be {
                 CONTRACT_KEY_LIMIT
@@ -103,8 +104,8 @@ impl<'a> CheckedRequest<'a> {
         identity::required("request_key", self.request_key)
     }
 
-    /// Returns the identity as a primary key of the operation's table. Fails with 22023 if the key is NULL, or if the
-    /// scope or key has the wrong format for a built-in operation.
+    /// Converts the scope, operation and request key to the primary key of the operation's record table. Fails with
+    /// 22023 if the key is NULL, or if the scope or key has the wrong format for a built-in operation.
     pub fn identity(&self) -> Result<Identity<'a>> {
         let request_key = self.key()?;
         match self.operation {
@@ -128,8 +129,8 @@ impl<'a> CheckedRequest<'a> {
         }
     }
 
-    /// The identity as a key of `idempotency_record`, for any operation. Used to look up this transaction's
-    /// reservations.
+    /// Returns the scope, operation and request key as an [`Identity::Request`], to look up this transaction's
+    /// reservations. Unlike [`Self::identity`], it does not parse the scope or key of a built-in operation.
     pub fn as_reserved(&self) -> Result<Identity<'a>> {
         Ok(Identity::Request {
             scope: self.scope,
@@ -138,14 +139,15 @@ impl<'a> CheckedRequest<'a> {
         })
     }
 
-    /// Returns the scope, operation and key to hash into a digest, so that equal requests under different keys get
-    /// different digests.
+    /// Returns the scope, operation and request key (empty if NULL) as bytes. Digests include them, so that equal
+    /// requests under different keys get different digests.
     pub fn parts(&self) -> [&'a [u8]; 3] {
         let key = self.request_key.map_or(b"".as_slice(), Text::bytes);
         [self.scope.bytes(), self.operation.name().bytes(), key]
     }
 
-    /// Combines a request body with this identity and contract, for storage or comparison.
+    /// Combines a request body with this call's scope, operation, key and contract, so that the body can be stored or
+    /// compared with a stored request.
     pub fn incoming(&self, request: Json<'a>) -> IncomingRequest<'a> {
         IncomingRequest::Body {
             request,
@@ -162,8 +164,8 @@ impl<'a> CheckedRequest<'a> {
         }
     }
 
-    /// Applies the first-call checks to a call without a key: the operation must be allowed, and the request within the
-    /// contract's limits.
+    /// Validates a call without a key as if it were a first call: `idempotency.unknown_operations` must permit the
+    /// operation, and the request must be within the contract's limits.
     pub fn admit_without_key(&self, request: Json<'a>) -> Result<()> {
         first_call::is_known(&self.contract, self.operation)?;
         body::admit("request", request, self.contract.max_request_bytes)

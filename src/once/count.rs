@@ -1,11 +1,13 @@
-//! Maps call results to the counters of `idempotency_metrics`. Most waits are counted in `store` instead.
+//! Maps call results to the counters of `idempotency_metrics`. Waits are mostly counted by `Store::count_wait`, not
+//! here.
 
 use crate::error::Error;
 use crate::identity::{Identity, Operation};
 use crate::record::{Record, RecordState, ReplayVerdict};
 use crate::store::counters::{self, Count};
 
-/// Counts a call that found an existing record, under the counter for its verdict.
+/// Counts a call that found an existing record as replayed, mismatched, gone or in progress, according to `verdict`.
+/// The other verdicts are not counted.
 pub fn verdict<'a>(
     identity: Identity<'a>,
     record: &Record<'a>,
@@ -50,12 +52,13 @@ pub fn failed(operation: Operation<'_>, error: &Error) {
     }
 }
 
-/// Counts a mismatch for a delivery that is too large or too deep to be compared with the accepted message.
+/// Counts a mismatch for a redelivered message that is too large or too deeply nested to be compared with the stored
+/// message.
 pub fn mismatched(operation: Operation<'_>) {
     count(operation, Count::Mismatched);
 }
 
-/// Counts a wait that the store could not observe, such as one inside a batch insert.
+/// Counts a wait that `Store` did not count itself, such as a wait inside the INSERT of a message batch.
 pub fn waited(operation: Operation<'_>) {
     count(operation, Count::Waited);
 }
@@ -65,7 +68,7 @@ pub fn in_progress(operation: Operation<'_>) {
     count(operation, Count::InProgress);
 }
 
-/// Counts an attempt call whose wait timed out, and returns the 55P03 error to raise.
+/// Counts a call on an attempt as "in progress" after its wait timed out, and returns the 55P03 error to raise.
 pub fn too_long(operation: Operation<'_>) -> Error {
     in_progress(operation);
     Error::InProgress
@@ -75,8 +78,9 @@ fn count(operation: Operation<'_>, count: Count) {
     counters::count(operation.name().bytes(), count);
 }
 
-/// Counts a stream position as executed if it is new (`is_beyond`), and otherwise as replayed. The replay's age is
-/// recorded as 0, because the time of the first delivery is not stored.
+/// Counts a message that is deduplicated by its position in a stream: as executed if the position is beyond the last
+/// accepted one (`is_beyond`), and otherwise as replayed. The replay's age is recorded as 0, because the time of the
+/// first delivery is not stored.
 pub fn by_position(is_beyond: bool) {
     let count = if is_beyond {
         Count::Executed

@@ -1,4 +1,5 @@
-//! Checks that apply only to a first call. A retry is replayed even if the contract has become stricter.
+//! Checks that apply only to a first call, whose key has no record yet. A retry skips them, so that it is replayed even
+//! if the contract has become stricter.
 
 use crate::contract::Contract;
 use crate::error::{Error, Result};

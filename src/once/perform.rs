@@ -21,8 +21,8 @@ pub struct KeyedCall<'a> {
     pub incoming: IncomingRequest<'a>,
     /// The account that the record belongs to. Only debits and credits have one.
     pub account_id: Option<i64>,
-    /// The contract whose limits and storage settings apply to a first call. `debit_once` and `consume_once` pass
-    /// `None`.
+    /// The contract whose limits and storage settings apply if the key has no record yet. `None` for `debit_once` and
+    /// `consume_once`.
     pub contract: Option<Rc<Contract>>,
     /// How long to wait for another transaction that holds the key.
     pub deadline: Deadline,
@@ -48,8 +48,8 @@ impl<'a> KeyedCall<'a> {
         })
     }
 
-    /// Checks the call against the existing record of its key, and counts the verdict in the metrics. If the record is
-    /// finished, first waits until it is durable; fails with 55P03 if that wait times out.
+    /// Decides whether the key's existing record can be replayed for this call, and counts the verdict in the metrics.
+    /// Before reporting a finished record, waits until the record is durable; fails with 55P03 if the wait times out.
     pub fn evaluate(
         &self,
         store: &Store<'a>,
@@ -61,15 +61,15 @@ impl<'a> KeyedCall<'a> {
         if let ReplayVerdict::Replay(_) | ReplayVerdict::Abandoned | ReplayVerdict::Gone = verdict {
             wait_until_durable(store, self.identity.operation(), self.deadline, durability)?;
         }
-        // A call without a request, such as abandon_request, is not a retry.
+        // A call that passes no request body, such as `abandon_request`, is not a retry, so it is not counted.
         if !matches!(self.incoming, IncomingRequest::Nothing) {
             count::verdict(self.identity, record, &verdict, now);
         }
         Ok(verdict)
     }
 
-    /// Rejects an account that row security hides. This check comes first, so that no replay, mismatch or wait reveals
-    /// the account.
+    /// Rejects the call if row security hides its account. Call this before looking up the record, so that no replay,
+    /// mismatch or wait reveals that the account exists.
     fn require_visible_account(&self, store: &Store<'a>) -> Result<()> {
         match self.account_id {
             Some(account_id) if !visibility::is_visible(store, account_id)? => Err(
@@ -82,7 +82,7 @@ impl<'a> KeyedCall<'a> {
 
 /// The work that [`once`] runs for the first call with a key.
 pub trait Effect<'a> {
-    /// The value returned to the caller, in addition to the stored result.
+    /// An additional value that the effect returns to the caller of [`once`]. It is not stored, so a replay lacks it.
     type Returned;
 
     /// Returns the result that the effect is expected to have, if that is known without waiting. The result is inserted
@@ -96,7 +96,8 @@ pub trait Effect<'a> {
 
 /// The result of [`once`]: the effect either ran or was replayed.
 pub enum OnceResult<'a, T> {
-    /// This call ran the effect. `created_at` is `None` if it was rolled back.
+    /// This call ran the effect. `created_at` is the record's creation time, or `None` if the effect rolled itself back
+    /// and the record was deleted.
     Performed {
         returned: T,
         created_at: Option<i64>,
@@ -112,7 +113,8 @@ pub fn once<'a, E: Effect<'a>>(
     call: &KeyedCall<'a>,
     effect: &E,
 ) -> Result<OnceResult<'a, E::Returned>> {
-    // An effect with an account always updates its balance, so the account is also the `moved_account`.
+    // An effect that has an account always updates that account's balance, so `call.account_id` can be passed as
+    // `moved_account`.
     match reserve(store, call, || effect.predict(store), call.account_id)? {
         Reservation::Found(record) => {
             let verdict = call.evaluate(store, &record, Durability::Session)?;
@@ -149,8 +151,8 @@ pub fn once<'a, E: Effect<'a>>(
     }
 }
 
-/// How many times a call starts over after losing a race with another transaction. The call then fails, normally with
-/// 40001.
+/// The maximum number of tries for a call that keeps losing races with other transactions. After the last try the call
+/// fails, normally with 40001.
 pub const ROUNDS: usize = 100;
 
 /// The result of [`reserve`].
@@ -158,7 +160,7 @@ pub enum Reservation<'a> {
     /// This call inserted the record, and now holds the key.
     Acquired {
         created_at: i64,
-        /// The result that was inserted: the predicted one, or pending.
+        /// The result stored in the new record: the predicted result, or `RecordResult::PENDING` if there was none.
         result: RecordResult<'a>,
     },
     Found(Record<'a>),
@@ -185,7 +187,8 @@ pub fn reserve<'a>(
         if let Some(record) = store.find(call.identity)? {
             return Ok(Reservation::Found(record));
         }
-        // A read-only transaction cannot insert, so fail now instead of first waiting for the key's holder.
+        // A read-only transaction cannot insert the record, so fail now instead of after waiting for another
+        // transaction to release the key.
         store.prevent_if_read_only();
         if call.deadline.is_bounded() && !store.wait_for_holder(call.identity, call.deadline)? {
             return Err(Error::InProgress);

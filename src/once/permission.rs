@@ -30,7 +30,8 @@ pub fn enter_by<'a>(
     open(call, access, scope)?.on(table)
 }
 
-/// Opens the store without selecting a table. Fails with 42501 unless the caller has `access` to the scope.
+/// Opens the store for SQL access only, without choosing a record table. Fails with 42501 unless the caller has
+/// `access` to the scope.
 pub fn open<'a>(
     call: &FunctionCall<'a>,
     access: Access,
@@ -42,8 +43,8 @@ pub fn open<'a>(
         grant::permit(&permit.grants, access, scope, setting::value)?;
     }
     if access == Access::Operate {
-        // On a Citus worker, check here that the tables are distributed, because the SQL functions that purge and erase
-        // do not check it.
+        // The SQL functions that purge and erase records do not check that a Citus worker's tables are distributed, so
+        // check it for them here.
         store.installation().require_shared_records()?;
     }
     Ok(match access {

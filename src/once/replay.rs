@@ -25,7 +25,7 @@ pub fn wait_until_durable(
     if xmins.is_empty() {
         return Ok(());
     }
-    // Release the index locks, which would block REINDEX during the wait.
+    // Close the tables before waiting. This releases the locks on their indexes, which would block REINDEX.
     store.close();
     let limit = deadline.left().map(|left| left.max(MIN_WAIT));
     if durability::wait(xmins, durability, limit) {

@@ -17,8 +17,9 @@ pub fn stored<'a>(checked: &CheckedRequest<'a>, whole: RecordResult<'a>) -> Reco
     stored_by(&checked.contract, checked, whole)
 }
 
-/// Whether the record holds this result, allowing for a change of `keep_response` since it was stored. A redacted
-/// response is recognized only under the current redaction settings, because the earlier paths are not stored.
+/// Whether the record stores the result `whole`, even if the contract's `keep_response` has changed since the record
+/// was written. A redacted response matches only under the current redaction settings, because the record does not
+/// store which JSON paths were redacted.
 pub fn has_ended_as<'a>(
     checked: &CheckedRequest<'a>,
     record: &Record<'a>,
@@ -32,8 +33,8 @@ pub fn has_ended_as<'a>(
         };
         is_finished_as(record, &stored_by(&contract, checked, whole))
     };
-    // `Nothing` is tried only if it is the current mode. Otherwise a record that was reconciled without a response
-    // would match any response.
+    // `StorageMode::Nothing` is tried only if it is the contract's current mode. Otherwise a record that was reconciled
+    // without a response would match any response.
     [today, StorageMode::Whole, StorageMode::Digest]
         .into_iter()
         .any(is_kept_by)
@@ -70,7 +71,7 @@ pub fn is_finished_as(record: &Record<'_>, result: &RecordResult<'_>) -> bool {
         && a.refusal == b.refusal
 }
 
-/// Converts a result into the outcome for the call that produced it, as opposed to a replay.
+/// Builds the outcome of the call that ran the effect and produced `result`, with `replayed` set to false.
 pub fn performed<'a>(result: RecordResult<'a>, created_at: Option<i64>) -> Outcome<'a> {
     Outcome {
         state: ReportedState::Of(result.state),
@@ -81,7 +82,8 @@ pub fn performed<'a>(result: RecordResult<'a>, created_at: Option<i64>) -> Outco
     }
 }
 
-/// Returns the outcome that a lookup reports for a record, taking into account whether this transaction holds its key.
+/// Returns the outcome that a lookup reports for a record. A pending record is reported by the state of its lease at
+/// `now`, unless this transaction has reserved the key or is running its effect.
 pub fn found<'a>(identity: Identity<'a>, record: &Record<'a>, now: i64) -> Outcome<'a> {
     if unfinished::is_busy() && unfinished::is_open(&identity.to_owned()).is_some() {
         Outcome::of(record)

@@ -13,7 +13,7 @@ use crate::pg::memory::allocator;
 use core::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
 
-/// PostgreSQL's `SubTransactionId`, which also identifies the top-level transaction.
+/// PostgreSQL's `SubTransactionId`. The top-level transaction has such an ID too.
 pub type SubTransactionId = u32;
 
 /// The reason why this transaction holds a key.
@@ -21,7 +21,7 @@ pub type SubTransactionId = u32;
 pub enum ReservationKind {
     /// The key's effect is running, further up the call stack.
     Running,
-    /// `reserve_request` reserved the key, and it has not been completed or refused yet.
+    /// `reserve_request` has reserved the key, and the request has not been completed or refused yet.
     Reserved,
 }
 
@@ -40,7 +40,8 @@ enum ReservationEvent {
     Finished(u64, OwnedIdentity),
 }
 
-/// The position in the undo log of a subtransaction's first change.
+/// The index of a subtransaction's first entry in the undo log. Rolling the subtransaction back undoes that entry and
+/// all later ones.
 #[derive(Debug)]
 struct SubtransactionMark {
     subtransaction: SubTransactionId,
@@ -50,12 +51,13 @@ struct SubtransactionMark {
 #[derive(Debug, Default)]
 struct Reservations {
     running: Vec<RunningEffect>,
-    /// The open reservations, by sequence number.
+    /// The keys that `reserve_request` has reserved and that are not yet completed or refused, by sequence number.
     open: BTreeMap<u64, OwnedIdentity>,
-    /// The sequence numbers of each identity's open reservations. An identity has more than one only if its record was
-    /// deleted and it was reserved again.
+    /// The reverse index of `open`: the sequence numbers of each key's open reservations. A key has more than one only
+    /// if its record was deleted and the key was reserved again in this transaction.
     numbers: HashMap<OwnedIdentity, Vec<u64>>,
-    /// How many times each identity was finished in this transaction.
+    /// For each key, the number of its reservations that this transaction has completed or refused. A key can be
+    /// reserved again after its record is deleted, and a rollback to a savepoint must undo only the later completions.
     finished: HashMap<OwnedIdentity, usize>,
     log: Vec<ReservationEvent>,
     marks: Vec<SubtransactionMark>,
@@ -68,8 +70,8 @@ thread_local! {
 }
 
 impl Reservations {
-    /// Allocates space for one more event before any change, so that an out-of-memory error leaves the state
-    /// consistent.
+    /// Preallocates the collections for one more reservation or completion. Call it before changing any of them, so
+    /// that an out-of-memory error leaves them consistent.
     fn make_room(&mut self) {
         allocator::reserve(|| {
             self.numbers.try_reserve(1)?;
@@ -194,7 +196,7 @@ impl Reservations {
     }
 }
 
-/// Records that `subtransaction` has reserved a key or started its effect.
+/// Records that `subtransaction` has reserved a key, or has started to run the key's effect.
 pub fn open(identity: OwnedIdentity, how: ReservationKind, subtransaction: SubTransactionId) {
     RESERVATIONS.with_borrow_mut(|reservations| {
         reservations.opened += 1;
@@ -237,17 +239,18 @@ pub fn is_open(identity: &OwnedIdentity) -> Option<ReservationKind> {
     })
 }
 
-/// Marks the identity's reservation as finished. Returns false if it has no open reservation.
+/// Marks the key's latest open reservation as completed or refused. Returns false if the key has no open reservation.
 pub fn finish(identity: &OwnedIdentity, subtransaction: SubTransactionId) -> bool {
     RESERVATIONS.with_borrow_mut(|reservations| reservations.finish(identity, subtransaction))
 }
 
-/// Whether this transaction has reserved and finished an identity.
+/// Whether this transaction has reserved the key with `reserve_request`, and then completed or refused the request.
 pub fn has_finished(identity: &OwnedIdentity) -> bool {
     RESERVATIONS.with_borrow(|reservations| reservations.finished.contains_key(identity))
 }
 
-/// Returns the identity of the only open reservation. If there is not exactly one, returns their count as the error.
+/// Returns the scope, operation and key of the transaction's only open reservation. If there are none or several, the
+/// error is the number of open reservations.
 pub fn only_reserved() -> core::result::Result<OwnedIdentity, usize> {
     RESERVATIONS.with_borrow(|reservations| {
         let mut open = reservations.open.values();
@@ -258,8 +261,8 @@ pub fn only_reserved() -> core::result::Result<OwnedIdentity, usize> {
     })
 }
 
-/// Returns the identity for `current_request`: the innermost running effect or the latest open reservation, whichever
-/// began later.
+/// Returns the scope, operation and key that `current_request` reports: those of the innermost running effect or of the
+/// latest open reservation, whichever began later.
 pub fn current() -> Option<OwnedIdentity> {
     RESERVATIONS.with_borrow(|reservations| {
         let running = reservations.running.last();
@@ -293,7 +296,8 @@ pub fn check() -> Result<()> {
 /// Discards all tracked state. Called at the end of a transaction.
 pub fn clear() {
     RESERVATIONS.with_borrow_mut(|reservations| {
-        // Most transactions have opened nothing and skip this. Replacing the whole value also frees its memory.
+        // Most transactions run no effect and reserve no key, so they have nothing to reset. Replacing the whole value
+        // also frees the memory of its collections.
         if reservations.opened > 0 {
             *reservations = Reservations::default();
         }

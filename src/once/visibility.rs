@@ -4,7 +4,8 @@ use crate::error::{Error, Result};
 use crate::identity::RecordTable;
 use crate::store::{layout, Store};
 
-/// Whether the caller may see the account. Always true if row security does not apply, even for a missing account.
+/// Whether row security lets the caller see the account. If row security does not apply to the caller, returns true
+/// without checking that the account exists.
 pub fn is_visible(store: &Store<'_>, account_id: i64) -> Result<bool> {
     Ok(!store.row_security_applies() || store.balance(account_id)?.is_some())
 }

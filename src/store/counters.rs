@@ -111,7 +111,8 @@ const SIZE: usize = 48;
 
 const _: () = assert!(WITHOUT_KEY < SIZE);
 
-/// Iterates over the slots, except the last, in which older libraries count all operations that found no free slot.
+/// Iterates over all slots except the last. Older versions of the library use the last slot to count the operations
+/// that found no free slot.
 fn slots(memory: &[AtomicU64]) -> impl ExactSizeIterator<Item = &[AtomicU64]> {
     memory[..memory.len() - SIZE].chunks_exact(SIZE)
 }
@@ -139,7 +140,8 @@ fn assign(slot: &[AtomicU64], state: u64, database: u32, operation: &[u8]) {
     slot[STATE].store(state + 2, Release);
 }
 
-/// A consistent copy of a slot's assignment; all zero for an unused slot.
+/// The database and operation that a slot is assigned to, read consistently with the slot's `STATE` word. Zero and
+/// empty for an unused slot.
 struct Assignment {
     state: u64,
     database: u32,
@@ -166,7 +168,7 @@ fn assignment(slot: &[AtomicU64]) -> Assignment {
     }
 }
 
-/// A session's cache of the slots of its database.
+/// A session's cache that maps the operations of its database to their counter slots.
 #[derive(Default)]
 struct KnownSlots {
     /// For each operation, the index of its slot and the slot's `STATE` word when it was read.
@@ -216,7 +218,8 @@ impl KnownSlots {
             .filter(|slot| slot[STATE].load(Relaxed) == state)
     }
 
-    /// Returns the first slot that belongs to the operation or can be assigned to it.
+    /// Returns the first slot that is assigned to the operation, is unused, or belongs to a dropped database. In the
+    /// last two cases, assigns the slot to the operation.
     fn search<'m>(
         &mut self,
         memory: &'m [AtomicU64],
@@ -309,14 +312,15 @@ pub fn count(operation: &[u8], count: Count) {
     }
     if let Ok(memory) = shared::words() {
         let (database, now) = (shared::database(), transaction::statement_start());
-        // Only these outcomes may reclaim a dropped database's slot, which needs a catalog lookup. Other outcomes may
-        // be counted during error handling, when the catalog must not be read.
+        // Reclaiming a dropped database's slot needs a catalog lookup, so it is done only for these outcomes. The other
+        // outcomes can be counted during error handling, when the catalog must not be read.
         let may_reclaim = matches!(
             count,
             Count::Executed | Count::Replayed(_) | Count::WithoutKey
         );
         let is_dropped = |other| may_reclaim && !shared::database_exists(other);
-        // A catalog lookup runs no SQL, so it cannot re-enter this borrow.
+        // `is_dropped` reads the catalog without running SQL, so it cannot reenter this function while `KNOWN` is
+        // borrowed.
         let slot =
             KNOWN.with_borrow_mut(|known| known.find(memory, database, operation, now, is_dropped));
         if let Some(slot) = slot {

@@ -117,7 +117,8 @@ impl Installation {
         }
         let extension = extension::of_function(function);
         let found = Rc::new(Installation::look_up(extension, namespace)?);
-        // ALTER EXTENSION ADD sends no cache invalidation, so a result with a missing table is not cached.
+        // Do not cache the result if a table is missing: ALTER EXTENSION ADD can supply the table without sending a
+        // cache invalidation.
         let is_table = |found: &TableLookup| matches!(found, TableLookup::Table(_));
         if found.tables.iter().all(is_table) {
             CURRENT.replace(Some(Rc::clone(&found)));
@@ -137,7 +138,7 @@ impl Installation {
     }
 
     fn look_up(extension: Oid, namespace: Oid) -> Result<Installation> {
-        // Read the epoch first, so that an invalidation during the lookup marks the result as stale.
+        // Read the invalidation counter first, so that an invalidation during the lookup marks the result as stale.
         let epoch = extension::epoch();
         let schema = extension::schema_name(namespace).ok_or(Error::NoTable {
             schema: String::new(),
@@ -171,7 +172,8 @@ impl Installation {
         })
     }
 
-    /// Describes a table by its qualified name, OID and owner, which are verified before a statement runs on it.
+    /// Returns the table's qualified name, OID and owner. Before running a statement, `pg::spi` verifies that the name
+    /// still refers to that OID and owner.
     pub fn named(&self, table: TableRef) -> NamedTable<'_> {
         NamedTable {
             schema: &self.schema,
@@ -187,7 +189,8 @@ impl Installation {
         self.epoch
     }
 
-    /// Whether no relevant cache invalidation has arrived since the installation was looked up.
+    /// Whether this lookup result is still valid: no cache invalidation for the extension's tables or grants has
+    /// arrived since.
     pub fn is_current(&self) -> bool {
         self.epoch == extension::epoch()
     }
@@ -262,7 +265,8 @@ impl Installation {
         self.is_cluster_worker
     }
 
-    /// Fails on a Citus worker unless all tables that hold records or history are distributed.
+    /// Fails on a Citus worker unless the record tables, the attempt history and `accepted_position` are all
+    /// distributed.
     pub fn require_shared_records(&self) -> Result<()> {
         use ExtensionTable::{History, Positions, Records};
         if self.is_cluster_worker {
@@ -302,8 +306,8 @@ impl Installation {
     }
 }
 
-/// Looks up a table by name. It must be a member of the extension: a function may have been moved to a schema that
-/// has an unrelated table of the same name.
+/// Looks up a table by name, and reports it as missing unless it is a member of the extension. The schema is that of
+/// the called function, which may have been moved to a schema with an unrelated table of the same name.
 fn find(member: ExtensionTable, namespace: Oid, extension: Oid) -> TableLookup {
     let found = extension::look_up(member.name(), namespace)
         .filter(|found| extension != Oid::INVALID && extension::of_table(found.oid) == extension);

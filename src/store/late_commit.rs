@@ -1,6 +1,7 @@
-//! Records transactions that commit long after the timestamps in their records.
+//! Lists in `idempotency_late_transaction` the transactions that commit long after the timestamps in their records.
 //!
-//! Retention is measured from the time when a record became visible, but a row does not store its commit time.
+//! Retention is measured from the time when a record became visible, but a row does not store its commit time. A purge
+//! therefore looks up the record's `xmin` in that table.
 
 use crate::pg::memory::allocator;
 use crate::pg::spi::{self, StatementRun};
@@ -15,16 +16,16 @@ use core::cell::Cell;
 const LATE: i64 = 1_000_000;
 
 thread_local! {
-    /// The earliest timestamp that a record of this transaction can have. `transaction_timestamp()` is unsuitable: all
-    /// transactions in one client message share it.
+    /// The time of this transaction's first call of [`now`], which is the earliest timestamp that its records can have.
+    /// `transaction_timestamp()` is unsuitable, because all transactions in one client message share that value.
     static FIRST_TIME: Cell<Option<i64>> = const { Cell::new(None) };
     /// Whether this transaction has written a record.
     static HAS_WRITTEN: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Returns the current time for a record's timestamp, in microseconds since 2000-01-01 UTC. Lateness is measured from
-/// the transaction's first call of this function, because a wait can separate taking the timestamp from writing the
-/// record.
+/// Returns the current time for a record's timestamp, in microseconds since 2000-01-01 UTC. The transaction's first
+/// call also sets `FIRST_TIME`. Setting it at the first write would be too late, because a call can wait between taking
+/// the timestamp and writing the record.
 pub fn now() -> i64 {
     let now = transaction::clock();
     if FIRST_TIME.get().is_none() {
@@ -33,7 +34,7 @@ pub fn now() -> i64 {
     now
 }
 
-/// Marks this transaction as having written a record, so that its commit is checked for lateness.
+/// Notes that this transaction has written a record, so that [`note`] checks whether it commits late.
 pub fn note_write() {
     HAS_WRITTEN.set(true);
     if FIRST_TIME.get().is_none() {
@@ -90,8 +91,8 @@ fn note_in(installation: &Installation, is_prepared: bool) {
             Some(statement) => plans::of_statement(connection, installation, statement),
             None => plans::of(connection, installation, Action::NoteLate, RunAs::Owner),
         };
-        // The error is ignored: it means that the table was replaced concurrently, and purges no longer read the old
-        // table.
+        // An error returned here means that `idempotency_late_transaction` was replaced concurrently. It can be
+        // ignored, because purges no longer read the old table.
         drop(roles::as_owner(table.owner, || {
             spi::execute(memory, plan, &run)
         }));

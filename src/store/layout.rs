@@ -25,18 +25,18 @@ pub struct Layout {
     pub key: &'static [Column],
     pub request: &'static [Column],
     pub result: &'static [Column],
-    /// The attempt columns that every lookup reads.
+    /// The attempt number and lease expiry, which every lookup reads. Empty for a table that stores no attempts.
     pub attempt: &'static [Column],
     /// The column that holds the record's creation time.
     pub created_at: Column,
-    /// The columns that only the attempt functions use.
+    /// The remaining attempt columns, which only the attempt functions read and write.
     pub others: &'static [Column],
     pub lease_index: Option<LeaseIndex>,
     /// The name and the deparsed expression of each CHECK constraint.
     pub checks: &'static [(&'static str, &'static str)],
 }
 
-/// The partial index of unfinished attempts. It contains the rows whose last indexed column is not NULL.
+/// The partial index of unfinished attempts, which contains the rows whose `lease_until` is not NULL.
 #[derive(Debug)]
 pub struct LeaseIndex {
     pub name: &'static str,
@@ -110,7 +110,7 @@ static ACCEPTED: Layout = Layout {
     checks: &[],
 };
 
-/// The records of all other operations, keyed by scope, operation and request key.
+/// The records of all operations that are not built in, keyed by scope, operation and request key.
 static REQUESTS: Layout = Layout {
     table: RecordTable::Requests,
     name: "idempotency_record",

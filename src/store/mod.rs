@@ -36,11 +36,13 @@ use std::time::{Duration, Instant};
 pub struct Store<'a> {
     installation: Rc<Installation>,
     memory: Memory<'a>,
-    /// Whether row security on `account` applies to the caller. If so, statements on it run as the caller.
+    /// Whether row security on `account` applies to the caller. If so, statements on `account` run as the caller
+    /// instead of the table owner.
     row_security: OnceCell<bool>,
-    /// Whether the call has waited for another transaction, so that the wait is counted once.
+    /// Whether a wait for another transaction has been counted for this call. The metrics count at most one wait per
+    /// call.
     has_waited: Cell<bool>,
-    /// The transactions that wrote the records that this call has read.
+    /// The `xmin` of each record that this call has read. A replay waits until those transactions are durable.
     xmins: RefCell<Vec<u32>>,
     /// False if the call only inspects records, and so need not wait for a shard move on Citus.
     may_write: bool,
@@ -56,7 +58,8 @@ impl Drop for Store<'_> {
 }
 
 impl<'a> Store<'a> {
-    /// Opens the store of the installation that `function` belongs to, on the SQL access path.
+    /// Opens the store for the extension schema that contains `function`. The store uses SQL until [`Store::on`]
+    /// enables direct access.
     pub fn open(function: Oid, memory: Memory<'a>) -> Result<Self> {
         let installation = Installation::of(function)?;
         installation.account()?;
@@ -77,7 +80,8 @@ impl<'a> Store<'a> {
         Ok(self)
     }
 
-    /// Declares that the call only inspects records.
+    /// Declares that the call writes no records, so that on Citus it takes no shard locks and does not wait for shard
+    /// moves.
     pub fn for_inspection(mut self) -> Self {
         self.may_write = false;
         self
@@ -97,7 +101,8 @@ impl<'a> Store<'a> {
         late_commit::now()
     }
 
-    /// Remembers the `xmin` of a record that this call has read, so that a replay can wait for its commit.
+    /// Remembers the `xmin` of a record that this call has read, so that a replay can wait until that transaction's
+    /// commit is durable.
     pub fn note_xmin(&self, xmin: u32) {
         let mut xmins = self.xmins.borrow_mut();
         if xmins.last() != Some(&xmin) {
@@ -119,7 +124,7 @@ impl<'a> Store<'a> {
 /// The time at which a call stops waiting for other transactions.
 #[derive(Clone, Copy, Debug)]
 pub struct Deadline {
-    /// `None` means no limit.
+    /// The time at which waits end, or `None` for no limit.
     until: Option<Instant>,
 }
 
@@ -151,8 +156,8 @@ pub struct NewRecord<'r, 'a> {
     pub request: &'r StoredRequest<'a>,
     /// The initial result: pending, or the predicted result of the effect.
     pub result: &'r RecordResult<'a>,
-    /// The account whose balance the call will update next. That update locks the account's row, so the insert needs no
-    /// foreign key check.
+    /// The account whose balance the call will update after this insert, if any. That update locks the account's row,
+    /// so a direct insert can skip the foreign key check.
     pub moved_account: Option<i64>,
     /// Bounds the wait for a concurrent insert of the same key.
     pub deadline: Deadline,

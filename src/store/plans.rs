@@ -7,19 +7,20 @@ use crate::store::statements::{self, Action, OnAttempts, Statement};
 use core::cell::RefCell;
 use std::collections::HashMap;
 
-/// The role that runs a plan. Each variant is cached separately, because the server does not replan when only the
-/// owner's exemption from FORCE ROW LEVEL SECURITY changes.
+/// The role that runs a statement. Each variant has a separate cached plan, even when the caller is the table owner:
+/// the owner's statements can be exempt from FORCE ROW LEVEL SECURITY, and PostgreSQL does not replan when only that
+/// exemption changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum RunAs {
     Owner,
     /// The table owner, when it has only column-level SELECT privileges and therefore cannot read `xmin`.
     OwnerWithoutXmin,
-    /// The caller, who may also be the owner.
+    /// The calling role, subject to row security even if it owns the table.
     Caller,
 }
 
 struct StatementPlans {
-    /// The schema that the cached statements refer to. The cache is cleared when its name changes.
+    /// The name of the schema in the cached statements. The cache is cleared when the extension's schema name changes.
     schema: String,
     plans: HashMap<StatementKey, PreparedPlan>,
 }
@@ -85,7 +86,7 @@ fn stored(
         }
         plans.plans.get(&key).copied()
     });
-    // No borrow is held here, because preparing a statement can reenter this function.
+    // `PLANS` must not be borrowed while `prepare` runs, because preparing a statement can reenter this function.
     if let Some(plan) = stored {
         return plan;
     }

@@ -159,8 +159,9 @@ impl<'a> Store<'a> {
         deadline: Deadline,
         insert: impl FnOnce() -> Result<T>,
     ) -> Result<T> {
-        // During REINDEX CONCURRENTLY, ON CONFLICT can use one copy of the primary key as its arbiter and violate the
-        // other.
+        // During REINDEX CONCURRENTLY the primary key has two indexes. ON CONFLICT can check only one of them, and then
+        // raise a unique violation on the other. Report that violation as a serialization failure, which can be
+        // retried.
         let unsettled = |raised: &RaisedError| {
             let schema = &self.installation.schema;
             let constraint = raised.unique_violation_of(schema, table)?;
@@ -169,23 +170,23 @@ impl<'a> Store<'a> {
         errors::translating(
             || match deadline.left() {
                 None => insert(),
-                // Another transaction can insert the key after we probed for a holder. Only that wait is bounded, not
-                // the waits of a foreign key check or a trigger.
+                // Another transaction may have inserted the key since this call last checked. The limit applies only to
+                // the wait for that transaction, not to waits in a foreign key check or a trigger.
                 Some(limit) => waiting::limited(limit, insert, || Self::too_long(operation)),
             },
             unsettled,
         )
     }
 
-    /// Whether an index probe proves that the key has no record, which saves a statement. Always false above READ
-    /// COMMITTED, where the snapshot may still see a deleted record.
+    /// Whether the primary key index proves that the key has no record, so that the SELECT can be skipped. Always false
+    /// above READ COMMITTED, where the transaction's snapshot may still see a deleted record.
     fn is_free(&self, identity: Identity<'a>) -> Result<bool> {
         Ok(!transaction::has_one_snapshot()
             // An `ExecutorCheckPerms_hook` must see every read, so the statement cannot be skipped.
             && !roles::has_permission_hook()
             && self.heap.is_plain(&self.installation, identity.table())
             && self.holder(identity)? == Holder::Nobody
-            // The probe has locked the table, so its definition can no longer change.
+            // `holder` has locked the table, so its definition cannot change after this check.
             && self.installation.is_current())
     }
 
@@ -236,7 +237,8 @@ impl<'a> Store<'a> {
             Some(_) => {
                 // Lock order: the record table, then `account`.
                 locks::lock_for_writing(self.installation.record_table(layout.table)?.oid);
-                // The foreign key check locks the index of `account` before we lock that table for writing.
+                // The foreign key check locks the index of `account`. Release that lock after the insert: keeping it
+                // while this call later locks `account` for writing could deadlock with REINDEX.
                 locks::without_index_locks(self.installation.account()?.oid, insert)
             }
             None => insert(),

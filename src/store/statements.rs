@@ -1,4 +1,5 @@
-//! The statements of the SQL access path. Except in `purge`, the schema name is their only variable text.
+//! The statements of the SQL access path. Their text is constant except for the schema name; only the `purge` module
+//! generates statements per table.
 //!
 //! All names and operators are qualified, columns are listed, and caller input is passed as parameters. Lookups return
 //! the columns of [`Layout::read`], followed by `xmin`.

@@ -19,8 +19,9 @@ pub struct SeenAccount {
 }
 
 impl Store<'_> {
-    /// Reads an account. Returns `None` if the call must use SQL, and `Some(None)` if the account does not exist. The
-    /// write lock on `account` is not taken until the update, so that both access paths lock the record table first.
+    /// Reads an account. Returns `None` if the call must use SQL, and `Some(None)` if the account does not exist. Takes
+    /// only a read lock on `account`, because both access paths must lock the record table before they lock `account`
+    /// for writing.
     fn read_account(&self, account_id: i64) -> Option<Option<SeenAccount>> {
         let open = self.open_account(pg_sys::AccessShareLock)?;
         let seen = self.fetch_account(&open, account_id);
@@ -61,7 +62,7 @@ impl Store<'_> {
         }
     }
 
-    /// Whether the account exists and was read by direct access. Reads it now if this call has not done so yet.
+    /// Whether direct access finds the account's row. Reuses the row that this call has already read, or else reads it.
     pub(super) fn has_seen(&self, account_id: i64) -> bool {
         let is_it =
             |seen: Option<SeenAccount>| seen.is_some_and(|seen| seen.account_id == account_id);
@@ -76,7 +77,7 @@ impl Store<'_> {
         amount: i64,
         direction: Direction,
     ) -> Result<Option<i64>> {
-        // Every call locks the record table before `account`.
+        // Lock order: the record table, then `account`.
         let table = self.heap.table;
         let balance = match table.and_then(|t| self.open_record(t, pg_sys::RowExclusiveLock)) {
             Some(open) => {
@@ -90,16 +91,17 @@ impl Store<'_> {
         balance.map_or(Ok(None), |balance| direction.apply(balance, amount))
     }
 
-    /// Reads the balance for a prediction on the SQL access path. Returns `None` if an added trigger, constraint or
-    /// index could observe a predicted response. The read may bypass SQL because it is only used for the prediction:
-    /// the final response comes from the balance that the UPDATE returns.
+    /// Reads the balance for [`Store::predict`] when the call uses SQL. Returns `None` if the record table or `account`
+    /// was altered, because an added trigger, constraint or index would see the predicted response, which can be wrong.
+    /// The read itself can use direct access, because the final response comes from the balance that the UPDATE
+    /// returns.
     fn balance_for_prediction(&self, account_id: i64) -> Result<Option<i64>> {
         let Some(table) = self.heap.table else {
             return Ok(None);
         };
         let installation = self.installation();
         let account = installation.account()?.oid;
-        // Every call locks the record table before `account`.
+        // Lock order: the record table, then `account`.
         locks::lock_for_writing(installation.record_table(table)?.oid);
         locks::lock_for_reading(account);
         if !installation.is_current() || !self.heap.are_as_installed(installation, table)? {
@@ -193,7 +195,8 @@ impl Store<'_> {
 
     /// Whether row security on `account` applies to the caller.
     pub fn row_security_applies(&self) -> bool {
-        // Direct access implies that `account` is unaltered, and therefore has no row security.
+        // Skip the check if this call accesses `account` directly, which is possible only if the table has no row
+        // security.
         (self.heap.given_up.get() || !self.heap.is_over_account()) && self.has_row_security()
     }
 }

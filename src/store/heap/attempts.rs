@@ -79,8 +79,8 @@ impl<'a> Store<'a> {
         transaction::prevent_if_read_only(c"UPDATE");
         let too_long = || Self::too_long(identity.operation());
         let change = || {
-            // Discard the TID if the table may have changed since the lookup. A trigger on another table can rewrite
-            // this table, which changes every TID.
+            // Discard the TID if the table may have changed since the lookup. A trigger on another table may have
+            // rewritten `idempotency_record` in the meantime, which changes every TID.
             let tid = self
                 .heap
                 .attempt
@@ -132,8 +132,8 @@ impl<'a> Store<'a> {
         Ok(())
     }
 
-    /// The secret from which provider keys are derived, created at first use. It is not cached, because deleting its
-    /// row must take effect immediately but sends no cache invalidation.
+    /// Returns the secret from which provider keys are derived, and creates it at first use. The secret is not cached:
+    /// deleting its row sends no cache invalidation, yet must take effect immediately.
     pub fn secret(&self, deadline: Deadline) -> Result<[u8; 16]> {
         let row = self
             .open_auxiliary(self.installation.secret()?, pg_sys::AccessShareLock)

@@ -35,7 +35,7 @@ pub struct ColumnNumbers {
     pub created_at: i16,
     /// The columns that the attempt functions read.
     pub read_attempt: Vec<(i16, ColumnType)>,
-    /// The attempt columns, which only the attempt functions write.
+    /// The columns of `Layout::attempt` followed by those of `Layout::others`. Only the attempt functions write them.
     pub attempt: Vec<i16>,
     /// The OID and the columns of the [`layout::LeaseIndex`], a B-tree.
     pub lease_index: Option<(Oid, [i16; 2])>,
@@ -73,8 +73,8 @@ pub fn pairs<'r, 'a>(
 #[derive(Debug, PartialEq, Eq)]
 pub enum TableState {
     AsInstalled(ColumnNumbers),
-    /// The table has an added or changed column, index, constraint or trigger. Direct reads still match SQL, but writes
-    /// may not.
+    /// The table has an added or changed column, index, constraint or trigger. A direct read still returns the same
+    /// rows as SQL, but a direct write might behave differently.
     Extended(String),
     /// The table was changed so that even a direct read may differ from SQL, for example by row security or
     /// inheritance.
@@ -172,7 +172,8 @@ pub fn read(relation: TableRef) -> TableState {
     found.unwrap_or_else(|| TableState::Altered("it is gone".to_owned()))
 }
 
-/// Describes every difference between a table and its installed definition.
+/// Describes every difference between a table and its installed definition. `own_key` is the name of the table's
+/// foreign key to `account`, if it has one.
 pub fn changes(relation: TableRef, own_key: Option<&str>, installed: &[Part]) -> Vec<String> {
     let changes = inspect(relation, |table| {
         let mut changes = table.obstacles();
@@ -193,8 +194,8 @@ const DEPARSE_SETTINGS: [(&CStr, &CStr); 2] = [
 ];
 
 fn inspect<T>(relation: TableRef, see: impl FnOnce(&CatalogTable) -> T) -> Option<T> {
-    // The lock blocks concurrent DDL. It is released afterwards, because keeping it could violate the order in which
-    // a call locks its tables.
+    // Lock the table against concurrent DDL only while its catalog entries are read. Keeping the lock could violate the
+    // order in which a call must lock its tables.
     locks::while_unchanged(relation.oid, || {
         setting::with(&DEPARSE_SETTINGS, || {
             CatalogTable::open(relation.oid).map(|table| see(&table))

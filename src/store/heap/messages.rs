@@ -46,16 +46,16 @@ impl<'a> Store<'a> {
             let record = found.row().map(|row| spi::read(layout, &row));
             results.push(record.transpose()?);
         }
-        // Keep the table open only if inserts follow. Otherwise an effect may run next, and its DDL would fail on an
-        // open table.
+        // Keep the table open only if some message has no record, so that an insert follows. Otherwise the
+        // application's effect may run next, and DDL in the effect would fail on an open table.
         if results.iter().any(Option::is_none) {
             self.heap.record.set(Some(open.handle));
         }
         Ok(results)
     }
 
-    /// Inserts the records of several messages, and returns whether each was inserted. With a bounded deadline it
-    /// stops at the first conflict, so the result may be shorter than the batch.
+    /// Inserts the records of several messages, and returns whether each was inserted. If the deadline is bounded,
+    /// stops after the first conflict, so the result can have fewer elements than the batch.
     pub fn reserve_many(&self, new: &NewMessages<'_, 'a>) -> Result<Vec<bool>> {
         transaction::prevent_if_read_only(c"INSERT");
         let Some(open) = self.open_record(RecordTable::Accepted, pg_sys::RowExclusiveLock) else {
@@ -85,7 +85,8 @@ impl<'a> Store<'a> {
             };
             let is_won = inserted.place.is_some();
             results.push(is_won);
-            // The caller must wait for this key before taking a later one, to preserve the lock order.
+            // Stop at a conflict: the caller must wait for this message ID before inserting a later one, or two batches
+            // could deadlock.
             if !is_won && new.deadline.is_bounded() {
                 break;
             }

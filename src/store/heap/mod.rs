@@ -48,9 +48,10 @@ pub struct HeapAccess<'a> {
     inserted: Cell<Option<ItemPointerData>>,
     /// The TID of the attempt record that this call read last.
     attempt: Cell<Option<ItemPointerData>>,
-    /// Whether the last attempt lookup found no sign of a concurrent writer.
+    /// Whether [`Store::find_attempt`] last found either no index entry or a row without `xmax`, and so no sign of a
+    /// concurrent writer.
     is_uncontended: Cell<bool>,
-    /// The record table and `account`, if they were left open for the next step of the call.
+    /// Handles of the record table and of `account`, kept open between the steps of a call to avoid reopening them.
     record: Cell<Option<Handle>>,
     account: Cell<Option<Handle>>,
 }
@@ -87,7 +88,8 @@ impl HeapAccess<'_> {
         })
     }
 
-    /// Whether a record table is unaltered. If it references `account`, that table must be unaltered too.
+    /// Whether a record table still has its installed definition, and so does `account` if the record table references
+    /// it.
     pub fn are_as_installed(
         &self,
         installation: &Installation,
@@ -113,7 +115,8 @@ impl HeapAccess<'_> {
 }
 
 impl<'a> Store<'a> {
-    /// Locks and opens a table. If it has changed, returns `None` and switches the call to SQL.
+    /// Locks and opens a table, reusing the handle in `place` if there is one. If the table is no longer eligible for
+    /// direct access, returns `None` and switches the rest of the call to SQL.
     fn open_table<'s>(
         &self,
         place: &Cell<Option<Handle>>,
@@ -129,7 +132,8 @@ impl<'a> Store<'a> {
             self.heap.seen.set(None);
         }
         match opened {
-            // Acquiring the lock has processed the invalidations of concurrent DDL.
+            // Check the table only after locking it, because acquiring the lock processes the cache invalidations from
+            // concurrent DDL.
             Some(opened) if self.is_unchanged(relation, columns) => Some(OpenTable {
                 handle: opened.handle,
                 columns,
@@ -170,21 +174,23 @@ impl<'a> Store<'a> {
         self.open_table(&self.heap.account, relation, columns, lock)
     }
 
-    /// Closes a record table after a write, because a user's effect may run next and its DDL would fail on an open
-    /// table. Debits and credits run no user effect, so their tables stay open for the next step.
+    /// Closes a record table after a write, because the application's effect may run next, and DDL in the effect would
+    /// fail on an open table. The record tables of debits and credits stay open, because those calls run no application
+    /// effect.
     fn release(&self, table: RecordTable, open: OpenTable<'_>) {
         if layout::of(table).account_key.is_some() {
             self.heap.record.set(Some(open.handle));
         }
     }
 
-    /// Closes the tables that were left open, releasing the index locks of lookups.
+    /// Closes the tables that this call has kept open. This releases the lock on the index of any table that was opened
+    /// only for reading.
     pub fn close(&self) {
         relation::close([self.heap.record.take(), self.heap.account.take()]);
     }
 
-    /// Updates the result of a record, found by TID or else by key. Returns its `created_at`, or `None` if the caller
-    /// must use SQL.
+    /// Stores `result` in the record at TID `place`, or in the record with the given key if `place` is `None`. Returns
+    /// the record's `created_at`, or `None` if no row was updated and the caller must fall back to SQL.
     fn change(
         &self,
         identity: Identity<'a>,
@@ -230,8 +236,8 @@ impl<'a> Store<'a> {
         }
     }
 
-    /// Reads a record with a new snapshot, or the transaction's snapshot above READ COMMITTED. Does not write or wait
-    /// for the key's holder.
+    /// Reads a record. Uses a new snapshot at READ COMMITTED, and the transaction's snapshot at higher isolation
+    /// levels. Writes nothing, and does not wait for a transaction that is inserting or changing the record.
     pub fn find(&self, identity: Identity<'a>) -> Result<Option<Record<'a>>> {
         let table = identity.table();
         let Some(open) = self.open_record(table, pg_sys::AccessShareLock) else {
@@ -252,14 +258,14 @@ impl<'a> Store<'a> {
     /// After a lookup that found no record, waits for a transaction that is inserting or deleting the key. Returns
     /// false if the deadline passes; the caller must then raise an error.
     pub fn wait_for_holder(&self, identity: Identity<'a>, deadline: Deadline) -> Result<bool> {
-        // If the key had no index entry, there is no holder to wait for. A transaction that has taken the key since the
-        // lookup is detected by the insert.
+        // If the key had no index entry at the lookup, there is no transaction to wait for. If one has inserted the key
+        // since then, this call's insert detects the conflict.
         if self.heap.is_free.get() {
             return Ok(true);
         }
         self.heap.seen.set(None);
-        // Release the lock on the index of `account`, because the key's holder may be waiting behind a REINDEX that
-        // needs that lock.
+        // Release the lock on the index of `account` before waiting, to avoid a deadlock: the transaction that holds
+        // the key may be queued behind a REINDEX that needs this lock.
         relation::close([None, self.heap.account.take()]);
         self.wait_until_settled(identity, deadline)
     }
@@ -272,12 +278,12 @@ impl<'a> Store<'a> {
         let Some(open) = self.open_record(table, pg_sys::RowExclusiveLock) else {
             return self.reserve_by_sql(new);
         };
-        // Direct access skips the foreign key check. That is safe only if the account exists and this call will lock
-        // it by updating its balance.
+        // A direct insert skips the foreign key check on `account`. That is safe only if the account exists and this
+        // call will lock its row by updating the balance. Otherwise insert with SQL.
         if self.heap.is_over_account() && !new.moved_account.is_some_and(|id| self.has_seen(id)) {
             drop(open);
-            // Close the tables to release their index locks, because the SQL statement must lock each table before its
-            // indexes.
+            // Close the tables to release their index locks. The SQL statement takes further table locks, and taking
+            // those while holding an index lock could deadlock with REINDEX.
             self.close();
             return self.reserve_by_sql(new);
         }
@@ -289,8 +295,8 @@ impl<'a> Store<'a> {
         } else {
             if !is_free {
                 self.count_wait_for(new.identity)?;
-                // Release the lock on the index of `account`, because the key's holder may be waiting behind a REINDEX
-                // that needs that lock.
+                // Release the lock on the index of `account` before waiting, to avoid a deadlock: the transaction that
+                // holds the key may be queued behind a REINDEX that needs this lock.
                 relation::close([None, self.heap.account.take()]);
             }
             write::insert(&open, &row, is_free)

@@ -24,7 +24,7 @@ pub struct Handle {
 
 impl Drop for Handle {
     fn drop(&mut self) {
-        // After an error, the abort of the (sub)transaction closes the relations.
+        // While an error unwinds, leave the relations open: the abort of the (sub)transaction closes them.
         if !std::thread::panicking() {
             // SAFETY: the pair is still open, because `close` forgets the handles that it closes.
             unsafe { pg_sys::ffi::pg_guard_ffi_boundary(|| self.pair.close(self.lock)) };
@@ -62,9 +62,10 @@ pub struct Opened {
 }
 
 impl Pair {
-    /// Closes both relations. The table stays locked until the transaction ends. After a write the index also stays
-    /// locked, so that repeated calls acquire its lock only once. After a lookup the index lock is released: REINDEX
-    /// locks the table before the index, and would deadlock with a call that holds the index lock and then writes.
+    /// Closes the table and its index. The table stays locked until the transaction ends. If the table was opened for
+    /// writing, the index stays locked too, so that later calls in the transaction need not lock it again. If it was
+    /// opened for reading, the index lock is released: REINDEX locks the table before the index, and would deadlock
+    /// with a call that holds the index lock and then locks the table for writing.
     ///
     /// # Safety
     /// Called inside `pg_guard_ffi_boundary`, at most once for each pair.
@@ -83,8 +84,8 @@ impl Pair {
 }
 
 impl Handle {
-    /// Locks and opens a table with its primary key index. `stored` is an already open handle of that table, which is
-    /// reused if possible. Returns `None` if the table was dropped or has no primary key.
+    /// Locks and opens a table with its primary key index. `stored` is a handle of the same table from an earlier step
+    /// of the call, and is reused if possible. Returns `None` if the table was dropped or has no primary key.
     pub fn open(oid: Oid, lock: u32, stored: Option<Self>) -> Option<Opened> {
         let stored = match stored {
             Some(handle) if handle.lock >= lock => {
@@ -181,7 +182,8 @@ impl OpenTable<'_> {
         self.handle.pair.index
     }
 
-    /// Passes the first row that matches the primary key, or a prefix of it, to `read`. Takes a new snapshot.
+    /// Looks up `key`, a complete primary key or its leading columns, with a new snapshot. Passes the first visible row
+    /// to `read`.
     pub fn fetch<T>(
         &self,
         key: &[Value<'_>],

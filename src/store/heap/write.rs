@@ -16,12 +16,13 @@ pub type ColumnValues<'c, 'a> = &'c [(i16, Value<'a>)];
 pub struct Inserted {
     /// The TID of the new row; `None` if its key is taken.
     pub place: Option<ItemPointerData>,
-    /// Whether the insert may have waited for another transaction.
+    /// False if the insert certainly did not wait. True if it ran the conflict check, which can wait for another
+    /// transaction.
     pub waited: bool,
 }
 
-/// Inserts a row unless its key is taken, after waiting for concurrent inserts of the key. Pass `is_free` if the key
-/// had no index entry at the last lookup; the first conflict check is then skipped.
+/// Inserts a row unless its key already exists, after waiting for concurrent inserts of the key. Set `is_free` if the
+/// key had no index entry at the last lookup, to skip the conflict check before the first try.
 pub fn insert(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>, is_free: bool) -> Inserted {
     let mut waited = false;
     let mut is_free = is_free;
@@ -154,7 +155,7 @@ unsafe fn row(
     }
 }
 
-/// Adds a row to an index. With UNIQUE_CHECK_PARTIAL, returns false if the key may conflict.
+/// Adds an index entry for a row. With `UNIQUE_CHECK_PARTIAL`, returns false if another row might have the same key.
 ///
 /// # Safety
 /// Called inside `pg_guard_ffi_boundary`. The table and its B-tree index on `columns` are locked for writing. The slot
@@ -197,8 +198,9 @@ unsafe fn insert_lease_entry(open: &OpenTable<'_>, slot: *mut TupleTableSlot) {
     let Some((index, columns @ [_, lease_until])) = open.columns.lease_index else {
         return;
     };
-    // SAFETY: the index was validated while the table was locked. DROP INDEX and REINDEX wait for that lock, even with
-    // CONCURRENTLY. The index's first column is NOT NULL.
+    // SAFETY: the index was checked against its installed definition while the table was locked, and it cannot have
+    // changed since: DROP INDEX and REINDEX wait for the table lock, even with CONCURRENTLY. The index's first column,
+    // `operation`, is NOT NULL.
     unsafe {
         if !*(*slot).tts_isnull.add(lease_until as usize - 1) {
             let index = unguarded::index_open(index, pg_sys::RowExclusiveLock as i32);
@@ -323,7 +325,8 @@ pub fn fetch_version<T>(
         let fetch = (*(*table).rd_tableam).tuple_fetch_row_version?;
         let (slot, found) = pg_sys::ffi::pg_guard_ffi_boundary(|| {
             let slot = unguarded::table_slot_create(table, core::ptr::null_mut());
-            // SnapshotSelf hides a version that this transaction has replaced; updating it would be an error.
+            // Use SnapshotSelf, which hides a row version that this transaction has already updated. Updating that
+            // version again would raise an error.
             let own = &raw mut pg_sys::SnapshotSelfData;
             let found = fetch(table, &mut at, own, slot);
             (slot, found)
@@ -342,8 +345,8 @@ mod contention {
     pub fn is_key_free(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>) -> bool {
         let table = open.table();
         // SAFETY: the allocations belong to the executor state, which is freed below or by the abort of the
-        // (sub)transaction. A zeroed node with its tag equals the result of makeNode. The table is locked for
-        // writing.
+        // (sub)transaction. Zeroing the `ResultRelInfo` and setting its node tag is equivalent to `makeNode`. The table
+        // is locked for writing.
         unsafe {
             let slot =
                 pg_sys::ffi::pg_guard_ffi_boundary(|| row(table, core::ptr::null_mut(), columns));

@@ -3,7 +3,7 @@
 use crate::pg::catalog::Part;
 use crate::value::{column, Column, ColumnType};
 
-/// The installed definition of an auxiliary table.
+/// The installed definition of a table that holds no idempotency records, such as the attempt history.
 #[derive(Debug)]
 pub struct AuxiliaryTable {
     pub name: &'static str,

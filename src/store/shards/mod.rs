@@ -26,8 +26,8 @@ use crate::value::{ColumnType, Value};
 const LOCK: &str = "pg_catalog.lock_shard_metadata(5, ARRAY[shardid])";
 
 impl<'a> Store<'a> {
-    /// Runs `statement` in an installation that has distributed tables. Locks the affected shards first, and records a
-    /// write so that the commit can be made atomic across nodes.
+    /// Runs `statement` in an installation that has distributed tables. Locks the affected shards first. If the
+    /// statement writes to a shard, notifies `pg::citus`, which makes the commit atomic across nodes.
     pub(super) fn on_shards<T>(
         &self,
         table: TableRef,
@@ -55,8 +55,8 @@ impl<'a> Store<'a> {
         };
         let result = statement()?;
         if !is_read && self.has_shards(table) {
-            // The write was local only if this backend has a transaction ID. Otherwise Citus used a connection, even
-            // for a shard on this node.
+            // Citus wrote to the shard in this backend only if the backend now has a transaction ID. Otherwise Citus
+            // wrote through a separate connection, which it can do even for a shard on this node.
             if shard.is_some_and(is_local) && transaction::has_id() {
                 citus::note_local_write();
             } else {
@@ -66,8 +66,8 @@ impl<'a> Store<'a> {
         Ok(result)
     }
 
-    /// Locks a table's shards before the import of a key. An import reads and writes all shards directly, without going
-    /// through the store.
+    /// Locks all shards of the key's table against moves, before a record is imported. The import reads and writes the
+    /// shards directly instead of through [`Store`], so `on_shards` does not lock them.
     pub fn prepare_import(&self, identity: Identity<'a>) -> Result<()> {
         let table = self.installation.record_table(identity.table())?;
         self.lock_shard(table, &[], false)?;
@@ -75,8 +75,9 @@ impl<'a> Store<'a> {
             .map(drop)
     }
 
-    /// The ID of another Citus node on which a transaction holds the key. `parts` are the key's scope, operation and
-    /// request key. The nodes are queried as the table owner, because the caller may be unable to log in.
+    /// Returns the ID of another Citus node on which a transaction holds the key, if any. `parts` are the scope,
+    /// operation and request key. The nodes are queried as the table owner, because the calling role may lack the LOGIN
+    /// attribute.
     pub fn node_holding_key(
         &self,
         identity: Identity<'a>,
@@ -121,8 +122,8 @@ impl<'a> Store<'a> {
             return self.lock_all_shards(table).map(|()| None);
         };
         let mut shard = self.shard_of(table, key)?;
-        // A delegated read of a local shard uses no connection, so it needs no lock. Replays can then continue while a
-        // shard move blocks writes.
+        // In a call that another node has delegated to this one, reading a local shard uses no connection that a shard
+        // move could make stale. Skip the lock, so that replays can continue while a shard move blocks writes.
         if is_read && citus::is_internal_session() && is_local(shard) {
             return Ok(Some(shard));
         }
@@ -155,8 +156,8 @@ impl<'a> Store<'a> {
         }
     }
 
-    /// Locks the shards from which a scope's stored bodies are erased. The first two `arguments` are the scope and, if
-    /// the scope is an account, its ID.
+    /// Locks the shards in which `forget_scope` or `forget_request` erases data. `arguments` starts with the scope,
+    /// followed by the scope parsed as an account ID (NULL if it is not one).
     fn lock_for_erasure(&self, arguments: &[Value<'a>]) -> Result<()> {
         for table in self.installation.distributed_tables() {
             let key = match (key_columns(table).first(), arguments) {
@@ -215,8 +216,9 @@ impl<'a> Store<'a> {
     }
 
     fn empty_insert(&self, written: TableRef) -> EmptyInsert {
-        // Prefer the provider secret table: it is a reference table, so no shard move can delay the commit. Only the
-        // coordinator can lock a reference table without contacting another node.
+        // Choose the target of the zero-row insert that forces two-phase commit. On the coordinator, use the provider
+        // secret table: it is a reference table, so no shard move can delay the commit. A worker cannot lock a
+        // reference table without contacting another node, so it uses the table that was written.
         let secret = self.installation.secret().ok();
         match secret.filter(|&secret| self.installation.is_distributed(secret)) {
             Some(secret) if !self.installation.is_cluster_worker() => EmptyInsert {

@@ -11,8 +11,8 @@ use core::hash::Hash;
 use pgrx::pg_sys::Oid;
 use std::collections::HashMap;
 
-/// The session's cache of shard metadata. A shard move invalidates the table, which changes the epoch and clears the
-/// cache.
+/// The session's cache of shard metadata. A shard move sends a cache invalidation for its table, which changes
+/// [`extension::epoch`] and thereby clears this cache.
 #[derive(Default)]
 struct Known {
     epoch: u64,
@@ -68,8 +68,8 @@ pub fn is_local(shard: i64) -> bool {
     is_local
 }
 
-/// A table's key columns, whose values are the first arguments of its statements. Empty for a table that is never
-/// sharded.
+/// The names of a table's key columns. Statements on the table take their values as the first arguments, in this order.
+/// Empty for a table that is never sharded.
 pub fn key_columns(table: TableRef) -> &'static [&'static str] {
     match table.name {
         layout::ACCOUNT => &["account_id"],

@@ -17,7 +17,8 @@ use crate::value::{ColumnType, Row, Value};
 use pgrx::pg_sys::ACL_SELECT;
 use std::collections::HashSet;
 
-/// A function that runs a statement: `Store::on_attempts` (the isolation level's snapshot) or `Store::latest`.
+/// A method that runs a statement: `Store::on_attempts`, which uses the snapshot of the transaction's isolation level,
+/// or `Store::latest`, which uses the latest snapshot.
 type StatementRunner<'a> =
     fn(&Store<'a>, TableRef, OnAttempts, &[Value<'a>], &[ColumnType]) -> Result<Vec<Row<'a>>>;
 
@@ -194,7 +195,7 @@ impl<'a> Store<'a> {
             let (mut locked, mut tried) = (Vec::new(), HashSet::new());
             let mut limit = stale.most;
             loop {
-                // List more candidates than needed, because concurrent workers may have locked the first ones.
+                // List more candidates than needed, because concurrent transactions may have locked the first ones.
                 limit = limit.saturating_mul(4);
                 let candidates = self.list_stale(relation, stale, limit)?;
                 allocator::reserve(|| tried.try_reserve(candidates.len()));
@@ -315,8 +316,8 @@ impl<'a> Store<'a> {
         Err(Error::SerializationFailure)
     }
 
-    /// Runs a write whose waits for other transactions end at the deadline. A timeout returns the error `too_long()`,
-    /// which the caller must raise.
+    /// Runs `statement`, and limits its waits for other transactions to the deadline. On a timeout, returns the error
+    /// from `too_long`. The caller must raise that error, because the statement has not been rolled back.
     pub(in crate::store) fn until<T>(
         deadline: Deadline,
         statement: impl FnOnce() -> Result<T>,
@@ -329,7 +330,8 @@ impl<'a> Store<'a> {
     }
 }
 
-/// Selects the plan variant for a statement that may read `xmin`, which requires SELECT on the whole table.
+/// Returns `RunAs::OwnerWithoutXmin` if the table owner lacks the table-level SELECT privilege, which is needed to read
+/// `xmin`, and otherwise `RunAs::Owner`.
 pub(super) fn run_as(relation: TableRef) -> RunAs {
     match extension::owner_of(relation.oid) {
         Some(owner) if !roles::may_use_table(owner, relation.oid, ACL_SELECT) => {

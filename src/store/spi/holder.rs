@@ -1,4 +1,5 @@
-//! Finds and waits for the transaction that holds a key, and counts waits and timeouts.
+//! Finds and waits for the holder of a key: another transaction that is inserting or changing the key's record. Also
+//! counts waits and timeouts.
 
 use crate::error::{Error, Result};
 use crate::identity::{Identity, Operation};
@@ -9,7 +10,7 @@ use crate::store::{layout, Deadline, Store};
 use std::time::Duration;
 
 impl<'a> Store<'a> {
-    /// Returns the holder of a key without waiting for it.
+    /// Probes the primary key index for a transaction that is inserting or changing the key's record. Does not wait.
     pub(in crate::store) fn holder(&self, identity: Identity<'a>) -> Result<Holder> {
         let layout = layout::of(identity.table());
         let relation = self.installation.record_table(layout.table)?;
@@ -17,7 +18,8 @@ impl<'a> Store<'a> {
         Ok(probe::holder(relation.oid, layout.key, key.values()))
     }
 
-    /// The holder of a key, and the record's creation time if the holder inserted it.
+    /// Like `holder`, but also probes this node's Citus shards. If the transaction found has inserted the record, also
+    /// returns the record's creation time.
     pub fn holder_since(&self, identity: Identity<'a>) -> Result<(Holder, Option<i64>)> {
         let layout = layout::of(identity.table());
         let relation = self.installation.record_table(layout.table)?;
@@ -32,8 +34,8 @@ impl<'a> Store<'a> {
         Ok(probe(relation.oid))
     }
 
-    /// Waits until no other transaction holds the key, and returns the result of the last probe. Returns `None` if the
-    /// deadline passes.
+    /// Waits until no other transaction is inserting or changing the key's record, and returns the [`Holder`] state
+    /// found then. Returns `None` if the deadline passes.
     pub(in crate::store) fn settled(
         &self,
         identity: Identity<'a>,
@@ -49,8 +51,8 @@ impl<'a> Store<'a> {
         }
     }
 
-    /// Waits for the holder of a key and counts the wait. Returns whether the holder ended before the deadline, or
-    /// `None` if there is no holder.
+    /// Waits for the transaction in `holder`, and counts the wait. Returns whether the wait ended before the deadline,
+    /// or `None` if `holder` names no transaction.
     pub(in crate::store) fn wait_for(
         &self,
         holder: Holder,
@@ -70,15 +72,16 @@ impl<'a> Store<'a> {
         }
     }
 
-    /// Counts a wait before it begins, at most once per call.
+    /// Counts a wait in the metrics, at most once per call. It does not wait; callers normally count first and then
+    /// wait.
     pub fn count_wait(&self, operation: Operation<'_>) {
         if !self.has_waited.replace(true) {
             counters::count(operation.name().bytes(), Count::Waited);
         }
     }
 
-    /// Counts a wait if another transaction holds the key. The probe is needed because an INSERT does not report
-    /// whether it waited.
+    /// Counts a wait if another transaction is inserting or changing the key's record. Call it before an INSERT, which
+    /// does not report whether it waited.
     pub fn count_wait_for(&self, identity: Identity<'a>) -> Result<()> {
         if self.holder(identity)?.transaction().is_some() {
             self.count_wait(identity.operation());

@@ -94,7 +94,7 @@ impl<'a> Store<'a> {
             &arguments,
             &[ColumnType::Text],
         )?;
-        // A leftover record would make every redelivery of the message look like a duplicate.
+        // Fail if any record remains, because it would make every redelivery of its message look like a duplicate.
         if gone.len() == message_ids.len() {
             Ok(())
         } else {

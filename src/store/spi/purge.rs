@@ -35,13 +35,13 @@ const SETTINGS: [(&CStr, &CStr); 5] = [
     // A synchronized scan would not start at the first block.
     (c"synchronize_seqscans", c"off"),
     (c"enable_tidscan", c"on"),
-    // A Memoize node would be keyed by the record's timestamp, which rarely repeats.
+    // A Memoize node would only add overhead: its cache key would be the record's timestamp, which rarely repeats.
     (c"enable_memoize", c"off"),
-    // Compiling a batch's statement takes longer than running it.
+    // JIT compilation of a batch's statement takes longer than running the statement.
     (c"jit", c"off"),
 ];
 
-/// A table or partition whose progress row this transaction has locked.
+/// A table or partition that this transaction is purging, and whose row in `idempotency_purge_state` it has locked.
 struct Claimed {
     relation: Oid,
     table: Purged,
@@ -60,12 +60,14 @@ impl Claimed {
 }
 
 impl<'a> Store<'a> {
-    /// Purges one batch from one table, in the given round or a new one. Returns the number of records purged and the
-    /// round to continue, which is `None` if the round has ended.
+    /// Purges one batch from one table. `round` identifies the pass over the tables to continue; `None` starts a new
+    /// pass. Returns the number of records purged and the `round` for the next call, which is `None` if the pass has
+    /// ended.
     pub fn purge(&self, max_rows: i32, round: Option<i64>) -> Result<(i64, Option<i64>)> {
         let contracts = self.installation.contracts()?;
         locks::while_unchanged(contracts.oid, || {
-            // After a concurrent DROP, the SQL functions would fail with an internal error about an OID.
+            // If the extension was dropped concurrently, fail with 40001. The purge's SQL functions would otherwise
+            // fail with an internal error about an OID.
             if !self.installation.is_still(contracts) {
                 return Err(Error::SerializationFailure);
             }
@@ -208,7 +210,8 @@ impl<'a> Store<'a> {
         }))
     }
 
-    /// Purges a local table up to block `end`. Returns `None` if no retention applies to it.
+    /// Purges one batch from a table that is not distributed, stopping before block `end`. Returns `None` if none of
+    /// the table's operations has a retention period.
     fn purge_blocks(
         &self,
         claimed: &Claimed,
@@ -237,7 +240,8 @@ impl<'a> Store<'a> {
         else {
             return Err(UNREADABLE);
         };
-        // Continues after the last record found, even if it was locked and skipped, so that the round always ends.
+        // If the batch is full, the next one starts after the last record found, even if that record was skipped
+        // because another transaction had locked it. This guarantees that the round ends.
         let (next_block, next_item) = match (block, item) {
             (Value::Bigint(block), Value::Bigint(item)) if found == i64::from(max_rows) => {
                 (block, i32::try_from(item + 1).unwrap_or(i32::MAX))
@@ -300,7 +304,8 @@ impl<'a> Store<'a> {
         Ok(rows.into_iter().next().unwrap_or_default())
     }
 
-    /// Runs a statement on the table that is being purged, and returns its first row, which is empty if there is none.
+    /// Runs a statement on the table that is being purged. Returns the first result row, or an empty `Row` if there is
+    /// none.
     fn on_claimed(
         &self,
         claimed: &Claimed,

@@ -31,8 +31,8 @@ impl<'a> Store<'a> {
         })
     }
 
-    /// Makes the SQL privileges match `idempotency_grant`. This includes USAGE on the schema, which is also missing
-    /// after a restore without privileges.
+    /// Makes the SQL privileges match `idempotency_grant`. This includes granting USAGE on the schema, because a
+    /// restore without privileges loses that too.
     pub fn sync_grants(&self) -> Result<()> {
         self.maintain(Action::SyncGrants, &[], &[ColumnType::Bigint])
             .map(drop)
@@ -49,7 +49,8 @@ impl<'a> Store<'a> {
     ) -> Result<T> {
         use ColumnType::{Text, Texts};
         let table = self.installation.contracts()?;
-        // The owner cannot evaluate the caller's policies, so if row security applies, no account's keys are shown.
+        // The queries run as the table owner, so the caller's row security policies on `account` cannot be applied. If
+        // the caller is subject to them, hide all records that belong to accounts.
         let shows_accounts = !self.has_row_security();
         let statement = Statement {
             text: format!(

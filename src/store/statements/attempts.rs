@@ -7,7 +7,7 @@ use crate::value::ColumnType::{Bigint, Int, Json, Text, Texts, Timestamp, Uuid};
 pub enum OnAttempts {
     Find,
     Reserve,
-    /// Updates the row version that was read, if it is still current.
+    /// Updates an attempt's record, unless the record has changed since this call read it.
     Change,
     /// Lists expired and released attempts without locking them.
     ListStale,
@@ -44,8 +44,9 @@ pub fn of(action: OnAttempts) -> Constant {
                 Int, Timestamp, Uuid, Text, Json, Text,
             ],
         ),
-        // The WHERE clause compares xmin, because reconciling a released attempt changes its history but none of its
-        // columns. It also compares the columns, in case the table owner lacks the privilege to read xmin.
+        // The WHERE clause detects a change since the record was read. It compares `xmin`, because reconciling a
+        // released attempt adds to its history but leaves all column values of the record unchanged. It also compares
+        // the columns, in case the table owner lacks the privilege to read `xmin`.
         OnAttempts::Change => (
             "UPDATE {schema}.idempotency_record
                 SET state = $12, response = $13, http_status = $14, sqlstate = $15, message = $16, detail = $17,
@@ -75,7 +76,8 @@ pub fn of(action: OnAttempts) -> Constant {
               LIMIT $4",
             &[Timestamp, Text, Texts, Bigint],
         ),
-        // IS TRUE keeps the planner from scanning the index of unfinished attempts instead of the primary key.
+        // Wrapping the lease condition in IS TRUE makes it unusable for an index scan, so that the planner chooses the
+        // primary key instead of the index of unfinished attempts.
         OnAttempts::LockStale => (
             "SELECT request, comparison, state, response, http_status, sqlstate, message, detail, hint,
                     completed_at, attempt, lease_until, created_at,

@@ -10,10 +10,10 @@ use pgrx::pg_sys::Oid;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum OnPurge {
     BeginRound,
-    /// Locks the progress row of the next table to read, and returns [`CLAIMED`].
+    /// Locks the `idempotency_purge_state` row of the next table to purge. The result has the columns of [`CLAIMED`].
     Claim,
-    /// Lists the tables that this round has not finished. When `Claim` finds none, these are the tables that other
-    /// purges have locked.
+    /// Lists the tables that this round has not finished. It runs after `Claim` has found no table to lock, so
+    /// concurrent purges are working on all of them.
     Busy,
     Advance,
     // The remaining variants require the SQL objects of 0.3.0.
@@ -157,15 +157,18 @@ const ARE_POSITIVE: &str = "LEAST(pg_catalog.date_part('epoch', c.retention), \
     pg_catalog.date_part('epoch', c.tombstone_retention), pg_catalog.date_part('epoch', c.retry_window), \
     pg_catalog.date_part('epoch', c.lease)) OPERATOR(pg_catalog.>) 0";
 
-/// The statement that purges up to `$3` due records with a ctid from `$1` up to, but not including, `$2`. It returns
-/// the number of records purged, the number found, the block and item of the last record found, and the number of
-/// operations that have a retention period.
+/// The statement that purges up to `$3` due records with a ctid from `$1` up to, but not including, `$2`. A record is
+/// due when its retention, or its tombstone's retention, has expired. The statement returns the number of records
+/// purged, the number found, the block and item of the last record found, and the number of operations that have a
+/// retention period.
 ///
 /// The contracts are locked until the batch commits, so that a retention cannot be extended meanwhile. An operation
 /// whose contract is being changed is skipped. Due records are found, locked without waiting, and purged if they are
 /// unchanged. The scan must follow ctid order and stop at the limit, so `OFFSET 0` keeps the planner from using an
-/// index that a DBA has added. If a late transaction wrote the record, its commit time is stored in the tombstone,
-/// because the update replaces the xmin that identified that transaction.
+/// index that a DBA has added.
+///
+/// If a record's `xmin` is listed in `idempotency_late_transaction`, that transaction's commit time is stored in the
+/// tombstone. It could not be looked up later, because the update gives the row a new `xmin`.
 pub fn step(table: &Purged, schema: &str, features: Features) -> Statement {
     let schema = quoted(schema);
     let relation = relation(table);
@@ -183,9 +186,10 @@ pub fn step(table: &Purged, schema: &str, features: Features) -> Statement {
             "c.operation OPERATOR(pg_catalog.<>) ALL (SELECT {schema}.idempotency_built_in_operations())"
         ),
     };
-    // The jsonb object `lookup.positions` maps each operation to its index in the other arrays of `lookup`, so a
-    // record's operation is found by binary search. NULL is stored as 'infinity', because subscripting takes constant
-    // time only in an array without NULLs.
+    // A table without a built-in operation holds records of many operations, each with its own retention. In the CTE
+    // `lookup`, the jsonb object `positions` maps each operation to an index into two arrays of cutoff times, so a
+    // record's cutoffs are found by binary search. The arrays store NULL as 'infinity', because subscripting takes
+    // constant time only in an array without NULLs.
     let terms_of_record = match built_in {
         Some(_) => "terms",
         None => {
@@ -213,8 +217,8 @@ pub fn step(table: &Purged, schema: &str, features: Features) -> Statement {
     let fate = format!(
         "{schema}.idempotency_fate(c.state, c.completed_at, c.expired_before, c.forgotten_before)"
     );
-    // A tombstone keeps its record's timestamp but can be written to any block, so the summary that covers the new
-    // block must be dropped.
+    // A tombstone keeps its record's old timestamp, but the update can write it to any block. Drop the purge summary
+    // that covers the new block, or a later round could skip the block although the tombstone is due.
     let drop_summaries = if features.summaries {
         format!(
             ", {schema}.idempotency_drop_summaries((SELECT m.tableoid FROM marked AS m LIMIT 1), \
@@ -302,8 +306,9 @@ pub fn has_ranges(late_transactions: Oid) -> bool {
     extension::has_column(late_transactions, c"last_transaction_id")
 }
 
-/// The statement that records a late transaction: the range of its transaction and subtransaction IDs, and when its
-/// records became visible. The range is split at multiples of 2^31, so that no part spans a wraparound.
+/// The statement that adds a transaction to `idempotency_late_transaction`: the range of its transaction and
+/// subtransaction IDs, and the time when its records became visible. The range is split into separate rows at multiples
+/// of 2^31, so that no row spans a transaction ID wraparound.
 pub fn note_late(schema: &str) -> Statement {
     let schema = quoted(schema);
     Statement {
@@ -319,7 +324,8 @@ pub fn note_late(schema: &str) -> Statement {
     }
 }
 
-/// A query that returns one row if the table is not empty, even if its rows are not stored in local blocks.
+/// A query that returns one row if the table is not empty. It detects rows in a table that has no blocks on this
+/// server, and that a purge therefore cannot scan.
 pub fn rows(table: &Purged) -> Statement {
     Statement {
         text: format!("SELECT 1 FROM {} LIMIT 1", relation(table)),

@@ -4,8 +4,8 @@
 #[derive(Default)]
 pub struct Progress {
     pub next_block: i64,
-    /// The item number in `next_block` at which the next batch starts. For a distributed table, it is instead the
-    /// number of due records in the current block range that could not be purged.
+    /// The item number in `next_block` at which the next batch starts. For a distributed table, the field instead holds
+    /// the number of expired records in the current block range that could not be purged.
     pub next_item: i32,
     pub blocks_total: i64,
     /// The number of blocks that this round has read or skipped.
