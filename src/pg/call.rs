@@ -12,7 +12,7 @@ use pgrx::pg_sys::{self, Datum};
 pub struct FunctionCall<'a> {
     pub(super) frame: pg_sys::FunctionCallInfo,
     memory: Memory<'a>,
-    /// The error context stack on entry, without this library's own entries.
+    /// The server's `error_context_stack` at the start of the call, before this library pushed its callback.
     error_context: *const pg_sys::ErrorContextCallback,
     lifetime: PhantomData<&'a ()>,
 }
@@ -37,8 +37,8 @@ pub unsafe fn dispatch<E: Into<errors::ErrorReport>>(
     if !is_utf8() {
         errors::raise(errors::encoding());
     }
-    // Raise the body's error inside `citus::atomically`, because the body may have caught a server error that only an
-    // abort cleans up.
+    // Raise the body's error inside `run`, so that `citus::atomically` does not return normally. The body could have
+    // caught a PostgreSQL error, after which the executor must not continue until an abort has cleaned up.
     let run = || {
         memory::allocator::with_spare_block(|| body(&call))
             .unwrap_or_else(|error| errors::raise(error.into()))
@@ -120,7 +120,8 @@ impl<'a> FunctionCall<'a> {
         }
     }
 
-    /// Runs `f` on this call with a temporary memory context, so that a long call can free the memory of each step.
+    /// Runs `f` with a copy of this call that uses a temporary memory context. A long-running call uses this method to
+    /// free memory after each step.
     pub fn part<T: 'static>(&self, f: impl for<'b> FnOnce(&FunctionCall<'b>) -> T) -> T {
         let frame = self.frame;
         memory::temporary(|memory| {
@@ -133,7 +134,8 @@ impl<'a> FunctionCall<'a> {
         })
     }
 
-    /// Returns a null pointer: the result of a trigger, a void function or a support function that changes nothing.
+    /// Returns a null pointer, which is the result of a trigger function, of a void function, and of a planner support
+    /// function that leaves the call unchanged.
     pub fn nothing(&self) -> Datum {
         Datum::null()
     }
@@ -187,7 +189,8 @@ impl<'a> FunctionCall<'a> {
     }
 }
 
-/// One type for each SQL argument type that `sql_functions!` accepts. Its `of` function reads the call's next argument.
+/// One Rust type for each SQL argument type that `sql_functions!` accepts. Each type's `of` function reads the call's
+/// next argument.
 pub mod argument {
     use super::FunctionCall;
     use crate::pg::arrays;
@@ -208,8 +211,8 @@ pub mod argument {
                     $call: &FunctionCall<'a>,
                     next: &mut RangeFrom<usize>,
                 ) -> Option<$value> {
-                    // A test checks that `$type` matches the SQL declaration. The argument and its detoasted copy live
-                    // as long as the call.
+                    // `$read` relies on two facts: `$type` matches the SQL declaration, which a test checks, and the
+                    // argument and its detoasted copy live as long as the call.
                     let $datum = $call.argument(next.next()?)?;
                     Some($read)
                 }

@@ -18,7 +18,8 @@ pub struct CatalogTable(pg_sys::Relation);
 pub struct Part {
     pub kind: &'static str,
     pub name: String,
-    /// The definition without the name, in a text form that can be compared with the installed definition.
+    /// The object's definition without its name, as text. Comparing it with the expected text reveals whether the
+    /// object was altered after the extension was installed.
     pub facts: String,
 }
 
@@ -61,7 +62,8 @@ impl CatalogTable {
         unsafe { *(*self.0).rd_rel }
     }
 
-    /// Lists the table-level properties that rule out direct access, as messages for an operator.
+    /// Lists the table-level properties that prevent accessing the table directly, without SQL statements. Each element
+    /// is a message for an operator.
     pub fn obstacles(&self) -> Vec<String> {
         let form = self.form();
         let needed = [pg_sys::ACL_SELECT, pg_sys::ACL_INSERT, pg_sys::ACL_UPDATE];
@@ -103,9 +105,10 @@ impl CatalogTable {
         unsafe { pg_sys::get_attnum(self.oid(), column.as_ptr()) }
     }
 
-    /// The table's columns, indexes, constraints and triggers. Key constraints appear as their indexes and NOT NULL as
-    /// part of the column. The internal triggers of foreign keys that reference the table, and of its foreign key
-    /// `own_key`, are omitted.
+    /// Describes the table's columns, indexes, constraints and triggers. A primary key or unique constraint is
+    /// represented by its index, and NOT NULL is included in the column's description. Two kinds of internal trigger
+    /// are omitted: those of foreign keys that reference this table, and those of this table's foreign key named
+    /// `own_key`.
     pub fn parts(&self, own_key: &str) -> Vec<Part> {
         let (defaults, checks) = self.expressions();
         let columns = (1..=self.form().relnatts)
@@ -150,8 +153,8 @@ impl CatalogTable {
         }
     }
 
-    /// Deparses an expression. If the snapshot cannot see an object in it, a placeholder is returned and the table
-    /// counts as altered.
+    /// Deparses an expression. Returns a placeholder if the expression uses an object that the snapshot cannot see. The
+    /// placeholder matches no expected definition, so the table is then treated as altered.
     ///
     /// # Safety
     /// `tree` is a `pg_node_tree` datum.

@@ -1,9 +1,9 @@
 //! Runs a caller's SQL command as an effect, with the caller's privileges and search path.
 //!
-//! Plans are cached per session, because preparing a command costs more than running it and storing its record. The
-//! server invalidates a plan when an object in it changes, but not when its text would now resolve to other objects or
-//! constants. This module therefore evicts its plans when name resolution may have changed, and does not cache a plan
-//! whose constants could change. See the regression tests `commands_that_are_kept` and
+//! Plans are cached per session, because preparing a command costs more than running it and storing its response. The
+//! server invalidates a plan when an object that the plan uses changes, but not when the command's text would now
+//! resolve to other objects or constants. This module therefore evicts its plans when name resolution may have changed,
+//! and does not cache a plan whose constants could change. See the regression tests `commands_that_are_kept` and
 //! `names_that_come_to_mean_another`.
 
 use crate::pg::memory::{allocator, Memory};
@@ -66,8 +66,8 @@ impl Drop for Running {
     }
 }
 
-/// Returns the cached plan of a command, if there is one. On a miss, all plans are evicted if the cache is stale or
-/// full, unless `MOST_KEPT` evicted plans are still waiting to be freed.
+/// Returns the cached plan of a command, if there is one. On a miss, a stale or full cache is emptied. Evicted plans
+/// cannot be freed while a command is running, so eviction is skipped once `MOST_KEPT` of them have accumulated.
 fn kept(key: &PlanKey) -> Option<pg_sys::SPIPlanPtr> {
     let names = names();
     let mut retired = vec![];
@@ -167,7 +167,7 @@ fn prepare(key: PlanKey) -> CommandResult<pg_sys::SPIPlanPtr> {
     // Read the invalidation counters before parsing, so that a concurrent catalog change makes the plan stale.
     let names = names();
     // SAFETY: SPI is connected, and the text and types outlive the call. The list of plan sources is checked for null.
-    // No borrow is held across a call into PostgreSQL, which can reenter this module.
+    // `KEPT` is never borrowed during a call into PostgreSQL, which can reenter this module.
     unsafe {
         let plan = pg_sys::SPI_prepare(key.text.as_ptr(), 1, types.as_mut_ptr());
         if plan.is_null() {
@@ -231,11 +231,9 @@ const STABLE_TYPES: [Oid; 20] = [
     pg_sys::REGCLASSOID,
 ];
 
-/// Whether parsing the command again would give the same constants. The server replans after a change to a table, a
-/// function or the search path, but not when another setting changes or time passes.
-///
-/// # Safety
-/// `source` belongs to a prepared plan and has been analyzed.
+/// Whether parsing the command again would give the same constants, so that its plan can be cached. The server replans
+/// after a change to a table, a function or the search path, but not after a change to a setting such as `DateStyle`,
+/// nor when the value of a literal such as `'now'` changes.
 unsafe fn means_the_same_later(source: *const pg_sys::CachedPlanSource) -> bool {
     // SAFETY: the caller guarantees an analyzed plan source, whose `query_list` is NIL or a list of Query nodes.
     unsafe {

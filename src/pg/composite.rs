@@ -23,7 +23,7 @@ impl Altered {
 
 type CompositeResult<T> = core::result::Result<T, Altered>;
 
-/// One datum and null flag for each attribute of the result type.
+/// A result row that was matched to the function's result type: one datum and one null flag for each attribute.
 pub struct Fitted {
     values: Vec<Datum>,
     nulls: Vec<bool>,

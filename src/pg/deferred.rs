@@ -24,14 +24,16 @@ thread_local! {
 /// The C function in PostgreSQL that rejects deferred triggers during a security-restricted operation.
 const REJECTED_IN: &str = "afterTriggerMarkEvents";
 
-/// The role under which the current statement runs, which decides whether its deferred triggers are checked.
+/// The role under which the current statement runs. The `ExecutorFinish` hook looks for unsafe deferred triggers in
+/// every state except `Caller`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum RunsAs {
     Caller,
-    /// A role that the extension has switched to, such as the table owner. Its fixed search path no longer applies at
-    /// COMMIT.
+    /// The extension has switched to another role, such as the table owner, and fixed the search path. A deferred
+    /// trigger would run at COMMIT, after the caller's search path has been restored.
     Switched,
-    /// Like `Switched`, while this module runs `ExecutorFinish` for that role as a security-restricted operation.
+    /// Like `Switched`, and this module has also set `SECURITY_RESTRICTED_OPERATION` while `ExecutorFinish` runs as the
+    /// role with this OID.
     Restricted(Oid),
 }
 
@@ -49,7 +51,8 @@ fn within<T>(runs_as: RunsAs, f: impl FnOnce() -> T) -> T {
     f()
 }
 
-/// Runs `f` with the check for deferred triggers enabled. Call it after switching to another role.
+/// Runs `f`, and rejects the unsafe deferred triggers that its statements queue, as the module documentation describes.
+/// Call this function after switching to another role.
 pub fn guarded<T>(f: impl FnOnce() -> T) -> T {
     within(RunsAs::Switched, f)
 }
@@ -63,8 +66,8 @@ pub fn watch() {
     }
 }
 
-// This hook omits `#[pg_guard]`, which would slow down every statement. An error may jump past the frame because it
-// owns nothing that needs dropping.
+// This hook omits `#[pg_guard]`, which would slow down every statement. A PostgreSQL error can safely `longjmp` past
+// this function, because the function owns nothing that needs dropping.
 unsafe extern "C-unwind" fn finish(query: *mut QueryDesc) {
     // SAFETY: `query` is the valid `QueryDesc` that the server passed to the hook.
     unsafe {
@@ -106,8 +109,8 @@ unsafe extern "C-unwind" fn finish_guarded(query: *mut QueryDesc) {
     let mut context = 0;
     // SAFETY: reads backend-local variables.
     unsafe { pg_sys::GetUserIdAndSecContext(&mut user, &mut context) };
-    // A statement inside a trigger function does not inherit the restriction that this module set for the outer
-    // statement. It is restricted only if it queues unsafe triggers itself.
+    // A statement inside a trigger function does not inherit the `SECURITY_RESTRICTED_OPERATION` flag that this module
+    // set for the outer statement. The inner statement gets the flag only if it could queue unsafe triggers itself.
     let outer = if RUNS_AS.get() == RunsAs::Restricted(user) {
         context & !restricted
     } else {
@@ -204,8 +207,8 @@ unsafe fn deferrable_triggers(query: *mut QueryDesc) -> Vec<Deferrable> {
     triggers
 }
 
-/// Whether the statement may have cascaded to referencing tables. If not, those tables need not be opened, which avoids
-/// waiting for their locks.
+/// Whether the statement could have fired foreign key actions, such as ON DELETE CASCADE, that change referencing
+/// tables. If not, the caller need not open those tables, and avoids waiting for their locks.
 ///
 /// # Safety
 /// `query` is between ExecutorRun and ExecutorEnd, and `changed` contains its result relations.
@@ -241,7 +244,8 @@ unsafe fn all<'t>(description: *const pg_sys::TriggerDesc) -> &'t [Trigger] {
     unsafe { slice::from_raw_parts((*description).triggers, (*description).numtriggers as usize) }
 }
 
-/// Adds the deferrable triggers of a table, and of the tables that its foreign keys cascade to.
+/// Appends to `into` the deferrable triggers of `table`, except those that [`is_harmless`] accepts. If `may_cascade` is
+/// true, also visits the tables that foreign key actions on `table` can change. `seen` lists the visited tables.
 ///
 /// # Safety
 /// The table is open.

@@ -14,7 +14,8 @@ use horizon::Horizon;
 use pgrx::pg_sys::{self, SyncCommitLevel, XLogRecPtr};
 use standbys::Confirmation;
 
-/// A placeholder for an `xmin` that could not be read. For this value, [`wait`] waits for all WAL written so far.
+/// A placeholder for an `xmin` that could not be read. The row's commit is then unknown, so [`wait`] waits until all
+/// WAL written so far is durable.
 pub const UNKNOWN_XMIN: u32 = 0;
 
 /// The durability that a caller requires.
@@ -79,13 +80,13 @@ impl Level {
     }
 }
 
-/// The transactions that this session knows to be durable at one level. Replays of their records need neither a
-/// lookup in `pg_xact` nor a round trip to a standby.
+/// The transactions whose commits this session knows to be durable at one [`Level`]. Replaying a response that one of
+/// them stored needs neither a lookup in `pg_xact` nor a round trip to a standby.
 #[derive(Default)]
 struct Cache {
     durable: Horizon,
-    /// A newer set of ended transactions, with the WAL insert position at the time it was taken. It replaces `durable`
-    /// once that position is durable.
+    /// A newer set of ended transactions, and the WAL insert position when the set was computed. The set replaces
+    /// `durable` once WAL is durable up to that position.
     candidate: Option<(Horizon, XLogRecPtr)>,
 }
 
@@ -111,9 +112,9 @@ impl Cache {
     }
 }
 
-/// Waits for the commits of the transactions in `xmins`, which wrote rows that the caller has read. The current
-/// transaction is ignored. Returns false if the standbys have not confirmed them within `limit`; raises an error if
-/// the statement is canceled.
+/// Waits until the commits of the transactions in `xmins` are durable. `xmins` holds the `xmin` of each row that the
+/// caller has read; the current transaction is ignored. Returns false if the standbys have not confirmed the commits
+/// within `limit`. Raises an error if the statement is canceled.
 pub fn wait(xmins: Vec<u32>, durability: Durability, limit: Option<Duration>) -> bool {
     let Some(level) = Level::of(durability) else {
         return true;
@@ -121,7 +122,7 @@ pub fn wait(xmins: Vec<u32>, durability: Durability, limit: Option<Duration>) ->
     let Some(last_commit) = last_commit_to_wait_for(xmins, level) else {
         return true;
     };
-    // Synchronous commits were flushed before they became visible, so the flush position now covers every commit.
+    // Only asynchronous commits need this flush: synchronous commits were flushed before they became visible.
     wal::flush(last_commit);
     match level {
         Level::LocalFlush => true,
@@ -131,7 +132,8 @@ pub fn wait(xmins: Vec<u32>, durability: Durability, limit: Option<Duration>) ->
     }
 }
 
-/// Returns the WAL position to flush for the commits in `xmins`, or `None` if all are known to be durable.
+/// Returns the WAL position up to which a flush is needed for the commits of the transactions in `xmins`, or `None` if
+/// all of those commits are already known to be durable at `level`.
 fn last_commit_to_wait_for(mut xmins: Vec<u32>, level: Level) -> Option<XLogRecPtr> {
     if xmins.contains(&UNKNOWN_XMIN) {
         return Some(wal::insert_position());

@@ -166,7 +166,7 @@ pub fn translating<T, E>(
         .catch_others(move |cause| {
             let translate = &translate;
             if matches!(cause, CaughtError::PostgresError(_)) {
-                // SAFETY: an error is being caught here.
+                // SAFETY: this closure runs while a PostgreSQL error is being caught, as `RaisedError::copy` requires.
                 if let Some(error) = translate.0(&unsafe { RaisedError::copy() }) {
                     return Err(error);
                 }

@@ -1,4 +1,4 @@
-//! Looks up the extension's objects in the catalog, and counts their invalidations.
+//! Looks up the extension's objects in the catalog, and counts the cache invalidations for its tables and for schemas.
 
 use core::cell::{Cell, RefCell};
 use core::ffi::CStr;
@@ -8,18 +8,18 @@ use std::ffi::CString;
 thread_local! {
     /// The tables whose invalidations increment `EPOCH`.
     static WATCHED: RefCell<Vec<Oid>> = const { RefCell::new(Vec::new()) };
-    /// The number of relevant invalidations that this backend has received.
+    /// The number of invalidations that this backend has received for the tables in `WATCHED` and for schemas.
     static EPOCH: Cell<u64> = const { Cell::new(0) };
 }
 
-/// A counter that increases whenever one of the watched tables, or any schema, may have changed. A cache is stale if
-/// the counter has changed since the cache was filled.
+/// A counter that increases whenever any schema, or a table passed to [`watch_tables`], may have changed. Cached
+/// catalog data is stale if the counter has changed since the data was read.
 pub fn epoch() -> u64 {
     EPOCH.get()
 }
 
-/// Sets the tables to watch. Pass an invalid OID for a missing table; an invalidation of any relation then increments
-/// the epoch.
+/// Sets the tables whose invalidations increment [`epoch`]. Pass an invalid OID for a table that does not exist. The
+/// invalidation of any relation then increments the counter, so that the table's creation is noticed.
 pub fn watch_tables(tables: Vec<Oid>) {
     WATCHED.replace(tables);
 }
@@ -83,7 +83,7 @@ pub fn look_up(name: &str, schema: Oid) -> Option<NamedRelation> {
     })
 }
 
-/// Whether a table has this column, which may be missing until ALTER EXTENSION UPDATE.
+/// Whether a table has this column. A column added in a newer version is missing until ALTER EXTENSION UPDATE has run.
 pub fn has_column(table: Oid, name: &CStr) -> bool {
     // SAFETY: the name is NUL-terminated.
     unsafe { pg_sys::get_attnum(table, name.as_ptr()) > 0 }
@@ -111,7 +111,7 @@ fn with_form<T>(relation: Oid, read: impl FnOnce(&pg_sys::FormData_pg_class) -> 
     }
 }
 
-/// Invalidates a table's cache entry in every session when this transaction commits.
+/// Queues a relation cache invalidation for a table, which every session receives when this transaction commits.
 pub fn announce_change(table: Oid) {
     // SAFETY: queues an invalidation message; the table is locked by the statement that changed it.
     unsafe { pg_sys::CacheInvalidateRelcacheByRelid(table) };
@@ -133,8 +133,9 @@ pub fn watch() {
 // These two callbacks need no `#[pg_guard]`, because they neither call PostgreSQL nor panic.
 
 unsafe extern "C-unwind" fn relation_changed(_argument: pg_sys::Datum, relation: Oid) {
-    // An invalid `relation` means that any table may have changed. An invalid OID in `WATCHED` stands for a missing
-    // table, in which case every invalidation counts.
+    // The server passes an invalid OID as `relation` when any table may have changed. An invalid OID in `WATCHED`
+    // stands for a table that does not exist; every invalidation then counts, because it could be for that table's
+    // creation.
     let concerns = |watched: &RefCell<Vec<Oid>>| {
         watched
             .try_borrow()

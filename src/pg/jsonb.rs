@@ -14,9 +14,9 @@ use pgrx::pg_sys;
 
 /// Builds the object `{"name": number}`.
 ///
-/// Every debit needs two such objects, so the bytes are written directly instead of through the server's builder. The
-/// layout is a header with the member count, one entry each for the key and the value, the key, and the number aligned
-/// to four bytes. A test compares the result with the server's.
+/// Every debit needs two such objects, so for speed the bytes are written directly instead of through the server's
+/// builder. They are, in order: a header with the member count, the key's entry, the value's entry, the key's text, and
+/// the number aligned to four bytes. A test compares the result with the server's.
 pub fn object<'a>(memory: Memory<'a>, name: &'static str, number: i64) -> Json<'a> {
     const ENTRIES: usize = VARLENA_HEADER + size_of::<u32>();
     const KEY: usize = ENTRIES + 2 * size_of::<u32>();

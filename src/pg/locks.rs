@@ -1,9 +1,10 @@
 //! Locks on tables and their indexes.
 //!
-//! A SELECT keeps its index locks until the transaction ends. REINDEX locks the table against writes and then its
-//! indexes, so it would deadlock with a call that looks up a key and then inserts it. [`without_index_locks`] prevents
-//! that (see `tests/life/reindex_under_load.sh` and the isolation test `reindex_beside_an_abandoned_key`). Locking the
-//! table for writing before the lookup would also work, but replays would then wait for CREATE INDEX.
+//! A SELECT keeps its index locks until the transaction ends. REINDEX first locks the table against writes and then
+//! waits for the index locks, so it would deadlock with a call that looks up a key and then inserts it.
+//! [`without_index_locks`] prevents the deadlock by releasing the index locks after the lookup (see
+//! `tests/life/reindex_under_load.sh` and the isolation test `reindex_beside_an_abandoned_key`). Locking the table for
+//! writing before the lookup would also work, but replays would then wait for CREATE INDEX.
 
 use crate::pg::versions;
 use pgrx::pg_sys::{self, Oid};
@@ -40,8 +41,8 @@ pub fn without_index_locks<T>(table: Oid, f: impl FnOnce() -> T) -> T {
         .flat_map(|index| modes.map(|mode| (index, mode)))
         .filter(|&(index, mode)| !is_held(index, mode))
         .collect();
-    // Closing a cursor transfers its locks to the transaction's resource owner. Running `f` under that owner ensures
-    // that it holds all index locks, so that they can be released below.
+    // Closing a cursor transfers its locks to the transaction's resource owner, and `LockRelease` releases only locks
+    // of the current resource owner. Running `f` under the transaction's owner puts all index locks under one owner.
     let owner = ResourceOwnerGuard::of_transaction();
     let result = f();
     for (index, mode) in free {

@@ -31,7 +31,8 @@ pub fn temporary<T: 'static>(f: impl for<'b> FnOnce(Memory<'b>) -> T) -> T {
 
 /// A memory context that outlives `'a`, so its allocations can be borrowed for `'a`.
 ///
-/// Only `pg` constructs it, for the duration of a call, so safe code cannot choose the lifetime.
+/// Only the `pg` module constructs this type, with a lifetime limited to one call. Safe code therefore cannot choose a
+/// lifetime that outlasts the context.
 #[derive(Clone, Copy)]
 pub struct Memory<'a> {
     context: pg_sys::MemoryContext,

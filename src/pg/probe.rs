@@ -8,12 +8,13 @@ use std::ffi::CString;
 /// The result of probing an index for the transaction that holds a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Holder {
-    /// The probe is inconclusive: the index was altered, or its entries led to no row, which can happen during a
-    /// concurrent update. A subsequent insert still detects a conflicting transaction.
+    /// The probe is inconclusive: the primary key is not the one that the extension created, or its index entries led
+    /// to no row, which can happen during a concurrent update. The caller can proceed to insert the key, because the
+    /// insert still detects a conflicting transaction.
     Unknown,
     /// The key has no entry in the index.
     Nobody,
-    /// The record exists, and no other transaction is changing it.
+    /// The row with this key exists, and no other open transaction has inserted, updated or deleted it.
     Settled,
     /// A transaction that has inserted or deleted the record and has not ended.
     Transaction(TransactionId),
@@ -33,12 +34,14 @@ impl Holder {
     }
 }
 
-/// Finds the holder of the primary key value `identity` in `table`, without waiting. `columns` are the key's columns.
+/// Finds the open transaction, if any, that is writing the row of `table` with a given primary key. Does not wait.
+/// `columns` are the primary key's columns, and `identity` holds their values.
 pub fn holder(table: Oid, columns: &[Column], identity: &[Value<'_>]) -> Holder {
     look_up(table, columns, identity, None).0
 }
 
-/// Like [`holder`], but also returns the value of the timestamp column `since` if the holder inserted the record.
+/// Like [`holder`], but if an open transaction has inserted the row, also returns the row's value in the timestamp
+/// column `since`.
 pub fn holder_since(
     table: Oid,
     columns: &[Column],
@@ -55,8 +58,8 @@ pub fn holder_since(
     look_up(table, columns, identity, is_time.then_some(number))
 }
 
-/// Returns the top-level transaction of a subtransaction. The ID must have been found running during the current
-/// statement.
+/// Returns the top-level transaction of a subtransaction. The caller must have seen `transaction` running during the
+/// current statement, because `pg_subtrans` is truncated for older transactions.
 pub fn topmost(transaction: TransactionId) -> TransactionId {
     // SAFETY: the ID was running during this statement, and `pg_subtrans` covers every transaction that is that recent.
     unsafe { pg_sys::SubTransGetTopmostTransaction(transaction) }
@@ -94,8 +97,8 @@ fn look_up(
             } else {
                 UNKNOWN
             };
-            // Release the index lock now. A REINDEX waiting for the index already holds a table lock that this call may
-            // need next.
+            // Release the index lock now to avoid a deadlock. A REINDEX that waits for this index already holds a lock
+            // on the table, which would block this call's next write.
             pg_sys::index_close(index, pg_sys::AccessShareLock as i32);
             holder
         };
@@ -131,8 +134,8 @@ unsafe fn is_over(index: pg_sys::Relation, table: Oid, columns: &[Column]) -> bo
     }
 }
 
-/// Scans the primary key with a dirty snapshot. Returns the key's holder and, if the row found is an uncommitted
-/// insert, the value of its column `time`.
+/// Scans the primary key index for the key values in `identity`, with a dirty snapshot. Returns the state of the key
+/// and, if the row found is an uncommitted insert, the value of the row's column `time`.
 ///
 /// # Safety
 /// `index` is the primary key of `heap`, and both are open. `identity` matches the types of the key columns. `time` is
@@ -202,7 +205,7 @@ pub struct Keys {
 }
 
 impl Keys {
-    /// Builds an equality scan key for each value of `identity`.
+    /// Builds an equality scan key for each primary key value in `identity`, in column order.
     ///
     /// # Safety
     /// Called inside `pg_guard_ffi_boundary`; the values in `identity` outlive the scan.

@@ -108,16 +108,18 @@ unsafe extern "C-unwind" fn memberships_changed(_argument: pg_sys::Datum, _cache
     MEMBERSHIPS.set(MEMBERSHIPS.get() + 1);
 }
 
-/// Runs `f` as `owner`, as foreign key checks do, with a fixed search path. Otherwise an unqualified name in a trigger,
-/// check or policy could run the caller's function with the owner's privileges. If the caller is the owner and the user
-/// ID has not been switched, `f` runs with the caller's role and search path.
+/// Runs `f` as `owner`, as foreign key checks do, and with the search path `pg_catalog, pg_temp`. With the caller's
+/// search path, an unqualified name in a trigger, check or policy could run the caller's function with the owner's
+/// privileges. Nothing is changed if the caller is the owner, unless the user ID was switched to the owner, as in a
+/// SECURITY DEFINER function.
 ///
 /// After an error the abort of the (sub)transaction restores the role and the search path.
 pub fn as_owner<T>(owner: pg_sys::Oid, f: impl FnOnce() -> T) -> T {
     as_role(owner, 0, f)
 }
 
-/// Like [`as_owner`], but ignores FORCE ROW LEVEL SECURITY. Use it only if no policy applies to the caller.
+/// Like [`as_owner`], but exempts the owner from FORCE ROW LEVEL SECURITY. Use it only if row security does not apply
+/// to the caller, who would otherwise bypass the table's policies.
 pub fn as_exempt_owner<T>(owner: pg_sys::Oid, f: impl FnOnce() -> T) -> T {
     as_role(owner, pg_sys::SECURITY_NOFORCE_RLS as i32, f)
 }
@@ -144,8 +146,9 @@ fn as_role<T>(owner: pg_sys::Oid, flags: i32, f: impl FnOnce() -> T) -> T {
     }
 }
 
-/// Runs `f` with the caller's privileges and search path, to access a table that `owner` owns. The owner's triggers and
-/// policies have the same restrictions as in [`as_owner`].
+/// Runs `f` with the caller's privileges and search path, to access a table that `owner` owns. As in [`as_owner`], the
+/// table's triggers and policies cannot gain the privileges of the session's other roles, and the search path is fixed
+/// if the user ID has been switched.
 ///
 /// After an error the abort of the (sub)transaction restores the security context.
 pub fn as_caller<T>(owner: pg_sys::Oid, f: impl FnOnce() -> T) -> T {
@@ -155,8 +158,8 @@ pub fn as_caller<T>(owner: pg_sys::Oid, f: impl FnOnce() -> T) -> T {
     unsafe {
         pg_sys::GetUserIdAndSecContext(&mut user, &mut context);
         if user != owner && session_outranks(owner) {
-            // The owner's triggers run with the caller's privileges, but must not gain the privileges of the caller's
-            // other roles or of the session user.
+            // The table's triggers run with the caller's privileges. These flags keep them from gaining the privileges
+            // of the caller's other roles or of the session user, for example with SET ROLE.
             let mut inside = context | pg_sys::SECURITY_LOCAL_USERID_CHANGE as i32;
             if session_outranks(user) {
                 inside |= pg_sys::SECURITY_RESTRICTED_OPERATION as i32;
@@ -175,14 +178,15 @@ pub fn as_caller<T>(owner: pg_sys::Oid, f: impl FnOnce() -> T) -> T {
     }
 }
 
-/// Whether the user ID has been switched, as in a SECURITY DEFINER function. The search path may then be untrusted.
+/// Whether the security context shows a temporary switch of the user ID, as in a SECURITY DEFINER function. The search
+/// path could then have been set by a less privileged role.
 fn is_switched(context: i32) -> bool {
     context & pg_sys::SECURITY_LOCAL_USERID_CHANGE as i32 != 0
 }
 
 /// Whether the current, outer, session or authenticated user has privileges that the role `other` lacks. If so, code
-/// that runs as `other` must not leave behind anything that would later run with those privileges: a cursor WITH HOLD,
-/// a deferred trigger or a temporary object.
+/// that runs as `other` must be prevented from creating a cursor WITH HOLD, a deferred trigger event or a temporary
+/// object. Any of these could run code later, with the higher privileges.
 fn session_outranks(other: pg_sys::Oid) -> bool {
     // SAFETY: reads the system caches and backend-local variables.
     unsafe {

@@ -50,8 +50,9 @@ fn set(name: &CStr, value: &CStr, action: pg_sys::GucAction::Type) {
     }
 }
 
-/// Runs `f` with `settings` applied, then restores every parameter, so that a SET in another role's trigger cannot
-/// affect the caller's session. After an error, the abort restores the parameters.
+/// Runs `f` with `settings` applied, then restores all parameters, including any that `f` changed with SET. A trigger
+/// written by another role therefore cannot change the caller's session. After an error, the abort restores the
+/// parameters.
 pub fn with<T>(settings: &[(&CStr, &CStr)], f: impl FnOnce() -> T) -> T {
     run(settings, false, f)
 }

@@ -12,8 +12,8 @@ pub use segment::{reserve, Words};
 /// How long to wait before retrying a failed allocation of the segment, which is too expensive to repeat on every call.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Returns the shared array, or the reason why it is unavailable. A shortage of shared memory raises no error, because
-/// it must not fail a call.
+/// Returns the array in shared memory, or the reason why it is unavailable. A shortage of shared memory raises no
+/// error, because the array holds only statistics and the call must succeed without them.
 pub fn words() -> Result<&'static Words, &'static str> {
     thread_local! {
         static WORDS: OnceCell<&'static Words> = const { OnceCell::new() };

@@ -24,7 +24,8 @@ impl Connection {
 
     /// Prepares and saves an internal statement that must use an index.
     pub fn prepare_by_index(&self, text: &str, parameters: &[ColumnType]) -> PreparedPlan {
-        // These statements look up a whole primary key, so a generic plan is always suitable.
+        // A statement that is prepared here looks up a complete primary key, so a generic plan suits all parameter
+        // values.
         let plan = self.prepare_with(text, parameters, pg_sys::CURSOR_OPT_GENERIC_PLAN);
         let plan = PreparedPlan {
             plan,
@@ -85,21 +86,21 @@ const MAX_REVALIDATIONS: usize = 100;
 #[derive(Clone, Copy)]
 pub struct PreparedPlan {
     plan: pg_sys::SPIPlanPtr,
-    /// Set for statements that must use an index. Holds the generation number of the last plan that was built with
-    /// sequential scans disabled.
+    /// `Some` if the statement must use an index. The cell holds the generation (`CachedPlan.generation`) of the last
+    /// plan that was built with sequential scans disabled.
     by_index: Option<&'static Cell<Option<i32>>>,
 }
 
 impl PreparedPlan {
     /// Replans the statement if it was invalidated, takes its locks, and returns whether it has a plan.
     ///
-    /// Sequential scans are disabled, because a plan built for a small table would keep scanning it as it grows, and at
-    /// SERIALIZABLE such a scan conflicts with writes of every other key. Changing the settings for each execution
-    /// would be slow. Instead, a plan that the server rebuilt under the caller's settings is recognized by its
-    /// generation number and discarded.
+    /// If the statement must use an index, it is planned with `enable_seqscan` off. Otherwise a plan built for a small
+    /// table would keep scanning the table as it grows, and at SERIALIZABLE such a scan conflicts with writes of every
+    /// other key. Changing the setting for each execution would be slow, so the plan is first fetched under the
+    /// caller's settings. If its generation shows that the server has rebuilt it, it is discarded and built again.
     ///
-    /// JIT is disabled because, before PostgreSQL 18, an unavoidable sequential scan gets a cost that would trigger
-    /// compilation on every execution.
+    /// JIT is disabled during planning too: before PostgreSQL 18, `enable_seqscan = off` gives an unavoidable
+    /// sequential scan such a high cost that every execution would be compiled.
     fn refresh(self) -> bool {
         let Some(generation) = self.by_index else {
             return self.take(None).is_some();
@@ -112,8 +113,8 @@ impl PreparedPlan {
         generation.get().is_some()
     }
 
-    /// Gets the cached plan, replanning if necessary, and returns its generation. The plan is invalidated if its
-    /// generation differs from `expected`.
+    /// Gets the cached plan, replanning if necessary, and returns its generation, a number that increases with each
+    /// replanning. If `expected` is given and differs from the generation, also invalidates the plan.
     fn take(self, expected: Option<i32>) -> Option<i32> {
         // SAFETY: SPI is connected, and the saved plan has one statement. Clearing `is_valid` is allowed at any time,
         // as the server's invalidation callbacks do. The plan reference is acquired and released under
@@ -129,13 +130,15 @@ impl PreparedPlan {
         }
     }
 
-    /// Validates the plan, and returns whether the table name in it still resolves to the OID and owner in `table`. The
-    /// locks taken here keep the name from resolving differently during execution.
+    /// Validates the plan, and returns whether the statement's table name still resolves to the OID and owner in
+    /// `table`. Validation takes the plan's locks, which keep the name from resolving to another table during
+    /// execution.
     fn resolves_to(self, table: &NamedTable<'_>) -> bool {
         let (Ok(schema), Ok(name)) = (CString::new(table.schema), CString::new(table.name)) else {
             return false;
         };
-        // A concurrent ANALYZE or contract change invalidates the plan without replacing the table, so retry.
+        // A concurrent ANALYZE or contract change can invalidate the plan although the table is still the same, so
+        // retry.
         for _ in 0..MAX_REVALIDATIONS {
             if !self.refresh() {
                 return false;
@@ -146,8 +149,8 @@ impl PreparedPlan {
                 let named = pg_sys::get_relname_relid(name.as_ptr(), namespace);
                 (named, pg_sys::SPI_plan_is_valid(self.plan))
             };
-            // Renaming a schema invalidates every plan. A plan that is still valid therefore refers to the table
-            // `named`.
+            // Renaming a schema invalidates every plan. If the plan is still valid, no such rename has happened since
+            // `refresh`, so the plan uses the table whose OID is `named`.
             if named != table.oid || is_valid {
                 return named == table.oid && extension::owner_of(named) == Some(table.owner);
             }
@@ -172,9 +175,9 @@ impl PreparedPlan {
                 return;
             }
             // With `plan_cache_mode = force_custom_plan`, the server would ignore the saved generic plan, which was
-            // built with `enable_seqscan` off, and might choose a sequential scan. The setting is therefore overridden
-            // while opening a cursor plans the statement. Execution happens later, in the fetch, so triggers never see
-            // the changed setting. Statements that return no rows scan no table and need no override.
+            // built with `enable_seqscan` off, and might choose a sequential scan. A cursor separates planning from
+            // execution, so `plan_cache_mode` can be overridden during `SPI_cursor_open` only, and triggers never see
+            // the override. Statements that return no rows scan no table and need no override.
             let cursor = setting::with(&[(c"plan_cache_mode", c"auto")], || {
                 pg_sys::SPI_cursor_open(core::ptr::null(), self.plan, values, nulls, read_only)
             });
@@ -189,7 +192,8 @@ pub struct StatementRun<'r, 'v> {
     pub arguments: &'r [Value<'v>],
     /// The types of the result's columns.
     pub result_types: &'r [ColumnType],
-    /// The table that the statement must resolve to. A concurrent rename could give its name to another table.
+    /// The table that the statement is meant to access. It is verified before execution, because a concurrent rename
+    /// could give its name to another table.
     pub table: NamedTable<'r>,
 }
 
@@ -218,7 +222,7 @@ pub fn execute<'a>(
     plan: impl FnOnce(&Connection) -> PreparedPlan,
     run: &StatementRun<'_, '_>,
 ) -> Result<Vec<Row<'a>>, PlanMismatch> {
-    // With `read_only` false, SPI takes a new snapshot. A SELECT still assigns no transaction ID.
+    // With `read_only` false, SPI takes a new snapshot. This does not make a SELECT assign a transaction ID.
     execute_plan(memory, plan, run, false)
 }
 

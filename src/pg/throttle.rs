@@ -16,7 +16,8 @@ const SHORT_PAUSE: Duration = Duration::from_micros(1);
 /// The pause when the CPUs are contended.
 const LONG_PAUSE: Duration = Duration::from_millis(4);
 
-/// If this process waited longer than this for a CPU since its last pause, the CPUs count as contended.
+/// The CPUs count as contended if this process has spent longer than this duration in the run queue since the previous
+/// check.
 const COMPETITION: Duration = Duration::from_micros(50);
 
 thread_local! {

@@ -42,8 +42,9 @@ thread_local! {
     static IS_COMMIT_FORCED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Makes this transaction's commit wait for the local flush and the synchronous standbys, even if the transaction wrote
-/// nothing. That also makes the rows that it has read durable.
+/// Makes this transaction's commit wait for the local WAL flush and the synchronous standbys, even if the transaction
+/// wrote nothing. The commits of the rows that the transaction has read come earlier in WAL, so they become durable
+/// too.
 pub fn force_synchronous_commit() {
     // SAFETY: `RecoveryInProgress` only reads the recovery state, and may be called at any time.
     if unsafe { pg_sys::RecoveryInProgress() } {
@@ -51,8 +52,8 @@ pub fn force_synchronous_commit() {
     }
     IS_COMMIT_FORCED.set(true);
     if citus::is_installed() {
-        // With Citus, the local flush is requested only at commit. Requesting it assigns a transaction ID, which
-        // `require_atomic_commit` would mistake for a local write.
+        // With Citus, `force_flush` is postponed until commit. It assigns a transaction ID, which
+        // `require_atomic_commit` would mistake for evidence of a local write.
         citus::force_synchronous_commit();
     } else {
         force_flush();
@@ -60,8 +61,8 @@ pub fn force_synchronous_commit() {
 }
 
 fn force_flush() {
-    // SAFETY: the server is not in recovery. A commit flushes and waits only if the transaction has an ID and a WAL
-    // record; a read-only transaction may have both.
+    // SAFETY: the server is not in recovery, so even a read-only transaction can get an ID and write a WAL record. Both
+    // are needed, because a commit without them neither flushes WAL nor waits for standbys.
     unsafe {
         pg_sys::GetTopTransactionId();
         if pg_sys::XactLastRecEnd == 0 {
@@ -71,7 +72,8 @@ fn force_flush() {
     }
 }
 
-/// Makes a forced commit wait for the synchronous standbys; ForceSyncCommit only flushes locally.
+/// Runs before commit if [`force_synchronous_commit`] was called. Raises `synchronous_commit` from `off` or `local` to
+/// `on`, because `ForceSyncCommit` forces only the local flush, not the wait for synchronous standbys.
 fn finish_forced_commit() {
     const NAME: &CStr = c"synchronous_commit";
     if citus::is_installed() {
@@ -179,8 +181,8 @@ pub fn watch_subtransactions() {
     unsafe { pg_sys::RegisterSubXactCallback(Some(subtransaction_event), null_mut()) };
 }
 
-/// Returns the registered callbacks, or `None` while a failed allocation is ending the session. The interrupted code
-/// may still hold a borrow of their state.
+/// Returns the registered callbacks, or `None` while the session is ending because an allocation failed. The callbacks
+/// must not run then, because the code that was allocating could still hold a borrow of their state.
 fn callbacks() -> Option<Callbacks> {
     CALLBACKS.get().filter(|_| !allocator::is_ending_session())
 }
@@ -198,7 +200,7 @@ unsafe extern "C-unwind" fn transaction_event(event: XactEvent::Type, _argument:
         return;
     };
     match event {
-        // These events occur after deferred triggers, which may still reserve keys.
+        // These events occur after deferred triggers have run, so the check also sees keys that such triggers reserved.
         XactEvent::XACT_EVENT_PRE_COMMIT | XactEvent::XACT_EVENT_PRE_PREPARE => {
             check();
             citus::require_atomic_commit();

@@ -1,7 +1,7 @@
 //! PostgreSQL functions declared without pgrx's per-call guard, so that several calls can share one `sigsetjmp`.
 //!
-//! Unless a function raises no error, call it only inside `pg_guard_ffi_boundary`. An error jumps to that boundary
-//! without running the destructors of the Rust frames in between.
+//! Call these functions only inside `pg_guard_ffi_boundary`, except those that cannot raise an error. An error jumps to
+//! that boundary without running the destructors of the Rust frames in between.
 
 use core::ffi::{c_char, c_int, c_void};
 use pgrx::pg_sys::{
@@ -11,7 +11,7 @@ use pgrx::pg_sys::{
     ScanDirection, ScanKey, Snapshot, TransactionId, TupleDesc, TupleTableSlot, TupleTableSlotOps,
 };
 
-/// The ID to pass to `RegisterTimeout` so that it allocates a free one. Any value at or above the server's
+/// The value to pass to `RegisterTimeout` to allocate an unused timeout ID. Any value at or above the server's
 /// `USER_TIMEOUT` (12 or 13, depending on the version) has that effect.
 pub const USER_TIMEOUT: c_int = 13;
 
@@ -118,11 +118,11 @@ unsafe extern "C-unwind" {
     /// The `bytea_output` parameter.
     pub static bytea_output: c_int;
 
-    /// Allocates a timeout ID. Raises no error unless all IDs are in use.
+    /// Allocates a timeout ID for `handler`. Raises no error unless all IDs are in use.
     pub fn RegisterTimeout(id: c_int, handler: unsafe extern "C-unwind" fn()) -> c_int;
-    /// Starts a timer that fires at `first` and then at the given interval. Raises no error for a timer that is
-    /// registered.
+    /// Starts a timer that fires at the timestamp `first` and then at the given interval. `id` must come from
+    /// `RegisterTimeout`. Raises no error.
     pub fn enable_timeout_every(id: c_int, first: i64, milliseconds: c_int);
-    /// Stops a timer. Raises no error for a timer that is registered.
+    /// Stops a timer. `id` must come from `RegisterTimeout`. Raises no error.
     pub fn disable_timeout(id: c_int, keep_indicator: bool);
 }

@@ -1,9 +1,10 @@
-//! Bounded waits for the transaction that holds a key.
+//! Waits with a timeout for the transaction that holds a request key.
 //!
-//! These are ordinary lock waits, with deadlock detection, that a dedicated timer cancels. `lock_timeout` would also
-//! cancel waits in triggers and foreign key checks, and a free key would then be reported as in progress. The timer
-//! cancels only a wait for another transaction at the trigger depth where it was set. See the isolation tests
-//! `wait_timeout_and_triggers` and `wait_timeout_and_the_servers_own`.
+//! The waits are ordinary lock waits, with deadlock detection, and a dedicated timer cancels them. `lock_timeout` is
+//! unsuitable because it would also cancel waits in triggers and foreign key checks, and a free key would then be
+//! reported as in progress. The timer cancels a wait only if the wait is for another transaction and
+//! `pg_trigger_depth()` is the same as when the timer was started. See the isolation tests `wait_timeout_and_triggers`
+//! and `wait_timeout_and_the_servers_own`.
 
 use crate::pg::errors::{self, RaisedError};
 use crate::pg::{citus, subtransaction, unguarded, versions};
@@ -14,7 +15,8 @@ use core::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use core::time::Duration;
 use pgrx::pg_sys::{self, LockTagType, TransactionId};
 
-/// After the deadline the timer repeats at this interval, in milliseconds, to cancel a wait that begins later.
+/// The interval at which the timer fires again after the deadline, in milliseconds. Without repetition, a lock wait
+/// that begins after the deadline would never be canceled.
 const AGAIN_MS: c_int = 10;
 
 /// The trigger depth of the statement that the timer applies to.
@@ -42,8 +44,8 @@ fn timer() -> c_int {
     })
 }
 
-/// Requests a query cancel if the backend is in a lock wait that the timer applies to. This runs in a signal handler
-/// and takes no locks; at worst it cancels just after the wait has ended.
+/// The timer's handler. Requests a query cancel if the backend is waiting for another transaction at trigger depth
+/// `DEPTH`. It runs in a signal handler and takes no locks, so the request can come just after the wait has ended.
 unsafe extern "C-unwind" fn expired() {
     // SAFETY: MyProc is valid for the life of the backend, and `waitLock` points into shared memory that is never
     // unmapped. pg_trigger_depth only reads a variable.
@@ -62,7 +64,7 @@ unsafe extern "C-unwind" fn expired() {
         if [
             LockTagType::LOCKTAG_TRANSACTION,
             LockTagType::LOCKTAG_SPECULATIVE_TOKEN,
-            // A backend waits on the tuple lock when another backend is already waiting for the row.
+            // When several backends wait for one row, the first holds the tuple lock and the others wait for that lock.
             LockTagType::LOCKTAG_TUPLE,
         ]
         .contains(&waits_for.into())
@@ -92,7 +94,7 @@ impl Limit {
         Limit { before }
     }
 
-    /// Whether the timer caused this error.
+    /// Whether `raised` is the query cancel that the timer requested. If so, clears `ENDED`.
     fn has_ended(&self, raised: &RaisedError) -> bool {
         raised.is_cancel() && ENDED.swap(false, Ordering::Relaxed)
     }
@@ -125,8 +127,9 @@ fn arm(set: Option<Set>) {
     }
 }
 
-/// Runs `wait`, which must have no side effects, and returns whether it ended within the limit. After a timeout the
-/// caller must raise an error to clean up the canceled wait, unless the wait ran inside [`and_going_on`].
+/// Runs `wait`, which must have no side effects, and returns whether it ended within the limit. A timeout cancels the
+/// lock wait, which only an abort cleans up. The caller must then raise an error, unless this function runs inside the
+/// subtransaction of [`and_going_on`].
 fn within(limit: Option<Duration>, wait: impl FnOnce()) -> bool {
     let Some(limit) = limit else {
         wait();
@@ -161,8 +164,8 @@ pub fn for_transaction(transaction: TransactionId, limit: Option<Duration>) -> b
     })
 }
 
-/// Like [`for_transaction`], for a speculative insertion. The wait is brief unless a user-added index blocks the
-/// inserting transaction.
+/// Like [`for_transaction`], but waits only until the transaction completes its speculative insertion (ON CONFLICT).
+/// The wait is brief, unless that insertion is itself waiting on an index that a user added to the table.
 pub fn for_speculation(transaction: TransactionId, token: u32, limit: Option<Duration>) -> bool {
     // SAFETY: `SpeculativeInsertionWait` only waits for the lock on the insertion's token, and releases it.
     within(limit, || unsafe {
@@ -170,8 +173,8 @@ pub fn for_speculation(transaction: TransactionId, token: u32, limit: Option<Dur
     })
 }
 
-/// Runs a bounded wait in a subtransaction, so that the caller can continue after a timeout (`false`). The rollback
-/// cleans up the canceled lock wait.
+/// Runs `wait` in a subtransaction, so that the caller can continue after a timeout without raising an error. `wait`
+/// returns `Ok(false)` on a timeout; rolling back the subtransaction then cleans up the canceled lock wait.
 pub fn and_going_on<E>(wait: impl FnOnce() -> Result<bool, E>) -> Result<bool, E> {
     let waited = subtransaction::run(
         || match wait() {
@@ -191,8 +194,8 @@ pub fn and_going_on<E>(wait: impl FnOnce() -> Result<bool, E>) -> Result<bool, E
     }
 }
 
-/// Runs `f` and bounds its waits for other transactions, except waits in triggers. A timeout returns `too_long()`,
-/// which the caller must raise because nothing has been rolled back.
+/// Runs `f`, and cancels its waits for other transactions once `limit` has elapsed. Waits inside triggers are exempt. A
+/// timeout returns the error `too_long()`, which the caller must raise because nothing has been rolled back.
 pub fn limited<T, E>(
     limit: Duration,
     f: impl FnOnce() -> Result<T, E>,

@@ -1,9 +1,9 @@
-//! Makes Citus commit a record on another node atomically with a write on this node.
+//! Makes a write to a shard on another Citus node commit atomically with a write on this node.
 //!
-//! Citus uses two-phase commit only if it has itself written through more than one connection, or to a local shard. It
-//! does not notice writes to ordinary tables, so it would commit on a single worker before the local commit, which can
-//! still fail. No setting changes this. However, Citus always uses two-phase commit after an INSERT ... SELECT that it
-//! runs through COPY. This module runs such an insert with zero rows, so that no other node is contacted.
+//! Citus uses two-phase commit only if it has written through more than one connection, or to a local shard. Citus does
+//! not notice writes to ordinary tables, so it would commit on a single worker before the local commit, which can still
+//! fail. No setting forces two-phase commit, but Citus always uses it after an INSERT ... SELECT that is executed
+//! through COPY. This module runs such an insert with zero rows, so that no other node is contacted.
 
 use crate::pg::spi::Connection;
 use crate::pg::{extension, roles, setting, transaction};
@@ -16,8 +16,8 @@ use std::ffi::CString;
 /// of that table's shards until the commit ends.
 pub struct EmptyInsert {
     pub table: Oid,
-    /// The column to insert into, which must be the distribution column if the table has one. The name must need no
-    /// quoting.
+    /// The column to insert into, which must be the distribution column if the table has one. The name is written into
+    /// the statement unquoted.
     pub column: &'static str,
 }
 
@@ -34,8 +34,8 @@ thread_local! {
     static COMMIT: Cell<Commit> = const { Cell::new(Commit::Unaffected) };
 }
 
-/// Records that the transaction may have written to a shard on another node. `insert` chooses the table with which
-/// [`require_atomic_commit`] can force two-phase commit.
+/// Records that the transaction may have written to a shard on another node. The closure `insert` chooses the target of
+/// the zero-row insert with which [`require_atomic_commit`] forces two-phase commit.
 pub fn note_remote_write(insert: impl FnOnce() -> EmptyInsert) {
     COMMIT.set(match COMMIT.take() {
         Commit::Unaffected => Commit::MayBeOnePhase(insert()),
@@ -53,9 +53,10 @@ pub fn clear_writes() {
     COMMIT.take();
 }
 
-/// Forces two-phase commit if the transaction has written both on this node and on another. This must run before
-/// Citus's pre-commit callback. It does, because callbacks run in reverse order of registration and Citus is always
-/// loaded first.
+/// Forces two-phase commit if the transaction has written both on this node and on another.
+///
+/// Must run before Citus's pre-commit callback. Calling it from this library's callback ensures that order, because
+/// callbacks run in reverse order of registration and Citus is always loaded first.
 pub fn require_atomic_commit() {
     if let Commit::MayBeOnePhase(insert) = COMMIT.take() {
         if transaction::has_id() {
@@ -66,7 +67,8 @@ pub fn require_atomic_commit() {
 
 impl EmptyInsert {
     fn run(&self) {
-        // Dropping the table in this transaction has already forced two-phase commit.
+        // If the table no longer exists, this transaction has dropped it, and the DROP has already forced two-phase
+        // commit.
         let Some(owner) = extension::owner_of(self.table) else {
             return;
         };
@@ -74,7 +76,8 @@ impl EmptyInsert {
         let text =
             format!("INSERT INTO {table} ({column}) SELECT (NULL::{table}).{column} WHERE false");
         let text = CString::new(text).unwrap_or_default();
-        // Without this setting, Citus would contact the first worker to lock a reference table.
+        // With this setting on, Citus would contact the first worker to take a lock when the target is a reference
+        // table.
         let settings = [(
             c"citus.allow_modifications_from_workers_to_replicated_tables",
             c"off",
@@ -82,8 +85,8 @@ impl EmptyInsert {
         let insert = || {
             let _connection = Connection::open();
             // SAFETY: SPI is connected, and the text is NUL-terminated. `XactReadOnly` is cleared because the
-            // transaction may have become read-only after its writes. That is harmless: the statement inserts no rows,
-            // and after an error the next transaction resets the flag.
+            // transaction may have become read-only after its writes. Clearing the flag is harmless: the statement
+            // inserts no rows, and if it fails, the next transaction resets the flag.
             unsafe {
                 let is_read_only = core::ptr::replace(&raw mut pg_sys::XactReadOnly, false);
                 pg_sys::SPI_execute(text.as_ptr(), false, 0);

@@ -47,16 +47,17 @@ impl<'a> PlannedCall<'a> {
 
     /// Whether the statement comes from the client, rather than from a function or trigger.
     pub fn is_top_level(&self) -> bool {
-        // SPI and SQL functions push an error context while they plan. The client's statement has none, except the one
-        // that reports the parameters of a Bind message.
+        // SPI and SQL functions push an error context callback while they plan a statement. A statement from the client
+        // is planned with no callback, or with only `ParamsErrorCallback`, which a Bind message pushes.
         self.error_context.is_none_or(|context| {
             let callback = context.callback.map(|function| function as *const ());
             context.previous.is_null() && callback == Some(ParamsErrorCallback as *const ())
         })
     }
 
-    /// Whether the plan of a top-level statement is used only once, and can therefore embed the current value of a
-    /// setting. That holds for a simple query, and for a prepared statement that is planned with its parameter values.
+    /// Whether the plan of a top-level statement is used only once, so that the current value of a setting can be
+    /// embedded in the plan. True for a simple query, and for a prepared statement that is planned with its parameter
+    /// values.
     pub fn is_executed_at_once(&self) -> bool {
         // SAFETY: `ActivePortal` is a backend-local variable. It is null while a simple query is planned, but not
         // during EXECUTE.

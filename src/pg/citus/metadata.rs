@@ -62,7 +62,7 @@ pub fn is_distributed_by(table: Oid, column: &str) -> bool {
     !select_bigints(&query, &[]).is_empty()
 }
 
-/// Whether another node has opened this session, for example to delegate a call.
+/// Whether another Citus node opened this session, for example to run a function call that it delegated to this node.
 pub fn is_internal_session() -> bool {
     setting::value(c"application_name").is_some_and(|name| name.starts_with(b"citus_internal"))
 }
@@ -78,7 +78,8 @@ pub fn can_log_in() -> bool {
     }) == Some(true)
 }
 
-/// The function with this signature, if the installed version has it and the current user may call it.
+/// Returns the OID of the function with this signature, or `None` if the installed version of the extension lacks the
+/// function or the current user lacks EXECUTE on it.
 pub fn callable_function(schema: &str, signature: &str) -> Option<Oid> {
     let query = "SELECT f::oid::int8 FROM to_regprocedure(format('%I.%s', $1, $2)) AS f
                   WHERE has_function_privilege(f, 'EXECUTE')";
@@ -91,15 +92,16 @@ pub fn callable_function(schema: &str, signature: &str) -> Option<Oid> {
 }
 
 /// Returns the ID of another node on which an open transaction holds `key` (scope, operation, request key) in `table`.
-/// Queries the nodes that store `shard`, or any shard if it is `None`, as the current user. Raises 08006 if the query
-/// fails on a node.
+/// Queries, as the current user, the nodes that store `shard`, or all nodes that store a shard of `table` if `shard` is
+/// `None`. Raises 08006 if the query fails on a node.
 pub fn node_holding_key<'a>(
     table: Oid,
     shard: Option<i64>,
     schema: Text<'a>,
     key: [Text<'a>; 3],
 ) -> Option<i64> {
-    // The test of application_name prevents the queried nodes from recursively querying each other.
+    // `idempotency_look` runs on the queried node, where `application_name` starts with `citus_run_command`. The
+    // condition on `application_name` keeps that node from querying other nodes in turn.
     let query =
         "SELECT CASE WHEN r.success THEN n.nodeid ELSE -n.nodeid END::int8
            FROM pg_dist_node AS n,

@@ -9,8 +9,9 @@ use core::time::Duration;
 use pgrx::pg_sys;
 use std::ffi::CString;
 
-/// The lowest `lock_timeout` that is set on other nodes, in milliseconds. That setting also covers brief internal
-/// locks, such as for extending a table, so a lower value could report a free key as held.
+/// The lowest `lock_timeout` that this module sets on other nodes, in milliseconds. `lock_timeout` also applies to
+/// brief internal locks, such as the relation extension lock, so with a lower value a call could time out although no
+/// transaction holds its key.
 const MIN_LOCK_TIMEOUT_MS: u128 = 100;
 
 /// Makes the other nodes commit the current transaction synchronously. Does nothing without Citus.
@@ -44,10 +45,12 @@ pub fn limit_remote_waits<T, E>(
         timeout = timeout.min(session_timeout);
         previous = session_timeout.to_string();
     }
-    // If the session's `lock_timeout` is shorter than `limit`, a timeout is not translated, as on a single server.
+    // If the session's `lock_timeout` is shorter than `limit`, it expires first. Its error is then raised unchanged
+    // instead of as `timed_out()`, as it would be without Citus.
     let is_our_limit = session_timeout <= 0 || limit.as_millis() <= session_timeout as u128;
-    // `timed_out` increments a shared counter. Attaching to the counters starts a subtransaction, which is fatal after
-    // a remote statement has failed, so attach now. If that fails, the remote error passes through unchanged.
+    // `timed_out` increments a counter in shared memory. Attaching to that memory starts a subtransaction, which is
+    // fatal after a remote statement has failed, so attach before running `f`. If attaching fails, a remote timeout is
+    // raised unchanged instead of as `timed_out()`.
     let may_translate = is_our_limit && shared::words().is_ok();
     set_remotely("lock_timeout", &timeout.to_string());
     let result = errors::translating(f, |error| {
@@ -67,13 +70,14 @@ fn is_remote_timeout(error: &RaisedError) -> bool {
     error.sqlstate() == "55P03" && error.is_raised_in("ReportResultError")
 }
 
-/// Sets a parameter on the other nodes until the transaction ends, including nodes that join it later. The local
-/// value does not change.
+/// Sets a parameter on the other Citus nodes until the transaction ends, including nodes that the transaction first
+/// contacts later. The value on this node does not change.
 fn set_remotely(name: &str, value: &str) {
     let command = CString::new(format!("SET LOCAL {name} TO {value}")).unwrap_or_default();
     setting::with(&[(c"citus.propagate_set_commands", c"local")], || {
-        // Citus propagates a SET only inside two nested `ExecutorRun` calls. The enclosing function call provides the
-        // first, and SET does not use the executor, so `atomically` adds the second.
+        // Citus propagates a SET to other nodes only if the SET runs inside two nested `ExecutorRun` calls. The SQL
+        // call of the extension's function provides the first. SET itself does not use the executor, so `atomically`
+        // adds the second.
         atomically(|| {
             let _connection = Connection::open();
             // SAFETY: SPI is connected, and the command is NUL-terminated.

@@ -1,8 +1,9 @@
 //! Makes the statements of a call part of one distributed transaction.
 //!
 //! Outside a transaction block, Citus commits a single-shard statement on the worker immediately, unless the statement
-//! is nested in another `ExecutorRun`. AFTER triggers, COPY, arguments of EXECUTE and the values of a distributed
-//! INSERT are evaluated outside `ExecutorRun`. The call therefore runs as the row receiver of an empty SELECT.
+//! is nested in another `ExecutorRun`. A call from an AFTER trigger, COPY, an argument of EXECUTE or the VALUES of a
+//! distributed INSERT has no enclosing `ExecutorRun`. This module provides one: it executes a SELECT without columns,
+//! and runs the call in the `DestReceiver` callback that receives the row.
 
 use crate::pg::memory::Memory;
 use crate::pg::setting;
@@ -18,8 +19,8 @@ struct Receiver<'f> {
     on_row: &'f mut dyn FnMut(),
 }
 
-/// Runs `f` so that its statements on other nodes commit or roll back with the local transaction. `f` cannot commit,
-/// and must not return after catching a server error outside a subtransaction.
+/// Runs `f` so that its statements on other nodes commit or roll back with the local transaction. `f` cannot commit. If
+/// `f` catches a PostgreSQL error without rolling back a subtransaction, it must raise an error instead of returning.
 pub fn atomically<T>(f: impl FnOnce() -> T) -> T {
     // SAFETY: the caller's memory context outlives this function.
     let memory = unsafe { Memory::current() };

@@ -15,8 +15,8 @@ pub struct Horizon {
 }
 
 impl Horizon {
-    /// Returns the transactions that have ended by now. Call it only on a primary. `next_xid` is a recent result of
-    /// ReadNextFullTransactionId.
+    /// Returns the set of transactions that have ended by now. Must not be called on a standby. `next_xid` is a recent
+    /// result of `ReadNextFullTransactionId`.
     pub fn now(next_xid: u64) -> Self {
         let widen = |xid: pg_sys::TransactionId| widen(xid.into_inner(), next_xid);
         // SAFETY: the snapshot is static and is copied before another one is taken; `xcnt` and `subxcnt` are the
@@ -27,8 +27,9 @@ impl Horizon {
             let nested = (0..snapshot.subxcnt as usize).map(|n| *snapshot.subxip.add(n));
             let mut running: Vec<u64> = top.chain(nested).map(widen).collect();
             running.sort_unstable();
-            // The snapshot's arrays omit overflowed subtransactions and this transaction's own IDs, so `end` must not
-            // exceed any omitted ID. All omitted IDs are at or above the snapshot's `xmin`.
+            // The snapshot's lists of running transactions omit this transaction's own IDs and, after an overflow,
+            // subtransaction IDs. An omitted ID below `end` would count as ended, so `end` must not exceed any omitted
+            // ID. All omitted IDs are at or above the snapshot's `xmin`.
             let own = pg_sys::GetTopTransactionIdIfAny();
             let end = if snapshot.suboverflowed {
                 widen(snapshot.xmin)
@@ -46,8 +47,9 @@ impl Horizon {
     }
 }
 
-/// Converts a 32-bit transaction ID to the 64-bit ID nearest to `next_xid`. This is exact for every row that is not
-/// frozen. A frozen row may appear newer than it is, which at worst causes an unnecessary wait.
+/// Converts a 32-bit transaction ID to the 64-bit ID nearest to `next_xid`. The result is exact for the `xmin` of every
+/// row that is not frozen. The `xmin` of a frozen row can appear newer than it is, which at worst causes an unnecessary
+/// wait for durability.
 pub fn widen(xid: u32, next_xid: u64) -> u64 {
     let distance = xid.wrapping_sub(next_xid as u32) as i32;
     next_xid.saturating_add_signed(distance.into())

@@ -21,11 +21,12 @@ pub enum Confirmation {
 /// The bit `SYNC_STANDBY_DEFINED` of `WalSndCtl->sync_standbys_status`.
 const STANDBYS_DEFINED: u8 = 1 << 1;
 
-/// Whether commits wait for synchronous standbys. A session reads a changed `synchronous_standby_names` only between
-/// statements, so this also tests the shared flag that `SyncRepWaitForLSN` tests.
+/// Whether commits wait for synchronous standbys. A session reloads `synchronous_standby_names` only between
+/// statements, so its value can be outdated. Like `SyncRepWaitForLSN`, this function therefore also tests a flag in
+/// shared memory.
 pub fn are_required() -> bool {
-    // SAFETY: WalSndCtl lives as long as the server, and the flags are the byte after its `lsn` array. Before 15.13,
-    // 16.9 and 17.5 that byte is a bool with another name, in which this bit is never set.
+    // SAFETY: `WalSndCtl` lives as long as the server, and `sync_standbys_status` is the byte after its `lsn` array.
+    // Before PostgreSQL 15.13, 16.9 and 17.5 that byte is a bool, in which the bit `STANDBYS_DEFINED` is never set.
     unsafe {
         let status = AtomicU8::from_ptr((&raw mut (*pg_sys::WalSndCtl).lsn).add(1).cast());
         pg_sys::max_wal_senders > 0
@@ -34,21 +35,24 @@ pub fn are_required() -> bool {
     }
 }
 
-/// How many standbys must confirm a commit. `None` if the session's setting is empty or may be outdated.
+/// How many standbys must confirm a commit. `None` if this session's `synchronous_standby_names` is empty, or could be
+/// outdated because a configuration reload is pending.
 fn quorum() -> Option<usize> {
     // SAFETY: SyncRepConfig is the parsed synchronous_standby_names, or null if that is empty.
     let config = unsafe { pg_sys::SyncRepConfig.as_ref() }?;
     (!is_reload_pending()).then_some(config.num_sync as usize)
 }
 
-/// Whether the required standbys have confirmed `lsn`, even if they have disconnected since.
+/// Whether the required synchronous standbys have confirmed `lsn`. A confirmation still counts after the standby has
+/// disconnected.
 pub fn have_confirmed(confirmation: Confirmation, lsn: XLogRecPtr) -> bool {
-    // SAFETY: WalSndCtl lives as long as the server. The field is an aligned machine word that only increases, so
-    // reading it without SyncRepLock can only underestimate it.
+    // SAFETY: `WalSndCtl` lives as long as the server. The LSN is an aligned machine word that only increases, so a
+    // read without `SyncRepLock` at worst returns an older, lower position.
     let released =
         unsafe { AtomicU64::from_ptr(&raw mut (*pg_sys::WalSndCtl).lsn[confirmation as usize]) };
-    // After a restart or a configuration change, `released` lags until the next status message, which an idle standby
-    // sends only every `wal_receiver_status_interval`. So the positions of the connected standbys are checked too.
+    // After a restart or a configuration change, `released` is not updated until a standby sends a status message,
+    // which an idle standby does only every `wal_receiver_status_interval`. The positions of the connected standbys are
+    // therefore checked too.
     released.load(Ordering::Relaxed) >= lsn
         || quorum().is_some_and(|quorum| connected_at(confirmation, lsn) >= quorum)
 }

@@ -40,14 +40,15 @@ fn record_end(next_record: XLogRecPtr, segment_size: u64) -> XLogRecPtr {
     }
 }
 
-/// Flushes WAL up to `lsn`, which is zero or the end of a record.
+/// Flushes WAL up to `lsn`, which must be the end of a WAL record, or zero to flush nothing.
 pub fn flush(lsn: XLogRecPtr) {
     // SAFETY: recovery has ended, and `lsn` is not past the last record.
     unsafe { pg_sys::XLogFlush(lsn) };
 }
 
-/// Returns the flush position. If the position may be inside a WAL record, also flushes the rest of that record: the
-/// WAL writer stops at page boundaries, and a standby cannot apply a partial record.
+/// Returns the WAL flush position as of the start of this call. A position on a page boundary can be inside a WAL
+/// record, because the WAL writer flushes whole pages. In that case the remaining WAL is flushed too, since a standby
+/// cannot apply a partial record.
 pub fn flush_partial_record() -> XLogRecPtr {
     let position = flush_position();
     if position.is_multiple_of(PAGE) {
@@ -56,8 +57,9 @@ pub fn flush_partial_record() -> XLogRecPtr {
     position
 }
 
-/// The position to flush so that an asynchronous commit of `xid` is durable; zero means that no flush is needed. An ID
-/// that is not in `pg_xact`, as from a frozen row or another Citus node, yields zero.
+/// Returns the WAL position up to which a flush makes an asynchronous commit of `xid` durable, or zero if no flush is
+/// needed. Also returns zero for an ID outside the range of `pg_xact`, which can come from a frozen row or from another
+/// Citus node.
 pub fn async_commit_position(xid: u32, next_xid: u64) -> XLogRecPtr {
     // SAFETY: as in pg_xact_status(), the lock prevents truncation between the range check and the lookup. After an
     // error, the abort of the (sub)transaction releases the lock.

@@ -153,7 +153,8 @@ impl<'a> Container<'a> {
     }
 }
 
-/// A position among a container's entries. Offsets count from the container's header.
+/// A position in a container's list of entries, which give each child's type and size. Offsets are in bytes from the
+/// start of the container's header.
 #[derive(Clone, Copy)]
 struct Cursor {
     index: usize,
@@ -164,7 +165,7 @@ struct Cursor {
 }
 
 impl Cursor {
-    /// Returns the type, start and end of the child, and moves to the next one.
+    /// Returns the current child's type and the start and end offsets of its data, and moves to the next child.
     #[inline]
     fn advance(&mut self, container: Container<'_>) -> (u32, usize, usize) {
         self.index += 1;

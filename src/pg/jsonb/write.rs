@@ -19,8 +19,8 @@ pub struct Writer<'b> {
 }
 
 struct OpenContainer {
-    /// The byte offset of the first entry. `data` and `child` are the byte offsets of the first child's data and of the
-    /// next child's data.
+    /// The buffer offset of the container's first entry. `data` is the offset of the first child's data, and `child`
+    /// the offset of the next child to write. All three are in bytes.
     entries: usize,
     data: usize,
     child: usize,

@@ -24,8 +24,8 @@ const OUT_OF_MEMORY: c_int = PgSqlErrorCode::ERRCODE_OUT_OF_MEMORY as c_int;
 thread_local! {
     static SPARE_BLOCK: Cell<*mut u8> = const { Cell::new(null_mut()) };
     static CALLER_HANDLES_FAILURE: Cell<bool> = const { Cell::new(false) };
-    /// The function that ends the session. It is set at run time, because unit tests and `pgrx_embed` link this
-    /// allocator without the server.
+    /// Holds [`end_session`], which calls the server. The pointer is set at run time because a direct call would not
+    /// link into unit tests and `pgrx_embed`, which use this allocator without the server.
     static END_SESSION: Cell<Option<fn()>> = const { Cell::new(None) };
     static IS_ENDING_SESSION: Cell<bool> = const { Cell::new(false) };
 }
@@ -72,10 +72,11 @@ pub fn collect<T>(elements: impl IntoIterator<Item = T>) -> Vec<T> {
     vector
 }
 
-/// Runs the body of an SQL function with the spare block allocated. Raises 53200 if it cannot be allocated.
+/// Runs the body of an SQL function after allocating the spare block ([`SPARE`]). Raises 53200 if the block cannot be
+/// allocated.
 ///
-/// The block is also freed when the server raises 53200, to make room for pgrx's copy of the error. If that copy fails,
-/// pgrx retries until the error stack overflows, which is a PANIC.
+/// If the server raises 53200 during `body`, the block is freed to make room for pgrx's copy of the error. Without that
+/// room, pgrx would retry the copy until the error stack overflows, which is a PANIC.
 pub fn with_spare_block<T>(body: impl FnOnce() -> T) -> T {
     struct RestoreCallbacks(*mut pg_sys::ErrorContextCallback);
     impl Drop for RestoreCallbacks {
@@ -129,7 +130,8 @@ fn free_spare_block() {
 #[allow(clippy::panic)]
 fn raise_out_of_memory() -> ! {
     free_spare_block();
-    // pgrx raises this payload as an ERROR. Unlike `errors::raise`, it needs no palloc and links in unit tests.
+    // pgrx converts this panic to an ERROR. Unlike `errors::raise`, a panic needs no `palloc`, and links into unit
+    // tests, which have no server.
     std::panic::panic_any(pg_sys::panic::ErrorReport::new(
         PgSqlErrorCode::ERRCODE_OUT_OF_MEMORY,
         "out of memory",

@@ -12,8 +12,8 @@ const WORDS: usize = 48 * 1024;
 /// The contents of the segment.
 pub type Words = [AtomicU64; WORDS];
 
-/// The name of the segment. Change it whenever the layout changes, because sessions with an older library may still be
-/// running.
+/// The name of the shared memory segment. Change the name whenever the segment's layout changes, because sessions that
+/// loaded an older version of the library can still be attached.
 const NAME: &CStr = c"idempotency counters 1";
 
 /// Since PostgreSQL 17 any session can attach to a named dynamic shared memory segment.
@@ -25,8 +25,8 @@ mod version {
     pub fn reserve() {}
 
     pub fn attach() -> Result<&'static Words, &'static str> {
-        // The first session creates the segment, which raises an error if memory is short. The subtransaction catches
-        // that error.
+        // The first session to attach creates the segment, and gets an error if there is not enough memory. The
+        // subtransaction catches that error, so that the call does not fail.
         subtransaction::run(
             || {
                 // SAFETY: the name is NUL-terminated, and `prepare` zeroes the segment. It is aligned, stays mapped for

@@ -1,8 +1,8 @@
-//! Runs the pre-commit check before the callbacks of other libraries.
+//! Runs the pre-commit check ([`super::Callbacks::check`]) before the transaction callbacks of other libraries.
 //!
-//! PostgreSQL calls transaction callbacks in reverse order of registration. postgres_fdw registers its callback on
-//! first use, and that callback commits the remote transaction. The check must fail before the remote commit, so it is
-//! registered again after each statement of a transaction that needs it.
+//! PostgreSQL calls transaction callbacks in reverse order of registration. `postgres_fdw` registers its callback on
+//! first use, and that callback commits the remote transaction. A failing check must abort the transaction before that
+//! remote commit, so the check's callback is registered again after each statement of a transaction that needs it.
 
 use crate::pg::transaction::check;
 use crate::pg::unguarded;
@@ -15,7 +15,8 @@ use pgrx::pg_sys::{self, XactEvent};
 thread_local! {
     /// Whether this transaction needs the pre-commit check.
     static IS_NEEDED: Cell<bool> = const { Cell::new(false) };
-    /// The previous hooks, which this module's hooks call. `None` until the session's first call of `check_first`.
+    /// The previously installed hooks, to which this module's hooks chain. `None` until the session first calls
+    /// `check_first`.
     static HOOKS: Cell<Option<Hooks>> = const { Cell::new(None) };
 }
 
@@ -25,7 +26,8 @@ struct Hooks {
     command: pg_sys::ProcessUtility_hook_type,
 }
 
-/// Keeps the pre-commit check ahead of other callbacks for the rest of this transaction.
+/// Makes the pre-commit check ([`super::Callbacks::check`]) run before the transaction callbacks of other libraries,
+/// for the rest of this transaction.
 pub fn check_first() {
     if HOOKS.get().is_none() {
         // SAFETY: reads and sets backend-local variables; our hooks live as long as the library, which is never
