@@ -1,5 +1,5 @@
-//! Enforces the limits on a request, response or message: its size as `jsonb` and as text, its depth, and its
-//! numbers.
+//! Enforces the limits on a body, which is a request, response or message: its size as `jsonb` and as text, and its
+//! nesting depth. Also rejects NaN and infinite numbers.
 
 use crate::error::{Error, Result};
 use crate::limits::stored::{BODY_BYTES, BODY_LEVELS};
@@ -15,8 +15,8 @@ pub fn admit(what: impl Display, json: Json<'_>, most: usize) -> Result<()> {
     within(what, json, most, hint)
 }
 
-/// Checks a retry's body against the fixed maximum instead of the contract's limit, which may have been lowered since
-/// the first call.
+/// Validates a body that is only compared with a stored one, as in a retry. The size limit is [`BODY_BYTES`] instead of
+/// the contract's limit, which may have been lowered since the first call.
 pub fn admit_compared(what: impl Display, json: Json<'_>) -> Result<()> {
     within(what, json, BODY_BYTES, "Pass a smaller value.")
 }

@@ -36,10 +36,12 @@ pub struct Contract {
     pub redacted_request_paths: Paths,
     pub keep_response: StorageMode,
     pub redacted_response_paths: Paths,
-    /// How long after the provider key was issued an attempt may be taken over and sent again. `None` means no limit.
+    /// How long after the provider key was issued the request can safely be sent to the provider again. `None`
+    /// means no limit.
     #[serde(with = "microseconds")]
     pub repeatable_for: Option<i64>,
-    /// How long to wait for the holder of a key; never negative. `None` means that `idempotency.wait_timeout` applies.
+    /// How long to wait for the transaction that holds a key; never negative. `None` means that
+    /// `idempotency.wait_timeout` applies.
     #[serde(with = "microseconds")]
     pub wait_timeout: Option<i64>,
 }
@@ -83,10 +85,11 @@ impl Contract {
             .filter(|values| matches!(values, Node::Object(_)));
         Ok(Contract {
             defined: true,
-            // The CHECK constraint accepts intervals such as '361 days -1 year', which are negative when a year counts
-            // as 365.25 days. Purging ignores such a retention, so ignore it here too.
+            // The CHECK constraint of `operation_contract` counts a year as 360 days, so it accepts a retention of
+            // '361 days -1 year'. Here a year has 365.25 days, which makes that interval negative. Purging ignores such
+            // a retention, so ignore it here too.
             retention: contract.retention.filter(|&retention| retention > 0),
-            // The CHECK constraint counts a year as 360 days, so a lease that it accepts can be out of range here.
+            // For the same reason, a lease that the CHECK constraint accepts can be out of range here.
             lease: contract.lease.clamp(1, MAX_LEASE),
             comparison: Comparison::new(contract.ignored_paths.clone(), default_values),
             ..contract
@@ -112,8 +115,8 @@ impl Contract {
 
     /// Whether an error with this SQLSTATE is stored as a business refusal.
     pub fn saves(&self, sqlstate: &str) -> bool {
-        // Classes 72 and F0 are server failures and are never stored. The CHECK constraint still accepts them, so that
-        // old dumps can be restored.
+        // SQLSTATE classes 72 and F0 are server failures and are never stored. The CHECK constraint of
+        // `operation_contract` still accepts them in `refusal_sqlstates`, so that old dumps can be restored.
         let is_server_failure = sqlstate.starts_with("72") || sqlstate.starts_with("F0");
         self.save_refusals
             && !is_server_failure

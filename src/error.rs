@@ -1,10 +1,11 @@
-//! The errors that the Rust modules share. The text of an argument error or a wrong-state error is written where it is
-//! detected; `pg` and the functions in `sql/` raise some errors directly.
+//! The errors that the Rust modules share. Their texts are defined here, except that [`Error::Argument`] and
+//! [`Error::WrongState`] get theirs from the code that detects them. The `pg` module and the functions in `sql/` also
+//! raise some errors directly.
 //!
-//! An error's machine-readable reason is sent as its constraint name, and repeated in DETAIL because some drivers drop
-//! that field. The SQLSTATE alone determines what a client should do: never retry 22023 with the same key; retry 55P03,
-//! 40001, 40P01 and a lost connection; treat 55000 as a bug in the application. An error message must never show a
-//! stored request, a response or another scope's key.
+//! An error's machine-readable reason is sent in the constraint name field, and repeated in DETAIL because some drivers
+//! drop that field. The SQLSTATE alone determines what a client should do: never retry 22023 with the same key; retry
+//! 55P03, 40001, 40P01 and a lost connection; treat 55000 as a bug in the application. An error message must never show
+//! a stored request, a response or another scope's key.
 
 use crate::json::Difference;
 use crate::pg::errors::ErrorReport;
@@ -40,23 +41,24 @@ pub enum Error {
     InProgress,
     /// The synchronous standbys have not confirmed the key's record, and the wait timeout has expired.
     NotReplicated,
-    /// An attempt holds the key: its lease has not expired (`is_live`), or its outcome is not settled.
+    /// An attempt holds the key. If `is_live`, its lease has not expired. Otherwise it has no valid lease, or its
+    /// outcome is unknown.
     HeldByAttempt { is_live: bool },
     /// The caller's fencing token is not the attempt's current token.
     StaleAttempt,
-    /// The call would finish an attempt that this transaction began, whose record is not durable yet.
+    /// The call tried to finish an attempt in the transaction that began it, before the attempt's record was committed.
     SameTransaction,
-    /// The transaction is committing after it finished an attempt that it began. `idempotency.transactional_tests`
-    /// allows that only in a transaction that rolls back.
+    /// A transaction that both began and finished an attempt tried to commit. `idempotency.transactional_tests` permits
+    /// both calls in one transaction, but the transaction must then roll back.
     TransactionalTest,
     /// The contract lists the HTTP status in `transient_statuses`, so a response with it is not stored.
     Transient {
         http_status: i32,
         hint: &'static str,
     },
-    /// `purge_idempotency()` commits each batch, and was called in a transaction block.
+    /// `purge_idempotency()` was called in a transaction block, where it cannot commit after each batch.
     InTransaction,
-    /// A running effect made a call with its own idempotency key.
+    /// A running effect called the extension with the key of the request that it is performing.
     KeyUsedByOwnEffect,
     /// The transaction has this many reservations that are neither completed nor refused.
     Unfinished(usize),
@@ -71,7 +73,8 @@ pub enum Error {
     Gone,
     /// The effect's function does not exist.
     NoEffect,
-    /// Concurrent transactions changed the key's record too often, or its unique index was being rebuilt.
+    /// The call repeatedly lost races for the key's record, its snapshot shows an outdated record, or a table or unique
+    /// index was replaced concurrently.
     SerializationFailure,
     /// A table of the extension is missing from its schema.
     NoTable { schema: String, table: &'static str },

@@ -26,7 +26,7 @@ impl Access {
         }
     }
 
-    /// Whether a grant of this access level also gives the level `other`.
+    /// Whether a grant of this access level also permits calls that require the level `other`.
     fn includes(self, other: Access) -> bool {
         match other {
             Access::Read => self != Access::Use,
@@ -41,7 +41,7 @@ impl Access {
 pub enum Scopes {
     Every,
     One(Box<[u8]>),
-    /// The single scope that this configuration parameter names at the time of the call.
+    /// The single scope whose name is the value of this configuration parameter at the time of the call.
     Setting(CString),
 }
 

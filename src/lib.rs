@@ -65,8 +65,8 @@ const STEPS: [fn(); 7] = [
     pg::transaction::watch_subtransactions,
 ];
 
-/// Called when the library is loaded. If a step raises an error, the server calls this again on the next use, and
-/// initialization resumes at that step.
+/// Called when the library is loaded, and runs `STEPS`. If a step raises an error, the server calls this function again
+/// at the next use of the library, and initialization resumes at the failed step.
 #[allow(non_snake_case)]
 #[pgrx::pg_guard]
 pub extern "C-unwind" fn _PG_init() {
@@ -79,8 +79,8 @@ pub extern "C-unwind" fn _PG_init() {
     }
 }
 
-/// The pre-commit check. Fails if the transaction has an unfinished reservation, or has finished an attempt that it
-/// began.
+/// Called before commit. Fails if the transaction has an unfinished reservation, or has both begun and finished an
+/// attempt.
 fn check_transaction() -> error::Result<()> {
     once::unfinished::check()?;
     attempt::this_transaction::check()

@@ -8,8 +8,9 @@ pub mod stored {
     /// values stays below the server's 1 GB limit on a COPY line, even if a dump doubles every backslash.
     pub const BODY_BYTES: usize = 200 * 1024 * 1024;
 
-    /// The maximum nesting depth of a JSON body. The server can build values that are too deep for it to parse, and a
-    /// dump that contains them could not be restored. Parsing this depth takes less than half of the server's stack.
+    /// The maximum nesting depth of a request, message or response. The server can build `jsonb` values that are too
+    /// deep for its own parser, and a dump that contains one could not be restored. Parsing a value of this depth takes
+    /// less than half of the server's stack.
     pub const BODY_LEVELS: usize = 5_000;
 
     /// The maximum length of a lease, in days.
@@ -45,8 +46,8 @@ pub const MAX_LEASE: i64 = stored::LEASE;
 /// The default lease of an attempt, in microseconds: one minute.
 pub const DEFAULT_LEASE: i64 = 60_000_000;
 
-/// The lower and upper bounds, in bytes, on the space for a stored refusal's message, detail and hint together. The
-/// contract's response limit is clamped to this range, so that a small response limit does not truncate errors.
+/// The minimum and maximum space for a stored refusal's message, detail and hint together, in bytes. The space is the
+/// contract's response size limit, clamped to this range so that a small limit does not truncate error texts.
 pub const REFUSAL_BYTES: (usize, usize) = (8 * 1024, 16 * 1024 * 1024);
 
 /// The maximum number of differing paths that a mismatch error lists.

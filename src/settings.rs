@@ -35,8 +35,8 @@ static TRANSACTIONAL_TESTS: GucSetting<bool> = GucSetting::<bool>::new(false);
 
 static WAIT_TIMEOUT: GucSetting<i32> = GucSetting::<i32>::new(-1);
 
-/// Defines the configuration parameters. Those already defined are skipped, because an earlier call may have failed
-/// partway.
+/// Defines the configuration parameters. Parameters that already exist are skipped, because `_PG_init` calls this
+/// function again if it failed partway.
 pub fn define() {
     unless_defined(c"idempotency.wait_timeout", |name| {
         GucRegistry::define_int_guc(
@@ -117,8 +117,8 @@ pub fn counts_calls() -> bool {
     TRACK_COUNTS.get()
 }
 
-/// Whether `idempotency.transactional_tests` is on. A transaction may then finish an attempt that it began, but cannot
-/// commit afterwards.
+/// Whether `idempotency.transactional_tests` is on. The setting lets a test begin and finish an attempt in one
+/// transaction, which must then roll back.
 pub fn has_transactional_tests() -> bool {
     TRANSACTIONAL_TESTS.get()
 }

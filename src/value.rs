@@ -10,7 +10,8 @@ pub const VARLENA_HEADER: usize = 4;
 
 /// The header of an uncompressed varlena of `size` bytes, including the header, as `SET_VARSIZE_4B` writes it.
 pub const fn varlena_header(size: usize) -> [u8; VARLENA_HEADER] {
-    // The two flag bits are in the first byte, so the length is shifted only on little-endian machines.
+    // The header's two flag bits are in its first byte. They are the lowest bits on a little-endian machine, so the
+    // size is shifted past them; on a big-endian machine they are the highest bits.
     let shift = if cfg!(target_endian = "little") { 2 } else { 0 };
     ((size as u32) << shift).to_ne_bytes()
 }
@@ -106,8 +107,8 @@ macro_rules! constant_text {
 }
 
 impl Json<'static> {
-    /// The `jsonb` value `null`, encoded as a one-element array with the scalar flag, followed by the element's
-    /// `JEntry`. A test compares it with the server's encoding.
+    /// The `jsonb` value `null`. PostgreSQL stores a scalar as a one-element array, so the content is an array header
+    /// with the scalar flag, followed by the `JEntry` of a null. A test compares it with the server's encoding.
     pub const fn null() -> Self {
         const CONTAINER: [u8; 4] = 0x5000_0001_u32.to_ne_bytes();
         const ENTRY: [u8; 4] = 0xC000_0000_u32.to_ne_bytes();
@@ -173,7 +174,8 @@ pub enum ColumnType {
 pub struct Column {
     pub name: &'static str,
     pub kind: ColumnType,
-    /// The column's other properties, in the format of `Part::facts`, such as `not null = clock_timestamp()`.
+    /// The column's nullability and default, in the format of `pg::catalog::Part::facts`. For example,
+    /// `not null = clock_timestamp()` stands for `NOT NULL DEFAULT clock_timestamp()`.
     pub rest: &'static str,
 }
 
@@ -187,7 +189,7 @@ pub const fn column(name: &'static str, kind: ColumnType) -> Column {
 }
 
 impl Column {
-    /// Returns this column with its other properties set to `rest`, such as `not null`.
+    /// Returns this column with the nullability and default given by `rest`, such as `not null`.
     pub const fn that(self, rest: &'static str) -> Self {
         Column { rest, ..self }
     }

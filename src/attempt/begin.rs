@@ -129,7 +129,8 @@ fn begin_or_find<'a>(
             BeginDecision::InProgress => Some(in_progress(&found, now)),
             _ if !is_current => Some(in_progress(&found, now)),
             BeginDecision::AlreadyOwned(next) => {
-                // The caller is retrying after a lost response, so the first call's commit may not be durable yet.
+                // The caller is retrying after a lost response. The commit that began the attempt may not be durable
+                // yet, and a synchronous commit of this transaction makes it so.
                 transaction::force_synchronous_commit();
                 let mut change = Change::of(&found, next);
                 // Reuse the stored provider key, even if the secret has changed since it was derived.
@@ -163,8 +164,8 @@ fn begin_or_find<'a>(
     Err(Error::SerializationFailure)
 }
 
-/// Whether the record stores less than the whole request, regardless of the current contract. Such a record has a
-/// digest in its `comparison` column.
+/// Whether the record stores a redacted request or only a digest. This is read from the record's `comparison` column,
+/// which has a digest in both cases, because the contract may have changed since the record was written.
 fn is_redacted(request: &StoredRequest<'_>) -> bool {
     matches!(*request, StoredRequest::Body { comparison: Some(rules), .. } if jsonb::has_member(rules, "digest"))
 }
@@ -184,8 +185,9 @@ impl<'a> AttemptStore<'_, 'a> {
             contract.repeatable && contract.repeatable_for.is_none_or(|limit| age < limit)
         };
         let (state, created_at) = (AttemptState::of(found), found.record.created_at);
-        // Read the history only if it could permit a takeover: it may show that no earlier owner called the provider,
-        // or that the provider key was issued after the record was created.
+        // A non-repeatable request can still be taken over if no earlier owner called the provider, and a replaced
+        // provider key restarts the `repeatable_for` period. Only the history shows either fact, so read it only if one
+        // of them could change the decision.
         let history = self.history_if(
             !is_repeatable(created_at) && (state.is_released() || contract.repeatable),
         )?;
@@ -193,9 +195,10 @@ impl<'a> AttemptStore<'_, 'a> {
         Ok(state.begin(token, until, is_repeatable(key_issued_at), &history, now))
     }
 
-    /// Fails with `StaleAttempt` if the caller's chosen token appears in the key's history, because a replaced owner
-    /// may still be using it. Returns `false` if the record has changed since `found` was read: a concurrent call may
-    /// have just used the token, so the caller must read the record again.
+    /// Checks that a fencing token chosen by the caller is not in the key's history, because a replaced owner may still
+    /// be using it. Returns `true` if the token is unused or `None`. A used token fails with `StaleAttempt`, unless the
+    /// record has changed since `found` was read: a concurrent retry may have just stored the token, so this returns
+    /// `false` and the caller must read the record again.
     fn require_unused(
         &self,
         token: Option<FencingToken>,
@@ -220,8 +223,8 @@ impl<'a> AttemptStore<'_, 'a> {
         call: &KeyedCall<'a>,
         lease: AttemptState,
     ) -> Result<Option<AttemptReport<'a>>> {
-        // Derive the provider key before the insert. Waiting for another transaction to create the secret while holding
-        // the new record could deadlock.
+        // Derive the provider key before inserting the record. The derivation can wait for another transaction that is
+        // creating the HMAC secret, and waiting with an uncommitted record could deadlock.
         let provider_key = self.provider_key(None, false)?;
         let details = AttemptDetails {
             number: lease.number,

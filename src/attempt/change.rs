@@ -94,9 +94,9 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
         })
     }
 
-    /// Reads the record and applies the decision of `decide`, starting over if another transaction changes the record
-    /// first. Returns `None` if there is no record. `owner` is the caller's fencing token, if it passed one; a call
-    /// with a stale token does not wait for concurrent writers.
+    /// Reads the record, passes it to the closure `decide`, and carries out the returned [`Decision`]. Starts over if
+    /// another transaction changes the record first. Returns `None` if there is no record. `owner` is the caller's
+    /// fencing token, if it passed one; a call with a stale token does not wait for concurrent writers.
     pub fn decide(
         &self,
         owner: Option<FencingToken>,
@@ -183,8 +183,10 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
         )
     }
 
-    /// Reads the history if `is_needed`, and otherwise returns an empty history. Every entry is committed together with
-    /// a new version of the record, so an update that is based on an outdated history fails its compare-and-set.
+    /// Reads the attempt's history if `is_needed`, and otherwise returns an empty history.
+    ///
+    /// A concurrent change to the history is harmless: each entry is committed together with an update of the record,
+    /// so the compare-and-set in [`Self::update`] then fails and the caller starts over.
     pub fn history_if(&self, is_needed: bool) -> Result<History<'a>> {
         if !is_needed {
             return Ok(History::default());
@@ -216,8 +218,8 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
         Ok(Some(found.with(result, details)))
     }
 
-    /// Appends an event to the history. Forces a synchronous commit, because the caller will act on the change outside
-    /// the database.
+    /// Appends an event to the attempt's history. Forces a synchronous commit, because the client acts on the event
+    /// outside the database, for example by calling the provider, so a crash must not undo it.
     pub fn add_history(
         &self,
         event: AttemptEvent,
@@ -236,8 +238,8 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
         self.store.add_history(self.identity, &entry)
     }
 
-    /// Returns the idempotency key to send to the provider: `stored`, or a newly derived key if `stored` is `None` or
-    /// `is_replaced` is true.
+    /// Returns the idempotency key to send to the provider. This is the record's existing key, `stored`, unless there
+    /// is none or `is_replaced` requests a new key.
     pub fn provider_key(&self, stored: Option<Text<'a>>, is_replaced: bool) -> Result<Text<'a>> {
         match stored {
             Some(stored) if !is_replaced => Ok(stored),
@@ -263,8 +265,9 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
         Ok(())
     }
 
-    /// Fails with 55000 if this transaction began the attempt, because the external effect must then have run before
-    /// the record was durable. With `idempotency.transactional_tests`, the call succeeds and the commit fails instead.
+    /// Fails with 55000 if this transaction began the attempt. The caller is reporting on a call to the provider, which
+    /// is safe only after the attempt's record has been committed. If `idempotency.transactional_tests` is on, this
+    /// check passes, and the transaction fails at commit instead.
     pub fn require_durable(&self, token: FencingToken) -> Result<()> {
         if this_transaction::has_begun(self.identity.to_owned(), token) {
             if !settings::has_transactional_tests() {

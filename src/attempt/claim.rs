@@ -76,8 +76,8 @@ fn check_operation(operation: Option<Text<'_>>) -> Result<()> {
     Ok(())
 }
 
-/// Returns the scopes to which the caller has `operate` access, or `None` for all scopes. Fails with 42501 if there are
-/// none.
+/// Returns the scopes to which the caller has `operate` access, or `None` if it has that access to every scope. Fails
+/// with 42501 if it has that access to no scope.
 fn operated_scopes<'a>(store: &Store<'a>, memory: Memory<'a>) -> Result<Option<Vec<Text<'a>>>> {
     let caller = CallerGrants::of_current_user(store.installation(), memory)?;
     let mut grants = caller.grants.iter();
@@ -97,14 +97,15 @@ fn operated_scopes<'a>(store: &Store<'a>, memory: Memory<'a>) -> Result<Option<V
         scopes.extend(scope.map(|scope| memory.text(&scope)));
     }
     if scopes.is_empty() {
-        // Checking an empty list of grants produces the usual permission error.
+        // Raise the standard permission error: `permit` always fails for an empty list of grants.
         permit(&[], Access::Operate, Vec::new, setting::value)?;
     }
     Ok(Some(scopes))
 }
 
-/// Takes over the expired attempts that can safely be sent again, and marks the others as unknown. Returns both kinds,
-/// with their contracts. `lease` is in microseconds; `None` uses each contract's lease.
+/// Takes over the expired attempts whose request can safely be sent again, and marks the other expired attempts as
+/// unknown. Returns a report and the contract for every attempt that it changed. `lease` is in microseconds; `None`
+/// uses each contract's lease.
 fn take_over<'a>(
     store: &Store<'a>,
     query: &StaleAttemptQuery<'_, 'a>,

@@ -31,8 +31,8 @@ fn find<'a>(
     Ok(call.rows(row.as_deref()))
 }
 
-/// Validates the arguments, and returns the caller's access level for the scope. The levels are tried in the order
-/// `use`, `operate`, `support`, `read`.
+/// Validates the arguments, and also returns the first of the access levels `use`, `operate`, `support` and `read` that
+/// the caller has for the scope.
 fn check<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,

@@ -18,7 +18,8 @@ impl<'a> History<'a> {
             .filter(move |entry| acquires.contains(&entry.event))
     }
 
-    /// Returns the highest attempt number, at most `number`, that `reconcile_attempt` settled with the verdict `retry`.
+    /// Returns the number of the latest attempt that `reconcile_attempt` settled with the verdict `retry`. Attempts
+    /// after `number` are ignored.
     pub fn last_reconciled(&self, number: i32) -> Option<i32> {
         let numbers = self
             .events(AttemptEvent::ReconciledRetry)
@@ -26,19 +27,20 @@ impl<'a> History<'a> {
         numbers.filter(|&reconciled| reconciled <= number).max()
     }
 
-    /// Whether every owner of the attempts numbered `after + 1` to `number` called `release_attempt`. Returns false if
-    /// their entries were deleted. Entries are selected by attempt number instead of time, because the clock may have
-    /// been set back.
+    /// Whether every owner of the attempts numbered `after + 1` to `number` called `release_attempt`, which declares
+    /// that the provider was not called. Returns false if their history entries were deleted. Entries are selected by
+    /// attempt number instead of time, because the clock may have been set back.
     pub fn all_released(&self, after: i32, number: i32) -> bool {
         let is_later = |entry: &&HistoryEntry<'_>| entry.number > after;
         let expected = usize::try_from(number.saturating_sub(after)).unwrap_or(0);
-        // If the record was restored from a backup, the history can show more owners than the attempt number implies.
+        // If the record was restored from a backup but the history was not, the history can list more owners than the
+        // record's attempt number implies.
         let owners = self.owners().filter(is_later).count().max(expected);
         self.events(AttemptEvent::Released).filter(is_later).count() >= owners
     }
 
-    /// Whether an owner since the last reconciliation may have called the provider. `number` is the current attempt.
-    /// The monitoring views apply the same rule in SQL.
+    /// Whether the provider may have been called since the last `reconcile_attempt`, or at any time if there was none.
+    /// `number` is the current attempt number. The view `idempotency_unfinished_attempt` applies the same rule in SQL.
     pub fn is_unsettled(&self, number: i32) -> bool {
         !self.all_released(self.last_reconciled(number).unwrap_or(0), number)
     }

@@ -136,7 +136,8 @@ fn retry<'a>(
     })
 }
 
-/// Validates the identity and token arguments, runs `act`, and returns its report as an `idempotency_attempt` row.
+/// Validates the scope, operation, request key and fencing token, runs `act`, and returns its report as an
+/// `idempotency_attempt` row.
 fn by_owner<'a>(
     call: &FunctionCall<'a>,
     [scope, operation, request_key]: [Option<Text<'a>>; 3],
@@ -152,7 +153,8 @@ fn by_owner<'a>(
     pack(call, &checked, &act(&owner)?)
 }
 
-/// A call that passes a fencing token. Each method checks whether that token is still the current one.
+/// The validated arguments of a call that passes a fencing token. The token may be stale, so each method compares it
+/// with the record's token.
 struct AttemptOwner<'o, 'a> {
     checked: &'o CheckedRequest<'a>,
     token: FencingToken,
@@ -255,7 +257,8 @@ impl<'a> AttemptOwner<'_, 'a> {
                 let is_mark = |entry: &&HistoryEntry<'_>| {
                     entry.event == AttemptEvent::MarkedUnknown && entry.token == Some(self.token)
                 };
-                // Use the latest matching entry: a record restored from a backup may have been marked more than once.
+                // Use the latest `MarkedUnknown` entry for this token. There can be several if the record was restored
+                // from a backup and then marked as unknown again.
                 match history.iter().rfind(is_mark) {
                     Some(entry) if entry.note == note => {
                         return Ok(Decision::Report(AttemptReport::to_owner(outcome, found)))
@@ -269,7 +272,8 @@ impl<'a> AttemptOwner<'_, 'a> {
     }
 
     /// Releases the attempt, so that the next caller can begin it immediately. `event` is `Released` if the provider
-    /// was not called, or `Retried` if it was called and deduplicates requests.
+    /// was not called. It is `Retried` if the provider was called but deduplicates requests, so that calling it again
+    /// is safe.
     fn release(&self, event: AttemptEvent, note: Option<Text<'a>>) -> Result<AttemptReport<'a>> {
         self.decide(|found| {
             let next = AttemptState::of(found).release(self.token)?;
@@ -277,8 +281,8 @@ impl<'a> AttemptOwner<'_, 'a> {
                 if !self.checked.contract.repeatable {
                     return Err(NOT_REPEATABLE);
                 }
-                // `retry_attempt` implies that the provider was called, which is safe only after the record was
-                // committed.
+                // `retry_attempt` means that the provider was called. Calling the provider is safe only after the
+                // attempt's record has been committed.
                 self.attempts.require_durable(self.token)?;
             }
             let change = Change::of(found, next).with_event(event, note);

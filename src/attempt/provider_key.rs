@@ -1,7 +1,7 @@
 //! Derives the idempotency key that is sent to an external provider, so that the provider can recognize a retry.
 //!
-//! The key is an HMAC of the request's identity. It is the same on every retry, and does not reveal the identity to
-//! anyone without the secret. It is formatted as a UUID, which providers generally accept.
+//! The key is an HMAC of the scope, operation and request key. It is the same on every retry, and does not reveal these
+//! values to anyone without the HMAC secret. It is formatted as a UUID, which providers generally accept.
 
 use sha2::{Digest, Sha256};
 
@@ -13,7 +13,7 @@ const BLOCK: usize = 64;
 pub(super) fn of(secret: &[u8; 16], identity: &[&[u8]], replaced: Option<&[u8]>) -> String {
     let mut message = Vec::with_capacity(2 * BLOCK);
     for part in identity.iter().copied().chain(replaced) {
-        // Prefix each part with its length, so that different identities never produce the same HMAC input.
+        // Prefix each value with its length, so that ("ab", "c") and ("a", "bc") produce different HMAC inputs.
         message.extend((part.len() as u64).to_be_bytes());
         message.extend(part);
     }

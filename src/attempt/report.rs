@@ -42,7 +42,7 @@ pub(super) fn columns<'a>(
         details
             .token
             .map_or(Value::Null, |token| Value::Uuid(memory.uuid(token))),
-        // Number 0 means that the request was performed without an attempt.
+        // The attempt number is 0 if the record was not created by an attempt, but for example by `run_once`.
         match details.number {
             0 => Value::Null,
             number => Value::Int(number),
@@ -71,7 +71,7 @@ pub(super) struct AttemptReport<'a> {
 }
 
 impl<'a> AttemptReport<'a> {
-    /// Builds the full report, for a caller that passed the current token or has just acquired the attempt.
+    /// Builds the full report, for a caller that holds the current fencing token or has just acquired the attempt.
     pub fn to_owner(outcome: Outcome<'a>, attempt: &AttemptRecord<'a>) -> Self {
         AttemptReport {
             outcome,

@@ -26,7 +26,7 @@ pub(super) struct AttemptState {
 pub(super) enum Transition {
     /// The attempt moves to this state, and the event is appended to its history.
     Becomes(AttemptState, AttemptEvent),
-    /// The attempt had already ended, possibly with a different result.
+    /// The attempt had already ended. The caller must check whether the stored result equals the new one.
     HasEnded,
 }
 
@@ -166,8 +166,9 @@ impl AttemptState {
         match Lease::at(self.lease_until, now) {
             Lease::Runs(_) => BeginDecision::InProgress,
             Lease::GivenBack if !is_repeatable && history.is_unsettled(self.number) => {
-                // Set `lease_until` to the time of the release: the monitoring views show it as the time when the
-                // problem began.
+                // The attempt was released, but the provider may have been called. Set `lease_until` to the time of the
+                // release, because the monitoring views report it as the time since which the attempt has needed
+                // attention.
                 let released_at = history.last_event_at().unwrap_or(now);
                 BeginDecision::Expired(self.until(released_at).unknown(now))
             }
@@ -191,8 +192,8 @@ impl AttemptState {
         self.require(token)?;
         match self.state {
             RecordState::Pending => Ok(self.until(until)),
-            // The owner may still be running, just late. Accept its checkpoint, which helps the operator who reconciles
-            // the attempt.
+            // The attempt is marked as unknown, but its owner may only be slow. Accept the checkpoint, because it helps
+            // the operator who reconciles the attempt.
             RecordState::Unknown => Ok(self),
             _ => Err(ENDED),
         }
@@ -232,8 +233,9 @@ impl AttemptState {
         }
     }
 
-    /// Applies an operator's verdict. `expected` is the token of the attempt that the operator has examined.
-    /// `history` is used only if the attempt has no token.
+    /// Applies an operator's verdict. `expected` is the fencing token of the attempt that the operator examined; if it
+    /// is given and does not match, this fails with `StaleAttempt`. `history` is needed only for an attempt without a
+    /// token, such as a released one.
     pub fn reconcile(
         self,
         verdict: ReconcileVerdict,
@@ -278,8 +280,8 @@ impl AttemptState {
         })
     }
 
-    /// Returns the abandoned state, or `None` if the provider may have been called: the attempt has a checkpoint, or
-    /// one of its owners did not release it.
+    /// Returns the abandoned state, or `None` if the provider may have been called. That is the case if the attempt has
+    /// a checkpoint, or if any of its owners did not call `release_attempt`.
     pub fn abandon(self, has_checkpoint: bool, history: &History<'_>) -> Option<Self> {
         (self.is_released() && !has_checkpoint && history.all_released(0, self.number))
             .then(|| self.ended(RecordState::Abandoned))

@@ -1,8 +1,8 @@
-//! Tracks the attempts that the current transaction has touched. This prevents finishing an attempt before its record
-//! is durable, and provides the attempt that `current_request` returns.
+//! Tracks the attempts that the current transaction has acted on, for two purposes: to prevent it from finishing an
+//! attempt whose record is not committed yet, and to provide the attempt that `current_request` returns.
 //!
-//! Rolling back to a savepoint restores the current attempt, and undoes the `prevent_commit` calls made after that
-//! savepoint.
+//! Rolling back to a savepoint restores the attempt that `current_request` returned at the savepoint, and undoes later
+//! calls of [`prevent_commit`].
 
 use crate::error::{Error, Result};
 use crate::identity::OwnedIdentity;
@@ -14,12 +14,15 @@ use std::collections::HashSet;
 
 #[derive(Default)]
 struct TransactionAttempts {
-    /// The attempts that this transaction began or took over. Entries survive a rollback to a savepoint, which is
-    /// harmless: a rolled-back token can become valid again only if this transaction reuses it.
+    /// The attempts that this transaction began or took over, with their fencing tokens. Entries are not removed by a
+    /// rollback to a savepoint. A leftover entry is harmless: its token is no longer in the record, and matches again
+    /// only if this transaction begins another attempt with the same token.
     begun: HashSet<(OwnedIdentity, FencingToken)>,
-    /// The subtransactions that finished an attempt listed in `begun`, innermost last and without duplicates.
+    /// The subtransactions that finished an attempt listed in `begun`, as `idempotency.transactional_tests` allows. The
+    /// transaction cannot commit unless this list is empty. Innermost last, without duplicates.
     prevent_commit: Vec<SubTransactionId>,
-    /// For each subtransaction, the identity and number of the attempt that it last acted on; innermost last.
+    /// For each open subtransaction, the attempt that it last acted on: its [`OwnedIdentity`] and attempt number. The
+    /// innermost subtransaction is last, and `current_request` returns its attempt.
     current: Vec<(SubTransactionId, OwnedIdentity, i32)>,
 }
 
@@ -46,8 +49,8 @@ impl TransactionAttempts {
         allocator::push(&mut self.current, (subtransaction, identity, number));
     }
 
-    /// Moves the entries of `ended` to its parent `into`, or discards them on rollback. Only the innermost
-    /// subtransaction can end, so its entries are the last ones.
+    /// Moves the entries of the subtransaction `ended` to its parent `into`, or discards them if `into` is `None` (a
+    /// rollback). Only the innermost subtransaction can end, so its entries are at the end of each list.
     fn subtransaction_ended(&mut self, ended: SubTransactionId, into: Option<SubTransactionId>) {
         let prevents = self
             .prevent_commit
@@ -87,7 +90,7 @@ pub(super) fn set_current(identity: OwnedIdentity, number: i32, subtransaction: 
     ATTEMPTS.with_borrow_mut(|attempts| attempts.set_current(identity, number, subtransaction));
 }
 
-/// Returns the identity and number of the attempt that the transaction last acted on.
+/// Returns the [`OwnedIdentity`] and attempt number of the attempt that the transaction last acted on.
 pub fn current() -> Option<(OwnedIdentity, i32)> {
     ATTEMPTS.with_borrow(|attempts| {
         let last = attempts.current.last();
@@ -111,7 +114,8 @@ pub fn subtransaction_ended(ended: SubTransactionId, into: Option<SubTransaction
 /// Discards the tracked attempts. Called at the end of a transaction.
 pub fn clear() {
     ATTEMPTS.with_borrow_mut(|attempts| {
-        // Most transactions have no attempts and skip this. Replacing the whole value also frees its memory.
+        // Skip the reset in the common case of a transaction without attempts. Assigning a new value, unlike clearing
+        // the collections, also frees their memory.
         if !attempts.begun.is_empty() || !attempts.current.is_empty() {
             *attempts = TransactionAttempts::default();
         }

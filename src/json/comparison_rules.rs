@@ -1,7 +1,7 @@
 //! The rules by which an operation compares requests: ignored paths and default values.
 //!
 //! Each record stores the rules in effect when it was created, so that changing a contract never turns a replay into a
-//! mismatch or makes a completed key new.
+//! mismatch or lets a completed request run again.
 
 use crate::json::path::Paths;
 use crate::json::storage::StorageMode;
@@ -42,7 +42,7 @@ pub(super) struct ComparisonColumn {
     pub ignored: Option<Vec<String>>,
     /// The digest of the normalized request, if the request is redacted or stored only as a digest.
     pub digest: Option<String>,
-    /// The scope that was hashed into the digest, if the record has since moved to another scope.
+    /// The scope that was hashed into the digest, if `rename_subscriber` has since changed the record's scope.
     pub digest_scope: Option<String>,
     /// Set if neither the request nor a digest is stored, so that every request matches.
     pub nothing: Option<bool>,
@@ -60,7 +60,8 @@ pub struct Comparison {
 }
 
 impl Comparison {
-    /// Builds the comparison for a contract. Without wildcards the two algorithm versions agree, so version 1 is used.
+    /// Builds the comparison for a contract. It uses [`ComparisonRules::Two`] only if the paths or defaults contain the
+    /// wildcard `*`; otherwise both versions give the same results.
     pub fn new(ignored: Paths, defaults: Option<Node<'_>>) -> Self {
         let has_wildcard = ignored.have_wildcard() || defaults.is_some_and(defaults::have_wildcard);
         let rules = if has_wildcard {
@@ -90,8 +91,9 @@ impl Comparison {
         self.ignored.texts().is_empty() && self.defaults.is_none()
     }
 
-    /// Merges these rules with those of a record that was stored under `before`. The record's defaults take precedence,
-    /// because changing a default does not change what the stored request meant.
+    /// Combines the current contract's rules (`self`) with the rules stored in a record (`before`). The result has the
+    /// current ignored paths and the default values of both. The record's defaults take precedence, because changing a
+    /// default does not change what the stored request meant.
     pub fn after(&self, before: &Comparison) -> Self {
         let current = self.defaults.as_ref().map(OwnedJson::node);
         let merged = before.defaults.as_ref().map(|before| {
@@ -115,8 +117,8 @@ impl Comparison {
     }
 
     /// Returns the `comparison` column for a new record, or `None` if the whole request is stored and compared for
-    /// plain equality. `identity` is hashed into the digest, so that equal requests under different keys get different
-    /// digests.
+    /// plain equality. `identity` (scope, operation and request key) is hashed into the digest, so that equal requests
+    /// under different keys get different digests.
     pub fn describe(
         &self,
         mode: StorageMode,

@@ -1,14 +1,15 @@
 //! Inspects a contract's `default_values`.
 //!
-//! The defaults are an object, and apply recursively wherever both they and the request hold an object. The key `*`
-//! applies to every element of an array and to a member named `*`. It has no effect if the request has neither.
+//! `default_values` is a JSON object. Where a default and the corresponding request member are both objects, the
+//! defaults apply recursively. A default under the key `*` applies to every element of an array, or to an object member
+//! named `*`; unlike other defaults, it never stands in for a missing member.
 
 use crate::json::path::EACH;
 use crate::pg::jsonb::Node;
 use crate::pg::memory::allocator;
 
-/// Whether a request that lacks a member is treated as if it contained that member's `default`. Returns false if
-/// `default` is an object that holds only defaults for array elements (under `*`).
+/// Whether `default` stands in for a member that the request lacks. This holds for every default except an object that
+/// contains only defaults for array elements (under `*`), because a missing array has no elements.
 pub fn is_implied(default: Node<'_>) -> bool {
     let is_leaf = |node: Node<'_>| !matches!(node, Node::Object(object) if object.len() > 0);
     is_leaf(default) || any_member(default, |is_each, value| !is_each && is_leaf(value))
@@ -19,8 +20,8 @@ pub fn have_wildcard(defaults: Node<'_>) -> bool {
     any_member(defaults, |is_each, _| is_each)
 }
 
-/// Whether `predicate` holds for any member of the nested objects, without descending below `*`. `predicate` receives
-/// whether the member's key is `*`, and its value.
+/// Whether `predicate` holds for any member of `object` or of the objects nested in it. The value of a member named `*`
+/// is not searched. The arguments of `predicate` are whether the member's key is `*`, and the member's value.
 fn any_member(object: Node<'_>, predicate: impl Fn(bool, Node<'_>) -> bool) -> bool {
     let mut open = vec![object.children()];
     while let Some(members) = open.last_mut() {

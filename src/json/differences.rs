@@ -146,7 +146,7 @@ fn element_path(path: &str, index: usize) -> String {
     member_path(path, index.to_string().as_bytes())
 }
 
-/// Appends a key to a JSON pointer. A path longer than [`MAX_PATH_BYTES`] is truncated at the start.
+/// Appends a key to a JSON pointer. Of a longer path, only the last [`MAX_PATH_BYTES`] bytes are kept.
 fn member_path(path: &str, key: &[u8]) -> String {
     // A key can be as large as a request, so convert only its last bytes. If the cut splits a character, the truncation
     // below removes the fragment.

@@ -13,7 +13,8 @@ enum Remaining<'a> {
     Members(View<'a>, std::vec::IntoIter<&'a [u8]>),
 }
 
-/// SHA-256, in hexadecimal, of an identity and the canonical form of a value. Equal values have equal digests.
+/// Returns the SHA-256, in hexadecimal, of `identity` (scope, operation and request key) and the canonical form of
+/// `value`. For one `identity`, equal values have equal digests.
 pub fn of(value: View<'_>, identity: &[&[u8]]) -> String {
     let mut hash = Sha256::new();
     for part in identity {

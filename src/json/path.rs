@@ -101,7 +101,8 @@ impl From<Paths> for Vec<String> {
     }
 }
 
-/// The paths of a set that share their first `depth` steps. Never empty.
+/// The subset of [`Paths`] that leads to one value in a JSON document. These paths share their first `depth` steps.
+/// Never empty.
 #[derive(Clone, Copy)]
 pub struct Branch<'a> {
     sorted: &'a [Vec<Step>],
@@ -118,13 +119,15 @@ impl<'a> Branch<'a> {
         self.sorted[0].len() == self.depth
     }
 
-    /// Returns the branches that continue into the object member `key`: one by name and one by wildcard.
+    /// Returns the paths that continue into the object member `key`, as two branches: the paths whose next step is
+    /// `key`, and, only if `key` is `*`, those whose next step is the wildcard.
     pub fn member(self, key: &[u8]) -> [Option<Self>; 2] {
         let each = (key == EACH.as_bytes()).then(|| self.each());
         [self.named(key), each.flatten()]
     }
 
-    /// Returns the branches that continue into the array element `index`: one by index and one by wildcard.
+    /// Returns the paths that continue into the array element `index`, as two branches: the paths whose next step is
+    /// that index, and those whose next step is the wildcard.
     pub fn element(self, index: usize) -> [Option<Self>; 2] {
         let has_names = self.sorted[0].get(self.depth) != Some(&Step::Each);
         let named = has_names.then(|| self.named(index.to_string().as_bytes()));
@@ -142,7 +145,7 @@ impl<'a> Branch<'a> {
         self.narrow(|step| step.cmp(&Step::Each))
     }
 
-    /// Returns the branch with only the paths whose next step makes `compare` return `Equal`.
+    /// Advances by one step, keeping only the paths for whose next step `compare` returns `Equal`.
     fn narrow(self, compare: impl Fn(&Step) -> Ordering) -> Option<Self> {
         let order = |steps: &Vec<Step>| steps.get(self.depth).map_or(Ordering::Less, &compare);
         let rest = &self.sorted[self.sorted.partition_point(|steps| order(steps).is_lt())..];

@@ -1,5 +1,5 @@
-//! Checks whether a request matches a record, under either the record's own rules or the current contract. Loosening a
-//! contract therefore also admits retries that were rejected before.
+//! Checks whether a request matches a record. A match under either the comparison rules stored in the record or those
+//! of the current contract is sufficient. Loosening a contract therefore also admits retries that were rejected before.
 
 use crate::json::comparison_rules::{Comparison, ComparisonColumn, ComparisonRules};
 use crate::json::differences::{differences, Difference};
@@ -15,7 +15,7 @@ use core::cell::OnceCell;
 pub struct RecordedComparison {
     comparison: Comparison,
     digest: Option<String>,
-    /// The scope that was hashed into the digest, if the record has since moved to another scope.
+    /// The scope that was hashed into the digest, if `rename_subscriber` has since changed the record's scope.
     digest_scope: Option<String>,
     nothing: bool,
 }
@@ -54,8 +54,8 @@ impl RecordedComparison {
         self.nothing
     }
 
-    /// Whether `incoming` hashes to `digest` under the record's rules. The first element of `identity` must be the
-    /// scope.
+    /// Whether `incoming` hashes to `digest` under the record's rules. `identity` is the scope, operation and request
+    /// key, in that order.
     fn has_digest(&self, digest: &str, incoming: Node<'_>, identity: &[&[u8]]) -> bool {
         let mut identity = identity.to_vec();
         if let (Some(scope), Some(original)) = (identity.first_mut(), &self.digest_scope) {
@@ -85,9 +85,9 @@ impl<'a> Recorded<'a> {
         }
     }
 
-    /// Whether `incoming` matches the record, in time proportional to the size of `incoming`. The first element of
-    /// `identity` must be the scope. `current` holds the current contract's rules; they are cached, so every call must
-    /// pass the same value.
+    /// Whether `incoming` matches the record, in time proportional to the size of `incoming`. `identity` is the scope,
+    /// operation and request key, in that order. `current` holds the current contract's rules; they are cached, so
+    /// every call must pass the same value.
     pub fn matches(
         &self,
         incoming: Node<'_>,
@@ -100,7 +100,7 @@ impl<'a> Recorded<'a> {
         if let Some(digest) = &self.record.digest {
             return self.record.has_digest(digest, incoming, identity);
         }
-        // A record that unexpectedly lacks its request matches nothing.
+        // If the record unexpectedly lacks its request, `views` yields nothing, so no request matches.
         self.views(incoming, current)
             .any(|(stored, incoming)| stored.equals(&incoming))
     }
@@ -114,7 +114,9 @@ impl<'a> Recorded<'a> {
             .unwrap_or_default()
     }
 
-    /// Yields the stored and incoming requests, normalized first by the record's rules and then by the current ones.
+    /// Yields up to two pairs of the stored and the incoming request. The first pair is normalized by the record's
+    /// rules. The second is normalized by the current contract's rules, if it has any and they differ from the
+    /// record's.
     fn views<'r>(
         &'r self,
         incoming: Node<'r>,

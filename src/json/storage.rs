@@ -26,12 +26,12 @@ pub struct StoredDigest {
 /// The suffix that marks a truncated text.
 const CUT: &str = " [truncated]";
 
-/// Truncates an error's texts so that together they fit in `most` bytes, with `most` clamped to the range
-/// [`REFUSAL_BYTES`]. Returns `None` for each text that needs no truncation.
+/// Truncates an error's texts, such as its message, detail and hint, so that together they fit in `most` bytes. `most`
+/// is first clamped to [`REFUSAL_BYTES`]. Returns `None` for each text that needs no truncation.
 pub fn stored_texts<const N: usize>(texts: [&[u8]; N], most: usize) -> [Option<String>; N] {
     let mut left = most.clamp(REFUSAL_BYTES.0, REFUSAL_BYTES.1);
     texts.map(|text| {
-        // Truncating would not shorten a text that is shorter than the suffix.
+        // Keep a text that is no longer than the suffix `CUT`, because truncating it would not make it shorter.
         let stored = (text.len() > left.max(CUT.len())).then(|| cut(text, left));
         left = left.saturating_sub(text.len());
         stored

@@ -1,7 +1,8 @@
 //! Converts between `jsonb` and structures that derive `Serialize` and `Deserialize`.
 //!
-//! A null member counts as absent in both directions, and undeclared members are skipped. Conversion is recursive, so a
-//! value that can be nested as deeply as a request must not be a field: use [`with_member`] and `Node::member`.
+//! A null member counts as absent in both directions, and undeclared members are skipped. Conversion is recursive, so
+//! deeply nested JSON could overflow the stack. Do not declare a field for user-supplied JSON; write it with
+//! [`with_member`] and read it with `Node::member`.
 
 use crate::json::view::{Defaults, View};
 use crate::pg::jsonb::{key_order, Node, OwnedJson, Writer};

@@ -163,7 +163,8 @@ fn a_star_is_for_every_element_and_adds_nothing() {
         assert!(same(left(request, defaults), stored), "{request}");
     }
     assert!(same(left(r#"[{"q":1}]"#, r#"{"*":{"q":1}}"#), "[{}]"));
-    // The default for `a`, a sibling of `*`, applies even if `l` is missing, so the whole object `l` is omitted.
+    // `l` has a default for its member `a` as well as for `*`. A missing `l` therefore means `{"a":1}`, and an `l` with
+    // that value is omitted entirely.
     assert!(same(
         left(r#"{"l":{"a":1}}"#, r#"{"l":{"*":{},"a":1}}"#),
         "{}"

@@ -13,15 +13,16 @@ use core::iter::{Enumerate, Peekable};
 /// The string that replaces a redacted value.
 const REDACTED: Node<'static> = Node::String(b"[redacted]");
 
-/// Limits on the bytewise comparison, a fast path for equal containers. Below the top `BYTEWISE_LEVELS` levels it is
-/// tried only for containers of at most `BYTEWISE_BYTES` bytes, because trying it at every level takes quadratic time.
+/// Limits on the bytewise comparison, a fast path for equal containers. It is always tried in the outermost
+/// `BYTEWISE_LEVELS` nesting levels, and deeper only for containers of at most `BYTEWISE_BYTES` bytes. Trying it at
+/// every level would take quadratic time.
 const BYTEWISE_LEVELS: usize = 8;
 const BYTEWISE_BYTES: usize = 1024;
 
 #[derive(Clone)]
 pub struct View<'a> {
     node: Node<'a>,
-    /// The ignored or redacted paths that continue into this value's children.
+    /// The ignored or redacted paths that lead through this value to one of its descendants.
     paths: Vec<Branch<'a>>,
     /// Whether a value that a path selects is redacted instead of removed.
     redacts: bool,
@@ -34,9 +35,9 @@ pub enum Defaults<'a> {
     None,
     /// Missing members are added. `*` is an ordinary key.
     Add(Node<'a>),
-    /// Members that equal their default are omitted. This gives the same comparison results as `Add`, but does not
-    /// enlarge the value, as adding defaults to each of many small array elements would. `*` applies to every element
-    /// of an array.
+    /// Members that equal their default are omitted. This gives the same comparison results as `Add` without enlarging
+    /// the value; adding defaults to many small array elements could multiply its size. `*` applies to every element of
+    /// an array.
     Omit(Node<'a>),
 }
 
@@ -72,7 +73,8 @@ impl<'a> View<'a> {
         View { defaults, ..self }
     }
 
-    /// Returns the underlying value. It has the same JSON type as the view and, if it is an array, the same length.
+    /// Returns the underlying value, without the view's paths and defaults applied. Its JSON type and, for an array,
+    /// its length are the same as in the view.
     pub fn node(&self) -> Node<'a> {
         self.node
     }
@@ -220,7 +222,8 @@ impl<'a> View<'a> {
 /// Whether a member is equivalent to its default value, and so can be omitted. `member` must be a view without
 /// defaults.
 fn is_redundant<'a>(key: &[u8], member: &View<'a>, default: Node<'a>) -> bool {
-    // A non-empty object is redundant if all its members are. Push it onto the stack to check them later.
+    // A non-empty object is redundant if all its members are, so `check` accepts it provisionally and pushes its
+    // members onto `open` for the loop below.
     let check = |key: &[u8], member: &View<'a>, default: Node<'a>, open: &mut Vec<_>| match (
         member.node,
         default,
@@ -256,7 +259,7 @@ fn is_redundant<'a>(key: &[u8], member: &View<'a>, default: Node<'a>) -> bool {
 #[derive(Clone)]
 pub struct Children<'a> {
     parent: View<'a>,
-    /// The parent's own children, paired with the default values to add.
+    /// The children of the underlying value, joined by key with the default values to add.
     nodes: Enumerate<Paired<jsonb::Children<'a>>>,
 }
 

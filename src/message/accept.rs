@@ -80,8 +80,8 @@ impl<'a> Effect<'a> for AcceptEffect {
     }
 }
 
-/// Records the new messages of a batch and returns one decision per delivery. Each accepted message is counted as
-/// executed in the metrics, although the caller runs the effect.
+/// Records the new messages of a batch and returns one decision per delivery. The metrics count each accepted message
+/// as executed now, because the application processes it outside the extension.
 pub fn accept_batch<'a>(
     store: &Store<'a>,
     batch: &MessageBatch<'a>,

@@ -56,9 +56,9 @@ pub type OneByOne<'e, 'a> = Box<dyn Fn(Json<'a>) -> Json<'a> + 'e>;
 /// A prepared set-based effect, which takes many messages in one call.
 pub type AtOnce<'e, 'a> = Box<dyn Fn(&[Delivery<'a>]) + 'e>;
 
-/// Closures that prepare the effect for new messages. The effect is prepared again for each range of messages, because
-/// its call state (`fn_extra`) must not be reused after an error. A message without content is passed to the effect as
-/// JSON null.
+/// A closure that prepares the effect function for a call. A batch runs as one or more ranges of messages, each in a
+/// subtransaction. The function is prepared again for each range, because its call state (`fn_extra`) must not be
+/// reused after an error. A message without content is passed to the function as JSON null.
 pub enum BatchEffect<'e, 'a> {
     Each(Box<dyn Fn() -> Result<OneByOne<'e, 'a>> + 'e>),
     /// Prepares an effect that is called once with all messages of a range.
@@ -71,8 +71,8 @@ enum PreparedBatchEffect<'e, 'a> {
     Set(AtOnce<'e, 'a>),
 }
 
-/// Runs the effect for the new messages of a batch, and returns one outcome per delivery. `effect` is called only if
-/// the batch has a new message to apply.
+/// Runs the effect for the new messages of a batch, and returns one outcome per delivery. The closure `effect` resolves
+/// the effect function, and is called only if the batch has a new message to apply.
 pub fn apply<'e, 'a>(
     store: &Store<'a>,
     batch: &MessageBatch<'a>,
@@ -199,9 +199,9 @@ fn perform<'a>(
 
 /// Deletes the records of the messages that were not applied, so that a redelivery is treated as new.
 ///
-/// Other deliveries of such a message ID in this batch get the outcome of the unapplied delivery, even if their content
-/// differs. No record remains for them to conflict with. If they were reported as mismatches, a consumer that discards
-/// mismatches by ID would lose both deliveries.
+/// If the batch has further deliveries with the ID of an unapplied message, they get the same outcome as that message,
+/// even if their content differs, because no record remains to conflict with. Reporting a mismatch would be unsafe: a
+/// consumer that discards mismatches by ID would also discard the unapplied message.
 fn take_back<'a>(
     store: &Store<'a>,
     subscriber: Text<'a>,
@@ -251,7 +251,8 @@ fn try_stretch<'a>(
     effect: &BatchEffect<'_, 'a>,
 ) -> Result<RangeResult<'a>> {
     let place = Cell::new(None);
-    // Prepare outside the subtransaction: a dropped or forbidden function must fail the whole call, not one message.
+    // Prepare the effect outside the subtransaction. If its function was dropped or the caller lacks EXECUTE privilege,
+    // the whole call must fail, not one message.
     let effect = match effect {
         BatchEffect::Each(make) => PreparedBatchEffect::Each(make()?),
         BatchEffect::Set(make) => PreparedBatchEffect::Set(make()?),

@@ -118,7 +118,8 @@ fn deliveries<'a>(
     })))
 }
 
-/// Wraps a delivered message as an [`IncomingRequest`]. The subscriber and message ID become part of its digest.
+/// Wraps a delivered message as an [`IncomingRequest`]. If the contract stores a digest of the message, the subscriber
+/// and message ID are hashed into it.
 pub fn incoming<'a>(
     subscriber: Text<'a>,
     message_id: Text<'a>,

@@ -54,9 +54,9 @@ pub struct Decided {
     pub failed: Vec<Option<Error>>,
 }
 
-/// Classifies each delivery as separate `accept_message` calls in batch order would, and inserts records for the new
-/// messages. The inserts are sorted by ID, so that two batches cannot deadlock. Fails with 55P03 if `deadline` passes
-/// while waiting, and with 40001 after [`ROUNDS`] rounds in which every insert conflicted.
+/// Classifies the deliveries as if `accept_message` were called for each in batch order, and inserts records for the
+/// new messages. The inserts are sorted by ID, so that two batches cannot deadlock. Fails with 55P03 if `deadline`
+/// passes while waiting, and with 40001 after [`ROUNDS`] rounds in which every insert conflicted.
 pub fn decide_many<'a>(
     store: &Store<'a>,
     batch: &MessageBatch<'a>,
@@ -125,8 +125,8 @@ pub fn decide_many<'a>(
             break;
         }
         if reserved.contains(&false) && !deadline.is_bounded() {
-            // An insert conflicted with another transaction, and is assumed to have waited for it. Waits with a timeout
-            // are already counted by the store.
+            // Count a wait in the metrics: an insert that conflicted is assumed to have waited for the other
+            // transaction. If there is a timeout, the store has already counted the wait.
             count::waited(Operation::Accept);
         }
         if reserved.contains(&false) && !reserved.contains(&true) {

@@ -10,14 +10,15 @@ pub fn is_servers_fault(sqlstate: &str) -> bool {
         || CLASSES.iter().any(|class| sqlstate.starts_with(class))
 }
 
-/// Whether a SQLSTATE is XX000, for which only a retry shows whether the message is at fault. Extensions raise it for
-/// bad input, but the server also raises it in rare races between sessions, such as on a row whose update is being
-/// rolled back.
+/// Whether a SQLSTATE is XX000 (`internal_error`). Such an error does not prove that the message is at fault, so the
+/// effect is run once more. Extensions raise XX000 for bad input, but the server also raises it in rare races between
+/// sessions, such as on a row whose update is being rolled back.
 pub fn may_be_internal(sqlstate: &[u8]) -> bool {
     sqlstate == b"XX000"
 }
 
-/// Chooses the ranges of messages to run, narrowing a failed range until the failing message is isolated.
+/// Chooses the range of a batch's messages to run in the next subtransaction. After an error, it narrows the range
+/// until the failing message is isolated.
 #[derive(Debug)]
 pub struct FailureSearch {
     count: usize,
@@ -44,8 +45,9 @@ impl FailureSearch {
         self.go_on_from(self.next.end);
     }
 
-    /// Records that the current range was rolled back. `place` is the index of the message that raised the error, if
-    /// known. Returns the failing message's index once it is isolated; the search then skips that message.
+    /// Records that the current range was rolled back. `place` is the index, among all messages of the search, of the
+    /// message that raised the error, if known. Returns the failing message's index once it is isolated, and the search
+    /// then skips that message. Returns `None` if a smaller range must be run first.
     pub fn has_failed(&mut self, place: Option<usize>) -> Option<usize> {
         let Range { start, end } = self.next;
         if end - start == 1 || place == Some(start) {

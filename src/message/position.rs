@@ -86,7 +86,7 @@ fn deadline<'a>(
     arguments::deadline_for(&contract, wait_timeout)
 }
 
-/// A validated subscriber and stream, with the store. The caller's grants have been checked.
+/// The store and the validated subscriber and stream of a call. The caller's grants have been checked.
 pub struct StreamReader<'a> {
     pub store: Store<'a>,
     pub stream: Stream<'a>,
@@ -127,8 +127,8 @@ impl PositionDecision {
     }
 }
 
-/// Classifies each position as separate `accept_position` calls in array order would, and advances the stored position
-/// to the highest accepted one. Fails with 55P03 if `deadline` passes while waiting.
+/// Classifies the positions as if `accept_position` were called for each in array order, and advances the stored
+/// position to the highest accepted one. Fails with 55P03 if `deadline` passes while waiting.
 pub fn accept_positions<'a>(
     store: &Store<'a>,
     stream: Stream<'a>,
@@ -150,8 +150,11 @@ pub fn accept_positions<'a>(
     Ok(decisions)
 }
 
-/// Makes the next durability wait cover all commits if this transaction has already updated the position row. The row's
-/// `xmin` then no longer identifies the transaction that accepted the earlier positions.
+/// Prepares the durability wait for duplicates of positions below the stored one.
+///
+/// The wait normally uses the `xmin` of the stream's row to find the commit that accepted them. If this transaction has
+/// updated the row, that `xmin` is its own. It is then replaced by `UNKNOWN_XMIN`, which waits for all WAL written so
+/// far.
 fn include_overwritten_commit(store: &Store<'_>) {
     for xmin in store.take_xmins() {
         let is_own = durability::is_current(xmin);
@@ -201,9 +204,9 @@ fn move_on<'a>(
         let last = accepted.next_back().unwrap_or(first);
         // A read-only transaction cannot write, so fail now instead of first waiting for another transaction.
         store.prevent_if_read_only();
-        // Wait once for a concurrent writer, then reread the stored position, because the new positions may have become
-        // duplicates. After that, unless there is a timeout, wait in the row lock's queue, where this call cannot
-        // starve.
+        // Wait for a concurrent writer and then reread the stored position, because that writer may have accepted the
+        // same positions. Without a timeout, do this only once: later waits happen in the update, which queues for the
+        // row lock and so cannot starve.
         if !has_waited || deadline.is_bounded() {
             match store.wait_for_mover(stream, deadline)? {
                 WaitResult::TooLong => return Err(Error::InProgress),

@@ -13,7 +13,7 @@ pub const GIVEN_BACK: i64 = i64::MIN;
 /// A fencing token: the UUID that identifies the current owner of an attempt.
 pub type FencingToken = [u8; 16];
 
-/// The attempt columns that are read with every record of `idempotency_record`.
+/// The attempt columns that every lookup in `idempotency_record` reads. [`AttemptDetails`] has the full set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AttemptSummary {
     /// The attempt number: 1 for the key's first owner, incremented at each takeover.
@@ -30,8 +30,8 @@ pub enum Lease {
     HasRunOut,
     /// The attempt was released and has no owner.
     GivenBack,
-    /// `lease_until` is NULL or further ahead than the longest possible lease. The token holder may continue, but the
-    /// attempt is never taken over.
+    /// `lease_until` is NULL or further ahead than the longest possible lease. The current owner can still finish the
+    /// attempt, but no other caller can take it over.
     Missing,
 }
 
@@ -43,7 +43,7 @@ impl Lease {
             Some(until) => match until.saturating_sub(now) {
                 ..=0 => Lease::HasRunOut,
                 left @ 1..=stored::LEASE => Lease::Runs(left),
-                // The clock was set back, or the record was modified outside the extension.
+                // No lease is this long, so the clock was set back or the record was modified outside the extension.
                 _ => Lease::Missing,
             },
         }
@@ -69,13 +69,13 @@ pub struct AttemptDetails<'a> {
 pub struct AttemptRecord<'a> {
     pub record: Record<'a>,
     pub details: AttemptDetails<'a>,
-    /// The `xmin` of the row version that was read, or 0 if this call wrote the version.
+    /// The `xmin` of the row version that was read, or 0 if this call wrote the row instead of reading it.
     pub xmin: u32,
 }
 
 impl<'a> AttemptRecord<'a> {
-    /// Decodes a row that has the usual record columns, followed by the remaining attempt columns and `xmin`. Returns
-    /// `None` if the row has a different shape.
+    /// Decodes a row that has the columns listed in `record::request`, followed by the token, recovery point, recovery
+    /// data, provider key and `xmin`. Returns `None` if the row has a different shape.
     pub fn read(row: &[Value<'a>]) -> Option<Self> {
         let (rest, &[token, recovery_point, recovery_data, provider_key, Value::Bigint(xmin)]) =
             row.split_last_chunk()?
@@ -101,7 +101,7 @@ impl<'a> AttemptRecord<'a> {
         })
     }
 
-    /// Returns a copy of this record that reflects an update storing `result` and `details`.
+    /// Returns this record as it will be after an update that stores `result` and `details`.
     pub fn with(&self, result: &RecordResult<'a>, details: &AttemptDetails<'a>) -> Self {
         AttemptRecord {
             record: Record {
@@ -204,7 +204,7 @@ impl AttemptEvent {
 pub struct HistoryEntry<'a> {
     pub event: AttemptEvent,
     pub number: i32,
-    /// The owner's token; for a release, the token that became invalid.
+    /// The owner's fencing token. For a release, this is the token that the release invalidated.
     pub token: Option<FencingToken>,
     pub note: Option<Text<'a>>,
     pub happened_at: i64,

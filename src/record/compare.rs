@@ -33,13 +33,14 @@ impl<'r, 'a> StoredComparison<'r, 'a> {
     }
 
     /// Returns the paths at which `incoming` differs from the stored request, or `None` if it matches. Fails if
-    /// `incoming` exceeds the limits on any stored body, or if a later version wrote the comparison rules.
+    /// `incoming` exceeds the bounds in `limits::stored`, or if a later version of the extension wrote the record's
+    /// comparison rules.
     pub fn mismatch(&self, incoming: &IncomingRequest<'a>) -> Result<Option<Vec<Difference>>> {
         self.compare(incoming, Report::Paths)
     }
 
-    /// Whether `incoming` differs from the stored request. The time depends on the size of `incoming`, not on the size
-    /// of the stored request. Fails like [`Self::mismatch`].
+    /// Whether `incoming` differs from the stored request. The running time depends on the size of `incoming`, not on
+    /// the size of the stored request. Fails like [`Self::mismatch`].
     pub fn is_another(&self, incoming: &IncomingRequest<'a>) -> Result<bool> {
         Ok(self.compare(incoming, Report::Verdict)?.is_some())
     }
@@ -85,7 +86,8 @@ impl<'r, 'a> StoredComparison<'r, 'a> {
                     return Ok(Some(vec![Difference::column("account_id")]));
                 }
                 let mut found = Vec::new();
-                // A row that the application inserted itself has no amount, so only its account is compared.
+                // `amount` is NULL in a row that the application inserted into `processed_message` directly. For such a
+                // row, only the account is compared.
                 if let Some(kept_amount) = kept_amount {
                     if kept_amount != amount {
                         found.push(Difference::column("amount"));

@@ -35,8 +35,8 @@ pub enum StoredRequest<'a> {
         request: Option<Json<'a>>,
         comparison: Option<Json<'a>>,
     },
-    /// A message of `consume_once`, which credits an account. A row that the application inserted itself may have only
-    /// `account_id`.
+    /// A message of `consume_once`, which credits an account. `amount` and `message` can be `None`, because an
+    /// application can insert rows into `processed_message` directly and leave those columns NULL.
     Credit {
         account_id: i64,
         amount: Option<i64>,
@@ -88,7 +88,8 @@ pub struct Record<'a> {
     pub completed_at: Option<i64>,
 }
 
-/// The result columns of a record: the part that is written at insertion and updated when the request finishes.
+/// The values of a record's result columns. They are written when the record is inserted, and updated when the request
+/// finishes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordResult<'a> {
     pub state: RecordState,
@@ -108,7 +109,8 @@ impl RecordResult<'_> {
         completed_at: None,
     };
 
-    /// A completed result without a response, for messages: the existence of the row is all that is stored.
+    /// The result of a message record: completed, without a response. The message tables have no result columns, so an
+    /// existing row implies this result.
     pub const PRESENT: RecordResult<'static> = RecordResult {
         state: RecordState::Completed,
         ..RecordResult::PENDING

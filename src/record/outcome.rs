@@ -5,7 +5,8 @@ use crate::record::state::RecordState;
 use crate::record::{EffectOutput, Record};
 use crate::value::Text;
 
-/// The state reported to the caller. For a pending record, it depends on the record's holder and lease.
+/// The state reported to the caller. For a pending record, it depends on whether the caller holds the key, and on the
+/// attempt's lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReportedState {
     /// The caller holds the reservation or attempt, and must perform the request.
@@ -44,7 +45,7 @@ pub struct Outcome<'a> {
 
 impl<'a> Outcome<'a> {
     /// Returns the earliest time at which the record may be purged, given a `retention` in microseconds. Returns `None`
-    /// if the retention is unlimited, or if there is no stored completed or refused record.
+    /// if the retention is unlimited, if no record was stored, or if the record is neither completed nor refused.
     pub fn expires_at(&self, retention: Option<i64>) -> Option<i64> {
         let is_kept = matches!(self.state, ReportedState::Of(state) if state.is_final());
         let completed_at = self

@@ -58,7 +58,8 @@ fn decide<'a>(
     mismatch: impl FnOnce() -> Result<Option<Vec<Difference>>>,
 ) -> ReplayVerdict<'a> {
     match (record.state, incoming) {
-        // A call without a request, such as `abandon_request`, gets the state instead of an error.
+        // A call that passes no request, such as `abandon_request`, returns the state `abandoned` or `gone` instead of
+        // raising an error.
         (RecordState::Abandoned | RecordState::Gone, IncomingRequest::Nothing) => {
             return ReplayVerdict::Replay(Outcome::of(record))
         }

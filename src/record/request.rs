@@ -115,7 +115,7 @@ pub enum IncomingRequest<'a> {
         identity: [&'a [u8]; 3],
         contract: Rc<Contract>,
     },
-    /// No request: the call only asks for the key's record, and matches any stored request.
+    /// No request: the call only looks up the key's record. This variant matches any stored request.
     Nothing,
 }
 
@@ -185,7 +185,8 @@ fn stored_body<'a>(
     }
 }
 
-/// Returns the form of a response that the contract's `keep_response` stores. `identity` is hashed into a digest.
+/// Returns the response as it is stored under the contract's `keep_response`. If that is a digest, `identity` (scope,
+/// operation and request key) is hashed into it.
 pub fn stored_response<'a>(
     memory: Memory<'a>,
     contract: &Contract,
@@ -212,8 +213,8 @@ fn redacted<'a>(memory: Memory<'a>, body: Json<'_>, paths: &Paths) -> Json<'a> {
     jsonb::build(memory, |writer| view.write(writer))
 }
 
-/// Returns the form of a refusal that the contract stores. Its texts can contain response data, so they are dropped
-/// unless whole responses are stored. Long texts are truncated.
+/// Returns the refusal as it is stored under the contract. Its message, detail and hint can contain response data, so
+/// they are dropped unless the contract stores whole responses. Long texts are truncated.
 pub fn stored_refusal<'a>(
     memory: Memory<'a>,
     contract: &Contract,

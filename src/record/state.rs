@@ -52,8 +52,8 @@ impl RecordState {
     /// Whether the transition from this state to `next` is allowed. A finished record can only become a tombstone.
     pub fn may_become(self, next: RecordState) -> bool {
         match self {
-            // A takeover, release or renewal keeps an attempt pending. `abandon_request` abandons a key that it has
-            // just reserved, or a released attempt.
+            // Pending to pending is a takeover, release or renewal of an attempt. Pending to abandoned is
+            // `abandon_request`, either on a key that it has just reserved or on a released attempt.
             RecordState::Pending => next != RecordState::Gone,
             RecordState::Unknown => matches!(
                 next,

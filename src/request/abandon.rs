@@ -36,12 +36,13 @@ fn abandon<'a>(
 
 fn abandon_request<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Result<Outcome<'a>> {
     let outcome = abandon_or_find(checked, deadline)?;
-    // The client acts on the result, so it must survive a crash. A record that another transaction wrote is already
-    // durable at this point; a record that this transaction wrote needs a synchronous commit.
+    // The client relies on the result, so the record must survive a crash. A record that another transaction wrote is
+    // already durable at this point; a record that this transaction wrote needs a synchronous commit.
     if transaction::has_id() {
         transaction::force_synchronous_commit();
     } else {
-        // The record may still have been written on another Citus node, which assigns no local transaction ID.
+        // This transaction has no local ID, but it may have written the record on another Citus node, because a remote
+        // write does not assign one.
         citus::force_synchronous_commit();
     }
     Ok(outcome)
@@ -63,8 +64,8 @@ fn abandon_or_find<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Resu
         state: RecordState::Abandoned,
         ..RecordResult::PENDING
     };
-    // `idempotency_record` has a `completed_at` column, which is set by an update after the insert has acquired the
-    // key. In the other tables, the insert writes the final row.
+    // `idempotency_record` needs two steps: an insert acquires the key, and an update then stores the state and
+    // `completed_at`. The other tables have no `completed_at` column, so their row is inserted as abandoned.
     let at_once = !matches!(call.identity, Identity::Request { .. });
     match crate::once::reserve(store, &call, || Ok(at_once.then_some(ABANDONED)), None)? {
         Reservation::Acquired { created_at, .. } => {
@@ -78,8 +79,8 @@ fn abandon_or_find<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Resu
             Ok(performed(abandoned, Some(created_at)))
         }
         Reservation::Found(record) if record.is_open() && record.attempt.is_some() => {
-            // Release the index locks first: `abandon` locks the table again, and a table must be locked before its
-            // indexes.
+            // Close the store to release its index locks. `abandon::abandon` locks the table again, and the lock order
+            // requires a table to be locked before its indexes.
             store.close();
             abandon::abandon(checked, deadline)
         }
@@ -89,8 +90,9 @@ fn abandon_or_find<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Resu
     }
 }
 
-/// Returns the record of a `consume_once` message, after waiting for any delivery in progress. Fails with 22023 if
-/// there is none: a record needs an account ID, which only the delivery provides, so the message cannot be abandoned.
+/// Handles `abandon_request` for a message of `consume_once`: waits for any delivery in progress, and returns the
+/// outcome of the message's record. Fails with 22023 if there is no record. Such a message cannot be marked as
+/// abandoned, because a row of `processed_message` needs an account ID, which only a delivery provides.
 fn abandon_message<'a>(checked: &CheckedRequest<'a>, call: &KeyedCall<'a>) -> Result<Outcome<'a>> {
     let store = &checked.store;
     let mut found = store.find(call.identity)?;

@@ -45,7 +45,7 @@ impl<'a> Effect<'a> for UserEffect<'_, 'a> {
     }
 }
 
-/// Whether an effect's result is stored or its changes were rolled back.
+/// How an effect ended: with a result to store, or with a result that is only returned to the caller.
 enum EffectEnd<'a> {
     Final(RecordResult<'a>),
     /// The effect was rolled back because the contract lists its HTTP status as transient.
@@ -104,7 +104,7 @@ impl<'a> UserEffect<'_, 'a> {
         }
     }
 
-    /// Runs the effect for a call without a key, which is never a retry.
+    /// Runs the effect for a call without a request key. No record is read or stored, so the effect runs on every call.
     pub fn run_without_key(&self, request: Json<'a>) -> Result<Outcome<'a>> {
         self.checked.admit_without_key(request)?;
         let ended = self.run(&self.checked.store)?;

@@ -56,8 +56,8 @@ fn current(call: &FunctionCall<'_>) -> Result<Datum> {
     Ok(call.rows(row.as_ref().map(<[Value<'_>; 4]>::as_slice)))
 }
 
-/// Returns the row that `explain_request` describes: the key's record without its request and response, and the
-/// transaction that holds the key.
+/// Returns the row from which `explain_request` builds its explanation: the key's record without its request and
+/// response, and the transaction that holds the key.
 fn look<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,
@@ -73,7 +73,8 @@ fn look<'a>(
     let expires_at = record.and_then(|record| Outcome::of(record).expires_at(contract.retention));
     let holder = match status.holder.transaction() {
         Some(transaction) => Some(probe::topmost(transaction).into_inner().into()),
-        // If the holder runs on another Citus node, return that node's ID, negated.
+        // The column normally holds a transaction ID. For a transaction on another Citus node, it holds the negated
+        // node ID instead.
         None => status.holder_node.map(|node| -node),
     };
     Ok(call.row(&[
@@ -118,19 +119,19 @@ fn find_request<'a>(checked: &CheckedRequest<'a>) -> Result<Option<Outcome<'a>>>
 struct KeyStatus<'a> {
     record: Option<Record<'a>>,
     holder: Holder,
-    /// The Citus node on which a transaction holds the key, if that is another node.
+    /// The ID of the remote Citus node on which a transaction holds the key, if any.
     holder_node: Option<i64>,
-    /// When the holder inserted its uncommitted record, in microseconds since 2000-01-01 UTC, or `None` if it has
-    /// inserted none.
+    /// When the transaction that holds the key inserted its uncommitted record, in microseconds since 2000-01-01 UTC.
+    /// `None` if it did not insert the record.
     held_since: Option<i64>,
 }
 
-/// Reads the status of a key without waiting for its holder.
+/// Reads the status of a key without waiting for the transaction that holds it.
 fn inspect<'a>(checked: &CheckedRequest<'a>) -> Result<KeyStatus<'a>> {
     let store = &checked.store;
     let identity = checked.identity()?;
-    // Look for the holder before reading the record. If the holder commits in between, its record is then found; in the
-    // opposite order both would be missed.
+    // Look for the transaction that holds the key before reading the record. If that transaction commits between the
+    // two steps, its record is found. In the opposite order, neither the record nor the transaction would be found.
     let (holder, held_since) = store.holder_since(identity)?;
     let holder_node = match holder.transaction() {
         Some(_) => None,
@@ -159,7 +160,8 @@ fn inspect<'a>(checked: &CheckedRequest<'a>) -> Result<KeyStatus<'a>> {
     })
 }
 
-/// Whether the caller may see a record. The record of a credit is hidden if row security hides its account.
+/// Whether the caller may see a record. A record of `consume_once` is hidden if row security hides the credited
+/// account.
 pub(super) fn is_visible(checked: &CheckedRequest<'_>, record: &Record<'_>) -> Result<bool> {
     match record.request {
         StoredRequest::Credit { account_id, .. } => {

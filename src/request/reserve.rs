@@ -70,8 +70,8 @@ fn refuse<'a>(
     finish(call, &checked, RecordState::Refused, response, http_status)
 }
 
-/// The form of `complete_request` without a key. Fails with 55000 unless the transaction has exactly one open
-/// reservation.
+/// Implements the overload of `complete_request` that takes no key, and completes the transaction's only open
+/// reservation. Fails with 55000 unless there is exactly one.
 fn complete_only<'a>(
     call: &FunctionCall<'a>,
     response: Option<Json<'a>>,

@@ -202,7 +202,7 @@ fn a_released_attempt_depends_on_its_earlier_owners() {
         ),
         // The history was deleted, so nothing proves that the owner released the attempt.
         (&[], 1, true, false),
-        // The record was restored from a backup, so the history has a later owner than the record.
+        // The record was restored from a backup, so it is at attempt 1 although the history shows a takeover.
         (&[Begun, Released, TakenOver], 1, true, false),
     ] {
         let (history, released) = (
