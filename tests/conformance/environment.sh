@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# Installs the pinned dependencies and both packages under target/conformance. Node finds modules in parent folders, so
-# tests and examples run from a copy, $WEB_TREE, next to node_modules.
+# Installs the Python and TypeScript packages and their pinned dependencies under target/conformance. The tests and
+# examples run from a copy of the sources, $WEB_TREE, because Node looks for node_modules only in parent directories.
 
 WEB=$TARGET/conformance
 WEB_TREE=$WEB/node/tree
@@ -8,7 +8,7 @@ WEB_SOURCES=(LICENSE package.json clients examples/http sql/hosted/idempotency.s
 
 have_node() { have npm && node -e 'process.exit(parseInt(process.versions.node) < 20 ? 1 : 0)'; }
 
-# in_web COMMAND...: runs it with these packages.
+# in_web COMMAND...: runs COMMAND with the installed packages on PYTHONPATH and PATH.
 in_web() {
     PYTHONPATH=$WEB/package:$WEB/python:$WEB_TREE/examples/http${WEB_PYTHONPATH:+:$WEB_PYTHONPATH} \
         PYTHONPYCACHEPREFIX=$WEB/pycache PYTHONDONTWRITEBYTECODE='' no_proxy=127.0.0.1${no_proxy:+,$no_proxy} \
@@ -23,7 +23,7 @@ web_install() {
         when_changed web_node_dependencies "${pins[1]}" &&
         when_changed web_build "${WEB_SOURCES[@]}"
 }
-# when_changed FUNCTION PATH...: runs it unless it has succeeded with the same files.
+# when_changed FUNCTION PATH...: runs FUNCTION, unless these files are unchanged since its last successful run.
 when_changed() {
     local stamp
     stamp=$( (python3 --version && web_archive --mtime=@0 "${@:2}") | cksum)
@@ -33,12 +33,12 @@ when_changed() {
 }
 web_archive() { tar -c -C "$ROOT" --sort=name --exclude={node_modules,dist,target,__pycache__,'.*_cache','*.tgz'} "$@"; }
 
-# web_pip FOLDER ARGUMENT...
+# web_pip DIRECTORY PIP_ARGUMENT...: replaces DIRECTORY with a new installation.
 web_pip() {
     rm -rf "$1"
     python3 -m pip install --quiet --disable-pip-version-check --no-deps --no-compile --only-binary=:all: --target "$@"
 }
-# web_npm FOLDER SOURCE: installs what SOURCE/package-lock.json lists.
+# web_npm DIRECTORY SOURCE: installs the packages of SOURCE/package-lock.json into DIRECTORY.
 web_npm() { cp "$2"/package{,-lock}.json "$1" && (cd "$1" && npm ci --ignore-scripts --no-audit --no-fund --loglevel=error); }
 web_python_dependencies() { web_pip "$WEB/python" -r "$ROOT/tests/conformance/requirements.txt"; }
 web_node_dependencies() { web_npm "$WEB/node" "$ROOT/tests/conformance"; }
@@ -56,7 +56,7 @@ web_build() {
         in_web tsc --project "$WEB_TREE/examples/http"
 }
 
-# web_database extension|sql_edition: sets up $PGDATABASE as an owner without special privileges.
+# web_database extension|sql_edition: installs that edition and the example tables in $PGDATABASE, as an unprivileged role.
 web_database() {
     sql -c 'CREATE ROLE owner LOGIN' -c 'CREATE ROLE shop LOGIN' -c "ALTER DATABASE $PGDATABASE OWNER TO owner" || return
     if [ "$1" = extension ]; then

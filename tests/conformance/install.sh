@@ -11,13 +11,13 @@ work=$(mktemp -d)
 on_exit rm -rf "$work"
 cd "$work"
 
-# The repository is made from the working tree, so that uncommitted changes are tested too.
+# The repository is created from the working tree, so that uncommitted changes are tested too.
 git init -q origin
 web_archive "${WEB_SOURCES[@]}" | tar -x -C origin
 git -C origin add .
 git -C origin -c user.name=test -c user.email=test@localhost commit -q -m test
 
-# check_python|check_typescript NAME SOURCE
+# check_python|check_typescript NAME SOURCE: installs SOURCE into the directory NAME, and uses NAME as the schema.
 check_python() {
     python3 -m pip install --quiet --disable-pip-version-check --target "$1" "$2"
     test -e "$1/pg_idempotency/py.typed"

@@ -1,8 +1,9 @@
 # shellcheck shell=bash
 # ---- conformance: the packages of clients/ and the applications of examples/http ----------------
 #
-# One suite runs on the extension, on the SQL edition and behind PgBouncer. Versions after the first run a
-# subset. KILLS= sets the kills per application; PYTEST_ADDOPTS='-k NAME' selects tests.
+# The same suite runs on the extension, on the SQL edition and behind PgBouncer. If several PostgreSQL versions are
+# tested, only the first runs all of it. KILLS sets how often each application is killed, and PYTEST_ADDOPTS='-k NAME'
+# selects tests.
 
 # shellcheck source=tests/conformance/environment.sh
 . "$ROOT/tests/conformance/environment.sh"
@@ -33,7 +34,7 @@ conformance_one() {
 conformance_run() { (cd "$WEB_TREE/tests/conformance" && in_web timeout -k 10 "${TEST_TIMEOUT:-1800}" "$@" 3>&-); }
 conformance_http() {
     local marks=() extra=""
-    # The adapters of one language send the same SQL, so one per language is enough for the other server versions.
+    # The adapters of one language send the same SQL, so the other PostgreSQL versions test one per language.
     if [ "$MAJOR" != "${VERSIONS[0]}" ]; then local -x FRAMEWORKS=${FRAMEWORKS:-django fastify}; fi
     axum_programs || return
     if [ "$1" = sql_edition ]; then marks+=("not extension and not direct"); fi
@@ -47,7 +48,7 @@ conformance_pgbouncer() {
         --ignore suite/test_stripe.py
 }
 
-# The manual's "py" and "ts" blocks are excerpts from the examples. An import may name fewer symbols.
+# Checks that each line of the manual's "py" and "ts" blocks occurs in examples/http. Imports are not compared.
 conformance_manual() {
     local excerpts
     # shellcheck disable=SC2016

@@ -1,7 +1,8 @@
 # shellcheck shell=bash
 # ---- typescript: the tests and checks of clients/typescript -------------------------------------
 #
-# They run in a copy under target/typescript. Versions after the first run only a small subset.
+# The tests run in a copy of the package under target/typescript. If several PostgreSQL versions are tested, only the
+# first runs all of them.
 
 TYPESCRIPT_TREE=$TARGET/typescript
 TYPESCRIPT_PACKAGE=$TYPESCRIPT_TREE/clients/typescript
@@ -48,7 +49,7 @@ typescript_one() {
     esac
 }
 
-# Packs a copy, because packing rebuilds dist, which the tests of another version may be using.
+# Packs a copy, because packing rebuilds dist, which concurrent tests on another PostgreSQL version may be using.
 typescript_package() {
     local copy=$TYPESCRIPT_TREE/packed
     rm -rf "$copy" && mkdir "$copy" && cp -r "$TYPESCRIPT_PACKAGE/dist" "$copy" || return
