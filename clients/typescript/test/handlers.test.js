@@ -2,6 +2,9 @@
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { once as event } from 'node:events';
+import { createRequire } from 'node:module';
+import { dirname } from 'node:path';
+import { Readable } from 'node:stream';
 import { test } from 'node:test';
 import { drizzle } from 'drizzle-orm/node-postgres';
 import express from 'express';
@@ -79,6 +82,17 @@ check('next(error)', 402, 0, (req, res, next) => write().then(() => next({ statu
 check('next()', 500, 0, (req, res, next) => write().then(() => next()));
 check('a missing file', 404, 0, (req, res) => write().then(() => res.sendFile(`${import.meta.filename}.missing`)));
 check('a file', 200, 1, (req, res) => write().then(() => res.sendFile(import.meta.filename, { dotfiles: 'allow' })));
+check('a response that is ended after its stream has failed', 500, 0, async (req, res) => {
+  await write();
+  const source = new Readable({ read() {} }).on('error', () => res.end());
+  source.pipe(res);
+  source.once('data', () => source.destroy(new Error('failed'))).push('partial');
+});
+check('a fallback for a stream that fails before any data', 200, 1, async (req, res) => {
+  await write();
+  const source = new Readable({ read: () => source.destroy(new Error('failed')) });
+  source.on('error', () => res.end('fallback')).pipe(res);
+});
 check('a parser without captureBody', 500, 0, (req, res) => res.end(), { before: express.json() });
 
 check('concurrent transactions', 200, 3, async (req, res) => {
@@ -136,6 +150,22 @@ check('a connection that is lost between queries', 503, 0, async (req, res) => {
   await select('SELECT pg_terminate_backend($1)', req.transaction.processID);
   await lost;
   res.end();
+});
+
+test('a wrapper that another copy of the package has created joins the transaction', async () => {
+  const require = createRequire(import.meta.url);
+  const dist = dirname(require.resolve('pg-idempotency'));
+  for (const path of Object.keys(require.cache)) if (path.startsWith(dist)) delete require.cache[path];
+  const copy = require('pg-idempotency');
+  assert.notEqual(copy.transactionalPool, transactionalPool);
+  const foreign = copy.transactionalPool(newPool());
+  for (const [status, orders] of [
+    [503, 0],
+    [201, 1],
+  ]) {
+    const handler = (req, res) => foreign.query(insert(scope)).then(() => res.sendStatus(status));
+    assert.deepEqual([await post(handler, { pool: foreign }), await count(scope)], [status, orders]);
+  }
 });
 
 test('a query after the commit uses the pool', async () => {

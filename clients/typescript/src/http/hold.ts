@@ -1,4 +1,5 @@
 // Buffers everything that a handler writes to a Node response, so that nothing is sent before COMMIT.
+import { errorMonitor } from 'node:events';
 import type { OutgoingHttpHeader, OutgoingHttpHeaders, ServerResponse } from 'node:http';
 import { ResponseNotStoredError } from '../errors.js';
 import type { HttpResponse } from './response.js';
@@ -67,6 +68,8 @@ export class HeldResponse {
     };
     // A disconnect stops a piped stream. A handler that has not begun its response can still finish.
     response.on('close', () => this.started && interrupted());
+    // When a piped stream fails, NestJS 11 ends the response normally, which would store the truncated body.
+    response.on('pipe', (source) => source.once(errorMonitor, (cause) => this.started && interrupted(cause)));
     this.outerListeners = response.rawListeners('finish').concat(response.rawListeners('close'));
 
     const { writeHead, write, end, flushHeaders, destroy } = response;

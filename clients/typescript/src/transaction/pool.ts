@@ -7,11 +7,17 @@ import type { RequestTransaction } from './request.js';
 
 type Callback = (error: unknown, ...results: unknown[]) => void;
 
-/** Used only with `transactionalPool`. */
-export const currentTransaction = new AsyncLocalStorage<RequestTransaction | undefined>();
+// A process can have several copies of the package: Next.js bundles one for pages and one for route handlers, while the
+// application keeps its pool in a global variable. The copies share this state, so that a wrapper works in all of them.
+// Increase the version in these names when RequestTransaction's interface changes.
+const CONTEXT = Symbol.for('pg-idempotency.v1.context');
+const ORIGINAL = Symbol.for('pg-idempotency.v1.original-pool');
+const TRANSACTION = Symbol.for('pg-idempotency.v1.transaction');
 
-const ORIGINAL = Symbol('original pool');
-const TRANSACTION = Symbol('transaction');
+const shared = globalThis as { [CONTEXT]?: AsyncLocalStorage<RequestTransaction | undefined> };
+
+/** Used only with `transactionalPool`. */
+export const currentTransaction = (shared[CONTEXT] ??= new AsyncLocalStorage());
 
 type View = Pool & { [ORIGINAL]?: Pool; [TRANSACTION]?: RequestTransaction };
 
