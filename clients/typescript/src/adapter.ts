@@ -2,3 +2,4 @@
 export { afterCommit, transactionOf } from './http/binding.js';
 export { UNPROTECTED } from './http/options.js';
 export { transactionalPool } from './transaction/pool.js';
+export { typeormPool } from './transaction/typeorm.js';

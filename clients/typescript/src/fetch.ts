@@ -1,8 +1,9 @@
 // Idempotency-Key support for handlers that take a Request and return a Response, such as Next.js route handlers.
 import { ConfigurationError } from './errors.js';
 import type { RouteOptions } from './http/options.js';
+import { problem } from './http/response.js';
 import { Route } from './http/route.js';
-import { WebExchange } from './http/web.js';
+import { toResponse, WebExchange } from './http/web.js';
 
 export * from './adapter.js';
 
@@ -24,8 +25,23 @@ export function idempotency<Base extends Request = Request>(defaults: Options<Ba
         }
       });
       const response = route.bypasses(exchange) ? undefined : await route.serve(exchange);
-      return response ? exchange.toResponse(response) : handler(request, ...rest);
+      return response ? toResponse(response) : handler(request, ...rest);
     };
+  };
+}
+
+/** Wraps a handler, and turns this package's errors and temporary database failures into problem+json responses. */
+export function mapErrors<Arguments extends unknown[]>(
+  handler: (...args: Arguments) => Response | Promise<Response>,
+): (...args: Arguments) => Promise<Response> {
+  return async (...args) => {
+    try {
+      return await handler(...args);
+    } catch (error) {
+      const mapped = problem(error);
+      if (!mapped) throw error;
+      return toResponse(mapped);
+    }
   };
 }
 

@@ -1,8 +1,9 @@
 // The Fetch API adapter as Hono middleware.
 import type { Context, MiddlewareHandler } from 'hono';
 import type { RouteOptions } from './http/options.js';
+import { problem } from './http/response.js';
 import { Route } from './http/route.js';
-import { WebExchange } from './http/web.js';
+import { toResponse, WebExchange } from './http/web.js';
 
 export * from './adapter.js';
 
@@ -22,19 +23,28 @@ export function idempotency(defaults: Options) {
       const exchange = new WebExchange(c, c.req.raw, handler, () => c.req.routePath);
       if (route.bypasses(exchange)) return next();
       exchange.outerHeaders = new Headers(c.res.headers);
-      const replace = (response: Response) => {
-        c.res = undefined; // Otherwise Hono would merge the headers of the discarded response into the new one.
-        c.res = response;
-      };
       try {
         const response = await route.serve(exchange);
         if (!response) return await next();
-        replace(exchange.toResponse(response));
+        replace(c, toResponse(response, exchange.outerHeaders));
       } catch (error) {
         if (error === c.error) return;
-        replace(new Response(null, { headers: exchange.outerHeaders }));
+        replace(c, new Response(null, { headers: exchange.outerHeaders }));
         throw error;
       }
     };
   };
+}
+
+/** Middleware that turns this package's errors and temporary database failures into problem+json responses. */
+export const mapErrors: MiddlewareHandler = async (c, next) => {
+  const outerHeaders = new Headers(c.res.headers);
+  await next();
+  const mapped = c.error && problem(c.error);
+  if (mapped) replace(c, toResponse(mapped, outerHeaders));
+};
+
+function replace(c: Context, response: Response): void {
+  c.res = undefined; // Otherwise Hono would merge the headers of the discarded response into the new one.
+  c.res = response;
 }

@@ -1,8 +1,8 @@
 // Idempotency-Key support for NestJS, on Express or Fastify.
 import type { IncomingMessage, ServerResponse } from 'node:http';
-import { Observable } from 'rxjs';
+import { Observable, type Subscriber } from 'rxjs';
 import { ResponseNotStoredError } from './errors.js';
-import type { Headers } from './http/hold.js';
+import { type Headers, HeldResponse } from './http/hold.js';
 import { NodeExchange } from './http/node.js';
 import type { RouteOptions } from './http/options.js';
 import { observeBody } from './http/request.js';
@@ -25,6 +25,13 @@ interface Next {
   handle(): Observable<unknown>;
 }
 
+/** Express's response, or Fastify's reply. */
+interface Reply {
+  raw?: ServerResponse;
+  getHeaders(): Headers;
+}
+const rawResponse = (reply: Reply) => reply.raw ?? (reply as ServerResponse);
+
 /** Hashes request bodies as they are parsed. Pass it to `app.use` before the application is initialized. */
 export function captureBody(request: IncomingMessage, _response: unknown, next: () => void): void {
   observeBody(request);
@@ -43,9 +50,9 @@ export class IdempotencyInterceptor<Request extends object = AnyRequest> {
     if (context.getType() !== 'http') return next.handle();
     const { route } = this;
     const request = context.switchToHttp().getRequest() as Request & { raw?: IncomingMessage };
-    const reply = context.switchToHttp().getResponse() as { raw?: ServerResponse; getHeaders(): Headers };
+    const reply = context.switchToHttp().getResponse() as Reply;
     const raw = request.raw ?? (request as unknown as IncomingMessage);
-    const exchange = new NodeExchange<Request>(request, raw, reply.raw ?? (reply as ServerResponse));
+    const exchange = new NodeExchange<Request>(request, raw, rawResponse(reply));
     if (route.bypasses(exchange)) return next.handle();
 
     return new Observable((subscriber) => {
@@ -66,14 +73,63 @@ export class IdempotencyInterceptor<Request extends object = AnyRequest> {
           const error = new ResponseNotStoredError('the transaction did not commit', { cause });
           held.send(problem(error, route.logOf(exchange))!);
         },
-        sent(held) {
-          if (subscriber.closed) return;
-          // Outer interceptors must see the request end. NestJS then responds a second time, which is ignored.
-          held.mute();
-          subscriber.next(undefined);
-          subscriber.complete();
-        },
+        sent: (held) => finish(subscriber, held),
       });
     });
   }
+}
+
+// eslint-disable-next-line @typescript-eslint/no-explicit-any -- A string or a symbol does not name the provider's type.
+type AnyProvider = any;
+
+/**
+ * Returns `idempotent(options?)`, which creates an interceptor class for `@UseInterceptors`. At startup, NestJS injects
+ * the provider that `token` names, and `getDefaults` turns it into options.
+ */
+export function idempotency<Provider = AnyProvider, Request extends object = AnyRequest>(
+  token: (abstract new (...args: never[]) => Provider) | string | symbol,
+  getDefaults: (provider: Provider) => Options<Request>,
+) {
+  return function idempotent(
+    options: Partial<Options<Request>> = {},
+  ): new (provider: Provider) => IdempotencyInterceptor<Request> {
+    class InjectedIdempotencyInterceptor extends IdempotencyInterceptor<Request> {
+      constructor(provider: Provider) {
+        super({ ...getDefaults(provider), ...options });
+      }
+    }
+    // TypeScript emits the same metadata for an @Injectable() class. NestJS has loaded reflect-metadata.
+    const { defineMetadata } = Reflect as unknown as { defineMetadata(key: string, value: unknown, on: object): void };
+    defineMetadata('design:paramtypes', [token], InjectedIdempotencyInterceptor);
+    return InjectedIdempotencyInterceptor;
+  };
+}
+
+/** An interceptor that turns this package's errors and temporary database failures into problem+json responses. */
+export const mapErrors = {
+  intercept(context: Context, next: Next): Observable<unknown> {
+    if (context.getType() !== 'http') return next.handle();
+    const reply = context.switchToHttp().getResponse() as Reply;
+    return new Observable((subscriber) =>
+      next.handle().subscribe({
+        next: (value) => subscriber.next(value),
+        complete: () => subscriber.complete(),
+        error(error: unknown) {
+          const mapped = rawResponse(reply).headersSent ? undefined : problem(error);
+          if (!mapped) return subscriber.error(error);
+          const held = new HeldResponse(rawResponse(reply), reply.getHeaders());
+          held.send(mapped);
+          finish(subscriber, held);
+        },
+      }),
+    );
+  },
+};
+
+/** Lets outer interceptors see the end of a request whose response was sent. NestJS's own response is then ignored. */
+function finish(subscriber: Subscriber<unknown>, held: HeldResponse): void {
+  if (subscriber.closed) return;
+  held.mute();
+  subscriber.next(undefined);
+  subscriber.complete();
 }

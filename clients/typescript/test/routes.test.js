@@ -7,8 +7,9 @@ import { brotliCompressSync, deflateSync, gzipSync } from 'node:zlib';
 import PQueue from 'p-queue';
 import Cursor from 'pg-cursor';
 import { afterCommit, attempt, transactionalPool, transactionOf, UNPROTECTED } from 'pg-idempotency';
-import { idempotency } from 'pg-idempotency/fetch';
-import { parseKey } from 'pg-idempotency/http';
+import { idempotency, mapErrors } from 'pg-idempotency/fetch';
+import { fingerprint, parseKey } from 'pg-idempotency/http';
+import * as nestjs from 'pg-idempotency/nestjs';
 import { admin, count, insert, items, newPool, select, until } from './support/database.js';
 import { FRAMEWORKS, serve } from './support/servers.js';
 
@@ -252,4 +253,34 @@ test('Fetch API: limits, a body that was read, and a thrown redirect', async () 
   ]) {
     assert.equal(await reason(() => Promise.reject(thrown), post()), 'idempotency_configuration');
   }
+});
+
+test('Fetch API: attempt() with fingerprint() and mapErrors()', async () => {
+  const customer = randomUUID();
+  const handler = mapErrors(async (request) => {
+    const call = async () => (await request.json()).cents ?? Promise.reject(new RangeError());
+    const key = parseKey(request.headers.get('idempotency-key'));
+    return Response.json(await attempt(pool, customer, 'charge:v1', key, await fingerprint(request), call));
+  });
+  const post = (key, body) =>
+    handler(new Request('http://127.0.0.1/', { method: 'POST', headers: { 'idempotency-key': key }, body }));
+  for (const replayed of [false, true]) {
+    const outcome = await (await post('a', '{"cents":5}')).json();
+    assert.deepEqual([outcome.response, outcome.replayed], [5, replayed]);
+  }
+  assert.equal((await post('a', '{"cents":6}')).status, 422);
+  await assert.rejects(post('b', '{}'), RangeError);
+});
+
+test('NestJS on Fastify: mapErrors passes other errors to the exception filters', async () => {
+  let ended = 0;
+  const handler = async ({ request }) =>
+    Promise.reject(httpError(Number(parseKey(request.headers['idempotency-key']))));
+  const send = await serve('nestjs on fastify', handler, undefined, {
+    before: [nestjs.mapErrors],
+    hook: () => ended++,
+  });
+  assert.equal((await send()).reason, 'invalid_key');
+  assert.equal((await send({ key: '402' })).status, 402);
+  await until(() => ended === 2);
 });

@@ -1,3 +1,20 @@
+// Helpers for routes that call attempt() or once() themselves.
+import type { IncomingMessage } from 'node:http';
+import { type Fingerprint, fingerprint as nodeFingerprint } from './request.js';
+import { webFingerprint } from './web.js';
+
 export { parseKey } from './key.js';
-export { type Fingerprint, fingerprint, observeBody } from './request.js';
+export { type Fingerprint, observeBody } from './request.js';
 export { type HttpResponse, problem } from './response.js';
+
+/**
+ * Returns the fingerprint of a Node or Fetch API request. An unread body is buffered and remains readable.
+ * Throws `RequestTooLargeError` above `maxRequestBytes` (default: 16 MiB), or `ConfigurationError` if the body was read
+ * earlier without `captureBody`.
+ */
+export function fingerprint(
+  request: (IncomingMessage & { originalUrl?: string }) | Request,
+  maxRequestBytes?: number,
+): Promise<Fingerprint> {
+  return 'bodyUsed' in request ? webFingerprint(request, maxRequestBytes) : nodeFingerprint(request, maxRequestBytes);
+}

@@ -33,19 +33,8 @@ export class WebExchange<Context extends object> implements Exchange<Context> {
     return this.raw.headers.get(name) ?? undefined;
   }
 
-  async fingerprint(maxRequestBytes = MAX_REQUEST_BYTES): Promise<Fingerprint> {
-    const { raw } = this;
-    if (raw.bodyUsed) {
-      throw new ConfigurationError('the request body was already read; place idempotent() before any validator');
-    }
-    if (Number(this.header('content-length')) > maxRequestBytes) throw tooLargeError(maxRequestBytes);
-    const digest = bodyDigest(this.header('content-type'), this.header('content-encoding'));
-    const isWhole = await read(raw.clone().body, maxRequestBytes, (chunk) => digest.update(chunk)).catch((cause) => {
-      throw new InvalidArgumentError('the request body is incomplete', { cause });
-    });
-    if (!isWhole) throw tooLargeError(maxRequestBytes);
-    const { pathname, search } = new URL(raw.url);
-    return toFingerprint(raw.method, pathname + search, await digest.finish());
+  fingerprint(maxRequestBytes?: number): Promise<Fingerprint> {
+    return webFingerprint(this.raw, maxRequestBytes);
   }
 
   start(run: Run): void {
@@ -62,17 +51,6 @@ export class WebExchange<Context extends object> implements Exchange<Context> {
     if (this.handled) listener(this.handled.response.status);
   }
 
-  toResponse({ status, statusMessage, headers, body }: HttpResponse): Response {
-    const all = new Headers(this.outerHeaders);
-    for (const [name] of headers) all.delete(name);
-    for (const [name, value] of headers) if (name !== 'transfer-encoding') all.append(name, value);
-    return new Response(body.length ? (body as Uint8Array<ArrayBuffer>) : null, {
-      status,
-      statusText: statusMessage,
-      headers: all,
-    });
-  }
-
   private async capture(run: Run, response: Response): Promise<void> {
     try {
       const body = new Bytes();
@@ -85,6 +63,36 @@ export class WebExchange<Context extends object> implements Exchange<Context> {
       run.abort(isOurs ? cause : new ResponseNotStoredError('the response could not be read', { cause }));
     }
   }
+}
+
+/** Reads a clone of the request, so that the handler can still read the body. */
+export async function webFingerprint(request: Request, maxRequestBytes = MAX_REQUEST_BYTES): Promise<Fingerprint> {
+  if (request.bodyUsed) {
+    throw new ConfigurationError(
+      'the request body was already read; place idempotent() or fingerprint() before any validator that reads it',
+    );
+  }
+  const header = (name: string) => request.headers.get(name) ?? undefined;
+  if (Number(header('content-length')) > maxRequestBytes) throw tooLargeError(maxRequestBytes);
+  const digest = bodyDigest(header('content-type'), header('content-encoding'));
+  const isWhole = await read(request.clone().body, maxRequestBytes, (chunk) => digest.update(chunk)).catch((cause) => {
+    throw new InvalidArgumentError('the request body is incomplete', { cause });
+  });
+  if (!isWhole) throw tooLargeError(maxRequestBytes);
+  const { pathname, search } = new URL(request.url);
+  return toFingerprint(request.method, pathname + search, await digest.finish());
+}
+
+/** Adds the `outerHeaders` that the response does not override. */
+export function toResponse({ status, statusMessage, headers, body }: HttpResponse, outerHeaders?: Headers): Response {
+  const all = new Headers(outerHeaders);
+  for (const [name] of headers) all.delete(name);
+  for (const [name, value] of headers) if (name !== 'transfer-encoding') all.append(name, value);
+  return new Response(body.length ? (body as Uint8Array<ArrayBuffer>) : null, {
+    status,
+    statusText: statusMessage,
+    headers: all,
+  });
 }
 
 /** Returns false if the stream exceeds the limit. Cancels the stream then, or when `aborted` rejects. */

@@ -5,8 +5,7 @@ import { test } from 'node:test';
 import { PrismaPg } from '@prisma/adapter-pg';
 import knex from 'knex';
 import { Kysely, PostgresDialect } from 'kysely';
-import pg from 'pg';
-import { once, transactionalPool, transactionOf } from 'pg-idempotency';
+import { once, transactionalPool, transactionOf, typeormPool } from 'pg-idempotency';
 import postgres from 'postgres';
 import { QueryTypes, Sequelize } from 'sequelize';
 import { DataSource, EntitySchema } from 'typeorm';
@@ -22,17 +21,11 @@ const columns = {
   item: { type: String },
 };
 const Order = new EntitySchema({ name: 'orders', columns });
-const dataSource = await typeorm(wrapper);
-
-function typeorm(pool) {
-  const driver = {
-    ...pg,
-    Pool: function () {
-      return pool;
-    },
-  };
-  return new DataSource({ type: 'postgres', driver, entities: [Order] }).initialize();
-}
+const { user: username, ...address } = connection;
+const dataSource = new DataSource({ type: 'postgres', ...address, username, entities: [Order] });
+assert.throws(() => typeormPool(dataSource), { name: 'ConfigurationError', message: /initialize/ });
+await dataSource.initialize();
+atEnd(() => dataSource.destroy());
 
 const prisma = {
   insert: (db, data) => db.orders.create({ data }),
@@ -79,7 +72,7 @@ const RECIPES = {
     shared(new Kysely({ dialect: new PostgresDialect({ pool: wrapper }) })),
   ],
   'Knex on transactionalPool': [wrapper, knexApi, shared(knex({ client: 'pg', connectionPool: wrapper }))],
-  'TypeORM on transactionalPool': [wrapper, typeormApi, shared(dataSource.manager)],
+  'TypeORM on typeormPool': [typeormPool(dataSource), typeormApi, shared(dataSource.manager)],
 };
 
 for (const [name, [routePool, { insert, transaction }, open]] of Object.entries(RECIPES)) {
@@ -105,9 +98,9 @@ for (const [name, [routePool, { insert, transaction }, open]] of Object.entries(
     assert.deepEqual(await post('k', 503), [503, []]);
     assert.deepEqual(await post('k', 201), [201, ['a', 'b']]);
     assert.deepEqual(await post('k', 500), [201, ['a', 'b']]);
-    const listeners = pool.listenerCount('error');
+    const listeners = routePool.listenerCount('error');
     assert.deepEqual(await post(undefined, 201), [201, ['a', 'a', 'b', 'b']]);
-    assert.deepEqual([pool.listenerCount('error'), pool.idleCount], [listeners, pool.totalCount]);
+    assert.deepEqual([routePool.listenerCount('error'), routePool.idleCount], [listeners, routePool.totalCount]);
   });
 }
 

@@ -89,13 +89,13 @@ async function fetch(handler, options, { hook }) {
 
 const nest =
   (platform) =>
-  async (handler, options, { hook }) => {
+  async (handler, options, { before = [], hook }) => {
     await import('reflect-metadata');
     const { All, Controller, Module, Req, Res, UseInterceptors } = await import('@nestjs/common');
     const { NestFactory } = await import('@nestjs/core');
     const { ExpressAdapter, FastifyAdapter } = await import(`@nestjs/platform-${platform}`);
     const { finalize } = await import('rxjs');
-    const { captureBody, IdempotencyInterceptor } = await import('pg-idempotency/nestjs');
+    const { captureBody, idempotency, IdempotencyInterceptor } = await import('pg-idempotency/nestjs');
     class Orders {
       create(request, reply) {
         return returning(handler, { request }, (status, body) => (reply.status(status), body));
@@ -107,9 +107,13 @@ const nest =
     Req()(Orders.prototype, 'create', 0);
     Res({ passthrough: true })(Orders.prototype, 'create', 1);
     All(PATH)(...method);
-    if (options) UseInterceptors(new IdempotencyInterceptor(options))(...method);
+    // Each platform tests one of the two ways to create the interceptor.
+    const { pool, ...routeOptions } = options ?? {};
+    const injected = idempotency('POOL', (pool) => ({ pool, scope: () => null }));
+    const create = () => (platform === 'express' ? new IdempotencyInterceptor(options) : injected(routeOptions));
+    UseInterceptors(...before, ...(options ? [create()] : []))(...method);
     Controller()(Orders);
-    Module({ controllers: [Orders] })(Application);
+    Module({ controllers: [Orders], providers: [{ provide: 'POOL', useValue: pool ?? null }] })(Application);
     const app = await NestFactory.create(Application, new (ExpressAdapter ?? FastifyAdapter)(), { logger: false });
     app.use(captureBody);
     app.useGlobalInterceptors({ intercept: (context, next) => next.handle().pipe(finalize(hook)) });
