@@ -52,6 +52,6 @@ conformance_pgbouncer() {
 conformance_manual() {
     local excerpts
     # shellcheck disable=SC2016
-    excerpts=$(sed -nE '/^```(py|ts)$/,/^```$/{/^(```|from |import |$)/!s/^ *//p}' "$ROOT"/{README,docs/python*,docs/typescript}.md)
+    excerpts=$(sed -nE '/^```(py|ts)$/,/^```$/{/^(```|from |import |$)/!s/^ *//p}' "$ROOT"/{README,docs/python*,docs/typescript*}.md)
     [ -n "$excerpts" ] && ! grep -vxFf <(sed 's/^ *//' "$ROOT"/examples/http/*.{py,ts}) <<<"$excerpts"
 }

@@ -46,8 +46,8 @@ async function plainTransaction(pool, sql, end) {
   }
 }
 
-export async function follow(request, { transaction = plainTransaction, readBody }) {
-  const [plan, pool] = [JSON.parse(request.headers['x-plan']), transactionOf(request)];
+export async function follow(request, { header = request.headers['x-plan'], transaction = plainTransaction, readBody }) {
+  const [plan, pool] = [JSON.parse(header), transactionOf(request)];
   for (const [kind, sql] of plan.steps) {
     if (kind === 'attempt') await attempt(pool, 's', 'charge:v1', 'k', {}, () => process.abort());
     else if (kind === 'plain') await (request.transaction ?? pool).query(sql);
@@ -60,8 +60,7 @@ export async function follow(request, { transaction = plainTransaction, readBody
   return { status: plan.status, headers, body: Buffer.isBuffer(body) ? body : Readable.from(body) };
 }
 
-export async function createCustomer(request) {
-  const { customer, body } = request;
+export async function createCustomer(request, customer = request.customer, body = request.body) {
   const insert = 'INSERT INTO orders (customer, item) VALUES ($1, $2) RETURNING id::text';
   return (await transactionOf(request).query(insert, [customer, body.name])).rows[0];
 }

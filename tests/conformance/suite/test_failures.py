@@ -125,7 +125,7 @@ def test_round_trips_and_lost_connections(network, app):
         unprotected = min(round_trips(None) for _ in range(12))
         return min(round_trips(f"{variant}{kind}{index}") for index in range(12)) - unprotected
 
-    if app.framework in ("express", "fastify", "axum"):
+    if app.framework in ("express", "fastify", "hono", "nestjs", "axum"):
         assert added("default", "commit") == 1
     elif app.name == "django_atomic":
         assert added("default", "plain") == added("default", "commit") == 2

@@ -118,7 +118,7 @@ def test_quoted_schema(client, other_schema):
     assert not client.send().replayed
 
 
-@pytest.mark.only("django", "fastapi")
+@pytest.mark.only("django", "ninja", "fastapi", "flask")
 @pytest.mark.parametrize("case", ["members", "form"])
 def test_body_that_was_read_before_the_adapter(client, case):
     request, equivalent, *different = REQUESTS[case]
@@ -148,12 +148,19 @@ def test_parsed_form_is_replayed_by_every_framework(client, apps):
     assert client.count() == 1
 
 
-@pytest.mark.only("fastapi", "express", "fastify", "axum")
+@pytest.mark.only("fastapi", "flask", "express", "fastify", "hono", "nestjs", "axum")
 def test_chunked_body(client):
     assert client.send("small", [b"x" * 600] * 2, media=BINARY).problem == (413, "request_too_large")
     assert client.send("small", [b"a", b"b"], media=BINARY, body="echo").body == b"ab"
     assert client.send("small", b"ab", media=BINARY).replayed
     assert client.send("small", [], media=BINARY, key="empty").status == 201
+
+
+@pytest.mark.only("django", "ninja")
+def test_chunked_body_that_django_drops(client):
+    assert client.send("small", [b"a", b"b"], media=BINARY).problem == (400, "invalid_argument")
+    assert not client.send("small", b"ab", media=BINARY).replayed
+    assert client.count() == 1
 
 
 def test_oversized_request(client):

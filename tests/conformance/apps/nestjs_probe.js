@@ -1,0 +1,45 @@
+import { randomUUID } from 'node:crypto';
+import { buffer } from 'node:stream/consumers';
+import { All, Controller, HttpException, Module, Req, Res, StreamableFile, UseGuards, UseInterceptors } from '@nestjs/common';
+import { NestFactory } from '@nestjs/core';
+import { FileInterceptor } from '@nestjs/platform-express';
+import { captureBody, IdempotencyInterceptor } from 'pg-idempotency/nestjs';
+import { authentication, pool, ShopModule } from '../../../examples/http/dist/nestjs_app.js';
+import { createCustomer, follow, VARIANTS } from './probe.js';
+
+class ProbeController {}
+class ProbeModule {}
+
+// JavaScript has no decorators, so they are applied as functions.
+function add(path, handler, options, ...innerInterceptors) {
+  const { prototype } = ProbeController;
+  prototype[path] = (req, res) => handler(req, res);
+  const method = [prototype, path, Object.getOwnPropertyDescriptor(prototype, path)];
+  const idempotent = new IdempotencyInterceptor({ pool, scope: (req) => req.customer, ...options });
+  Req()(prototype, path, 0);
+  Res({ passthrough: true })(prototype, path, 1);
+  All(path)(...method);
+  UseInterceptors(idempotent, ...innerInterceptors)(...method);
+}
+
+async function handle(req, res) {
+  const { status, headers, body } = await follow(req, { readBody: () => buffer(req) }).catch((error) => {
+    throw error.statusCode ? new HttpException(error.message, error.statusCode) : error;
+  });
+  res.status(status).set(headers);
+  return new StreamableFile(body);
+}
+
+for (const [name, options] of Object.entries(VARIANTS)) add(`/probe/${name}/:name`, handle, options);
+add('/upload', (req) => new StreamableFile(req.file.buffer), {}, FileInterceptor('file'));
+add('/v1/customers', (req) => createCustomer(req));
+Controller()(ProbeController);
+UseGuards(authentication)(ProbeController);
+Module({ imports: [ShopModule], controllers: [ProbeController] })(ProbeModule);
+
+const app = await NestFactory.create(ProbeModule, { logger: ['error', 'warn'] });
+app.use(captureBody, (req, res, next) => {
+  res.set('X-Request-Id', randomUUID());
+  next();
+});
+await app.listen(Number(process.env.PORT), '127.0.0.1');
