@@ -187,6 +187,20 @@ mod tests {
     }
 
     #[pg_test]
+    fn only_a_positive_retention_applies() {
+        let retention =
+            |n: i64| contract(&format!(r#"{{"retention": "{n} microseconds"}}"#)).retention;
+        assert_eq!([-1, 0, 1].map(retention), [None, None, Some(1)]);
+    }
+
+    #[pg_test]
+    fn a_listed_server_failure_is_not_a_refusal() {
+        let listed =
+            contract(r#"{"save_refusals": true, "refusal_sqlstates": ["72000", "F0001"]}"#);
+        assert!(!listed.saves("72000") && !listed.saves("F0001"));
+    }
+
+    #[pg_test]
     fn settings_are_parsed_in_every_interval_style() {
         #[derive(Debug, PartialEq, Deserialize)]
         struct Declared {

@@ -16,6 +16,12 @@ fn the_limit_counts_bytes_and_not_characters() {
 }
 
 #[test]
+fn an_operation_is_displayed_by_its_name() {
+    assert_eq!(Operation::Debit.to_string(), "debit:v1");
+    assert_eq!(Operation::Named(text("buy:v2")).to_string(), "buy:v2");
+}
+
+#[test]
 fn an_operation_is_a_name_and_a_version() {
     for good in ["debit:v1", "a:v0", "0.x_y-z:v12"] {
         assert!(is_operation(good.as_bytes()), "{good}");

@@ -26,7 +26,8 @@ impl Drop for Handle {
     fn drop(&mut self) {
         // While an error unwinds, leave the relations open: the abort of the (sub)transaction closes them.
         if !std::thread::panicking() {
-            // SAFETY: the pair is still open, because `close` forgets the handles that it closes.
+            // SAFETY: the table and its index are still open. The only other code that closes them is the function
+            // `close` below, which calls `mem::forget` on the handle, so that this destructor does not run.
             unsafe { pg_sys::ffi::pg_guard_ffi_boundary(|| self.pair.close(self.lock)) };
         }
     }

@@ -186,10 +186,10 @@ pub fn step(table: &Purged, schema: &str, features: Features) -> Statement {
             "c.operation OPERATOR(pg_catalog.<>) ALL (SELECT {schema}.idempotency_built_in_operations())"
         ),
     };
-    // A table without a built-in operation holds records of many operations, each with its own retention. In the CTE
-    // `lookup`, the jsonb object `positions` maps each operation to an index into two arrays of cutoff times, so a
-    // record's cutoffs are found by binary search. The arrays store NULL as 'infinity', because subscripting takes
-    // constant time only in an array without NULLs.
+    // `idempotency_record` holds records of many operations, each with its own retention. The CTE `lookup` has their
+    // cutoff times in the arrays `expired_before` and `forgotten_before`. Its jsonb object `positions` maps an
+    // operation to its array index, because PostgreSQL finds a jsonb key by binary search. The arrays store NULL as
+    // 'infinity', because subscripting takes constant time only in an array without NULLs.
     let terms_of_record = match built_in {
         Some(_) => "terms",
         None => {

@@ -84,7 +84,7 @@ pub mod jsonb {
     }
 }
 
-/// Only a server can parse an interval, so this stub treats every interval as very long.
+/// Only a server can parse an interval, so this stub reads "N microseconds" and treats any other as very long.
 #[derive(serde::Serialize, serde::Deserialize)]
 pub struct Interval(String);
 
@@ -98,6 +98,7 @@ impl Interval {
     }
 
     pub fn micros(&self) -> i64 {
-        i64::MAX
+        let count = self.0.strip_suffix(" microseconds");
+        count.map_or(i64::MAX, |count| count.parse().expect("a number"))
     }
 }
