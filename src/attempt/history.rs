@@ -61,3 +61,38 @@ impl<'a> History<'a> {
         )
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use AttemptEvent::{Begun, ProviderKeyReplaced, Released, TakenOver};
+
+    /// Gives the nth event the token `[n; 16]` and the time `10 * n`, counting from 1.
+    fn history(events: &[AttemptEvent]) -> History<'static> {
+        let entries = events.iter().zip(1u8..).map(|(&event, n)| HistoryEntry {
+            event,
+            number: 1,
+            token: Some([n; 16]),
+            note: None,
+            happened_at: 10 * i64::from(n),
+        });
+        History(entries.collect())
+    }
+
+    #[test]
+    fn the_last_owner_is_the_latest_to_acquire_the_attempt() {
+        assert_eq!(history(&[]).last_owner(), None);
+        assert_eq!(history(&[Begun, Released]).last_owner(), Some([1; 16]));
+        let taken_over = history(&[Begun, TakenOver, Released]);
+        assert_eq!(taken_over.last_owner(), Some([2; 16]));
+    }
+
+    #[test]
+    fn times_come_from_the_latest_matching_event() {
+        let replaced = history(&[ProviderKeyReplaced, Begun, ProviderKeyReplaced, Begun]);
+        assert_eq!(replaced.provider_key_replaced_at(), Some(30));
+        assert_eq!(replaced.last_event_at(), Some(40));
+        assert_eq!(history(&[Begun]).provider_key_replaced_at(), None);
+        assert_eq!(history(&[]).last_event_at(), None);
+    }
+}
