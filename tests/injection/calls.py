@@ -124,6 +124,9 @@ OTHERS = [
     Call("rename_subscriber", "rename_subscriber('s', 't')", DONE),
     Call("define_operation", "define_operation('o:v1', save_refusals => true)"),
     Call("alter_operation", "alter_operation('o:v1', save_refusals => false)", DEFINE),
+    Call("configure_operation", """configure_operation('o:v1', '{"save_refusals": true, "lease": "2 minutes"}')"""),
+    Call("create_provider_secret", "create_provider_secret()", "DELETE FROM idempotency_provider_secret;"),
+    Call("reset_purge_summaries", "reset_purge_summaries()", DONE),
     Call("drop_operation", "drop_operation('o:v1')", DEFINE),
     Call("grant_idempotency", "grant_idempotency('injected_caller', 'use', scopes => '{s}')", most=50),
     Call(

@@ -106,6 +106,8 @@ class Trial:
 
     def session(self) -> Session:
         session = Session(self.database)
+        # PostgreSQL cannot load PL/pgSQL again after an error interrupts its initialization.
+        session.do("LOAD 'plpgsql'")
         session.do(f"SET debug_fault_code = '{self.call.code}'; {self.call.setting}")
         return session
 

@@ -231,6 +231,14 @@ fn a_released_attempt_depends_on_its_earlier_owners() {
     }
 }
 
+#[test]
+fn a_released_attempt_without_a_provider_call_can_be_settled_but_not_retried() {
+    let (released, history) = (live().released(), history(&[Begun, Released]));
+    let reconcile = |verdict| released.reconcile(verdict, None, &history, 100);
+    assert!(reconcile(ReconcileVerdict::Completed).is_ok());
+    assert!(reconcile(ReconcileVerdict::Retry).is_err());
+}
+
 /// A pseudorandom number generator (xorshift), seeded so that a run can be repeated.
 struct Random(u64);
 
