@@ -14,7 +14,10 @@ tier_conformance_files() {
         printf '%s\n' extension/{http,pgbouncer} install/{python,typescript} manual
     fi
 }
-tier_conformance() { with_web_environment serve_tier each_file conformance_one; }
+tier_conformance() {
+    # All applications run concurrently, and each keeps up to 15 connections open.
+    TEST_SETTING=$'max_connections = 300\n'${TEST_SETTING:-} with_web_environment serve_tier each_file conformance_one
+}
 
 with_web_environment() {
     if ! have_node; then
