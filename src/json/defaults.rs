@@ -39,3 +39,19 @@ fn any_member(object: Node<'_>, predicate: impl Fn(bool, Node<'_>) -> bool) -> b
     }
     false
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::json::tests::parse;
+
+    #[test]
+    fn only_defaults_for_array_elements_are_not_implied() {
+        for implied in ["1", "{}", r#"{"a": {"b": 1}}"#, r#"{"*": 1, "a": 1}"#] {
+            assert!(is_implied(parse(implied)), "{implied}");
+        }
+        for other in [r#"{"*": 1}"#, r#"{"a": {"*": {"b": 1}}}"#] {
+            assert!(!is_implied(parse(other)), "{other}");
+        }
+    }
+}

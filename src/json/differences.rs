@@ -237,6 +237,15 @@ mod tests {
     }
 
     #[test]
+    fn added_members_are_listed_in_bytewise_order() {
+        // jsonb stores shorter keys first, so the members arrive as b, d, aa, cc.
+        assert_eq!(
+            detail("", "{}", r#"{"b":0,"d":0,"aa":0,"cc":0}"#),
+            "Differing paths: /aa (added), /b (added), /cc (added), /d (added)."
+        );
+    }
+
+    #[test]
     fn arrays_differ_by_place_and_length() {
         let found = differences("", parse("[1,2]"), parse("[2,1,3]"));
         let paths: Vec<_> = found.into_iter().map(|d| d.path).collect();

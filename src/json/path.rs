@@ -181,6 +181,26 @@ mod tests {
         }
     }
 
+    fn paths(texts: &[&str]) -> Paths {
+        Paths::from(Vec::from_iter(
+            texts.iter().filter_map(|text| Path::parse(text)),
+        ))
+    }
+
+    #[test]
+    fn paths_are_stored_as_written() {
+        assert_eq!(Vec::<String>::from(paths(&["/b", "/a"])), ["/b", "/a"]);
+    }
+
+    #[test]
+    fn branches_are_equal_only_at_the_same_depth_of_the_same_paths() {
+        let (first, second) = (paths(&["/a/b"]), paths(&["/c"]));
+        let root = first.root();
+        assert!(root == first.root());
+        assert!(root != second.root());
+        assert!(root != root.and_then(|root| root.named(b"a")));
+    }
+
     #[test]
     fn a_star_by_itself_is_every_element() {
         let wild = |text| Path::parse(text).map(|path| Paths::from(vec![path]).have_wildcard());

@@ -62,6 +62,12 @@ fn only_the_target_of_a_path_is_removed() {
 }
 
 #[test]
+fn one_value_differs_from_itself_without_a_path() {
+    let (value, ignored) = (parse(r#"{"a": 1}"#), paths(&["/a"]));
+    assert!(!View::without(value, &ignored).equals(&View::of(value)));
+}
+
+#[test]
 fn redaction_leaves_other_values_unchanged() {
     let value = parse(r#"{"l":[{"t":1,"n":1.50},{"t":[2]},{}],"n":100.00}"#);
     let expected = r#"{"l":[{"t":"[redacted]","n":1.50},{"t":"[redacted]"},{}],"n":100.00}"#;

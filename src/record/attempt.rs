@@ -278,7 +278,12 @@ mod tests {
             lease_until: None,
             ..details
         };
-        let changed = found.with(&RecordResult::PRESENT, &ended);
+        let mut result = RecordResult::PRESENT;
+        (result.output.http_status, result.completed_at) = (Some(201), Some(9));
+        let changed = found.with(&result, &ended);
+        assert_eq!(changed.record.output, result.output);
+        assert_eq!(changed.record.completed_at, Some(9));
+        assert_eq!(changed.record.attempt.map(|a| a.lease_until), Some(None));
         assert!(found.record.is_open() && !changed.record.is_open());
         assert_eq!((changed.details, changed.record.created_at), (ended, 7));
     }
