@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# figures.sh [VERSION=SECONDS...]: 'make stress' for so long on each version, two hours on 18 and half an hour on each
-# other if none is named, and the figures into docs/faults.md: the sums of all runs in this tree that ended without a
-# violation. It stops at the first violation. To begin anew, remove target/stress-figures.
+# figures.sh [VERSION=SECONDS...]: runs 'make stress' on each version, and stops at the first violation. The default is
+# two hours on 18, and half an hour on each other version. Then writes the totals of all successful runs in this tree
+# to docs/faults.md. To reset the totals, remove target/stress-figures.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 page=docs/faults.md
@@ -14,10 +14,10 @@ trap 'rm -rf "$work"' EXIT
 for run in "$@"; do
     version=${run%%=*} seconds=${run#*=}
     make stress PG="$version" SECONDS="$seconds" | tee "$work/output"
-    # The table of the run: a name, two blanks or more, a number.
+    # Each line of the run's summary has a name, two or more spaces, and a number. The page omits the counts per fault.
     {
         printf 'seconds\t%s\n' "$seconds"
-        sed -nE 's/^  ([a-z][a-z :]*[a-z])  +([0-9]+)$/\1\t\2/p' "$work/output"
+        sed -nE '/^  (fault:|maintenance calls|bad inputs)/d; s/^  ([a-z][a-z :]*[a-z])  +([0-9]+)$/\1\t\2/p' "$work/output"
     } >"$work/figures"
     mkdir -p "$figures/$version"
     mv "$work/figures" "$figures/$version/$(date +%s)"

@@ -1,8 +1,8 @@
 //! Stress test: runs many concurrent sessions against the `idempotency` extension, and checks its invariants.
 //!
-//! Needs a dedicated database, and creates the extension there if necessary. Each worker generates its calls from `seed
-//! + worker`, so a seed reproduces the calls but not their interleaving. If there are violations, prints them and exits
-//! with status 1.
+//! Needs a dedicated database, and creates the extension there if necessary. Each worker generates its calls from the
+//! seed and its own number, so a seed reproduces the calls but not their interleaving. If there are violations, prints
+//! them and exits with status 1.
 
 mod attempts;
 mod bad_input;
