@@ -194,7 +194,7 @@ CHUNKED = {"HTTP_TRANSFER_ENCODING": "chunked", "wsgi.input_terminated": True}
 
 @pytest.mark.parametrize("environment", [{}, CHUNKED], ids=["content length", "chunked"])
 @pytest.mark.parametrize("body", ["json", "data", "multipart"])
-@pytest.mark.parametrize("reader", ["stream", "get_data", "form"])
+@pytest.mark.parametrize("reader", ["stream", "get_data", "form", "stream form", "stream get_data", "get_data form"])
 def test_body_that_was_read_before_the_decorator(database, reader, body, environment):
     def send(item):
         arguments = {"json" if body == "json" else "data": {"item": item}}
@@ -207,12 +207,21 @@ def test_body_that_was_read_before_the_decorator(database, reader, body, environ
 
     @app.before_request
     def read():
-        {"stream": lambda: request.stream.read(), "get_data": request.get_data, "form": lambda: request.form}[reader]()
+        readers = {"stream": lambda: request.stream.read(), "get_data": request.get_data, "form": lambda: request.form}
+        for name in reader.split():
+            readers[name]()
 
-    if reader == "stream":
+    if reader.startswith("stream"):
         assert (reason(send("a")), rows(database)) == ((500, "configuration"), [])
     else:
         assert [send(item).status_code for item in "aab"] == [200, 200, 422]
+
+
+def test_empty_multipart_form_that_was_parsed_before_the_decorator(database):
+    app, key = application(idempotent()(lambda: "ok")), new_key()
+    app.before_request(lambda: request.form.get("absent"))
+    form = {"data": b"--b--\r\n", "content_type": "multipart/form-data; boundary=b"}
+    assert app.test_client().post("/", headers=key, **form).status_code == 200
 
 
 def test_anonymous_caller(database):

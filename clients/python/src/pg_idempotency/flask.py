@@ -93,17 +93,19 @@ def fingerprint(max_request_bytes: int = MAX_REQUEST_BYTES) -> dict[str, str]:
     length = request.content_length
     check_request_size(length or 0, max_request_bytes)
     state = request.__dict__
-    has_form = "form" in state
+    was_opened, has_form = "stream" in state, "form" in state
     # A chunked body has no length that would reveal missing bytes.
-    if "Transfer-Encoding" in request.headers and "stream" in state and not has_form and "_cached_data" not in state:
+    is_opened_chunked = was_opened and "Transfer-Encoding" in request.headers
+    if is_opened_chunked and not has_form and "_cached_data" not in state:
         raise ConfigurationError(_ALREADY_READ)
     if length is None:
         _buffer_chunked_body(max_request_bytes)
     is_large_upload = request.mimetype == MULTIPART and (length or 0) > MAX_REQUEST_BYTES
     data = b"" if is_large_upload else request.get_data()
     check_request_size(len(data), max_request_bytes)
-    is_parsed = has_form and not data and (request.mimetype == MULTIPART or bool(request.form))
-    if len(data) < (length or 0) and not is_parsed and not is_large_upload:
+    is_parsed = (has_form or is_large_upload) and not data and _form_accounts_for(length)
+    is_missing = len(data) < length if length else is_opened_chunked and bool(request.mimetype) and not data
+    if is_missing and not is_parsed and (was_opened or not is_large_upload):
         raise ConfigurationError(_ALREADY_READ)
     if data:
         request.stream = BytesIO(data)
@@ -116,6 +118,14 @@ def fingerprint(max_request_bytes: int = MAX_REQUEST_BYTES) -> dict[str, str]:
     else:
         body = http.body_digest(request.content_type, data)
     return http.fingerprint(request.method, request.root_path + request.path, request.query_string, body)
+
+
+def _form_accounts_for(length: int | None) -> bool:
+    """Flask parses a consumed stream as an empty form, so an empty form counts only if the length proves it empty."""
+    if request.form or request.files:
+        return True
+    last_line = f"\r\n--{request.mimetype_params.get('boundary', '')}--\r\n"
+    return request.mimetype == MULTIPART and length is not None and length <= len(last_line)
 
 
 def _buffer_chunked_body(limit: int) -> None:
