@@ -26,9 +26,9 @@ pub struct Debit {
 }
 
 /// A client's final result, after any retries.
-pub struct Answer {
+pub struct CallResult {
     pub account: i64,
-    pub reply: String,
+    pub response: String,
     /// The time from the start of the whole run until this result arrived.
     pub seconds: f64,
 }
@@ -58,7 +58,7 @@ impl Pool {
     }
 
     /// All clients send concurrently, and retry after 55P03. `debit` maps a client's number (from 1) to its request.
-    pub async fn send(&self, debit: impl Fn(i64) -> Debit) -> Result<Vec<Answer>> {
+    pub async fn send(&self, debit: impl Fn(i64) -> Debit) -> Result<Vec<CallResult>> {
         let started = Instant::now();
         let mut calls = JoinSet::new();
         for (client, number) in self.clients.iter().zip(1..) {
@@ -68,7 +68,11 @@ impl Pool {
     }
 }
 
-async fn call(client: Arc<(Client, Statement)>, debit: Debit, started: Instant) -> Result<Answer> {
+async fn call(
+    client: Arc<(Client, Statement)>,
+    debit: Debit,
+    started: Instant,
+) -> Result<CallResult> {
     let (client, statement) = &*client;
     let Debit { account, key } = debit;
     loop {
@@ -77,9 +81,9 @@ async fn call(client: Arc<(Client, Statement)>, debit: Debit, started: Instant) 
                 tokio::time::sleep(BACKOFF).await;
             }
             row => {
-                return Ok(Answer {
+                return Ok(CallResult {
                     account,
-                    reply: row?.get(0),
+                    response: row?.get(0),
                     seconds: started.elapsed().as_secs_f64(),
                 })
             }

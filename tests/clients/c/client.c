@@ -13,9 +13,9 @@
  */
 typedef struct {
 	bool		done;
-	char		text[100];		/* the answer, or what went wrong */
+	char		text[100];		/* the outcome, or what went wrong */
 	char		sqlstate[6];
-} Answer;
+} Outcome;
 
 /* A call of one of the extension's functions, and its arguments as text. */
 typedef struct {
@@ -51,67 +51,67 @@ connect_as(const char *name)
 }
 
 /* Keeps what the result says, the first column of its only row or the error, and frees it. */
-static Answer
-read_answer(PGresult *result)
+static Outcome
+read_outcome(PGresult *result)
 {
-	Answer		answer = {.done = PQresultStatus(result) == PGRES_TUPLES_OK || PQresultStatus(result) == PGRES_COMMAND_OK};
+	Outcome		outcome = {.done = PQresultStatus(result) == PGRES_TUPLES_OK || PQresultStatus(result) == PGRES_COMMAND_OK};
 	const char *sqlstate = PQresultErrorField(result, PG_DIAG_SQLSTATE);
 	const char *reason = PQresultErrorField(result, PG_DIAG_CONSTRAINT_NAME);
 
-	if (answer.done)
-		snprintf(answer.text, sizeof answer.text, "%s", PQntuples(result) > 0 ? PQgetvalue(result, 0, 0) : "");
+	if (outcome.done)
+		snprintf(outcome.text, sizeof outcome.text, "%s", PQntuples(result) > 0 ? PQgetvalue(result, 0, 0) : "");
 	else if (!sqlstate || strcmp(PQresultErrorField(result, PG_DIAG_SEVERITY), "FATAL") == 0)
-		strcpy(answer.text, "a lost connection");
+		strcpy(outcome.text, "a lost connection");
 	else
 	{
-		snprintf(answer.sqlstate, sizeof answer.sqlstate, "%s", sqlstate);
-		snprintf(answer.text, sizeof answer.text, "%s%s%s", sqlstate, reason ? " " : "", reason ? reason : "");
+		snprintf(outcome.sqlstate, sizeof outcome.sqlstate, "%s", sqlstate);
+		snprintf(outcome.text, sizeof outcome.text, "%s%s%s", sqlstate, reason ? " " : "", reason ? reason : "");
 	}
 	PQclear(result);
-	return answer;
+	return outcome;
 }
 
-static Answer
+static Outcome
 perform(PGconn *connection, const Call *call)
 {
-	return read_answer(PQexecParams(connection, call->query, call->count, NULL, call->values, NULL, NULL, 0));
+	return read_outcome(PQexecParams(connection, call->query, call->count, NULL, call->values, NULL, NULL, 0));
 }
 
 /* A closed connection rolls back what is open. */
-static Answer
+static Outcome
 transaction(const char *name, const Call *call)
 {
 	PGconn	   *connection = connect_as(name);
-	Answer		answer = read_answer(PQexec(connection, "BEGIN")), end;
+	Outcome		outcome = read_outcome(PQexec(connection, "BEGIN")), end;
 
-	if (answer.done && call->before)
-		answer = read_answer(PQexec(connection, call->before));
-	if (answer.done)
-		answer = perform(connection, call);
-	if (answer.done)
+	if (outcome.done && call->before)
+		outcome = read_outcome(PQexec(connection, call->before));
+	if (outcome.done)
+		outcome = perform(connection, call);
+	if (outcome.done)
 	{
-		end = read_answer(PQexec(connection, "COMMIT"));
+		end = read_outcome(PQexec(connection, "COMMIT"));
 		if (!end.done)
-			answer = end;
+			outcome = end;
 	}
 	PQfinish(connection);
-	return answer;
+	return outcome;
 }
 
 /* Runs the call as a transaction, again where that can help. Before the second attempt the holder, if any, commits. */
-static Answer
+static Outcome
 repeating(const char *name, const Call *call, PGconn *holder)
 {
 	for (int attempt = 0;; attempt++)
 	{
-		Answer		answer = transaction(name, call);
+		Outcome		outcome = transaction(name, call);
 		bool		helps = false;
 
 		for (size_t i = 0; i < sizeof repeat / sizeof *repeat; i++)
-			helps = helps || strcmp(answer.sqlstate, repeat[i]) == 0;
-		if (answer.done || !helps || attempt == 8)
-			return answer;
-		printf("again after %s\n", answer.text);
+			helps = helps || strcmp(outcome.sqlstate, repeat[i]) == 0;
+		if (outcome.done || !helps || attempt == 8)
+			return outcome;
+		printf("again after %s\n", outcome.text);
 		if (holder)
 			PQclear(PQexec(holder, "COMMIT"));
 		usleep(random() % (10000 << attempt));
@@ -142,7 +142,7 @@ main(void)
 	const char *const message[] = {"billing", uuid(), "1", "50"};
 	PGconn	   *holder;
 	Call		call;
-	Answer		answer;
+	Outcome		outcome;
 	bool		acknowledged = false;
 
 	srandom(getpid());
@@ -175,9 +175,9 @@ main(void)
 	PQclear(PQexec(holder, "BEGIN ISOLATION LEVEL REPEATABLE READ"));
 	PQclear(PQexec(holder, "SELECT count(*) FROM payment"));
 	transaction("shop", &call);
-	answer = perform(holder, &call);
+	outcome = perform(holder, &call);
 	PQfinish(holder);
-	printf("again after %s\n", answer.text);
+	printf("again after %s\n", outcome.text);
 	call.before = "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ";
 	puts(repeating("shop", &call, NULL).text);
 
@@ -196,10 +196,10 @@ main(void)
 	4, {message[0], message[1], message[2], message[3]}, NULL};
 	while (!acknowledged)
 	{
-		answer = transaction("unlucky-message", &call);
-		acknowledged = answer.done;
-		printf("%s %s\n", acknowledged ? "acknowledged," : "not acknowledged after", answer.text);
-		if (!acknowledged && answer.sqlstate[0])
+		outcome = transaction("unlucky-message", &call);
+		acknowledged = outcome.done;
+		printf("%s %s\n", acknowledged ? "acknowledged," : "not acknowledged after", outcome.text);
+		if (!acknowledged && outcome.sqlstate[0])
 			return 1;
 	}
 	return 0;

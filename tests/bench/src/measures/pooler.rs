@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{ensure, Context, Result};
 use tokio::runtime::{Builder, Runtime};
 
-use crate::pool::{Answer, Debit, Pool};
+use crate::pool::{CallResult, Debit, Pool};
 use crate::report::{Reach, Report};
 use crate::server::{Server, CALLER};
 use crate::{database, Bench};
@@ -71,16 +71,16 @@ impl Clients<'_> {
         let again = self.send(&key, 0, |client| client)?;
         let mut pairs = first.iter().zip(&again);
         ensure!(
-            pairs.all(|(a, b)| a.reply == b.reply),
-            "a retry got another reply"
+            pairs.all(|(a, b)| a.response == b.response),
+            "a retry got another response"
         );
         let shared = self.send(&format!("shared, {key}"), 1, |_| SHARED)?;
-        for (group, answers) in [
+        for (group, results) in [
             ("10,000 new debits at once", &first),
             ("10,000 retries at once", &again),
             ("10,000 calls with one new key", &shared),
         ] {
-            report.sample(group, &format!("{size} connections"), "s", slowest(answers));
+            report.sample(group, &format!("{size} connections"), "s", slowest(results));
         }
         Ok(slowest(&again) / slowest(&first))
     }
@@ -98,10 +98,10 @@ impl Clients<'_> {
             holder.batch_execute("COMMIT")
         });
         let account = |client| if client % 10 == 0 { client } else { SHARED };
-        let mut answers = self.send(&key, CLIENTS / 10 + 1, account)?;
+        let mut results = self.send(&key, CLIENTS / 10 + 1, account)?;
         commit.join().ok().context("the holder ended early")??;
-        answers.retain(|answer| answer.account != SHARED);
-        Ok(slowest(&answers))
+        results.retain(|result| result.account != SHARED);
+        Ok(slowest(&results))
     }
 
     fn configure(&self, size: u32, timeout: &str) -> Result<()> {
@@ -114,26 +114,27 @@ impl Clients<'_> {
     }
 
     /// Returns the results sorted by account. Fails unless exactly `debits` debits ran, and each key got one response.
-    fn send(&self, key: &str, debits: usize, account: fn(i64) -> i64) -> Result<Vec<Answer>> {
+    fn send(&self, key: &str, debits: usize, account: fn(i64) -> i64) -> Result<Vec<CallResult>> {
         let total = || {
             self.server
                 .number(DATABASE, "SELECT sum(balance)::bigint FROM account")
         };
         let before = total()?;
-        let mut answers = self.send_unchecked(key, account)?;
+        let mut results = self.send_unchecked(key, account)?;
         let performed = before - total()?;
         ensure!(
             performed == debits as i64,
             "{performed} debits were performed, not {debits}"
         );
-        answers.sort_by_key(|answer| answer.account);
-        let differ =
-            |two: &[Answer]| two[0].account == two[1].account && two[0].reply != two[1].reply;
-        ensure!(!answers.windows(2).any(differ), "one key got two replies");
-        Ok(answers)
+        results.sort_by_key(|result| result.account);
+        let differ = |two: &[CallResult]| {
+            two[0].account == two[1].account && two[0].response != two[1].response
+        };
+        ensure!(!results.windows(2).any(differ), "one key got two responses");
+        Ok(results)
     }
 
-    fn send_unchecked(&self, key: &str, account: fn(i64) -> i64) -> Result<Vec<Answer>> {
+    fn send_unchecked(&self, key: &str, account: fn(i64) -> i64) -> Result<Vec<CallResult>> {
         self.runtime.block_on(self.pool.send(|client| Debit {
             account: account(client),
             key: key.to_owned(),
@@ -141,9 +142,9 @@ impl Clients<'_> {
     }
 }
 
-fn slowest(answers: &[Answer]) -> f64 {
-    answers
+fn slowest(results: &[CallResult]) -> f64 {
+    results
         .iter()
-        .map(|answer| answer.seconds)
+        .map(|result| result.seconds)
         .fold(0.0, f64::max)
 }
