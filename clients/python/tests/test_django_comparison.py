@@ -3,6 +3,7 @@
 from contextlib import suppress
 from functools import partial
 from io import BytesIO
+from uuid import uuid4
 
 import pytest
 from comparison import compare, compare_program, events, programs
@@ -39,7 +40,7 @@ def style(status=200, rows="a", request=None, **expected):
 
 
 def operation(view, **options):
-    api = NinjaAPI(urls_namespace=f"{view.__name__}{id(view)}", docs_url=None, openapi_url=None)
+    api = NinjaAPI(urls_namespace=uuid4().hex, docs_url=None, openapi_url=None)
     api.post("", **options)(view)
     served = partial(api.urls[0][0].callback)
     served.__name__ = view.__name__

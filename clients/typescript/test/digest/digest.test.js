@@ -125,7 +125,9 @@ test('an exception in the multipart parser is a 400', async () => {
 
 test('a large body needs at most ten times its size plus 16 MiB, and little heap', () => {
   const mebibytes = process.env.LONG === '1' ? 16 : 4;
-  const command = ['--max-old-space-size=64', `${import.meta.dirname}/large.js`, String(mebibytes)];
+  // A small young generation keeps the timing of garbage collection from dominating the measurement.
+  const heapLimits = ['--max-old-space-size=64', '--max-semi-space-size=4'];
+  const command = [...heapLimits, `${import.meta.dirname}/large.js`, String(mebibytes)];
   for (const line of execFileSync(process.execPath, command, { encoding: 'utf8' }).trim().split('\n')) {
     const { kind, addedMiB } = JSON.parse(line);
     assert(kind !== 'bytes' && addedMiB <= 10 * mebibytes + 16, line);
