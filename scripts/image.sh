@@ -13,7 +13,7 @@ ROOT=$(pwd -P)
 # shellcheck source=/dev/null
 . ./scripts/lib/base.sh
 
-MAJOR=${1:-${SUPPORTED_VERSIONS%% *}}
+MAJOR=${1:-18}
 case $MAJOR in *[!0-9]*) false ;; *) is_supported "$MAJOR" ;; esac ||
     die "PostgreSQL '$MAJOR' is not supported; set PG to one of $SUPPORTED_VERSIONS"
 TAG=$(sed -n 's/^version = "\(.*\)"/\1/p' "$ROOT/Cargo.toml" | head -n 1)-pg$MAJOR

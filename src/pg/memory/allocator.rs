@@ -25,7 +25,7 @@ thread_local! {
     static SPARE_BLOCK: Cell<*mut u8> = const { Cell::new(null_mut()) };
     static CALLER_HANDLES_FAILURE: Cell<bool> = const { Cell::new(false) };
     /// Holds [`end_session`], which calls the server. The pointer is set at run time because a direct call would not
-    /// link into unit tests and `pgrx_embed`, which use this allocator without the server.
+    /// link into unit tests, which use this allocator without the server.
     static END_SESSION: Cell<Option<fn()>> = const { Cell::new(None) };
     static IS_ENDING_SESSION: Cell<bool> = const { Cell::new(false) };
 }
