@@ -41,44 +41,52 @@ BEGIN
 END
 $$;
 
--- As a good DBA would write it: the primary key arbitrates, the loser looks up in a later statement,
--- the request is compared, and everything is in the caller's transaction.
+-- The fastest known PL/pgSQL debit with the whole contract. It looks up the key first, so that a replay writes nothing
+-- and a first call writes its record once. The primary key arbitrates: the loser of a race undoes its debit and replays.
 CREATE FUNCTION by_hand.debit_once(p_account_id bigint, p_request_key text, p_amount bigint)
 RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
-    v_request jsonb;
-    v_stored by_hand.request_result;
-    v_balance bigint;
+    v_request jsonb := jsonb_build_object('amount', p_amount);
+    v_stored jsonb;
     v_response jsonb;
 BEGIN
     IF p_account_id IS NULL OR coalesce(p_request_key, '') = '' OR p_amount IS NULL OR p_amount <= 0 THEN
         RAISE EXCEPTION 'key and positive amount required' USING ERRCODE = '22023';
     END IF;
-    v_request := jsonb_build_object('amount', p_amount);
 
-    INSERT INTO by_hand.request_result (account_id, operation, request_key, request, response)
-        VALUES (p_account_id, 'debit:v1', p_request_key, v_request, 'null')
-        ON CONFLICT (account_id, operation, request_key) DO NOTHING;
-    IF NOT FOUND THEN
-        SELECT * INTO STRICT v_stored FROM by_hand.request_result
+    -- A second round follows only a failed debit or a lost race.
+    FOR round IN 1..4 LOOP
+        SELECT request, response INTO v_stored, v_response FROM by_hand.request_result
          WHERE account_id = p_account_id AND operation = 'debit:v1' AND request_key = p_request_key;
-        IF v_stored.request <> v_request THEN
-            RAISE EXCEPTION 'idempotency key reused with different request' USING ERRCODE = '22023';
+        IF FOUND THEN
+            IF v_stored <> v_request THEN
+                RAISE EXCEPTION 'idempotency key reused with different request' USING ERRCODE = '22023';
+            END IF;
+            RETURN v_response;
         END IF;
-        RETURN v_stored.response;
-    END IF;
 
-    UPDATE by_hand.account SET balance = balance - p_amount
-     WHERE account_id = p_account_id AND balance >= p_amount
-    RETURNING balance INTO v_balance;
-    IF NOT FOUND THEN
-        RAISE EXCEPTION 'insufficient balance' USING ERRCODE = 'P0001';
-    END IF;
-
-    v_response := jsonb_build_object('balance', v_balance);
-    UPDATE by_hand.request_result SET response = v_response
-     WHERE account_id = p_account_id AND operation = 'debit:v1' AND request_key = p_request_key;
-    RETURN v_response;
+        UPDATE by_hand.account SET balance = balance - p_amount
+         WHERE account_id = p_account_id AND balance >= p_amount
+        RETURNING jsonb_build_object('balance', balance) INTO v_response;
+        IF FOUND THEN
+            INSERT INTO by_hand.request_result (account_id, operation, request_key, request, response)
+                VALUES (p_account_id, 'debit:v1', p_request_key, v_request, v_response)
+                ON CONFLICT (account_id, operation, request_key) DO NOTHING;
+            IF FOUND THEN
+                RETURN v_response;
+            END IF;
+            UPDATE by_hand.account SET balance = balance + p_amount WHERE account_id = p_account_id;
+        ELSIF round > 1 THEN
+            RAISE EXCEPTION 'insufficient balance' USING ERRCODE = 'P0001';
+        ELSE
+            -- A concurrent call with this key may have taken the money. It holds the account until it ends.
+            PERFORM FROM by_hand.account WHERE account_id = p_account_id FOR NO KEY UPDATE;
+            IF NOT FOUND THEN
+                RAISE EXCEPTION 'account does not exist' USING ERRCODE = '23503';
+            END IF;
+        END IF;
+    END LOOP;
+    RAISE EXCEPTION 'could not reserve the key' USING ERRCODE = '40001';
 END
 $$;
 

@@ -39,14 +39,17 @@ GRANT ALL ON ALL TABLES IN SCHEMA handwritten TO bench_handwritten;
 
 CREATE FUNCTION debit_once(int8, text, int8, OUT result jsonb) LANGUAGE plpgsql AS $$
 BEGIN
-    INSERT INTO request_result VALUES ($1, 'debit:v1', $2, jsonb_build_object('amount', $3), 'null') ON CONFLICT DO NOTHING;
-    IF FOUND THEN
+    PERFORM FROM request_result WHERE (account_id, operation, request_key) = ($1, 'debit:v1', $2);
+    IF NOT FOUND THEN
         UPDATE account SET balance = balance - $3 WHERE account_id = $1 RETURNING jsonb_build_object('balance', balance) INTO result;
-        UPDATE request_result SET response = result WHERE (account_id, operation, request_key) = ($1, 'debit:v1', $2);
-    ELSE
-        SELECT response INTO STRICT result FROM request_result
-         WHERE (account_id, operation, request_key, request) = ($1, 'debit:v1', $2, jsonb_build_object('amount', $3));
+        INSERT INTO request_result VALUES ($1, 'debit:v1', $2, jsonb_build_object('amount', $3), result) ON CONFLICT DO NOTHING;
+        IF FOUND THEN
+            RETURN;
+        END IF;
+        UPDATE account SET balance = balance + $3 WHERE account_id = $1;
     END IF;
+    SELECT response INTO STRICT result FROM request_result
+     WHERE (account_id, operation, request_key, request) = ($1, 'debit:v1', $2, jsonb_build_object('amount', $3));
 END $$;
 
 CREATE FUNCTION consume_once(text, uuid, int8, int8, OUT result int8) LANGUAGE plpgsql AS $$

@@ -21,7 +21,7 @@ const PANELS: [(&str, &str, bool); 5] = [
     ("replay, in backend", "microseconds per call", true),
 ];
 
-/// The README's debit comparison, slowest first: hand-written alternatives, the extension, and an unprotected UPDATE.
+/// The README's debit comparison: hand-written alternatives, the extension, and an unprotected UPDATE.
 const HEADLINE: [Contender; 5] = [BY_APP, BY_HAND, ONE_STATEMENT, DEBIT, BARE];
 
 const WIDTH: u32 = 860;
@@ -64,10 +64,11 @@ pub fn draw_headline(path: &Path, report: &Report) -> Result<()> {
         let mut rates = report.rates.iter();
         rates.find(|rate| rate.group == group && rate.name == contender.name)
     };
-    let rates: Vec<_> = HEADLINE.into_iter().filter_map(rate_of).collect();
+    let mut rates: Vec<_> = HEADLINE.into_iter().filter_map(rate_of).collect();
     if rates.len() < HEADLINE.len() {
         return Ok(());
     }
+    rates.sort_by(|a, b| median(&a.samples).total_cmp(&median(&b.samples)));
     let mut panels = vec![("debits per second, async commit".to_owned(), rates)];
     for (group, title) in [
         (calls::RESERVATIONS, "reservations per second, fsync off"),

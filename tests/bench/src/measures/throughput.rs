@@ -107,6 +107,11 @@ pub fn synchronous(bench: &Bench, report: &mut Report) -> Result<()> {
         Reach::AtLeast(1.3),
         rounds.ratios(DEBIT, ONE_STATEMENT),
     );
+    report.figure(
+        "new debit / PL/pgSQL by hand, sync commit",
+        Reach::Told,
+        rounds.ratios(DEBIT, BY_HAND),
+    );
     Ok(())
 }
 
