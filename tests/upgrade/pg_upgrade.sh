@@ -15,7 +15,10 @@ cluster_ctl stop -m fast -w
 later=$("${LATER:?}" --bindir)
 # Some minor versions dump each column with a pg_attver option, which earlier minor versions reject. In that case,
 # upgrade to the same server version.
-if grep -q pg_attver "$CLUSTER_BIN/postgres" && ! grep -q pg_attver "$later/postgres"; then later=$CLUSTER_BIN; fi
+if grep -q pg_attver "$CLUSTER_BIN/postgres" && ! grep -q pg_attver "$later/postgres"; then
+    [ -z "${UPGRADE_TO:-}" ] || fail "$later/postgres cannot restore this server's dumps"
+    later=$CLUSTER_BIN
+fi
 mkdir "$CLUSTER/upgrade"
 if is_root; then chown "$SERVER_USER:" "$CLUSTER" "$CLUSTER/upgrade"; fi
 mv "$CLUSTER/data" "$CLUSTER/earlier"
