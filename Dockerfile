@@ -1,7 +1,7 @@
 # Two images from one build; see docs/images.md. 'make image' builds and tags them.
 #
 #   server      the base image with the extension installed (the default target)
-#   extension   only the extension's files, for a CloudNativePG image volume (PostgreSQL 18)
+#   extension   only the extension's files, for a CloudNativePG image volume (PostgreSQL 18 and later)
 
 # Not PG_MAJOR, which the official image's environment would override.
 ARG PG=18

@@ -1,7 +1,8 @@
 # Make targets; 'make help' lists them.
 #
 #   PG_CONFIG=/path        the server to use. Building and installing default to the pg_config on the PATH
-#   PG=15|16|17|18|all     the temporary server's version; default: the newest that needs no source build
+#   PG=15|16|17|18|19|all  the temporary server's version; default: the newest up to 18 that needs no source build.
+#                          'all' is 15 to 18, because 19 needs an apt repository that has it, or PG_CONFIG
 #   TIER="regress docs"    run only these test tiers
 #   ONLY=pattern           run only matching tests, or the named benchmarks (see tests/bench/run --list)
 #   ACCEPT=1               accept the test output as expected; review the diff afterwards
@@ -36,11 +37,11 @@ help:
 	@echo 'make uninstall      remove the extension from that server'
 	@echo 'make package        same as make; writes the files to target/release'
 	@echo 'make deb            build a Debian package'
-	@echo 'make image          build the container images with Docker, Podman or Buildah; PG=15|16|17|18'
+	@echo 'make image          build the container images with Docker, Podman or Buildah; PG=15|16|17|18|19'
 	@echo 'make installcheck   run regression tests on the running server at PGHOST and PGPORT'
 	@echo 'make demo           run a demonstration on a temporary server'
 	@echo 'make generate       write the derived files: the SQL edition and the update script'
-	@echo 'make test           run the quick tests; TIER=long runs the rest; PG=15|16|17|18|all, ONLY=pattern'
+	@echo 'make test           run the quick tests; TIER=long runs the rest; PG=15|16|17|18|19|all, ONLY=pattern'
 	@echo 'make clients        test drivers in ten languages, installing any missing languages'
 	@echo 'make shell          open psql on a temporary server that keeps running; END=1 removes it'
 	@echo 'make bench          compare performance with hand-written SQL; SECONDS=, ROUNDS=, LONG=1'

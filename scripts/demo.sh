@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # 'make demo': demonstrates the extension on a temporary server.
 #
-#   scripts/demo.sh [--pg 15|16|17|18|all] [--pg-config PATH]
+#   scripts/demo.sh [--pg 15|16|17|18|19|all] [--pg-config PATH]
 #
 # tests/demo/transcript.sh runs the statements and checks their results.
 set -euo pipefail

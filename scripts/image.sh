@@ -1,7 +1,7 @@
 #!/bin/sh
 # make image: builds the container images of the Dockerfile.
 #
-#   scripts/image.sh [MAJOR]    the PostgreSQL major version; default: the newest supported
+#   scripts/image.sh [MAJOR]    the PostgreSQL major version; default: 18
 #
 # Builds idempotency:VERSION-pgMAJOR and, from PostgreSQL 18, idempotency-extension:VERSION-pgMAJOR.
 #
@@ -13,7 +13,7 @@ ROOT=$(pwd -P)
 # shellcheck source=/dev/null
 . ./scripts/lib/base.sh
 
-MAJOR=${1:-18}
+MAJOR=${1:-${COMMON_VERSIONS%% *}}
 case $MAJOR in *[!0-9]*) false ;; *) is_supported "$MAJOR" ;; esac ||
     die "PostgreSQL '$MAJOR' is not supported; set PG to one of $SUPPORTED_VERSIONS"
 TAG=$(sed -n 's/^version = "\(.*\)"/\1/p' "$ROOT/Cargo.toml" | head -n 1)-pg$MAJOR

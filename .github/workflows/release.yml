@@ -27,7 +27,7 @@ jobs:
     needs: version
     strategy:
       matrix:
-        pg: ["15", "16", "17", "18"]
+        pg: ["15", "16", "17", "18", "19"]
         machine: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.machine }}
     # A package built on Debian 12 also installs on later releases.
@@ -53,7 +53,7 @@ jobs:
     needs: version
     strategy:
       matrix:
-        pg: ["15", "16", "17", "18"]
+        pg: ["15", "16", "17", "18", "19"]
         machine: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.machine }}
     timeout-minutes: 30

@@ -16,10 +16,6 @@ tier_package_files() {
 tier_package() {
     local name
     export SOURCE=$TARGET/package/idempotency
-    if [ -n "$OWN_PG_CONFIG" ]; then
-        for name in "${FILES[@]}"; do skipped "$name" "runs only without PG_CONFIG"; done
-        return
-    fi
     OTHER_BUILD=$("$PG_CONFIG" --pkglibdir)/idempotency.so
     export OTHER_BUILD
     # Uses the same path in every run, because a different one would make pgrx regenerate its bindings.

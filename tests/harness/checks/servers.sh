@@ -26,3 +26,10 @@ check 'conda comes first, except for 15' conda,conda,conda,system,18 "$(choices 
 check 'a user with conda needs no help from root' conda,conda,conda,conda,18 "$(choices apt-get conda 15)"
 check '  but uses an installed 15' conda,conda,conda,system,18 "$(choices apt-get conda 15 installed)"
 check 'neither apt nor conda' ,,,,18 "$(choices)"
+
+# Only an added apt repository has 19.
+check '19 is not the default' conda,conda,conda,conda,18 "$(choices root apt-get conda 19)"
+check '19 from apt' system "$(MACHINE='root apt-get conda 19' server_origin 19)"
+advice() { (MACHINE=$2 OWN_PG_CONFIG='' select_server "$1") 2>&1 | grep -oE 'PG_CONFIG|apt repository|micromamba' | paste -sd,; }
+check 'what 19 needs otherwise' 'PG_CONFIG,apt repository' "$(advice 19 'root apt-get conda')"
+check '  and what 16 needs' 'PG_CONFIG,apt repository,micromamba' "$(advice 16 'root apt-get')"
