@@ -14,6 +14,69 @@
 -- - CREATE OR REPLACE is for what 0.1.0 has; for what is new it could adopt an object of somebody else's.
 \echo Use "ALTER EXTENSION idempotency UPDATE TO '0.2.0'" to load this file. \quit
 
+-- As in the install script, unqualified names are those of the system.
+SET LOCAL search_path = pg_catalog, pg_temp;
+
+-- The schema's owner could rename it while this script waits for a lock, and create other functions under its name.
+-- The row lock prevents that until the transaction ends.
+DO $do$
+BEGIN
+    PERFORM FROM pg_extension AS e JOIN pg_namespace AS n ON n.oid = e.extnamespace
+      WHERE e.extname = 'idempotency' AND n.oid = '@extschema@'::regnamespace
+        AND n.nspname = (parse_ident('@extschema@'))[1]
+        FOR KEY SHARE OF n;
+    IF NOT FOUND THEN
+        RAISE object_in_use USING MESSAGE = 'schema @extschema@ was changed concurrently',
+            HINT = 'Run the command again in a new transaction.';
+    END IF;
+END
+$do$;
+
+-- The tables' owner could replace a column with one of a custom type, whose casts and constraints this script would run
+-- as superuser. The locks keep the columns in place. pg_typeof() sees them even if the transaction's snapshot is older.
+DO $do$
+DECLARE
+    relation text;
+    columns text[];
+    name text;
+    type regtype;
+BEGIN
+    FOR relation, columns IN VALUES
+        ('@extschema@.account', '{account_id, balance}'),
+        ('@extschema@.request_result', '{account_id, operation, request_key, request, response, created_at}'),
+        ('@extschema@.processed_message', '{subscriber, message_id, account_id, amount, message, processed_at}'),
+        ('@extschema@.idempotency_record', '{scope, operation, request_key, state, request, response, http_status,
+            sqlstate, message, detail, hint, comparison, created_at, completed_at, attempt, token, lease_until,
+            recovery_point, recovery_data, provider_key}'),
+        ('@extschema@.accepted_message', '{subscriber, message_id, message, comparison, accepted_at}'),
+        ('@extschema@.accepted_position', '{subscriber, stream, position, accepted_at}'),
+        ('@extschema@.operation_contract', '{operation, retention, tombstone_retention, retry_window, save_refusals,
+            refusal_sqlstates, transient_statuses, key_required, max_key_bytes, max_request_bytes, max_response_bytes,
+            lease, repeatable, ignored_paths, default_values, keep_request, redacted_request_paths, keep_response,
+            redacted_response_paths}'),
+        ('@extschema@.idempotency_attempt_history', '{scope, operation, request_key, entry_id, happened_at, event,
+            attempt, token, note, role, login_role, application_name}'),
+        ('@extschema@.idempotency_provider_secret', '{only_one, secret, made_at}'),
+        ('@extschema@.idempotency_late_transaction', '{transaction_id, seen_at}'),
+        ('@extschema@.idempotency_purge_state', '{relation, round, next_block, next_item, blocks_total, blocks_read,
+            records_purged, started_at, finished_at}'),
+        ('@extschema@.idempotency_grant', '{role, access, scopes, scope_setting}')
+    LOOP
+        EXECUTE format('LOCK TABLE ONLY %s IN ACCESS SHARE MODE', relation);
+        FOREACH name IN ARRAY columns LOOP
+            EXECUTE format('SELECT pg_typeof((NULL::%s).%I)', relation, name) INTO type;
+            -- Types that are not built in have OIDs from 16384.
+            IF type::oid >= 16384 THEN
+                RAISE object_not_in_prerequisite_state USING
+                    MESSAGE = format('cannot update extension "idempotency": column "%s" of table %s has type %s',
+                                     name, relation, type),
+                    HINT = 'Restore the original type of the column, and repeat the update.';
+            END IF;
+        END LOOP;
+    END LOOP;
+END
+$do$;
+
 -- A session that began before the package was updated has the earlier library, which lacks what is new; and so has every
 -- session while the server holds that library by shared_preload_libraries.
 DO $do$
@@ -221,7 +284,7 @@ SET search_path = pg_catalog, pg_temp
 SET intervalstyle = postgres
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_require_owner();
-    SELECT @extschema@.idempotency_raise('22023', p.problem, p.advice)
+    SELECT @extschema@.idempotency_raise('22023'::text, p.problem, p.advice, 'idempotency_invalid_argument'::text)
       FROM (SELECT v.problem, v.advice
               FROM pg_catalog.unnest(reset) AS r
              CROSS JOIN LATERAL (VALUES
@@ -233,21 +296,21 @@ BEGIN ATOMIC
              WHERE v.is_so
              ORDER BY v.n
              LIMIT 1) AS p;
-    SELECT @extschema@.idempotency_raise('22023', 'operation must not be null', 'Pass a name and a version, as in place-order:v1.')
+    SELECT @extschema@.idempotency_raise('22023'::text, 'operation must not be null'::text, 'Pass a name and a version, as in place-order:v1.'::text, 'idempotency_invalid_argument'::text)
      WHERE is_new AND (given).operation IS NULL;
     -- An existing contract is not changed, so that a migration can be repeated.
     INSERT INTO @extschema@.operation_contract SELECT (given).*
      WHERE is_new AND NOT EXISTS (SELECT FROM @extschema@.operation_contract AS c WHERE c.operation OPERATOR(pg_catalog.=) (given).operation)
         ON CONFLICT (operation) DO NOTHING;
-    SELECT @extschema@.idempotency_raise('42710', pg_catalog.format('operation is already defined with other settings: %s', d.names),
-               'Change it with alter_operation(), or define a new version.')
+    SELECT @extschema@.idempotency_raise('42710'::text, pg_catalog.format('operation is already defined with other settings: %s', d.names),
+               'Change it with alter_operation(), or define a new version.'::text, 'idempotency_invalid_argument'::text)
       FROM (SELECT pg_catalog.string_agg(s.key, ', ' ORDER BY s.key COLLATE pg_catalog."C") AS names
               FROM @extschema@.operation_contract AS c
              CROSS JOIN LATERAL pg_catalog.jsonb_each(pg_catalog.to_jsonb(c)) AS s
              WHERE is_new AND c.operation OPERATOR(pg_catalog.=) (given).operation
                AND s.value OPERATOR(pg_catalog.<>) (pg_catalog.to_jsonb(given) OPERATOR(pg_catalog.->) s.key)) AS d
      WHERE d.names IS NOT NULL;
-    SELECT @extschema@.idempotency_raise('42704', 'operation is not defined', 'Define it with define_operation().')
+    SELECT @extschema@.idempotency_raise('42704'::text, 'operation is not defined'::text, 'Define it with define_operation().'::text, 'idempotency_invalid_argument'::text)
      WHERE CASE WHEN NOT is_new THEN NOT @extschema@.idempotency_change_contract((given).operation,
                COALESCE((SELECT pg_catalog.jsonb_object_agg(r, NULL::pg_catalog.text) FROM pg_catalog.unnest(reset) AS r), '{}')
                OPERATOR(pg_catalog.||) @extschema@.idempotency_contract_settings(given)
@@ -300,13 +363,13 @@ LANGUAGE sql STABLE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_require_owner();
-    SELECT @extschema@.idempotency_raise('22023', problem, 'Pass a value for every argument.')
+    SELECT @extschema@.idempotency_raise('22023'::text, problem, 'Pass a value for every argument.'::text, 'idempotency_invalid_argument'::text)
      WHERE other IS NULL;
-    SELECT @extschema@.idempotency_raise('22023', 'the name of a subscriber must have 1 to 255 bytes and must not be blank',
-               'Pass the name that its consumers pass.')
+    SELECT @extschema@.idempotency_raise('22023'::text, 'the name of a subscriber must have 1 to 255 bytes and must not be blank'::text,
+               'Pass the name that its consumers pass.'::text, 'idempotency_invalid_argument'::text)
      WHERE NOT COALESCE(pg_catalog.octet_length(name) OPERATOR(pg_catalog.<=) 255 AND name OPERATOR(pg_catalog.~) '[^ \t\n\f\r]', false);
-    SELECT @extschema@.idempotency_raise('55000', 'the history of a subscriber can only be changed at isolation level READ COMMITTED',
-               'An older snapshot lacks the messages that its consumers have applied since, which would be applied again.', 'idempotency_wrong_state')
+    SELECT @extschema@.idempotency_raise('55000'::text, 'the history of a subscriber can only be changed at isolation level READ COMMITTED'::text,
+               'An older snapshot lacks the messages that its consumers have applied since, which would be applied again.'::text, 'idempotency_wrong_state'::text)
      WHERE pg_catalog.current_setting('transaction_isolation') OPERATOR(pg_catalog.=) ANY (ARRAY['repeatable read', 'serializable']);
 END;
 
@@ -342,8 +405,8 @@ CREATE OR REPLACE FUNCTION @extschema@.find_import_conflicts(
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    SELECT @extschema@.idempotency_require_subscriber(subscriber, query, 'query must not be null');
-    SELECT @extschema@.idempotency_require_columns(query, query_path, ARRAY['message_id::pg_catalog.text', 'accepted_at::pg_catalog.timestamptz']);
+    SELECT @extschema@.idempotency_require_subscriber(subscriber, query, 'query must not be null'::text);
+    SELECT @extschema@.idempotency_require_columns(query, query_path, ARRAY['message_id::pg_catalog.text', 'accepted_at::pg_catalog.timestamptz'], NULL::int4);
     SELECT h.message_id, h.conflict
       FROM @extschema@.idempotency_read_history(subscriber, query, query_path) AS h
      WHERE h.conflict IS NOT NULL
@@ -358,16 +421,16 @@ CREATE OR REPLACE FUNCTION @extschema@.import_messages(
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    SELECT @extschema@.idempotency_require_subscriber(subscriber, query, 'query must not be null');
-    SELECT @extschema@.idempotency_require_columns(query, query_path, ARRAY['message_id::pg_catalog.text', 'accepted_at::pg_catalog.timestamptz']);
+    SELECT @extschema@.idempotency_require_subscriber(subscriber, query, 'query must not be null'::text);
+    SELECT @extschema@.idempotency_require_columns(query, query_path, ARRAY['message_id::pg_catalog.text', 'accepted_at::pg_catalog.timestamptz'], NULL::int4);
     SELECT i.written
       FROM @extschema@.idempotency_import_history(subscriber, query, query_path) AS i
-     WHERE (SELECT @extschema@.idempotency_raise('22023',
+     WHERE (SELECT @extschema@.idempotency_raise('22023'::text,
                        pg_catalog.format('no message was imported: %s of them cannot be imported', i.conflicts),
-                       'find_import_conflicts() lists them, with the reason.')
+                       'find_import_conflicts() lists them, with the reason.'::text, 'idempotency_invalid_argument'::text)
              WHERE i.conflicts OPERATOR(pg_catalog.>) 0) IS NULL
-       AND (SELECT @extschema@.idempotency_raise('40001', 'a message was accepted during the import',
-                       'Stop the consumers of this subscriber, and import again.', NULL)
+       AND (SELECT @extschema@.idempotency_raise('40001'::text, 'a message was accepted during the import'::text,
+                       'Stop the consumers of this subscriber, and import again.'::text, NULL::text)
              WHERE i.conflicts OPERATOR(pg_catalog.=) 0 AND i.written OPERATOR(pg_catalog.<) i.new) IS NULL;
 END;
 
@@ -578,11 +641,11 @@ LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_require_owner();
-    SELECT @extschema@.idempotency_raise('22023', 'query must not be null', 'Pass a value for every argument.')
+    SELECT @extschema@.idempotency_raise('22023'::text, 'query must not be null'::text, 'Pass a value for every argument.'::text, 'idempotency_invalid_argument'::text)
      WHERE query IS NULL;
     -- With a valid request, so that a conflict can only come from the operation.
-    SELECT @extschema@.idempotency_raise('22023', i.conflict, 'Name an operation of your own, as in place-order:v1.')
-      FROM @extschema@.idempotency_imported('-', operation, '-', NULL, '0', 200) AS i
+    SELECT @extschema@.idempotency_raise('22023'::text, i.conflict, 'Name an operation of your own, as in place-order:v1.'::text, 'idempotency_invalid_argument'::text)
+      FROM @extschema@.idempotency_imported('-'::text, operation, '-'::text, NULL::jsonb, '0'::jsonb, 200) AS i
      WHERE i.conflict IS NOT NULL;
     SELECT @extschema@.idempotency_require_columns(query, query_path, ARRAY['scope::pg_catalog.text', 'request_key::pg_catalog.text',
         'request::pg_catalog.jsonb', 'response::pg_catalog.jsonb', 'http_status::pg_catalog.int4', 'created_at::pg_catalog.timestamptz'], max_rows);
@@ -600,9 +663,9 @@ CREATE FUNCTION @extschema@.find_request_import_conflicts(
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    SELECT @extschema@.idempotency_require_import(operation, query, query_path, NULL);
+    SELECT @extschema@.idempotency_require_import(operation, query, query_path, NULL::int4);
     SELECT r.scope, r.request_key, r.conflict
-      FROM @extschema@.idempotency_read_requests(operation, query, query_path, NULL) AS r
+      FROM @extschema@.idempotency_read_requests(operation, query, query_path, NULL::int4) AS r
      WHERE r.conflict IS NOT NULL
      ORDER BY r.scope COLLATE pg_catalog."C", r.request_key COLLATE pg_catalog."C", r.conflict COLLATE pg_catalog."C";
 END;
@@ -617,13 +680,13 @@ LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_require_import(operation, query, query_path, 0);
-    SELECT @extschema@.idempotency_raise('22023', 'max_rows must be at least 1', 'Pass how many records one transaction may import, such as 10000.')
+    SELECT @extschema@.idempotency_raise('22023'::text, 'max_rows must be at least 1'::text, 'Pass how many records one transaction may import, such as 10000.'::text, 'idempotency_invalid_argument'::text)
      WHERE COALESCE(max_rows, 0) OPERATOR(pg_catalog.<) 1;
     SELECT w.written
       FROM @extschema@.idempotency_write_requests(operation, query, max_rows, query_path) AS w
-     WHERE (SELECT @extschema@.idempotency_raise('22023',
+     WHERE (SELECT @extschema@.idempotency_raise('22023'::text,
                        pg_catalog.format('no request was imported: %s of them cannot be imported', w.conflicts),
-                       'find_request_import_conflicts() lists them, with the reason.')
+                       'find_request_import_conflicts() lists them, with the reason.'::text, 'idempotency_invalid_argument'::text)
              WHERE w.conflicts OPERATOR(pg_catalog.>) 0) IS NULL;
 END;
 
@@ -684,7 +747,7 @@ BEGIN ATOMIC
      WHERE ctid OPERATOR(pg_catalog.=) ANY (ARRAY(
                SELECT l.ctid FROM @extschema@.idempotency_late_transaction AS l
                 WHERE l.seen_at OPERATOR(pg_catalog.<) (
-                          SELECT LEAST(pg_catalog.min(e.expired_before), @extschema@.idempotency_before('1 year'::pg_catalog.interval))
+                          SELECT LEAST(pg_catalog.min(e.expired_before), @extschema@.idempotency_before('1 year'::pg_catalog.interval, '0'::interval))
                             FROM @extschema@.idempotency_expiry() AS e)
                   FOR UPDATE SKIP LOCKED));
     SELECT COALESCE(pg_catalog.max(p.round), 0) OPERATOR(pg_catalog.+) 1 FROM @extschema@.idempotency_purge_state AS p;
@@ -792,7 +855,7 @@ LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_require_owner();
-    SELECT @extschema@.idempotency_raise('22023', p.problem, p.advice)
+    SELECT @extschema@.idempotency_raise('22023'::text, p.problem, p.advice, 'idempotency_invalid_argument'::text)
       FROM (SELECT v.problem, v.advice
               FROM (VALUES
         (1, NOT EXISTS (SELECT FROM pg_catalog.pg_roles AS r
@@ -838,9 +901,9 @@ LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_require_owner();
-    SELECT @extschema@.idempotency_raise('22023',
+    SELECT @extschema@.idempotency_raise('22023'::text,
                CASE WHEN role IS NULL THEN 'role must not be null' ELSE 'access must be use, read, support or operate' END,
-               'Pass an existing role, and the access to revoke, or none to revoke all.')
+               'Pass an existing role, and the access to revoke, or none to revoke all.'::text, 'idempotency_invalid_argument'::text)
      WHERE role IS NULL OR access OPERATOR(pg_catalog.<>) ALL (ARRAY['use', 'read', 'support', 'operate']);
     -- Serialized, since all grants update the same rows of the system catalog.
     SELECT @extschema@.idempotency_execute(ARRAY[pg_catalog.format('LOCK TABLE %s IN SHARE ROW EXCLUSIVE MODE',
@@ -901,15 +964,15 @@ CREATE OR REPLACE VIEW @extschema@.idempotency_keys WITH (security_barrier) AS
               FROM @extschema@.accepted_message AS r
              CROSS JOIN LATERAL (SELECT @extschema@.idempotency_acceptance_state(r.message, r.comparison)) AS s (state)) AS k
       LEFT JOIN @extschema@.operation_contract AS c ON c.operation OPERATOR(pg_catalog.=) k.operation
-     CROSS JOIN LATERAL (SELECT (SELECT @extschema@.idempotency_has_access('operate'))
-                                OR @extschema@.idempotency_has_access('operate', k.scope)) AS o (operates)
+     CROSS JOIN LATERAL (SELECT (SELECT @extschema@.idempotency_has_access('operate'::text, NULL::text))
+                                OR @extschema@.idempotency_has_access('operate'::text, k.scope)) AS o (operates)
      -- Sessions that began before the update to 0.2.0 do not know access support: it is not checked before it is granted.
      CROSS JOIN LATERAL (SELECT CASE WHEN o.operates THEN true
                                      WHEN EXISTS (SELECT FROM @extschema@.idempotency_grant AS g WHERE g.access OPERATOR(pg_catalog.=) 'support')
-                                     THEN (SELECT @extschema@.idempotency_has_access('support'))
-                                          OR @extschema@.idempotency_has_access('support', k.scope) END) AS s (supports)
-     WHERE (SELECT @extschema@.idempotency_has_access('read'))
-        OR @extschema@.idempotency_has_access('read', k.scope);
+                                     THEN (SELECT @extschema@.idempotency_has_access('support'::text, NULL::text))
+                                          OR @extschema@.idempotency_has_access('support'::text, k.scope) END) AS s (supports)
+     WHERE (SELECT @extschema@.idempotency_has_access('read'::text, NULL::text))
+        OR @extschema@.idempotency_has_access('read'::text, k.scope);
 
 CREATE OR REPLACE VIEW @extschema@.idempotency_estimate WITH (security_barrier) AS
     SELECT r.operation,
@@ -941,7 +1004,7 @@ CREATE OR REPLACE VIEW @extschema@.idempotency_estimate WITH (security_barrier) 
               FROM @extschema@.accepted_message AS s TABLESAMPLE pg_catalog.system
                    (LEAST(100, 838860800.0 OPERATOR(pg_catalog./) GREATEST(1, pg_catalog.pg_relation_size('@extschema@.accepted_message')))) REPEATABLE (1)
            ) AS r (records, operation, state, completed_at, size, weight, made_by)
-      LEFT JOIN (SELECT c.operation, @extschema@.idempotency_before(c.retention) AS expired_before,
+      LEFT JOIN (SELECT c.operation, @extschema@.idempotency_before(c.retention, '0'::interval) AS expired_before,
                         @extschema@.idempotency_before(c.retention, c.tombstone_retention) AS forgotten_before
                    FROM @extschema@.operation_contract AS c
                   WHERE c.retention IS NOT NULL
@@ -1018,7 +1081,7 @@ CREATE OR REPLACE VIEW @extschema@.idempotency_metrics WITH (security_barrier) A
       LEFT JOIN attempt AS a ON a.operation OPERATOR(pg_catalog.=) o.operation
       LEFT JOIN estimate AS e ON e.operation OPERATOR(pg_catalog.=) o.operation
       LEFT JOIN @extschema@.operation_contract AS k ON k.operation OPERATOR(pg_catalog.=) o.operation
-     WHERE (SELECT @extschema@.idempotency_has_access('read'));
+     WHERE (SELECT @extschema@.idempotency_has_access('read'::text, NULL::text));
 
 CREATE OR REPLACE FUNCTION @extschema@.explain_request(
     scope pg_catalog.text,
@@ -1114,10 +1177,10 @@ BEGIN ATOMIC
         (1, l.state OPERATOR(pg_catalog.=) 'unknown',
             pg_catalog.format('The outcome of attempt %s is unknown: the provider may have been called. Retries are refused until the outcome is set.', l.attempt)),
         (2, l.state OPERATOR(pg_catalog.=) 'unknown',
-            pg_catalog.concat('Next: ', @extschema@.idempotency_next_statement('unknown', scope, operation, request_key))),
+            pg_catalog.concat('Next: ', @extschema@.idempotency_next_statement('unknown'::text, scope, operation, request_key))),
         (2, l.state OPERATOR(pg_catalog.=) 'pending' AND l.lease_until OPERATOR(pg_catalog.<=) pg_catalog.clock_timestamp()
             AND l.lease_until OPERATOR(pg_catalog.<>) '-infinity',
-            pg_catalog.concat('Next: ', @extschema@.idempotency_next_statement('stale', scope, operation, request_key))),
+            pg_catalog.concat('Next: ', @extschema@.idempotency_next_statement('stale'::text, scope, operation, request_key))),
         (3, s.holder IS NOT NULL,
             CASE WHEN l.state IS NULL
                  THEN pg_catalog.format('%s holds the key%s, and has not committed. Calls with the key wait for it%s.', s.holder,
@@ -1303,7 +1366,7 @@ CREATE OR REPLACE FUNCTION @extschema@.idempotency_check_contract(contract @exts
 LANGUAGE sql STABLE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    SELECT @extschema@.idempotency_raise('22023', p.problem, p.advice)
+    SELECT @extschema@.idempotency_raise('22023'::text, p.problem, p.advice, 'idempotency_invalid_argument'::text)
       FROM (SELECT v.problem, COALESCE(v.advice, 'The reference lists the settings under define_operation().') AS advice
               FROM (VALUES
         (1, contract.operation OPERATOR(pg_catalog.!~) '^[a-z0-9][a-z0-9_.-]*:v[0-9]+$'
@@ -1365,8 +1428,8 @@ BEGIN ATOMIC
              WHERE v.is_so
              ORDER BY v.n
              LIMIT 1) AS p;
-    SELECT @extschema@.idempotency_raise('01000', 'retention is shorter than a day',
-               'Retain records for longer than a client or queue may still retry.')
+    SELECT @extschema@.idempotency_raise('01000'::text, 'retention is shorter than a day'::text,
+               'Retain records for longer than a client or queue may still retry.'::text, 'idempotency_invalid_argument'::text)
      WHERE contract.retention OPERATOR(pg_catalog.<) '1 day'::pg_catalog.interval;
     SELECT true;
 END;
@@ -1378,11 +1441,11 @@ CREATE OR REPLACE FUNCTION @extschema@.rename_subscriber(
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    SELECT @extschema@.idempotency_require_subscriber(new_name, subscriber, 'subscriber must not be null');
+    SELECT @extschema@.idempotency_require_subscriber(new_name, subscriber, 'subscriber must not be null'::text);
     SELECT r.total
       FROM @extschema@.idempotency_rename_history(subscriber, new_name) AS r (total)
-     WHERE (SELECT @extschema@.idempotency_raise('22023', 'new_name already has records',
-                       'The records of two subscribers cannot be merged. Choose a name that has none.')
+     WHERE (SELECT @extschema@.idempotency_raise('22023'::text, 'new_name already has records'::text,
+                       'The records of two subscribers cannot be merged. Choose a name that has none.'::text, 'idempotency_invalid_argument'::text)
              WHERE r.total IS NULL) IS NULL;
 END;
 
@@ -1449,13 +1512,13 @@ CREATE OR REPLACE FUNCTION @extschema@.idempotency_sync_owner() RETURNS pg_catal
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    SELECT @extschema@.idempotency_raise('42501', 'must be superuser to transfer extension "idempotency" to another owner',
-               'Only the owner of the functions can pass on the right to grant them.', NULL)
+    SELECT @extschema@.idempotency_raise('42501'::text, 'must be superuser to transfer extension "idempotency" to another owner'::text,
+               'Only the owner of the functions can pass on the right to grant them.'::text, NULL::text)
       FROM pg_catalog.pg_roles AS r
      WHERE r.rolname OPERATOR(pg_catalog.=) CURRENT_USER AND NOT r.rolsuper;
-    SELECT @extschema@.idempotency_raise('01000',
+    SELECT @extschema@.idempotency_raise('01000'::text,
                pg_catalog.format('extension "idempotency" is still owned by role %s, which can drop it with all its tables', e.extowner::pg_catalog.regrole),
-               pg_catalog.format('REASSIGN OWNED BY %s TO %s changes its owner, and that of everything else that the role owns in this database.', e.extowner::pg_catalog.regrole, c.relowner::pg_catalog.regrole), NULL)
+               pg_catalog.format('REASSIGN OWNED BY %s TO %s changes its owner, and that of everything else that the role owns in this database.', e.extowner::pg_catalog.regrole, c.relowner::pg_catalog.regrole), NULL::text)
       FROM pg_catalog.pg_extension AS e
       JOIN pg_catalog.pg_class AS c ON c.oid OPERATOR(pg_catalog.=) '@extschema@.idempotency_grant'::pg_catalog.regclass
       JOIN pg_catalog.pg_roles AS r ON r.oid OPERATOR(pg_catalog.=) e.extowner
@@ -1511,8 +1574,8 @@ CREATE OR REPLACE VIEW @extschema@.idempotency_attention WITH (security_barrier)
             OR r.state OPERATOR(pg_catalog.=) 'pending' AND r.lease_until OPERATOR(pg_catalog.<=) pg_catalog.clock_timestamp()
                -- A released attempt needs no attention: the next caller takes it over.
                AND r.lease_until OPERATOR(pg_catalog.<>) '-infinity')
-       AND ((SELECT @extschema@.idempotency_has_access('read'))
-            OR @extschema@.idempotency_has_access('read', r.scope))
+       AND ((SELECT @extschema@.idempotency_has_access('read'::text, NULL::text))
+            OR @extschema@.idempotency_has_access('read'::text, r.scope))
     UNION ALL
     SELECT 'prepared', NULL, NULL, NULL, p.prepared,
            pg_catalog.format('Prepared transaction %L of role %I has written records, and calls with their keys wait for it. Ask its transaction manager whether to commit it or roll it back.',
@@ -1530,14 +1593,14 @@ CREATE OR REPLACE VIEW @extschema@.idempotency_attention WITH (security_barrier)
                               '@extschema@.idempotency_record'::pg_catalog.regclass, '@extschema@.request_result'::pg_catalog.regclass,
                               '@extschema@.processed_message'::pg_catalog.regclass, '@extschema@.accepted_message'::pg_catalog.regclass,
                               '@extschema@.accepted_position'::pg_catalog.regclass]::pg_catalog.oid[]))
-       AND (SELECT @extschema@.idempotency_has_access('read'))
+       AND (SELECT @extschema@.idempotency_has_access('read'::text, NULL::text))
     UNION ALL
     SELECT 'purge', NULL, e.operation, NULL, e.expired_since,
            pg_catalog.format('About %s records have expired and are not purged.', e.expired_records),
-           @extschema@.idempotency_next_statement('purge', NULL, NULL, NULL)
+           @extschema@.idempotency_next_statement('purge'::text, NULL::text, NULL::text, NULL::text)
       FROM @extschema@.idempotency_estimate AS e
      WHERE e.expired_records OPERATOR(pg_catalog.>) 0
-       AND (SELECT @extschema@.idempotency_has_access('read'));
+       AND (SELECT @extschema@.idempotency_has_access('read'::text, NULL::text));
 
 -- Comments, as the install script has them.
 COMMENT ON FUNCTION @extschema@.idempotency_raise(pg_catalog.text, pg_catalog.text, pg_catalog.text, pg_catalog.text) IS 'Internal: raises an error with its reason, or a warning where code is 01000';
@@ -1564,8 +1627,14 @@ COMMENT ON FUNCTION @extschema@.idempotency_contract_settings(@extschema@.operat
 COMMENT ON FUNCTION @extschema@.idempotency_contract_defaults() IS 'Internal: default settings of a contract, by name';
 COMMENT ON FUNCTION @extschema@.idempotency_change_contract(pg_catalog.text, pg_catalog.jsonb) IS 'Internal: changes settings of a contract, and returns whether it exists';
 COMMENT ON FUNCTION @extschema@.idempotency_write_contract(@extschema@.operation_contract, pg_catalog.text[], pg_catalog.bool) IS 'Internal: inserts or changes a contract, for define_operation() and alter_operation()';
-COMMENT ON FUNCTION @extschema@.define_operation IS 'Defines an operation; settings that are not passed have their defaults. Does nothing if the operation is already defined with the same settings. Errors: 22023 invalid value, 42710 defined with other settings, which are listed, 42501 not the owner';
-COMMENT ON FUNCTION @extschema@.alter_operation IS 'Changes the settings that are passed, and resets those that reset names to their defaults. Existing records are compared as before. Errors: 22023 invalid value, 42704 not defined, 42501 not the owner';
+COMMENT ON FUNCTION @extschema@.define_operation(
+    text, interval, interval, interval, bool, text[], int4[], bool, int4, int4, int4, interval, bool, text[], jsonb,
+    text, text[], text, text[]
+) IS 'Defines an operation; settings that are not passed have their defaults. Does nothing if the operation is already defined with the same settings. Errors: 22023 invalid value, 42710 defined with other settings, which are listed, 42501 not the owner';
+COMMENT ON FUNCTION @extschema@.alter_operation(
+    text, interval, interval, interval, bool, text[], int4[], bool, int4, int4, int4, interval, bool, text[], jsonb,
+    text, text[], text, text[], text[]
+) IS 'Changes the settings that are passed, and resets those that reset names to their defaults. Existing records are compared as before. Errors: 22023 invalid value, 42704 not defined, 42501 not the owner';
 COMMENT ON FUNCTION @extschema@.drop_operation(pg_catalog.text) IS 'Resets an operation to the default settings; its records remain. Errors: 42704 not defined, 42501 not the owner';
 COMMENT ON VIEW @extschema@.idempotency_operations IS 'Effective settings of the operations';
 COMMENT ON FUNCTION @extschema@.debit_once(pg_catalog.int8, pg_catalog.text, pg_catalog.int8) IS 'Debits an account once per key and returns {"balance": n}; a retry gets the first response. Errors: 22023 invalid argument, key reused with a different request, or abandoned, 23503 no such account, 42501 scope not granted, 55P03 key held by another transaction, P0001 insufficient balance';
@@ -1739,7 +1808,7 @@ BEGIN
     PERFORM pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true);
     PERFORM @extschema@.idempotency_execute(pg_catalog.array_agg(pg_catalog.format('ALTER ROUTINE %s OWNER TO %s', p.oid::pg_catalog.regprocedure, o.proowner::pg_catalog.regrole)))
       FROM pg_catalog.pg_proc AS p
-      JOIN pg_catalog.pg_proc AS o ON o.oid OPERATOR(pg_catalog.=) '@extschema@.grant_idempotency'::pg_catalog.regproc AND o.proowner OPERATOR(pg_catalog.<>) p.proowner
+      JOIN pg_catalog.pg_proc AS o ON o.oid OPERATOR(pg_catalog.=) '@extschema@.grant_idempotency(regrole, text, text[], text)'::pg_catalog.regprocedure AND o.proowner OPERATOR(pg_catalog.<>) p.proowner
      WHERE p.oid OPERATOR(pg_catalog.=) ANY (new);
     PERFORM @extschema@.idempotency_execute(pg_catalog.array_agg(pg_catalog.format('REVOKE ALL ON ROUTINE %s FROM %s CASCADE', p.oid::pg_catalog.regprocedure,
                CASE WHEN a.grantee OPERATOR(pg_catalog.=) 0 THEN 'PUBLIC' ELSE a.grantee::pg_catalog.regrole::pg_catalog.text END)))

@@ -15,6 +15,21 @@
 -- As in the install script, unqualified names are those of the system.
 SET LOCAL search_path = pg_catalog, pg_temp;
 
+-- The schema's owner could rename it while this script waits for a lock, and create other functions under its name.
+-- The row lock prevents that until the transaction ends.
+DO $do$
+BEGIN
+    PERFORM FROM pg_extension AS e JOIN pg_namespace AS n ON n.oid = e.extnamespace
+      WHERE e.extname = 'idempotency' AND n.oid = '@extschema@'::regnamespace
+        AND n.nspname = (parse_ident('@extschema@'))[1]
+        FOR KEY SHARE OF n;
+    IF NOT FOUND THEN
+        RAISE object_in_use USING MESSAGE = 'schema @extschema@ was changed concurrently',
+            HINT = 'Run the command again in a new transaction.';
+    END IF;
+END
+$do$;
+
 -- Citus runs this script on every node, so the individual statements must not be propagated.
 SELECT set_config('idempotency_update.ddl_propagation', current_setting('citus.enable_ddl_propagation'), true),
        set_config('citus.enable_ddl_propagation', 'off', true)
@@ -29,6 +44,51 @@ EXCEPTION WHEN undefined_function THEN
     RAISE EXCEPTION USING ERRCODE = 'object_not_in_prerequisite_state',
         MESSAGE = 'this session has the library of an earlier version of "idempotency"',
         HINT = 'Update from a new session. If idempotency is in shared_preload_libraries, restart the server first.';
+END
+$do$;
+
+-- The tables' owner could replace a column with one of a custom type, whose casts and constraints this script would run
+-- as superuser. The locks keep the columns in place. pg_typeof() sees them even if the transaction's snapshot is older.
+DO $do$
+DECLARE
+    relation text;
+    columns text[];
+    name text;
+    type regtype;
+BEGIN
+    FOR relation, columns IN VALUES
+        ('@extschema@.idempotency_record', '{scope, operation, request_key, state, request, response, http_status,
+            sqlstate, message, detail, hint, comparison, created_at, completed_at, attempt, token, lease_until,
+            recovery_point, recovery_data, provider_key}'),
+        ('@extschema@.operation_contract', '{operation, retention, tombstone_retention, retry_window, save_refusals,
+            refusal_sqlstates, transient_statuses, key_required, max_key_bytes, max_request_bytes, max_response_bytes,
+            lease, repeatable, ignored_paths, default_values, keep_request, redacted_request_paths, keep_response,
+            redacted_response_paths}'),
+        ('@extschema@.account', '{account_id, balance}'),
+        ('@extschema@.request_result', '{account_id, operation, request_key, request, response, created_at}'),
+        ('@extschema@.processed_message', '{subscriber, message_id, account_id, amount, message, processed_at}'),
+        ('@extschema@.accepted_message', '{subscriber, message_id, message, comparison, accepted_at}'),
+        ('@extschema@.accepted_position', '{subscriber, stream, position, accepted_at}'),
+        ('@extschema@.idempotency_attempt_history', '{scope, operation, request_key, entry_id, happened_at, event,
+            attempt, token, note, role, login_role, application_name}'),
+        ('@extschema@.idempotency_provider_secret', '{only_one, secret, made_at}'),
+        ('@extschema@.idempotency_late_transaction', '{transaction_id, seen_at, last_transaction_id}'),
+        ('@extschema@.idempotency_purge_state', '{relation, round, next_block, next_item, blocks_total, blocks_read,
+            records_purged, started_at, finished_at}'),
+        ('@extschema@.idempotency_grant', '{role, access, scopes, scope_setting}')
+    LOOP
+        EXECUTE format('LOCK TABLE ONLY %s IN ACCESS SHARE MODE', relation);
+        FOREACH name IN ARRAY columns LOOP
+            EXECUTE format('SELECT pg_typeof((NULL::%s).%I)', relation, name) INTO type;
+            -- Types that are not built in have OIDs from 16384.
+            IF type::oid >= 16384 THEN
+                RAISE object_not_in_prerequisite_state USING
+                    MESSAGE = format('cannot update extension "idempotency": column "%s" of table %s has type %s',
+                                     name, relation, type),
+                    HINT = 'Restore the original type of the column, and repeat the update.';
+            END IF;
+        END LOOP;
+    END LOOP;
 END
 $do$;
 
@@ -73,8 +133,8 @@ $do$;
 -- Tables
 
 -- The new constraint lists every column. It is validated as a superuser, so no cast of a user-defined type may run.
-SELECT @extschema@.idempotency_raise('55000', 'cannot update extension "idempotency": the columns of table "operation_contract" were changed',
-           'Move added columns to a separate table, restore the original column types, and repeat the update.', NULL)
+SELECT @extschema@.idempotency_raise('55000'::text, 'cannot update extension "idempotency": the columns of table "operation_contract" were changed'::text,
+           'Move added columns to a separate table, restore the original column types, and repeat the update.'::text, NULL::text)
   FROM pg_attribute AS a
   JOIN pg_type AS t ON t.oid = a.atttypid
  WHERE a.attrelid = '@extschema@.operation_contract'::regclass AND a.attnum > 0
@@ -123,9 +183,9 @@ SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     -- Not a member of that role or a superuser: triggers of the owner would run with their privileges.
     SELECT @extschema@.idempotency_raise(
-               '42501', 'must be owner of the tables of extension "idempotency"',
+               '42501'::text, 'must be owner of the tables of extension "idempotency"'::text,
                format('Run SET ROLE %I first, even as a superuser.', pg_get_userbyid(c.relowner)),
-               NULL)
+               NULL::text)
       FROM pg_class AS c
      WHERE c.oid = '@extschema@.operation_contract'::regclass
        AND pg_get_userbyid(c.relowner) <> CURRENT_USER;
@@ -135,7 +195,7 @@ CREATE OR REPLACE FUNCTION @extschema@.idempotency_check_contract(contract @exts
 LANGUAGE sql STABLE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    SELECT @extschema@.idempotency_raise('22023', p.problem, p.advice)
+    SELECT @extschema@.idempotency_raise('22023'::text, p.problem, p.advice, 'idempotency_invalid_argument'::text)
       FROM (SELECT v.problem, COALESCE(v.advice, 'The valid settings are listed under "Operations" in the reference.') AS advice
               FROM (VALUES
         (1, contract.operation !~ '^[a-z0-9][a-z0-9_.-]*:v[0-9]+$'
@@ -202,12 +262,12 @@ BEGIN ATOMIC
              WHERE v.is_so
              ORDER BY v.n
              LIMIT 1) AS p;
-    SELECT @extschema@.idempotency_raise('01000', 'retention is shorter than a day',
-               'Retain records for longer than a client or queue may still retry.')
+    SELECT @extschema@.idempotency_raise('01000'::text, 'retention is shorter than a day'::text,
+               'Retain records for longer than a client or queue may still retry.'::text, 'idempotency_invalid_argument'::text)
      WHERE contract.retention < '1 day'::interval;
     -- Only a warning, because dumps of earlier versions may list these classes.
-    SELECT @extschema@.idempotency_raise('01000', 'refusal_sqlstates of classes 72 and F0 are ignored',
-               'These classes are server failures, which are never stored. Remove them from the contract.')
+    SELECT @extschema@.idempotency_raise('01000'::text, 'refusal_sqlstates of classes 72 and F0 are ignored'::text,
+               'These classes are server failures, which are never stored. Remove them from the contract.'::text, 'idempotency_invalid_argument'::text)
      WHERE EXISTS (SELECT FROM unnest(contract.refusal_sqlstates) AS s WHERE s ~ '^(72|F0)');
     SELECT true;
 END;
@@ -264,7 +324,7 @@ LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 SET intervalstyle = postgres
 BEGIN ATOMIC
-    SELECT @extschema@.idempotency_update_contract(NULL, operation, changes);
+    SELECT @extschema@.idempotency_update_contract(NULL::@extschema@.operation_contract, operation, changes);
 END;
 
 CREATE FUNCTION @extschema@.idempotency_argument_settings() RETURNS text[]
@@ -308,7 +368,7 @@ SET search_path = pg_catalog, pg_temp
 SET intervalstyle = postgres
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_require_owner();
-    SELECT @extschema@.idempotency_raise('22023', p.problem, p.advice)
+    SELECT @extschema@.idempotency_raise('22023'::text, p.problem, p.advice, 'idempotency_invalid_argument'::text)
       FROM (SELECT v.problem, v.advice
               FROM unnest(reset) AS r
              CROSS JOIN LATERAL (VALUES
@@ -320,19 +380,19 @@ BEGIN ATOMIC
              WHERE v.is_so
              ORDER BY v.n
              LIMIT 1) AS p;
-    SELECT @extschema@.idempotency_raise('22023', 'operation must not be null', 'Pass a name and a version, as in place-order:v1.')
+    SELECT @extschema@.idempotency_raise('22023'::text, 'operation must not be null'::text, 'Pass a name and a version, as in place-order:v1.'::text, 'idempotency_invalid_argument'::text)
      WHERE is_new AND (given).operation IS NULL;
     -- An existing contract is not changed, so that a migration can be repeated.
-    SELECT @extschema@.idempotency_raise('42710', format('operation is already defined with other settings: %s', d.names),
-               'Change it with alter_operation(), or define a new version.')
+    SELECT @extschema@.idempotency_raise('42710'::text, format('operation is already defined with other settings: %s', d.names),
+               'Change it with alter_operation(), or define a new version.'::text, 'idempotency_invalid_argument'::text)
       FROM (SELECT string_agg(s.key, ', ' ORDER BY s.key COLLATE "C") AS names
               FROM jsonb_each(CASE WHEN is_new THEN
                        @extschema@.idempotency_comparable_settings(@extschema@.idempotency_insert_contract(given)) END) AS s
              WHERE s.key = ANY (@extschema@.idempotency_argument_settings())
                AND s.value <> (SELECT @extschema@.idempotency_comparable_settings(given)) -> s.key) AS d
      WHERE d.names IS NOT NULL;
-    SELECT @extschema@.idempotency_raise('42704', format('operation "%s" is not defined', left((given).operation, 255)),
-               'Define it with define_operation().')
+    SELECT @extschema@.idempotency_raise('42704'::text, format('operation "%s" is not defined', left((given).operation, 255)),
+               'Define it with define_operation().'::text, 'idempotency_invalid_argument'::text)
      WHERE CASE WHEN NOT is_new THEN NOT @extschema@.idempotency_change_contract((given).operation,
                COALESCE((SELECT jsonb_object_agg(r, NULL::text) FROM unnest(reset) AS r), '{}')
                || @extschema@.idempotency_contract_settings(given)
@@ -369,7 +429,7 @@ BEGIN ATOMIC
         operation, retention, tombstone_retention, retry_window, save_refusals, refusal_sqlstates, transient_statuses,
         key_required, max_key_bytes, max_request_bytes, max_response_bytes, lease, repeatable, ignored_paths,
         default_values, keep_request, redacted_request_paths, keep_response, redacted_response_paths, NULL, NULL
-    )::@extschema@.operation_contract, NULL, true);
+    )::@extschema@.operation_contract, NULL::text[], true);
 END;
 
 CREATE OR REPLACE FUNCTION @extschema@.alter_operation(
@@ -457,14 +517,14 @@ LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_require_owner();
-    SELECT @extschema@.idempotency_raise('22023', 'operation must not be null', 'Pass a name and a version, as in place-order:v1.')
+    SELECT @extschema@.idempotency_raise('22023'::text, 'operation must not be null'::text, 'Pass a name and a version, as in place-order:v1.'::text, 'idempotency_invalid_argument'::text)
      WHERE operation IS NULL;
-    SELECT @extschema@.idempotency_raise('22023', p.problem, p.advice)
-      FROM @extschema@.idempotency_settings_problem(NULL, settings) AS p
+    SELECT @extschema@.idempotency_raise('22023'::text, p.problem, p.advice, 'idempotency_invalid_argument'::text)
+      FROM @extschema@.idempotency_settings_problem(NULL::@extschema@.operation_contract, settings) AS p
      WHERE p.problem IS NOT NULL;
     SELECT @extschema@.idempotency_insert_contract(
                jsonb_populate_record(NULL::@extschema@.operation_contract, jsonb_build_object('operation', operation)));
-    SELECT @extschema@.idempotency_raise('40001', 'operation was dropped concurrently', 'Retry the transaction.', NULL)
+    SELECT @extschema@.idempotency_raise('40001'::text, 'operation was dropped concurrently'::text, 'Retry the transaction.'::text, NULL::text)
      WHERE NOT @extschema@.idempotency_change_contract(operation, settings);
 END;
 
@@ -473,9 +533,9 @@ LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_require_owner();
-    SELECT @extschema@.idempotency_raise('42704', format('operation "%s" is not defined', left(operation, 255)),
-               'The view idempotency_operations lists the defined operations.')
-     WHERE NOT @extschema@.idempotency_delete_contract(NULL, operation);
+    SELECT @extschema@.idempotency_raise('42704'::text, format('operation "%s" is not defined', left(operation, 255)),
+               'The view idempotency_operations lists the defined operations.'::text, 'idempotency_invalid_argument'::text)
+     WHERE NOT @extschema@.idempotency_delete_contract(NULL::@extschema@.operation_contract, operation);
 END;
 
 CREATE OR REPLACE VIEW @extschema@.idempotency_operations WITH (security_barrier) AS
@@ -898,11 +958,11 @@ LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_require_owner();
-    SELECT @extschema@.idempotency_raise('22023', 'query must not be null', 'Pass a value for every argument.')
+    SELECT @extschema@.idempotency_raise('22023'::text, 'query must not be null'::text, 'Pass a value for every argument.'::text, 'idempotency_invalid_argument'::text)
      WHERE query IS NULL;
     -- With a valid request, so that a conflict can only come from the operation.
-    SELECT @extschema@.idempotency_raise('22023', i.conflict, 'Pass the name of your operation, as in place-order:v1.')
-      FROM @extschema@.idempotency_imported('-', operation, '-', NULL, '0', 200) AS i
+    SELECT @extschema@.idempotency_raise('22023'::text, i.conflict, 'Pass the name of your operation, as in place-order:v1.'::text, 'idempotency_invalid_argument'::text)
+      FROM @extschema@.idempotency_imported('-'::text, operation, '-'::text, NULL::jsonb, '0'::jsonb, 200) AS i
      WHERE i.conflict IS NOT NULL;
     SELECT @extschema@.idempotency_require_columns(query, query_path, ARRAY['scope::pg_catalog.text', 'request_key::pg_catalog.text',
         'request::pg_catalog.jsonb', 'response::pg_catalog.jsonb', 'http_status::pg_catalog.int4', 'created_at::pg_catalog.timestamptz'], max_rows);
@@ -914,7 +974,7 @@ SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_require_import(operation, query, query_path, 0);
     SELECT @extschema@.idempotency_import_source(query, query_path,
-        '{scope,request_key,request,response,http_status,created_at}', '{text,text,jsonb,jsonb,int4,timestamptz}');
+        '{scope,request_key,request,response,http_status,created_at}'::text[], '{text,text,jsonb,jsonb,int4,timestamptz}'::text[]);
 END;
 
 CREATE OR REPLACE FUNCTION @extschema@.find_request_import_conflicts(
@@ -930,7 +990,7 @@ LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT r.scope, r.request_key, r.conflict
-      FROM @extschema@.idempotency_read_requests(operation, @extschema@.idempotency_request_import_source(operation, query, query_path), query_path, NULL) AS r
+      FROM @extschema@.idempotency_read_requests(operation, @extschema@.idempotency_request_import_source(operation, query, query_path), query_path, NULL::int4) AS r
      WHERE r.conflict IS NOT NULL
      ORDER BY r.scope COLLATE "C", r.request_key COLLATE "C", r.conflict COLLATE "C";
 END;
@@ -944,7 +1004,7 @@ CREATE OR REPLACE FUNCTION @extschema@.import_requests(
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    SELECT @extschema@.idempotency_raise('22023', 'max_rows must be at least 1', 'Pass the number of records to import per call, such as 10000.')
+    SELECT @extschema@.idempotency_raise('22023'::text, 'max_rows must be at least 1'::text, 'Pass the number of records to import per call, such as 10000.'::text, 'idempotency_invalid_argument'::text)
      WHERE COALESCE(max_rows, 0) < 1;
     SELECT w.written
       FROM @extschema@.idempotency_write_requests(operation, @extschema@.idempotency_request_import_source(operation, query, query_path), max_rows, query_path) AS w;
@@ -1019,15 +1079,15 @@ LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_require_owner();
-    SELECT @extschema@.idempotency_raise('22023', problem, 'Pass a value for every argument.')
+    SELECT @extschema@.idempotency_raise('22023'::text, problem, 'Pass a value for every argument.'::text, 'idempotency_invalid_argument'::text)
      WHERE other IS NULL;
-    SELECT @extschema@.idempotency_raise('22023', 'the name of a subscriber must have 1 to 255 bytes and must not be blank',
-               'Use the subscriber name that the consumers pass to accept_message().')
+    SELECT @extschema@.idempotency_raise('22023'::text, 'the name of a subscriber must have 1 to 255 bytes and must not be blank'::text,
+               'Use the subscriber name that the consumers pass to accept_message().'::text, 'idempotency_invalid_argument'::text)
      WHERE NOT COALESCE(octet_length(name) <= 255 AND name ~ '[^ \t\n\f\r]', false);
     -- On a Citus worker, this look-up raises an error if the table is not distributed.
-    SELECT FROM pg_extension AS e WHERE CASE WHEN e.extname = 'citus' THEN EXISTS (SELECT FROM @extschema@.find_request(name, 'accept:v1', '-')) END;
-    SELECT @extschema@.idempotency_raise('55000', 'the history of a subscriber can only be changed at isolation level READ COMMITTED',
-               'Use READ COMMITTED. An older snapshot could miss recently accepted messages, which would then be applied again.', 'idempotency_wrong_state')
+    SELECT FROM pg_extension AS e WHERE CASE WHEN e.extname = 'citus' THEN EXISTS (SELECT FROM @extschema@.find_request(name, 'accept:v1'::text, '-'::text)) END;
+    SELECT @extschema@.idempotency_raise('55000'::text, 'the history of a subscriber can only be changed at isolation level READ COMMITTED'::text,
+               'Use READ COMMITTED. An older snapshot could miss recently accepted messages, which would then be applied again.'::text, 'idempotency_wrong_state'::text)
      WHERE current_setting('transaction_isolation') = ANY (ARRAY['repeatable read', 'serializable']);
 END;
 
@@ -1120,11 +1180,11 @@ CREATE OR REPLACE FUNCTION @extschema@.find_import_conflicts(
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    SELECT @extschema@.idempotency_require_subscriber(subscriber, query, 'query must not be null');
+    SELECT @extschema@.idempotency_require_subscriber(subscriber, query, 'query must not be null'::text);
     SELECT @extschema@.idempotency_require_columns(query, query_path, ARRAY['message_id::pg_catalog.text', 'accepted_at::pg_catalog.timestamptz'], 0);
     SELECT h.message_id, h.conflict
       FROM @extschema@.idempotency_read_history(subscriber,
-               @extschema@.idempotency_import_source(query, query_path, '{message_id,accepted_at}', '{text,timestamptz}'), query_path) AS h
+               @extschema@.idempotency_import_source(query, query_path, '{message_id,accepted_at}'::text[], '{text,timestamptz}'::text[]), query_path) AS h
      WHERE h.conflict IS NOT NULL
      ORDER BY h.message_id COLLATE "C", h.conflict COLLATE "C";
 END;
@@ -1137,17 +1197,17 @@ CREATE OR REPLACE FUNCTION @extschema@.import_messages(
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    SELECT @extschema@.idempotency_require_subscriber(subscriber, query, 'query must not be null');
+    SELECT @extschema@.idempotency_require_subscriber(subscriber, query, 'query must not be null'::text);
     SELECT @extschema@.idempotency_require_columns(query, query_path, ARRAY['message_id::pg_catalog.text', 'accepted_at::pg_catalog.timestamptz'], 0);
     SELECT i.written
       FROM @extschema@.idempotency_import_history(subscriber,
-               @extschema@.idempotency_import_source(query, query_path, '{message_id,accepted_at}', '{text,timestamptz}'), query_path) AS i
-     WHERE (SELECT @extschema@.idempotency_raise('22023',
+               @extschema@.idempotency_import_source(query, query_path, '{message_id,accepted_at}'::text[], '{text,timestamptz}'::text[]), query_path) AS i
+     WHERE (SELECT @extschema@.idempotency_raise('22023'::text,
                        format('no messages were imported: conflicts in %s of the rows', i.conflicts),
-                       'find_import_conflicts() lists them, with the reason.')
+                       'find_import_conflicts() lists them, with the reason.'::text, 'idempotency_invalid_argument'::text)
              WHERE i.conflicts > 0) IS NULL
-       AND (SELECT @extschema@.idempotency_raise('40001', 'a message was accepted during the import',
-                       'Stop the consumers of this subscriber, and import again.', NULL)
+       AND (SELECT @extschema@.idempotency_raise('40001'::text, 'a message was accepted during the import'::text,
+                       'Stop the consumers of this subscriber, and import again.'::text, NULL::text)
              WHERE i.conflicts = 0 AND i.written < i.new) IS NULL;
 END;
 
@@ -1327,7 +1387,7 @@ BEGIN ATOMIC
      WHERE ctid = ANY (ARRAY(
                SELECT l.ctid FROM @extschema@.idempotency_late_transaction AS l
                 WHERE l.seen_at < (
-                          SELECT LEAST(min(e.expired_before), @extschema@.idempotency_before('1 year'::interval))
+                          SELECT LEAST(min(e.expired_before), @extschema@.idempotency_before('1 year'::interval, '0'::interval))
                             FROM @extschema@.idempotency_expiry() AS e)
                   FOR UPDATE SKIP LOCKED));
 END;
@@ -1567,16 +1627,16 @@ BEGIN ATOMIC
           FROM @extschema@.idempotency_citus_tables() AS t
          WHERE NOT @extschema@.idempotency_is_distributed(t.relation)
     )
-    SELECT @extschema@.idempotency_raise('55000',
+    SELECT @extschema@.idempotency_raise('55000'::text,
                format(CASE WHEN t.is_reference THEN 'table %s on worker %s differs from the coordinator''s'
                            ELSE 'table %s has local rows on worker %s' END, t.relation, n.node),
-               'Distribution keeps only the coordinator''s rows. Copy any rows worth keeping to the coordinator, then delete all rows of this table on the worker.', NULL)
+               'Distribution keeps only the coordinator''s rows. Copy any rows worth keeping to the coordinator, then delete all rows of this table on the worker.'::text, NULL::text)
       FROM local AS t
      CROSS JOIN LATERAL @extschema@.idempotency_query_nodes(format('SELECT %s(%L::pg_catalog.regclass, %L::pg_catalog.int4)',
                '@extschema@.idempotency_row_digests(regclass, int4)'::regprocedure::regproc, t.relation,
                CASE WHEN NOT t.is_reference THEN 1 END)) AS n
      WHERE n.is_worker
-       AND NOT n.result::text[] <@ CASE WHEN t.is_reference THEN @extschema@.idempotency_row_digests(t.relation, NULL) ELSE '{}' END;
+       AND NOT n.result::text[] <@ CASE WHEN t.is_reference THEN @extschema@.idempotency_row_digests(t.relation, NULL::int4) ELSE '{}' END;
 END;
 
 CREATE FUNCTION @extschema@.idempotency_prepare_node(owner regrole) RETURNS void
@@ -1782,13 +1842,13 @@ LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 SET citus.enable_ddl_propagation = off
 BEGIN ATOMIC
-    SELECT @extschema@.idempotency_raise('42501', 'must be superuser to transfer extension "idempotency" to another owner',
-               'The new owner needs the grant option on the extension''s functions, which only their owner can give.', NULL)
+    SELECT @extschema@.idempotency_raise('42501'::text, 'must be superuser to transfer extension "idempotency" to another owner'::text,
+               'The new owner needs the grant option on the extension''s functions, which only their owner can give.'::text, NULL::text)
       FROM pg_roles AS r
      WHERE r.rolname = CURRENT_USER AND NOT r.rolsuper;
-    SELECT @extschema@.idempotency_raise('01000',
+    SELECT @extschema@.idempotency_raise('01000'::text,
                format('extension "idempotency" is still owned by role %s, which can drop it with all its tables', e.extowner::regrole),
-               format('REASSIGN OWNED BY %s TO %s changes its owner, and that of everything else that the role owns in this database.', e.extowner::regrole, c.relowner::regrole), NULL)
+               format('REASSIGN OWNED BY %s TO %s changes its owner, and that of everything else that the role owns in this database.', e.extowner::regrole, c.relowner::regrole), NULL::text)
       FROM pg_extension AS e
       JOIN pg_class AS c ON c.oid = '@extschema@.idempotency_grant'::regclass
       JOIN pg_roles AS r ON r.oid = e.extowner
@@ -1845,7 +1905,7 @@ LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_require_owner();
-    SELECT @extschema@.idempotency_raise('22023', p.problem, p.advice)
+    SELECT @extschema@.idempotency_raise('22023'::text, p.problem, p.advice, 'idempotency_invalid_argument'::text)
       FROM (SELECT v.problem, v.advice
               FROM (VALUES
         (1, NOT EXISTS (SELECT FROM pg_roles AS r
@@ -1888,12 +1948,12 @@ LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_require_owner();
-    SELECT @extschema@.idempotency_raise('22023',
+    SELECT @extschema@.idempotency_raise('22023'::text,
                CASE WHEN role IS NULL THEN 'role must not be null' ELSE 'access must be use, read, support or operate' END,
-               'Pass an existing role and the access level to revoke. Omit access to revoke all levels.')
+               'Pass an existing role and the access level to revoke. Omit access to revoke all levels.'::text, 'idempotency_invalid_argument'::text)
      WHERE role IS NULL OR access <> ALL (ARRAY['use', 'read', 'support', 'operate']);
-    SELECT @extschema@.idempotency_store_grant(role, access, NULL, NULL)
-     WHERE NOT @extschema@.idempotency_propagate_grant(role, access, NULL, NULL);
+    SELECT @extschema@.idempotency_store_grant(role, access, NULL::text[], NULL::text)
+     WHERE NOT @extschema@.idempotency_propagate_grant(role, access, NULL::text[], NULL::text);
 END;
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_next_statement(
@@ -1940,7 +2000,7 @@ CREATE OR REPLACE VIEW @extschema@.idempotency_estimate WITH (security_barrier) 
            FROM @extschema@.accepted_message AS s TABLESAMPLE system
                 (LEAST(100, 838860800.0 / GREATEST(1, pg_relation_size('@extschema@.accepted_message')))) REPEATABLE (1) LIMIT 200000)
     ), expiry AS MATERIALIZED (
-        SELECT c.operation, @extschema@.idempotency_before(c.retention) AS expired_before,
+        SELECT c.operation, @extschema@.idempotency_before(c.retention, '0'::interval) AS expired_before,
                @extschema@.idempotency_before(c.retention, c.tombstone_retention) AS forgotten_before
           FROM @extschema@.operation_contract AS c
          WHERE c.retention IS NOT NULL
@@ -2023,8 +2083,8 @@ CREATE OR REPLACE VIEW @extschema@.idempotency_attention WITH (security_barrier)
       FROM @extschema@.idempotency_unfinished_attempt AS r
      CROSS JOIN LATERAL (SELECT CASE WHEN r.state = 'unknown' THEN 'unknown' ELSE 'stale' END) AS a (kind)
      WHERE (r.state = 'unknown' OR r.unsettled_from <= clock_timestamp())
-       AND ((SELECT @extschema@.idempotency_has_access('read'))
-            OR @extschema@.idempotency_has_access('read', r.scope))
+       AND ((SELECT @extschema@.idempotency_has_access('read'::text, NULL::text))
+            OR @extschema@.idempotency_has_access('read'::text, r.scope))
     UNION ALL
     SELECT 'prepared', NULL, NULL, NULL, p.prepared,
            format('Prepared transaction %L of role %I has written records, and calls with their keys wait for it. Ask its transaction manager whether to commit it or roll it back.',
@@ -2042,14 +2102,14 @@ CREATE OR REPLACE VIEW @extschema@.idempotency_attention WITH (security_barrier)
                               '@extschema@.idempotency_record'::regclass, '@extschema@.request_result'::regclass,
                               '@extschema@.processed_message'::regclass, '@extschema@.accepted_message'::regclass,
                               '@extschema@.accepted_position'::regclass]::oid[]))
-       AND (SELECT @extschema@.idempotency_has_access('read'))
+       AND (SELECT @extschema@.idempotency_has_access('read'::text, NULL::text))
     UNION ALL
     SELECT 'purge', NULL, e.operation, NULL, e.expired_since,
            format('About %s records have expired and are not purged.', e.expired_records),
-           @extschema@.idempotency_next_statement('purge', NULL, NULL, NULL)
+           @extschema@.idempotency_next_statement('purge'::text, NULL::text, NULL::text, NULL::text)
       FROM @extschema@.idempotency_estimate AS e
      WHERE e.expired_records > 0
-       AND (SELECT @extschema@.idempotency_has_access('read'));
+       AND (SELECT @extschema@.idempotency_has_access('read'::text, NULL::text));
 
 CREATE OR REPLACE VIEW @extschema@.idempotency_metrics WITH (security_barrier) AS
     WITH counter AS (
@@ -2100,7 +2160,7 @@ CREATE OR REPLACE VIEW @extschema@.idempotency_metrics WITH (security_barrier) A
       LEFT JOIN attempt AS a ON a.operation = o.operation
       LEFT JOIN estimate AS e ON e.operation = o.operation
       LEFT JOIN @extschema@.operation_contract AS k ON k.operation = o.operation
-     WHERE (SELECT @extschema@.idempotency_has_access('read'));
+     WHERE (SELECT @extschema@.idempotency_has_access('read'::text, NULL::text));
 
 CREATE OR REPLACE FUNCTION @extschema@.explain_request(
     scope text,
@@ -2197,9 +2257,9 @@ BEGIN ATOMIC
         (1, l.state = 'unknown',
             format('The outcome of attempt %s is unknown: the provider may have been called. Retries are rejected until it is reconciled.', l.attempt)),
         (2, l.state = 'unknown',
-            concat('Next: ', @extschema@.idempotency_next_statement('unknown', scope, operation, request_key))),
+            concat('Next: ', @extschema@.idempotency_next_statement('unknown'::text, scope, operation, request_key))),
         (2, u.is_stale,
-            concat('Next: ', @extschema@.idempotency_next_statement('stale', scope, operation, request_key))),
+            concat('Next: ', @extschema@.idempotency_next_statement('stale'::text, scope, operation, request_key))),
         (3, s.holder IS NOT NULL,
             CASE WHEN l.state IS NULL
                  THEN format('%s holds the key%s, and has not committed. Calls with the key wait for it%s.', s.holder,
@@ -2315,7 +2375,7 @@ BEGIN ATOMIC
     SELECT @extschema@.idempotency_execute(ARRAY[format('SELECT run_command_on_all_nodes(%L)',
                format('SELECT %s', '@extschema@.idempotency_compact_late_transactions()'::regprocedure))]);
     SELECT max(bytes) / current_setting('block_size')::int8
-      FROM @extschema@.idempotency_query_shards(records, 'SELECT pg_catalog.pg_relation_size(%L)') AS bytes;
+      FROM @extschema@.idempotency_query_shards(records, 'SELECT pg_catalog.pg_relation_size(%L)'::text) AS bytes;
 END;
 
 CREATE FUNCTION @extschema@.idempotency_purge_shards(
@@ -2476,7 +2536,7 @@ BEGIN ATOMIC
                CASE WHEN t.built_in IS NULL THEN '100 + COALESCE(pg_column_size(r.request), 0) + COALESCE(pg_column_size(r.response), 0)' ELSE '1' END,
                weight, s.total_bytes, 100 / weight)
       FROM caller AS c, @extschema@.idempotency_record_tables() AS t, to_regclass(format('%s.%I', c.schema, t.table_name)) AS records,
-           @extschema@.idempotency_shard_expressions(records, NULL) AS e,
+           @extschema@.idempotency_shard_expressions(records, NULL::text[]) AS e,
            @extschema@.idempotency_table_sizes(records) AS s, GREATEST(1, s.heap_bytes / 8388608.0) AS weight
      WHERE source = 'idempotency_estimate' AND read_scopes IS NULL;
 END;
@@ -2497,7 +2557,7 @@ BEGIN
         ('idempotency_attention', 'idempotency_unfinished_attempt'), ('idempotency_metrics', 'idempotency_unfinished_attempt'),
         ('idempotency_metrics', 'operation_contract'), ('idempotency_operations', 'operation_contract')
     LOOP
-        SELECT format('SELECT * FROM %s.idempotency_read_distributed(%L) AS distributed (%s)', schema, source,
+        SELECT format('SELECT * FROM %s.idempotency_read_distributed(%L::text) AS distributed (%s)', schema, source,
                       string_agg(format('%I %s%s', a.attname, a.atttypid::regtype, ' COLLATE ' || NULLIF(a.attcollation, 0)::regcollation), ', ' ORDER BY a.attnum))
           INTO query
           FROM pg_attribute AS a
@@ -2766,7 +2826,10 @@ COMMENT ON FUNCTION @extschema@.idempotency_argument_settings() IS
     'Internal: names of the settings that are arguments of define_operation() and alter_operation()';
 COMMENT ON FUNCTION @extschema@.idempotency_comparable_settings(@extschema@.operation_contract) IS
     'Internal: effective settings of a contract, normalized for comparison by define_operation()';
-COMMENT ON FUNCTION @extschema@.define_operation IS
+COMMENT ON FUNCTION @extschema@.define_operation(
+    text, interval, interval, interval, bool, text[], int4[], bool, int4, int4, int4, interval, bool, text[], jsonb,
+    text, text[], text, text[]
+) IS
     'Defines an operation; settings that are not passed have their defaults. Does nothing if the operation is already defined with the same effective values of these settings. Errors: 22023 invalid value, 42710 defined with other settings, which are listed, 42501 not the owner';
 COMMENT ON FUNCTION @extschema@.idempotency_settings_problem(@extschema@.operation_contract, jsonb) IS
     'Internal: message and hint for the first setting with an unknown name or a value of the wrong type, or NULL';
@@ -2969,6 +3032,8 @@ BEGIN
                 WHERE d.classid = 'pg_class'::regclass AND c.oid = d.objid AND c.relname = ANY (names)
                ) AS o (name, creator, acl, owner, privilege)
          WHERE e.extname = 'idempotency'
+           -- The extension's owner can add their own objects to it. Those must not pass to a superuser.
+           AND pg_get_userbyid(o.creator) = CURRENT_USER
     LOOP
         EXECUTE format('ALTER %s OWNER TO %s', object.name, object.owner);
         FOR grantee IN SELECT DISTINCT a.grantee FROM aclexplode(object.acl) AS a WHERE a.grantee NOT IN (object.creator, object.owner) LOOP

@@ -6,6 +6,21 @@
 -- As in the install script, unqualified names are those of the system.
 SET LOCAL search_path = pg_catalog, pg_temp;
 
+-- The schema's owner could rename it while this script waits for a lock, and create other functions under its name.
+-- The row lock prevents that until the transaction ends.
+DO $do$
+BEGIN
+    PERFORM FROM pg_extension AS e JOIN pg_namespace AS n ON n.oid = e.extnamespace
+      WHERE e.extname = 'idempotency' AND n.oid = '@extschema@'::regnamespace
+        AND n.nspname = (parse_ident('@extschema@'))[1]
+        FOR KEY SHARE OF n;
+    IF NOT FOUND THEN
+        RAISE object_in_use USING MESSAGE = 'schema @extschema@ was changed concurrently',
+            HINT = 'Run the command again in a new transaction.';
+    END IF;
+END
+$do$;
+
 -- Citus runs this script on every node, so the individual statements must not be propagated.
 SELECT set_config('idempotency_update.ddl_propagation', current_setting('citus.enable_ddl_propagation'), true),
        set_config('citus.enable_ddl_propagation', 'off', true)
@@ -20,6 +35,53 @@ EXCEPTION WHEN undefined_function THEN
     RAISE EXCEPTION USING ERRCODE = 'object_not_in_prerequisite_state',
         MESSAGE = 'this session has the library of an earlier version of "idempotency"',
         HINT = 'Update from a new session. If idempotency is in shared_preload_libraries, restart the server first.';
+END
+$do$;
+
+-- The tables' owner could replace a column with one of a custom type, whose casts and constraints this script would run
+-- as superuser. The locks keep the columns in place. pg_typeof() sees them even if the transaction's snapshot is older.
+DO $do$
+DECLARE
+    relation text;
+    columns text[];
+    name text;
+    type regtype;
+BEGIN
+    FOR relation, columns IN VALUES
+        ('@extschema@.idempotency_record', '{scope, operation, request_key, state, request, response, http_status,
+            sqlstate, message, detail, hint, comparison, created_at, completed_at, attempt, token, lease_until,
+            recovery_point, recovery_data, provider_key}'),
+        ('@extschema@.operation_contract', '{operation, retention, tombstone_retention, retry_window, save_refusals,
+            refusal_sqlstates, transient_statuses, key_required, max_key_bytes, max_request_bytes, max_response_bytes,
+            lease, repeatable, ignored_paths, default_values, keep_request, redacted_request_paths, keep_response,
+            redacted_response_paths, repeatable_for, wait_timeout}'),
+        ('@extschema@.idempotency_purge_summary', '{relation, first_block, valid_during, fingerprint}'),
+        ('@extschema@.account', '{account_id, balance}'),
+        ('@extschema@.request_result', '{account_id, operation, request_key, request, response, created_at}'),
+        ('@extschema@.processed_message', '{subscriber, message_id, account_id, amount, message, processed_at}'),
+        ('@extschema@.accepted_message', '{subscriber, message_id, message, comparison, accepted_at}'),
+        ('@extschema@.accepted_position', '{subscriber, stream, position, accepted_at}'),
+        ('@extschema@.idempotency_attempt_history', '{scope, operation, request_key, entry_id, happened_at, event,
+            attempt, token, note, role, login_role, application_name}'),
+        ('@extschema@.idempotency_provider_secret', '{only_one, secret, made_at}'),
+        ('@extschema@.idempotency_late_transaction', '{transaction_id, seen_at, last_transaction_id}'),
+        ('@extschema@.idempotency_purge_state', '{relation, round, next_block, next_item, blocks_total, blocks_read,
+            records_purged, started_at, finished_at, blocks_skipped}'),
+        ('@extschema@.idempotency_grant_change', '{role, access, scopes, scope_setting}'),
+        ('@extschema@.idempotency_grant', '{role, access, scopes, scope_setting}')
+    LOOP
+        EXECUTE format('LOCK TABLE ONLY %s IN ACCESS SHARE MODE', relation);
+        FOREACH name IN ARRAY columns LOOP
+            EXECUTE format('SELECT pg_typeof((NULL::%s).%I)', relation, name) INTO type;
+            -- Types that are not built in have OIDs from 16384.
+            IF type::oid >= 16384 THEN
+                RAISE object_not_in_prerequisite_state USING
+                    MESSAGE = format('cannot update extension "idempotency": column "%s" of table %s has type %s',
+                                     name, relation, type),
+                    HINT = 'Restore the original type of the column, and repeat the update.';
+            END IF;
+        END LOOP;
+    END LOOP;
 END
 $do$;
 
@@ -140,12 +202,12 @@ CREATE OR REPLACE FUNCTION @extschema@.idempotency_check_contract(contract @exts
 LANGUAGE sql STABLE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    SELECT @extschema@.idempotency_raise('22023', p.problem, p.advice)
+    SELECT @extschema@.idempotency_raise('22023'::text, p.problem, p.advice, 'idempotency_invalid_argument'::text)
       FROM (SELECT v.problem,
                    COALESCE(v.advice, 'The valid settings are listed under "Operations" in the reference.') AS advice
               FROM (VALUES
         (1, contract.operation !~ '^[a-z0-9][a-z0-9_.-]*:v[0-9]+$'
-            OR octet_length(contract.operation) > @extschema@.idempotency_limit('max_name_bytes'),
+            OR octet_length(contract.operation) > @extschema@.idempotency_limit('max_name_bytes'::text),
             'operation must be a name and a version, as in place-order:v1',
             'A name has lower-case letters, digits, dots, dashes and underscores, and begins with a letter or digit.'),
         (2, contract.operation = ANY (SELECT @extschema@.idempotency_built_in_operations())
@@ -164,8 +226,8 @@ BEGIN ATOMIC
             OR contract.retry_window <= '0'::interval
             OR contract.lease <= '0'::interval,
             'retention, tombstone_retention, retry_window and lease must be greater than zero', NULL),
-        (3, contract.lease > make_interval(days => @extschema@.idempotency_limit('max_lease_days')),
-            format('lease must be at most %s days', @extschema@.idempotency_limit('max_lease_days')),
+        (3, contract.lease > make_interval(days => @extschema@.idempotency_limit('max_lease_days'::text)),
+            format('lease must be at most %s days', @extschema@.idempotency_limit('max_lease_days'::text)),
             'Use renew_attempt() to extend a lease.'),
         -- Compare in seconds, as a purge does. Comparing intervals would count a year as 360 days.
         (3, EXTRACT(epoch FROM contract.retention) < EXTRACT(epoch FROM contract.retry_window),
@@ -176,12 +238,12 @@ BEGIN ATOMIC
             'Use an interval shorter than the time for which the provider retains idempotency keys.'),
         (3, EXTRACT(epoch FROM contract.wait_timeout) < 0,
             'wait_timeout must not be negative', 'Use 0 for no wait, or null for idempotency.wait_timeout.'),
-        (4, contract.max_key_bytes NOT BETWEEN 1 AND @extschema@.idempotency_limit('max_key_bytes'),
-            format('max_key_bytes must be between 1 and %s', @extschema@.idempotency_limit('max_key_bytes')), NULL),
-        (5, contract.max_request_bytes NOT BETWEEN 1 AND @extschema@.idempotency_limit('max_body_bytes')
-            OR contract.max_response_bytes NOT BETWEEN 1 AND @extschema@.idempotency_limit('max_body_bytes'),
+        (4, contract.max_key_bytes NOT BETWEEN 1 AND @extschema@.idempotency_limit('max_key_bytes'::text),
+            format('max_key_bytes must be between 1 and %s', @extschema@.idempotency_limit('max_key_bytes'::text)), NULL),
+        (5, contract.max_request_bytes NOT BETWEEN 1 AND @extschema@.idempotency_limit('max_body_bytes'::text)
+            OR contract.max_response_bytes NOT BETWEEN 1 AND @extschema@.idempotency_limit('max_body_bytes'::text),
             format('max_request_bytes and max_response_bytes must be between 1 and %s',
-                   @extschema@.idempotency_limit('max_body_bytes')),
+                   @extschema@.idempotency_limit('max_body_bytes'::text)),
             'A row with two larger bodies could not be dumped.'),
         (6, (SELECT bool_or(s IS NULL OR s !~ '^[0-9A-Z]{5}$'
                     OR s ~ '^(00|01|02|08|25|40|53|54|57|58|XX)' OR s = '55P03')
@@ -201,9 +263,9 @@ BEGIN ATOMIC
             'of an array.'),
         (8, jsonb_typeof(contract.default_values) <> 'object',
             'default_values must be a JSON object', NULL),
-        (8, octet_length(contract.default_values::text) > @extschema@.idempotency_limit('max_default_values_bytes'),
+        (8, octet_length(contract.default_values::text) > @extschema@.idempotency_limit('max_default_values_bytes'::text),
             format('default_values must be at most %s MiB of text',
-                   @extschema@.idempotency_limit('max_default_values_bytes') >> 20),
+                   @extschema@.idempotency_limit('max_default_values_bytes'::text) >> 20),
             'Use fewer or smaller defaults, because each record stores a copy.'),
         (9, jsonb_path_exists(contract.default_values, 'strict $.** ? (exists (@."*" ? (@.type() != "object")))'),
             'a member * of default_values must be a JSON object',
@@ -219,12 +281,12 @@ BEGIN ATOMIC
              WHERE v.is_so
              ORDER BY v.n
              LIMIT 1) AS p;
-    SELECT @extschema@.idempotency_raise('01000', 'retention is shorter than a day',
-               'Retain records for longer than a client or queue may still retry.')
+    SELECT @extschema@.idempotency_raise('01000'::text, 'retention is shorter than a day'::text,
+               'Retain records for longer than a client or queue may still retry.'::text, 'idempotency_invalid_argument'::text)
      WHERE date_part('epoch', contract.retention) > 0 AND date_part('epoch', contract.retention) < 86400;
     -- Only a warning, because dumps of earlier versions may list these classes.
-    SELECT @extschema@.idempotency_raise('01000', 'refusal_sqlstates of classes 72 and F0 are ignored',
-               'These classes are server failures, which are never stored. Remove them from the contract.')
+    SELECT @extschema@.idempotency_raise('01000'::text, 'refusal_sqlstates of classes 72 and F0 are ignored'::text,
+               'These classes are server failures, which are never stored. Remove them from the contract.'::text, 'idempotency_invalid_argument'::text)
      WHERE EXISTS (SELECT FROM unnest(contract.refusal_sqlstates) AS s WHERE s ~ '^(72|F0)');
     SELECT true;
 END;
@@ -728,22 +790,22 @@ LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_require_owner();
-    SELECT @extschema@.idempotency_raise('22023', problem, 'Pass a value for every argument.')
+    SELECT @extschema@.idempotency_raise('22023'::text, problem, 'Pass a value for every argument.'::text, 'idempotency_invalid_argument'::text)
      WHERE other IS NULL;
-    SELECT @extschema@.idempotency_raise('22023',
+    SELECT @extschema@.idempotency_raise('22023'::text,
                format('the name of a subscriber must have 1 to %s bytes and must not be blank',
-                      @extschema@.idempotency_limit('max_name_bytes')),
-               'Use the subscriber name that the consumers pass to accept_message().')
-     WHERE NOT COALESCE(octet_length(name) <= @extschema@.idempotency_limit('max_name_bytes')
+                      @extschema@.idempotency_limit('max_name_bytes'::text)),
+               'Use the subscriber name that the consumers pass to accept_message().'::text, 'idempotency_invalid_argument'::text)
+     WHERE NOT COALESCE(octet_length(name) <= @extschema@.idempotency_limit('max_name_bytes'::text)
                         AND name ~ '[^ \t\n\f\r]', false);
     -- On a Citus worker, this look-up raises an error if the table is not distributed.
     SELECT FROM pg_extension AS e
      WHERE CASE WHEN e.extname = 'citus'
-                THEN EXISTS (SELECT FROM @extschema@.find_request(name, 'accept:v1', '-')) END;
-    SELECT @extschema@.idempotency_raise('55000',
-               'the history of a subscriber can only be changed at isolation level READ COMMITTED',
+                THEN EXISTS (SELECT FROM @extschema@.find_request(name, 'accept:v1'::text, '-'::text)) END;
+    SELECT @extschema@.idempotency_raise('55000'::text,
+               'the history of a subscriber can only be changed at isolation level READ COMMITTED'::text,
                'Use READ COMMITTED. An older snapshot could miss recently accepted messages, which would then '
-               'be applied again.', 'idempotency_wrong_state')
+               'be applied again.'::text, 'idempotency_wrong_state'::text)
      WHERE current_setting('transaction_isolation') = ANY (ARRAY['repeatable read', 'serializable']);
 END;
 
@@ -1058,8 +1120,8 @@ LANGUAGE sql VOLATILE STRICT PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     WITH most (bytes, levels) AS (
-        SELECT @extschema@.idempotency_limit('max_default_values_bytes'),
-               @extschema@.idempotency_limit('max_default_values_levels')
+        SELECT @extschema@.idempotency_limit('max_default_values_bytes'::text),
+               @extschema@.idempotency_limit('max_default_values_levels'::text)
     ), problem (name) AS MATERIALIZED (
         SELECT CASE
             -- jsonb takes less than eight bytes per byte of text. The operator decompresses the value.
@@ -1075,7 +1137,7 @@ BEGIN ATOMIC
             END
           FROM most AS m
     )
-    SELECT @extschema@.idempotency_raise('22023', v.problem, v.advice)
+    SELECT @extschema@.idempotency_raise('22023'::text, v.problem, v.advice, 'idempotency_invalid_argument'::text)
       FROM most AS m, problem AS p, LATERAL (VALUES
         ('size', format('default_values must be at most %s MiB of text', m.bytes >> 20),
          'Use fewer or smaller defaults, because each record stores a copy.'),
@@ -1095,15 +1157,15 @@ LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 SET intervalstyle = postgres
 BEGIN ATOMIC
-    SELECT @extschema@.idempotency_raise('22023',
-               'retention, tombstone_retention, retry_window and lease must be greater than zero',
-               'Intervals are converted to seconds, with 365.25 days per year. Specify them in days or shorter units.')
+    SELECT @extschema@.idempotency_raise('22023'::text,
+               'retention, tombstone_retention, retry_window and lease must be greater than zero'::text,
+               'Intervals are converted to seconds, with 365.25 days per year. Specify them in days or shorter units.'::text, 'idempotency_invalid_argument'::text)
       FROM jsonb_populate_record(NULL::@extschema@.operation_contract, settings) AS c
      WHERE NOT @extschema@.idempotency_are_positive(c.retention, c.tombstone_retention, c.retry_window, c.lease);
-    SELECT @extschema@.idempotency_raise('01000',
+    SELECT @extschema@.idempotency_raise('01000'::text,
                format('setting "%s" has no unit and was read as %s seconds', s.key,
                       trim_scale(EXTRACT(epoch FROM s.value::interval))),
-               'Pass an interval with a unit, as in "90 days" or "2000 ms".')
+               'Pass an interval with a unit, as in "90 days" or "2000 ms".'::text, 'idempotency_invalid_argument'::text)
       FROM jsonb_each_text(settings) AS s
      WHERE s.key = ANY (ARRAY(SELECT a.attname::text FROM pg_attribute AS a
                                WHERE a.attrelid = '@extschema@.operation_contract'::regclass
@@ -1195,7 +1257,7 @@ SET intervalstyle = postgres
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_require_owner();
     SELECT @extschema@.idempotency_check_default_values((given).default_values);
-    SELECT @extschema@.idempotency_raise('22023', p.problem, p.advice)
+    SELECT @extschema@.idempotency_raise('22023'::text, p.problem, p.advice, 'idempotency_invalid_argument'::text)
       FROM (SELECT v.problem, v.advice
               FROM unnest(reset) AS r
              CROSS JOIN LATERAL (VALUES
@@ -1207,14 +1269,14 @@ BEGIN ATOMIC
              WHERE v.is_so
              ORDER BY v.n
              LIMIT 1) AS p;
-    SELECT @extschema@.idempotency_raise('22023', 'operation must not be null',
-                                         'Pass a name and a version, as in place-order:v1.')
+    SELECT @extschema@.idempotency_raise('22023'::text, 'operation must not be null'::text,
+                                         'Pass a name and a version, as in place-order:v1.'::text, 'idempotency_invalid_argument'::text)
      WHERE is_new AND (given).operation IS NULL;
     -- define_operation() never changes an existing contract. It accepts equal settings, so that a migration can be
     -- repeated.
-    SELECT @extschema@.idempotency_raise('42710',
+    SELECT @extschema@.idempotency_raise('42710'::text,
                format('operation is already defined with other settings: %s', d.names),
-               'Change it with alter_operation(), or define a new version.')
+               'Change it with alter_operation(), or define a new version.'::text, 'idempotency_invalid_argument'::text)
       FROM (SELECT string_agg(s.key, ', ' ORDER BY s.key COLLATE "C") AS names
               FROM jsonb_each(CASE WHEN is_new THEN
                        @extschema@.idempotency_comparable_settings(@extschema@.idempotency_insert_contract(given))
@@ -1222,10 +1284,10 @@ BEGIN ATOMIC
              WHERE s.key = ANY (@extschema@.idempotency_argument_settings())
                AND s.value <> (SELECT @extschema@.idempotency_comparable_settings(given)) -> s.key) AS d
      WHERE d.names IS NOT NULL;
-    SELECT @extschema@.idempotency_raise('42704',
+    SELECT @extschema@.idempotency_raise('42704'::text,
                format('operation "%s" is not defined',
-                      left((given).operation, @extschema@.idempotency_limit('max_name_bytes'))),
-               'Define it with define_operation().')
+                      left((given).operation, @extschema@.idempotency_limit('max_name_bytes'::text))),
+               'Define it with define_operation().'::text, 'idempotency_invalid_argument'::text)
      WHERE CASE WHEN NOT is_new THEN NOT @extschema@.idempotency_change_contract((given).operation,
                COALESCE((SELECT jsonb_object_agg(r, NULL::text) FROM unnest(reset) AS r), '{}')
                || @extschema@.idempotency_contract_settings(given)
@@ -1242,16 +1304,16 @@ LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_require_owner();
-    SELECT @extschema@.idempotency_raise('22023', 'operation must not be null',
-                                         'Pass a name and a version, as in place-order:v1.')
+    SELECT @extschema@.idempotency_raise('22023'::text, 'operation must not be null'::text,
+                                         'Pass a name and a version, as in place-order:v1.'::text, 'idempotency_invalid_argument'::text)
      WHERE operation IS NULL;
     SELECT @extschema@.idempotency_check_default_values(settings -> 'default_values');
-    SELECT @extschema@.idempotency_raise('22023', p.problem, p.advice)
-      FROM @extschema@.idempotency_settings_problem(NULL, settings) AS p
+    SELECT @extschema@.idempotency_raise('22023'::text, p.problem, p.advice, 'idempotency_invalid_argument'::text)
+      FROM @extschema@.idempotency_settings_problem(NULL::@extschema@.operation_contract, settings) AS p
      WHERE p.problem IS NOT NULL;
     SELECT @extschema@.idempotency_insert_contract(
                jsonb_populate_record(NULL::@extschema@.operation_contract, jsonb_build_object('operation', operation)));
-    SELECT @extschema@.idempotency_raise('40001', 'operation was dropped concurrently', 'Retry the transaction.', NULL)
+    SELECT @extschema@.idempotency_raise('40001'::text, 'operation was dropped concurrently'::text, 'Retry the transaction.'::text, NULL::text)
      WHERE NOT @extschema@.idempotency_change_contract(operation, settings);
     SELECT @extschema@.idempotency_check_intervals(settings), @extschema@.idempotency_prepare_attempts(settings);
 END;
@@ -1261,11 +1323,11 @@ LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_require_owner();
-    SELECT @extschema@.idempotency_raise('42704',
+    SELECT @extschema@.idempotency_raise('42704'::text,
                format('operation "%s" is not defined',
-                      left(operation, @extschema@.idempotency_limit('max_name_bytes'))),
-               'The view idempotency_operations lists the defined operations.')
-     WHERE NOT @extschema@.idempotency_delete_contract(NULL, operation);
+                      left(operation, @extschema@.idempotency_limit('max_name_bytes'::text))),
+               'The view idempotency_operations lists the defined operations.'::text, 'idempotency_invalid_argument'::text)
+     WHERE NOT @extschema@.idempotency_delete_contract(NULL::@extschema@.operation_contract, operation);
 END;
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_before(retention interval, more interval DEFAULT '0') RETURNS timestamptz
@@ -1288,7 +1350,7 @@ CREATE OR REPLACE FUNCTION @extschema@.idempotency_expiry(
 LANGUAGE sql VOLATILE PARALLEL SAFE ROWS 10
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    SELECT c.operation, @extschema@.idempotency_before(c.retention),
+    SELECT c.operation, @extschema@.idempotency_before(c.retention, '0'::interval),
            @extschema@.idempotency_before(c.retention, c.tombstone_retention)
       FROM @extschema@.operation_contract AS c
      WHERE c.retention IS NOT NULL
@@ -1631,11 +1693,11 @@ BEGIN ATOMIC
            -- Skip the provider secret: a worker's secret is unused if the worker has no records.
            AND t.relation <> '@extschema@.idempotency_provider_secret'::regclass
     )
-    SELECT @extschema@.idempotency_raise('55000',
+    SELECT @extschema@.idempotency_raise('55000'::text,
                format(CASE WHEN t.is_reference THEN 'table %s on worker %s differs from the coordinator''s'
                            ELSE 'table %s has local rows on worker %s' END, t.relation, n.node),
                'Distribution keeps only the coordinator''s rows. Copy any rows worth keeping to the coordinator, '
-               'then delete all rows of this table on the worker.', NULL)
+               'then delete all rows of this table on the worker.'::text, NULL::text)
       FROM local AS t
      CROSS JOIN LATERAL @extschema@.idempotency_query_nodes(
          format('SELECT %s(%L::pg_catalog.regclass, %L::pg_catalog.int4)',
@@ -1643,7 +1705,7 @@ BEGIN ATOMIC
                CASE WHEN NOT t.is_reference THEN 1 END)) AS n
      WHERE n.is_worker
        AND NOT n.result::text[] <@
-           CASE WHEN t.is_reference THEN @extschema@.idempotency_row_digests(t.relation, NULL) ELSE '{}' END;
+           CASE WHEN t.is_reference THEN @extschema@.idempotency_row_digests(t.relation, NULL::int4) ELSE '{}' END;
 END;
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_distribute_tables(schema regnamespace, delegate_calls bool) RETURNS void
@@ -1819,7 +1881,7 @@ LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_require_owner();
-    SELECT @extschema@.idempotency_raise('22023', p.problem, p.advice)
+    SELECT @extschema@.idempotency_raise('22023'::text, p.problem, p.advice, 'idempotency_invalid_argument'::text)
       FROM (SELECT v.problem, v.advice
               FROM (VALUES
         (1, NOT EXISTS (SELECT FROM pg_roles AS r
@@ -1840,10 +1902,10 @@ BEGIN ATOMIC
         (6, '*' = ANY (scopes) AND cardinality(scopes) > 1,
             'scopes must not contain both * and individual scopes',
             'Pass either scopes => ''{*}'' or the scopes by name.'),
-        (7, (SELECT bool_or(octet_length(s) > @extschema@.idempotency_limit('max_name_bytes'))
+        (7, (SELECT bool_or(octet_length(s) > @extschema@.idempotency_limit('max_name_bytes'::text))
                FROM unnest(scopes) AS s),
             format('a scope is too long: at most %s bytes are allowed',
-                   @extschema@.idempotency_limit('max_name_bytes')),
+                   @extschema@.idempotency_limit('max_name_bytes'::text)),
             'Use a shorter value, such as a UUID or a digest.'),
         (8, scope_setting !~ '^[A-Za-z_][A-Za-z0-9_$]*([.][A-Za-z_][A-Za-z0-9_$]*)+$'
             OR scope_setting ~~* 'idempotency.%',
@@ -1936,17 +1998,17 @@ CREATE OR REPLACE VIEW @extschema@.idempotency_keys WITH (security_barrier) AS
              CROSS JOIN LATERAL (SELECT @extschema@.idempotency_acceptance_state(r.message, r.comparison)) AS s (state)
            ) AS k
       LEFT JOIN @extschema@.operation_contract AS c ON c.operation = k.operation
-     CROSS JOIN LATERAL (SELECT (SELECT @extschema@.idempotency_has_access('operate'))
-                                OR @extschema@.idempotency_has_access('operate', k.scope)) AS o (operates)
+     CROSS JOIN LATERAL (SELECT (SELECT @extschema@.idempotency_has_access('operate'::text, NULL::text))
+                                OR @extschema@.idempotency_has_access('operate'::text, k.scope)) AS o (operates)
      -- Check the access level support only once it has been granted, because sessions that began before the update to
      -- 0.2.0 do not recognize it.
      CROSS JOIN LATERAL (SELECT CASE WHEN o.operates THEN true
                                      WHEN EXISTS (SELECT FROM @extschema@.idempotency_grant AS g
                                                    WHERE g.access = 'support')
-                                     THEN (SELECT @extschema@.idempotency_has_access('support'))
-                                          OR @extschema@.idempotency_has_access('support', k.scope) END) AS s (supports)
-     WHERE (SELECT @extschema@.idempotency_has_access('read'))
-        OR @extschema@.idempotency_has_access('read', k.scope);
+                                     THEN (SELECT @extschema@.idempotency_has_access('support'::text, NULL::text))
+                                          OR @extschema@.idempotency_has_access('support'::text, k.scope) END) AS s (supports)
+     WHERE (SELECT @extschema@.idempotency_has_access('read'::text, NULL::text))
+        OR @extschema@.idempotency_has_access('read'::text, k.scope);
 
 CREATE OR REPLACE VIEW @extschema@.idempotency_estimate WITH (security_barrier) AS
     WITH sample (relation, operation, state, completed_at, writer, size, attempts) AS (
@@ -1974,7 +2036,7 @@ CREATE OR REPLACE VIEW @extschema@.idempotency_estimate WITH (security_barrier) 
                 (LEAST(100, 838860800.0 / GREATEST(1, pg_relation_size('@extschema@.accepted_message'))))
                 REPEATABLE (1) LIMIT 200000)
     ), expiry AS MATERIALIZED (
-        SELECT c.operation, @extschema@.idempotency_before(c.retention) AS expired_before,
+        SELECT c.operation, @extschema@.idempotency_before(c.retention, '0'::interval) AS expired_before,
                @extschema@.idempotency_before(c.retention, c.tombstone_retention) AS forgotten_before
           FROM @extschema@.operation_contract AS c
          WHERE c.retention IS NOT NULL
@@ -2021,7 +2083,7 @@ CREATE OR REPLACE VIEW @extschema@.idempotency_estimate WITH (security_barrier) 
             WHERE @extschema@.idempotency_fate(f.state, f.completed_at, e.expired_before,
                                                e.forgotten_before) IS NOT NULL
            ) AS d (records, overdue)
-     WHERE (SELECT @extschema@.idempotency_has_access('read'));
+     WHERE (SELECT @extschema@.idempotency_has_access('read'::text, NULL::text));
 
 CREATE OR REPLACE VIEW @extschema@.idempotency_unfinished_attempt AS
     SELECT r.scope, r.operation, r.request_key, r.state, r.attempt, r.recovery_point,
@@ -2079,8 +2141,8 @@ CREATE OR REPLACE VIEW @extschema@.idempotency_attention WITH (security_barrier)
       FROM @extschema@.idempotency_unfinished_attempt AS r
      CROSS JOIN LATERAL (SELECT CASE WHEN r.state = 'unknown' THEN 'unknown' ELSE 'stale' END) AS a (kind)
      WHERE (r.state = 'unknown' OR r.unsettled_from <= clock_timestamp())
-       AND ((SELECT @extschema@.idempotency_has_access('read'))
-            OR @extschema@.idempotency_has_access('read', r.scope))
+       AND ((SELECT @extschema@.idempotency_has_access('read'::text, NULL::text))
+            OR @extschema@.idempotency_has_access('read'::text, r.scope))
     UNION ALL
     -- A purge never deletes released attempts, because their work may still have to be done.
     SELECT 'released', r.scope, r.operation, r.request_key,
@@ -2088,24 +2150,24 @@ CREATE OR REPLACE VIEW @extschema@.idempotency_attention WITH (security_barrier)
            format('Attempt %s was released and has not been resumed within the retention. Resume it with '
                   'begin_attempt() or claim_stale_attempts(), or end it with abandon_request() or '
                   'reconcile_attempt().', r.attempt),
-           @extschema@.idempotency_next_statement('released', r.scope, r.operation, r.request_key)
+           @extschema@.idempotency_next_statement('released'::text, r.scope, r.operation, r.request_key)
       FROM @extschema@.idempotency_unfinished_attempt AS r
       JOIN @extschema@.operation_contract AS c ON c.operation = r.operation
      WHERE r.released AND r.state = 'pending' AND r.unsettled_from IS NULL
-       AND r.released_at < @extschema@.idempotency_before(c.retention)
-       AND ((SELECT @extschema@.idempotency_has_access('read'))
-            OR @extschema@.idempotency_has_access('read', r.scope))
+       AND r.released_at < @extschema@.idempotency_before(c.retention, '0'::interval)
+       AND ((SELECT @extschema@.idempotency_has_access('read'::text, NULL::text))
+            OR @extschema@.idempotency_has_access('read'::text, r.scope))
     UNION ALL
     SELECT 'prepared', NULL, NULL, NULL, p.since, p.situation, p.next_statement
       FROM @extschema@.idempotency_prepared_transaction AS p
-     WHERE (SELECT @extschema@.idempotency_has_access('read'))
+     WHERE (SELECT @extschema@.idempotency_has_access('read'::text, NULL::text))
     UNION ALL
     SELECT 'purge', NULL, e.operation, NULL, e.expired_since,
            format('About %s records have expired and are not purged.', e.expired_records),
-           @extschema@.idempotency_next_statement('purge', NULL, NULL, NULL)
+           @extschema@.idempotency_next_statement('purge'::text, NULL::text, NULL::text, NULL::text)
       FROM @extschema@.idempotency_estimate AS e
      WHERE e.expired_records > 0
-       AND (SELECT @extschema@.idempotency_has_access('read'));
+       AND (SELECT @extschema@.idempotency_has_access('read'::text, NULL::text));
 
 COMMENT ON VIEW @extschema@.idempotency_attention IS
     'What needs attention: attempts that are stale, whose outcome is unknown, or that were released longer ago than '
@@ -2188,7 +2250,7 @@ CREATE OR REPLACE VIEW @extschema@.idempotency_metrics WITH (security_barrier) A
       LEFT JOIN attempt AS a ON a.operation = o.operation
       LEFT JOIN estimate AS e ON e.operation = o.operation
       LEFT JOIN @extschema@.operation_contract AS k ON k.operation = o.operation
-     WHERE (SELECT @extschema@.idempotency_has_access('read'));
+     WHERE (SELECT @extschema@.idempotency_has_access('read'::text, NULL::text));
 
 COMMENT ON COLUMN @extschema@.idempotency_metrics.size_bytes IS
     'Estimated size of the records, with their indexes and the history of attempts';
@@ -2305,9 +2367,9 @@ BEGIN ATOMIC
             format('The outcome of attempt %s is unknown: the provider may have been called. '
                    'Retries are rejected until it is reconciled.', l.attempt)),
         (2, l.state = 'unknown',
-            concat('Next: ', @extschema@.idempotency_next_statement('unknown', scope, operation, request_key))),
+            concat('Next: ', @extschema@.idempotency_next_statement('unknown'::text, scope, operation, request_key))),
         (2, u.is_stale,
-            concat('Next: ', @extschema@.idempotency_next_statement('stale', scope, operation, request_key))),
+            concat('Next: ', @extschema@.idempotency_next_statement('stale'::text, scope, operation, request_key))),
         (3, s.holder IS NOT NULL,
             CASE WHEN l.state IS NULL
                  THEN format('%s holds the key%s, and has not committed. Calls with the key wait for it%s.', s.holder,
@@ -2608,7 +2670,7 @@ BEGIN ATOMIC
            to_regclass(format('%s.%I', c.schema, t.table_name)) AS records,
            @extschema@.idempotency_table_sizes(
                to_regclass(format('%s.idempotency_attempt_history', c.schema))) AS history,
-           @extschema@.idempotency_shard_expressions(records, NULL) AS e,
+           @extschema@.idempotency_shard_expressions(records, NULL::text[]) AS e,
            @extschema@.idempotency_table_sizes(records) AS s, GREATEST(1, s.heap_bytes / 8388608.0) AS weight
      WHERE source = 'idempotency_estimate' AND read_scopes IS NULL;
 END;
@@ -2632,7 +2694,7 @@ BEGIN
         ('idempotency_attention', 'idempotency_prepared_transaction'), ('idempotency_attention', 'operation_contract'),
         ('idempotency_metrics', 'operation_contract'), ('idempotency_operations', 'operation_contract')
     LOOP
-        SELECT format('SELECT * FROM %s.idempotency_read_distributed(%L) AS distributed (%s)', schema, source,
+        SELECT format('SELECT * FROM %s.idempotency_read_distributed(%L::text) AS distributed (%s)', schema, source,
                       string_agg(format('%I %s%s', a.attname, a.atttypid::regtype,
                                         ' COLLATE ' || NULLIF(a.attcollation, 0)::regcollation),
                                  ', ' ORDER BY a.attnum))
@@ -2807,9 +2869,9 @@ BEGIN ATOMIC
                -- No call grants such a long lease, and it would prevent any takeover of the attempt until it expires.
                ('@extschema@.idempotency_record'::regclass, 8,
                 format('the lease of an attempt ends in more than %s days',
-                       @extschema@.idempotency_limit('max_lease_days')),
+                       @extschema@.idempotency_limit('max_lease_days'::text)),
                 format('r.lease_until > clock_timestamp() + make_interval(days => %s)',
-                       @extschema@.idempotency_limit('max_lease_days') + 1)),
+                       @extschema@.idempotency_limit('max_lease_days'::text) + 1)),
                ('@extschema@.idempotency_attempt_history'::regclass, 1, 'a required column is NULL',
                 'r.scope IS NULL OR r.operation IS NULL OR r.request_key IS NULL OR r.event IS NULL OR '
                 'r.attempt IS NULL'),
@@ -2948,7 +3010,7 @@ ALTER TABLE @extschema@.idempotency_provider_secret ENABLE ALWAYS TRIGGER idempo
 
 -- On a Citus cluster, the views that were replaced above must read the shards as the table owner again.
 SELECT @extschema@.idempotency_distribute_views()
- WHERE @extschema@.idempotency_is_distributed('@extschema@.idempotency_grant_change');
+ WHERE @extschema@.idempotency_is_distributed('@extschema@.idempotency_grant_change'::regclass);
 
 -- The owner may have altered or replaced a released table, so missing objects are skipped.
 DO $do$
@@ -3016,6 +3078,8 @@ BEGIN
                ) AS o (name, creator, acl, owner, privilege)
          WHERE e.extname = 'idempotency'
            AND concat(d.classid, '/', d.objid) <> ALL (current_setting('idempotency_update.members')::text[])
+           -- The extension's owner can add their own objects to it. Those must not pass to a superuser.
+           AND pg_get_userbyid(o.creator) = CURRENT_USER
     LOOP
         EXECUTE format('ALTER %s OWNER TO %s', object.name, object.owner);
         FOR grantee IN
@@ -3031,38 +3095,6 @@ BEGIN
     END LOOP;
 END
 $do$;
-
--- idempotency_metrics now calls idempotency_call_counts(), and its readers must keep their access. The table owner is
--- the grantor, so that revoke_idempotency() works.
-CREATE FUNCTION @extschema@.idempotency_run_as_owner(command text) RETURNS void
-LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
-BEGIN ATOMIC
-    SELECT @extschema@.idempotency_execute(ARRAY[command]);
-END;
-DO $do$
-DECLARE
-    counts CONSTANT regprocedure := '@extschema@.idempotency_call_counts()';
-    table_owner CONSTANT regrole :=
-        (SELECT c.relowner FROM pg_class AS c WHERE c.oid = '@extschema@.idempotency_grant'::regclass);
-    initial CONSTANT aclitem[] := (SELECT p.proacl FROM pg_proc AS p WHERE p.oid = counts);
-    reader regrole;
-BEGIN
-    EXECUTE format('ALTER FUNCTION %s OWNER TO %s', '@extschema@.idempotency_run_as_owner'::regproc, table_owner);
-    FOR reader IN
-        SELECT DISTINCT a.grantee FROM pg_proc AS p, aclexplode(p.proacl) AS a
-         WHERE p.oid = '@extschema@.idempotency_counters()'::regprocedure
-           AND a.grantee NOT IN (0, p.proowner, table_owner)
-    LOOP
-        PERFORM @extschema@.idempotency_run_as_owner(format('GRANT EXECUTE ON FUNCTION %s TO %s', counts, reader));
-        -- The server has recorded the grant as part of the extension, so pg_dump would omit it.
-        UPDATE pg_init_privs SET initprivs = initial WHERE classoid = 'pg_proc'::regclass AND objoid = counts;
-        DELETE FROM pg_shdepend
-         WHERE dbid = (SELECT d.oid FROM pg_database AS d WHERE d.datname = current_database())
-           AND classid = 'pg_proc'::regclass AND objid = counts AND refobjid = reader AND deptype = 'i';
-    END LOOP;
-END
-$do$;
-DROP FUNCTION @extschema@.idempotency_run_as_owner(text);
 
 SELECT set_config('citus.enable_ddl_propagation', current_setting('idempotency_update.ddl_propagation'), true)
   FROM pg_extension WHERE extname = 'citus';

@@ -6,10 +6,103 @@
 -- As in the install script, unqualified names are those of the system.
 SET LOCAL search_path = pg_catalog, pg_temp;
 
+-- The schema's owner could rename it while this script waits for a lock, and create other functions under its name.
+-- The row lock prevents that until the transaction ends.
+DO $do$
+BEGIN
+    PERFORM FROM pg_extension AS e JOIN pg_namespace AS n ON n.oid = e.extnamespace
+      WHERE e.extname = 'idempotency' AND n.oid = '@extschema@'::regnamespace
+        AND n.nspname = (parse_ident('@extschema@'))[1]
+        FOR KEY SHARE OF n;
+    IF NOT FOUND THEN
+        RAISE object_in_use USING MESSAGE = 'schema @extschema@ was changed concurrently',
+            HINT = 'Run the command again in a new transaction.';
+    END IF;
+END
+$do$;
+
 -- Citus runs this script on every node, so the individual statements must not be propagated.
 SELECT set_config('idempotency_update.ddl_propagation', current_setting('citus.enable_ddl_propagation'), true),
        set_config('citus.enable_ddl_propagation', 'off', true)
   FROM pg_extension WHERE extname = 'citus';
+
+-- The tables' owner could replace a column with one of a custom type, whose casts and constraints this script would run
+-- as superuser. The locks keep the columns in place. pg_typeof() sees them even if the transaction's snapshot is older.
+DO $do$
+DECLARE
+    relation text;
+    columns text[];
+    name text;
+    type regtype;
+BEGIN
+    FOR relation, columns IN VALUES
+        ('@extschema@.idempotency_record', '{scope, operation, request_key, state, request, response, http_status,
+            sqlstate, message, detail, hint, comparison, created_at, completed_at, attempt, token, lease_until,
+            recovery_point, recovery_data, provider_key}'),
+        ('@extschema@.operation_contract', '{operation, retention, tombstone_retention, retry_window, save_refusals,
+            refusal_sqlstates, transient_statuses, key_required, max_key_bytes, max_request_bytes, max_response_bytes,
+            lease, repeatable, ignored_paths, default_values, keep_request, redacted_request_paths, keep_response,
+            redacted_response_paths, repeatable_for, wait_timeout}'),
+        ('@extschema@.idempotency_purge_summary', '{relation, first_block, valid_during, fingerprint}'),
+        ('@extschema@.account', '{account_id, balance}'),
+        ('@extschema@.request_result', '{account_id, operation, request_key, request, response, created_at}'),
+        ('@extschema@.processed_message', '{subscriber, message_id, account_id, amount, message, processed_at}'),
+        ('@extschema@.accepted_message', '{subscriber, message_id, message, comparison, accepted_at}'),
+        ('@extschema@.accepted_position', '{subscriber, stream, position, accepted_at}'),
+        ('@extschema@.idempotency_attempt_history', '{scope, operation, request_key, entry_id, happened_at, event,
+            attempt, token, note, role, login_role, application_name}'),
+        ('@extschema@.idempotency_provider_secret', '{only_one, secret, made_at}'),
+        ('@extschema@.idempotency_late_transaction', '{transaction_id, seen_at, last_transaction_id}'),
+        ('@extschema@.idempotency_purge_state', '{relation, round, next_block, next_item, blocks_total, blocks_read,
+            records_purged, started_at, finished_at, blocks_skipped}'),
+        ('@extschema@.idempotency_grant_change', '{role, access, scopes, scope_setting}'),
+        ('@extschema@.idempotency_grant', '{role, access, scopes, scope_setting}')
+    LOOP
+        EXECUTE format('LOCK TABLE ONLY %s IN ACCESS SHARE MODE', relation);
+        FOREACH name IN ARRAY columns LOOP
+            EXECUTE format('SELECT pg_typeof((NULL::%s).%I)', relation, name) INTO type;
+            -- Types that are not built in have OIDs from 16384.
+            IF type::oid >= 16384 THEN
+                RAISE object_not_in_prerequisite_state USING
+                    MESSAGE = format('cannot update extension "idempotency": column "%s" of table %s has type %s',
+                                     name, relation, type),
+                    HINT = 'Restore the original type of the column, and repeat the update.';
+            END IF;
+        END LOOP;
+    END LOOP;
+END
+$do$;
+
+-- Application transactions lock these relations in any order, and one of them could be the victim of a deadlock. So
+-- only the first lock is awaited in full; if another is busy, all are released and that one is taken first.
+DO $do$
+DECLARE
+    caller_timeout CONSTANT text := current_setting('lock_timeout');
+    command text;
+    commands text[] := ARRAY[
+        $command$ALTER VIEW @extschema@.idempotency_metrics RESET (check_option)$command$,
+        $command$ALTER VIEW @extschema@.idempotency_attention RESET (check_option)$command$,
+        $command$ALTER VIEW @extschema@.idempotency_estimate RESET (check_option)$command$,
+        $command$ALTER VIEW @extschema@.idempotency_keys RESET (check_option)$command$
+    ];
+BEGIN
+    FOR try IN 1..100 LOOP
+        BEGIN
+            FOREACH command IN ARRAY commands LOOP
+                EXECUTE command;
+                PERFORM set_config('lock_timeout', '100ms', true);
+            END LOOP;
+            EXIT;
+        EXCEPTION WHEN lock_not_available THEN
+            IF command = commands[1] OR try = 100 THEN
+                RAISE;
+            END IF;
+            commands := command || array_remove(commands, command);
+        END;
+    END LOOP;
+    PERFORM set_config('lock_timeout', caller_timeout, true);
+END
+$do$;
 
 -- Remembers the existing objects, to find the new ones at the end.
 SELECT set_config('idempotency_update.members', array_agg(concat(d.classid, '/', d.objid))::text, true)
@@ -18,6 +111,1936 @@ SELECT set_config('idempotency_update.members', array_agg(concat(d.classid, '/',
  WHERE e.extname = 'idempotency';
 
 -- Steps of the update from 0.4.0 that cannot be derived. See "Changing the SQL interface" in CONTRIBUTING.md.
+
+-- Covers: DO do
+-- The frame locks the schema's name, as the install script does.
+
+-- Covers: COMMENT ON FUNCTION define_operation
+-- Covers: COMMENT ON FUNCTION alter_operation
+-- These comments now name the arguments, and are derived under that name.
+
+DROP FUNCTION @extschema@.idempotency_import_cast(anycompatible, anyelement);
+
+-- The original update to 0.4.0 could leave dependencies of this function on roles that have no initial privilege on it,
+-- so that those roles cannot be dropped. Only dropping the function removes them. idempotency_metrics is replaced below
+-- and then calls the new function, which its readers get from idempotency_sync_grants().
+DO $do$
+BEGIN
+    IF EXISTS (
+        SELECT FROM pg_shdepend AS d JOIN pg_database AS b ON b.oid = d.dbid AND b.datname = current_database()
+         WHERE d.classid = 'pg_proc'::regclass AND d.objid = '@extschema@.idempotency_call_counts()'::regprocedure
+           AND d.deptype = 'i'
+           AND NOT EXISTS (SELECT FROM pg_init_privs AS i, aclexplode(i.initprivs) AS a
+                            WHERE (i.classoid, i.objoid) = (d.classid, d.objid)
+                              AND d.refobjid IN (a.grantee, a.grantor))
+    ) THEN
+        ALTER FUNCTION @extschema@.idempotency_call_counts() RENAME TO idempotency_call_counts_0_4;
+        CREATE FUNCTION @extschema@.idempotency_call_counts() RETURNS TABLE (
+            operation text, counted_since timestamptz, executed int8, replayed int8, refused int8, mismatched int8,
+            gone int8, waited int8, in_progress int8, oldest_replay int8, without_key int8, not_counted_because text
+        )
+        LANGUAGE c STABLE PARALLEL UNSAFE ROWS 20
+        AS 'MODULE_PATHNAME', 'idempotency_call_counts_0_4';
+        COMMENT ON FUNCTION @extschema@.idempotency_call_counts() IS
+            'Internal: calls that this server has counted, for idempotency_metrics; '
+            'or one row with the reason why it has not';
+    END IF;
+END
+$do$;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_require_owner() RETURNS void
+LANGUAGE sql STABLE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    -- A member of the owning role or a superuser is rejected too, because the owner's triggers would run with that
+    -- user's privileges.
+    SELECT @extschema@.idempotency_raise(
+               '42501'::text, 'must be owner of the tables of extension "idempotency"'::text,
+               format('Run SET ROLE %I first, even as a superuser.', pg_get_userbyid(c.relowner)),
+               NULL::text)
+      FROM pg_class AS c
+     WHERE c.oid = '@extschema@.operation_contract'::regclass
+       AND pg_get_userbyid(c.relowner) <> CURRENT_USER;
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_check_contract(contract @extschema@.operation_contract) RETURNS bool
+LANGUAGE sql STABLE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT @extschema@.idempotency_raise('22023'::text, p.problem, p.advice, 'idempotency_invalid_argument'::text)
+      FROM (SELECT v.problem,
+                   COALESCE(v.advice, 'The valid settings are listed under "Operations" in the reference.') AS advice
+              FROM (VALUES
+        (1, contract.operation !~ '^[a-z0-9][a-z0-9_.-]*:v[0-9]+$'
+            OR octet_length(contract.operation) > @extschema@.idempotency_limit('max_name_bytes'::text),
+            'operation must be a name and a version, as in place-order:v1',
+            'A name has lower-case letters, digits, dots, dashes and underscores, and begins with a letter or digit.'),
+        (2, contract.operation = ANY (SELECT @extschema@.idempotency_built_in_operations())
+            AND EXISTS (SELECT FROM jsonb_each(to_jsonb(contract)) AS s
+                         WHERE s.key <> ALL (ARRAY['operation', 'retention', 'tombstone_retention', 'retry_window',
+                                                   'wait_timeout'])
+                           AND NOT (contract.operation = 'accept:v1'
+                                    AND s.key = ANY (ARRAY['max_request_bytes', 'ignored_paths',
+                                        'default_values', 'keep_request', 'redacted_request_paths']))
+                           AND s.value <> 'null'),
+            'setting is not supported for a built-in operation',
+            'Built-in operations support retention, tombstone_retention, retry_window and wait_timeout. accept:v1 '
+            'also supports max_request_bytes, ignored_paths, default_values, keep_request and redacted_request_paths.'),
+        (3, contract.retention <= '0'::interval
+            OR contract.tombstone_retention <= '0'::interval
+            OR contract.retry_window <= '0'::interval
+            OR contract.lease <= '0'::interval,
+            'retention, tombstone_retention, retry_window and lease must be greater than zero', NULL),
+        (3, contract.lease > make_interval(days => @extschema@.idempotency_limit('max_lease_days'::text)),
+            format('lease must be at most %s days', @extschema@.idempotency_limit('max_lease_days'::text)),
+            'Use renew_attempt() to extend a lease.'),
+        -- Compare in seconds, as a purge does. Comparing intervals would count a year as 360 days.
+        (3, EXTRACT(epoch FROM contract.retention) < EXTRACT(epoch FROM contract.retry_window),
+            'retention must not be shorter than retry_window',
+            'A retry after its record was purged would be performed again.'),
+        (3, EXTRACT(epoch FROM contract.repeatable_for) <= 0,
+            'repeatable_for must be greater than zero',
+            'Use an interval shorter than the time for which the provider retains idempotency keys.'),
+        (3, EXTRACT(epoch FROM contract.wait_timeout) < 0,
+            'wait_timeout must not be negative', 'Use 0 for no wait, or null for idempotency.wait_timeout.'),
+        (4, contract.max_key_bytes NOT BETWEEN 1 AND @extschema@.idempotency_limit('max_key_bytes'::text),
+            format('max_key_bytes must be between 1 and %s', @extschema@.idempotency_limit('max_key_bytes'::text)),
+            NULL),
+        (5, contract.max_request_bytes NOT BETWEEN 1 AND @extschema@.idempotency_limit('max_body_bytes'::text)
+            OR contract.max_response_bytes NOT BETWEEN 1 AND @extschema@.idempotency_limit('max_body_bytes'::text),
+            format('max_request_bytes and max_response_bytes must be between 1 and %s',
+                   @extschema@.idempotency_limit('max_body_bytes'::text)),
+            'A row with two larger bodies could not be dumped.'),
+        (6, (SELECT bool_or(s IS NULL OR s !~ '^[0-9A-Z]{5}$'
+                    OR s ~ '^(00|01|02|08|25|40|53|54|57|58|XX)' OR s = '55P03')
+               FROM unnest(contract.refusal_sqlstates) AS s),
+            'refusal_sqlstates must be SQLSTATEs of business refusals',
+            'Server failures are never stored. Remove 55P03 and the classes 00, 01, 02, 08, 25, 40, 53, 54, 57, 58, '
+            '72, F0 and XX.'),
+        (6, (SELECT bool_or(s IS NULL OR s < 400 OR s > 599)
+               FROM unnest(contract.transient_statuses) AS s),
+            'transient_statuses must be between 400 and 599',
+            'List the statuses after which a client should retry, such as 429 and 503.'),
+        (7, (SELECT bool_or(p IS NULL OR p !~ '^(/([^/~]|~[01])*)+$')
+               FROM unnest(array_cat(array_cat(contract.ignored_paths,
+                    contract.redacted_request_paths), contract.redacted_response_paths)) AS p),
+            'paths must be JSON pointers',
+            'A JSON pointer begins with a slash, as in /card/number, or /items/*/price for every element '
+            'of an array.'),
+        (8, jsonb_typeof(contract.default_values) <> 'object',
+            'default_values must be a JSON object', NULL),
+        (8, octet_length(contract.default_values::text)
+            > @extschema@.idempotency_limit('max_default_values_bytes'::text),
+            format('default_values must be at most %s MiB of text',
+                   @extschema@.idempotency_limit('max_default_values_bytes'::text) >> 20),
+            'Use fewer or smaller defaults, because each record stores a copy.'),
+        (9, jsonb_path_exists(contract.default_values, 'strict $.** ? (exists (@."*" ? (@.type() != "object")))'),
+            'a member * of default_values must be a JSON object',
+            'List the default members of each array element, as in {"items": {"*": {"quantity": 1}}}.'),
+        (10, contract.keep_request <> ALL (ARRAY['whole', 'redacted', 'digest', 'nothing'])
+            OR contract.keep_response <> ALL (ARRAY['whole', 'redacted', 'digest', 'nothing']),
+            'keep_request and keep_response must be whole, redacted, digest or nothing', NULL),
+        (11, (contract.redacted_request_paths IS NOT NULL) <> COALESCE(contract.keep_request = 'redacted', false),
+            'redacted_request_paths and keep_request "redacted" must be set together', NULL),
+        (12, (contract.redacted_response_paths IS NOT NULL) <> COALESCE(contract.keep_response = 'redacted', false),
+            'redacted_response_paths and keep_response "redacted" must be set together', NULL)
+                   ) AS v (n, is_so, problem, advice)
+             WHERE v.is_so
+             ORDER BY v.n
+             LIMIT 1) AS p;
+    SELECT @extschema@.idempotency_raise('01000'::text, 'retention is shorter than a day'::text,
+               'Retain records for longer than a client or queue may still retry.'::text,
+               'idempotency_invalid_argument'::text)
+     WHERE date_part('epoch', contract.retention) > 0 AND date_part('epoch', contract.retention) < 86400;
+    -- Only a warning, because dumps of earlier versions may list these classes.
+    SELECT @extschema@.idempotency_raise('01000'::text, 'refusal_sqlstates of classes 72 and F0 are ignored'::text,
+               'These classes are server failures, which are never stored. Remove them from the contract.'::text,
+               'idempotency_invalid_argument'::text)
+     WHERE EXISTS (SELECT FROM unnest(contract.refusal_sqlstates) AS s WHERE s ~ '^(72|F0)');
+    SELECT true;
+END;
+
+CREATE FUNCTION @extschema@.idempotency_import_jsonb(value text) RETURNS jsonb
+LANGUAGE plpgsql STABLE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $function$
+BEGIN
+    RETURN value::jsonb;
+EXCEPTION WHEN data_exception OR program_limit_exceeded THEN
+    RETURN NULL;
+END
+$function$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_import_jsonb(text) IS
+    'Internal: converts text to jsonb, or returns NULL if it is not valid';
+
+CREATE FUNCTION @extschema@.idempotency_import_int4(value text) RETURNS int4
+LANGUAGE plpgsql STABLE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $function$
+BEGIN
+    RETURN value::int4;
+EXCEPTION WHEN data_exception OR program_limit_exceeded THEN
+    RETURN NULL;
+END
+$function$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_import_int4(text) IS
+    'Internal: converts text to int4, or returns NULL if it is not valid';
+
+CREATE FUNCTION @extschema@.idempotency_import_timestamptz(value text) RETURNS timestamptz
+LANGUAGE plpgsql STABLE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $function$
+BEGIN
+    RETURN value::timestamptz;
+EXCEPTION WHEN data_exception OR program_limit_exceeded THEN
+    RETURN NULL;
+END
+$function$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_import_timestamptz(text) IS
+    'Internal: converts text to timestamptz, or returns NULL if it is not valid';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_import_source(
+    query text,
+    query_path text,
+    names text[],
+    types text[]
+) RETURNS text
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $function$
+DECLARE
+    schema CONSTANT text :=
+        (SELECT e.extnamespace::regnamespace FROM pg_extension AS e WHERE e.extname = 'idempotency');
+    source CONSTANT text := format(E'(%s\n) AS q (%s)', query, array_to_string(names, ', '));
+    statement text;
+    source_types regtype[];
+    collations oid[];
+    expression text;
+    columns text[];
+    checks text := 'WHEN false THEN NULL';
+BEGIN
+    -- Find the query's column types. The outer join yields a row without running the query, and COALESCE reduces a
+    -- domain to its base type.
+    SELECT format('SELECT ARRAY[%s], ARRAY[%s] FROM (SELECT) AS one LEFT JOIN (SELECT * FROM %s LIMIT 0) AS q ON true',
+                  string_agg(format('pg_catalog.pg_typeof(COALESCE(q.%s, NULL))', n), ', '),
+                  string_agg(format('pg_catalog.to_regcollation(pg_catalog.pg_collation_for(q.%s::pg_catalog.text))',
+                                    n), ', '), source)
+      INTO statement FROM unnest(names) AS n;
+    PERFORM set_config('search_path', query_path, true);
+    EXECUTE statement INTO source_types, collations;
+    PERFORM pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true);
+
+    FOR i IN 1 .. cardinality(names) LOOP
+        expression := format('q.%s::pg_catalog.%s', names[i], types[i]);
+        -- The text columns are those that identify a record.
+        IF types[i] = 'text' THEN
+            expression := expression || ' COLLATE pg_catalog."C"';
+            IF source_types[i] <> ALL ('{text,varchar,name,int2,int4,int8}'::regtype[])
+               AND NOT EXISTS (SELECT FROM pg_enum AS e WHERE e.enumtypid = source_types[i]) THEN
+                RAISE WARNING '% is imported from type %, which does not compare like text', names[i], source_types[i]
+                    USING DETAIL = 'A retry that spells the value differently, for example in upper case, '
+                                   'would run again.',
+                          HINT = 'Convert the value to text in the same way in this query and in your calls, as in '
+                                 'key::uuid::text or lower(key).';
+            ELSIF EXISTS (SELECT FROM pg_collation AS c WHERE c.oid = collations[i] AND NOT c.collisdeterministic) THEN
+                RAISE WARNING '% is imported from a column with a nondeterministic collation', names[i]
+                    USING DETAIL = 'A retry that spells the value differently, for example in upper case, '
+                                   'would run again.',
+                          HINT = 'Normalize the value in the same way in this query and in your calls, as in '
+                                 'lower(key) COLLATE "C".';
+            END IF;
+        -- A conversion that can fail goes through text, so that an invalid value is reported instead of raising an
+        -- error. Other casts, such as from hstore to jsonb, are applied directly.
+        ELSIF source_types[i] <> types[i]::regtype
+              AND (source_types[i] = ANY ('{json,int8,numeric,float4,float8}'::regtype[])
+                   OR NOT EXISTS (SELECT FROM pg_cast AS c
+                                   WHERE c.castsource = source_types[i] AND c.casttarget = types[i]::regtype)) THEN
+            expression := format(
+                CASE WHEN types[i] = 'int4' AND source_types[i] = ANY ('{numeric,float4,float8}'::regtype[])
+                     THEN '%s.idempotency_import_%s(pg_catalog.round(q.%s)::pg_catalog.text)'
+                     ELSE '%s.idempotency_import_%s(q.%s::pg_catalog.text)' END, schema, types[i], names[i]);
+            checks := checks || format(' WHEN q.%s IS NOT NULL AND %s IS NULL THEN %L', names[i], expression,
+                                       format('%s cannot be converted to %s', names[i], types[i]::regtype));
+        END IF;
+        IF types[i] = 'timestamptz' AND source_types[i] IN ('timestamp'::regtype, 'date'::regtype)
+           -- Test each month, because a time zone may differ from UTC only in summer.
+           AND EXISTS (SELECT FROM generate_series(now() - interval '1 year', now(), '1 month') AS t
+                        WHERE date_part('timezone', t) <> 0) THEN
+            RAISE WARNING '% is imported from type %, so a time zone is assumed', names[i], source_types[i]
+                USING DETAIL = format('The values are read as times in the session''s zone, %s. If they are in '
+                                      'another zone, records can be purged early.', current_setting('TimeZone')),
+                      HINT = 'Name the zone in this query, as in created_at::timestamp AT TIME ZONE ''UTC''.';
+        END IF;
+        columns := columns || format('%s AS %s', expression, names[i]);
+    END LOOP;
+    RETURN format('SELECT %s, CASE %s END AS invalid FROM %s', array_to_string(columns, ', '), checks, source);
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_import_batches(
+    operation text,
+    query text,
+    query_path text,
+    max_rows int4,
+    batch_size int4
+)
+RETURNS TABLE (
+    scopes text[],
+    keys text[],
+    requests jsonb[],
+    comparisons jsonb[],
+    responses jsonb[],
+    statuses int4[],
+    times timestamptz[]
+)
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $function$
+DECLARE
+    schema CONSTANT text :=
+        (SELECT e.extnamespace::regnamespace FROM pg_extension AS e WHERE e.extname = 'idempotency');
+    -- Bounds memory, and keeps the arrays far below their limit of 1 GB.
+    max_bytes CONSTANT int4 := 8 * 1024 * 1024;
+    r record;
+    size int4 := 0;
+    bytes int8 := 0;
+    conflicts int8 := 0;
+    unfinished int8 := 0;
+BEGIN
+    FOR r IN EXECUTE format('SELECT r.*, pg_column_size(r.*) AS bytes
+                               FROM %s.idempotency_read_requests($1, $2, $3, $4) AS r
+                              ORDER BY r.scope COLLATE "C", r.request_key COLLATE "C"', schema)
+             USING operation, query, query_path, max_rows LOOP
+        IF r.conflict = 'it has no response' THEN
+            unfinished := unfinished + 1;
+        ELSIF r.conflict IS NOT NULL THEN
+            conflicts := conflicts + 1;
+        ELSE
+            size := size + 1;
+            bytes := bytes + r.bytes;
+            scopes[size] := r.scope;
+            keys[size] := r.request_key;
+            requests[size] := r.request;
+            comparisons[size] := r.comparison;
+            responses[size] := r.response;
+            statuses[size] := r.http_status;
+            times[size] := r.created_at;
+            IF size = batch_size OR bytes >= max_bytes THEN
+                RETURN NEXT;
+                SELECT 0, 0, NULL, NULL, NULL, NULL, NULL, NULL, NULL
+                       INTO size, bytes, scopes, keys, requests, comparisons, responses, statuses, times;
+            END IF;
+        END IF;
+    END LOOP;
+    IF size > 0 THEN
+        RETURN NEXT;
+    END IF;
+    IF conflicts > 0 THEN
+        EXECUTE format('SELECT %s.idempotency_raise($1, $2, $3, $4)', schema)
+          USING '22023', format('no requests were imported: conflicts in %s of the rows', conflicts),
+                'find_request_import_conflicts() lists them, with the reason.', 'idempotency_invalid_argument';
+    ELSIF unfinished > 0 THEN
+        RAISE WARNING 'requests skipped because they have no response: %', unfinished
+            USING HINT = 'Import again when they have finished. find_request_import_conflicts() lists them.';
+    END IF;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_import_batch(
+    operation text,
+    may_wait bool,
+    INOUT scopes text[],
+    INOUT keys text[],
+    INOUT requests jsonb[],
+    INOUT comparisons jsonb[],
+    INOUT responses jsonb[],
+    INOUT statuses int4[],
+    INOUT times timestamptz[],
+    OUT written int8
+) RETURNS record
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+-- Citus sends timestamps to workers as text in the session's DateStyle, so use an unambiguous format.
+SET DateStyle = ISO
+AS $function$
+DECLARE
+    schema CONSTANT text :=
+        (SELECT e.extnamespace::regnamespace FROM pg_extension AS e WHERE e.extname = 'idempotency');
+    -- Inserts the rows whose positions are listed in $9.
+    insert_rows CONSTANT text := format($statement$
+        INSERT INTO %s.idempotency_record (scope, operation, request_key, state, request, comparison, response,
+                                           http_status, created_at, completed_at)
+        SELECT b.scope, $1, b.key, 'completed', b.request, b.comparison, b.response, b.status, b.time, b.time
+          FROM unnest($2, $3, $4, $5, $6, $7, $8) WITH ORDINALITY
+              AS b (scope, key, request, comparison, response, status, time, n)
+         WHERE b.n = ANY ($9)
+            ON CONFLICT (scope, operation, request_key) DO NOTHING
+    $statement$, schema);
+    set_timeout CONSTANT text := format('SELECT %s.idempotency_import_set_lock_timeout($1)', schema);
+    session_timeout CONSTANT int4 := 1000 * EXTRACT(epoch FROM current_setting('lock_timeout')::interval);
+    wait_timeout int4;
+    free int8[];
+    held int8[];
+    step int4 := cardinality(keys);
+    inserted int8;
+BEGIN
+    written := 0;
+    -- Lock the table first, so that the lock timeouts below can only come from held keys.
+    EXECUTE format('LOCK TABLE %s.idempotency_record IN ROW EXCLUSIVE MODE', schema);
+    EXECUTE format($statement$
+        SELECT array_agg(b.n) FILTER (WHERE i.is_held IS NOT TRUE), array_agg(b.n) FILTER (WHERE i.is_held)
+          FROM unnest($2, $3) WITH ORDINALITY AS b (scope, key, n),
+              %s.idempotency_imported(b.scope, $1, b.key, NULL::pg_catalog.jsonb, '0'::pg_catalog.jsonb, 200) AS i
+    $statement$, schema) INTO free, held USING operation, scopes, keys;
+
+    -- Waiting while holding inserted keys would block their retries and could deadlock. The check above misses keys
+    -- that are taken after it or on another Citus node; a short timeout and bisection find those.
+    EXECUTE set_timeout USING 100;
+    WHILE cardinality(free) > 0 LOOP
+        BEGIN
+            EXECUTE insert_rows
+              USING operation, scopes, keys, requests, comparisons, responses, statuses, times, free[:step];
+            GET DIAGNOSTICS inserted = ROW_COUNT;
+            written := written + inserted;
+            free := free[step + 1:];
+            step := LEAST(2 * step, cardinality(free));
+        EXCEPTION WHEN lock_not_available THEN
+            IF step = 1 THEN
+                held := held || free[1];
+                free := free[2:];
+            END IF;
+            step := (step + 1) / 2;
+        END;
+    END LOOP;
+
+    IF may_wait AND written = 0 AND held IS NOT NULL THEN
+        EXECUTE format('SELECT LEAST(1000 * EXTRACT(epoch FROM c.wait_timeout), 2147483647)
+                          FROM %s.operation_contract AS c
+                         WHERE c.operation = $1 AND c.wait_timeout IS NOT NULL', schema)
+           INTO wait_timeout USING operation;
+        wait_timeout := COALESCE(wait_timeout, (SELECT s.setting::int4 FROM pg_settings AS s
+                                                 WHERE s.name = 'idempotency.wait_timeout'));
+        -- No limit is -1 for wait_timeout, but 0 for lock_timeout.
+        EXECUTE set_timeout USING CASE WHEN wait_timeout < 0 THEN session_timeout
+                                       ELSE LEAST(GREATEST(wait_timeout, 1), NULLIF(session_timeout, 0)) END;
+        BEGIN
+            EXECUTE insert_rows
+              USING operation, scopes, keys, requests, comparisons, responses, statuses, times, held[:1];
+            GET DIAGNOSTICS written = ROW_COUNT;
+            held := held[2:];
+        EXCEPTION WHEN lock_not_available THEN
+            EXECUTE format('SELECT %s.idempotency_raise($1, $2, $3, $4)', schema)
+              USING '55P03', 'another transaction holds a key that is not imported yet',
+                    'The import is incomplete. Run it again, or increase wait_timeout.', 'idempotency_in_progress';
+        END;
+    END IF;
+    EXECUTE set_timeout USING session_timeout;
+
+    IF written > 0 THEN
+        EXECUTE format('SELECT %s.idempotency_reset_summaries($1)', schema) USING 'idempotency_record';
+    END IF;
+    SELECT array_agg(scopes[n]), array_agg(keys[n]), array_agg(requests[n]), array_agg(comparisons[n]),
+           array_agg(responses[n]), array_agg(statuses[n]), array_agg(times[n])
+      INTO scopes, keys, requests, comparisons, responses, statuses, times
+      FROM unnest(held) AS n;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_require_import(
+    operation text,
+    query text,
+    query_path text,
+    max_rows int4
+) RETURNS void
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT @extschema@.idempotency_require_owner();
+    SELECT @extschema@.idempotency_raise('22023'::text, 'query must not be null'::text,
+               'Pass a value for every argument.'::text, 'idempotency_invalid_argument'::text)
+     WHERE query IS NULL;
+    -- Validate the operation by checking a dummy request that is otherwise valid.
+    SELECT @extschema@.idempotency_raise('22023'::text, i.conflict,
+               'Pass the name of your operation, as in place-order:v1.'::text, 'idempotency_invalid_argument'::text)
+      FROM @extschema@.idempotency_imported('-'::text, operation, '-'::text, NULL::jsonb, '0'::jsonb, 200) AS i
+     WHERE i.conflict IS NOT NULL;
+    SELECT @extschema@.idempotency_require_columns(query, query_path,
+               ARRAY['scope::pg_catalog.text', 'request_key::pg_catalog.text', 'request::pg_catalog.jsonb',
+                     'response::pg_catalog.jsonb', 'http_status::pg_catalog.int4',
+                     'created_at::pg_catalog.timestamptz'], max_rows);
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_request_import_source(operation text, query text, query_path text) RETURNS text
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT @extschema@.idempotency_require_import(operation, query, query_path, 0);
+    SELECT @extschema@.idempotency_import_source(query, query_path,
+        '{scope,request_key,request,response,http_status,created_at}'::text[],
+        '{text,text,jsonb,jsonb,int4,timestamptz}'::text[]);
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.find_request_import_conflicts(
+    operation text,
+    query text,
+    query_path text DEFAULT current_setting('search_path')
+) RETURNS TABLE (
+    scope text,
+    request_key text,
+    conflict text
+)
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT r.scope, r.request_key, r.conflict
+      FROM @extschema@.idempotency_read_requests(operation,
+          @extschema@.idempotency_request_import_source(operation, query, query_path), query_path, NULL::int4) AS r
+     WHERE r.conflict IS NOT NULL
+     ORDER BY r.scope COLLATE "C", r.request_key COLLATE "C", r.conflict COLLATE "C";
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.import_requests(
+    operation text,
+    query text,
+    max_rows int4 DEFAULT 10000,
+    query_path text DEFAULT current_setting('search_path')
+) RETURNS int8
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT @extschema@.idempotency_raise('22023'::text, 'max_rows must be at least 1'::text,
+                                         'Pass the number of records to import per call, such as 10000.'::text,
+                                         'idempotency_invalid_argument'::text)
+     WHERE COALESCE(max_rows, 0) < 1;
+    SELECT w.written
+      FROM @extschema@.idempotency_write_requests(operation,
+          @extschema@.idempotency_request_import_source(operation, query, query_path), max_rows, query_path) AS w;
+END;
+
+CREATE OR REPLACE PROCEDURE @extschema@.import_all_requests(
+    operation text,
+    query text,
+    batch_size int4 DEFAULT 10000,
+    query_path text DEFAULT current_setting('search_path'),
+    INOUT imported int8 DEFAULT NULL
+)
+LANGUAGE plpgsql
+AS $procedure$
+DECLARE
+    schema CONSTANT pg_catalog.text := (
+        SELECT e.extnamespace::pg_catalog.regnamespace FROM pg_catalog.pg_extension AS e
+         WHERE e.extname OPERATOR(pg_catalog.=) 'idempotency');
+    import_batch CONSTANT pg_catalog.text :=
+        pg_catalog.format('SELECT * FROM %s.idempotency_import_batch($1, $2, $3, $4, $5, $6, $7, $8, $9)', schema);
+    b pg_catalog.record;
+    held pg_catalog.record;
+    remaining pg_catalog.int8;
+BEGIN
+    IF COALESCE(batch_size, 0) OPERATOR(pg_catalog.<) 1 THEN
+        EXECUTE pg_catalog.format('SELECT %s.idempotency_raise($1, $2, $3, $4)', schema)
+          USING '22023', 'batch_size must be at least 1',
+              'Pass the number of records to import per transaction, such as 10000.', 'idempotency_invalid_argument';
+    END IF;
+    BEGIN
+        COMMIT;
+    EXCEPTION WHEN invalid_transaction_termination THEN
+        EXECUTE pg_catalog.format('SELECT %s.idempotency_import_require_commit($1)', schema) USING SQLERRM;
+    END;
+    -- At a stricter isolation level, a concurrent call with an old key would cause a serialization failure.
+    COMMIT;
+    SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
+    EXECUTE pg_catalog.format('SELECT %s.idempotency_request_import_source($1, $2, $3)', schema) INTO query
+      USING operation, query, query_path;
+    -- Initialize held with the columns of a batch, all NULL.
+    EXECUTE pg_catalog.format('SELECT * FROM %s.idempotency_import_batches($1, $2, $3, $4, $4) LIMIT 0', schema)
+       INTO held USING operation, query, query_path, batch_size;
+    imported := 0;
+
+    -- The first COMMIT turns the loop's cursor into a holdable one, which keeps the batches in a temporary file.
+    FOR b IN EXECUTE pg_catalog.format('SELECT b.*, pg_catalog.sum(pg_catalog.cardinality(b.keys)) OVER () AS total
+                                          FROM %s.idempotency_import_batches($1, $2, $3, $4, $5) AS b', schema)
+             USING operation, query, query_path, NULL::pg_catalog.int4, batch_size LOOP
+        IF remaining IS NULL THEN
+            remaining := b.total;
+            -- Materializing the cursor takes time, so commit before any key is inserted.
+            COMMIT AND CHAIN;
+        END IF;
+        -- Held keys are tried again with each batch.
+        EXECUTE import_batch INTO held
+          USING operation, false, pg_catalog.array_cat(held.scopes, b.scopes), pg_catalog.array_cat(held.keys, b.keys),
+                pg_catalog.array_cat(held.requests, b.requests), pg_catalog.array_cat(held.comparisons, b.comparisons),
+                pg_catalog.array_cat(held.responses, b.responses), pg_catalog.array_cat(held.statuses, b.statuses),
+                pg_catalog.array_cat(held.times, b.times);
+        remaining := remaining OPERATOR(pg_catalog.-) pg_catalog.cardinality(b.keys);
+        LOOP
+            COMMIT AND CHAIN;
+            imported := imported OPERATOR(pg_catalog.+) held.written;
+            RAISE NOTICE 'imported % of % requests', imported, b.total;
+            -- Wait for held keys only after the last batch, or when they outnumber the keys of a batch.
+            EXIT WHEN held.keys IS NULL
+                   OR remaining OPERATOR(pg_catalog.>) 0
+                     AND pg_catalog.cardinality(held.keys) OPERATOR(pg_catalog.<=) pg_catalog.cardinality(b.keys);
+            EXECUTE import_batch INTO held
+              USING operation, true, held.scopes, held.keys, held.requests, held.comparisons, held.responses,
+                  held.statuses, held.times;
+        END LOOP;
+    END LOOP;
+END
+$procedure$;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_require_subscriber(
+    name text,
+    other text,
+    problem text
+) RETURNS void
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT @extschema@.idempotency_require_owner();
+    SELECT @extschema@.idempotency_raise('22023'::text, problem, 'Pass a value for every argument.'::text,
+               'idempotency_invalid_argument'::text)
+     WHERE other IS NULL;
+    SELECT @extschema@.idempotency_raise('22023'::text,
+               format('the name of a subscriber must have 1 to %s bytes and must not be blank',
+                      @extschema@.idempotency_limit('max_name_bytes'::text)),
+               'Use the subscriber name that the consumers pass to accept_message().'::text,
+               'idempotency_invalid_argument'::text)
+     WHERE NOT COALESCE(octet_length(name) <= @extschema@.idempotency_limit('max_name_bytes'::text)
+                        AND name ~ '[^ \t\n\f\r]', false);
+    -- On a Citus worker, this look-up raises an error if the table is not distributed.
+    SELECT FROM pg_extension AS e
+     WHERE CASE WHEN e.extname = 'citus'
+                THEN EXISTS (SELECT FROM @extschema@.find_request(name, 'accept:v1'::text, '-'::text)) END;
+    SELECT @extschema@.idempotency_raise('55000'::text,
+               'the history of a subscriber can only be changed at isolation level READ COMMITTED'::text,
+               'Use READ COMMITTED. An older snapshot could miss recently accepted messages, which would then '
+               'be applied again.'::text, 'idempotency_wrong_state'::text)
+     WHERE current_setting('transaction_isolation') = ANY (ARRAY['repeatable read', 'serializable']);
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_read_history(
+    subscriber text,
+    query text,
+    query_path text,
+    OUT message_id text,
+    OUT accepted_at timestamptz,
+    OUT is_known bool,
+    OUT conflict text
+) RETURNS SETOF record
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $function$
+DECLARE
+    schema CONSTANT pg_catalog.text := (
+        SELECT e.extnamespace::pg_catalog.regnamespace FROM pg_catalog.pg_extension AS e
+         WHERE e.extname OPERATOR(pg_catalog.=) 'idempotency');
+BEGIN
+    -- Names in the query are resolved with the caller's path, so all other names are qualified. The SET clause
+    -- restores the path on return.
+    PERFORM pg_catalog.set_config('search_path', query_path, true);
+    RETURN QUERY EXECUTE pg_catalog.format($statement$
+        WITH history AS MATERIALIZED (
+            %1$s
+        )
+        SELECT h.message_id, h.accepted_at, a.message_id IS NOT NULL,
+               CASE WHEN h.invalid IS NOT NULL THEN h.invalid
+                    WHEN COALESCE(h.message_id, '') OPERATOR(pg_catalog.=) '' THEN 'it has no id'
+                    WHEN pg_catalog.octet_length(h.message_id)
+                         OPERATOR(pg_catalog.>) %2$s.idempotency_limit('max_name_bytes'::pg_catalog.text)
+                         THEN pg_catalog.concat('its id is longer than ',
+                                                %2$s.idempotency_limit('max_name_bytes'::pg_catalog.text), ' bytes')
+                    WHEN NOT COALESCE(pg_catalog.isfinite(h.accepted_at)
+                                      AND h.accepted_at OPERATOR(pg_catalog.<=) pg_catalog.clock_timestamp(), false)
+                         THEN 'its time is null, infinite or in the future'
+                    WHEN pg_catalog.count(*) OVER (PARTITION BY h.message_id) OPERATOR(pg_catalog.>) 1
+                         THEN 'its id appears more than once'
+                    WHEN a.accepted_at OPERATOR(pg_catalog.<>) h.accepted_at
+                         THEN 'it was accepted here at another time' END
+          FROM history AS h
+          LEFT JOIN %2$s.accepted_message AS a
+            ON a.subscriber OPERATOR(pg_catalog.=) $1 AND a.message_id OPERATOR(pg_catalog.=) h.message_id
+    $statement$, query, schema) USING subscriber;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION @extschema@.find_import_conflicts(
+    subscriber text,
+    query text,
+    query_path text DEFAULT current_setting('search_path')
+) RETURNS TABLE (
+    message_id text,
+    conflict text
+)
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT @extschema@.idempotency_require_subscriber(subscriber, query, 'query must not be null'::text);
+    SELECT @extschema@.idempotency_require_columns(query, query_path,
+               ARRAY['message_id::pg_catalog.text', 'accepted_at::pg_catalog.timestamptz'], 0);
+    SELECT h.message_id, h.conflict
+      FROM @extschema@.idempotency_read_history(subscriber,
+               @extschema@.idempotency_import_source(query, query_path, '{message_id,accepted_at}'::text[],
+                                                     '{text,timestamptz}'::text[]), query_path) AS h
+     WHERE h.conflict IS NOT NULL
+     ORDER BY h.message_id COLLATE "C", h.conflict COLLATE "C";
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.import_messages(
+    subscriber text,
+    query text,
+    query_path text DEFAULT current_setting('search_path')
+) RETURNS int8
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT @extschema@.idempotency_require_subscriber(subscriber, query, 'query must not be null'::text);
+    SELECT @extschema@.idempotency_require_columns(query, query_path,
+               ARRAY['message_id::pg_catalog.text', 'accepted_at::pg_catalog.timestamptz'], 0);
+    SELECT i.written
+      FROM @extschema@.idempotency_import_history(subscriber,
+               @extschema@.idempotency_import_source(query, query_path, '{message_id,accepted_at}'::text[],
+                                                     '{text,timestamptz}'::text[]), query_path) AS i
+     WHERE (SELECT @extschema@.idempotency_raise('22023'::text,
+                       format('no messages were imported: conflicts in %s of the rows', i.conflicts),
+                       'find_import_conflicts() lists them, with the reason.'::text,
+                       'idempotency_invalid_argument'::text)
+             WHERE i.conflicts > 0) IS NULL
+       AND (SELECT @extschema@.idempotency_raise('40001'::text, 'a message was accepted during the import'::text,
+                       'Stop the consumers of this subscriber, and import again.'::text, NULL::text)
+             WHERE i.conflicts = 0 AND i.written < i.new) IS NULL;
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_rename_history(
+    subscriber text,
+    new_name text
+) RETURNS int8
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+-- Citus sends timestamps to workers as text in the session's DateStyle, so use an unambiguous format.
+SET DateStyle = ISO
+AS $function$
+DECLARE
+    schema CONSTANT pg_catalog.text := (
+        SELECT e.extnamespace::pg_catalog.regnamespace FROM pg_catalog.pg_extension AS e
+         WHERE e.extname OPERATOR(pg_catalog.=) 'idempotency');
+    tables CONSTANT pg_catalog.text[] := ARRAY['processed_message', 'accepted_message', 'accepted_position'];
+    table_name pg_catalog.text;
+    is_taken pg_catalog.bool;
+    relation pg_catalog.regclass;
+    is_distributed pg_catalog.bool;
+    statement pg_catalog.text;
+    renamed pg_catalog.int8;
+    total pg_catalog.int8 := 0;
+BEGIN
+    IF pg_catalog.current_setting('transaction_read_only')::pg_catalog.bool THEN
+        -- Fail before waiting for locks, with the server's message.
+        EXECUTE pg_catalog.format('SELECT %s.idempotency_raise($1, $2, $3, NULL::pg_catalog.text)', schema)
+          USING '25006', 'cannot execute UPDATE in a read-only transaction', 'Rename the subscriber on the primary.';
+    END IF;
+    -- Wait for running calls and block new ones. With a weaker lock, a call that has only read the table could still
+    -- insert under the old name.
+    FOREACH table_name IN ARRAY tables LOOP
+        EXECUTE pg_catalog.format('LOCK TABLE %s.%I IN ACCESS EXCLUSIVE MODE', schema, table_name);
+    END LOOP;
+    FOREACH table_name IN ARRAY tables LOOP
+        EXECUTE pg_catalog.format(
+            'SELECT EXISTS (SELECT 1 FROM %s.%I AS r WHERE r.subscriber OPERATOR(pg_catalog.=) $1)', schema, table_name)
+           INTO is_taken USING new_name;
+        IF is_taken THEN
+            RETURN NULL;
+        END IF;
+    END LOOP;
+    FOREACH table_name IN ARRAY tables LOOP
+        relation := format('%s.%I', schema, table_name);
+        EXECUTE format('SELECT %s.idempotency_is_distributed($1)', schema) INTO is_distributed USING relation;
+        -- Citus cannot update a distribution column, so the rows are copied and then deleted.
+        SELECT CASE WHEN is_distributed
+                    THEN format('INSERT INTO %1$s (%2$s) SELECT %3$s FROM %1$s AS r WHERE r.subscriber = $1', relation,
+                                string_agg(quote_ident(a.attname), ', '),
+                                    string_agg(COALESCE(c.new_value, format('r.%I', a.attname)), ', '))
+                    ELSE format('UPDATE %s AS r SET %s WHERE r.subscriber = $1', relation,
+                                string_agg(quote_ident(a.attname) || ' = ' || c.new_value, ', ')) END
+          INTO statement
+          FROM pg_attribute AS a, LATERAL (SELECT CASE
+                   WHEN a.attname = 'subscriber' THEN '$2'
+                   -- A digest includes the old subscriber name and cannot be recomputed, so store that name with it.
+                   WHEN a.attname = 'comparison' AND table_name = 'accepted_message' THEN $value$
+                       CASE WHEN r.comparison ? 'digest' AND NOT r.comparison ? 'digest_scope' THEN r.comparison || $3
+                            ELSE r.comparison END$value$
+                   WHEN a.attname <> CASE table_name WHEN 'processed_message' THEN 'processed_at'
+                                                     ELSE 'accepted_at' END THEN NULL
+                   -- Retention counts from the commit of a late transaction, which only the old row's xmin identifies.
+                   -- Citus does not expose xmin, so there the retention starts again.
+                   WHEN is_distributed THEN '$4'
+                   ELSE format($value$GREATEST(r.%I, (
+                       SELECT max(COALESCE(l.seen_at, $4))
+                         FROM %s.idempotency_late_transaction AS l
+                        WHERE l.transaction_id = r.xmin
+                           OR r.xmin::text::int8 BETWEEN l.transaction_id::text::int8
+                             AND l.last_transaction_id::text::int8))$value$, a.attname, schema)
+               END) AS c (new_value)
+         WHERE a.attrelid = relation AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = '';
+        EXECUTE statement USING subscriber, new_name, jsonb_build_object('digest_scope', subscriber), clock_timestamp();
+        GET DIAGNOSTICS renamed = ROW_COUNT;
+        total := total + renamed;
+        IF is_distributed THEN
+            EXECUTE format('DELETE FROM %s AS r WHERE r.subscriber = $1', relation) USING subscriber;
+        ELSIF renamed > 0 AND table_name <> 'accepted_position' THEN
+            EXECUTE format('SELECT %s.idempotency_reset_summaries($1)', schema) USING table_name;
+        END IF;
+    END LOOP;
+    RETURN total;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION @extschema@.rename_subscriber(
+    subscriber text,
+    new_name text
+) RETURNS int8
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT @extschema@.idempotency_require_subscriber(new_name, subscriber, 'subscriber must not be null'::text);
+    SELECT r.total
+      FROM @extschema@.idempotency_rename_history(subscriber, new_name) AS r (total)
+     WHERE (SELECT @extschema@.idempotency_raise('22023'::text, 'new_name already has records'::text,
+                       'The records of two subscribers cannot be merged. Choose a name that has none.'::text,
+                       'idempotency_invalid_argument'::text)
+             WHERE r.total IS NULL) IS NULL;
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_check_default_values(default_values jsonb) RETURNS void
+LANGUAGE sql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    WITH most (bytes, levels) AS (
+        SELECT @extschema@.idempotency_limit('max_default_values_bytes'::text),
+               @extschema@.idempotency_limit('max_default_values_levels'::text)
+    ), problem (name) AS MATERIALIZED (
+        SELECT CASE
+            -- jsonb takes less than eight bytes per byte of text. The operator decompresses the value.
+            WHEN pg_column_size(default_values #> '{}') > 8 * m.bytes THEN 'size'
+            WHEN default_values @? format('strict $.**{%s} ? (@.type() == "array" || @.type() == "object")',
+                                          m.levels)::jsonpath THEN 'levels'
+            -- The text of a number can be thousands of times longer than its binary form.
+            WHEN EXISTS (SELECT FROM (SELECT sum(length(n::text)) OVER (ROWS UNBOUNDED PRECEDING)
+                                        FROM jsonb_path_query(default_values,
+                                                              'strict $.** ? (@.type() == "number")') AS n) AS s (bytes)
+                          WHERE s.bytes > m.bytes) THEN 'size'
+            WHEN default_values @? 'strict $.** ? (@.type() == "number" && @ - @ != 0)' THEN 'number'
+            END
+          FROM most AS m
+    )
+    SELECT @extschema@.idempotency_raise('22023'::text, v.problem, v.advice, 'idempotency_invalid_argument'::text)
+      FROM most AS m, problem AS p, LATERAL (VALUES
+        ('size', format('default_values must be at most %s MiB of text', m.bytes >> 20),
+         'Use fewer or smaller defaults, because each record stores a copy.'),
+        ('levels', format('default_values is nested too deeply: at most %s levels are allowed', m.levels),
+         'Reduce the nesting of arrays and objects.'),
+        ('number', 'default_values contains NaN or an infinite number',
+         'JSON has no such numbers, so a dump of the value could not be restored. Pass them as strings.')
+           ) AS v (name, problem, advice)
+     WHERE v.name = p.name;
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_check_intervals(settings jsonb) RETURNS void
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+SET intervalstyle = postgres
+BEGIN ATOMIC
+    SELECT @extschema@.idempotency_raise('22023'::text,
+               'retention, tombstone_retention, retry_window and lease must be greater than zero'::text,
+               'Intervals are converted to seconds, with 365.25 days per year. '
+               'Specify them in days or shorter units.'::text, 'idempotency_invalid_argument'::text)
+      FROM jsonb_populate_record(NULL::@extschema@.operation_contract, settings) AS c
+     WHERE NOT @extschema@.idempotency_are_positive(c.retention, c.tombstone_retention, c.retry_window, c.lease);
+    SELECT @extschema@.idempotency_raise('01000'::text,
+               format('setting "%s" has no unit and was read as %s seconds', s.key,
+                      trim_scale(EXTRACT(epoch FROM s.value::interval))),
+               'Pass an interval with a unit, as in "90 days" or "2000 ms".'::text,
+               'idempotency_invalid_argument'::text)
+      FROM jsonb_each_text(settings) AS s
+     WHERE s.key = ANY (ARRAY(SELECT a.attname::text FROM pg_attribute AS a
+                               WHERE a.attrelid = '@extschema@.operation_contract'::regclass
+                                 AND a.atttypid = 'interval'::regtype))
+       AND s.value ~ '^[[:space:]@+]*[0-9.]+[[:space:]]*$' AND s.value ~ '[1-9]';
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_change_contract(operation text, changes jsonb) RETURNS bool
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+SET intervalstyle = postgres
+BEGIN ATOMIC
+    SELECT @extschema@.idempotency_update_contract(NULL::@extschema@.operation_contract, operation, changes);
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_write_contract(
+    given @extschema@.operation_contract,
+    reset text[],
+    is_new bool
+) RETURNS void
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+SET intervalstyle = postgres
+BEGIN ATOMIC
+    SELECT @extschema@.idempotency_require_owner();
+    SELECT @extschema@.idempotency_check_default_values((given).default_values);
+    SELECT @extschema@.idempotency_raise('22023'::text, p.problem, p.advice, 'idempotency_invalid_argument'::text)
+      FROM (SELECT v.problem, v.advice
+              FROM unnest(reset) AS r
+             CROSS JOIN LATERAL (VALUES
+        (1, r IS NULL OR r <> ALL (@extschema@.idempotency_argument_settings()),
+            'reset must name arguments of alter_operation()', 'Use configure_operation() to reset other settings.'),
+        (2, (to_jsonb(given) -> r) <> 'null',
+            'a setting cannot be both set and reset', 'Pass the setting either as an argument or in reset.')
+                   ) AS v (n, is_so, problem, advice)
+             WHERE v.is_so
+             ORDER BY v.n
+             LIMIT 1) AS p;
+    SELECT @extschema@.idempotency_raise('22023'::text, 'operation must not be null'::text,
+                                         'Pass a name and a version, as in place-order:v1.'::text,
+                                         'idempotency_invalid_argument'::text)
+     WHERE is_new AND (given).operation IS NULL;
+    -- define_operation() never changes an existing contract. It accepts equal settings, so that a migration can be
+    -- repeated.
+    SELECT @extschema@.idempotency_raise('42710'::text,
+               format('operation is already defined with other settings: %s', d.names),
+               'Change it with alter_operation(), or define a new version.'::text, 'idempotency_invalid_argument'::text)
+      FROM (SELECT string_agg(s.key, ', ' ORDER BY s.key COLLATE "C") AS names
+              FROM jsonb_each(CASE WHEN is_new THEN
+                       @extschema@.idempotency_comparable_settings(@extschema@.idempotency_insert_contract(given))
+                   END) AS s
+             WHERE s.key = ANY (@extschema@.idempotency_argument_settings())
+               AND s.value <> (SELECT @extschema@.idempotency_comparable_settings(given)) -> s.key) AS d
+     WHERE d.names IS NOT NULL;
+    SELECT @extschema@.idempotency_raise('42704'::text,
+               format('operation "%s" is not defined',
+                      left((given).operation, @extschema@.idempotency_limit('max_name_bytes'::text))),
+               'Define it with define_operation().'::text, 'idempotency_invalid_argument'::text)
+     WHERE CASE WHEN NOT is_new THEN NOT @extschema@.idempotency_change_contract((given).operation,
+               COALESCE((SELECT jsonb_object_agg(r, NULL::text) FROM unnest(reset) AS r), '{}')
+               || @extschema@.idempotency_contract_settings(given)
+               -- Replace a JSON null in default_values, which would count as not passed, with false. The table's
+               -- constraint then rejects it like any other value that is not an object.
+               || CASE WHEN (given).default_values = 'null'
+                       THEN '{"default_values": false}' ELSE '{}' END::jsonb) END;
+    SELECT @extschema@.idempotency_check_intervals(s), @extschema@.idempotency_prepare_attempts(s)
+      FROM to_jsonb(given) AS s;
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.define_operation(
+    operation text,
+    retention interval DEFAULT NULL,
+    tombstone_retention interval DEFAULT NULL,
+    retry_window interval DEFAULT NULL,
+    save_refusals bool DEFAULT NULL,
+    refusal_sqlstates text[] DEFAULT NULL,
+    transient_statuses int4[] DEFAULT NULL,
+    key_required bool DEFAULT NULL,
+    max_key_bytes int4 DEFAULT NULL,
+    max_request_bytes int4 DEFAULT NULL,
+    max_response_bytes int4 DEFAULT NULL,
+    lease interval DEFAULT NULL,
+    repeatable bool DEFAULT NULL,
+    ignored_paths text[] DEFAULT NULL,
+    default_values jsonb DEFAULT NULL,
+    keep_request text DEFAULT NULL,
+    redacted_request_paths text[] DEFAULT NULL,
+    keep_response text DEFAULT NULL,
+    redacted_response_paths text[] DEFAULT NULL
+) RETURNS void
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT @extschema@.idempotency_write_contract(ROW(
+        operation, retention, tombstone_retention, retry_window, save_refusals, refusal_sqlstates, transient_statuses,
+        key_required, max_key_bytes, max_request_bytes, max_response_bytes, lease, repeatable, ignored_paths,
+        default_values, keep_request, redacted_request_paths, keep_response, redacted_response_paths, NULL, NULL
+    )::@extschema@.operation_contract, NULL::text[], true);
+END;
+
+COMMENT ON FUNCTION @extschema@.define_operation(
+    text, interval, interval, interval, bool, text[], int4[], bool, int4, int4, int4, interval, bool, text[], jsonb,
+    text, text[], text, text[]
+) IS
+    'Defines an operation; settings that are not passed have their defaults. Does nothing if the operation is already '
+    'defined with the same effective values of these settings. Errors: 22023 invalid value, 42710 defined with other '
+    'settings, which are listed, 42501 not the owner';
+
+COMMENT ON FUNCTION @extschema@.alter_operation(
+    text, interval, interval, interval, bool, text[], int4[], bool, int4, int4, int4, interval, bool, text[], jsonb,
+    text, text[], text, text[], text[]
+) IS
+    'Changes the settings that are passed, and resets those that reset names to their defaults. Existing records are '
+    'compared as before. Errors: 22023 invalid value, 42704 not defined, 42501 not the owner';
+
+CREATE OR REPLACE FUNCTION @extschema@.configure_operation(operation text, settings jsonb) RETURNS void
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT @extschema@.idempotency_require_owner();
+    SELECT @extschema@.idempotency_raise('22023'::text, 'operation must not be null'::text,
+                                         'Pass a name and a version, as in place-order:v1.'::text,
+                                         'idempotency_invalid_argument'::text)
+     WHERE operation IS NULL;
+    SELECT @extschema@.idempotency_check_default_values(settings -> 'default_values');
+    SELECT @extschema@.idempotency_raise('22023'::text, p.problem, p.advice, 'idempotency_invalid_argument'::text)
+      FROM @extschema@.idempotency_settings_problem(NULL::@extschema@.operation_contract, settings) AS p
+     WHERE p.problem IS NOT NULL;
+    SELECT @extschema@.idempotency_insert_contract(
+               jsonb_populate_record(NULL::@extschema@.operation_contract, jsonb_build_object('operation', operation)));
+    SELECT @extschema@.idempotency_raise('40001'::text, 'operation was dropped concurrently'::text,
+               'Retry the transaction.'::text, NULL::text)
+     WHERE NOT @extschema@.idempotency_change_contract(operation, settings);
+    SELECT @extschema@.idempotency_check_intervals(settings), @extschema@.idempotency_prepare_attempts(settings);
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.drop_operation(operation text) RETURNS void
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT @extschema@.idempotency_require_owner();
+    SELECT @extschema@.idempotency_raise('42704'::text,
+               format('operation "%s" is not defined',
+                      left(operation, @extschema@.idempotency_limit('max_name_bytes'::text))),
+               'The view idempotency_operations lists the defined operations.'::text,
+               'idempotency_invalid_argument'::text)
+     WHERE NOT @extschema@.idempotency_delete_contract(NULL::@extschema@.operation_contract, operation);
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_expiry(
+    OUT operation text,
+    OUT expired_before timestamptz,
+    OUT forgotten_before timestamptz
+) RETURNS SETOF record
+LANGUAGE sql VOLATILE PARALLEL SAFE ROWS 10
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT c.operation, @extschema@.idempotency_before(c.retention, '0'::interval),
+           @extschema@.idempotency_before(c.retention, c.tombstone_retention)
+      FROM @extschema@.operation_contract AS c
+     WHERE c.retention IS NOT NULL
+       AND @extschema@.idempotency_are_positive(c.retention, c.tombstone_retention, c.retry_window, c.lease);
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_compact_late_transactions() RETURNS void
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    -- Merge the rows of committed prepared transactions into ranges, so that the table does not keep growing.
+    -- Transaction IDs wrap around at 2^32, so no range may span more than half of them. Rows that another purge has
+    -- locked are skipped, and their records are not purged yet.
+    WITH committed AS (
+        DELETE FROM @extschema@.idempotency_late_transaction
+         WHERE ctid = ANY (ARRAY(
+                   SELECT l.ctid FROM @extschema@.idempotency_late_transaction AS l
+                    WHERE l.seen_at IS NULL FOR UPDATE SKIP LOCKED))
+        RETURNING transaction_id::text::int8 AS first, COALESCE(last_transaction_id, transaction_id)::text::int8 AS last
+    )
+    INSERT INTO @extschema@.idempotency_late_transaction (transaction_id, last_transaction_id, seen_at)
+    SELECT min(c.first)::text::xid,
+           CASE WHEN max(c.last) > min(c.first)
+                THEN max(c.last)::text::xid END,
+           clock_timestamp()
+      FROM committed AS c GROUP BY c.first >> 31;
+    -- Delete a row once every current retention has passed since its commit. Keep it for at least a year, in case a
+    -- retention is later set or extended.
+    DELETE FROM @extschema@.idempotency_late_transaction
+     WHERE ctid = ANY (ARRAY(
+               SELECT l.ctid FROM @extschema@.idempotency_late_transaction AS l
+                WHERE l.seen_at < (
+                          SELECT LEAST(min(e.expired_before),
+                                       @extschema@.idempotency_before('1 year'::interval, '0'::interval))
+                            FROM @extschema@.idempotency_expiry() AS e)
+                  FOR UPDATE SKIP LOCKED));
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_check_worker_rows() RETURNS void
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    WITH local AS MATERIALIZED (
+        SELECT t.relation, t.distribution_column IS NULL AS is_reference
+          FROM @extschema@.idempotency_citus_tables() AS t
+         WHERE NOT @extschema@.idempotency_is_distributed(t.relation)
+           -- Skip the provider secret: a worker's secret is unused if the worker has no records.
+           AND t.relation <> '@extschema@.idempotency_provider_secret'::regclass
+    )
+    SELECT @extschema@.idempotency_raise('55000'::text,
+               format(CASE WHEN t.is_reference THEN 'table %s on worker %s differs from the coordinator''s'
+                           ELSE 'table %s has local rows on worker %s' END, t.relation, n.node),
+               'Distribution keeps only the coordinator''s rows. Copy any rows worth keeping to the coordinator, '
+               'then delete all rows of this table on the worker.'::text, NULL::text)
+      FROM local AS t
+     CROSS JOIN LATERAL @extschema@.idempotency_query_nodes(
+         format('SELECT %s(%L::pg_catalog.regclass, %L::pg_catalog.int4)',
+               '@extschema@.idempotency_row_digests(regclass, int4)'::regprocedure::regproc, t.relation,
+               CASE WHEN NOT t.is_reference THEN 1 END)) AS n
+     WHERE n.is_worker
+       AND NOT n.result::text[] <@
+           CASE WHEN t.is_reference THEN @extschema@.idempotency_row_digests(t.relation, NULL::int4) ELSE '{}' END;
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_sync_owner() RETURNS void
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+SET citus.enable_ddl_propagation = off
+BEGIN ATOMIC
+    SELECT @extschema@.idempotency_raise('42501'::text,
+               'must be superuser to transfer extension "idempotency" to another owner'::text,
+               'The new owner needs the grant option on the extension''s functions, '
+               'which only their owner can give.'::text, NULL::text)
+      FROM pg_roles AS r
+     WHERE r.rolname = CURRENT_USER AND NOT r.rolsuper;
+    SELECT @extschema@.idempotency_raise('01000'::text,
+               format('extension "idempotency" is still owned by role %s, which can drop it with all its tables',
+                      e.extowner::regrole),
+               format('REASSIGN OWNED BY %s TO %s changes its owner, and that of everything else that the role owns in '
+                      'this database.', e.extowner::regrole, c.relowner::regrole), NULL::text)
+      FROM pg_extension AS e
+      JOIN pg_class AS c ON c.oid = '@extschema@.idempotency_grant'::regclass
+      JOIN pg_roles AS r ON r.oid = e.extowner
+     WHERE e.extname = 'idempotency' AND e.extowner <> c.relowner AND NOT r.rolsuper;
+    -- Serialize grant changes, because they all update the same system catalog rows.
+    SELECT @extschema@.idempotency_execute(ARRAY[format('LOCK TABLE %s IN SHARE ROW EXCLUSIVE MODE',
+        '@extschema@.idempotency_grant'::regclass)]);
+    -- Revokes the grant option from previous owners, and all privileges that were granted with it.
+    SELECT @extschema@.idempotency_execute(array_agg(DISTINCT format(
+               'REVOKE %s FROM %s CASCADE', o.privilege, a.grantee::regrole)))
+      FROM pg_class AS c
+     CROSS JOIN @extschema@.idempotency_object() AS o
+     CROSS JOIN LATERAL aclexplode(o.acl) AS a
+     WHERE c.oid = '@extschema@.idempotency_grant'::regclass
+       AND a.is_grantable
+       AND a.grantee <> ALL (ARRAY[a.grantor, c.relowner]);
+    SELECT @extschema@.idempotency_execute(array_agg(format(
+               'REVOKE %s FROM PUBLIC', o.privilege)))
+      FROM @extschema@.idempotency_object() AS o;
+    SELECT @extschema@.idempotency_execute(array_agg(format(
+               'GRANT %s TO %s WITH GRANT OPTION', o.privilege, c.relowner::regrole)))
+      FROM pg_class AS c
+     CROSS JOIN @extschema@.idempotency_object() AS o
+     WHERE c.oid = '@extschema@.idempotency_grant'::regclass
+       AND o.is_called;
+    -- Repeat the stored grants with the table owner as the grantor, so that the owner can revoke them.
+    SELECT @extschema@.idempotency_sync_grants();
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.grant_idempotency(
+    role regrole,
+    access text,
+    scopes text[] DEFAULT NULL,
+    scope_setting text DEFAULT NULL
+) RETURNS void
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT @extschema@.idempotency_require_owner();
+    SELECT @extschema@.idempotency_raise('22023'::text, p.problem, p.advice, 'idempotency_invalid_argument'::text)
+      FROM (SELECT v.problem, v.advice
+              FROM (VALUES
+        (1, NOT EXISTS (SELECT FROM pg_roles AS r
+                         WHERE r.oid = grant_idempotency.role::oid),
+            'role must be an existing role', 'Name the role that the application connects as.'),
+        (2, access IS NULL OR access <> ALL (ARRAY['use', 'read', 'support', 'operate']),
+            'access must be use, read, support or operate',
+            'Specify "use" to call the functions, "read" to read the views, "support" to also see requests and '
+            'responses, or "operate" to also reconcile and purge.'),
+        (3, (scopes IS NULL) = (scope_setting IS NULL),
+            'exactly one of scopes and scope_setting is required',
+            'Pass scopes => ''{*}'' for a trusted application that authenticates its own callers.'),
+        (4, array_ndims(scopes) > 1,
+            'scopes must be a one-dimensional array', 'Pass scopes => ''{a,b}''.'),
+        (5, cardinality(scopes) = 0
+            OR (SELECT bool_or(s IS NULL OR s = '') FROM unnest(scopes) AS s),
+            'scopes must not be empty or contain a null or empty scope', 'Pass scopes => ''{*}'' for every scope.'),
+        (6, '*' = ANY (scopes) AND cardinality(scopes) > 1,
+            'scopes must not contain both * and individual scopes',
+            'Pass either scopes => ''{*}'' or the scopes by name.'),
+        (7, (SELECT bool_or(octet_length(s) > @extschema@.idempotency_limit('max_name_bytes'::text))
+               FROM unnest(scopes) AS s),
+            format('a scope is too long: at most %s bytes are allowed',
+                   @extschema@.idempotency_limit('max_name_bytes'::text)),
+            'Use a shorter value, such as a UUID or a digest.'),
+        (8, scope_setting !~ '^[A-Za-z_][A-Za-z0-9_$]*([.][A-Za-z_][A-Za-z0-9_$]*)+$'
+            OR scope_setting ~~* 'idempotency.%',
+            'scope_setting must be the name of a custom configuration parameter',
+            'The name must contain a dot, as in app.tenant_id.')
+                   ) AS v (n, is_so, problem, advice)
+             WHERE v.is_so
+             ORDER BY v.n
+             LIMIT 1) AS p;
+    SELECT @extschema@.idempotency_store_grant(role, access, scopes, scope_setting)
+     WHERE NOT @extschema@.idempotency_propagate_grant(role, access, scopes, scope_setting);
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.revoke_idempotency(
+    role regrole,
+    access text DEFAULT NULL
+) RETURNS void
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT @extschema@.idempotency_require_owner();
+    SELECT @extschema@.idempotency_raise('22023'::text,
+               CASE WHEN role IS NULL THEN 'role must not be null'
+                    ELSE 'access must be use, read, support or operate' END,
+               'Pass an existing role and the access level to revoke. Omit access to revoke all levels.'::text,
+               'idempotency_invalid_argument'::text)
+     WHERE role IS NULL OR access <> ALL (ARRAY['use', 'read', 'support', 'operate']);
+    SELECT @extschema@.idempotency_store_grant(role, access, NULL::text[], NULL::text)
+     WHERE NOT @extschema@.idempotency_propagate_grant(role, access, NULL::text[], NULL::text);
+END;
+
+CREATE OR REPLACE VIEW @extschema@.idempotency_keys WITH (security_barrier) AS
+    SELECT k.scope, k.operation, k.request_key, k.state, k.created_at, k.completed_at,
+           CASE WHEN k.state = ANY (ARRAY['completed', 'refused'])
+                     AND date_part('epoch', c.retention) > 0 AND date_part('epoch', c.retention) < 9.2e12::float8
+                THEN k.completed_at + make_interval(secs => date_part('epoch', c.retention))
+           END AS expires_at,
+           k.http_status, k.sqlstate, k.attempt, k.lease_until, k.recovery_point,
+           CASE WHEN s.supports THEN k.request END AS request,
+           CASE WHEN s.supports THEN k.response END AS response,
+           CASE WHEN s.supports THEN k.message END AS message,
+           CASE WHEN s.supports THEN k.detail END AS detail,
+           CASE WHEN s.supports THEN k.hint END AS hint,
+           CASE WHEN o.operates THEN k.token END AS token,
+           CASE WHEN s.supports THEN k.recovery_data END AS recovery_data,
+           CASE WHEN s.supports THEN k.provider_key END AS provider_key
+      FROM (SELECT r.scope, r.operation, r.request_key, r.state, r.created_at, r.completed_at, r.http_status,
+                   r.sqlstate, r.attempt, r.lease_until, r.recovery_point, r.request, r.response, r.message, r.detail,
+                   r.hint, r.token, r.recovery_data, r.provider_key
+              FROM @extschema@.idempotency_record AS r
+            UNION ALL
+            SELECT r.account_id::text COLLATE "C", 'debit:v1'::text COLLATE "C", r.request_key,
+                   s.state COLLATE "C", r.created_at,
+                   CASE WHEN s.state <> 'pending' THEN r.created_at END,
+                   CASE WHEN s.state = 'completed' THEN 200 END, NULL,
+                   NULL, NULL, NULL,
+                   CASE WHEN s.state = ANY (ARRAY['pending', 'completed']) THEN r.request END,
+                   CASE WHEN s.state = 'completed' THEN r.response END,
+                   NULL, NULL, NULL, NULL, NULL, NULL
+              FROM @extschema@.request_result AS r
+             CROSS JOIN LATERAL (SELECT @extschema@.idempotency_debit_state(r.request, r.response)) AS s (state)
+             WHERE NOT (SELECT row_security_active('@extschema@.account'::regclass::oid))
+                OR @extschema@.idempotency_sees_account(r.account_id)
+            UNION ALL
+            SELECT r.subscriber, 'consume:v1'::text COLLATE "C", r.message_id::text COLLATE "C",
+                   @extschema@.idempotency_credit_state(r.amount) COLLATE "C", r.processed_at, r.processed_at,
+                   NULL, NULL, NULL, NULL, NULL,
+                   jsonb_build_object('account_id', r.account_id, 'amount', r.amount, 'message', r.message),
+                   NULL, NULL, NULL, NULL, NULL, NULL, NULL
+              FROM @extschema@.processed_message AS r
+             WHERE NOT (SELECT row_security_active('@extschema@.account'::regclass::oid))
+                OR @extschema@.idempotency_sees_account(r.account_id)
+            UNION ALL
+            SELECT r.subscriber, 'accept:v1'::text COLLATE "C", r.message_id,
+                   s.state COLLATE "C", r.accepted_at, r.accepted_at,
+                   NULL, NULL, NULL, NULL, NULL,
+                   CASE WHEN s.state = 'completed' THEN r.message END,
+                   NULL, NULL, NULL, NULL, NULL, NULL, NULL
+              FROM @extschema@.accepted_message AS r
+             CROSS JOIN LATERAL (SELECT @extschema@.idempotency_acceptance_state(r.message, r.comparison)) AS s (state)
+           ) AS k
+      LEFT JOIN @extschema@.operation_contract AS c ON c.operation = k.operation
+     CROSS JOIN LATERAL (SELECT (SELECT @extschema@.idempotency_has_access('operate'::text, NULL::text))
+                                OR @extschema@.idempotency_has_access('operate'::text, k.scope)) AS o (operates)
+     -- Check the access level support only once it has been granted, because sessions that began before the update to
+     -- 0.2.0 do not recognize it.
+     CROSS JOIN LATERAL (SELECT CASE WHEN o.operates THEN true
+                                     WHEN EXISTS (SELECT FROM @extschema@.idempotency_grant AS g
+                                                   WHERE g.access = 'support')
+                                     THEN (SELECT @extschema@.idempotency_has_access('support'::text, NULL::text))
+                                          OR @extschema@.idempotency_has_access('support'::text, k.scope)
+                                END) AS s (supports)
+     WHERE (SELECT @extschema@.idempotency_has_access('read'::text, NULL::text))
+        OR @extschema@.idempotency_has_access('read'::text, k.scope);
+
+CREATE OR REPLACE VIEW @extschema@.idempotency_estimate WITH (security_barrier) AS
+    WITH sample (relation, operation, state, completed_at, writer, size, attempts) AS (
+        (SELECT '@extschema@.idempotency_record'::regclass, s.operation, s.state, s.completed_at, s.xmin,
+                100 + COALESCE(pg_column_size(s.request), 0) + COALESCE(pg_column_size(s.response), 0), s.attempt
+           FROM @extschema@.idempotency_record AS s TABLESAMPLE system
+                (LEAST(100, 838860800.0 / GREATEST(1, pg_relation_size('@extschema@.idempotency_record'))))
+                REPEATABLE (1) LIMIT 200000)
+        UNION ALL
+        (SELECT '@extschema@.request_result'::regclass, s.operation,
+                @extschema@.idempotency_debit_state(s.request, s.response), s.created_at, s.xmin, 1, NULL
+           FROM @extschema@.request_result AS s TABLESAMPLE system
+                (LEAST(100, 838860800.0 / GREATEST(1, pg_relation_size('@extschema@.request_result'))))
+                REPEATABLE (1) LIMIT 200000)
+        UNION ALL
+        (SELECT '@extschema@.processed_message'::regclass, 'consume:v1'::text COLLATE "C",
+                @extschema@.idempotency_credit_state(s.amount), s.processed_at, s.xmin, 1, NULL
+           FROM @extschema@.processed_message AS s TABLESAMPLE system
+                (LEAST(100, 838860800.0 / GREATEST(1, pg_relation_size('@extschema@.processed_message'))))
+                REPEATABLE (1) LIMIT 200000)
+        UNION ALL
+        (SELECT '@extschema@.accepted_message'::regclass, 'accept:v1'::text COLLATE "C",
+                @extschema@.idempotency_acceptance_state(s.message, s.comparison), s.accepted_at, s.xmin, 1, NULL
+           FROM @extschema@.accepted_message AS s TABLESAMPLE system
+                (LEAST(100, 838860800.0 / GREATEST(1, pg_relation_size('@extschema@.accepted_message'))))
+                REPEATABLE (1) LIMIT 200000)
+    ), expiry AS MATERIALIZED (
+        SELECT c.operation, @extschema@.idempotency_before(c.retention, '0'::interval) AS expired_before,
+               @extschema@.idempotency_before(c.retention, c.tombstone_retention) AS forgotten_before
+          FROM @extschema@.operation_contract AS c
+         WHERE c.retention IS NOT NULL
+    )
+    SELECT g.operation,
+           round(g.records * w.weight)::int8 AS records,
+           round(d.records * w.weight)::int8 AS expired_records,
+           clock_timestamp() - make_interval(secs => date_part('epoch', d.overdue)) AS expired_since,
+           (pg_total_relation_size(g.relation)::numeric * g.size / sum(g.size) OVER (PARTITION BY g.relation)
+            + COALESCE((SELECT pg_total_relation_size('@extschema@.idempotency_attempt_history'))::numeric
+                       * g.attempts / NULLIF(sum(g.attempts) OVER (), 0), 0))::int8 AS size_bytes
+      FROM unnest(ARRAY(
+               SELECT ROW(s.relation, s.operation, count(*), sum(s.size), sum(s.attempts),
+                          array_agg(s.state) FILTER (WHERE s.completed_at < e.expired_before),
+                          array_agg(s.completed_at) FILTER (WHERE s.completed_at < e.expired_before),
+                          array_agg(s.writer) FILTER (WHERE s.completed_at < e.expired_before))
+                 FROM sample AS s LEFT JOIN expiry AS e ON e.operation = s.operation
+                GROUP BY s.relation, s.operation))
+           AS g (relation regclass, operation text COLLATE "C", records int8, size int8, attempts int8,
+                 states text[], times timestamptz[], writers xid[])
+      LEFT JOIN expiry AS e ON e.operation = g.operation
+     CROSS JOIN GREATEST(1, pg_relation_size(g.relation) / 8388608.0) AS w (weight)
+     CROSS JOIN LATERAL (
+           SELECT count(*), max(CASE WHEN NOT isfinite(f.completed_at) THEN clock_timestamp() - e.expired_before
+                                     WHEN f.state = 'gone' THEN e.forgotten_before - f.completed_at
+                                     ELSE e.expired_before - f.completed_at END)
+             -- As in a purge, retention counts from a late transaction's commit. Tombstones are exempt, because they
+             -- have a new xmin.
+             FROM (SELECT r.state, CASE WHEN r.state = 'gone' THEN r.completed_at ELSE GREATEST(r.completed_at,
+                              -- Skip commit timestamps on a standby, where they depend on the primary's setting.
+                              CASE WHEN (SELECT current_setting('track_commit_timestamp')::bool
+                                            AND NOT pg_is_in_recovery())
+                                   THEN pg_xact_commit_timestamp(r.writer) END,
+                              CASE WHEN EXISTS (SELECT FROM @extschema@.idempotency_late_transaction)
+                                   THEN (SELECT max(COALESCE(l.seen_at, 'infinity'))
+                                           FROM @extschema@.idempotency_late_transaction AS l
+                                          WHERE l.transaction_id = r.writer
+                                             OR l.last_transaction_id IS NOT NULL
+                                                AND int8range(l.transaction_id::text::int8,
+                                                              l.last_transaction_id::text::int8, '[]')
+                                                    @> r.writer::text::int8) END) END
+                     FROM unnest(g.states, g.times, g.writers) AS r (state, completed_at, writer)
+                   OFFSET 0) AS f (state, completed_at)
+            WHERE @extschema@.idempotency_fate(f.state, f.completed_at, e.expired_before,
+                                               e.forgotten_before) IS NOT NULL
+           ) AS d (records, overdue)
+     WHERE (SELECT @extschema@.idempotency_has_access('read'::text, NULL::text));
+
+CREATE OR REPLACE VIEW @extschema@.idempotency_attention WITH (security_barrier) AS
+    SELECT a.kind, r.scope, r.operation, r.request_key, r.unsettled_from AS since,
+           concat(
+               format(
+                   CASE WHEN a.kind = 'unknown' THEN 'The outcome of attempt %s is unknown, and retries are rejected.'
+                        WHEN r.released THEN 'Attempt %s was released for a retry, and the provider may already '
+                                             'have been called.'
+                        ELSE 'The lease of attempt %s has expired: its owner may have failed before or after '
+                             'it called the provider.' END,
+                   r.attempt),
+               ' Its last checkpoint was ' || quote_literal(r.recovery_point) || '.',
+               ' Its owner was ' || r.owner || '.',
+               CASE WHEN a.kind = 'unknown'
+                    THEN ' Ask the provider for the outcome, with the provider_key that idempotency_keys shows, '
+                         'and record it.'
+                    ELSE ' Check that a worker is calling claim_stale_attempts().' END
+           ) AS situation,
+           @extschema@.idempotency_next_statement(a.kind, r.scope, r.operation, r.request_key) AS next_statement
+      FROM @extschema@.idempotency_unfinished_attempt AS r
+     CROSS JOIN LATERAL (SELECT CASE WHEN r.state = 'unknown' THEN 'unknown' ELSE 'stale' END) AS a (kind)
+     WHERE (r.state = 'unknown' OR r.unsettled_from <= clock_timestamp())
+       AND ((SELECT @extschema@.idempotency_has_access('read'::text, NULL::text))
+            OR @extschema@.idempotency_has_access('read'::text, r.scope))
+    UNION ALL
+    -- A purge never deletes released attempts, because their work may still have to be done.
+    SELECT 'released', r.scope, r.operation, r.request_key,
+           r.released_at + make_interval(secs => date_part('epoch', c.retention)),
+           format('Attempt %s was released and has not been resumed within the retention. Resume it with '
+                  'begin_attempt() or claim_stale_attempts(), or end it with abandon_request() or '
+                  'reconcile_attempt().', r.attempt),
+           @extschema@.idempotency_next_statement('released'::text, r.scope, r.operation, r.request_key)
+      FROM @extschema@.idempotency_unfinished_attempt AS r
+      JOIN @extschema@.operation_contract AS c ON c.operation = r.operation
+     WHERE r.released AND r.state = 'pending' AND r.unsettled_from IS NULL
+       AND r.released_at < @extschema@.idempotency_before(c.retention, '0'::interval)
+       AND ((SELECT @extschema@.idempotency_has_access('read'::text, NULL::text))
+            OR @extschema@.idempotency_has_access('read'::text, r.scope))
+    UNION ALL
+    SELECT 'prepared', NULL, NULL, NULL, p.since, p.situation, p.next_statement
+      FROM @extschema@.idempotency_prepared_transaction AS p
+     WHERE (SELECT @extschema@.idempotency_has_access('read'::text, NULL::text))
+    UNION ALL
+    SELECT 'purge', NULL, e.operation, NULL, e.expired_since,
+           format('About %s records have expired and are not purged.', e.expired_records),
+           @extschema@.idempotency_next_statement('purge'::text, NULL::text, NULL::text, NULL::text)
+      FROM @extschema@.idempotency_estimate AS e
+     WHERE e.expired_records > 0
+       AND (SELECT @extschema@.idempotency_has_access('read'::text, NULL::text));
+
+CREATE OR REPLACE VIEW @extschema@.idempotency_metrics WITH (security_barrier) AS
+    WITH counter AS (
+        SELECT * FROM @extschema@.idempotency_call_counts()
+    ), absence AS (
+        SELECT (SELECT c.not_counted_because FROM counter AS c WHERE c.operation IS NULL) AS reason
+    ), estimate AS (
+        SELECT * FROM @extschema@.idempotency_estimate
+    ), attempt AS (
+        SELECT r.operation,
+               count(*) FILTER (WHERE r.state = 'pending' AND r.unsettled_from > clock_timestamp()) AS running,
+               count(*) FILTER (WHERE r.state = 'pending' AND r.unsettled_from <= clock_timestamp()) AS stale,
+               count(*) FILTER (WHERE r.state = 'unknown') AS unknown,
+               min(r.unsettled_from) FILTER (WHERE r.state = 'unknown' OR r.unsettled_from <= clock_timestamp())
+                   AS unsettled_since
+          FROM (SELECT u.operation, u.state, u.unsettled_from
+                  FROM @extschema@.idempotency_unfinished_attempt AS u OFFSET 0) AS r
+         GROUP BY r.operation
+    )
+    SELECT o.operation,
+           CASE WHEN b.reason IS NULL THEN COALESCE(c.executed, 0) END AS executed_total,
+           CASE WHEN b.reason IS NULL THEN COALESCE(c.replayed, 0) END AS replayed_total,
+           CASE WHEN b.reason IS NULL THEN COALESCE(c.refused, 0) END AS refused_total,
+           CASE WHEN b.reason IS NULL THEN COALESCE(c.mismatched, 0) END AS mismatched_total,
+           CASE WHEN b.reason IS NULL THEN COALESCE(c.gone, 0) END AS gone_total,
+           CASE WHEN b.reason IS NULL THEN COALESCE(c.waited, 0) END AS waited_total,
+           CASE WHEN b.reason IS NULL THEN COALESCE(c.in_progress, 0) END AS in_progress_total,
+           CASE WHEN b.reason IS NULL THEN COALESCE(c.oldest_replay, 0) / 1e6::float8 END AS replay_age_seconds,
+           date_part('epoch', k.retention) AS retention_seconds,
+           COALESCE(a.running, 0) AS running_attempts,
+           COALESCE(a.stale, 0) AS stale_attempts,
+           COALESCE(a.unknown, 0) AS unknown_attempts,
+           COALESCE(date_part('epoch', clock_timestamp() - a.unsettled_since), 0) AS unsettled_age_seconds,
+           COALESCE(e.records, 0) AS records,
+           COALESCE(e.expired_records, 0) AS expired_records,
+           COALESCE(date_part('epoch', clock_timestamp() - e.expired_since), 0) AS expired_age_seconds,
+           COALESCE(e.size_bytes, 0) AS size_bytes,
+           c.counted_since,
+           b.reason AS not_counted_because,
+           clock_timestamp() AS scraped_at,
+           CASE WHEN b.reason IS NULL THEN COALESCE(c.without_key, 0) END AS without_key
+      FROM (SELECT c.operation COLLATE "C" FROM counter AS c WHERE c.operation IS NOT NULL
+            UNION SELECT k.operation FROM @extschema@.operation_contract AS k
+            -- Include operations with open attempts, because the estimate's sample can miss an operation that has few
+            -- records.
+            UNION SELECT a.operation FROM attempt AS a
+            UNION SELECT e.operation FROM estimate AS e) AS o (operation)
+     CROSS JOIN absence AS b
+      LEFT JOIN counter AS c ON c.operation = o.operation
+      LEFT JOIN attempt AS a ON a.operation = o.operation
+      LEFT JOIN estimate AS e ON e.operation = o.operation
+      LEFT JOIN @extschema@.operation_contract AS k ON k.operation = o.operation
+     WHERE (SELECT @extschema@.idempotency_has_access('read'::text, NULL::text));
+
+CREATE OR REPLACE FUNCTION @extschema@.explain_request(
+    scope text,
+    operation text,
+    request_key text
+) RETURNS SETOF text
+LANGUAGE sql VOLATILE PARALLEL UNSAFE ROWS 3
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT t.line
+      FROM @extschema@.idempotency_look(scope, operation, request_key) AS l
+      -- The session or prepared transaction that holds the key.
+      LEFT JOIN LATERAL (
+               SELECT k.pid, p.gid,
+                      (SELECT count(*) FROM pg_locks AS w
+                        WHERE w.locktype = 'transactionid' AND NOT w.granted
+                          AND w.transactionid = k.transactionid) AS waiting
+                 FROM pg_locks AS k
+                 LEFT JOIN pg_prepared_xacts AS p ON k.pid IS NULL
+                  AND EXISTS (SELECT FROM pg_locks AS t
+                               WHERE t.virtualtransaction = k.virtualtransaction
+                                 AND t.transactionid = p.transaction AND t.pid IS NULL)
+                WHERE k.locktype = 'transactionid' AND k.granted
+                  AND k.transactionid::text = l.holder::text
+                LIMIT 1) AS h ON true
+      -- The root of the chain of sessions that block the key's holder. pg_blocking_pids() reports a prepared
+      -- transaction as 0.
+      LEFT JOIN LATERAL (
+               WITH RECURSIVE blocker (pid) AS (
+                   SELECT h.pid
+                    UNION
+                   SELECT n.pid FROM blocker AS b CROSS JOIN LATERAL unnest(pg_blocking_pids(b.pid)) AS n (pid)
+               )
+               SELECT CASE WHEN b.pid <> 0 THEN b.pid END AS pid,
+                      CASE WHEN b.pid = 0
+                           THEN (SELECT p.gid
+                                   FROM blocker AS o
+                                   JOIN pg_locks AS w ON w.pid = o.pid AND NOT w.granted
+                                   JOIN pg_locks AS g ON g.pid IS NULL AND g.granted
+                                    AND ROW(g.locktype, g.database, g.relation, g.page, g.tuple,
+                                            g.transactionid, g.classid, g.objid, g.objsubid)::text =
+                                        ROW(w.locktype, w.database, w.relation, w.page, w.tuple,
+                                            w.transactionid, w.classid, w.objid, w.objsubid)::text
+                                   JOIN pg_locks AS t ON t.virtualtransaction = g.virtualtransaction AND t.pid IS NULL
+                                   JOIN pg_prepared_xacts AS p ON p.transaction = t.transactionid
+                                  LIMIT 1) END AS gid
+                 FROM blocker AS b
+                WHERE b.pid <> h.pid AND cardinality(pg_blocking_pids(b.pid)) = 0
+                ORDER BY b.pid
+                LIMIT 1) AS b ON h.pid IS NOT NULL
+     CROSS JOIN LATERAL (
+               SELECT max(d.who) FILTER (WHERE v.is_holder) AS holder,
+                      max(d.who) FILTER (WHERE NOT v.is_holder) AS blocker
+                 FROM (VALUES (true, h.pid, h.gid), (false, b.pid, b.gid)) AS v (is_holder, pid, gid)
+                 LEFT JOIN pg_stat_activity AS a ON a.pid = v.pid
+                 LEFT JOIN pg_prepared_xacts AS p ON p.gid = v.gid
+                CROSS JOIN LATERAL (SELECT CASE WHEN v.pid IS NOT NULL
+                      THEN format('Session %s (%s)', v.pid,
+                               concat_ws(', ', 'role ' || a.usename,
+                                   'application ' || CASE WHEN a.application_name <> '' THEN a.application_name END,
+                                   a.state || ' for ' ||
+                                       date_trunc('second', clock_timestamp() - a.state_change)::text,
+                                   'wait event ' || a.wait_event))
+                      WHEN v.gid IS NOT NULL THEN format('Prepared transaction %L (role %s)', v.gid, p.owner) END)
+                AS d (who)) AS s
+     CROSS JOIN LATERAL (
+               SELECT l.state = 'pending' AND l.lease_until <= clock_timestamp() AND l.lease_until <> '-infinity'
+           ) AS u (is_stale)
+     CROSS JOIN LATERAL (VALUES
+        (1, l.state IS NULL AND l.holder IS NULL,
+            'There is no record: the key is new, its record was purged without a tombstone, '
+            'or the transaction that used it was rolled back. A call with it is performed.'),
+        (1, l.state IS NULL AND l.holder IS NULL AND pg_is_in_recovery(),
+            'This server is a standby: recent transactions of its primary may not be replicated yet.'),
+        (1, l.state = 'completed',
+            format(CASE WHEN operation = ANY (ARRAY['consume:v1', 'accept:v1'])
+                        THEN 'Applied at %s%s. A redelivery changes nothing, %s.'
+                        ELSE 'Completed at %s%s. Retries get the stored response, %s.' END, l.completed_at,
+                ', with status ' || l.http_status::text,
+                COALESCE('at least until ' || l.expires_at::text, 'indefinitely'))),
+        (1, l.state = 'refused',
+            format('Refused at %s, with status %s%s. Retries get the same refusal, %s.', l.completed_at, l.http_status,
+                ' and SQLSTATE ' || l.sqlstate,
+                COALESCE('at least until ' || l.expires_at::text, 'indefinitely'))),
+        (1, l.state = 'abandoned',
+            format('Abandoned at %s by abandon_request(): nothing was performed, and calls with the key are rejected.',
+                COALESCE(l.completed_at, l.created_at))),
+        (1, l.state = 'gone',
+            'Only a tombstone is left, because the record was purged or erased: '
+            'whether the request was performed or abandoned is no longer known. A retry is rejected.'),
+        (1, l.state = 'pending' AND l.attempt IS NULL,
+            'The current transaction has reserved the key and not finished the request. '
+            'If it has not, the record was modified outside the extension: see verify_idempotency().'),
+        (1, l.state = 'pending' AND l.attempt IS NOT NULL AND l.lease_until IS NULL,
+            format('Attempt %s has no lease, and cannot be continued. '
+                   'The record was modified outside the extension: see verify_idempotency().', l.attempt)),
+        (1, l.state = 'pending' AND l.lease_until > clock_timestamp(),
+            format('Attempt %s is in progress: its lease expires at %s. Until then other callers have to wait.',
+                l.attempt, l.lease_until)),
+        -- Refer to idempotency_attention instead of reading it, which would lock all record tables.
+        (1, l.state = 'pending' AND l.lease_until = '-infinity',
+            format('Attempt %s was released. If idempotency_attention lists it, '
+                   'the provider may already have been called, and it is treated like an expired lease. '
+                   'Otherwise the next caller takes it over.', l.attempt)),
+        (1, u.is_stale,
+            format('The lease of attempt %s expired at %s. %s', l.attempt, l.lease_until,
+                CASE WHEN l.repeatable THEN 'The operation is repeatable: '
+                                            'the next caller takes it over, unless repeatable_for has passed.'
+                     ELSE 'The operation is not repeatable: the next call sets its state to unknown.' END)),
+        (1, l.state = 'unknown',
+            format('The outcome of attempt %s is unknown: the provider may have been called. '
+                   'Retries are rejected until it is reconciled.', l.attempt)),
+        (2, l.state = 'unknown',
+            concat('Next: ', @extschema@.idempotency_next_statement('unknown'::text, scope, operation, request_key))),
+        (2, u.is_stale,
+            concat('Next: ', @extschema@.idempotency_next_statement('stale'::text, scope, operation, request_key))),
+        (3, s.holder IS NOT NULL,
+            CASE WHEN l.state IS NULL
+                 THEN format('%s holds the key%s, and has not committed. Calls with the key wait for it%s.', s.holder,
+                          ' since ' || l.held_since::text,
+                          CASE WHEN h.waiting > 0 THEN format(': %s now', h.waiting) END)
+                 ELSE format('%s is changing or deleting this record, and has not committed.', s.holder) END),
+        (3, l.holder < 0,
+            format('A transaction on Citus node %s holds the key and has not committed. '
+                   'Call explain_request() on that node to identify it.', -l.holder)),
+        (3, l.holder > 0 AND s.holder IS NULL,
+            CASE WHEN pg_is_in_recovery() THEN 'A transaction of the primary holds the key, and has not committed.'
+                 ELSE 'The transaction that held the key has just ended: call explain_request() again.' END),
+        (4, s.blocker IS NOT NULL,
+            format('That session is itself blocked. The root blocker is: %s.', s.blocker)),
+        (5, COALESCE(b.pid, h.pid) IS NOT NULL AND b.gid IS NULL,
+            format('To end that session and roll back its transaction: SELECT pg_terminate_backend(%s);',
+                COALESCE(b.pid, h.pid))),
+        -- Other parts of the distributed transaction may have committed, and only the node that began it knows whether
+        -- they did.
+        (5, COALESCE(b.gid, h.gid) ~ '^citus(_[0-9]+){4}$',
+            'It belongs to Citus, so never end it manually. Next, as a superuser: '
+            'SELECT run_command_on_all_nodes(''SELECT recover_prepared_transactions()'');'),
+        (5, COALESCE(b.gid, h.gid) !~ '^citus(_[0-9]+){4}$',
+            format('Next, unless its transaction manager is going to commit it: ROLLBACK PREPARED %L;',
+                COALESCE(b.gid, h.gid)))
+           ) AS t (n, is_so, line)
+     WHERE t.is_so
+     ORDER BY t.n;
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_begin_shard_round(records regclass) RETURNS int8
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    -- Compact the late transactions on all nodes, because each node records its own.
+    SELECT @extschema@.idempotency_execute(ARRAY[format('SELECT run_command_on_all_nodes(%L)',
+               format('SELECT %s', '@extschema@.idempotency_compact_late_transactions()'::regprocedure))]);
+    SELECT max(bytes) / current_setting('block_size')::int8
+      FROM @extschema@.idempotency_query_shards(records, 'SELECT pg_catalog.pg_relation_size(%L)'::text) AS bytes;
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_distributed_queries(
+    source text,
+    read_scopes text[],
+    support_scopes text[],
+    operate_scopes text[],
+    shows_accounts bool
+) RETURNS SETOF text
+LANGUAGE sql VOLATILE PARALLEL UNSAFE ROWS 4
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    WITH caller (schema, reads, supports, operates) AS (
+        SELECT e.extnamespace::regnamespace,
+               COALESCE('k.scope = ANY (' || quote_literal(array_remove(read_scopes, '')) || ')', 'true'),
+               COALESCE('k.scope = ANY (' || quote_literal(array_remove(support_scopes, '')) || ')', 'true'),
+               COALESCE('k.scope = ANY (' || quote_literal(array_remove(operate_scopes, '')) || ')', 'true')
+          FROM pg_extension AS e WHERE e.extname = 'idempotency'
+    )
+    SELECT format('TABLE %s.operation_contract', c.schema) FROM caller AS c WHERE source = 'operation_contract'
+    UNION ALL
+    SELECT format('SELECT * FROM %s.idempotency_unfinished_attempt AS k WHERE %s', c.schema, c.reads)
+      FROM caller AS c WHERE source = 'idempotency_unfinished_attempt'
+    UNION ALL
+    SELECT format(CASE WHEN to_regclass('pg_catalog.pg_dist_node') IS NULL THEN 'TABLE %2$s' ELSE $$
+               SELECT p.since, format('On Citus node %%s: %%s', r.nodeid, p.situation), p.next_statement
+                 FROM run_command_on_all_nodes(%1$L) AS r
+                CROSS JOIN LATERAL jsonb_populate_recordset(NULL::%2$s, CASE WHEN r.success THEN r.result::jsonb
+                          ELSE jsonb_build_array(jsonb_build_object(
+                                   'since', clock_timestamp(),
+                                   'situation', 'Could not list the prepared transactions.',
+                                   'next_statement', 'SELECT * FROM citus_check_cluster_node_health();')) END) AS p
+               $$ END, format($$SELECT COALESCE(pg_catalog.jsonb_agg(p), '[]') FROM %s AS p$$, prepared), prepared)
+      FROM caller AS c, format('%s.idempotency_prepared_transaction', c.schema) AS prepared
+     WHERE source = 'idempotency_prepared_transaction' AND read_scopes IS NULL
+    UNION ALL
+    -- One query per table, because Citus would copy a union of tables that are not colocated into a file of limited
+    -- size.
+    SELECT format($$
+               SELECT k.scope, k.operation, k.request_key, k.state, k.created_at, k.completed_at,
+                      CASE WHEN k.state IN ('completed', 'refused') AND date_part('epoch', c.retention) < 9.2e12
+                           THEN k.completed_at + make_interval(secs => date_part('epoch', c.retention)) END,
+                      k.http_status, k.sqlstate, k.attempt, k.lease_until, k.recovery_point,
+                      CASE WHEN %3$s THEN k.request END, CASE WHEN %3$s THEN k.response END,
+                      CASE WHEN %3$s THEN k.message END,
+                      CASE WHEN %3$s THEN k.detail END, CASE WHEN %3$s THEN k.hint END, CASE WHEN %4$s THEN k.token END,
+                      CASE WHEN %3$s THEN k.recovery_data END, CASE WHEN %3$s THEN k.provider_key END
+                 FROM (SELECT %5$s, %6$s FROM %1$s.%7$I AS r)
+                      AS k (scope, operation, request_key, state, created_at, completed_at, http_status,
+                            request, response,
+                            sqlstate, attempt, lease_until, recovery_point, message, detail, hint,
+                            token, recovery_data, provider_key)
+                 LEFT JOIN %1$s.operation_contract AS c ON c.operation = k.operation
+                WHERE %2$s
+               $$, c.schema, c.reads, c.supports, c.operates,
+               format(v.columns, replace(t.state, '{schema}', c.schema::text)),
+               CASE WHEN t.built_in IS NULL
+                    THEN 'sqlstate, attempt, lease_until, recovery_point, message, detail, hint, token, '
+                         'recovery_data, provider_key'
+                    ELSE 'NULL, NULL::int4, NULL::timestamptz, NULL, NULL, NULL, NULL, NULL::uuid, NULL::jsonb, NULL'
+               END, t.table_name)
+      FROM caller AS c, @extschema@.idempotency_record_tables() AS t
+      JOIN (VALUES
+            ('idempotency_record', true,
+             'scope, operation, request_key, state, created_at, completed_at, http_status, request, response'),
+            ('request_result', shows_accounts,
+             $$account_id::text, 'debit:v1', request_key, %1$s, created_at,
+               CASE WHEN %1$s <> 'pending' THEN created_at END,
+               CASE WHEN %1$s = 'completed' THEN 200 END, CASE WHEN %1$s IN ('pending', 'completed') THEN request END,
+               CASE WHEN %1$s = 'completed' THEN response END$$),
+            ('processed_message', shows_accounts,
+             $$subscriber, 'consume:v1', message_id::text, %1$s, processed_at, processed_at, NULL::int4,
+               jsonb_build_object('account_id', account_id, 'amount', amount, 'message', message), NULL::jsonb$$),
+            ('accepted_message', true,
+             $$subscriber, 'accept:v1', message_id, %1$s, accepted_at, accepted_at, NULL::int4,
+               CASE WHEN %1$s = 'completed' THEN message END, NULL::jsonb$$)
+           ) AS v (table_name, is_shown, columns) ON v.table_name = t.table_name
+     WHERE source = 'idempotency_keys' AND v.is_shown
+    UNION ALL
+    SELECT format($$
+               WITH sample (operation, records, expired, overdue, size, attempts) AS MATERIALIZED (
+                   SELECT %2$s::text, count(*), count(%3$s),
+                          max(CASE WHEN %3$s IS NULL THEN NULL
+                                   WHEN isfinite(%5$s) THEN date_part('epoch', %4$s - %5$s) ELSE 0 END),
+                          sum(%6$s), sum(%10$s)
+                     FROM %1$s AS r TABLESAMPLE system (%9$s) REPEATABLE (1) GROUP BY 1)
+               SELECT operation, (records * %7$s)::int8, (expired * %7$s)::int8,
+                      clock_timestamp() - make_interval(secs => overdue),
+                      (%8$s::numeric * size / sum(size) OVER ()
+                       + COALESCE(%11$s::numeric * attempts / NULLIF(sum(attempts) OVER (), 0), 0))::int8
+                 FROM sample
+               $$, records, COALESCE(quote_literal(t.built_in), 'r.operation'), e.fate, e.cutoff, e.retained_from,
+               CASE WHEN t.built_in IS NULL
+                    THEN '100 + COALESCE(pg_column_size(r.request), 0) + COALESCE(pg_column_size(r.response), 0)'
+                    ELSE '1' END,
+               weight, s.total_bytes, 100 / weight,
+               CASE WHEN t.built_in IS NULL THEN 'r.attempt' ELSE '0' END, history.total_bytes)
+      FROM caller AS c, @extschema@.idempotency_record_tables() AS t,
+           to_regclass(format('%s.%I', c.schema, t.table_name)) AS records,
+           @extschema@.idempotency_table_sizes(
+               to_regclass(format('%s.idempotency_attempt_history', c.schema))) AS history,
+           @extschema@.idempotency_shard_expressions(records, NULL::text[]) AS e,
+           @extschema@.idempotency_table_sizes(records) AS s, GREATEST(1, s.heap_bytes / 8388608.0) AS weight
+     WHERE source = 'idempotency_estimate' AND read_scopes IS NULL;
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_distribute_views() RETURNS void
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+SET quote_all_identifiers = off
+AS $function$
+DECLARE
+    schema CONSTANT text := (
+        SELECT e.extnamespace::regnamespace FROM pg_extension AS e WHERE e.extname = 'idempotency');
+    target text;
+    source text;
+    query text;
+BEGIN
+    FOR target, source IN VALUES
+        ('idempotency_keys', 'idempotency_keys'), ('idempotency_estimate', 'idempotency_estimate'),
+        ('idempotency_attention', 'idempotency_unfinished_attempt'),
+        ('idempotency_metrics', 'idempotency_unfinished_attempt'),
+        ('idempotency_attention', 'idempotency_prepared_transaction'), ('idempotency_attention', 'operation_contract'),
+        ('idempotency_metrics', 'operation_contract'), ('idempotency_operations', 'operation_contract')
+    LOOP
+        SELECT format('SELECT * FROM %s.idempotency_read_distributed(%L::text) AS distributed (%s)', schema, source,
+                      string_agg(format('%I %s%s', a.attname, a.atttypid::regtype,
+                                        ' COLLATE ' || NULLIF(a.attcollation, 0)::regcollation),
+                                 ', ' ORDER BY a.attnum))
+          INTO query
+          FROM pg_attribute AS a
+         WHERE a.attrelid = format('%s.%I', schema, source)::regclass AND a.attnum > 0 AND NOT a.attisdropped;
+        IF target <> source THEN
+            -- The view keeps its definition, and only the relation in its FROM clauses is replaced.
+            query := replace(pg_get_viewdef(format('%s.%I', schema, target)::regclass, true),
+                             format(' %s.%I ', schema, source), format(' (%s) ', query));
+        END IF;
+        EXECUTE format('CREATE OR REPLACE VIEW %s.%I WITH (security_barrier) AS %s', schema, target, query);
+    END LOOP;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION @extschema@.verify_idempotency() RETURNS TABLE (
+    table_name text,
+    problem text,
+    rows int8,
+    next_statement text
+)
+LANGUAGE sql VOLATILE PARALLEL UNSAFE ROWS 5
+SET search_path = pg_catalog, pg_temp
+-- The check compares the ctids of all rows, and a hash table of them would need too much memory.
+SET enable_hashagg = off
+BEGIN ATOMIC
+    WITH whole (records, key) AS (
+        VALUES ('@extschema@.account'::regclass, 'account_id'),
+               ('@extschema@.request_result'::regclass, 'account_id, operation, request_key'),
+               ('@extschema@.processed_message'::regclass, 'subscriber, message_id'),
+               ('@extschema@.accepted_message'::regclass, 'subscriber, message_id'),
+               ('@extschema@.accepted_position'::regclass, 'subscriber, stream'),
+               ('@extschema@.idempotency_record'::regclass, 'scope, operation, request_key'),
+               ('@extschema@.idempotency_attempt_history'::regclass, 'scope, operation, request_key, entry_id'),
+               ('@extschema@.operation_contract'::regclass, 'operation')
+        UNION ALL
+        SELECT g.records, g.key FROM @extschema@.idempotency_grant_tables() AS g WHERE g.is_scanned
+    ), rule (records, n, problem, condition) AS (
+        -- The conditions are executed with search_path = pg_catalog, pg_temp.
+        VALUES ('@extschema@.account'::regclass, 1, 'a required column is NULL',
+                'r.account_id IS NULL OR r.balance IS NULL'),
+               ('@extschema@.account'::regclass, 2, 'the balance is negative', 'r.balance < 0'),
+               ('@extschema@.request_result'::regclass, 1, 'a required column is NULL',
+                'r.account_id IS NULL OR r.operation IS NULL OR r.request_key IS NULL OR r.request IS NULL OR '
+                'r.response IS NULL OR r.created_at IS NULL'),
+               ('@extschema@.request_result'::regclass, 2, 'reserved and never finished',
+                format('%s.idempotency_debit_state(r.request, r.response) = ''pending''',
+                    (SELECT e.extnamespace::regnamespace FROM pg_extension AS e WHERE e.extname = 'idempotency'))),
+               ('@extschema@.request_result'::regclass, 3, 'the operation is not debit:v1',
+                'r.operation <> ''debit:v1'''),
+               ('@extschema@.request_result'::regclass, 4, 'there is no such account',
+                format('NOT EXISTS (SELECT FROM %s AS a WHERE a.account_id = r.account_id)',
+                       '@extschema@.account'::regclass)),
+               ('@extschema@.processed_message'::regclass, 1, 'a required column is NULL',
+                'r.subscriber IS NULL OR r.message_id IS NULL OR r.account_id IS NULL OR r.processed_at IS NULL'),
+               ('@extschema@.processed_message'::regclass, 2, 'the amount is negative', 'r.amount < 0'),
+               ('@extschema@.processed_message'::regclass, 3, 'there is no such account',
+                -- With OFFSET, Citus copies the accounts to the workers; the two tables are not colocated.
+                format('NOT EXISTS (SELECT FROM (SELECT account_id FROM %s OFFSET 0) AS a '
+                       'WHERE a.account_id = r.account_id)', '@extschema@.account'::regclass)),
+               ('@extschema@.accepted_message'::regclass, 1, 'a required column is NULL',
+                'r.subscriber IS NULL OR r.message_id IS NULL OR r.accepted_at IS NULL'),
+               ('@extschema@.accepted_message'::regclass, 2, 'the comparison is neither an object nor null',
+                'jsonb_typeof(r.comparison) <> ALL (ARRAY[''object'', ''null''])'),
+               ('@extschema@.accepted_position'::regclass, 1, 'a required column is NULL',
+                'r.subscriber IS NULL OR r.stream IS NULL OR r."position" IS NULL OR r.accepted_at IS NULL'),
+               ('@extschema@.accepted_position'::regclass, 2, 'the position is negative', 'r."position" < 0'),
+               ('@extschema@.idempotency_record'::regclass, 1, 'a required column is NULL',
+                'r.scope IS NULL OR r.operation IS NULL OR r.request_key IS NULL OR r.state IS NULL OR '
+                'r.created_at IS NULL'),
+               ('@extschema@.idempotency_record'::regclass, 2, 'the state is not valid',
+                'r.state <> ALL (ARRAY[''pending'', ''completed'', ''refused'', ''unknown'', ''abandoned'', '
+                '''gone''])'),
+               ('@extschema@.idempotency_record'::regclass, 3, 'reserved and never finished',
+                'r.state = ''pending'' AND r.attempt IS NULL AND r.token IS NULL AND r.lease_until IS NULL'),
+               ('@extschema@.idempotency_record'::regclass, 4, 'an attempt lacks its number, token or lease',
+                -- A released attempt has no token, even after its outcome has become unknown.
+                '(r.state = ''unknown'' AND num_nulls(r.attempt, r.lease_until) > 0 '
+                'OR r.state = ''pending'' AND num_nulls(r.attempt, r.token, r.lease_until) IN (1, 2)) '
+                'AND r.lease_until IS DISTINCT FROM ''-infinity'''),
+               ('@extschema@.idempotency_record'::regclass, 5, 'finished, but has a lease',
+                'r.state NOT IN (''pending'', ''unknown'') AND r.lease_until IS NOT NULL'),
+               ('@extschema@.idempotency_record'::regclass, 6, 'finished, but has no completion time',
+                'r.state IN (''completed'', ''refused'') AND r.completed_at IS NULL'),
+               ('@extschema@.idempotency_record'::regclass, 7, 'the HTTP status is not between 100 and 599',
+                'r.http_status NOT BETWEEN 100 AND 599'),
+               -- No call grants such a long lease, and it would prevent any takeover of the attempt until it expires.
+               ('@extschema@.idempotency_record'::regclass, 8,
+                format('the lease of an attempt ends in more than %s days',
+                       @extschema@.idempotency_limit('max_lease_days'::text)),
+                format('r.lease_until > clock_timestamp() + make_interval(days => %s)',
+                       @extschema@.idempotency_limit('max_lease_days'::text) + 1)),
+               ('@extschema@.idempotency_attempt_history'::regclass, 1, 'a required column is NULL',
+                'r.scope IS NULL OR r.operation IS NULL OR r.request_key IS NULL OR r.event IS NULL OR '
+                'r.attempt IS NULL'),
+               ('@extschema@.operation_contract'::regclass, 1, 'a required column is NULL', 'r.operation IS NULL'),
+               ('@extschema@.operation_contract'::regclass, 2,
+                'an interval is not positive in seconds, so the operation is not purged',
+                format('NOT %s.idempotency_are_positive(r.retention, r.tombstone_retention, r.retry_window, r.lease)',
+                    (SELECT e.extnamespace::regnamespace FROM pg_extension AS e WHERE e.extname = 'idempotency'))),
+               ('@extschema@.idempotency_grant'::regclass, 1, 'a required column is NULL',
+                'r.role IS NULL OR r.access IS NULL')
+    ), indexed (records, key, condition, index) AS (
+        SELECT w.records, w.key, 'true', c.conindid::regclass
+          FROM whole AS w
+          JOIN pg_constraint AS c ON c.conrelid = w.records AND c.contype = 'p'
+        UNION ALL
+        SELECT '@extschema@.idempotency_record'::regclass, 'operation, lease_until', 'lease_until IS NOT NULL',
+               i.indexrelid::regclass
+          FROM pg_index AS i
+          JOIN pg_class AS c ON c.oid = i.indexrelid
+         WHERE i.indrelid = '@extschema@.idempotency_record'::regclass
+           AND c.relname = 'idempotency_record_unfinished_idx'
+    ), keyed (records, name, key) AS (
+        SELECT k.records, c.relname::text, k.key
+          FROM (SELECT w.records, w.key FROM whole AS w
+                UNION ALL
+                SELECT g.records, g.key FROM @extschema@.idempotency_grant_tables() AS g WHERE NOT g.is_scanned
+                UNION ALL
+                VALUES ('@extschema@.idempotency_purge_state'::regclass, 'relation'),
+                       ('@extschema@.idempotency_provider_secret'::regclass, 'only_one')) AS k (records, key)
+          JOIN pg_class AS c ON c.oid = k.records
+    ), part (change, definition) AS (
+        -- Statements that restore a missing constraint or index. A primary key includes its index.
+        SELECT format('index "%s_pkey" is missing', k.name),
+               format('ALTER TABLE %s ADD CONSTRAINT %s_pkey PRIMARY KEY (%s);', k.records, k.name, k.key)
+          FROM keyed AS k
+        UNION ALL
+        SELECT v.change, format(v.definition, v.records, '@extschema@.account'::regclass)
+          FROM (VALUES
+            ('index "idempotency_record_unfinished_idx" is missing', '@extschema@.idempotency_record'::regclass,
+             'CREATE INDEX idempotency_record_unfinished_idx ON %s (operation, lease_until) '
+             'WHERE lease_until IS NOT NULL;'),
+            ('constraint "idempotency_record_state_check" is missing', '@extschema@.idempotency_record'::regclass,
+             'ALTER TABLE %s ADD CONSTRAINT idempotency_record_state_check CHECK (state = ANY (ARRAY[''pending'', '
+             '''completed'', ''refused'', ''unknown'', ''abandoned'', ''gone'']));'),
+            ('constraint "account_balance_check" is missing', '@extschema@.account'::regclass,
+             'ALTER TABLE %s ADD CONSTRAINT account_balance_check CHECK (balance >= 0);'),
+            ('constraint "request_result_account_id_fkey" is missing', '@extschema@.request_result'::regclass,
+             'ALTER TABLE %s ADD CONSTRAINT request_result_account_id_fkey '
+             'FOREIGN KEY (account_id) REFERENCES %s (account_id);'),
+            ('constraint "processed_message_account_id_fkey" is missing', '@extschema@.processed_message'::regclass,
+             'ALTER TABLE %s ADD CONSTRAINT processed_message_account_id_fkey '
+             'FOREIGN KEY (account_id) REFERENCES %s (account_id);')
+               ) AS v (change, records, definition)
+    )
+    SELECT COALESCE(c.relname::text, p.table_name), p.problem, p.rows, p.next_statement
+      FROM (SELECT w.records, 1, f.n, COALESCE(f.problem, 'duplicate keys'), f.rows,
+                   CASE WHEN f.problem IS NULL
+                        THEN format('SET enable_indexscan = off; SET enable_indexonlyscan = off; SELECT %1$s, count(*) '
+                                    'FROM %2$s GROUP BY %1$s HAVING count(*) > 1;', w.key, w.records)
+                        ELSE format('SELECT * FROM %s AS r WHERE %s;', w.records, f.condition) END, NULL
+              FROM whole AS w
+             CROSS JOIN LATERAL (SELECT array_agg(r.condition ORDER BY r.n) AS conditions,
+                                        array_agg(r.problem ORDER BY r.n) AS problems
+                                   FROM rule AS r WHERE r.records = w.records) AS a
+             CROSS JOIN LATERAL ROWS FROM (
+                       unnest(@extschema@.idempotency_count_rows(w.records, w.key, a.conditions)),
+                       unnest(a.problems),
+                       unnest(a.conditions)) WITH ORDINALITY AS f (rows, problem, condition, n)
+             WHERE f.rows > 0
+            UNION ALL
+            SELECT i.records, 2, 1, format('index %s lacks entries for existing rows', i.index), m.rows,
+                   format('REINDEX INDEX CONCURRENTLY %s;', i.index), NULL
+              FROM indexed AS i
+             CROSS JOIN LATERAL (
+                   SELECT sum(n)::int8
+                     FROM pg_extension AS e, @extschema@.idempotency_query_shards(i.records, format(
+                              'SELECT pg_catalog.count(*) FROM (SELECT * FROM %1$s.idempotency_places_by_table('
+                              '%%1$L::pg_catalog.regclass, %2$L::pg_catalog.text) '
+                              'EXCEPT SELECT * FROM %1$s.idempotency_places_by_index('
+                              '%%1$L::pg_catalog.regclass, %2$L::pg_catalog.text, %3$L::pg_catalog.text)) AS m',
+                              replace(e.extnamespace::regnamespace::text, '%', '%%'), i.condition, i.key)) AS n
+                    WHERE e.extname = 'idempotency') AS m (rows)
+             WHERE m.rows > 0
+            UNION ALL
+            -- These checks find each table by name, because the installed table may have been renamed and replaced. The
+            -- checks above use the installed table.
+            SELECT NULL, 3, 1, t.change, NULL, m.definition, t.table_name
+              FROM (SELECT c.table_name, c.change FROM @extschema@.idempotency_table_changes() AS c
+                     -- These changes are expected on Citus.
+                     WHERE c.change <> 'extension "citus" is installed'
+                       AND NOT (c.change ~ '^(trigger "truncate_trigger_[0-9]+" was added|'
+                                           'constraint "processed_message_account_id_fkey" is missing)$'
+                                AND c.table_name IN (SELECT k.name FROM keyed AS k
+                                                      WHERE @extschema@.idempotency_is_distributed(k.records)))
+                    UNION
+                    SELECT k.name, format('index "%s_pkey" is missing', k.name)
+                      FROM keyed AS k
+                     WHERE NOT EXISTS (SELECT FROM pg_constraint AS c
+                                        WHERE c.conrelid = k.records AND c.contype = 'p')) AS t
+              LEFT JOIN part AS m ON m.change = t.change
+            UNION ALL
+            SELECT NULL, 4, 1, i.problem, i.rows, i.next_statement, i.table_name
+              FROM @extschema@.idempotency_installation_problems() AS i
+            UNION ALL
+            -- Unless pg_temp is listed, it is searched first, so a trigger that runs as the owner could use a caller's
+            -- temporary table.
+            SELECT w.records, 5, 1,
+                   format('search_path of trigger function %s does not end with pg_temp', f.oid::regprocedure), NULL,
+                   format('ALTER FUNCTION %s SET search_path = %s;', f.oid::regprocedure,
+                          concat_ws(', ', s.others, 'pg_temp')), NULL
+              FROM keyed AS w
+              JOIN pg_proc AS f ON f.oid IN (SELECT t.tgfoid FROM pg_trigger AS t WHERE t.tgrelid = w.records)
+              JOIN unnest(f.proconfig) AS setting ON starts_with(setting, 'search_path=')
+             CROSS JOIN LATERAL (
+                       SELECT string_agg(e.name[1], ', ' ORDER BY e.n) FILTER (WHERE NOT is_temp AND e.name[1] <> '""'),
+                              min(e.n) FILTER (WHERE is_temp) = max(e.n)
+                         FROM regexp_matches(substr(setting, 13), '(?:"[^"]*")+|[^,[:space:]]+', 'g')
+                                  WITH ORDINALITY AS e (name, n),
+                              LATERAL (SELECT lower(e.name[1]) = 'pg_temp' OR e.name[1] = '"pg_temp"') AS t (is_temp)
+                   ) AS s (others, is_safe)
+             WHERE s.is_safe IS NOT TRUE
+           ) AS p (records, part, n, problem, rows, next_statement, table_name)
+      LEFT JOIN pg_class AS c ON c.oid = p.records
+     ORDER BY COALESCE(c.relname::text, p.table_name) COLLATE "C", p.part, p.n, p.problem COLLATE "C";
+END;
+
+
+DROP FUNCTION IF EXISTS @extschema@.idempotency_call_counts_0_4();
+
+-- On a Citus cluster, replaced views must read the shards as the table owner again.
+SELECT @extschema@.idempotency_distribute_views()
+ WHERE @extschema@.idempotency_is_distributed('@extschema@.idempotency_grant_change'::regclass);
 
 -- New objects get the owners and privileges of a fresh installation, regardless of who runs the update and of default
 -- privileges. Only the table owner gets privileges here: pg_dump omits grants that an extension script makes, so the
@@ -54,6 +2077,8 @@ BEGIN
                ) AS o (name, creator, acl, owner, privilege)
          WHERE e.extname = 'idempotency'
            AND concat(d.classid, '/', d.objid) <> ALL (current_setting('idempotency_update.members')::text[])
+           -- The extension's owner can add their own objects to it. Those must not pass to a superuser.
+           AND pg_get_userbyid(o.creator) = CURRENT_USER
     LOOP
         EXECUTE format('ALTER %s OWNER TO %s', object.name, object.owner);
         FOR grantee IN

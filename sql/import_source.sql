@@ -1,17 +1,44 @@
 -- Converts the columns of an import's query, for the import of requests and of messages.
 
-CREATE FUNCTION @extschema@.idempotency_import_cast(value anycompatible, INOUT result anyelement)
+-- One function per type, because another role's overload could capture the calls of a polymorphic function.
+CREATE FUNCTION @extschema@.idempotency_import_jsonb(value text) RETURNS jsonb
 LANGUAGE plpgsql STABLE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $function$
 BEGIN
-    result := value;
+    RETURN value::jsonb;
 EXCEPTION WHEN data_exception OR program_limit_exceeded THEN
-    result := NULL;
+    RETURN NULL;
 END
 $function$;
-COMMENT ON FUNCTION @extschema@.idempotency_import_cast(anycompatible, anyelement) IS
-    'Internal: converts a value to the type of the second argument, or returns NULL if it is not valid for that type';
+COMMENT ON FUNCTION @extschema@.idempotency_import_jsonb(text) IS
+    'Internal: converts text to jsonb, or returns NULL if it is not valid';
+
+CREATE FUNCTION @extschema@.idempotency_import_int4(value text) RETURNS int4
+LANGUAGE plpgsql STABLE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $function$
+BEGIN
+    RETURN value::int4;
+EXCEPTION WHEN data_exception OR program_limit_exceeded THEN
+    RETURN NULL;
+END
+$function$;
+COMMENT ON FUNCTION @extschema@.idempotency_import_int4(text) IS
+    'Internal: converts text to int4, or returns NULL if it is not valid';
+
+CREATE FUNCTION @extschema@.idempotency_import_timestamptz(value text) RETURNS timestamptz
+LANGUAGE plpgsql STABLE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $function$
+BEGIN
+    RETURN value::timestamptz;
+EXCEPTION WHEN data_exception OR program_limit_exceeded THEN
+    RETURN NULL;
+END
+$function$;
+COMMENT ON FUNCTION @extschema@.idempotency_import_timestamptz(text) IS
+    'Internal: converts text to timestamptz, or returns NULL if it is not valid';
 
 CREATE FUNCTION @extschema@.idempotency_import_source(
     query text,
@@ -63,11 +90,16 @@ BEGIN
                           HINT = 'Normalize the value in the same way in this query and in your calls, as in '
                                  'lower(key) COLLATE "C".';
             END IF;
-        -- idempotency_import_cast() cannot apply an explicit cast, such as from hstore to jsonb.
+        -- A conversion that can fail goes through text, so that an invalid value is reported instead of raising an
+        -- error. Other casts, such as from hstore to jsonb, are applied directly.
         ELSIF source_types[i] <> types[i]::regtype
-              AND NOT EXISTS (SELECT FROM pg_cast AS c WHERE c.castsource = source_types[i]
-                                 AND c.casttarget = types[i]::regtype AND c.castcontext = 'e') THEN
-            expression := format('%s.idempotency_import_cast(q.%s, NULL::pg_catalog.%s)', schema, names[i], types[i]);
+              AND (source_types[i] = ANY ('{json,int8,numeric,float4,float8}'::regtype[])
+                   OR NOT EXISTS (SELECT FROM pg_cast AS c
+                                   WHERE c.castsource = source_types[i] AND c.casttarget = types[i]::regtype)) THEN
+            expression := format(
+                CASE WHEN types[i] = 'int4' AND source_types[i] = ANY ('{numeric,float4,float8}'::regtype[])
+                     THEN '%s.idempotency_import_%s(pg_catalog.round(q.%s)::pg_catalog.text)'
+                     ELSE '%s.idempotency_import_%s(q.%s::pg_catalog.text)' END, schema, types[i], names[i]);
             checks := checks || format(' WHEN q.%s IS NOT NULL AND %s IS NULL THEN %L', names[i], expression,
                                        format('%s cannot be converted to %s', names[i], types[i]::regtype));
         END IF;

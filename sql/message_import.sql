@@ -11,22 +11,24 @@ LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_require_owner();
-    SELECT @extschema@.idempotency_raise('22023', problem, 'Pass a value for every argument.')
+    SELECT @extschema@.idempotency_raise('22023'::text, problem, 'Pass a value for every argument.'::text,
+               'idempotency_invalid_argument'::text)
      WHERE other IS NULL;
-    SELECT @extschema@.idempotency_raise('22023',
+    SELECT @extschema@.idempotency_raise('22023'::text,
                format('the name of a subscriber must have 1 to %s bytes and must not be blank',
-                      @extschema@.idempotency_limit('max_name_bytes')),
-               'Use the subscriber name that the consumers pass to accept_message().')
-     WHERE NOT COALESCE(octet_length(name) <= @extschema@.idempotency_limit('max_name_bytes')
+                      @extschema@.idempotency_limit('max_name_bytes'::text)),
+               'Use the subscriber name that the consumers pass to accept_message().'::text,
+               'idempotency_invalid_argument'::text)
+     WHERE NOT COALESCE(octet_length(name) <= @extschema@.idempotency_limit('max_name_bytes'::text)
                         AND name ~ '[^ \t\n\f\r]', false);
     -- On a Citus worker, this look-up raises an error if the table is not distributed.
     SELECT FROM pg_extension AS e
      WHERE CASE WHEN e.extname = 'citus'
-                THEN EXISTS (SELECT FROM @extschema@.find_request(name, 'accept:v1', '-')) END;
-    SELECT @extschema@.idempotency_raise('55000',
-               'the history of a subscriber can only be changed at isolation level READ COMMITTED',
+                THEN EXISTS (SELECT FROM @extschema@.find_request(name, 'accept:v1'::text, '-'::text)) END;
+    SELECT @extschema@.idempotency_raise('55000'::text,
+               'the history of a subscriber can only be changed at isolation level READ COMMITTED'::text,
                'Use READ COMMITTED. An older snapshot could miss recently accepted messages, which would then '
-               'be applied again.', 'idempotency_wrong_state')
+               'be applied again.'::text, 'idempotency_wrong_state'::text)
      WHERE current_setting('transaction_isolation') = ANY (ARRAY['repeatable read', 'serializable']);
 END;
 COMMENT ON FUNCTION @extschema@.idempotency_require_subscriber(text, text, text) IS
@@ -61,9 +63,9 @@ BEGIN
                CASE WHEN h.invalid IS NOT NULL THEN h.invalid
                     WHEN COALESCE(h.message_id, '') OPERATOR(pg_catalog.=) '' THEN 'it has no id'
                     WHEN pg_catalog.octet_length(h.message_id)
-                         OPERATOR(pg_catalog.>) %2$s.idempotency_limit('max_name_bytes')
-                         THEN pg_catalog.concat('its id is longer than ', %2$s.idempotency_limit('max_name_bytes'),
-                                                ' bytes')
+                         OPERATOR(pg_catalog.>) %2$s.idempotency_limit('max_name_bytes'::pg_catalog.text)
+                         THEN pg_catalog.concat('its id is longer than ',
+                                                %2$s.idempotency_limit('max_name_bytes'::pg_catalog.text), ' bytes')
                     WHEN NOT COALESCE(pg_catalog.isfinite(h.accepted_at)
                                       AND h.accepted_at OPERATOR(pg_catalog.<=) pg_catalog.clock_timestamp(), false)
                          THEN 'its time is null, infinite or in the future'
@@ -133,13 +135,13 @@ CREATE FUNCTION @extschema@.find_import_conflicts(
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    SELECT @extschema@.idempotency_require_subscriber(subscriber, query, 'query must not be null');
+    SELECT @extschema@.idempotency_require_subscriber(subscriber, query, 'query must not be null'::text);
     SELECT @extschema@.idempotency_require_columns(query, query_path,
                ARRAY['message_id::pg_catalog.text', 'accepted_at::pg_catalog.timestamptz'], 0);
     SELECT h.message_id, h.conflict
       FROM @extschema@.idempotency_read_history(subscriber,
-               @extschema@.idempotency_import_source(query, query_path, '{message_id,accepted_at}',
-                                                     '{text,timestamptz}'), query_path) AS h
+               @extschema@.idempotency_import_source(query, query_path, '{message_id,accepted_at}'::text[],
+                                                     '{text,timestamptz}'::text[]), query_path) AS h
      WHERE h.conflict IS NOT NULL
      ORDER BY h.message_id COLLATE "C", h.conflict COLLATE "C";
 END;
@@ -155,19 +157,20 @@ CREATE FUNCTION @extschema@.import_messages(
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    SELECT @extschema@.idempotency_require_subscriber(subscriber, query, 'query must not be null');
+    SELECT @extschema@.idempotency_require_subscriber(subscriber, query, 'query must not be null'::text);
     SELECT @extschema@.idempotency_require_columns(query, query_path,
                ARRAY['message_id::pg_catalog.text', 'accepted_at::pg_catalog.timestamptz'], 0);
     SELECT i.written
       FROM @extschema@.idempotency_import_history(subscriber,
-               @extschema@.idempotency_import_source(query, query_path, '{message_id,accepted_at}',
-                                                     '{text,timestamptz}'), query_path) AS i
-     WHERE (SELECT @extschema@.idempotency_raise('22023',
+               @extschema@.idempotency_import_source(query, query_path, '{message_id,accepted_at}'::text[],
+                                                     '{text,timestamptz}'::text[]), query_path) AS i
+     WHERE (SELECT @extschema@.idempotency_raise('22023'::text,
                        format('no messages were imported: conflicts in %s of the rows', i.conflicts),
-                       'find_import_conflicts() lists them, with the reason.')
+                       'find_import_conflicts() lists them, with the reason.'::text,
+                       'idempotency_invalid_argument'::text)
              WHERE i.conflicts > 0) IS NULL
-       AND (SELECT @extschema@.idempotency_raise('40001', 'a message was accepted during the import',
-                       'Stop the consumers of this subscriber, and import again.', NULL)
+       AND (SELECT @extschema@.idempotency_raise('40001'::text, 'a message was accepted during the import'::text,
+                       'Stop the consumers of this subscriber, and import again.'::text, NULL::text)
              WHERE i.conflicts = 0 AND i.written < i.new) IS NULL;
 END;
 COMMENT ON FUNCTION @extschema@.import_messages(text, text, text) IS
@@ -200,7 +203,7 @@ DECLARE
 BEGIN
     IF pg_catalog.current_setting('transaction_read_only')::pg_catalog.bool THEN
         -- Fail before waiting for locks, with the server's message.
-        EXECUTE pg_catalog.format('SELECT %s.idempotency_raise($1, $2, $3, NULL)', schema)
+        EXECUTE pg_catalog.format('SELECT %s.idempotency_raise($1, $2, $3, NULL::pg_catalog.text)', schema)
           USING '25006', 'cannot execute UPDATE in a read-only transaction', 'Rename the subscriber on the primary.';
     END IF;
     -- Wait for running calls and block new ones. With a weaker lock, a call that has only read the table could still
@@ -269,11 +272,12 @@ CREATE FUNCTION @extschema@.rename_subscriber(
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    SELECT @extschema@.idempotency_require_subscriber(new_name, subscriber, 'subscriber must not be null');
+    SELECT @extschema@.idempotency_require_subscriber(new_name, subscriber, 'subscriber must not be null'::text);
     SELECT r.total
       FROM @extschema@.idempotency_rename_history(subscriber, new_name) AS r (total)
-     WHERE (SELECT @extschema@.idempotency_raise('22023', 'new_name already has records',
-                       'The records of two subscribers cannot be merged. Choose a name that has none.')
+     WHERE (SELECT @extschema@.idempotency_raise('22023'::text, 'new_name already has records'::text,
+                       'The records of two subscribers cannot be merged. Choose a name that has none.'::text,
+                       'idempotency_invalid_argument'::text)
              WHERE r.total IS NULL) IS NULL;
 END;
 COMMENT ON FUNCTION @extschema@.rename_subscriber(text, text) IS

@@ -51,11 +51,13 @@ LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_require_owner();
-    SELECT @extschema@.idempotency_raise('22023', 'query must not be null', 'Pass a value for every argument.')
+    SELECT @extschema@.idempotency_raise('22023'::text, 'query must not be null'::text,
+               'Pass a value for every argument.'::text, 'idempotency_invalid_argument'::text)
      WHERE query IS NULL;
     -- Validate the operation by checking a dummy request that is otherwise valid.
-    SELECT @extschema@.idempotency_raise('22023', i.conflict, 'Pass the name of your operation, as in place-order:v1.')
-      FROM @extschema@.idempotency_imported('-', operation, '-', NULL, '0', 200) AS i
+    SELECT @extschema@.idempotency_raise('22023'::text, i.conflict,
+               'Pass the name of your operation, as in place-order:v1.'::text, 'idempotency_invalid_argument'::text)
+      FROM @extschema@.idempotency_imported('-'::text, operation, '-'::text, NULL::jsonb, '0'::jsonb, 200) AS i
      WHERE i.conflict IS NOT NULL;
     SELECT @extschema@.idempotency_require_columns(query, query_path,
                ARRAY['scope::pg_catalog.text', 'request_key::pg_catalog.text', 'request::pg_catalog.jsonb',
@@ -71,7 +73,8 @@ SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_require_import(operation, query, query_path, 0);
     SELECT @extschema@.idempotency_import_source(query, query_path,
-        '{scope,request_key,request,response,http_status,created_at}', '{text,text,jsonb,jsonb,int4,timestamptz}');
+        '{scope,request_key,request,response,http_status,created_at}'::text[],
+        '{text,text,jsonb,jsonb,int4,timestamptz}'::text[]);
 END;
 COMMENT ON FUNCTION @extschema@.idempotency_request_import_source(text, text, text) IS
     'Internal: validates the arguments of a request import and returns its source query';
@@ -90,7 +93,7 @@ SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT r.scope, r.request_key, r.conflict
       FROM @extschema@.idempotency_read_requests(operation,
-          @extschema@.idempotency_request_import_source(operation, query, query_path), query_path, NULL) AS r
+          @extschema@.idempotency_request_import_source(operation, query, query_path), query_path, NULL::int4) AS r
      WHERE r.conflict IS NOT NULL
      ORDER BY r.scope COLLATE "C", r.request_key COLLATE "C", r.conflict COLLATE "C";
 END;
@@ -107,8 +110,9 @@ CREATE FUNCTION @extschema@.import_requests(
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    SELECT @extschema@.idempotency_raise('22023', 'max_rows must be at least 1',
-                                         'Pass the number of records to import per call, such as 10000.')
+    SELECT @extschema@.idempotency_raise('22023'::text, 'max_rows must be at least 1'::text,
+                                         'Pass the number of records to import per call, such as 10000.'::text,
+                                         'idempotency_invalid_argument'::text)
      WHERE COALESCE(max_rows, 0) < 1;
     SELECT w.written
       FROM @extschema@.idempotency_write_requests(operation,
@@ -162,9 +166,9 @@ DECLARE
     remaining pg_catalog.int8;
 BEGIN
     IF COALESCE(batch_size, 0) OPERATOR(pg_catalog.<) 1 THEN
-        EXECUTE pg_catalog.format('SELECT %s.idempotency_raise($1, $2, $3)', schema)
+        EXECUTE pg_catalog.format('SELECT %s.idempotency_raise($1, $2, $3, $4)', schema)
           USING '22023', 'batch_size must be at least 1',
-              'Pass the number of records to import per transaction, such as 10000.';
+              'Pass the number of records to import per transaction, such as 10000.', 'idempotency_invalid_argument';
     END IF;
     BEGIN
         COMMIT;
@@ -177,14 +181,14 @@ BEGIN
     EXECUTE pg_catalog.format('SELECT %s.idempotency_request_import_source($1, $2, $3)', schema) INTO query
       USING operation, query, query_path;
     -- Initialize held with the columns of a batch, all NULL.
-    EXECUTE pg_catalog.format('SELECT * FROM %s.idempotency_import_batches(NULL, NULL, NULL, NULL, NULL) LIMIT 0',
-                              schema) INTO held;
+    EXECUTE pg_catalog.format('SELECT * FROM %s.idempotency_import_batches($1, $2, $3, $4, $4) LIMIT 0', schema)
+       INTO held USING operation, query, query_path, batch_size;
     imported := 0;
 
     -- The first COMMIT turns the loop's cursor into a holdable one, which keeps the batches in a temporary file.
     FOR b IN EXECUTE pg_catalog.format('SELECT b.*, pg_catalog.sum(pg_catalog.cardinality(b.keys)) OVER () AS total
-                                          FROM %s.idempotency_import_batches($1, $2, $3, NULL, $4) AS b', schema)
-             USING operation, query, query_path, batch_size LOOP
+                                          FROM %s.idempotency_import_batches($1, $2, $3, $4, $5) AS b', schema)
+             USING operation, query, query_path, NULL::pg_catalog.int4, batch_size LOOP
         IF remaining IS NULL THEN
             remaining := b.total;
             -- Materializing the cursor takes time, so commit before any key is inserted.

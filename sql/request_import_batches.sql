@@ -164,9 +164,9 @@ BEGIN
         RETURN NEXT;
     END IF;
     IF conflicts > 0 THEN
-        EXECUTE format('SELECT %s.idempotency_raise($1, $2, $3)', schema)
+        EXECUTE format('SELECT %s.idempotency_raise($1, $2, $3, $4)', schema)
           USING '22023', format('no requests were imported: conflicts in %s of the rows', conflicts),
-                'find_request_import_conflicts() lists them, with the reason.';
+                'find_request_import_conflicts() lists them, with the reason.', 'idempotency_invalid_argument';
     ELSIF unfinished > 0 THEN
         RAISE WARNING 'requests skipped because they have no response: %', unfinished
             USING HINT = 'Import again when they have finished. find_request_import_conflicts() lists them.';
@@ -236,7 +236,7 @@ BEGIN
     EXECUTE format($statement$
         SELECT array_agg(b.n) FILTER (WHERE i.is_held IS NOT TRUE), array_agg(b.n) FILTER (WHERE i.is_held)
           FROM unnest($2, $3) WITH ORDINALITY AS b (scope, key, n),
-              %s.idempotency_imported(b.scope, $1, b.key, NULL, '0', 200) AS i
+              %s.idempotency_imported(b.scope, $1, b.key, NULL::pg_catalog.jsonb, '0'::pg_catalog.jsonb, 200) AS i
     $statement$, schema) INTO free, held USING operation, scopes, keys;
 
     -- Waiting while holding inserted keys would block their retries and could deadlock. The check above misses keys

@@ -5,6 +5,21 @@
 -- with @extschema@. The server restores the installer's search_path at the end of the script.
 SET LOCAL search_path = pg_catalog, pg_temp;
 
+-- The schema's owner could rename it while this script waits for a lock, and create other functions under its name.
+-- The row lock prevents that until the transaction ends.
+DO $do$
+BEGIN
+    PERFORM FROM pg_extension AS e JOIN pg_namespace AS n ON n.oid = e.extnamespace
+      WHERE e.extname = 'idempotency' AND n.oid = '@extschema@'::regnamespace
+        AND n.nspname = (parse_ident('@extschema@'))[1]
+        FOR KEY SHARE OF n;
+    IF NOT FOUND THEN
+        RAISE object_in_use USING MESSAGE = 'schema @extschema@ was changed concurrently',
+            HINT = 'Run the command again in a new transaction.';
+    END IF;
+END
+$do$;
+
 -- Checks the preconditions of the installation. This is a function, because the server prints the whole text of a
 -- statement that fails. The script may run as superuser on behalf of an ordinary role, and must not create objects
 -- where that role may not. The installation also fails if a relation already has the name of one of the extension's.
@@ -46,6 +61,9 @@ DROP FUNCTION @extschema@.idempotency_require_room();
 -- The extension's schema can be renamed, so each function is written in C, or as BEGIN ATOMIC, which refers to objects
 -- by OID, or with a string body that does not name the schema. String bodies are parsed at run time and qualify all
 -- names.
+--
+-- Another role may be able to overload these functions, so every call passes all arguments with exactly the declared
+-- types. A literal needs a cast even to text. See scripts/generate/calls.py.
 
 CREATE FUNCTION @extschema@.idempotency_raise(
     code text,

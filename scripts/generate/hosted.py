@@ -105,7 +105,7 @@ def select(root: Path) -> list[Statement]:
 def with_limits(text: str, root: Path) -> str:
     """Replace @NAME@ and calls of idempotency_limit() by the numbers, which need no privilege and fit in literals."""
     for name, value in re.findall(r"WHEN '(\w+)' THEN (\d+)", (root / LIMITS).read_text(encoding="utf-8")):
-        text = text.replace(f"@{name}@", value).replace(f"@extschema@.idempotency_limit('{name}')", value)
+        text = text.replace(f"@{name}@", value).replace(f"@extschema@.idempotency_limit('{name}'::text)", value)
     return text
 
 

@@ -94,11 +94,11 @@ BEGIN ATOMIC
            -- Skip the provider secret: a worker's secret is unused if the worker has no records.
            AND t.relation <> '@extschema@.idempotency_provider_secret'::regclass
     )
-    SELECT @extschema@.idempotency_raise('55000',
+    SELECT @extschema@.idempotency_raise('55000'::text,
                format(CASE WHEN t.is_reference THEN 'table %s on worker %s differs from the coordinator''s'
                            ELSE 'table %s has local rows on worker %s' END, t.relation, n.node),
                'Distribution keeps only the coordinator''s rows. Copy any rows worth keeping to the coordinator, '
-               'then delete all rows of this table on the worker.', NULL)
+               'then delete all rows of this table on the worker.'::text, NULL::text)
       FROM local AS t
      CROSS JOIN LATERAL @extschema@.idempotency_query_nodes(
          format('SELECT %s(%L::pg_catalog.regclass, %L::pg_catalog.int4)',
@@ -106,7 +106,7 @@ BEGIN ATOMIC
                CASE WHEN NOT t.is_reference THEN 1 END)) AS n
      WHERE n.is_worker
        AND NOT n.result::text[] <@
-           CASE WHEN t.is_reference THEN @extschema@.idempotency_row_digests(t.relation, NULL) ELSE '{}' END;
+           CASE WHEN t.is_reference THEN @extschema@.idempotency_row_digests(t.relation, NULL::int4) ELSE '{}' END;
 END;
 COMMENT ON FUNCTION @extschema@.idempotency_check_worker_rows() IS
     'Internal: raises an error if distributing the tables would discard rows that a Citus worker stores locally';

@@ -122,7 +122,7 @@ BEGIN ATOMIC
     SELECT @extschema@.idempotency_execute(ARRAY[format('SELECT run_command_on_all_nodes(%L)',
                format('SELECT %s', '@extschema@.idempotency_compact_late_transactions()'::regprocedure))]);
     SELECT max(bytes) / current_setting('block_size')::int8
-      FROM @extschema@.idempotency_query_shards(records, 'SELECT pg_catalog.pg_relation_size(%L)') AS bytes;
+      FROM @extschema@.idempotency_query_shards(records, 'SELECT pg_catalog.pg_relation_size(%L)'::text) AS bytes;
 END;
 COMMENT ON FUNCTION @extschema@.idempotency_begin_shard_round(regclass) IS
     'Internal: begins a round of purging in a distributed table, and returns the number of blocks in its largest shard';

@@ -110,7 +110,7 @@ BEGIN ATOMIC
            to_regclass(format('%s.%I', c.schema, t.table_name)) AS records,
            @extschema@.idempotency_table_sizes(
                to_regclass(format('%s.idempotency_attempt_history', c.schema))) AS history,
-           @extschema@.idempotency_shard_expressions(records, NULL) AS e,
+           @extschema@.idempotency_shard_expressions(records, NULL::text[]) AS e,
            @extschema@.idempotency_table_sizes(records) AS s, GREATEST(1, s.heap_bytes / 8388608.0) AS weight
      WHERE source = 'idempotency_estimate' AND read_scopes IS NULL;
 END;
@@ -137,7 +137,7 @@ BEGIN
         ('idempotency_attention', 'idempotency_prepared_transaction'), ('idempotency_attention', 'operation_contract'),
         ('idempotency_metrics', 'operation_contract'), ('idempotency_operations', 'operation_contract')
     LOOP
-        SELECT format('SELECT * FROM %s.idempotency_read_distributed(%L) AS distributed (%s)', schema, source,
+        SELECT format('SELECT * FROM %s.idempotency_read_distributed(%L::text) AS distributed (%s)', schema, source,
                       string_agg(format('%I %s%s', a.attname, a.atttypid::regtype,
                                         ' COLLATE ' || NULLIF(a.attcollation, 0)::regcollation),
                                  ', ' ORDER BY a.attnum))

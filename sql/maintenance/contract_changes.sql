@@ -72,7 +72,7 @@ LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 SET intervalstyle = postgres
 BEGIN ATOMIC
-    SELECT @extschema@.idempotency_update_contract(NULL, operation, changes);
+    SELECT @extschema@.idempotency_update_contract(NULL::@extschema@.operation_contract, operation, changes);
 END;
 COMMENT ON FUNCTION @extschema@.idempotency_change_contract(text, jsonb) IS
     'Internal: changes settings of a contract, and returns whether it exists';
@@ -125,7 +125,7 @@ SET intervalstyle = postgres
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_require_owner();
     SELECT @extschema@.idempotency_check_default_values((given).default_values);
-    SELECT @extschema@.idempotency_raise('22023', p.problem, p.advice)
+    SELECT @extschema@.idempotency_raise('22023'::text, p.problem, p.advice, 'idempotency_invalid_argument'::text)
       FROM (SELECT v.problem, v.advice
               FROM unnest(reset) AS r
              CROSS JOIN LATERAL (VALUES
@@ -137,14 +137,15 @@ BEGIN ATOMIC
              WHERE v.is_so
              ORDER BY v.n
              LIMIT 1) AS p;
-    SELECT @extschema@.idempotency_raise('22023', 'operation must not be null',
-                                         'Pass a name and a version, as in place-order:v1.')
+    SELECT @extschema@.idempotency_raise('22023'::text, 'operation must not be null'::text,
+                                         'Pass a name and a version, as in place-order:v1.'::text,
+                                         'idempotency_invalid_argument'::text)
      WHERE is_new AND (given).operation IS NULL;
     -- define_operation() never changes an existing contract. It accepts equal settings, so that a migration can be
     -- repeated.
-    SELECT @extschema@.idempotency_raise('42710',
+    SELECT @extschema@.idempotency_raise('42710'::text,
                format('operation is already defined with other settings: %s', d.names),
-               'Change it with alter_operation(), or define a new version.')
+               'Change it with alter_operation(), or define a new version.'::text, 'idempotency_invalid_argument'::text)
       FROM (SELECT string_agg(s.key, ', ' ORDER BY s.key COLLATE "C") AS names
               FROM jsonb_each(CASE WHEN is_new THEN
                        @extschema@.idempotency_comparable_settings(@extschema@.idempotency_insert_contract(given))
@@ -152,10 +153,10 @@ BEGIN ATOMIC
              WHERE s.key = ANY (@extschema@.idempotency_argument_settings())
                AND s.value <> (SELECT @extschema@.idempotency_comparable_settings(given)) -> s.key) AS d
      WHERE d.names IS NOT NULL;
-    SELECT @extschema@.idempotency_raise('42704',
+    SELECT @extschema@.idempotency_raise('42704'::text,
                format('operation "%s" is not defined',
-                      left((given).operation, @extschema@.idempotency_limit('max_name_bytes'))),
-               'Define it with define_operation().')
+                      left((given).operation, @extschema@.idempotency_limit('max_name_bytes'::text))),
+               'Define it with define_operation().'::text, 'idempotency_invalid_argument'::text)
      WHERE CASE WHEN NOT is_new THEN NOT @extschema@.idempotency_change_contract((given).operation,
                COALESCE((SELECT jsonb_object_agg(r, NULL::text) FROM unnest(reset) AS r), '{}')
                || @extschema@.idempotency_contract_settings(given)
@@ -197,9 +198,12 @@ BEGIN ATOMIC
         operation, retention, tombstone_retention, retry_window, save_refusals, refusal_sqlstates, transient_statuses,
         key_required, max_key_bytes, max_request_bytes, max_response_bytes, lease, repeatable, ignored_paths,
         default_values, keep_request, redacted_request_paths, keep_response, redacted_response_paths, NULL, NULL
-    )::@extschema@.operation_contract, NULL, true);
+    )::@extschema@.operation_contract, NULL::text[], true);
 END;
-COMMENT ON FUNCTION @extschema@.define_operation IS
+COMMENT ON FUNCTION @extschema@.define_operation(
+    text, interval, interval, interval, bool, text[], int4[], bool, int4, int4, int4, interval, bool, text[], jsonb,
+    text, text[], text, text[]
+) IS
     'Defines an operation; settings that are not passed have their defaults. Does nothing if the operation is already '
     'defined with the same effective values of these settings. Errors: 22023 invalid value, 42710 defined with other '
     'settings, which are listed, 42501 not the owner';
@@ -235,7 +239,10 @@ BEGIN ATOMIC
         default_values, keep_request, redacted_request_paths, keep_response, redacted_response_paths, NULL, NULL
     )::@extschema@.operation_contract, reset, false);
 END;
-COMMENT ON FUNCTION @extschema@.alter_operation IS
+COMMENT ON FUNCTION @extschema@.alter_operation(
+    text, interval, interval, interval, bool, text[], int4[], bool, int4, int4, int4, interval, bool, text[], jsonb,
+    text, text[], text, text[], text[]
+) IS
     'Changes the settings that are passed, and resets those that reset names to their defaults. Existing records are '
     'compared as before. Errors: 22023 invalid value, 42704 not defined, 42501 not the owner';
 
@@ -244,16 +251,18 @@ LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_require_owner();
-    SELECT @extschema@.idempotency_raise('22023', 'operation must not be null',
-                                         'Pass a name and a version, as in place-order:v1.')
+    SELECT @extschema@.idempotency_raise('22023'::text, 'operation must not be null'::text,
+                                         'Pass a name and a version, as in place-order:v1.'::text,
+                                         'idempotency_invalid_argument'::text)
      WHERE operation IS NULL;
     SELECT @extschema@.idempotency_check_default_values(settings -> 'default_values');
-    SELECT @extschema@.idempotency_raise('22023', p.problem, p.advice)
-      FROM @extschema@.idempotency_settings_problem(NULL, settings) AS p
+    SELECT @extschema@.idempotency_raise('22023'::text, p.problem, p.advice, 'idempotency_invalid_argument'::text)
+      FROM @extschema@.idempotency_settings_problem(NULL::@extschema@.operation_contract, settings) AS p
      WHERE p.problem IS NOT NULL;
     SELECT @extschema@.idempotency_insert_contract(
                jsonb_populate_record(NULL::@extschema@.operation_contract, jsonb_build_object('operation', operation)));
-    SELECT @extschema@.idempotency_raise('40001', 'operation was dropped concurrently', 'Retry the transaction.', NULL)
+    SELECT @extschema@.idempotency_raise('40001'::text, 'operation was dropped concurrently'::text,
+               'Retry the transaction.'::text, NULL::text)
      WHERE NOT @extschema@.idempotency_change_contract(operation, settings);
     SELECT @extschema@.idempotency_check_intervals(settings), @extschema@.idempotency_prepare_attempts(settings);
 END;
@@ -266,11 +275,12 @@ LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_require_owner();
-    SELECT @extschema@.idempotency_raise('42704',
+    SELECT @extschema@.idempotency_raise('42704'::text,
                format('operation "%s" is not defined',
-                      left(operation, @extschema@.idempotency_limit('max_name_bytes'))),
-               'The view idempotency_operations lists the defined operations.')
-     WHERE NOT @extschema@.idempotency_delete_contract(NULL, operation);
+                      left(operation, @extschema@.idempotency_limit('max_name_bytes'::text))),
+               'The view idempotency_operations lists the defined operations.'::text,
+               'idempotency_invalid_argument'::text)
+     WHERE NOT @extschema@.idempotency_delete_contract(NULL::@extschema@.operation_contract, operation);
 END;
 COMMENT ON FUNCTION @extschema@.drop_operation(text) IS
     'Resets an operation to the default settings; its records remain. Errors: 42704 not defined, 42501 not the owner';

@@ -59,8 +59,8 @@ LANGUAGE sql VOLATILE STRICT PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     WITH most (bytes, levels) AS (
-        SELECT @extschema@.idempotency_limit('max_default_values_bytes'),
-               @extschema@.idempotency_limit('max_default_values_levels')
+        SELECT @extschema@.idempotency_limit('max_default_values_bytes'::text),
+               @extschema@.idempotency_limit('max_default_values_levels'::text)
     ), problem (name) AS MATERIALIZED (
         SELECT CASE
             -- jsonb takes less than eight bytes per byte of text. The operator decompresses the value.
@@ -76,7 +76,7 @@ BEGIN ATOMIC
             END
           FROM most AS m
     )
-    SELECT @extschema@.idempotency_raise('22023', v.problem, v.advice)
+    SELECT @extschema@.idempotency_raise('22023'::text, v.problem, v.advice, 'idempotency_invalid_argument'::text)
       FROM most AS m, problem AS p, LATERAL (VALUES
         ('size', format('default_values must be at most %s MiB of text', m.bytes >> 20),
          'Use fewer or smaller defaults, because each record stores a copy.'),
@@ -95,15 +95,17 @@ LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 SET intervalstyle = postgres
 BEGIN ATOMIC
-    SELECT @extschema@.idempotency_raise('22023',
-               'retention, tombstone_retention, retry_window and lease must be greater than zero',
-               'Intervals are converted to seconds, with 365.25 days per year. Specify them in days or shorter units.')
+    SELECT @extschema@.idempotency_raise('22023'::text,
+               'retention, tombstone_retention, retry_window and lease must be greater than zero'::text,
+               'Intervals are converted to seconds, with 365.25 days per year. '
+               'Specify them in days or shorter units.'::text, 'idempotency_invalid_argument'::text)
       FROM jsonb_populate_record(NULL::@extschema@.operation_contract, settings) AS c
      WHERE NOT @extschema@.idempotency_are_positive(c.retention, c.tombstone_retention, c.retry_window, c.lease);
-    SELECT @extschema@.idempotency_raise('01000',
+    SELECT @extschema@.idempotency_raise('01000'::text,
                format('setting "%s" has no unit and was read as %s seconds', s.key,
                       trim_scale(EXTRACT(epoch FROM s.value::interval))),
-               'Pass an interval with a unit, as in "90 days" or "2000 ms".')
+               'Pass an interval with a unit, as in "90 days" or "2000 ms".'::text,
+               'idempotency_invalid_argument'::text)
       FROM jsonb_each_text(settings) AS s
      WHERE s.key = ANY (ARRAY(SELECT a.attname::text FROM pg_attribute AS a
                                WHERE a.attrelid = '@extschema@.operation_contract'::regclass

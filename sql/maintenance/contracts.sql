@@ -87,9 +87,9 @@ BEGIN ATOMIC
     -- A member of the owning role or a superuser is rejected too, because the owner's triggers would run with that
     -- user's privileges.
     SELECT @extschema@.idempotency_raise(
-               '42501', 'must be owner of the tables of extension "idempotency"',
+               '42501'::text, 'must be owner of the tables of extension "idempotency"'::text,
                format('Run SET ROLE %I first, even as a superuser.', pg_get_userbyid(c.relowner)),
-               NULL)
+               NULL::text)
       FROM pg_class AS c
      WHERE c.oid = '@extschema@.operation_contract'::regclass
        AND pg_get_userbyid(c.relowner) <> CURRENT_USER;
@@ -124,12 +124,12 @@ CREATE FUNCTION @extschema@.idempotency_check_contract(contract @extschema@.oper
 LANGUAGE sql STABLE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    SELECT @extschema@.idempotency_raise('22023', p.problem, p.advice)
+    SELECT @extschema@.idempotency_raise('22023'::text, p.problem, p.advice, 'idempotency_invalid_argument'::text)
       FROM (SELECT v.problem,
                    COALESCE(v.advice, 'The valid settings are listed under "Operations" in the reference.') AS advice
               FROM (VALUES
         (1, contract.operation !~ '^[a-z0-9][a-z0-9_.-]*:v[0-9]+$'
-            OR octet_length(contract.operation) > @extschema@.idempotency_limit('max_name_bytes'),
+            OR octet_length(contract.operation) > @extschema@.idempotency_limit('max_name_bytes'::text),
             'operation must be a name and a version, as in place-order:v1',
             'A name has lower-case letters, digits, dots, dashes and underscores, and begins with a letter or digit.'),
         (2, contract.operation = ANY (SELECT @extschema@.idempotency_built_in_operations())
@@ -148,8 +148,8 @@ BEGIN ATOMIC
             OR contract.retry_window <= '0'::interval
             OR contract.lease <= '0'::interval,
             'retention, tombstone_retention, retry_window and lease must be greater than zero', NULL),
-        (3, contract.lease > make_interval(days => @extschema@.idempotency_limit('max_lease_days')),
-            format('lease must be at most %s days', @extschema@.idempotency_limit('max_lease_days')),
+        (3, contract.lease > make_interval(days => @extschema@.idempotency_limit('max_lease_days'::text)),
+            format('lease must be at most %s days', @extschema@.idempotency_limit('max_lease_days'::text)),
             'Use renew_attempt() to extend a lease.'),
         -- Compare in seconds, as a purge does. Comparing intervals would count a year as 360 days.
         (3, EXTRACT(epoch FROM contract.retention) < EXTRACT(epoch FROM contract.retry_window),
@@ -160,12 +160,13 @@ BEGIN ATOMIC
             'Use an interval shorter than the time for which the provider retains idempotency keys.'),
         (3, EXTRACT(epoch FROM contract.wait_timeout) < 0,
             'wait_timeout must not be negative', 'Use 0 for no wait, or null for idempotency.wait_timeout.'),
-        (4, contract.max_key_bytes NOT BETWEEN 1 AND @extschema@.idempotency_limit('max_key_bytes'),
-            format('max_key_bytes must be between 1 and %s', @extschema@.idempotency_limit('max_key_bytes')), NULL),
-        (5, contract.max_request_bytes NOT BETWEEN 1 AND @extschema@.idempotency_limit('max_body_bytes')
-            OR contract.max_response_bytes NOT BETWEEN 1 AND @extschema@.idempotency_limit('max_body_bytes'),
+        (4, contract.max_key_bytes NOT BETWEEN 1 AND @extschema@.idempotency_limit('max_key_bytes'::text),
+            format('max_key_bytes must be between 1 and %s', @extschema@.idempotency_limit('max_key_bytes'::text)),
+            NULL),
+        (5, contract.max_request_bytes NOT BETWEEN 1 AND @extschema@.idempotency_limit('max_body_bytes'::text)
+            OR contract.max_response_bytes NOT BETWEEN 1 AND @extschema@.idempotency_limit('max_body_bytes'::text),
             format('max_request_bytes and max_response_bytes must be between 1 and %s',
-                   @extschema@.idempotency_limit('max_body_bytes')),
+                   @extschema@.idempotency_limit('max_body_bytes'::text)),
             'A row with two larger bodies could not be dumped.'),
         (6, (SELECT bool_or(s IS NULL OR s !~ '^[0-9A-Z]{5}$'
                     OR s ~ '^(00|01|02|08|25|40|53|54|57|58|XX)' OR s = '55P03')
@@ -185,9 +186,10 @@ BEGIN ATOMIC
             'of an array.'),
         (8, jsonb_typeof(contract.default_values) <> 'object',
             'default_values must be a JSON object', NULL),
-        (8, octet_length(contract.default_values::text) > @extschema@.idempotency_limit('max_default_values_bytes'),
+        (8, octet_length(contract.default_values::text)
+            > @extschema@.idempotency_limit('max_default_values_bytes'::text),
             format('default_values must be at most %s MiB of text',
-                   @extschema@.idempotency_limit('max_default_values_bytes') >> 20),
+                   @extschema@.idempotency_limit('max_default_values_bytes'::text) >> 20),
             'Use fewer or smaller defaults, because each record stores a copy.'),
         (9, jsonb_path_exists(contract.default_values, 'strict $.** ? (exists (@."*" ? (@.type() != "object")))'),
             'a member * of default_values must be a JSON object',
@@ -203,12 +205,14 @@ BEGIN ATOMIC
              WHERE v.is_so
              ORDER BY v.n
              LIMIT 1) AS p;
-    SELECT @extschema@.idempotency_raise('01000', 'retention is shorter than a day',
-               'Retain records for longer than a client or queue may still retry.')
+    SELECT @extschema@.idempotency_raise('01000'::text, 'retention is shorter than a day'::text,
+               'Retain records for longer than a client or queue may still retry.'::text,
+               'idempotency_invalid_argument'::text)
      WHERE date_part('epoch', contract.retention) > 0 AND date_part('epoch', contract.retention) < 86400;
     -- Only a warning, because dumps of earlier versions may list these classes.
-    SELECT @extschema@.idempotency_raise('01000', 'refusal_sqlstates of classes 72 and F0 are ignored',
-               'These classes are server failures, which are never stored. Remove them from the contract.')
+    SELECT @extschema@.idempotency_raise('01000'::text, 'refusal_sqlstates of classes 72 and F0 are ignored'::text,
+               'These classes are server failures, which are never stored. Remove them from the contract.'::text,
+               'idempotency_invalid_argument'::text)
      WHERE EXISTS (SELECT FROM unnest(contract.refusal_sqlstates) AS s WHERE s ~ '^(72|F0)');
     SELECT true;
 END;

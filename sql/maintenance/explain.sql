@@ -133,9 +133,9 @@ BEGIN ATOMIC
             format('The outcome of attempt %s is unknown: the provider may have been called. '
                    'Retries are rejected until it is reconciled.', l.attempt)),
         (2, l.state = 'unknown',
-            concat('Next: ', @extschema@.idempotency_next_statement('unknown', scope, operation, request_key))),
+            concat('Next: ', @extschema@.idempotency_next_statement('unknown'::text, scope, operation, request_key))),
         (2, u.is_stale,
-            concat('Next: ', @extschema@.idempotency_next_statement('stale', scope, operation, request_key))),
+            concat('Next: ', @extschema@.idempotency_next_statement('stale'::text, scope, operation, request_key))),
         (3, s.holder IS NOT NULL,
             CASE WHEN l.state IS NULL
                  THEN format('%s holds the key%s, and has not committed. Calls with the key wait for it%s.', s.holder,

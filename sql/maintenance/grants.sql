@@ -159,17 +159,17 @@ LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 SET citus.enable_ddl_propagation = off
 BEGIN ATOMIC
-    SELECT @extschema@.idempotency_raise('42501',
-               'must be superuser to transfer extension "idempotency" to another owner',
-               'The new owner needs the grant option on the extension''s functions, which only their owner can give.',
-               NULL)
+    SELECT @extschema@.idempotency_raise('42501'::text,
+               'must be superuser to transfer extension "idempotency" to another owner'::text,
+               'The new owner needs the grant option on the extension''s functions, '
+               'which only their owner can give.'::text, NULL::text)
       FROM pg_roles AS r
      WHERE r.rolname = CURRENT_USER AND NOT r.rolsuper;
-    SELECT @extschema@.idempotency_raise('01000',
+    SELECT @extschema@.idempotency_raise('01000'::text,
                format('extension "idempotency" is still owned by role %s, which can drop it with all its tables',
                       e.extowner::regrole),
                format('REASSIGN OWNED BY %s TO %s changes its owner, and that of everything else that the role owns in '
-                      'this database.', e.extowner::regrole, c.relowner::regrole), NULL)
+                      'this database.', e.extowner::regrole, c.relowner::regrole), NULL::text)
       FROM pg_extension AS e
       JOIN pg_class AS c ON c.oid = '@extschema@.idempotency_grant'::regclass
       JOIN pg_roles AS r ON r.oid = e.extowner
@@ -232,7 +232,7 @@ LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_require_owner();
-    SELECT @extschema@.idempotency_raise('22023', p.problem, p.advice)
+    SELECT @extschema@.idempotency_raise('22023'::text, p.problem, p.advice, 'idempotency_invalid_argument'::text)
       FROM (SELECT v.problem, v.advice
               FROM (VALUES
         (1, NOT EXISTS (SELECT FROM pg_roles AS r
@@ -253,10 +253,10 @@ BEGIN ATOMIC
         (6, '*' = ANY (scopes) AND cardinality(scopes) > 1,
             'scopes must not contain both * and individual scopes',
             'Pass either scopes => ''{*}'' or the scopes by name.'),
-        (7, (SELECT bool_or(octet_length(s) > @extschema@.idempotency_limit('max_name_bytes'))
+        (7, (SELECT bool_or(octet_length(s) > @extschema@.idempotency_limit('max_name_bytes'::text))
                FROM unnest(scopes) AS s),
             format('a scope is too long: at most %s bytes are allowed',
-                   @extschema@.idempotency_limit('max_name_bytes')),
+                   @extschema@.idempotency_limit('max_name_bytes'::text)),
             'Use a shorter value, such as a UUID or a digest.'),
         (8, scope_setting !~ '^[A-Za-z_][A-Za-z0-9_$]*([.][A-Za-z_][A-Za-z0-9_$]*)+$'
             OR scope_setting ~~* 'idempotency.%',
@@ -282,13 +282,14 @@ LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_require_owner();
-    SELECT @extschema@.idempotency_raise('22023',
+    SELECT @extschema@.idempotency_raise('22023'::text,
                CASE WHEN role IS NULL THEN 'role must not be null'
                     ELSE 'access must be use, read, support or operate' END,
-               'Pass an existing role and the access level to revoke. Omit access to revoke all levels.')
+               'Pass an existing role and the access level to revoke. Omit access to revoke all levels.'::text,
+               'idempotency_invalid_argument'::text)
      WHERE role IS NULL OR access <> ALL (ARRAY['use', 'read', 'support', 'operate']);
-    SELECT @extschema@.idempotency_store_grant(role, access, NULL, NULL)
-     WHERE NOT @extschema@.idempotency_propagate_grant(role, access, NULL, NULL);
+    SELECT @extschema@.idempotency_store_grant(role, access, NULL::text[], NULL::text)
+     WHERE NOT @extschema@.idempotency_propagate_grant(role, access, NULL::text[], NULL::text);
 END;
 COMMENT ON FUNCTION @extschema@.revoke_idempotency(regrole, text) IS
     'Revokes one access, or every access, from a role. Errors: 22023 invalid argument, 42501 not the owner';

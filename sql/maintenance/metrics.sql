@@ -88,7 +88,7 @@ CREATE VIEW @extschema@.idempotency_metrics WITH (security_barrier) AS
       LEFT JOIN attempt AS a ON a.operation = o.operation
       LEFT JOIN estimate AS e ON e.operation = o.operation
       LEFT JOIN @extschema@.operation_contract AS k ON k.operation = o.operation
-     WHERE (SELECT @extschema@.idempotency_has_access('read'));
+     WHERE (SELECT @extschema@.idempotency_has_access('read'::text, NULL::text));
 COMMENT ON VIEW @extschema@.idempotency_metrics IS
     'Metrics of each operation, for users with access to all scopes. Columns ending in _total are counters, which '
     'restart with the server; they include calls that were rolled back';

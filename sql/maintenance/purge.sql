@@ -69,7 +69,8 @@ BEGIN ATOMIC
      WHERE ctid = ANY (ARRAY(
                SELECT l.ctid FROM @extschema@.idempotency_late_transaction AS l
                 WHERE l.seen_at < (
-                          SELECT LEAST(min(e.expired_before), @extschema@.idempotency_before('1 year'::interval))
+                          SELECT LEAST(min(e.expired_before),
+                                       @extschema@.idempotency_before('1 year'::interval, '0'::interval))
                             FROM @extschema@.idempotency_expiry() AS e)
                   FOR UPDATE SKIP LOCKED));
 END;

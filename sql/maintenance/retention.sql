@@ -78,7 +78,7 @@ CREATE FUNCTION @extschema@.idempotency_expiry(
 LANGUAGE sql VOLATILE PARALLEL SAFE ROWS 10
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    SELECT c.operation, @extschema@.idempotency_before(c.retention),
+    SELECT c.operation, @extschema@.idempotency_before(c.retention, '0'::interval),
            @extschema@.idempotency_before(c.retention, c.tombstone_retention)
       FROM @extschema@.operation_contract AS c
      WHERE c.retention IS NOT NULL

@@ -103,17 +103,18 @@ CREATE VIEW @extschema@.idempotency_keys WITH (security_barrier) AS
              CROSS JOIN LATERAL (SELECT @extschema@.idempotency_acceptance_state(r.message, r.comparison)) AS s (state)
            ) AS k
       LEFT JOIN @extschema@.operation_contract AS c ON c.operation = k.operation
-     CROSS JOIN LATERAL (SELECT (SELECT @extschema@.idempotency_has_access('operate'))
-                                OR @extschema@.idempotency_has_access('operate', k.scope)) AS o (operates)
+     CROSS JOIN LATERAL (SELECT (SELECT @extschema@.idempotency_has_access('operate'::text, NULL::text))
+                                OR @extschema@.idempotency_has_access('operate'::text, k.scope)) AS o (operates)
      -- Check the access level support only once it has been granted, because sessions that began before the update to
      -- 0.2.0 do not recognize it.
      CROSS JOIN LATERAL (SELECT CASE WHEN o.operates THEN true
                                      WHEN EXISTS (SELECT FROM @extschema@.idempotency_grant AS g
                                                    WHERE g.access = 'support')
-                                     THEN (SELECT @extschema@.idempotency_has_access('support'))
-                                          OR @extschema@.idempotency_has_access('support', k.scope) END) AS s (supports)
-     WHERE (SELECT @extschema@.idempotency_has_access('read'))
-        OR @extschema@.idempotency_has_access('read', k.scope);
+                                     THEN (SELECT @extschema@.idempotency_has_access('support'::text, NULL::text))
+                                          OR @extschema@.idempotency_has_access('support'::text, k.scope)
+                                END) AS s (supports)
+     WHERE (SELECT @extschema@.idempotency_has_access('read'::text, NULL::text))
+        OR @extschema@.idempotency_has_access('read'::text, k.scope);
 COMMENT ON VIEW @extschema@.idempotency_keys IS
     'Keys of all tables, for the scopes that the current user may read. Requests and responses are NULL without '
     'access support or operate, tokens without operate. For a single key use explain_request(), which needs no scan';
@@ -147,7 +148,7 @@ CREATE VIEW @extschema@.idempotency_estimate WITH (security_barrier) AS
                 (LEAST(100, 838860800.0 / GREATEST(1, pg_relation_size('@extschema@.accepted_message'))))
                 REPEATABLE (1) LIMIT 200000)
     ), expiry AS MATERIALIZED (
-        SELECT c.operation, @extschema@.idempotency_before(c.retention) AS expired_before,
+        SELECT c.operation, @extschema@.idempotency_before(c.retention, '0'::interval) AS expired_before,
                @extschema@.idempotency_before(c.retention, c.tombstone_retention) AS forgotten_before
           FROM @extschema@.operation_contract AS c
          WHERE c.retention IS NOT NULL
@@ -194,7 +195,7 @@ CREATE VIEW @extschema@.idempotency_estimate WITH (security_barrier) AS
             WHERE @extschema@.idempotency_fate(f.state, f.completed_at, e.expired_before,
                                                e.forgotten_before) IS NOT NULL
            ) AS d (records, overdue)
-     WHERE (SELECT @extschema@.idempotency_has_access('read'));
+     WHERE (SELECT @extschema@.idempotency_has_access('read'::text, NULL::text));
 COMMENT ON VIEW @extschema@.idempotency_estimate IS
     'Estimated number, size and expired records of each operation, from a sample; used by idempotency_attention and '
     'idempotency_metrics';
@@ -258,8 +259,8 @@ CREATE VIEW @extschema@.idempotency_attention WITH (security_barrier) AS
       FROM @extschema@.idempotency_unfinished_attempt AS r
      CROSS JOIN LATERAL (SELECT CASE WHEN r.state = 'unknown' THEN 'unknown' ELSE 'stale' END) AS a (kind)
      WHERE (r.state = 'unknown' OR r.unsettled_from <= clock_timestamp())
-       AND ((SELECT @extschema@.idempotency_has_access('read'))
-            OR @extschema@.idempotency_has_access('read', r.scope))
+       AND ((SELECT @extschema@.idempotency_has_access('read'::text, NULL::text))
+            OR @extschema@.idempotency_has_access('read'::text, r.scope))
     UNION ALL
     -- A purge never deletes released attempts, because their work may still have to be done.
     SELECT 'released', r.scope, r.operation, r.request_key,
@@ -267,24 +268,24 @@ CREATE VIEW @extschema@.idempotency_attention WITH (security_barrier) AS
            format('Attempt %s was released and has not been resumed within the retention. Resume it with '
                   'begin_attempt() or claim_stale_attempts(), or end it with abandon_request() or '
                   'reconcile_attempt().', r.attempt),
-           @extschema@.idempotency_next_statement('released', r.scope, r.operation, r.request_key)
+           @extschema@.idempotency_next_statement('released'::text, r.scope, r.operation, r.request_key)
       FROM @extschema@.idempotency_unfinished_attempt AS r
       JOIN @extschema@.operation_contract AS c ON c.operation = r.operation
      WHERE r.released AND r.state = 'pending' AND r.unsettled_from IS NULL
-       AND r.released_at < @extschema@.idempotency_before(c.retention)
-       AND ((SELECT @extschema@.idempotency_has_access('read'))
-            OR @extschema@.idempotency_has_access('read', r.scope))
+       AND r.released_at < @extschema@.idempotency_before(c.retention, '0'::interval)
+       AND ((SELECT @extschema@.idempotency_has_access('read'::text, NULL::text))
+            OR @extschema@.idempotency_has_access('read'::text, r.scope))
     UNION ALL
     SELECT 'prepared', NULL, NULL, NULL, p.since, p.situation, p.next_statement
       FROM @extschema@.idempotency_prepared_transaction AS p
-     WHERE (SELECT @extschema@.idempotency_has_access('read'))
+     WHERE (SELECT @extschema@.idempotency_has_access('read'::text, NULL::text))
     UNION ALL
     SELECT 'purge', NULL, e.operation, NULL, e.expired_since,
            format('About %s records have expired and are not purged.', e.expired_records),
-           @extschema@.idempotency_next_statement('purge', NULL, NULL, NULL)
+           @extschema@.idempotency_next_statement('purge'::text, NULL::text, NULL::text, NULL::text)
       FROM @extschema@.idempotency_estimate AS e
      WHERE e.expired_records > 0
-       AND (SELECT @extschema@.idempotency_has_access('read'));
+       AND (SELECT @extschema@.idempotency_has_access('read'::text, NULL::text));
 COMMENT ON VIEW @extschema@.idempotency_attention IS
     'What needs attention: attempts that are stale, whose outcome is unknown, or that were released longer ago than '
     'the retention, for the scopes that the current user may read; with access to all scopes also prepared '

@@ -4,6 +4,21 @@
 -- As in the install script, unqualified names are those of the system.
 SET LOCAL search_path = pg_catalog, pg_temp;
 
+-- The schema's owner could rename it while this script waits for a lock, and create other functions under its name.
+-- The row lock prevents that until the transaction ends.
+DO $do$
+BEGIN
+    PERFORM FROM pg_extension AS e JOIN pg_namespace AS n ON n.oid = e.extnamespace
+      WHERE e.extname = 'idempotency' AND n.oid = '@extschema@'::regnamespace
+        AND n.nspname = (parse_ident('@extschema@'))[1]
+        FOR KEY SHARE OF n;
+    IF NOT FOUND THEN
+        RAISE object_in_use USING MESSAGE = 'schema @extschema@ was changed concurrently',
+            HINT = 'Run the command again in a new transaction.';
+    END IF;
+END
+$do$;
+
 -- Citus runs this script on every node, so the individual statements must not be propagated.
 SELECT set_config('idempotency_update.ddl_propagation', current_setting('citus.enable_ddl_propagation'), true),
        set_config('citus.enable_ddl_propagation', 'off', true)
@@ -18,6 +33,33 @@ EXCEPTION WHEN undefined_function THEN
     RAISE EXCEPTION USING ERRCODE = 'object_not_in_prerequisite_state',
         MESSAGE = 'this session has the library of an earlier version of "idempotency"',
         HINT = 'Update from a new session. If idempotency is in shared_preload_libraries, restart the server first.';
+END
+$do$;
+
+-- The tables' owner could replace a column with one of a custom type, whose casts and constraints this script would run
+-- as superuser. The locks keep the columns in place. pg_typeof() sees them even if the transaction's snapshot is older.
+DO $do$
+DECLARE
+    relation text;
+    columns text[];
+    name text;
+    type regtype;
+BEGIN
+    FOR relation, columns IN VALUES
+@columns@
+    LOOP
+        EXECUTE format('LOCK TABLE ONLY %s IN ACCESS SHARE MODE', relation);
+        FOREACH name IN ARRAY columns LOOP
+            EXECUTE format('SELECT pg_typeof((NULL::%s).%I)', relation, name) INTO type;
+            -- Types that are not built in have OIDs from 16384.
+            IF type::oid >= 16384 THEN
+                RAISE object_not_in_prerequisite_state USING
+                    MESSAGE = format('cannot update extension "idempotency": column "%s" of table %s has type %s',
+                                     name, relation, type),
+                    HINT = 'Restore the original type of the column, and repeat the update.';
+            END IF;
+        END LOOP;
+    END LOOP;
 END
 $do$;
 
@@ -56,6 +98,10 @@ SELECT set_config('idempotency_update.members', array_agg(concat(d.classid, '/',
  WHERE e.extname = 'idempotency';
 
 @steps@
+
+-- On a Citus cluster, replaced views must read the shards as the table owner again.
+SELECT @extschema@.idempotency_distribute_views()
+ WHERE @extschema@.idempotency_is_distributed('@extschema@.idempotency_grant_change'::regclass);
 
 -- The owner may have altered or replaced a released table, so missing objects are skipped.
 DO $do$
@@ -109,6 +155,8 @@ BEGIN
                ) AS o (name, creator, acl, owner, privilege)
          WHERE e.extname = 'idempotency'
            AND concat(d.classid, '/', d.objid) <> ALL (current_setting('idempotency_update.members')::text[])
+           -- The extension's owner can add their own objects to it. Those must not pass to a superuser.
+           AND pg_get_userbyid(o.creator) = CURRENT_USER
     LOOP
         EXECUTE format('ALTER %s OWNER TO %s', object.name, object.owner);
         FOR grantee IN
@@ -124,8 +172,6 @@ BEGIN
     END LOOP;
 END
 $do$;
-
-@final_steps@
 
 SELECT set_config('citus.enable_ddl_propagation', current_setting('idempotency_update.ddl_propagation'), true)
   FROM pg_extension WHERE extname = 'citus';

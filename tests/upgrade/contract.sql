@@ -5,6 +5,8 @@ SELECT string_agg(line, E'\n' ORDER BY line COLLATE "C") FROM (
     SELECT concat_ws(' ', CASE p.prokind WHEN 'p' THEN 'procedure' ELSE 'function' END, p.proname || '(' || pg_get_function_arguments(p.oid) || ')', pg_get_function_result(p.oid))
       FROM pg_depend AS d JOIN pg_extension AS e ON e.oid = d.refobjid JOIN pg_proc AS p ON p.oid = d.objid
      WHERE e.extname = 'idempotency' AND d.deptype = 'e' AND d.refclassid = 'pg_extension'::regclass AND d.classid = 'pg_proc'::regclass
+       -- Internal, and dropped in 0.5.0 because an overload could capture its calls.
+       AND p.proname <> 'idempotency_import_cast'
     UNION ALL
     SELECT concat_ws(' ', 'column', a.attnum, 'of', c.relname, quote_ident(a.attname), format_type(a.atttypid, a.atttypmod), a.attcollation::regcollation)
       FROM pg_class AS c JOIN pg_extension AS e ON e.extnamespace = c.relnamespace JOIN pg_attribute AS a ON a.attrelid = c.oid AND a.attnum > 0

@@ -17,8 +17,8 @@ restores() { # DATABASE ROLE
     check "$1 at $(version "$1"): restored" "$CURRENT" "$(version restored)"
     check "$1: an application's retries are replays" '{"balance": 900}|completed|t|{"r": 2}' "$(PGUSER=app sql -d restored \
         -c "SELECT debit_once(1, 'checkout-42', 100), state, replayed, response FROM run_sql_once('shop', 'plain:v1', 'p-1', '{\"a\": 1}', 'SELECT 1')")"
-    # A dump from an earlier release lacks privileges on the function that the current view calls.
-    if [ "$(version "$1")" = "$CURRENT" ]; then
+    # Before 0.4.0, the view called another function.
+    if [[ $(version "$1") != 0.[123].0 ]]; then
         check "$1: an operator may read the metrics" t \
             "$(sql -d restored -c 'SET ROLE ops' -c 'SELECT count(*) IS NOT NULL FROM idempotency_metrics')"
     fi
@@ -31,8 +31,8 @@ restores() { # DATABASE ROLE
 sql -d postgres -c 'CREATE ROLE stranger LOGIN'
 restores superuser postgres
 restores bank bank
-sql -d superuser -c 'ALTER EXTENSION idempotency UPDATE'
-sql -d bank -c 'ALTER EXTENSION idempotency UPDATE'
+update_and_sync superuser
+update_and_sync bank
 restores superuser postgres
 restores bank bank
-echo ok
+finish superuser bank

@@ -68,6 +68,11 @@ make_data() {
 }
 copy() { sql -d postgres -c "CREATE DATABASE $2 TEMPLATE $1 OWNER ${3:-postgres}"; }
 version() { sql -d "$1" -c "SELECT extversion FROM pg_extension WHERE extname = 'idempotency'"; }
+# update_and_sync DATABASE: updates as the manual describes.
+update_and_sync() {
+    sql -d "$1" -1 -c "SET LOCAL lock_timeout = '30s'" -c 'ALTER EXTENSION idempotency UPDATE' \
+        -c 'SELECT idempotency_sync_grants()' >/dev/null
+}
 
 # replays DATABASE [ROLE]: checks that retries return the same results as in the release. Run it only once per database,
 # because it also settles pending records.
@@ -75,6 +80,37 @@ replays() {
     PGUSER=${2:-postgres} sql -v ON_ERROR_STOP=0 -d "$1" -f "$RELEASE/replay.sql" >"$WORK/replay" 2>&1
     sed -E 's/^psql:[^ ]+ //' "$WORK/replay" >"$WORK/replay.out"
     same "$1 answers as $EARLIER did" "$RELEASE/replay.out" "$WORK/replay.out"
+}
+
+# finish DATABASE...: ends each test. Checks that these databases survive a dump and restore by their owners with the
+# same privileges, and then that every role can be dropped as docs/permissions.md describes.
+finish() {
+    local database owner roles
+    for database in "$@"; do
+        owner=$(sql -d "$database" -c "SELECT pg_get_userbyid(datdba) FROM pg_database WHERE datname = '$database'")
+        sql -d postgres -c "CREATE DATABASE ${database}_restored TEMPLATE template0 OWNER $owner"
+        PGUSER=$owner "$CLUSTER_BIN/pg_dump" -Fc -d "$database" |
+            PGUSER=$owner "$CLUSTER_BIN/pg_restore" --exit-on-error -d "${database}_restored"
+        check "$database: a restore has the same privileges" "$(privileges "$database")" "$(privileges "${database}_restored")"
+    done
+    roles=$(sql -d postgres -c "SELECT string_agg(oid::regrole::text, ', ') FROM pg_roles WHERE oid >= 16384")
+    for database in $(sql -d postgres -c "SELECT datname FROM pg_database WHERE oid >= 16384"); do
+        sql -d "$database" >/dev/null <<SQL
+SELECT format('SET ROLE %s', c.relowner::regrole),
+       format('SELECT %s.revoke_idempotency(role::regrole, NULL::text) FROM (SELECT DISTINCT role FROM %s) AS g',
+              c.relnamespace::regnamespace, c.oid::regclass), 'RESET ROLE'
+  FROM pg_class AS c WHERE c.relname = 'idempotency_grant' \\gexec
+REASSIGN OWNED BY $roles TO postgres;
+DROP OWNED BY $roles;
+SQL
+    done
+    check 'every role can be dropped' '' "$(sql -d postgres -c "DROP ROLE $roles" 2>&1)"
+    echo ok
+}
+# Prints the roles that may use each function and view.
+privileges() {
+    sql -d "$1" -c "SELECT DISTINCT o.privilege, a.grantee::regrole::text
+        FROM idempotency_object() AS o, aclexplode(o.acl) AS a ORDER BY 1, 2"
 }
 
 # ---- a session that began before the update ----

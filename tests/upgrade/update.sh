@@ -14,6 +14,7 @@ install_earlier
 make_data by_superuser
 make_data by_owner bank
 copy by_owner for_owner bank
+copy by_owner edited bank
 copy by_superuser in_use
 make_empty elsewhere
 make_empty changed
@@ -34,22 +35,26 @@ update() { # DATABASE UPDATING_ROLE OWNER
     if [ "$1" != elsewhere ]; then as_roles "$1" >"$WORK/roles"; fi
     PGUSER=$2 sql -d "$1" -c 'ALTER EXTENSION idempotency UPDATE'
     check "$1: updated" "$CURRENT" "$(version "$1")"
+    sql -d "$1" -c 'ALTER DEFAULT PRIVILEGES REVOKE ALL ON FUNCTIONS FROM viewer' -c 'ALTER DEFAULT PRIVILEGES REVOKE ALL ON TABLES FROM viewer'
     if [ "$1" != elsewhere ]; then
         check "$1: each role can do what it could" "$(cat "$WORK/roles")" "$(as_roles "$1")"
-        check "$1: the owner is asked to give them the rest" 'SELECT public.idempotency_sync_grants();' \
-            "$(PGUSER=$3 sql -d "$1" -c 'SELECT next_statement FROM verify_idempotency()')"
+        # No function that roles need is new since 0.4.0.
+        if [ "$EARLIER" != 0.4.0 ]; then
+            check "$1: the owner is asked to give them the rest" 'SELECT public.idempotency_sync_grants();' \
+                "$(PGUSER=$3 sql -d "$1" -c 'SELECT next_statement FROM verify_idempotency()')"
+        fi
     fi
     PGUSER=$3 sql -d "$1" <<<"SELECT format('SELECT %s.idempotency_sync_grants()', extnamespace::regnamespace) FROM pg_extension WHERE extname = 'idempotency' \\gexec" >/dev/null
 }
 # Prints what each role gets from functions and views. Excludes the retried attempt, which 0.2.0 wrongly omitted from
-# idempotency_attention.
+# idempotency_attention. idempotency_metrics calls a function that is new in 0.4.0, and needs the new grants.
 as_roles() { # DATABASE
+    if [[ $EARLIER != 0.[123].0 ]]; then sql -d "$1" -c 'SET ROLE ops' -c 'SELECT count(*) FROM idempotency_metrics'; fi
     sql -d "$1" <<'SQL'
 SET ROLE app;
 SELECT debit_once(1, 'checkout-42', 100);
 SET ROLE ops;
 SELECT (SELECT count(*) FROM idempotency_keys), (SELECT count(*) FROM idempotency_attention WHERE request_key IS DISTINCT FROM 'a-retried'),
-       (SELECT count(*) FROM idempotency_metrics),
        (SELECT count(*) FROM idempotency_operations), (SELECT count(*) FROM explain_request('shop', 'plain:v1', 'p-1'));
 SQL
 }
@@ -83,14 +88,15 @@ update for_owner postgres bank
 same_catalogs fresh_owner for_owner
 replays for_owner bank
 
-# A transaction makes a call before the update, and commits while the update is waiting for it. It stays open long
-# enough that the extension must record a late commit.
+# A transaction makes a call before the update, and commits while the update is waiting for it, or after it. It stays
+# open long enough that the extension must record a late commit.
 cat >"$WORK/open" <<'SQL'
 BEGIN;
 SELECT debit_once(1, 'open', 1);
 DO $$ BEGIN
     FOR n IN 1..300 LOOP
-        EXIT WHEN EXISTS (SELECT FROM pg_locks WHERE NOT granted);
+        EXIT WHEN EXISTS (SELECT FROM pg_locks WHERE NOT granted)
+            OR EXISTS (SELECT FROM pg_available_extensions WHERE name = 'idempotency' AND installed_version = default_version);
         PERFORM pg_sleep(0.1);
     END LOOP;
     PERFORM pg_sleep(1.1);
@@ -106,4 +112,13 @@ sql -d in_use -c 'ALTER EXTENSION idempotency UPDATE'
 wait $! || fail "a call that was open has failed: $(cat "$WORK/opened")"
 check 'a call that was open when the update began has committed' "$CURRENT completed" \
     "$(version in_use) $(sql -d in_use -c "SELECT state FROM find_request('1', 'debit:v1', 'open')")"
-echo ok
+
+# The released update to 0.4.0 made one of two readers undroppable, on PostgreSQL 17 and later.
+if [ "$EARLIER" = 0.3.0 ]; then
+    cat "$TODAYS/idempotency--0.3.0--0.4.0.sql" "$HERE/0.4.0/catalog_edit.sql" >"$WORK/released.sql"
+    replace "$WORK/released.sql" "$SCRIPTS/idempotency--0.3.0--0.4.0.sql"
+    PGUSER=bank sql -d edited -c "ALTER EXTENSION idempotency UPDATE TO '0.4.0'"
+    PGUSER=bank update_and_sync edited
+    same_catalogs fresh_owner edited
+fi
+finish by_superuser by_owner for_owner

@@ -106,7 +106,8 @@ pub fn node_holding_key<'a>(
         "SELECT CASE WHEN r.success THEN n.nodeid ELSE -n.nodeid END::int8
            FROM pg_dist_node AS n,
                 master_run_on_worker(ARRAY[n.nodename], ARRAY[n.nodeport],
-                    ARRAY[format('SELECT holder FROM %I.idempotency_look(%L, %L, %L)', $1, $2, $3, $4)], false) AS r
+                    ARRAY[format('SELECT holder FROM %I.idempotency_look(%L::pg_catalog.text, %L::pg_catalog.text, %L::pg_catalog.text)',
+                                 $1, $2, $3, $4)], false) AS r
           WHERE NOT starts_with(current_setting('application_name'), 'citus_run_command')
             AND n.nodeid = {node} AND (r.result <> '' OR NOT r.success)";
     let nodes = select_bigints(&format!(

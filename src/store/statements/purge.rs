@@ -241,7 +241,7 @@ pub fn step(table: &Purged, schema: &str, features: Features) -> Statement {
     };
     let text = format!(
         "WITH terms AS MATERIALIZED (\
-           SELECT c.operation, {schema}.idempotency_before(c.retention) AS expired_before, \
+           SELECT c.operation, {schema}.idempotency_before(c.retention, '0'::pg_catalog.interval) AS expired_before, \
                   {schema}.idempotency_before(c.retention, c.tombstone_retention) AS forgotten_before \
              FROM {schema}.{CONTRACT} AS c WHERE c.retention IS NOT NULL AND {operations} AND {ARE_POSITIVE} \
               FOR SHARE SKIP LOCKED\

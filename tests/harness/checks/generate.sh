@@ -59,6 +59,14 @@ check 'a new C symbol requires the new library' 'CREATE FUNCTION idempotency_is_
     "$(after "\$ a CREATE FUNCTION @extschema@.h() RETURNS void LANGUAGE c AS 'MODULE_PATHNAME', 'h_9_10';")"
 check 'a new table' 'CREATE TABLE u' "$(after '$ a CREATE TABLE @extschema@.u ();')"
 
+calls() { after "\$ a CREATE VIEW @extschema@.w AS SELECT $1;"; }
+check 'an exact call' 'CREATE VIEW w' "$(calls "@extschema@.f(1, '{a, b}'::text[])")"
+check_match 'an uncast literal' 'argument 2 of f\(\) needs a cast' "$(calls "@extschema@.f(1, '{a, b}')")"
+check_match 'an uncast NULL' 'argument 1 of f\(\) needs a cast' "$(calls '@extschema@.f(NULL, ARRAY[1::text])')"
+check_match 'an omitted default' 'with all its arguments' "$(calls '@extschema@.f(1)')"
+check_match 'a call in dynamic SQL' 'argument 1 of idempotency_limit\(\) needs a cast' \
+    "$(calls "format('SELECT %I.idempotency_limit(%L)', 'a', 'b')")"
+
 check 'a new column' '-- Covers: TABLE t' "$(after 's/t (a int4)/t (a int4, b int4)/')"
 check 'an index on a released table' '-- Covers: INDEX i' "$(after '$ a CREATE INDEX i ON @extschema@.t (a);')"
 check 'another default' '-- Covers: FUNCTION f(int4, text[])' "$(after 's/abs(1)/2/')"

@@ -114,10 +114,11 @@ for script in "${found[@]}"; do
         echo "FAILED: ${script##*/} names an object outside of @extschema@"
         exit 1
     fi
-    # An update may switch to the table owner through idempotency_run_as_owner, provided that it drops that function.
-    temporary='/^CREATE FUNCTION @extschema@.idempotency_run_as_owner(/,/;$/d'
-    grep -q '^DROP FUNCTION @extschema@.idempotency_run_as_owner(' "$script" || temporary=
-    if sed "$temporary" "$script" | grep -nE 'SECURITY DEFINER|TO PUBLIC'; then
+    if grep -nE '(UPDATE|INSERT INTO|DELETE FROM) +(pg_catalog\.)?pg_' "$script"; then
+        echo "FAILED: ${script##*/} writes to a system catalog"
+        exit 1
+    fi
+    if grep -nE 'SECURITY DEFINER|TO PUBLIC' "$script"; then
         echo "FAILED: ${script##*/} gives rights away"
         exit 1
     fi
