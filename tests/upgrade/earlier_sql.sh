@@ -13,4 +13,4 @@ install_today
 make_data fresh
 sql -d fresh -f "$HERE/contract.sql" >"$WORK/fresh"
 check 'all that the release has is there' '' "$(LC_ALL=C comm -23 "$WORK/earlier" "$WORK/fresh")"
-echo ok
+finish fresh

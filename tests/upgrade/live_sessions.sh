@@ -51,7 +51,7 @@ run_more_calls
 install_today
 check_session 'the package was updated' "$AGAIN"
 run_more_calls
-sql -d live -c "SET lock_timeout = '30s'" -c 'ALTER EXTENSION idempotency UPDATE' -c 'SELECT idempotency_sync_grants()' >/dev/null
+update_and_sync live
 check 'updated while calls run' "$CURRENT" "$(version live)"
 check_session 'the extension was updated' "$AGAIN"
 run_more_calls
@@ -61,6 +61,6 @@ check 'no call has failed' '' "$(sql -d live -c 'SELECT code, message, count(*) 
 check 'nor a session' '' "$(grep -hE 'ERROR|FATAL|aborted' "$WORK/load" "$WORK/new_sessions" | head -n 5)"
 check 'each debit was made once' 0 "$(sql -d live -c "SELECT 8000000 - 3 * (SELECT count(*) FROM request_result WHERE account_id > 100)
     - (SELECT sum(balance) FROM account WHERE account_id > 100)")"
-sql -d kept -c 'ALTER EXTENSION idempotency UPDATE' -c 'SELECT idempotency_sync_grants()' >/dev/null
+update_and_sync kept
 replays kept
-echo ok
+finish live

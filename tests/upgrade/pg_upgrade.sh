@@ -46,4 +46,4 @@ replays later
 sql -d updated -c 'SELECT idempotency_sync_grants()' >/dev/null
 replays updated
 replays current
-echo ok
+CLUSTER_BIN=$later finish later updated

@@ -22,7 +22,7 @@ else
 fi
 check_session 'the update was tried' "$AGAIN"
 cluster_ctl restart -w
-sql -d kept -c 'ALTER EXTENSION idempotency UPDATE' -c 'SELECT idempotency_sync_grants()' >/dev/null
+update_and_sync kept
 check 'updated after the restart' "$CURRENT" "$(version kept)"
 replays kept
-echo ok
+finish kept

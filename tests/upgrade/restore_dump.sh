@@ -10,4 +10,4 @@ sed '/^SET transaction_timeout = /d' "$RELEASE/dump.sql" >"$WORK/dump.sql"
 sql -d restored -f "$WORK/dump.sql" >/dev/null
 sql -d restored -c 'SELECT idempotency_sync_grants()' >/dev/null
 replays restored
-echo ok
+finish restored
