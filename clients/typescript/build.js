@@ -22,4 +22,5 @@ for (const entry of Object.values(JSON.parse(readFileSync('package.json', 'utf8'
 }
 
 copyFileSync(source('../../sql/hosted/idempotency.sql'), 'dist/idempotency.sql');
+copyFileSync(source('src/install.sql'), 'dist/install.sql');
 copyFileSync(source('../../LICENSE'), 'dist/LICENSE');

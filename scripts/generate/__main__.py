@@ -1,10 +1,11 @@
-"""Write the derived SQL files: the SQL edition, and the update script from the last release."""
+"""Write the derived SQL files: the SQL edition, the packages' installer, and the newest update script."""
 
 import argparse
 import sys
 from pathlib import Path
 
 import hosted
+import packages
 import update
 from statements import ROOT, SourceError
 
@@ -16,7 +17,7 @@ def main() -> None:
     parser.add_argument("--root", type=Path, default=ROOT, help="the source tree; default: the one with this script")
     arguments = parser.parse_args()
     try:
-        derived = [hosted.generate(arguments.root), update.generate(arguments.root)]
+        derived = [hosted.generate(arguments.root), *packages.generate(arguments.root), update.generate(arguments.root)]
     except SourceError as error:
         sys.exit(f"error: {error}")
     for name, text in derived:

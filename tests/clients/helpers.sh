@@ -92,3 +92,15 @@ play() {
     fi
     diff "${EXPECTED:-$scenario.out}" "$WORK/out" || die "that is not what was expected"
 }
+
+# installer_script SCHEMA: prints the statement that the packages' installers run for SCHEMA.
+installer_script() {
+    PYTHONPATH=$CLIENTS/../../clients/python/src python3 -B - "$1" "$CLIENTS/../../sql/hosted/idempotency.sql" <<'PYTHON'
+import sys
+from pathlib import Path
+from pg_idempotency import _sql
+
+_sql._sql_edition = Path(sys.argv[2]).read_text  # The build copies this file into the package.
+print(_sql.install_script(sys.argv[1]))
+PYTHON
+}

@@ -18,7 +18,7 @@ NO_SERVER = (
 )
 NAME = os.environ["PGDATABASE"] = f"pg_idempotency_test_{os.getpid()}"
 # The build copies the SQL edition into the package.
-pg_idempotency._sql.files = lambda _: ROOT / "sql/hosted"
+pg_idempotency._sql._sql_edition = (ROOT / "sql/hosted/idempotency.sql").read_text
 
 settings.configure(
     ALLOWED_HOSTS=["testserver"],

@@ -290,6 +290,31 @@ def test_install_into_a_quoted_schema(subject, database):
     assert not subject.once(subject.write).replayed
 
 
+@pytest.mark.parametrize("schema", ["missing", "public"])
+def test_missing_installation_names_the_installer(subject, schema):
+    for call in (subject.once, subject.attempt, lambda *fn, **options: subject.call("consume", "m", 1, *fn, **options)):
+        with pytest.raises(package.ConfigurationError, match=r"pg_idempotency\.install"):
+            call(never, schema=schema)
+
+
+def test_undefined_functions_of_the_application_pass_through(subject, database):
+    def sqlstate(fn):
+        with pytest.raises(Exception, match="missing") as raised:
+            subject.once(fn)
+        return package.errors.sqlstate(raised.value)
+
+    assert sqlstate(lambda _: subject.execute("SELECT missing()")) == "42883"
+    assert sqlstate(lambda _: subject.execute("SELECT missing.missing()")) == "3F000"
+    database.execute("""
+        CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql SET search_path = public, pg_temp
+            AS 'BEGIN PERFORM missing(); END';
+        CREATE TRIGGER audit BEFORE INSERT ON idempotency.idempotency_record FOR EACH ROW EXECUTE FUNCTION audit()""")
+    try:
+        assert sqlstate(never) == "42883"
+    finally:
+        database.execute("DROP FUNCTION audit CASCADE")
+
+
 def test_misuse_is_reported(database):
     async def coroutine(_):
         pass

@@ -183,7 +183,7 @@ async fn begin(connection: &mut PgConnection, key: &Key, request: String) -> Res
         .bind(request)
         .bind(sql::interval(key.lease))
         .bind(sql::interval(key.options.wait_timeout.unwrap_or_default()));
-    Ok(statement.fetch_one(connection).await?)
+    sql::first_call(connection, &key.options, statement).await
 }
 
 fn stored_outcome<T: DeserializeOwned>(row: &PgRow) -> Result<Outcome<T>, Error> {

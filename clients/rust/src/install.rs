@@ -7,15 +7,18 @@ use crate::Error;
 /// In the repository this file is a symbolic link to the generated edition. `cargo package` copies its target.
 const EDITION: &str = include_str!("idempotency.sql");
 const _: () = assert!(EDITION.len() > 1000, "git did not create a symbolic link; set core.symlinks to true");
+/// The statement that decides whether to run the edition.
+const SCRIPT: &str = include_str!("install.sql");
 
 /// Installs or updates the SQL edition in `schema`, which is created if necessary. Running it again changes nothing.
 ///
-/// The other functions use the schema `idempotency` by default. Do not call this if the database has the extension.
+/// It also changes nothing if the schema contains the extension or a newer edition, so an application can call it at
+/// every start. The other functions use the schema `idempotency` by default.
 ///
 /// # Errors
 ///
-/// Fails without changing anything if the schema contains the extension or a newer edition, or if other roles can
-/// create objects in it.
+/// Fails without changing anything if the extension is too old for this crate, if the edition needs an update and
+/// belongs to another role, or if other roles can create objects in the schema.
 ///
 /// ```
 /// # async fn migrate(pool: sqlx::PgPool) -> Result<(), pg_idempotency::Error> {
@@ -27,15 +30,13 @@ pub async fn install(pool: &PgPool, schema: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// Returns the script that [`install`] runs, for a migration tool. Run it as one query or in one transaction.
+/// Returns the script that [`install`] runs, for a migration tool. It is a single statement without parameters.
 ///
 /// ```no_run
 /// std::fs::write("migrations/0002_idempotency.sql", pg_idempotency::install_sql("idempotency"))?;
 /// # Ok::<_, std::io::Error>(())
 /// ```
 pub fn install_sql(schema: &str) -> String {
-    // In hexadecimal, the name needs no quoting and cannot be mistaken for a migration tool's placeholder.
     let hex: String = schema.bytes().map(|byte| format!("{byte:02x}")).collect();
-    let name = format!("convert_from(decode('{hex}', 'hex'), 'UTF8')");
-    format!("SELECT set_config('idempotency_sql.install_schema', {name}, true);\n{EDITION}")
+    SCRIPT.replace("@schema@", &hex).replace("@edition@", EDITION)
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use sqlx::postgres::{PgArguments, PgRow};
+use sqlx::postgres::{PgArguments, PgDatabaseError, PgErrorPosition, PgRow};
 use sqlx::query::Query;
 use sqlx::{AssertSqlSafe, Executor, PgConnection, PgTransaction, Postgres, Row};
 
@@ -18,6 +18,9 @@ tokio::task_local! {
 }
 
 pub(crate) const OUTCOME: &str = "state, replayed, response::text, http_status";
+
+const UNDEFINED_SCHEMA: &str = "3F000";
+const UNDEFINED_FUNCTION: &str = "42883";
 
 pub(crate) type Statement = Query<'static, Postgres, PgArguments>;
 
@@ -34,14 +37,39 @@ pub(crate) fn call(key: &Key, columns: &str, function: &str, arguments: &str) ->
         .bind(&key.key)
 }
 
+/// Runs the first call for a key or message, which is the one that finds an installation missing.
+pub(crate) async fn first_call(
+    connection: &mut PgConnection,
+    options: &Options,
+    statement: Statement,
+) -> Result<PgRow, Error> {
+    statement.fetch_one(connection).await.map_err(|error| {
+        let reported = error.as_database_error().and_then(|error| error.try_downcast_ref::<PgDatabaseError>());
+        // An error in a trigger that the statement fires has no position in the statement.
+        match reported.map(|reported| (reported.code(), reported.position())) {
+            Some((UNDEFINED_SCHEMA | UNDEFINED_FUNCTION, Some(PgErrorPosition::Original(_)))) => {
+                let message = format!(
+                    "\"idempotency\" is not installed in schema \"{}\"; call pg_idempotency::install, run \
+                     install_sql in a migration, or pass the schema of an existing installation to schema()",
+                    options.schema
+                );
+                Error::Configuration(Detail::caused(message, error))
+            }
+            _ => error.into(),
+        }
+    })
+}
+
 pub(crate) fn interval(duration: Duration) -> String {
     format!("{} microseconds", duration.as_micros())
 }
 
 /// Returns `None` if the key is now reserved, and otherwise the row of the stored outcome.
 pub(crate) async fn reserve(connection: &mut PgConnection, key: &Key, request: &str) -> Result<Option<PgRow>, Error> {
-    let statement = call(key, OUTCOME, "reserve_request", "$4::jsonb, $5::interval");
-    let row = statement.bind(request).bind(key.options.wait_timeout.map(interval)).fetch_one(&mut *connection).await?;
+    let statement = call(key, OUTCOME, "reserve_request", "$4::jsonb, $5::interval")
+        .bind(request)
+        .bind(key.options.wait_timeout.map(interval));
+    let row = first_call(connection, &key.options, statement).await?;
     if state(&row)? == "acquired" {
         return Ok(None);
     }
@@ -56,7 +84,7 @@ pub(crate) async fn accept(connection: &mut PgConnection, message: &Message, con
         .bind(&message.id)
         .bind((content != "null").then_some(content))
         .bind(message.options.wait_timeout.map(interval));
-    let first: bool = statement.fetch_one(&mut *connection).await?.try_get(0)?;
+    let first: bool = first_call(connection, &message.options, statement).await?.try_get(0)?;
     if !first {
         prepare_replay(connection, &message.options).await?;
     }

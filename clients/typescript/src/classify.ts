@@ -6,11 +6,12 @@ const BY_REASON = new Map(Object.values(errors).map((type) => [new type().reason
 const TEMPORARY = /^(08|57P|25P03|40001|40P01|55P03|53300|25006)/;
 // The data exceptions that describe an unacceptable value. Others, such as an exhausted sequence, are server faults.
 const INVALID_VALUE = /^22(001|003|007|008|009|015|021|023|032|P02|P03|P05)$/;
+const UNDEFINED_SCHEMA_OR_FUNCTION = /^(3F000|42883)$/;
 const connectionErrors = new WeakSet<object>();
 
 export const IN_FAILED_TRANSACTION = '25P02';
 
-type DriverError = Error & { severity?: string; code?: string; constraint?: string; constraint_name?: string };
+type DriverError = Error & Partial<Record<'severity' | 'code' | 'constraint' | 'constraint_name' | 'position', string>>;
 
 /** Unwraps the errors of Drizzle and Sequelize, but not an application's own: it has already chosen a response. */
 function driverError(error: unknown): DriverError | undefined {
@@ -35,6 +36,18 @@ export function translate(error: unknown): unknown {
   const cause = driverError(error);
   const type = BY_REASON.get(cause?.constraint ?? cause?.constraint_name ?? '');
   return type ? new type(cause?.message, { cause }) : error;
+}
+
+/** Like `translate`, and reports a missing installation. Only for the package's own call of the function `name`. */
+export function translateCall(error: unknown, schema: string, name: string): unknown {
+  const cause = driverError(error);
+  // Only an error in the statement itself has a position; one in a trigger that the statement fires has none.
+  if (!UNDEFINED_SCHEMA_OR_FUNCTION.test(sqlstate(error)) || !cause?.position) return translate(error);
+  return new errors.ConfigurationError(
+    `schema "${schema}" has no function ${name}, so "idempotency" is not installed there or is too old; ` +
+      'run installSql() in a migration, or pass the schema of an existing installation as the option schema',
+    { cause },
+  );
 }
 
 /** Recognizes error reasons, unacceptable values and temporary failures. */

@@ -2,10 +2,14 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { DEFAULT_SCHEMA } from './sql.js';
 
-/** Returns a script that installs or updates the SQL edition. Run it as one query, without parameters. */
+const read = (name: string) => readFileSync(join(__dirname, name), 'utf8');
+
+/**
+ * Returns a single statement, without parameters, that installs or updates the SQL edition. It changes nothing if the
+ * schema contains the extension or a newer edition, and fails if the extension is too old for this package.
+ */
 export function installSql({ schema = DEFAULT_SCHEMA }: { schema?: string } = {}): string {
-  // In hexadecimal, no character of the name can be mistaken for a migration tool's placeholder.
-  const name = `convert_from(decode('${Buffer.from(schema).toString('hex')}', 'hex'), 'UTF8')`;
-  const script = readFileSync(join(__dirname, 'idempotency.sql'), 'utf8');
-  return `SELECT set_config('idempotency_sql.install_schema', ${name}, true);\n${script}`;
+  const script = read('install.sql').replace('@schema@', Buffer.from(schema).toString('hex'));
+  // In a replacement string, the edition's dollar signs would be patterns.
+  return script.replace('@edition@', () => read('idempotency.sql'));
 }

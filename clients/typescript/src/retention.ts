@@ -1,6 +1,6 @@
 // Sets how long keys are kept, and deletes those that have expired.
 import type { ClientBase, Pool } from 'pg';
-import { translate } from './classify.js';
+import { translateCall } from './classify.js';
 import { type Database, toDriver } from './driver.js';
 import { Call, DEFAULT_SCHEMA, identifier, interval, jsonb, text } from './sql.js';
 
@@ -41,6 +41,6 @@ export async function purge(
   try {
     await database.query(statement, [batchSize, maxRows ?? null, interval(timeLimitMs)[1]]);
   } catch (error) {
-    throw translate(error);
+    throw translateCall(error, schema, 'purge_idempotency');
   }
 }

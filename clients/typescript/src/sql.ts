@@ -1,5 +1,5 @@
 // The statements that the package sends, and their results.
-import { translate } from './classify.js';
+import { translateCall } from './classify.js';
 import type { Query, Row } from './driver.js';
 import { warn } from './warn.js';
 
@@ -85,8 +85,13 @@ export class Call {
     try {
       return (await query(statement, values))[0];
     } catch (error) {
-      throw translate(error);
+      throw this.translate(error);
     }
+  }
+
+  /** Converts an error of this call's statement. */
+  translate(error: unknown): unknown {
+    return translateCall(error, this.schema ?? DEFAULT_SCHEMA, this.name);
   }
 
   /** The statement with constants instead of parameters, so that it can share a round trip with others. */

@@ -15,6 +15,7 @@ export const VARIANTS = {
   partial: { operation: 'partial:v1' },
   tenant: { scopeSetting: 'app.tenant' },
   schema: { schema: 'Web "$1" %s ?' },
+  uninstalled: { schema: 'missing' },
   unscoped: { scope: (request) => request.query.scope },
 };
 const HEADERS = { Location: '/a: b', 'Set-Cookie': 'session=secret', 'Content-Type': 'application/octet-stream' };

@@ -25,6 +25,7 @@ VARIANTS = {
     "partial": {"operation": "partial:v1"},
     "tenant": {"scope_setting": "app.tenant"},
     "schema": {"schema": 'Web "$1" %s ?'},
+    "uninstalled": {"schema": "missing"},
 }
 HEADERS = {"Location": "/a: b", "Set-Cookie": "session=secret", "Content-Type": "application/octet-stream"}
 

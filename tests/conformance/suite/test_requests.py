@@ -118,6 +118,18 @@ def test_quoted_schema(client, other_schema):
     assert not client.send().replayed
 
 
+def test_missing_installation(client):
+    assert client.send("uninstalled").problem == (500, "configuration")
+    assert client.count() == 0
+    assert client.send("uninstalled", key=None).status == 201
+
+
+@pytest.mark.parametrize("function", ["missing()", "missing.missing()"])
+def test_undefined_function_in_the_handler_is_not_a_missing_installation(client, function):
+    response = client.send(then=[("commit", f"SELECT {function}")])
+    assert response.status == 500 and b"idempotency_configuration" not in response.body
+
+
 @pytest.mark.only("django", "ninja", "fastapi", "flask")
 @pytest.mark.parametrize("case", ["members", "form"])
 def test_body_that_was_read_before_the_adapter(client, case):

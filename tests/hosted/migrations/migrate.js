@@ -1,10 +1,18 @@
-// Runs the SQL edition's file in a Knex or node-pg-migrate migration, or in PGlite.
+// Runs the SQL edition's file and the packages' installer in a Knex or node-pg-migrate migration, or in PGlite.
 import { readFileSync, writeFileSync } from 'node:fs';
 import process from 'node:process';
 
 const [tool, folder] = process.argv.slice(2);
 const edition = readFileSync(process.env.EDITION_FILE, 'utf8');
-const statements = ['SET idempotency_sql.install_schema = idempotency', edition, edition, 'CREATE TABLE orders (id int)'];
+const installer = readFileSync(process.env.INSTALLER, 'utf8');
+const statements = [
+  'SET idempotency_sql.install_schema = idempotency',
+  edition,
+  edition,
+  installer,
+  installer,
+  'CREATE TABLE orders (id int)',
+];
 
 if (tool === 'knex') {
   const { default: knex } = await import('knex');

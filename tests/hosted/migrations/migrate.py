@@ -1,11 +1,12 @@
-"""Runs the SQL edition's file in a Django or Alembic migration."""
+"""Runs the SQL edition's file and the packages' installer in a Django or Alembic migration."""
 
 import os
 import sys
 from pathlib import Path
 
 EDITION = Path(os.environ["EDITION_FILE"]).read_text()
-STATEMENTS = ["SET LOCAL idempotency_sql.install_schema = idempotency", EDITION, EDITION]
+INSTALLER = Path(os.environ["INSTALLER"]).read_text()
+STATEMENTS = ["SET LOCAL idempotency_sql.install_schema = idempotency", EDITION, EDITION, INSTALLER, INSTALLER]
 
 
 def with_django():

@@ -70,7 +70,7 @@ class Driver(_Base):
         self.connection.commit()
 
     def call(self, call: Call) -> Row:
-        with translated():
+        with translated(call.schema, call.function):
             return cast(Row, self.execute(*call.render(self.placeholder())))
 
     def commit(self, call: Call) -> Row:
@@ -105,7 +105,7 @@ class AsyncDriver(_Base):
                 await self.connection.commit()
 
     async def call(self, call: Call) -> Row:
-        with translated():
+        with translated(call.schema, call.function):
             return cast(Row, await self.execute(*call.render(self.placeholder())))
 
     async def commit(self, call: Call) -> Row:

@@ -150,9 +150,11 @@ def purge_batch(schema: str, size: int) -> Call:
     return Call(schema, "purge_idempotency_batch", "*", (("?::text::integer", f"{size:d}"),))
 
 
-def choose_schema(schema: str) -> Call:
-    return Call("pg_catalog", "set_config", "*", (text("idempotency_sql.install_schema"), text(schema), ("true",)))
+def install_script(schema: str) -> str:
+    """Returns the single statement that installs or updates the SQL edition, unless the schema needs neither."""
+    script = files("pg_idempotency").joinpath("install.sql").read_text(encoding="utf-8")
+    return script.replace("@schema@", schema.encode().hex()).replace("@edition@", _sql_edition())
 
 
-def sql_edition() -> str:
+def _sql_edition() -> str:
     return files("pg_idempotency").joinpath("idempotency.sql").read_text(encoding="utf-8")

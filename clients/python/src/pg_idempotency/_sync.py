@@ -25,11 +25,9 @@ from ._sql import (
     Outcome,
     Result,
     accept,
-    choose_schema,
-    literal,
+    install_script,
     purge_batch,
     retention,
-    sql_edition,
 )
 from .errors import InTransactionError, WrongStateError
 
@@ -142,14 +140,16 @@ def attempt(
 
 
 def install(connection: object, *, schema: str = DEFAULT_SCHEMA) -> None:
-    """Installs or updates the SQL edition, creating the schema if necessary. Does nothing on other databases."""
+    """Installs or updates the SQL edition, creating the schema if necessary.
+
+    Changes nothing if the schema contains the extension or a newer edition, or on other databases.
+    Fails if the extension is too old for this package.
+    """
     if is_offline(connection):
-        setting = "idempotency_sql.install_schema"
-        _print(connection, f"SET {setting} = {literal(schema)}", sql_edition(), f"RESET {setting}")
+        _print(connection, install_script(schema))
     elif (database := driver(connection)).is_postgresql():
         with database.transaction():
-            database.call(choose_schema(schema))
-            database.execute(sql_edition())
+            database.execute(install_script(schema))
 
 
 def set_retention(
@@ -184,14 +184,12 @@ def purge(
             return total
 
 
-def _print(connection: Any, *statements: str) -> None:
-    """Adds statements to the script of "alembic upgrade --sql", unless it is for another database."""
+def _print(connection: Any, statement: str) -> None:
+    """Adds a statement to the script of "alembic upgrade --sql", unless it is for another database."""
     from sqlalchemy import DDL
 
-    if not is_postgresql_dialect(connection.dialect):
-        return
-    for sql in statements:
-        connection.execute(DDL(sql.replace("%", "%%")))  # type: ignore[no-untyped-call]
+    if is_postgresql_dialect(connection.dialect):
+        connection.execute(DDL(statement.replace("%", "%%")))  # type: ignore[no-untyped-call]
 
 
 @contextmanager

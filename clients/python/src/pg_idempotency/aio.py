@@ -19,7 +19,7 @@ from ._attempt import (
 )
 from ._callbacks import check_callback, finished
 from ._drivers import AsyncDriver, async_driver
-from ._sql import DEFAULT_SCHEMA, Key, Outcome, Result, accept, choose_schema, purge_batch, retention, sql_edition
+from ._sql import DEFAULT_SCHEMA, Key, Outcome, Result, accept, install_script, purge_batch, retention
 from .errors import InTransactionError, WrongStateError
 
 __all__ = ["attempt", "consume", "install", "once", "purge", "set_retention"]
@@ -121,8 +121,7 @@ async def install(connection: object, *, schema: str = DEFAULT_SCHEMA) -> None:
     database = async_driver(connection)
     if database.is_postgresql():
         async with database.transaction():
-            await database.call(choose_schema(schema))
-            await database.execute(sql_edition())
+            await database.execute(install_script(schema))
 
 
 async def set_retention(

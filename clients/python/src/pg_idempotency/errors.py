@@ -146,6 +146,7 @@ _DRIVERS = ("psycopg", "asyncpg", "sqlalchemy", "django.db")
 _TEMPORARY = ("08", "57P", "25P03", "40001", "40P01", "55P03", "53300", "25006")
 # The rest of class 22, such as a division by zero or an exhausted sequence, is a fault of the server.
 _UNACCEPTABLE_VALUE = frozenset("22001 22003 22007 22008 22009 22015 22021 22023 22032 22P02 22P03 22P05".split())
+_UNDEFINED_SCHEMA_OR_FUNCTION = ("3F000", "42883")
 
 
 def _driver_errors(error: BaseException | None) -> Iterator[BaseException]:
@@ -190,12 +191,28 @@ def classify(error: BaseException) -> IdempotencyError | None:
     return None
 
 
+def _names_missing_function(error: BaseException) -> bool:
+    """Only an error in the statement itself has a position; one in a trigger that the statement fires has none."""
+    fields = [getattr(cause, "diag", cause) for cause in _driver_errors(error)]
+    positions = (getattr(field, "statement_position", None) or getattr(field, "position", None) for field in fields)
+    return sqlstate(error) in _UNDEFINED_SCHEMA_OR_FUNCTION and any(positions)
+
+
 @contextmanager
-def translated() -> Iterator[None]:
-    """Raises errors that have a reason as their class. Other errors pass through unchanged."""
+def translated(schema: str, function: str) -> Iterator[None]:
+    """Encloses the package's own call of a function, and never application code.
+
+    Raises errors that have a reason as their class, and reports a missing installation. Other errors pass through.
+    """
     try:
         yield
     except Exception as error:
         if known := _by_reason(error):
             raise known from error
+        if _names_missing_function(error):
+            raise ConfigurationError(
+                f'schema "{schema}" has no function {function}, so "idempotency" is not installed there or is too old; '
+                "run pg_idempotency.install(connection) or, in Django, pg_idempotency.django.migration() "
+                "in a migration, or pass the schema of an existing installation as schema="
+            ) from error
         raise

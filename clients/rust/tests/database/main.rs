@@ -6,6 +6,7 @@
 mod attempt;
 mod cancellation;
 mod comparison;
+mod install;
 mod layer;
 mod once;
 mod replay;

@@ -3,7 +3,7 @@ import type { Pool } from 'pg';
 import { classify, IN_FAILED_TRANSACTION, sqlstate } from '../classify.js';
 import { connect, guard, queryOf } from '../driver.js';
 import { ConfigurationError, InvalidArgumentError, ResponseNotStoredError, TransientStatusError } from '../errors.js';
-import { AWAIT_DURABILITY, Key, literal, Result, toOutcome } from '../sql.js';
+import { AWAIT_DURABILITY, type Call, Key, literal, Result, toOutcome } from '../sql.js';
 import { originalPool } from '../transaction/pool.js';
 import { RequestTransaction } from '../transaction/request.js';
 import { type Log, warn } from '../warn.js';
@@ -100,8 +100,8 @@ export class Route<Request extends object> {
 
       const { schema, operation = DEFAULT_OPERATION, maxRequestBytes, waitTimeoutMs = 0 } = options;
       const key = new Key(schema, scope, operation, parseKey(exchange.header('idempotency-key')));
-      statements.push(key.reserve(await exchange.fingerprint(maxRequestBytes), waitTimeoutMs).inline());
-      return await this.transact(exchange, statements, key);
+      const reserve = key.reserve(await exchange.fingerprint(maxRequestBytes), waitTimeoutMs);
+      return await this.transact(exchange, [...statements, reserve.inline()], key, reserve);
     } catch (error) {
       const response = problem(error, this.logOf(exchange));
       if (response) return response;
@@ -118,13 +118,20 @@ export class Route<Request extends object> {
     return this.options.required || exchange.header('idempotency-key') !== undefined;
   }
 
-  private async transact(exchange: Exchange<Request>, statements: string[], key?: Key): Promise<HttpResponse> {
+  private async transact(
+    exchange: Exchange<Request>,
+    statements: string[],
+    key?: Key,
+    reserve?: Call,
+  ): Promise<HttpResponse> {
     const transaction = new RequestTransaction(this.pool, await connect(this.pool), this.settings.keepCommittedWrites);
     let stored;
     let commit = false;
     let isHandedOver = false;
     try {
-      const row = await transaction.begin(statements);
+      const row = await transaction.begin(statements).catch((error: unknown) => {
+        throw reserve ? reserve.translate(error) : error;
+      });
       isHandedOver = !key || row.state === 'acquired';
       if (isHandedOver) return await this.handle(exchange, transaction, key);
       stored = toOutcome(row);

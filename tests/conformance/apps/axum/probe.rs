@@ -127,6 +127,7 @@ async fn main() -> io::Result<()> {
         ("partial", layer().operation("partial:v1")),
         ("tenant", layer().scope_setting("app.tenant")),
         ("schema", layer().schema("Web \"$1\" %s ?")),
+        ("uninstalled", layer().schema("missing")),
         ("durable", layer().durable_replays(true)),
         ("unscoped", IdempotencyLayer::new(pool.clone(), scope_in_query)),
         ("guest", IdempotencyLayer::new(pool.clone(), |_| Scope::UNPROTECTED)),
