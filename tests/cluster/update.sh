@@ -42,21 +42,25 @@ for release in 0.2.0 0.1.0; do
     setup -c 'DROP EXTENSION idempotency CASCADE'
 done
 
-release=0.3.0
-create_release
-distribute
-PGUSER=keeper setup -c 'INSERT INTO account VALUES (1, 1000)' -c "SELECT define_operation('op:v1', retention => '30 days'),
-    grant_idempotency('app', 'use', '{*}'), grant_idempotency('app', 'read', '{*}')"
-works 'before the update'
-setup -c 'ALTER EXTENSION idempotency UPDATE'
-works 'after the update'
-for node in "${NODES[@]}"; do
-    check '  and so do the views' '11 0 t' "$(PGUSER=app on "$node" -c 'SELECT count(*) FROM idempotency_keys' \
-        -c 'SELECT count(*) FROM idempotency_attention' -c 'SELECT count(*) > 0 FROM idempotency_metrics' | xargs)"
+for release in 0.3.0 0.4.0; do
+    create_release
+    distribute
+    PGUSER=keeper setup -c 'INSERT INTO account VALUES (1, 1000)' -c "SELECT define_operation('op:v1', retention => '30 days'),
+        grant_idempotency('app', 'use', '{*}'), grant_idempotency('app', 'read', '{*}')"
+    works 'before the update'
+    setup -1 -c 'ALTER EXTENSION idempotency UPDATE' -c 'SELECT idempotency_sync_grants()'
+    works 'after the update'
+    for node in "${NODES[@]}"; do
+        check '  and so do the views' '11 0' "$(PGUSER=app on "$node" -c 'SELECT count(*) FROM idempotency_keys' \
+            -c 'SELECT count(*) FROM idempotency_attention' | xargs)"
+    done
+    check "  and the coordinator's metrics" t "$(PGUSER=app run -c 'SELECT count(*) > 0 FROM idempotency_metrics')"
+    distribute
+    works 'after distribute_idempotency()'
+    check '  and so do the metrics of all nodes' t "$(PGUSER=app on_every_node -c 'SELECT count(*) > 0 FROM idempotency_metrics' | uniq)"
+    secret=00000000-0000-0000-0000-000000000001
+    printf 't\t%s\t2020-01-01\n' $secret | setup -c 'COPY idempotency_provider_secret FROM STDIN'
+    check '  and a loaded secret replaces the existing one' $secret "$(on_every_node -c 'SELECT secret FROM idempotency_provider_secret' | uniq)"
+    setup -c 'DROP EXTENSION idempotency CASCADE'
 done
-distribute
-works 'after distribute_idempotency()'
-secret=00000000-0000-0000-0000-000000000001
-printf 't\t%s\t2020-01-01\n' $secret | setup -c 'COPY idempotency_provider_secret FROM STDIN'
-check '  and a loaded secret replaces the existing one' $secret "$(on_every_node -c 'SELECT secret FROM idempotency_provider_secret' | uniq)"
 echo ok

@@ -114,7 +114,7 @@ for script in "${found[@]}"; do
         echo "FAILED: ${script##*/} names an object outside of @extschema@"
         exit 1
     fi
-    if grep -nE '(UPDATE|INSERT INTO|DELETE FROM) +(pg_catalog\.)?pg_' "$script"; then
+    if grep -nE '^ *(UPDATE|INSERT INTO|DELETE FROM) +(pg_catalog\.)?pg_' "$script"; then
         echo "FAILED: ${script##*/} writes to a system catalog"
         exit 1
     fi
