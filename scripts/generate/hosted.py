@@ -14,6 +14,7 @@ from statements import SourceError, Statement, current_version, install_script, 
 
 SOURCES = "sql/hosted/src"
 INSTALLER = "install.sql"
+GRANTS = "grants.sql"
 LIMITS = "sql/limits.sql"
 
 # Objects of the extension to include although no source file names them. The tables come first,
@@ -29,18 +30,42 @@ SHARED = """
 # Before PostgreSQL 18 that setting inflates the cost of unavoidable scans, which triggers JIT.
 AS_OWNER = "SECURITY DEFINER SET search_path FROM CURRENT SET enable_seqscan = off SET jit = off"
 BODY_START = re.compile(r"LANGUAGE plpgsql [^$]*@as_owner@[^$]*\$\$\n(#variable_conflict \w+\n)?")
+READS_RECORDS = re.compile(r"(FROM|JOIN) @extschema@\.idempotency_record\b")
 # Shared functions look up their schema in pg_extension.
 EXTENSION_ROW = (
     "(SELECT 'idempotency' AS extname, '@extschema@'::pg_catalog.regnamespace AS extnamespace)"
 )
 
 
-def with_caller_check(statement: Statement) -> Statement:
+def access_levels(root: Path) -> dict[str, list[str]]:
+    """Return the access levels of each routine and view, from the lists in idempotency_privilege()."""
+    levels: defaultdict[str, list[str]] = defaultdict(list)
+    source = (root / SOURCES / GRANTS).read_text(encoding="utf-8")
+    for granted, names in re.findall(r"\('\{([\w, ]+)\}'(?:::text\[\])?, '\{([\w,\s]+)\}'", source):
+        for name in re.findall(r"\w+", names):
+            levels[name] += granted.split(", ")
+    return dict(levels)
+
+
+def caller_check(statement: Statement, levels: dict[str, list[str]]) -> str:
+    """Return the expression that checks the caller of a function that runs as the owner; see access.sql."""
+    if " RETURNS trigger" in statement.text:
+        return "idempotency_check_trigger(TG_RELID, 'idempotency_record'::pg_catalog.regclass)"
+    if statement.subject not in levels:
+        raise SourceError(f"{statement.identity} runs as the owner: give it an access level in {GRANTS}")
+    granted = levels[statement.subject]
+    return (
+        f"idempotency_check_caller('{statement.identity.removeprefix('FUNCTION ')}'::pg_catalog.regprocedure,\n"
+        f"    '{{{','.join(granted)}}}', 'idempotency_access_{granted[0]}'::pg_catalog.regproc, "
+        f"'idempotency_attempt_for_{granted[0]}'::pg_catalog.regproc)"
+    )
+
+
+def with_caller_check(statement: Statement, levels: dict[str, list[str]]) -> Statement:
     """Make a function that runs as the owner check its caller before it initializes any variable."""
-    if "@as_owner@" not in statement.text or " RETURNS trigger" in statement.text:
+    if "@as_owner@" not in statement.text:
         return statement
-    routine = statement.identity.removeprefix("FUNCTION ")
-    check = f"idempotency_check_caller('{routine}'::pg_catalog.regprocedure)"
+    check = caller_check(statement, levels)
     # PL/pgSQL allows DECLARE to be repeated.
     text, count = BODY_START.subn(rf"\g<0>DECLARE is_granted boolean := {check};\n", statement.text)
     if count != 1:
@@ -48,13 +73,24 @@ def with_caller_check(statement: Statement) -> Statement:
     return replace(statement, text=text)
 
 
+def with_reader_check(statement: Statement) -> Statement:
+    """Make an internal view of records read-only and check its reader, since default privileges can apply to it."""
+    text = statement.text
+    if not text.startswith("CREATE VIEW") or "idempotency_has_access" in text or not READS_RECORDS.search(text):
+        return statement
+    head, query = text.split(" AS\n", 1)
+    check = "(SELECT @extschema@.idempotency_has_access('read'))"
+    return replace(statement, text=f"{head} AS\n    SELECT * FROM (\n{query}\n    ) AS v WHERE {check}")
+
+
 def own_statements(root: Path) -> Iterator[Statement]:
     """Yield the statements of the SQL edition's source files."""
+    levels = access_levels(root)
     for path in sorted(path for path in (root / SOURCES).rglob("*.sql") if path.name != INSTALLER):
         for text in split(with_limits(without_comments(path.read_text(encoding="utf-8")), root)):
             if not (statement := parse(text)):
                 raise SourceError(f"{path.name} may contain only definitions: {text[:80]}")
-            yield with_caller_check(statement)
+            yield with_caller_check(statement, levels)
 
 
 def shared_statements(root: Path) -> Iterator[Statement]:
@@ -64,7 +100,7 @@ def shared_statements(root: Path) -> Iterator[Statement]:
         # The triggers on operation_contract invalidate the library's cache.
         if statement and "MODULE_PATHNAME" not in text:
             if not statement.identity.endswith(" ON operation_contract"):
-                yield statement
+                yield with_reader_check(statement)
 
 
 def select(root: Path) -> list[Statement]:

@@ -6,6 +6,11 @@
 -- when a function is created without its REVOKE. These must give no access. They are detected by the privilege to
 -- execute a sentinel function, grant_idempotency(), which no access level includes and every release has reserved for
 -- the owner.
+--
+-- A tool that recreates only some functions leaves the sentinel unchanged, but default privileges apply to the others.
+-- A role that default privileges name therefore has no access beyond its levels. Since the marker may be the recreated
+-- function, such a role must also hold the level's witness, idempotency_attempt_for_LEVEL(), which no other level
+-- includes. Privileges that give no access for either reason are called "stray".
 
 CREATE FUNCTION @extschema@.idempotency_access_use() RETURNS bool LANGUAGE sql RETURN true;
 CREATE FUNCTION @extschema@.idempotency_access_read() RETURNS bool LANGUAGE sql RETURN true;
@@ -23,6 +28,21 @@ RETURN grantee = 0 OR EXISTS (
     SELECT FROM pg_proc AS p, aclexplode(p.proacl) AS a
      WHERE p.oid = @extschema@.idempotency_sentinel() AND a.grantee = $1 AND a.grantee <> p.proowner);
 
+-- Whether a grantee's privilege gives no access to an object that belongs to these access levels. kind is 'f' for a
+-- routine and 'r' for a view, as in pg_default_acl.
+CREATE FUNCTION @extschema@.idempotency_is_stray(grantee oid, levels text[], kind "char") RETURNS bool
+LANGUAGE sql STABLE SET search_path FROM CURRENT
+RETURN @extschema@.idempotency_is_wholesale(grantee)
+    OR EXISTS (SELECT FROM pg_proc AS s, pg_default_acl AS d, aclexplode(d.defaclacl) AS a
+                WHERE s.oid = @extschema@.idempotency_sentinel() AND d.defaclobjtype = kind
+                  AND d.defaclnamespace IN (0, s.pronamespace) AND pg_has_role(d.defaclrole, s.proowner, 'MEMBER')
+                  AND a.grantee = $1 AND a.grantee NOT IN (d.defaclrole, s.proowner))
+       AND NOT EXISTS (SELECT FROM unnest(levels) AS level, pg_proc AS p, aclexplode(p.proacl) AS a
+                        WHERE p.oid = ANY (ARRAY[to_regproc('idempotency_access_' || level),
+                                                 to_regproc('idempotency_attempt_for_' || level)])
+                          AND a.grantee = $1
+                        GROUP BY level HAVING count(DISTINCT p.oid) = 2);
+
 CREATE VIEW @extschema@.idempotency_grant AS
     SELECT DISTINCT a.grantee::regrole AS role, m.access, '{*}'::text[] AS scopes, NULL::text AS scope_setting
       FROM (VALUES ('use', '@extschema@.idempotency_access_use'::regproc),
@@ -31,10 +51,10 @@ CREATE VIEW @extschema@.idempotency_grant AS
                    ('operate', '@extschema@.idempotency_access_operate'::regproc)) AS m (access, marker)
       JOIN pg_proc AS p ON p.oid = m.marker
      CROSS JOIN LATERAL aclexplode(p.proacl) AS a
-     WHERE a.grantee <> p.proowner AND NOT @extschema@.idempotency_is_wholesale(a.grantee);
+     WHERE a.grantee <> p.proowner AND NOT @extschema@.idempotency_is_stray(a.grantee, ARRAY[m.access], 'f');
 
--- Whether a role is a member of a function's owner, or inherits a privilege on the function that is not wholesale.
-CREATE FUNCTION @extschema@.idempotency_is_granted(role name, routine oid) RETURNS bool
+-- Whether a role is a member of a function's owner, or inherits a privilege on the function that is not stray.
+CREATE FUNCTION @extschema@.idempotency_is_granted(role name, routine oid, levels text[]) RETURNS bool
 LANGUAGE sql STABLE
 RETURN EXISTS (
     SELECT FROM pg_proc AS p
@@ -42,14 +62,15 @@ RETURN EXISTS (
        AND (pg_has_role(role, p.proowner, 'MEMBER')
             OR EXISTS (SELECT FROM aclexplode(p.proacl) AS a
                         WHERE pg_has_role(role, a.grantee, 'USAGE')
-                          AND NOT @extschema@.idempotency_is_wholesale(a.grantee))));
+                          AND NOT @extschema@.idempotency_is_stray(a.grantee, levels, 'f'))));
 
 CREATE FUNCTION @extschema@.idempotency_deny(role name) RETURNS boolean
 LANGUAGE plpgsql STABLE SET search_path FROM CURRENT AS $$
 BEGIN
     RAISE insufficient_privilege USING
         MESSAGE = format('role "%s" has no access from grant_idempotency() for this call', role),
-        DETAIL = 'Privileges of PUBLIC, or on all functions of the schema, give no access.',
+        DETAIL = 'Privileges of PUBLIC, privileges on all functions of the schema, and default privileges give no '
+                 'access.',
         HINT = format('As the owner of the tables, run %1$I.idempotency_sync_grants(), '
                       'then %1$I.grant_idempotency() for each role that needs access.', current_schema());
 END $$;
@@ -59,47 +80,95 @@ CREATE FUNCTION @extschema@.idempotency_session_role() RETURNS text
 LANGUAGE sql STABLE
 RETURN COALESCE(NULLIF(current_setting('role'), 'none'), session_user);
 
-CREATE FUNCTION @extschema@.idempotency_require_grant(routine oid) RETURNS boolean
+-- The session's login role. session_user fails if that role was dropped, which a session survives under SET ROLE.
+CREATE FUNCTION @extschema@.idempotency_login_role() RETURNS text
+LANGUAGE sql STABLE
+RETURN CASE current_setting('role') WHEN 'none' THEN session_user::text
+            ELSE current_setting('session_authorization') END;
+
+-- False if the role certainly has no stray privilege on the routine. marker and witness are those of an access level
+-- that includes the routine. It is inlined, and reads only the catalog caches.
+CREATE FUNCTION @extschema@.idempotency_is_suspect(role name, routine oid, marker oid, witness oid) RETURNS boolean
+LANGUAGE sql STABLE
+RETURN ((has_function_privilege(role, @extschema@.idempotency_sentinel(), 'EXECUTE')
+         OR NOT (has_function_privilege(role, marker, 'EXECUTE') AND has_function_privilege(role, witness, 'EXECUTE'))
+            AND has_function_privilege(role, routine, 'EXECUTE'))
+        AND NOT pg_has_role(role, current_user, 'MEMBER')) IS NOT FALSE;
+
+-- The same under SET ROLE. The login role counts too, because it could call through a SECURITY DEFINER function that it
+-- owns. Both settings keep the name that a role had when they were set, so it may no longer exist.
+CREATE FUNCTION @extschema@.idempotency_is_suspect_session(routine oid, marker oid, witness oid) RETURNS boolean
 LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    role pg_catalog.name;
 BEGIN
-    IF idempotency_is_granted(idempotency_session_role(), routine) THEN
-        RETURN true;
-    END IF;
-    RETURN idempotency_deny(idempotency_session_role());
+    FOREACH role IN ARRAY ARRAY[current_setting('role'), current_setting('session_authorization')]::name[] LOOP
+        IF (CASE WHEN to_regrole(quote_ident(role)) IS NULL THEN true
+                 ELSE idempotency_is_suspect(role, routine, marker, witness) END) THEN
+            RETURN true;
+        END IF;
+    END LOOP;
+    RETURN false;
 END $$;
 
--- Rejects a caller that has only wholesale privileges on the routine. The generator adds this check to the start of
--- every function that runs as the owner. It is inlined, and runs a query only if the caller may have such privileges.
+CREATE FUNCTION @extschema@.idempotency_require_grant(routine oid, levels text[]) RETURNS boolean
+LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    role pg_catalog.name := idempotency_session_role();
+BEGIN
+    IF to_regrole(quote_ident(role)) IS NOT NULL THEN
+        IF idempotency_is_granted(role, routine, levels) THEN
+            RETURN true;
+        END IF;
+    END IF;
+    -- If no privilege is stray, the server's check is sufficient, even for a role that was renamed.
+    IF NOT EXISTS (SELECT FROM pg_proc AS p, aclexplode(COALESCE(p.proacl, acldefault('f', p.proowner))) AS a
+                    WHERE p.oid = routine AND idempotency_is_stray(a.grantee, levels, 'f')) THEN
+        RETURN true;
+    END IF;
+    RETURN idempotency_deny(role);
+END $$;
+
+-- Rejects a caller that has only stray privileges on the routine. The generator adds this check to the start of every
+-- function that runs as the owner. It is inlined, and runs a query only if the caller may have such privileges.
 -- Otherwise the server's EXECUTE check is sufficient, which also allows a call from a grantee's SECURITY DEFINER
 -- function.
-CREATE FUNCTION @extschema@.idempotency_check_caller(routine oid) RETURNS boolean
+CREATE FUNCTION @extschema@.idempotency_check_caller(routine oid, levels text[], marker oid, witness oid)
+RETURNS boolean
 LANGUAGE sql STABLE
 RETURN CASE WHEN has_function_privilege('public', routine, 'EXECUTE')
-              OR has_function_privilege(session_user, @extschema@.idempotency_sentinel(), 'EXECUTE')
-                 AND NOT pg_has_role(session_user, current_user, 'MEMBER')
-              OR current_setting('role') <> 'none'
-                 AND has_function_privilege(to_regrole(quote_ident(current_setting('role'))),
-                                            @extschema@.idempotency_sentinel(), 'EXECUTE')
-                 AND NOT pg_has_role(current_setting('role')::name, current_user, 'MEMBER')
-            THEN @extschema@.idempotency_require_grant(routine) END;
+              OR CASE WHEN current_setting('role') = 'none'
+                      THEN @extschema@.idempotency_is_suspect(session_user, routine, marker, witness)
+                      ELSE @extschema@.idempotency_is_suspect_session(routine, marker, witness) END
+            THEN @extschema@.idempotency_require_grant(routine, levels) END;
 
-CREATE FUNCTION @extschema@.idempotency_has_level(marker regproc) RETURNS bool
+-- The same for a trigger function, which a role with a stray privilege could attach to a table of its own.
+CREATE FUNCTION @extschema@.idempotency_check_trigger(relation oid, records oid) RETURNS boolean
 LANGUAGE sql STABLE
-RETURN has_function_privilege(marker, 'EXECUTE') AND @extschema@.idempotency_is_granted(current_user, marker);
+RETURN CASE WHEN relation <> records AND pg_partition_root(relation) IS DISTINCT FROM records
+            THEN @extschema@.idempotency_deny(@extschema@.idempotency_session_role()::name) END;
+
+CREATE FUNCTION @extschema@.idempotency_has_level(marker regproc, level text) RETURNS bool
+LANGUAGE sql STABLE
+RETURN has_function_privilege(marker, 'EXECUTE')
+   AND @extschema@.idempotency_is_granted(current_user, marker, ARRAY[level]);
 
 -- Whether the current user has an access level. Used by the views and find_attempt(), which run as the caller. The
 -- scope is ignored, because every grant in this edition covers all scopes.
 CREATE FUNCTION @extschema@.idempotency_has_access(access text, scope text DEFAULT NULL) RETURNS bool
 LANGUAGE plpgsql STABLE SET search_path FROM CURRENT AS $$
 BEGIN
-    IF access = 'use' AND idempotency_has_level('idempotency_access_use')
-       OR access = 'read' AND idempotency_has_level('idempotency_access_read')
-       OR access IN ('read', 'support') AND idempotency_has_level('idempotency_access_support')
-       OR access IN ('read', 'support', 'operate') AND idempotency_has_level('idempotency_access_operate') THEN
+    IF access = 'use' AND idempotency_has_level('idempotency_access_use', 'use')
+       OR access = 'read' AND idempotency_has_level('idempotency_access_read', 'read')
+       OR access IN ('read', 'support') AND idempotency_has_level('idempotency_access_support', 'support')
+       OR access IN ('read', 'support', 'operate') AND idempotency_has_level('idempotency_access_operate', 'operate')
+    THEN
         RETURN true;
     ELSIF has_function_privilege(idempotency_sentinel(), 'EXECUTE') AND NOT (
-          idempotency_has_level('idempotency_access_use') OR idempotency_has_level('idempotency_access_read')
-          OR idempotency_has_level('idempotency_access_support') OR idempotency_has_level('idempotency_access_operate'))
+          idempotency_has_level('idempotency_access_use', 'use')
+          OR idempotency_has_level('idempotency_access_read', 'read')
+          OR idempotency_has_level('idempotency_access_support', 'support')
+          OR idempotency_has_level('idempotency_access_operate', 'operate'))
     THEN
         RETURN idempotency_deny(current_user);
     END IF;

@@ -8,7 +8,7 @@ BEGIN
     INSERT INTO @extschema@.idempotency_attempt_history (scope, operation, request_key, event, attempt, token, note,
                                                          role, login_role, application_name)
     VALUES (r.scope, r.operation, r.request_key, event, COALESCE(r.attempt, 0), token, note,
-            idempotency_session_role(), session_user, current_setting('application_name'));
+            idempotency_session_role(), idempotency_login_role(), current_setting('application_name'));
     RETURN idempotency_commit_synchronously();
 END $$;
 

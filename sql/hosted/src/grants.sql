@@ -1,6 +1,6 @@
 -- Granting and revoking access levels; see access.sql.
 
--- Lists the objects that each access level may use, and the privilege on each.
+-- Lists the objects that each access level may use, and the privilege on each. The generator reads these lists too.
 --
 -- PL/pgSQL resolves the types of variables once per session, and a role that may execute a function can make that
 -- happen under its own search_path. A function that is listed here and can run as the owner must therefore
@@ -26,7 +26,7 @@ LANGUAGE sql STABLE AS $$
             idempotency_purge_step, idempotency_check_purge}'),
         ('{use, read, support, operate}', '{find_attempt, idempotency_sql_version,
             idempotency_has_access, idempotency_has_level, idempotency_is_granted, idempotency_is_wholesale,
-            idempotency_sentinel, idempotency_deny}'),
+            idempotency_is_stray, idempotency_sentinel, idempotency_deny}'),
         ('{read, support, operate}', '{idempotency_operations, idempotency_keys, idempotency_attention,
             idempotency_metrics, idempotency_estimate, idempotency_purge_progress}'),
         -- The functions that the views above call as the current user.
@@ -57,25 +57,59 @@ LANGUAGE sql AS $$
      WHERE o ~ '^(FUNCTION|PROCEDURE|TABLE|VIEW) '
 $$;
 
--- Revokes all privileges on the functions and views from PUBLIC and from the roles that may execute the sentinel
--- function (see access.sql). Privileges on the tables remain, because backups and the application's use of account need
--- them.
-CREATE FUNCTION @extschema@.idempotency_revoke_wholesale() RETURNS void
+-- Grants each new witness (see access.sql) to the holders of its marker, so that they keep their access level. Called
+-- by the installer.
+CREATE FUNCTION @extschema@.idempotency_grant_witnesses(objects text[]) RETURNS void
+LANGUAGE sql AS $$
+    SELECT idempotency_execute(array_agg(format('GRANT EXECUTE ON %s TO %s', o, idempotency_grantee(a.grantee))))
+      FROM unnest(objects) AS o, substring(o FROM '^FUNCTION idempotency_attempt_for_([a-z]+)') AS level,
+           pg_proc AS p, aclexplode(p.proacl) AS a
+     WHERE p.oid = to_regproc('idempotency_access_' || level)
+$$;
+
+-- Lists the stray privileges (see access.sql) on the routines and views. Default privileges on tables can also let a
+-- reader write through a view.
+CREATE FUNCTION @extschema@.idempotency_stray_privileges(OUT grantee oid, OUT target text, OUT privilege text)
+RETURNS SETOF record
+LANGUAGE sql STABLE SET jit = off AS $$
+    WITH held AS MATERIALIZED (
+        SELECT a.grantee, o.target, a.privilege_type,
+               CASE WHEN a.privilege_type IN ('EXECUTE', 'SELECT') THEN l.levels END AS levels,
+               CASE WHEN starts_with(o.object, 'VIEW ') THEN 'r' ELSE 'f' END::"char" AS kind
+          FROM idempotency_sql_acls() AS o
+          LEFT JOIN (SELECT p.object, array_agg(p.access ORDER BY p.access) AS levels
+                       FROM idempotency_privilege() AS p GROUP BY p.object) AS l USING (object)
+         CROSS JOIN aclexplode(o.acl) AS a
+         WHERE NOT starts_with(o.object, 'TABLE ') AND a.grantee <> o.owner
+    )
+    SELECT h.grantee, unnest(array_agg(h.target)), unnest(array_agg(h.privilege_type))
+      FROM held AS h GROUP BY h.grantee, h.levels, h.kind
+    HAVING (SELECT idempotency_is_stray(h.grantee, h.levels, h.kind))
+$$;
+
+-- Privileges on the tables remain, because backups and the application's use of account need them.
+CREATE FUNCTION @extschema@.idempotency_revoke_stray() RETURNS void
 LANGUAGE plpgsql AS $$
 DECLARE
     commands text[];
-    roles text;
+    wholesale text;
+    others text;
 BEGIN
-    SELECT array_agg(DISTINCT format('REVOKE ALL ON %s FROM %s CASCADE', o.target, g.name)),
-           string_agg(DISTINCT g.name, ', ')
-      INTO commands, roles
-      FROM idempotency_sql_acls() AS o, aclexplode(o.acl) AS a, idempotency_grantee(a.grantee) AS g (name)
-     WHERE NOT starts_with(o.object, 'TABLE ') AND idempotency_is_wholesale(a.grantee);
-    IF commands IS NOT NULL THEN
-        PERFORM idempotency_execute(commands);
-        RAISE WARNING 'revoked all access to "idempotency" from %', roles USING
+    SELECT array_agg(format('REVOKE %s ON %s FROM %s CASCADE', s.privilege, s.target, g.name)),
+           string_agg(DISTINCT g.name, ', ') FILTER (WHERE idempotency_is_wholesale(s.grantee)),
+           string_agg(DISTINCT g.name, ', ') FILTER (WHERE NOT idempotency_is_wholesale(s.grantee))
+      INTO commands, wholesale, others
+      FROM idempotency_stray_privileges() AS s, idempotency_grantee(s.grantee) AS g (name);
+    PERFORM idempotency_execute(commands);
+    IF wholesale IS NOT NULL THEN
+        RAISE WARNING 'revoked all access to "idempotency" from %', wholesale USING
             DETAIL = 'The privileges were held by PUBLIC, or were granted on all functions of the schema.',
             HINT = 'Call grant_idempotency() for each role that needs access.';
+    END IF;
+    IF others IS NOT NULL THEN
+        RAISE WARNING 'revoked privileges on "idempotency" that no access level gives from %', others USING
+            DETAIL = 'Default privileges name these roles, and apply when a function or view is recreated.',
+            HINT = 'Call grant_idempotency() for each role that needs more access.';
     END IF;
 END $$;
 
@@ -95,7 +129,7 @@ BEGIN
     PERFORM @extschema@.idempotency_require_owner()
        FROM pg_class AS c WHERE c.oid = 'operation_contract'::regclass AND NOT pg_has_role(c.relowner, 'USAGE');
     LOCK TABLE operation_contract IN SHARE UPDATE EXCLUSIVE MODE;
-    PERFORM idempotency_revoke_wholesale();
+    PERFORM idempotency_revoke_stray();
     PERFORM idempotency_complete_grants('{}');
 END $$;
 
@@ -133,8 +167,8 @@ BEGIN
         RAISE feature_not_supported USING MESSAGE = 'the SQL edition supports only grants for all scopes',
             HINT = 'Pass scopes => ''{*}'' for a trusted application that authenticates its own callers.';
     END IF;
-    -- Revoke wholesale privileges first, because the grant would have no effect for a role that has them.
-    PERFORM idempotency_revoke_wholesale();
+    -- Revoke stray privileges first, because the grant would have no effect for a role that has wholesale ones.
+    PERFORM idempotency_revoke_stray();
     PERFORM idempotency_execute(array_agg(format('GRANT %s TO %s', p.privilege, role)))
       FROM idempotency_privilege() AS p WHERE p.access = access;
 END $$;

@@ -172,9 +172,12 @@ BEGIN
         item := replace(replace(replace(item, '@percent@', chr(37)), '@question@', chr(63)), '@colon@', chr(58));
         EXECUTE replace(replace(item, '''@extschema@', '''' || replace(target, '''', '''''')), '@extschema@', target);
     END LOOP;
-    FOR item IN SELECT unnest(old_objects) EXCEPT SELECT unnest(objects) LOOP
-        -- A table is never dropped, since it may hold data.
-        CONTINUE WHEN starts_with(item, 'TABLE ');
+    -- One statement drops all obsolete functions, which may depend on each other. A table is never dropped, since it
+    -- may hold data.
+    FOR item IN SELECT kind || ' ' || string_agg(substr(o, length(kind) + 2), ', ')
+                  FROM unnest(old_objects) AS o, split_part(o, ' ', 1) AS kind
+                 WHERE o <> ALL (objects) AND kind <> 'TABLE'
+                 GROUP BY kind, CASE kind WHEN 'TRIGGER' THEN o END ORDER BY kind = 'TYPE', kind = 'FUNCTION' LOOP
         EXECUTE 'DROP ' || item;
     END LOOP;
 
@@ -182,7 +185,8 @@ BEGIN
     IF old_grantees IS NOT NULL THEN
         EXECUTE 'GRANT EXECUTE ON FUNCTION idempotency_access_use() TO ' || old_grantees;
     END IF;
-    PERFORM idempotency_revoke_wholesale();
+    PERFORM idempotency_grant_witnesses(new_objects);
+    PERFORM idempotency_revoke_stray();
     PERFORM idempotency_complete_grants(old_privileges);
     PERFORM idempotency_repair_drift();
     PERFORM set_config('check_function_bodies', caller_checks_bodies, true),

@@ -139,7 +139,7 @@ LANGUAGE sql STABLE SET search_path FROM CURRENT SET jit = off AS $$
     HAVING count(*) > 0
     UNION ALL
     SELECT 'idempotency_grant', format('%s has privileges that no access level gives', s.role), count(*),
-           CASE WHEN idempotency_is_wholesale(s.grantee) THEN (TABLE sync)
+           CASE WHEN s.grantee IN (SELECT p.grantee FROM idempotency_stray_privileges() AS p) THEN (TABLE sync)
                 ELSE string_agg(format('REVOKE ALL ON %s FROM %s;', s.target, s.role), ' ' ORDER BY s.target) END
       FROM surplus AS s WHERE s.table_name IS NULL GROUP BY s.grantee, s.role
     UNION ALL
