@@ -24,13 +24,6 @@ PREPARE TRANSACTION 'holder';
 SQL
 # error_of WAIT_TIMEOUT LOCK_TIMEOUT CALL
 error_of() { output tenant -c "SET idempotency.wait_timeout = '$1'; SET lock_timeout = '$2'" -c "SELECT error_of(\$\$$3\$\$)"; }
-await_lock() {
-    for _ in $(seq 600); do
-        if [ "$(as tenant -c 'SELECT count(*) FROM pg_locks WHERE NOT granted')" != 0 ]; then return; fi
-        sleep 0.1
-    done
-    die 'no session is waiting'
-}
 
 for call in "debit_once(1, 'k', 1)" "accept_message('s', 'm')" "accept_messages('s', '{m}')" "accept_position('s', 't', 1)" "reserve_request('s', 'a:v1', 'k', '1')"; do
     is "a bare number is milliseconds: $call" "$(error_of 2.5 2s "$call")" idempotency_in_progress

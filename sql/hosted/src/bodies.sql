@@ -124,15 +124,17 @@ BEGIN
                                   row_number() OVER (ORDER BY CASE WHEN NOT is_object THEN key::integer END,
                                                               key COLLATE "C") AS place
                              FROM o FULL JOIN g USING (key) WHERE o.value IS DISTINCT FROM g.value)
-                SELECT path || '/' || replace(replace(replace(replace(replace(key, '~', '~0'), '/', '~1'), E'\n', '\n'),
-                                                      E'\t', '\t'), E'\r', '\r') AS path, b.old, b.new
+                SELECT path || '/' || replace(replace(replace(replace(replace(key, '~', '~0'), '/', '~1'),
+                                                      E'\n', E'\\n'), E'\t', E'\\t'), E'\r', E'\\r') AS path,
+                       b.old, b.new
                   FROM b
                  ORDER BY (b.old IS NOT NULL AND b.new IS NOT NULL), b.new IS NOT NULL,
                           CASE WHEN b.new IS NULL AND is_object THEN -place ELSE place END
                  LIMIT @max_differences@
             LOOP
                 IF octet_length(r.path) > @max_path_bytes@ THEN
-                    r.path := convert_from(CASE getdatabaseencoding() WHEN 'UTF8' THEN '\xe280a6' ELSE '...' END::bytea,
+                    r.path := convert_from(CASE getdatabaseencoding() WHEN 'UTF8' THEN E'\\xe280a6'
+                                                                      ELSE '...' END::bytea,
                                            'UTF8') || right(r.path, @max_path_bytes@);
                 END IF;
                 IF r.new IS NULL OR r.old IS NULL THEN

@@ -164,11 +164,11 @@ EXCEPTION WHEN invalid_cursor_definition THEN
     IF problem = SQLERRM THEN
         -- The statement count is approximate and may be too high; it is used only in the error message.
         PERFORM idempotency_invalid(format('command must be one statement, not %s',
-                regexp_count(regexp_replace(command COLLATE "C", '--[^\n]*|/\*[^*]*\*/|''[^'']*''', '', 'g'),
-                             '[^;\s][^;]*')),
+                regexp_count(regexp_replace(command COLLATE "C", E'--[^\n]*|/[*][^*]*[*]/|''[^'']*''', '', 'g'),
+                             E'[^;\\s][^;]*')),
             'Put several statements into a function, and call that with run_once().');
     ELSIF problem COLLATE "C" ~ 'BEGIN|TRANSACTION|COMMIT|ROLLBACK|SAVEPOINT|RELEASE'
-          OR strpos(problem COLLATE "C", 'COPY') > 0 AND command COLLATE "C" ~* '\m(stdin|stdout)\M' THEN
+          OR strpos(problem COLLATE "C", 'COPY') > 0 AND command COLLATE "C" ~* E'\\m(stdin|stdout)\\M' THEN
         PERFORM idempotency_invalid('command must not be a transaction command, COPY FROM STDIN or COPY TO STDOUT',
             'Use a statement such as INSERT, UPDATE, DELETE, MERGE, SELECT or CALL.');
     END IF;

@@ -7,28 +7,34 @@
 -- setting idempotency_sql.install_schema names, or else the search_path.
 DO $install$
 DECLARE
-    caller_path CONSTANT text := pg_catalog.current_setting('search_path');
-    caller_checks_bodies CONSTANT text := pg_catalog.current_setting('check_function_bodies');
+    -- These declarations are read with the caller's search_path, so they use only qualified names.
+    caller_path CONSTANT pg_catalog.text := pg_catalog.current_setting('search_path');
+    caller_checks_bodies CONSTANT pg_catalog.text := pg_catalog.current_setting('check_function_bodies');
+    caller_quotes CONSTANT pg_catalog.text := pg_catalog.current_setting('quote_all_identifiers');
+    caller_timeout CONSTANT pg_catalog.text := pg_catalog.current_setting('lock_timeout');
     -- The setting's prefix is not "idempotency", because the extension's library reserves that, and may be preloaded.
-    target text := NULLIF(pg_catalog.current_setting('idempotency_sql.install_schema', true), '');
-    visible_schemas CONSTANT text[] := pg_catalog.current_schemas(false);
-    is_default_path bool;
-    namespace oid;
-    records regclass;
-    owner name;
-    installed_version text;
+    target pg_catalog.text := pg_catalog.current_setting('idempotency_sql.install_schema', true);
+    visible_schemas CONSTANT pg_catalog.text[] := pg_catalog.current_schemas(false);
+    is_default_path boolean;
+    namespace pg_catalog.oid;
+    records pg_catalog.regclass;
+    owner pg_catalog.name;
+    installed_version pg_catalog.text;
     -- These arrays list objects in the syntax of DROP, such as 'TABLE account'.
-    old_objects text[] := '{}';
-    objects text[] := '{}';
-    new_objects text[];
-    old_grantees text;
+    old_objects pg_catalog.text[] := '{}';
+    objects pg_catalog.text[] := '{}';
+    new_objects pg_catalog.text[];
+    -- The installed tables and views to lock. No other view is replaced.
+    changed pg_catalog.text[] := '{}';
     -- The privileges of the installed version, each as an access level and an object.
-    old_privileges text[] := '{}';
-    parts jsonb;
-    definition text[];
-    item text;
+    old_privileges pg_catalog.text[] := '{}';
+    old_grantees pg_catalog.text;
+    parts pg_catalog.jsonb;
+    definition pg_catalog.text[];
+    item pg_catalog.text;
+    locks pg_catalog.text[] := '{}';
     -- Pairs of an object and a statement that defines it.
-    definitions CONSTANT text[] := ARRAY[
+    definitions pg_catalog.text[] := ARRAY[
 
 @definitions@
 
@@ -37,6 +43,8 @@ BEGIN
     SELECT s.source OPERATOR(pg_catalog.<>) ALL ('{client,session}') INTO is_default_path
       FROM pg_catalog.pg_settings AS s WHERE s.name OPERATOR(pg_catalog.=) 'search_path';
     SET LOCAL search_path = pg_catalog, pg_temp;
+    SET LOCAL quote_all_identifiers = off;
+    target := NULLIF(target, '');
     -- Serialize installations, because several instances of an application may run their migrations at once.
     PERFORM pg_advisory_xact_lock(hashtextextended('idempotency_sql.install_schema', 0));
 
@@ -51,7 +59,7 @@ BEGIN
         target := visible_schemas[1];
         -- Check that the schema is the first entry of search_path. The server skips entries that do not exist, so a
         -- mistyped name would select the next one.
-        item := (regexp_match(caller_path, '^\s*(("[^"]*")+|[^,\s]+)'))[1];
+        item := (regexp_match(caller_path, E'^\\s*(("[^"]*")+|[^,\\s]+)'))[1];
         IF target IS NULL
            OR item NOT IN ('$user', '"$user"')
               AND to_regnamespace(item) IS DISTINCT FROM to_regnamespace(quote_ident(target)) THEN
@@ -82,7 +90,7 @@ BEGIN
     ELSIF owner <> current_user THEN
         RAISE insufficient_privilege USING
             MESSAGE = 'must be owner of the tables of "idempotency" in schema ' || target,
-            HINT = 'Run SET ROLE ' || quote_ident(owner) || ' first, even as a superuser.';
+            HINT = 'Connect as ' || quote_ident(owner) || ', or run SET ROLE ' || quote_ident(owner) || ' first.';
     ELSIF EXISTS (SELECT FROM pg_namespace AS n, aclexplode(n.nspacl) AS a
                    WHERE n.oid = namespace AND a.privilege_type = 'CREATE'
                      AND a.grantee NOT IN (n.nspowner, quote_ident(current_user)::regrole)) THEN
@@ -95,8 +103,8 @@ BEGIN
 
     -- Find out what is installed.
     IF to_regprocedure('idempotency_sql_version()') IS NOT NULL THEN
-        -- grant_idempotency() takes this lock too, since both update the functions' catalog rows.
-        LOCK TABLE operation_contract IN SHARE UPDATE EXCLUSIVE MODE;
+        -- grant_idempotency() takes this lock too, since both update the functions' catalog rows. Calls do not.
+        locks := '{LOCK TABLE operation_contract IN SHARE UPDATE EXCLUSIVE MODE}';
         installed_version := idempotency_sql_version();
         IF string_to_array(installed_version, '.')::int4[] > string_to_array('@version@', '.')::int4[] THEN
             RAISE object_not_in_prerequisite_state USING
@@ -123,15 +131,8 @@ BEGIN
           FROM pg_proc AS p, aclexplode(p.proacl) AS a
          WHERE p.oid = to_regprocedure('idempotency_reserve(text, text, text, jsonb, interval, bool)')
            AND a.grantee <> p.proowner;
-        DROP TRIGGER idempotency_record_finished ON idempotency_record;
-        DROP INDEX idempotency_record_open_idx;
-        DROP FUNCTION idempotency_fail, idempotency_invalid, idempotency_wrong_state, idempotency_check_name,
-            idempotency_check_identity, idempotency_check_body, idempotency_check_status, idempotency_bound,
-            idempotency_differences, idempotency_mismatch, idempotency_check_state, idempotency_insert,
-            idempotency_insert_within, idempotency_effects, idempotency_effect, idempotency_no_account,
-            idempotency_debit, idempotency_outcome_of, idempotency_reserve, idempotency_finish, idempotency_is_own,
-            idempotency_reservations, idempotency_require_finished, idempotency_check_command,
-            idempotency_accepted_state, idempotency_accept, idempotency_functions;
+        installed_version := '0.2.0';
+        changed := '{TABLE idempotency_record}';
         old_objects := ARRAY[
             'TABLE account', 'TABLE request_result', 'TABLE processed_message', 'TABLE idempotency_record',
             'TABLE accepted_message',
@@ -149,8 +150,7 @@ BEGIN
             'FUNCTION grant_idempotency(regrole, text, text[], text)'];
     END IF;
 
-    -- Create new objects, and replace installed routines and views. An unrelated object of the same name causes an
-    -- error.
+    -- Complete the statements.
     objects := ARRAY(SELECT DISTINCT definitions[n][1] COLLATE "C" FROM generate_subscripts(definitions, 1) AS n
                       ORDER BY 1);
     new_objects := ARRAY(SELECT unnest(objects) EXCEPT SELECT unnest(old_objects));
@@ -158,19 +158,96 @@ BEGIN
       FROM (SELECT definitions[n][1], string_agg(btrim(definitions[n][2], E'\n'), '; ' ORDER BY n)
               FROM generate_subscripts(definitions, 1) AS n
              WHERE definitions[n][1] ~ '^(TABLE|INDEX|TRIGGER) ' GROUP BY 1) AS p (object, statements);
-    FOREACH definition SLICE 1 IN ARRAY definitions LOOP
-        item := definition[2];
-        IF definition[1] = ANY (old_objects) THEN
-            CONTINUE WHEN definition[1] !~ '^(FUNCTION|PROCEDURE|VIEW) ';
-            item := regexp_replace(item, 'CREATE', 'CREATE OR REPLACE');
-        END IF;
-        IF starts_with(definition[1], 'FUNCTION idempotency_sql_') THEN
+    FOR n IN 1..array_length(definitions, 1) LOOP
+        item := btrim(definitions[n][2], E'\n');
+        IF starts_with(definitions[n][1], 'FUNCTION idempotency_sql_') THEN
             item := replace(replace(item, '@objects@', quote_literal(objects)), '@parts@', quote_literal(parts));
+        END IF;
+        IF definitions[n][1] = ANY (old_objects) THEN
+            item := regexp_replace(item, '^CREATE', 'CREATE OR REPLACE');
         END IF;
         -- Restore the three characters that the generator escaped, which drivers and migration tools read as
         -- parameters.
         item := replace(replace(replace(item, '@percent@', chr(37)), '@question@', chr(63)), '@colon@', chr(58));
-        EXECUTE replace(replace(item, '''@extschema@', '''' || replace(target, '''', '''''')), '@extschema@', target);
+        definitions[n][2] := replace(replace(item, '''@extschema@', '''' || replace(target, '''', '''''')),
+                                     '@extschema@', target);
+    END LOOP;
+
+    -- Find the relations to change, in a subtransaction that is rolled back to release its locks.
+    IF installed_version IS NOT NULL THEN
+        BEGIN
+            EXECUTE COALESCE(locks[1], '');
+            FOREACH definition SLICE 1 IN ARRAY definitions LOOP
+                IF definition[1] ~ '^FUNCTION idempotency_(sql_parts|words|drift)[(]' THEN
+                    EXECUTE definition[2];
+                ELSIF starts_with(definition[1], 'VIEW ') AND installed_version = '@version@'
+                      AND new_objects = '{}' AND objects @> old_objects AND changed = '{}' THEN
+                    -- Only the server can normalize a definition, so create a copy of the view to compare with.
+                    item := substr(definition[1], 6);
+                    EXECUTE overlay(definition[2] PLACING 'VIEW idempotency_trial' FROM 8
+                                    FOR length('OR REPLACE VIEW ' || target || '.' || item));
+                    changed := changed || ARRAY(
+                        SELECT definition[1] FROM pg_class AS a, pg_class AS b
+                         WHERE a.oid = to_regclass(item) AND b.oid = to_regclass('idempotency_trial')
+                           AND (pg_get_viewdef(a.oid), a.reloptions)
+                               IS DISTINCT FROM (pg_get_viewdef(b.oid), b.reloptions));
+                    DROP VIEW idempotency_trial;
+                ELSIF starts_with(definition[1], 'VIEW ') THEN
+                    -- The view may depend on an object that has yet to change.
+                    changed := changed || ARRAY(SELECT o FROM unnest(old_objects) AS o WHERE starts_with(o, 'VIEW '));
+                END IF;
+            END LOOP;
+            changed := changed || ARRAY(
+                SELECT 'TABLE ' || d.table_name FROM idempotency_drift() AS d
+                 WHERE to_regclass(d.table_name) IS NOT NULL
+                   AND (d.is_quick OR 'INDEX ' || split_part(d.change, '"', 2) = ANY (new_objects)));
+            RAISE SQLSTATE 'ID000';
+        EXCEPTION WHEN SQLSTATE 'ID000' THEN
+            NULL;
+        END;
+    END IF;
+
+    -- Application transactions lock these relations in any order, and one of them could be the victim of a deadlock. So
+    -- only the first lock is awaited in full; if another is busy, all are released and that one is taken first. LOCK on
+    -- a view would also lock its tables.
+    locks := locks || ARRAY(SELECT CASE WHEN starts_with(o, 'VIEW ') THEN 'ALTER ' || o || ' RESET (check_option)'
+                                        ELSE 'LOCK ' || o END
+                              FROM unnest(changed) AS o GROUP BY o ORDER BY o COLLATE "C" DESC);
+    FOR try IN 1..100 LOOP
+        BEGIN
+            FOREACH item IN ARRAY locks LOOP
+                EXECUTE item;
+                SET LOCAL lock_timeout = '100ms';
+            END LOOP;
+            EXIT;
+        EXCEPTION WHEN lock_not_available THEN
+            IF item = locks[1] OR try = 100 THEN
+                RAISE;
+            END IF;
+            locks := item || array_remove(locks, item);
+        END;
+    END LOOP;
+    PERFORM set_config('lock_timeout', caller_timeout, true);
+
+    IF installed_version = '0.2.0' THEN
+        DROP TRIGGER idempotency_record_finished ON idempotency_record;
+        DROP INDEX idempotency_record_open_idx;
+        DROP FUNCTION idempotency_fail, idempotency_invalid, idempotency_wrong_state, idempotency_check_name,
+            idempotency_check_identity, idempotency_check_body, idempotency_check_status, idempotency_bound,
+            idempotency_differences, idempotency_mismatch, idempotency_check_state, idempotency_insert,
+            idempotency_insert_within, idempotency_effects, idempotency_effect, idempotency_no_account,
+            idempotency_debit, idempotency_outcome_of, idempotency_reserve, idempotency_finish, idempotency_is_own,
+            idempotency_reservations, idempotency_require_finished, idempotency_check_command,
+            idempotency_accepted_state, idempotency_accept, idempotency_functions;
+    END IF;
+
+    -- Create new objects, and replace installed routines and views. An unrelated object of the same name causes an
+    -- error.
+    FOREACH definition SLICE 1 IN ARRAY definitions LOOP
+        IF definition[1] = ANY (new_objects) OR definition[1] ~ '^(FUNCTION|PROCEDURE) '
+           OR starts_with(definition[1], 'VIEW ') AND definition[1] = ANY (changed) THEN
+            EXECUTE definition[2];
+        END IF;
     END LOOP;
     -- One statement drops all obsolete functions, which may depend on each other. A table is never dropped, since it
     -- may hold data.
@@ -190,6 +267,6 @@ BEGIN
     PERFORM idempotency_complete_grants(old_privileges);
     PERFORM idempotency_repair_drift();
     PERFORM set_config('check_function_bodies', caller_checks_bodies, true),
-            set_config('search_path', caller_path, true);
+            set_config('quote_all_identifiers', caller_quotes, true), set_config('search_path', caller_path, true);
 END
 $install$;

@@ -6,19 +6,20 @@
 CREATE FUNCTION @extschema@.idempotency_words(definition text) RETURNS text[]
 LANGUAGE sql IMMUTABLE
 RETURN ARRAY(SELECT DISTINCT m[1]
-               FROM regexp_matches(replace(definition COLLATE "C", '::text', ''), '\w+|[<=>]+', 'g') AS m ORDER BY 1);
+               FROM regexp_matches(replace(definition COLLATE "C", '::text', ''), E'\\w+|[<=>]+', 'g') AS m
+              ORDER BY 1);
 
 -- Lists how tables, indexes and triggers differ from their installed definitions, with a repair statement where there
 -- is one. is_quick means that the repair reads no table, so the installer runs it automatically.
 CREATE FUNCTION @extschema@.idempotency_drift(OUT table_name text, OUT change text, OUT repair text, OUT is_quick bool)
 RETURNS SETOF record
-LANGUAGE sql STABLE SET search_path FROM CURRENT SET jit = off AS $$
+LANGUAGE sql STABLE SET search_path FROM CURRENT SET jit = off SET quote_all_identifiers = off AS $$
     WITH part AS MATERIALIZED (
         SELECT split_part(p.key, ' ', 1) AS kind, split_part(p.key, ' ', 2) AS name, t.name AS table_name,
                to_regclass(t.name)::oid AS relation,
                replace(p.value, '{schema}', quote_ident(current_schema())) AS definition, p.value AS source
           FROM jsonb_each_text(idempotency_sql_parts()) AS p,
-               substring(p.value COLLATE "C" FROM '\{schema\}\.(\w+)') AS t (name)
+               substring(p.value COLLATE "C" FROM E'\\{schema\\}\\.(\\w+)') AS t (name)
     ), drift (table_name, change, repair, is_quick) AS (
         SELECT p.table_name,
                CASE WHEN t.oid IS NULL THEN format('trigger "%s" is missing', p.name)
@@ -56,7 +57,7 @@ LANGUAGE sql STABLE SET search_path FROM CURRENT SET jit = off AS $$
                     WHEN m[2] <> replace(pg_get_constraintdef(c.oid), '"', '')
                     THEN format('constraint "%s" was changed', m[1]) END, NULL, false
           FROM part AS p
-         CROSS JOIN regexp_matches(p.source, 'CONSTRAINT (\w+)\s(PRIMARY KEY \([^)]*\))?', 'g') AS m
+         CROSS JOIN regexp_matches(p.source, E'CONSTRAINT (\\w+)\\s(PRIMARY KEY \\([^)]*\\))?', 'g') AS m
           LEFT JOIN pg_constraint AS c ON c.conrelid = p.relation AND c.conname = m[1]
          WHERE p.kind = 'TABLE'
         UNION ALL
@@ -66,7 +67,7 @@ LANGUAGE sql STABLE SET search_path FROM CURRENT SET jit = off AS $$
                     WHEN m[3] IS NOT NULL AND a.attcollation <> '"C"'::regcollation
                     THEN format('column "%s" does not have collation "C"', m[1]) END, NULL, false
           FROM part AS p
-         CROSS JOIN regexp_matches(p.source, '\n {4}"?([a-z_]+)"? ([][a-z0-9]+)( COLLATE "C")?', 'g') AS m
+         CROSS JOIN regexp_matches(p.source, E'\n {4}"?([a-z_]+)"? ([][a-z0-9]+)( COLLATE "C")?', 'g') AS m
           LEFT JOIN pg_attribute AS a ON a.attrelid = p.relation AND a.attname = m[1]
          WHERE p.kind = 'TABLE'
     )
@@ -107,7 +108,7 @@ END;
 
 CREATE FUNCTION @extschema@.idempotency_installation_problems()
 RETURNS TABLE (table_name text, problem text, rows int8, next_statement text)
-LANGUAGE sql STABLE SET search_path FROM CURRENT SET jit = off AS $$
+LANGUAGE sql STABLE SET search_path FROM CURRENT SET jit = off SET quote_all_identifiers = off AS $$
     WITH object AS MATERIALIZED (
         SELECT * FROM idempotency_sql_acls()
     ), due AS MATERIALIZED (

@@ -26,6 +26,14 @@ new_database() {
     as tenant -c 'CREATE SCHEMA idempotency' -c 'GRANT USAGE ON SCHEMA idempotency TO PUBLIC'
 }
 dump() { "$CLUSTER_BIN/pg_dump" -U tenant "$@" | grep -vE '^\\(un)?restrict '; }
+# await_lock [CONDITION]: waits until a session waits for a lock that meets the condition on pg_locks.
+await_lock() {
+    for _ in $(seq 600); do
+        if [ "$(as tenant -c "SELECT count(*) FROM pg_locks WHERE NOT granted AND ${1:-true}")" != 0 ]; then return; fi
+        sleep 0.1
+    done
+    die 'no session is waiting'
+}
 
 as postgres -c 'CREATE ROLE tenant LOGIN' -c 'CREATE ROLE app LOGIN' -c 'CREATE ROLE operator LOGIN'
 new_database hosted
