@@ -48,3 +48,25 @@ is "the setting works in a session that has loaded the extension's library" \
 
 as postgres -c "CREATE DATABASE latin OWNER tenant TEMPLATE template0 ENCODING 'LATIN1'"
 is 'it installs in the default schema of a LATIN1 database' "$(output tenant -d latin -f "$FILE" -c "SELECT accept_message('s', chr(233))")" t
+
+# The owner of a schema can replace any function in it, so a superuser must call none of them.
+new_database trust
+as tenant -c 'CREATE FUNCTION idempotency.idempotency_sql_version() RETURNS text RETURN (1 / (random() * 0)::int4)::text' \
+    -c 'CREATE DOMAIN idempotency.text AS pg_catalog.text CHECK (false)'
+as_superuser() { output postgres -c "SET search_path = $1" -f "$FILE"; }
+is "a superuser does not install into an ordinary role's schema, and uses nothing in it" \
+    "$(as_superuser idempotency) $(as_superuser 'idempotency, pg_catalog')" '42501 42501'
+is "nor into the schema public of an ordinary role's database" "$(as_superuser public) $(objects public)" '42501 0'
+as postgres -c 'ALTER DATABASE trust OWNER TO postgres'
+is "it installs into the schema public of a superuser's database" "$(as_superuser public)$(output postgres -c 'SELECT verify_idempotency()')" ''
+as postgres -c 'ALTER DATABASE trust OWNER TO tenant' -c 'GRANT CREATE ON SCHEMA public TO app, PUBLIC'
+is 'verify_idempotency reports who has gained control of the schema' "$(as postgres -c 'SELECT problem FROM verify_idempotency()')" \
+    'PUBLIC can create objects in schema public
+app can create objects in schema public
+the tables belong to a superuser, but schema public belongs to tenant'
+as postgres -c "SELECT next_statement FROM verify_idempotency() WHERE problem ~ 'create'" | as postgres
+is 'an update is rejected too' "$(as_superuser public)" 42501
+as postgres -c 'SELECT next_statement FROM verify_idempotency()' | as postgres
+is 'the reported statements repair it' "$(as_superuser public)$(output postgres -c 'SELECT verify_idempotency()')" ''
+as postgres -c 'CREATE SCHEMA managed AUTHORIZATION operator' -c 'GRANT ALL ON SCHEMA managed TO tenant'
+is "an ordinary role installs into another role's schema" "$(install managed)$(output tenant -c 'SELECT managed.verify_idempotency()')" ''

@@ -98,6 +98,20 @@ BEGIN
             HINT = 'Their functions could run with your privileges. '
                    'Use a dedicated schema, or revoke CREATE on this one.';
     END IF;
+    -- The owner of a schema can drop and replace every function in it.
+    SELECT r.oid::regrole INTO item FROM pg_namespace AS n, pg_database AS d, pg_roles AS r
+     WHERE n.oid = namespace AND d.datname = current_database()
+       AND r.oid = CASE n.nspowner WHEN 'pg_database_owner'::regrole THEN d.datdba ELSE n.nspowner END
+       AND NOT r.rolsuper AND (SELECT u.rolsuper FROM pg_roles AS u WHERE u.rolname = current_user);
+    IF FOUND THEN
+        RAISE insufficient_privilege USING
+            MESSAGE = 'a superuser cannot install "idempotency" in schema ' || target || ', which belongs to ' || item,
+            DETAIL = 'That role could replace a function in the schema, and so become a superuser.',
+            HINT = CASE WHEN records IS NULL THEN 'Connect as ' || item || ', or name a new schema in the setting '
+                                                  'idempotency_sql.install_schema.'
+                        ELSE 'Check that the schema contains nothing that ' || item || ' has created. Then run '
+                             'ALTER SCHEMA ' || target || ' OWNER TO ' || quote_ident(current_user) || '.' END;
+    END IF;
     -- The functions are created with this search_path.
     PERFORM set_config('search_path', target || ', pg_temp', true), set_config('check_function_bodies', 'off', true);
 

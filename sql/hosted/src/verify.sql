@@ -106,6 +106,24 @@ BEGIN ATOMIC
     SELECT NULL::regclass, NULL::text, NULL::bool WHERE false;
 END;
 
+-- The functions resolve names through their schema, so a role that can create objects there can run code as the owner.
+-- The installer makes the same checks with its own queries, because it must call nothing in the schema before them.
+CREATE FUNCTION @extschema@.idempotency_schema_problems(namespace oid, owner oid, OUT problem text, OUT repair text)
+RETURNS SETOF record
+LANGUAGE sql STABLE AS $$
+    SELECT format('%s can create objects in schema %I', g.name, n.nspname),
+           format('REVOKE CREATE ON SCHEMA %I FROM %s CASCADE;', n.nspname, g.name)
+      FROM pg_namespace AS n, aclexplode(n.nspacl) AS a, idempotency_grantee(a.grantee) AS g (name)
+     WHERE n.oid = namespace AND a.privilege_type = 'CREATE' AND a.grantee NOT IN (n.nspowner, owner)
+    UNION
+    SELECT format('the tables belong to a superuser, but schema %I belongs to %I', n.nspname, r.rolname),
+           format('ALTER SCHEMA %I OWNER TO %s;', n.nspname, owner::regrole)
+      FROM pg_namespace AS n, pg_database AS d, pg_roles AS r
+     WHERE n.oid = namespace AND d.datname = current_database()
+       AND r.oid = CASE n.nspowner WHEN 'pg_database_owner'::regrole THEN d.datdba ELSE n.nspowner END
+       AND NOT r.rolsuper AND (SELECT o.rolsuper FROM pg_roles AS o WHERE o.oid = owner)
+$$;
+
 CREATE FUNCTION @extschema@.idempotency_installation_problems()
 RETURNS TABLE (table_name text, problem text, rows int8, next_statement text)
 LANGUAGE sql STABLE SET search_path FROM CURRENT SET jit = off SET quote_all_identifiers = off AS $$
@@ -148,4 +166,8 @@ LANGUAGE sql STABLE SET search_path FROM CURRENT SET jit = off SET quote_all_ide
     SELECT s.table_name, format('%s has privileges on the table', s.role), NULL,
            format('REVOKE ALL ON %s FROM %s;', s.target, s.role)
       FROM surplus AS s WHERE s.table_name <> 'account'
+    UNION ALL
+    SELECT NULL, p.problem, NULL, p.repair
+      FROM object AS t, idempotency_schema_problems(quote_ident(current_schema())::regnamespace, t.owner) AS p
+     WHERE t.object = 'TABLE idempotency_record'
 $$;
