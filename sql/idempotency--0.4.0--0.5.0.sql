@@ -83,7 +83,8 @@ DECLARE
         $command$ALTER VIEW @extschema@.idempotency_metrics RESET (check_option)$command$,
         $command$ALTER VIEW @extschema@.idempotency_attention RESET (check_option)$command$,
         $command$ALTER VIEW @extschema@.idempotency_estimate RESET (check_option)$command$,
-        $command$ALTER VIEW @extschema@.idempotency_keys RESET (check_option)$command$
+        $command$ALTER VIEW @extschema@.idempotency_keys RESET (check_option)$command$,
+        $command$ALTER VIEW @extschema@.idempotency_prepared_transaction RESET (check_option)$command$
     ];
 BEGIN
     FOR try IN 1..100 LOOP
@@ -709,7 +710,7 @@ BEGIN ATOMIC
                'Use the subscriber name that the consumers pass to accept_message().'::text,
                'idempotency_invalid_argument'::text)
      WHERE NOT COALESCE(octet_length(name) <= @extschema@.idempotency_limit('max_name_bytes'::text)
-                        AND name ~ '[^ \t\n\f\r]', false);
+                        AND name ~ E'[^ \\t\\n\\f\\r]', false);
     -- On a Citus worker, this look-up raises an error if the table is not distributed.
     SELECT FROM pg_extension AS e
      WHERE CASE WHEN e.extname = 'citus'
@@ -1157,6 +1158,31 @@ BEGIN ATOMIC
                             FROM @extschema@.idempotency_expiry() AS e)
                   FOR UPDATE SKIP LOCKED));
 END;
+
+CREATE OR REPLACE VIEW @extschema@.idempotency_prepared_transaction AS
+    SELECT p.prepared AS since,
+           format('Prepared transaction %L of role %I has written records, and calls with their keys wait for it. %s',
+                  p.gid, p.owner,
+                  CASE WHEN c.is_citus THEN 'It belongs to Citus: never commit it or roll it back manually.'
+                       ELSE 'Ask its transaction manager whether to commit it or roll it back.' END) AS situation,
+           CASE WHEN c.is_citus THEN 'SELECT run_command_on_all_nodes(''SELECT recover_prepared_transactions()'');'
+                -- This is deliberately not valid SQL, so that the operator has to choose between COMMIT and ROLLBACK.
+                ELSE format('COMMIT or ROLLBACK PREPARED %L;', p.gid) END AS next_statement
+      FROM pg_prepared_xacts AS p
+     CROSS JOIN LATERAL (SELECT p.gid ~ '^citus(_[0-9]+){4}$') AS c (is_citus)
+     WHERE p.database = current_database()
+       -- Ignore Citus's transactions for their first second, because every two-phase commit is briefly prepared.
+       AND NOT (c.is_citus AND p.prepared > clock_timestamp() - interval '1 second')
+       AND EXISTS (SELECT FROM pg_locks AS t
+                     JOIN pg_locks AS l ON l.virtualtransaction = t.virtualtransaction
+                    WHERE t.transactionid = p.transaction AND t.granted
+                      AND l.pid IS NULL
+                      AND l.mode = 'RowExclusiveLock'
+                      -- A shard is named after its table, with a numeric suffix. The name may be quoted.
+                      AND regexp_replace(l.relation::regclass::text, '_[0-9]+(?="?$)', '') = ANY (ARRAY[
+                              '@extschema@.idempotency_record'::regclass, '@extschema@.request_result'::regclass,
+                              '@extschema@.processed_message'::regclass, '@extschema@.accepted_message'::regclass,
+                              '@extschema@.accepted_position'::regclass]::text[]));
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_check_worker_rows() RETURNS void
 LANGUAGE sql VOLATILE PARALLEL UNSAFE

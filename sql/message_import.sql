@@ -20,7 +20,7 @@ BEGIN ATOMIC
                'Use the subscriber name that the consumers pass to accept_message().'::text,
                'idempotency_invalid_argument'::text)
      WHERE NOT COALESCE(octet_length(name) <= @extschema@.idempotency_limit('max_name_bytes'::text)
-                        AND name ~ '[^ \t\n\f\r]', false);
+                        AND name ~ E'[^ \\t\\n\\f\\r]', false);
     -- On a Citus worker, this look-up raises an error if the table is not distributed.
     SELECT FROM pg_extension AS e
      WHERE CASE WHEN e.extname = 'citus'

@@ -47,8 +47,8 @@ CREATE VIEW @extschema@.idempotency_prepared_transaction AS
                     WHERE t.transactionid = p.transaction AND t.granted
                       AND l.pid IS NULL
                       AND l.mode = 'RowExclusiveLock'
-                      -- A shard is named after its table, with a numeric suffix.
-                      AND regexp_replace(l.relation::regclass::text, '_[0-9]+$', '') = ANY (ARRAY[
+                      -- A shard is named after its table, with a numeric suffix. The name may be quoted.
+                      AND regexp_replace(l.relation::regclass::text, '_[0-9]+(?="?$)', '') = ANY (ARRAY[
                               '@extschema@.idempotency_record'::regclass, '@extschema@.request_result'::regclass,
                               '@extschema@.processed_message'::regclass, '@extschema@.accepted_message'::regclass,
                               '@extschema@.accepted_position'::regclass]::text[]));

@@ -42,6 +42,8 @@ await "$worker" "SELECT EXISTS ($attention)"
 for node in "${NODES[@]}"; do
     check 'idempotency_attention lists it' "$advice" "$(PGUSER=monitor on "$node" -c "$attention")"
 done
+check '  also with quote_all_identifiers' "$advice" \
+    "$(on "$worker" -c 'SET quote_all_identifiers = on' -c 'SELECT next_statement FROM idempotency_prepared_transaction')"
 check '  but not for a single scope' '' "$(PGUSER=tenant run -c "SELECT * FROM idempotency_read_distributed(
     'idempotency_prepared_transaction') AS p (since timestamptz, situation text, next_statement text)")"
 check 'explain_request gives the same advice' "$advice" \
