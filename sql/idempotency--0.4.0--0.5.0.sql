@@ -84,7 +84,8 @@ DECLARE
         $command$ALTER VIEW @extschema@.idempotency_attention RESET (check_option)$command$,
         $command$ALTER VIEW @extschema@.idempotency_estimate RESET (check_option)$command$,
         $command$ALTER VIEW @extschema@.idempotency_keys RESET (check_option)$command$,
-        $command$ALTER VIEW @extschema@.idempotency_prepared_transaction RESET (check_option)$command$
+        $command$ALTER VIEW @extschema@.idempotency_prepared_transaction RESET (check_option)$command$,
+        $command$LOCK TABLE @extschema@.idempotency_late_transaction$command$
     ];
 BEGIN
     FOR try IN 1..100 LOOP
@@ -148,6 +149,17 @@ BEGIN
     END IF;
 END
 $do$;
+
+-- Covers: TABLE idempotency_late_transaction
+-- Locks: idempotency_late_transaction
+-- The default is set separately, because the start of the transactions that are already listed is not known.
+ALTER TABLE @extschema@.idempotency_late_transaction ADD COLUMN started_at timestamptz;
+ALTER TABLE @extschema@.idempotency_late_transaction ALTER COLUMN started_at SET DEFAULT transaction_timestamp();
+
+-- Covers: INDEX idempotency_late_transaction_period_idx
+CREATE INDEX idempotency_late_transaction_period_idx ON @extschema@.idempotency_late_transaction USING gist (
+    tstzrange(LEAST(started_at, seen_at), seen_at))
+ WHERE started_at IS NOT NULL;
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_require_owner() RETURNS void
 LANGUAGE sql STABLE PARALLEL UNSAFE
@@ -1112,6 +1124,9 @@ BEGIN ATOMIC
      WHERE NOT @extschema@.idempotency_delete_contract(NULL::@extschema@.operation_contract, operation);
 END;
 
+COMMENT ON INDEX @extschema@.idempotency_late_transaction_period_idx IS
+    'Used to look up the transactions that were running when a record was written';
+
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_expiry(
     OUT operation text,
     OUT expired_before timestamptz,
@@ -1131,32 +1146,46 @@ CREATE OR REPLACE FUNCTION @extschema@.idempotency_compact_late_transactions() R
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    -- Merge the rows of committed prepared transactions into ranges, so that the table does not keep growing.
-    -- Transaction IDs wrap around at 2^32, so no range may span more than half of them. Rows that another purge has
-    -- locked are skipped, and their records are not purged yet.
-    WITH committed AS (
-        DELETE FROM @extschema@.idempotency_late_transaction
-         WHERE ctid = ANY (ARRAY(
-                   SELECT l.ctid FROM @extschema@.idempotency_late_transaction AS l
-                    WHERE l.seen_at IS NULL FOR UPDATE SKIP LOCKED))
-        RETURNING transaction_id::text::int8 AS first, COALESCE(last_transaction_id, transaction_id)::text::int8 AS last
+    -- A merged row covers the IDs and the periods of its parts and has their latest time, so merging can only delay a
+    -- purge. One statement replaces the rows, so that every snapshot sees either the parts or the merged row.
+    WITH horizon (now, retained_from) AS MATERIALIZED (
+        SELECT clock_timestamp(), min(e.expired_before) FROM @extschema@.idempotency_expiry() AS e
+    ), candidate AS (
+        -- Rows are merged within a slot of time. Its width is an hour times a power of two, so that slots nest and the
+        -- delays of successive merges do not add up. The width is at most 1/32 of the row's age, and at most an hour
+        -- while a retention has not passed. Committed prepared transactions have no time yet, and share a NULL slot.
+        SELECT l.ctid AS place, l.seen_at IS NULL AS is_unseen,
+               -- Keep a row for at least a year, in case a retention is later set or extended.
+               l.seen_at < LEAST(h.retained_from, h.now - '1 year'::interval) IS TRUE AS is_expired,
+               floor(date_part('epoch', l.seen_at) / w.width) * w.width AS slot,
+               -- IDs wrap around at 2^32, so no range may span more than half of them.
+               l.transaction_id::text::int8 >> 31 AS half, l.started_at IS NULL AS has_only_ids
+          FROM horizon AS h, @extschema@.idempotency_late_transaction AS l,
+               LATERAL (SELECT 3600 * 2 ^ LEAST(
+                            floor(ln(GREATEST(date_part('epoch', h.now) - date_part('epoch', l.seen_at), 1) / 32 / 3600)
+                                  / ln(2::float8)),
+                            CASE WHEN l.seen_at >= h.retained_from THEN 0 ELSE 10 END)) AS w (width)
+         WHERE l.seen_at IS NULL OR l.seen_at < h.now - '10 minutes'::interval
+         -- Bounds the duration of the statement. Later rounds merge the rest.
+         LIMIT 1000000
+    ), locked AS MATERIALIZED (
+        -- Rows that another purge has locked are skipped, and stay in force until it commits.
+        SELECT c.*
+          FROM (SELECT c.*, count(*) OVER (PARTITION BY c.slot, c.half, c.has_only_ids) AS parts
+                  FROM candidate AS c) AS c
+          JOIN @extschema@.idempotency_late_transaction AS l ON l.ctid = c.place
+         WHERE c.parts > 1 OR c.is_unseen OR c.is_expired
+           FOR UPDATE OF l SKIP LOCKED
+    ), part AS (
+        DELETE FROM @extschema@.idempotency_late_transaction AS l USING locked AS c WHERE l.ctid = c.place
+        RETURNING c.is_expired, c.slot, c.half, c.has_only_ids, l.started_at, l.seen_at,
+                  l.transaction_id::text::int8 AS first,
+                  COALESCE(l.last_transaction_id, l.transaction_id)::text::int8 AS last
     )
-    INSERT INTO @extschema@.idempotency_late_transaction (transaction_id, last_transaction_id, seen_at)
-    SELECT min(c.first)::text::xid,
-           CASE WHEN max(c.last) > min(c.first)
-                THEN max(c.last)::text::xid END,
-           clock_timestamp()
-      FROM committed AS c GROUP BY c.first >> 31;
-    -- Delete a row once every current retention has passed since its commit. Keep it for at least a year, in case a
-    -- retention is later set or extended.
-    DELETE FROM @extschema@.idempotency_late_transaction
-     WHERE ctid = ANY (ARRAY(
-               SELECT l.ctid FROM @extschema@.idempotency_late_transaction AS l
-                WHERE l.seen_at < (
-                          SELECT LEAST(min(e.expired_before),
-                                       @extschema@.idempotency_before('1 year'::interval, '0'::interval))
-                            FROM @extschema@.idempotency_expiry() AS e)
-                  FOR UPDATE SKIP LOCKED));
+    INSERT INTO @extschema@.idempotency_late_transaction (transaction_id, last_transaction_id, started_at, seen_at)
+    SELECT min(p.first)::text::xid, NULLIF(max(p.last), min(p.first))::text::xid, min(p.started_at),
+           COALESCE(max(p.seen_at), clock_timestamp())
+      FROM part AS p WHERE NOT p.is_expired GROUP BY p.slot, p.half, p.has_only_ids;
 END;
 
 CREATE OR REPLACE VIEW @extschema@.idempotency_prepared_transaction AS
@@ -1415,12 +1444,24 @@ CREATE OR REPLACE VIEW @extschema@.idempotency_estimate WITH (security_barrier) 
                @extschema@.idempotency_before(c.retention, c.tombstone_retention) AS forgotten_before
           FROM @extschema@.operation_contract AS c
          WHERE c.retention IS NOT NULL
+    ), late AS NOT MATERIALIZED (
+        -- The SQL edition's table has no column started_at, so there the name refers to the NULL.
+        SELECT l.*
+          FROM (SELECT NULL::timestamptz) AS absent (started_at),
+               LATERAL (SELECT transaction_id, last_transaction_id, started_at, seen_at
+                          FROM @extschema@.idempotency_late_transaction) AS l
     )
     SELECT g.operation,
            round(g.records * w.weight)::int8 AS records,
            round(d.records * w.weight)::int8 AS expired_records,
            clock_timestamp() - make_interval(secs => date_part('epoch', d.overdue)) AS expired_since,
-           (pg_total_relation_size(g.relation)::numeric * g.size / sum(g.size) OVER (PARTITION BY g.relation)
+           -- The late transactions are divided among the tables in proportion to their heaps.
+           ((pg_total_relation_size(g.relation)
+             + (SELECT pg_total_relation_size('@extschema@.idempotency_late_transaction'))::numeric
+               * pg_relation_size(g.relation)
+               / (SELECT GREATEST(1, sum(pg_relation_size(t.relation)))
+                    FROM (SELECT DISTINCT s.relation FROM sample AS s) AS t))
+            * g.size / sum(g.size) OVER (PARTITION BY g.relation)
             + COALESCE((SELECT pg_total_relation_size('@extschema@.idempotency_attempt_history'))::numeric
                        * g.attempts / NULLIF(sum(g.attempts) OVER (), 0), 0))::int8 AS size_bytes
       FROM unnest(ARRAY(
@@ -1438,8 +1479,8 @@ CREATE OR REPLACE VIEW @extschema@.idempotency_estimate WITH (security_barrier) 
            SELECT count(*), max(CASE WHEN NOT isfinite(f.completed_at) THEN clock_timestamp() - e.expired_before
                                      WHEN f.state = 'gone' THEN e.forgotten_before - f.completed_at
                                      ELSE e.expired_before - f.completed_at END)
-             -- As in a purge, retention counts from a late transaction's commit. Tombstones are exempt, because they
-             -- have a new xmin.
+             -- As in a purge, retention counts from a late transaction's commit, by the rule of
+             -- idempotency_visible_at(), which readers may not call. A tombstone already has that time.
              FROM (SELECT r.state, CASE WHEN r.state = 'gone' THEN r.completed_at ELSE GREATEST(r.completed_at,
                               -- Skip commit timestamps on a standby, where they depend on the primary's setting.
                               CASE WHEN (SELECT current_setting('track_commit_timestamp')::bool
@@ -1447,12 +1488,18 @@ CREATE OR REPLACE VIEW @extschema@.idempotency_estimate WITH (security_barrier) 
                                    THEN pg_xact_commit_timestamp(r.writer) END,
                               CASE WHEN EXISTS (SELECT FROM @extschema@.idempotency_late_transaction)
                                    THEN (SELECT max(COALESCE(l.seen_at, 'infinity'))
-                                           FROM @extschema@.idempotency_late_transaction AS l
-                                          WHERE l.transaction_id = r.writer
-                                             OR l.last_transaction_id IS NOT NULL
-                                                AND int8range(l.transaction_id::text::int8,
-                                                              l.last_transaction_id::text::int8, '[]')
-                                                    @> r.writer::text::int8) END) END
+                                           FROM late AS l
+                                          WHERE l.started_at IS NOT NULL
+                                                AND tstzrange(LEAST(l.started_at, l.seen_at), l.seen_at)
+                                                    @> r.completed_at
+                                             OR (l.transaction_id = r.writer
+                                                 OR l.last_transaction_id IS NOT NULL
+                                                    AND int8range(l.transaction_id::text::int8,
+                                                                  l.last_transaction_id::text::int8, '[]')
+                                                        @> r.writer::text::int8)
+                                                AND (l.started_at IS NULL
+                                                     OR (SELECT pg_snapshot_xmax(pg_current_snapshot())
+                                                                < '4294967296'))) END) END
                      FROM unnest(g.states, g.times, g.writers) AS r (state, completed_at, writer)
                    OFFSET 0) AS f (state, completed_at)
             WHERE @extschema@.idempotency_fate(f.state, f.completed_at, e.expired_before,
@@ -1561,6 +1608,9 @@ CREATE OR REPLACE VIEW @extschema@.idempotency_metrics WITH (security_barrier) A
       LEFT JOIN estimate AS e ON e.operation = o.operation
       LEFT JOIN @extschema@.operation_contract AS k ON k.operation = o.operation
      WHERE (SELECT @extschema@.idempotency_has_access('read'::text, NULL::text));
+
+COMMENT ON COLUMN @extschema@.idempotency_metrics.size_bytes IS
+    'Estimated size of the records, with their indexes, the history of attempts and a share of the late transactions';
 
 CREATE OR REPLACE FUNCTION @extschema@.explain_request(
     scope text,
@@ -1707,6 +1757,97 @@ BEGIN ATOMIC
      ORDER BY t.n;
 END;
 
+CREATE FUNCTION @extschema@.idempotency_size_on_all_nodes(local_table regclass) RETURNS int8
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $function$
+BEGIN
+    IF to_regclass('pg_catalog.pg_dist_node') IS NULL THEN
+        RETURN pg_total_relation_size(local_table);
+    END IF;
+    RETURN (SELECT COALESCE(sum(r.result::int8) FILTER (WHERE r.success), 0)
+              FROM run_command_on_all_nodes(format('SELECT pg_catalog.pg_total_relation_size(%L)', local_table)) AS r);
+END
+$function$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_size_on_all_nodes(regclass) IS
+    'Internal: size of a table that each node has for itself, summed over the nodes that can be reached';
+
+CREATE FUNCTION @extschema@.idempotency_visible_at(writer xid, stored_at timestamptz) RETURNS timestamptz
+LANGUAGE sql STABLE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT GREATEST(stored_at, max(COALESCE(l.seen_at, 'infinity')),
+                    CASE WHEN current_setting('track_commit_timestamp')::bool AND NOT pg_is_in_recovery()
+                         THEN pg_xact_commit_timestamp(writer) END)
+      FROM @extschema@.idempotency_late_transaction AS l
+     WHERE l.started_at IS NOT NULL AND tstzrange(LEAST(l.started_at, l.seen_at), l.seen_at) @> stored_at
+        OR (l.transaction_id = writer
+            OR l.last_transaction_id IS NOT NULL
+               AND int8range(l.transaction_id::text::int8, l.last_transaction_id::text::int8, '[]')
+                   @> writer::text::int8)
+           AND (l.started_at IS NULL OR (SELECT pg_snapshot_xmax(pg_current_snapshot()) < '4294967296'));
+END;
+
+COMMENT ON FUNCTION @extschema@.idempotency_visible_at(xid, timestamptz) IS
+    'Internal: time from which the retention of a record on this node counts, given its xmin and its stored time';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_visible_since(writer xid) RETURNS timestamptz
+LANGUAGE sql STABLE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT @extschema@.idempotency_visible_at(writer, NULL::timestamptz);
+END;
+
+COMMENT ON FUNCTION @extschema@.idempotency_visible_since(xid) IS
+    'Internal: like idempotency_visible_at() without a stored time, for the statements of earlier versions';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_shard_expressions(records regclass, operations text[]) RETURNS TABLE (
+    built_in text,
+    time_column text,
+    mark_gone text,
+    has_retention bool,
+    cutoff text,
+    retained_from text,
+    stored_fate text,
+    fate text
+)
+LANGUAGE sql VOLATILE PARALLEL UNSAFE ROWS 1
+SET search_path = pg_catalog, pg_temp
+SET DateStyle = ISO
+BEGIN ATOMIC
+    SELECT t.built_in, t.completed_at, t.mark_gone, e.has_retention,
+           format('CASE WHEN %s = ''gone'' THEN %s ELSE %s END', record_state, e.forgotten, e.expired), retained_from,
+           format('%s.idempotency_fate(%s, r.%I, %s, %s)',
+                  schema, record_state, t.completed_at, e.expired, e.forgotten),
+           format('%s.idempotency_fate(%s, %s, %s, %s)', schema, record_state, retained_from, e.expired, e.forgotten)
+      FROM pg_class AS c
+      JOIN @extschema@.idempotency_record_tables() AS t ON t.table_name = c.relname
+     CROSS JOIN concat(c.relnamespace::regnamespace) AS schema
+     CROSS JOIN replace(t.state, '{schema}', schema) AS record_state
+     CROSS JOIN LATERAL (
+           SELECT count(*) > 0, array_agg(x.expired_before ORDER BY x.n), array_agg(x.forgotten_before ORDER BY x.n),
+                  -- An expression for the position of a record's operation in these arrays, which avoids testing each
+                  -- operation.
+                  CASE WHEN t.built_in IS NULL
+                       THEN format('(%L::jsonb ->> r.operation)::int4', jsonb_object_agg(x.operation, x.n))
+                       ELSE format('CASE WHEN %s THEN 1 END',
+                                   replace(t.is_of_operation, 't.operation', quote_literal(t.built_in))) END
+             FROM (SELECT x.*, row_number() OVER () AS n
+                     FROM @extschema@.idempotency_expiry() AS x
+                    WHERE COALESCE(x.operation = t.built_in,
+                                   x.operation <> ALL (SELECT @extschema@.idempotency_built_in_operations()))
+                      AND (operations IS NULL OR x.operation = ANY (operations))) AS x
+           ) AS a (has_retention, expired, forgotten, position)
+     CROSS JOIN LATERAL (
+           SELECT a.has_retention, format('(%L::timestamptz[])[%s]', a.expired, a.position),
+                  format('(%L::timestamptz[])[%s]', a.forgotten, a.position)) AS e (has_retention, expired, forgotten)
+     CROSS JOIN format('GREATEST(r.%1$I, CASE WHEN r.%1$I < %2$s AND %3$s <> ''gone'' '
+                       'THEN %4$s.idempotency_visible_at(r.xmin, r.%1$I) END)',
+                       t.completed_at, e.expired, record_state, schema) AS retained_from
+     WHERE c.oid = COALESCE(pg_partition_root(records), records);
+END;
+
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_begin_shard_round(records regclass) RETURNS int8
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -1811,7 +1952,12 @@ BEGIN ATOMIC
                CASE WHEN t.built_in IS NULL
                     THEN '100 + COALESCE(pg_column_size(r.request), 0) + COALESCE(pg_column_size(r.response), 0)'
                     ELSE '1' END,
-               weight, s.total_bytes, 100 / weight,
+               weight,
+               -- The late transactions are divided among the tables in proportion to their heaps.
+               s.total_bytes + COALESCE(s.heap_bytes / NULLIF(sum(s.heap_bytes) OVER (), 0) * (
+                   SELECT @extschema@.idempotency_size_on_all_nodes(
+                              '@extschema@.idempotency_late_transaction'::regclass)), 0),
+               100 / weight,
                CASE WHEN t.built_in IS NULL THEN 'r.attempt' ELSE '0' END, history.total_bytes)
       FROM caller AS c, @extschema@.idempotency_record_tables() AS t,
            to_regclass(format('%s.%I', c.schema, t.table_name)) AS records,
@@ -2067,6 +2213,26 @@ DROP FUNCTION IF EXISTS @extschema@.idempotency_call_counts_0_4();
 -- On a Citus cluster, replaced views must read the shards as the table owner again.
 SELECT @extschema@.idempotency_distribute_views()
  WHERE @extschema@.idempotency_is_distributed('@extschema@.idempotency_grant_change'::regclass);
+
+-- The owner may have altered or replaced a released table, so missing objects are skipped.
+DO $do$
+DECLARE
+    command text;
+BEGIN
+    FOREACH command IN ARRAY ARRAY[
+        $command$COMMENT ON COLUMN @extschema@.idempotency_late_transaction.last_transaction_id IS
+    'Last transaction ID of a range: subtransactions, or transactions that a purge has merged; NULL for a single one'$command$,
+        $command$COMMENT ON COLUMN @extschema@.idempotency_late_transaction.started_at IS
+    'Time at which the transaction, or the earliest of a range, started; NULL if it was recorded before version 0.5.0'$command$
+    ]::text[] LOOP
+        BEGIN
+            EXECUTE command;
+        EXCEPTION WHEN undefined_table OR undefined_column OR undefined_object OR wrong_object_type THEN
+            NULL;
+        END;
+    END LOOP;
+END
+$do$;
 
 -- New objects get the owners and privileges of a fresh installation, regardless of who runs the update and of default
 -- privileges. Only the table owner gets privileges here: pg_dump omits grants that an extension script makes, so the

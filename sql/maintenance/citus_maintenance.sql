@@ -19,6 +19,21 @@ $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_table_sizes(regclass) IS
     'Internal: size of a table or of all its shards, without and with indexes and TOAST';
 
+CREATE FUNCTION @extschema@.idempotency_size_on_all_nodes(local_table regclass) RETURNS int8
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $function$
+BEGIN
+    IF to_regclass('pg_catalog.pg_dist_node') IS NULL THEN
+        RETURN pg_total_relation_size(local_table);
+    END IF;
+    RETURN (SELECT COALESCE(sum(r.result::int8) FILTER (WHERE r.success), 0)
+              FROM run_command_on_all_nodes(format('SELECT pg_catalog.pg_total_relation_size(%L)', local_table)) AS r);
+END
+$function$;
+COMMENT ON FUNCTION @extschema@.idempotency_size_on_all_nodes(regclass) IS
+    'Internal: size of a table that each node has for itself, summed over the nodes that can be reached';
+
 CREATE FUNCTION @extschema@.idempotency_query_shards(records regclass, query text) RETURNS SETOF int8
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE ROWS 32
 SET search_path = pg_catalog, pg_temp
@@ -49,20 +64,36 @@ COMMENT ON FUNCTION @extschema@.idempotency_query_shards(regclass, text) IS
     'Internal: runs a query that returns one number on each shard of a table, or on the table if it has no shards; '
     'the query is a format string for the name';
 
+-- A late transaction may have written any record whose stored time lies in its period. This rule survives a rewrite of
+-- the table, which changes xmin. IDs also find records that were written with a past time, but only until the first
+-- wraparound: after it, merged ranges would cover the xmin of every older record again and again, and it would never be
+-- purged. Rows without a period have nothing but their IDs.
+CREATE FUNCTION @extschema@.idempotency_visible_at(writer xid, stored_at timestamptz) RETURNS timestamptz
+LANGUAGE sql STABLE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT GREATEST(stored_at, max(COALESCE(l.seen_at, 'infinity')),
+                    CASE WHEN current_setting('track_commit_timestamp')::bool AND NOT pg_is_in_recovery()
+                         THEN pg_xact_commit_timestamp(writer) END)
+      FROM @extschema@.idempotency_late_transaction AS l
+     WHERE l.started_at IS NOT NULL AND tstzrange(LEAST(l.started_at, l.seen_at), l.seen_at) @> stored_at
+        OR (l.transaction_id = writer
+            OR l.last_transaction_id IS NOT NULL
+               AND int8range(l.transaction_id::text::int8, l.last_transaction_id::text::int8, '[]')
+                   @> writer::text::int8)
+           AND (l.started_at IS NULL OR (SELECT pg_snapshot_xmax(pg_current_snapshot()) < '4294967296'));
+END;
+COMMENT ON FUNCTION @extschema@.idempotency_visible_at(xid, timestamptz) IS
+    'Internal: time from which the retention of a record on this node counts, given its xmin and its stored time';
+
 CREATE FUNCTION @extschema@.idempotency_visible_since(writer xid) RETURNS timestamptz
 LANGUAGE sql STABLE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    SELECT GREATEST(max(COALESCE(l.seen_at, 'infinity')),
-                    CASE WHEN current_setting('track_commit_timestamp')::bool AND NOT pg_is_in_recovery()
-                         THEN pg_xact_commit_timestamp(writer) END)
-      FROM @extschema@.idempotency_late_transaction AS l
-     WHERE l.transaction_id = writer
-        OR l.last_transaction_id IS NOT NULL
-           AND int8range(l.transaction_id::text::int8, l.last_transaction_id::text::int8, '[]') @> writer::text::int8;
+    SELECT @extschema@.idempotency_visible_at(writer, NULL::timestamptz);
 END;
 COMMENT ON FUNCTION @extschema@.idempotency_visible_since(xid) IS
-    'Internal: time at which the records of a transaction on this node became visible; NULL if it was not recorded';
+    'Internal: like idempotency_visible_at() without a stored time, for the statements of earlier versions';
 
 -- The retentions are written into the expressions as constants, because Citus allows only immutable functions of
 -- columns in UPDATE and DELETE.
@@ -107,7 +138,7 @@ BEGIN ATOMIC
            SELECT a.has_retention, format('(%L::timestamptz[])[%s]', a.expired, a.position),
                   format('(%L::timestamptz[])[%s]', a.forgotten, a.position)) AS e (has_retention, expired, forgotten)
      CROSS JOIN format('GREATEST(r.%1$I, CASE WHEN r.%1$I < %2$s AND %3$s <> ''gone'' '
-                       'THEN %4$s.idempotency_visible_since(r.xmin) END)',
+                       'THEN %4$s.idempotency_visible_at(r.xmin, r.%1$I) END)',
                        t.completed_at, e.expired, record_state, schema) AS retained_from
      WHERE c.oid = COALESCE(pg_partition_root(records), records);
 END;

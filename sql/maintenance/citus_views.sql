@@ -104,7 +104,12 @@ BEGIN ATOMIC
                CASE WHEN t.built_in IS NULL
                     THEN '100 + COALESCE(pg_column_size(r.request), 0) + COALESCE(pg_column_size(r.response), 0)'
                     ELSE '1' END,
-               weight, s.total_bytes, 100 / weight,
+               weight,
+               -- The late transactions are divided among the tables in proportion to their heaps.
+               s.total_bytes + COALESCE(s.heap_bytes / NULLIF(sum(s.heap_bytes) OVER (), 0) * (
+                   SELECT @extschema@.idempotency_size_on_all_nodes(
+                              '@extschema@.idempotency_late_transaction'::regclass)), 0),
+               100 / weight,
                CASE WHEN t.built_in IS NULL THEN 'r.attempt' ELSE '0' END, history.total_bytes)
       FROM caller AS c, @extschema@.idempotency_record_tables() AS t,
            to_regclass(format('%s.%I', c.schema, t.table_name)) AS records,

@@ -121,7 +121,7 @@ COMMENT ON COLUMN @extschema@.idempotency_metrics.expired_records IS
     'Estimated number of expired records that are not purged';
 COMMENT ON COLUMN @extschema@.idempotency_metrics.expired_age_seconds IS 'Time since the oldest of them has expired';
 COMMENT ON COLUMN @extschema@.idempotency_metrics.size_bytes IS
-    'Estimated size of the records, with their indexes and the history of attempts';
+    'Estimated size of the records, with their indexes, the history of attempts and a share of the late transactions';
 COMMENT ON COLUMN @extschema@.idempotency_metrics.counted_since IS
     'Start of the _total counters; NULL if nothing was counted';
 COMMENT ON COLUMN @extschema@.idempotency_metrics.not_counted_because IS 'Reason why the _total columns are NULL';

@@ -47,32 +47,46 @@ CREATE FUNCTION @extschema@.idempotency_compact_late_transactions() RETURNS void
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    -- Merge the rows of committed prepared transactions into ranges, so that the table does not keep growing.
-    -- Transaction IDs wrap around at 2^32, so no range may span more than half of them. Rows that another purge has
-    -- locked are skipped, and their records are not purged yet.
-    WITH committed AS (
-        DELETE FROM @extschema@.idempotency_late_transaction
-         WHERE ctid = ANY (ARRAY(
-                   SELECT l.ctid FROM @extschema@.idempotency_late_transaction AS l
-                    WHERE l.seen_at IS NULL FOR UPDATE SKIP LOCKED))
-        RETURNING transaction_id::text::int8 AS first, COALESCE(last_transaction_id, transaction_id)::text::int8 AS last
+    -- A merged row covers the IDs and the periods of its parts and has their latest time, so merging can only delay a
+    -- purge. One statement replaces the rows, so that every snapshot sees either the parts or the merged row.
+    WITH horizon (now, retained_from) AS MATERIALIZED (
+        SELECT clock_timestamp(), min(e.expired_before) FROM @extschema@.idempotency_expiry() AS e
+    ), candidate AS (
+        -- Rows are merged within a slot of time. Its width is an hour times a power of two, so that slots nest and the
+        -- delays of successive merges do not add up. The width is at most 1/32 of the row's age, and at most an hour
+        -- while a retention has not passed. Committed prepared transactions have no time yet, and share a NULL slot.
+        SELECT l.ctid AS place, l.seen_at IS NULL AS is_unseen,
+               -- Keep a row for at least a year, in case a retention is later set or extended.
+               l.seen_at < LEAST(h.retained_from, h.now - '1 year'::interval) IS TRUE AS is_expired,
+               floor(date_part('epoch', l.seen_at) / w.width) * w.width AS slot,
+               -- IDs wrap around at 2^32, so no range may span more than half of them.
+               l.transaction_id::text::int8 >> 31 AS half, l.started_at IS NULL AS has_only_ids
+          FROM horizon AS h, @extschema@.idempotency_late_transaction AS l,
+               LATERAL (SELECT 3600 * 2 ^ LEAST(
+                            floor(ln(GREATEST(date_part('epoch', h.now) - date_part('epoch', l.seen_at), 1) / 32 / 3600)
+                                  / ln(2::float8)),
+                            CASE WHEN l.seen_at >= h.retained_from THEN 0 ELSE 10 END)) AS w (width)
+         WHERE l.seen_at IS NULL OR l.seen_at < h.now - '10 minutes'::interval
+         -- Bounds the duration of the statement. Later rounds merge the rest.
+         LIMIT 1000000
+    ), locked AS MATERIALIZED (
+        -- Rows that another purge has locked are skipped, and stay in force until it commits.
+        SELECT c.*
+          FROM (SELECT c.*, count(*) OVER (PARTITION BY c.slot, c.half, c.has_only_ids) AS parts
+                  FROM candidate AS c) AS c
+          JOIN @extschema@.idempotency_late_transaction AS l ON l.ctid = c.place
+         WHERE c.parts > 1 OR c.is_unseen OR c.is_expired
+           FOR UPDATE OF l SKIP LOCKED
+    ), part AS (
+        DELETE FROM @extschema@.idempotency_late_transaction AS l USING locked AS c WHERE l.ctid = c.place
+        RETURNING c.is_expired, c.slot, c.half, c.has_only_ids, l.started_at, l.seen_at,
+                  l.transaction_id::text::int8 AS first,
+                  COALESCE(l.last_transaction_id, l.transaction_id)::text::int8 AS last
     )
-    INSERT INTO @extschema@.idempotency_late_transaction (transaction_id, last_transaction_id, seen_at)
-    SELECT min(c.first)::text::xid,
-           CASE WHEN max(c.last) > min(c.first)
-                THEN max(c.last)::text::xid END,
-           clock_timestamp()
-      FROM committed AS c GROUP BY c.first >> 31;
-    -- Delete a row once every current retention has passed since its commit. Keep it for at least a year, in case a
-    -- retention is later set or extended.
-    DELETE FROM @extschema@.idempotency_late_transaction
-     WHERE ctid = ANY (ARRAY(
-               SELECT l.ctid FROM @extschema@.idempotency_late_transaction AS l
-                WHERE l.seen_at < (
-                          SELECT LEAST(min(e.expired_before),
-                                       @extschema@.idempotency_before('1 year'::interval, '0'::interval))
-                            FROM @extschema@.idempotency_expiry() AS e)
-                  FOR UPDATE SKIP LOCKED));
+    INSERT INTO @extschema@.idempotency_late_transaction (transaction_id, last_transaction_id, started_at, seen_at)
+    SELECT min(p.first)::text::xid, NULLIF(max(p.last), min(p.first))::text::xid, min(p.started_at),
+           COALESCE(max(p.seen_at), clock_timestamp())
+      FROM part AS p WHERE NOT p.is_expired GROUP BY p.slot, p.half, p.has_only_ids;
 END;
 COMMENT ON FUNCTION @extschema@.idempotency_compact_late_transactions() IS
     'Internal: merges and deletes rows of idempotency_late_transaction, without waiting';

@@ -3,7 +3,9 @@
 CREATE TABLE @extschema@.idempotency_late_transaction (
     transaction_id xid NOT NULL,
     seen_at timestamptz,
-    last_transaction_id xid
+    last_transaction_id xid,
+    -- A default, so that sessions with the library of an earlier version fill the column too.
+    started_at timestamptz DEFAULT transaction_timestamp()
 );
 -- The table has no primary key, because transaction IDs are reused, but a publication FOR ALL TABLES needs a replica
 -- identity.
@@ -13,6 +15,10 @@ CREATE INDEX idempotency_late_transaction_transaction_id_idx ON @extschema@.idem
 CREATE INDEX idempotency_late_transaction_range_idx ON @extschema@.idempotency_late_transaction USING gist (
     int8range(transaction_id::text::int8, last_transaction_id::text::int8, '[]'))
  WHERE last_transaction_id IS NOT NULL;
+-- LEAST keeps the range valid if the clock was set back.
+CREATE INDEX idempotency_late_transaction_period_idx ON @extschema@.idempotency_late_transaction USING gist (
+    tstzrange(LEAST(started_at, seen_at), seen_at))
+ WHERE started_at IS NOT NULL;
 CREATE TRIGGER idempotency_late_transaction_replicated
     BEFORE INSERT OR UPDATE OR DELETE ON @extschema@.idempotency_late_transaction
     FOR EACH ROW EXECUTE FUNCTION @extschema@.idempotency_keep_local();
@@ -27,11 +33,14 @@ COMMENT ON COLUMN @extschema@.idempotency_late_transaction.transaction_id IS
 COMMENT ON COLUMN @extschema@.idempotency_late_transaction.seen_at IS
     'Time at which the records became visible; NULL for a prepared transaction until a purge finds it committed';
 COMMENT ON COLUMN @extschema@.idempotency_late_transaction.last_transaction_id IS
-    'Last transaction ID of a range: subtransactions, or prepared transactions that a purge has found committed; NULL '
-    'for a single one';
+    'Last transaction ID of a range: subtransactions, or transactions that a purge has merged; NULL for a single one';
+COMMENT ON COLUMN @extschema@.idempotency_late_transaction.started_at IS
+    'Time at which the transaction, or the earliest of a range, started; NULL if it was recorded before version 0.5.0';
 COMMENT ON INDEX @extschema@.idempotency_late_transaction_transaction_id_idx IS
     'Used to look up the transaction that has written a record';
 COMMENT ON INDEX @extschema@.idempotency_late_transaction_range_idx IS 'Used for the same look-up in ranges';
+COMMENT ON INDEX @extschema@.idempotency_late_transaction_period_idx IS
+    'Used to look up the transactions that were running when a record was written';
 COMMENT ON TRIGGER idempotency_late_transaction_replicated ON @extschema@.idempotency_late_transaction IS
     'Skips replicated rows: transaction IDs are those of this server';
 

@@ -152,12 +152,24 @@ CREATE VIEW @extschema@.idempotency_estimate WITH (security_barrier) AS
                @extschema@.idempotency_before(c.retention, c.tombstone_retention) AS forgotten_before
           FROM @extschema@.operation_contract AS c
          WHERE c.retention IS NOT NULL
+    ), late AS NOT MATERIALIZED (
+        -- The SQL edition's table has no column started_at, so there the name refers to the NULL.
+        SELECT l.*
+          FROM (SELECT NULL::timestamptz) AS absent (started_at),
+               LATERAL (SELECT transaction_id, last_transaction_id, started_at, seen_at
+                          FROM @extschema@.idempotency_late_transaction) AS l
     )
     SELECT g.operation,
            round(g.records * w.weight)::int8 AS records,
            round(d.records * w.weight)::int8 AS expired_records,
            clock_timestamp() - make_interval(secs => date_part('epoch', d.overdue)) AS expired_since,
-           (pg_total_relation_size(g.relation)::numeric * g.size / sum(g.size) OVER (PARTITION BY g.relation)
+           -- The late transactions are divided among the tables in proportion to their heaps.
+           ((pg_total_relation_size(g.relation)
+             + (SELECT pg_total_relation_size('@extschema@.idempotency_late_transaction'))::numeric
+               * pg_relation_size(g.relation)
+               / (SELECT GREATEST(1, sum(pg_relation_size(t.relation)))
+                    FROM (SELECT DISTINCT s.relation FROM sample AS s) AS t))
+            * g.size / sum(g.size) OVER (PARTITION BY g.relation)
             + COALESCE((SELECT pg_total_relation_size('@extschema@.idempotency_attempt_history'))::numeric
                        * g.attempts / NULLIF(sum(g.attempts) OVER (), 0), 0))::int8 AS size_bytes
       FROM unnest(ARRAY(
@@ -175,8 +187,8 @@ CREATE VIEW @extschema@.idempotency_estimate WITH (security_barrier) AS
            SELECT count(*), max(CASE WHEN NOT isfinite(f.completed_at) THEN clock_timestamp() - e.expired_before
                                      WHEN f.state = 'gone' THEN e.forgotten_before - f.completed_at
                                      ELSE e.expired_before - f.completed_at END)
-             -- As in a purge, retention counts from a late transaction's commit. Tombstones are exempt, because they
-             -- have a new xmin.
+             -- As in a purge, retention counts from a late transaction's commit, by the rule of
+             -- idempotency_visible_at(), which readers may not call. A tombstone already has that time.
              FROM (SELECT r.state, CASE WHEN r.state = 'gone' THEN r.completed_at ELSE GREATEST(r.completed_at,
                               -- Skip commit timestamps on a standby, where they depend on the primary's setting.
                               CASE WHEN (SELECT current_setting('track_commit_timestamp')::bool
@@ -184,12 +196,18 @@ CREATE VIEW @extschema@.idempotency_estimate WITH (security_barrier) AS
                                    THEN pg_xact_commit_timestamp(r.writer) END,
                               CASE WHEN EXISTS (SELECT FROM @extschema@.idempotency_late_transaction)
                                    THEN (SELECT max(COALESCE(l.seen_at, 'infinity'))
-                                           FROM @extschema@.idempotency_late_transaction AS l
-                                          WHERE l.transaction_id = r.writer
-                                             OR l.last_transaction_id IS NOT NULL
-                                                AND int8range(l.transaction_id::text::int8,
-                                                              l.last_transaction_id::text::int8, '[]')
-                                                    @> r.writer::text::int8) END) END
+                                           FROM late AS l
+                                          WHERE l.started_at IS NOT NULL
+                                                AND tstzrange(LEAST(l.started_at, l.seen_at), l.seen_at)
+                                                    @> r.completed_at
+                                             OR (l.transaction_id = r.writer
+                                                 OR l.last_transaction_id IS NOT NULL
+                                                    AND int8range(l.transaction_id::text::int8,
+                                                                  l.last_transaction_id::text::int8, '[]')
+                                                        @> r.writer::text::int8)
+                                                AND (l.started_at IS NULL
+                                                     OR (SELECT pg_snapshot_xmax(pg_current_snapshot())
+                                                                < '4294967296'))) END) END
                      FROM unnest(g.states, g.times, g.writers) AS r (state, completed_at, writer)
                    OFFSET 0) AS f (state, completed_at)
             WHERE @extschema@.idempotency_fate(f.state, f.completed_at, e.expired_before,

@@ -36,6 +36,17 @@ BEGIN
 END
 $do$;
 
+-- Covers: TABLE idempotency_late_transaction
+-- Locks: idempotency_late_transaction
+-- The default is set separately, because the start of the transactions that are already listed is not known.
+ALTER TABLE @extschema@.idempotency_late_transaction ADD COLUMN started_at timestamptz;
+ALTER TABLE @extschema@.idempotency_late_transaction ALTER COLUMN started_at SET DEFAULT transaction_timestamp();
+
+-- Covers: INDEX idempotency_late_transaction_period_idx
+CREATE INDEX idempotency_late_transaction_period_idx ON @extschema@.idempotency_late_transaction USING gist (
+    tstzrange(LEAST(started_at, seen_at), seen_at))
+ WHERE started_at IS NOT NULL;
+
 -- Derived definitions run here.
 
 DROP FUNCTION IF EXISTS @extschema@.idempotency_call_counts_0_4();

@@ -1,7 +1,7 @@
 //! Lists in `idempotency_late_transaction` the transactions that commit long after the timestamps in their records.
 //!
 //! Retention is measured from the time when a record became visible, but a row does not store its commit time. A purge
-//! therefore looks up the record's `xmin` in that table.
+//! therefore looks up the record's timestamp and `xmin` in that table.
 
 use crate::pg::memory::allocator;
 use crate::pg::spi::{self, StatementRun};

@@ -58,6 +58,19 @@ on_every_node -c "UPDATE idempotency_late_transaction SET seen_at = seen_at - in
 check '  and its tombstone gets that time' $'1\n31' "$(as_operator -c 'SELECT purge_idempotency_batch(10)' \
     -c "SELECT date_part('day', now() - completed_at) FROM idempotency_keys WHERE scope = 'late'")"
 
+# Two transactions on a worker ran for 40 days. The record's xmin is not among their IDs, as after a rewrite.
+worker=$(worker_of accepted_message late)
+on "$worker" -c "INSERT INTO accepted_message VALUES ('late', 'rewritten', '1', NULL, now() - interval '35 days');
+    INSERT INTO idempotency_late_transaction (transaction_id, started_at, seen_at)
+    SELECT n::text::xid, now() - interval '40 days', now() - interval '1 day' FROM generate_series(10, 11) AS n"
+check 'a record that was written during a late transaction is retained' 0 "$(as_operator -c 'SELECT purge_idempotency_batch(10)')"
+check '  and the worker has merged the transactions' '10|11' \
+    "$(on "$worker" -c "SELECT transaction_id, last_transaction_id FROM idempotency_late_transaction WHERE transaction_id::text::int8 < 12")"
+run -c "DELETE FROM accepted_message WHERE message_id = 'rewritten'"
+check 'size_bytes counts the late transactions of all nodes' t "$(as_keeper -c "SELECT abs(sum(size_bytes) - (
+    SELECT sum(citus_total_relation_size(t)) FROM unnest('{idempotency_record,idempotency_attempt_history,request_result,processed_message,accepted_message}'::regclass[]) AS t) - (
+    SELECT sum(result::int8) FROM run_command_on_all_nodes('SELECT pg_total_relation_size(''idempotency.idempotency_late_transaction'')'))) < 65536 FROM idempotency_metrics")"
+
 check 'an erased record gets the current time' $'t\nt' "$(as_operator -c "SELECT forget_request('4', 'pay:v1', '1')" -c "SELECT
     completed_at BETWEEN now() - interval '1 hour' AND now() FROM idempotency_keys WHERE (scope, operation, request_key) = ('4', 'pay:v1', '1')")"
 

@@ -227,10 +227,12 @@ impl<'a> Store<'a> {
             ctid(end, 0),
             Value::Int(max_rows),
         ];
+        let late = self.installation.late_transactions()?.oid;
         let features = Features {
             commit_timestamps: setting::value(c"track_commit_timestamp")
                 .is_some_and(|on| on == b"on"),
-            late_ranges: purge::has_ranges(self.installation.late_transactions()?.oid),
+            late_ranges: purge::has_ranges(late),
+            late_periods: purge::has_periods(late),
             summaries,
         };
         let step = purge::step(&claimed.table, &self.installation.schema, features);

@@ -148,6 +148,8 @@ pub struct Features {
     pub commit_timestamps: bool,
     /// Whether `idempotency_late_transaction` can store ranges of transaction IDs; see [`has_ranges`].
     pub late_ranges: bool,
+    /// Whether that table stores the start of each transaction; see [`has_periods`].
+    pub late_periods: bool,
     pub summaries: bool,
 }
 
@@ -167,8 +169,8 @@ const ARE_POSITIVE: &str = "LEAST(pg_catalog.date_part('epoch', c.retention), \
 /// unchanged. The scan must follow ctid order and stop at the limit, so `OFFSET 0` keeps the planner from using an
 /// index that a DBA has added.
 ///
-/// If a record's `xmin` is listed in `idempotency_late_transaction`, that transaction's commit time is stored in the
-/// tombstone. It could not be looked up later, because the update gives the row a new `xmin`.
+/// If a late transaction may have written a record, that transaction's commit time is stored in the tombstone, so that
+/// it need not be looked up again.
 pub fn step(table: &Purged, schema: &str, features: Features) -> Statement {
     let schema = quoted(schema);
     let relation = relation(table);
@@ -204,16 +206,7 @@ pub fn step(table: &Purged, schema: &str, features: Features) -> Statement {
     } else {
         "NULL"
     };
-    // The range expression must match that of the GiST index on `idempotency_late_transaction`, or the index is not
-    // used.
-    let or_within = if features.late_ranges {
-        " OR l.last_transaction_id IS NOT NULL \
-          AND pg_catalog.int8range(l.transaction_id::pg_catalog.text::pg_catalog.int8, \
-                                   l.last_transaction_id::pg_catalog.text::pg_catalog.int8, '[]') \
-              OPERATOR(pg_catalog.@>) r.xmin::pg_catalog.text::pg_catalog.int8"
-    } else {
-        ""
-    };
+    let may_have_written = may_have_written(completed_at, features);
     let fate = format!(
         "{schema}.idempotency_fate(c.state, c.completed_at, c.expired_before, c.forgotten_before)"
     );
@@ -259,7 +252,7 @@ pub fn step(table: &Purged, schema: &str, features: Features) -> Statement {
                                  WHEN EXISTS (SELECT FROM {schema}.{LATE}) \
                                  THEN (SELECT pg_catalog.max(COALESCE(l.seen_at, 'infinity')) \
                                          FROM {schema}.{LATE} AS l \
-                                        WHERE l.transaction_id OPERATOR(pg_catalog.=) r.xmin{or_within}) END) \
+                                        WHERE {may_have_written}) END) \
                           END AS completed_at \
                      FROM (SELECT r.*, r.ctid, r.xmin FROM ONLY {relation} AS r \
                             WHERE r.ctid OPERATOR(pg_catalog.>=) $1::pg_catalog.tid \
@@ -301,6 +294,33 @@ pub fn step(table: &Purged, schema: &str, features: Features) -> Statement {
     }
 }
 
+/// The SQL condition that row `l` of `idempotency_late_transaction` applies to record `r`. It repeats the rule of
+/// `idempotency_visible_at()`, so that no function is called for each record. The range expressions must match those of
+/// the table's GiST indexes, or the indexes are not used.
+fn may_have_written(completed_at: &str, features: Features) -> String {
+    let mut by_id = "l.transaction_id OPERATOR(pg_catalog.=) r.xmin".to_owned();
+    if features.late_ranges {
+        by_id += " OR l.last_transaction_id IS NOT NULL \
+                  AND pg_catalog.int8range(l.transaction_id::pg_catalog.text::pg_catalog.int8, \
+                                           l.last_transaction_id::pg_catalog.text::pg_catalog.int8, '[]') \
+                      OPERATOR(pg_catalog.@>) r.xmin::pg_catalog.text::pg_catalog.int8";
+    }
+    if !features.late_periods {
+        return by_id;
+    }
+    format!(
+        "l.started_at IS NOT NULL \
+         AND pg_catalog.tstzrange(LEAST(l.started_at, l.seen_at), l.seen_at) OPERATOR(pg_catalog.@>) r.{completed_at} \
+         OR ({by_id}) AND (l.started_at IS NULL OR (SELECT \
+            pg_catalog.pg_snapshot_xmax(pg_catalog.pg_current_snapshot()) OPERATOR(pg_catalog.<) '4294967296'))"
+    )
+}
+
+/// Whether `idempotency_late_transaction` stores the start of each transaction; before 0.5.0 it does not.
+pub fn has_periods(late_transactions: Oid) -> bool {
+    extension::has_column(late_transactions, c"started_at")
+}
+
 /// Whether `idempotency_late_transaction` can store ranges of transaction IDs; in 0.1.0 it cannot.
 pub fn has_ranges(late_transactions: Oid) -> bool {
     extension::has_column(late_transactions, c"last_transaction_id")
@@ -308,7 +328,7 @@ pub fn has_ranges(late_transactions: Oid) -> bool {
 
 /// The statement that adds a transaction to `idempotency_late_transaction`: the range of its transaction and
 /// subtransaction IDs, and the time when its records became visible. The range is split into separate rows at multiples
-/// of 2^31, so that no row spans a transaction ID wraparound.
+/// of 2^31, so that no row spans a transaction ID wraparound. The transaction's start is a column default.
 pub fn note_late(schema: &str) -> Statement {
     let schema = quoted(schema);
     Statement {

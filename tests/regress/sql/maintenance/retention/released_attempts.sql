@@ -36,7 +36,7 @@ SELECT table_name, problem FROM verify_idempotency();
 
 -- The size of an operation includes the history of its attempts.
 SELECT size_bytes = pg_total_relation_size('idempotency_record') + pg_total_relation_size('idempotency_attempt_history')
-       AS includes_history
+                    + pg_total_relation_size('idempotency_late_transaction') AS includes_history
   FROM idempotency_metrics WHERE operation = 'sync:v1';
 
 DROP EXTENSION idempotency CASCADE;
