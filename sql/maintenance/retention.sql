@@ -272,6 +272,20 @@ BEGIN
                                            AND k.state OPERATOR(pg_catalog.=) 'gone')
                 $$, schema, which) USING scope, account_id, operation, request_key;
         END IF;
+        -- A table that was rewritten after the transaction's snapshot appears empty, so nothing was erased. pg_class is
+        -- read with that snapshot, whereas pg_relation_filenode() is current; the statements above hold the locks.
+        IF current_setting('transaction_isolation') IN ('repeatable read', 'serializable') AND EXISTS (
+            SELECT FROM unnest(ARRAY[records.table_name, 'idempotency_attempt_history']) AS t (name)
+                   CROSS JOIN to_regclass(format('%s.%I', schema, t.name)) AS root
+                   LEFT JOIN LATERAL pg_partition_tree(root) AS p ON p.isleaf
+                   LEFT JOIN pg_class AS c ON c.oid = COALESCE(p.relid, root)
+             WHERE (t.name = records.table_name OR records.built_in IS NULL)
+               AND NULLIF(c.relfilenode, 0) IS DISTINCT FROM pg_relation_filenode(COALESCE(p.relid, root)))
+        THEN
+            RAISE serialization_failure USING
+                MESSAGE = 'could not erase records, because their table was rewritten during this transaction',
+                HINT = 'Retry the transaction.';
+        END IF;
         EXECUTE pg_catalog.format($$
             SELECT EXISTS (SELECT 1 FROM %1$s.%2$I AS r
                             WHERE %3$s AND %4$s OPERATOR(pg_catalog.=) ANY ('{pending,unknown}'))
@@ -298,7 +312,8 @@ LANGUAGE c VOLATILE PARALLEL UNSAFE
 AS 'MODULE_PATHNAME', 'idempotency_forget_scope_0_1';
 COMMENT ON FUNCTION @extschema@.forget_scope(text) IS
     'Erases the stored requests and responses of a scope, such as an account, a tenant or a subscriber, and returns '
-    'their number. Tombstones remain, which reject duplicates. Errors: 22023 invalid argument, 42501 scope not granted';
+    'their number. Tombstones remain, which reject duplicates. Errors: 22023 invalid argument, 40001 table rewritten, '
+    '42501 scope not granted';
 
 CREATE FUNCTION @extschema@.forget_request(
     scope text,
@@ -309,5 +324,5 @@ LANGUAGE c VOLATILE PARALLEL UNSAFE
 AS 'MODULE_PATHNAME', 'idempotency_forget_request_0_1';
 COMMENT ON FUNCTION @extschema@.forget_request(text, text, text) IS
     'Erases a stored request and its response, and returns whether there was one. A tombstone remains: a retry is '
-    'rejected as gone, a redelivery changes nothing. Errors: 22023 invalid argument, 42501 scope not granted, 55000 '
-    'not finished';
+    'rejected as gone, a redelivery changes nothing. Errors: 22023 invalid argument, 40001 table rewritten, 42501 '
+    'scope not granted, 55000 not finished';

@@ -70,6 +70,10 @@ run -c "DELETE FROM accepted_message WHERE message_id = 'rewritten'"
 check 'size_bytes counts the late transactions of all nodes' t "$(as_keeper -c "SELECT abs(sum(size_bytes) - (
     SELECT sum(citus_total_relation_size(t)) FROM unnest('{idempotency_record,idempotency_attempt_history,request_result,processed_message,accepted_message}'::regclass[]) AS t) - (
     SELECT sum(result::int8) FROM run_command_on_all_nodes('SELECT pg_total_relation_size(''idempotency.idempotency_late_transaction'')'))) < 65536 FROM idempotency_metrics")"
+hold 'SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SELECT FROM account'
+as_keeper -c 'ALTER TABLE accepted_message ADD extra float8 DEFAULT random()' -c 'ALTER TABLE accepted_message DROP extra'
+release "SELECT forget_scope('4')"
+check 'an erasure fails if its snapshot is older than a rewrite' 40001 "$RELEASED"
 
 check 'an erased record gets the current time' $'t\nt' "$(as_operator -c "SELECT forget_request('4', 'pay:v1', '1')" -c "SELECT
     completed_at BETWEEN now() - interval '1 hour' AND now() FROM idempotency_keys WHERE (scope, operation, request_key) = ('4', 'pay:v1', '1')")"
