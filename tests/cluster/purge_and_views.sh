@@ -94,4 +94,9 @@ as_keeper -c 'ALTER TABLE accepted_message SET (fillfactor = 10)' -c "INSERT INT
     SELECT 'large', n, to_jsonb(repeat('x', 700)), NULL, now() - (n % 1000 = 0)::int * interval '70 days' FROM generate_series(1, 4200) AS n"
 check 'blocks of a large shard are skipped' $'4\n0\nt' "$(as_operator -c 'SELECT purge_idempotency_batch(10)' -c 'SELECT purge_idempotency_batch(10)' \
     -c 'SELECT sum(blocks_skipped) >= 4096 FROM idempotency_purge_progress')"
+worker=$(worker_of accepted_message large)
+as_keeper -c 'ANALYZE accepted_message'
+check_match "the manual's query for index bloat finds shards on a worker" 'accepted_message_pkey_[0-9]+\|' "$(PGUSER=keeper on "$worker" \
+    -c "SET citus.show_shards_for_app_name_prefixes = '*'" -c "$(sed -n '/^-- Index bloat/,/;$/p' "$(dirname "${BASH_SOURCE[0]}")/../../docs/retention.md")")"
+check '  and REINDEX runs on the coordinator' '' "$(as_keeper -c 'REINDEX INDEX CONCURRENTLY accepted_message_pkey' -c "$problems WHERE table_name = 'accepted_message'")"
 echo ok
