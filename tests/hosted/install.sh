@@ -42,6 +42,8 @@ SELECT state FROM run_sql_once('s', 'a:v1', 'k', '1', 'SELECT 1');
 SELECT forget_scope('s'), purge_idempotency_batch(1), (SELECT count(*) FROM idempotency_attention);
 SQL
 is 'the setting creates a schema whose name needs quoting' "$(output tenant -v file="$FILE" -f "$WORK/odd.sql")" 'completed 1|0|0'
+is 'it rejects the name that search_path reads as the current user' \
+    "$(output tenant -c "SET idempotency_sql.install_schema = '\$user'" -f "$FILE")" 3F000
 is "the setting works in a session that has loaded the extension's library" \
     "$(output postgres -c "LOAD 'idempotency'" -c 'SET ROLE tenant' -c 'SET idempotency_sql.install_schema = loaded' -f "$FILE" \
         -c "SELECT loaded.accept_message('s', 'm')")" t

@@ -75,6 +75,10 @@ as tenant -c "CALL tool.recreate('idempotency_access_operate')"
 is 'so does the installer' "$(install | sed 's/.*WARNING/WARNING/')$(output tenant -c 'TABLE tool.difference')" 'WARNING:  01000'
 as tenant -c 'DROP FUNCTION idempotency_attempt_for_use'
 is 'an access level survives the repair of a missing function' "$(install)$(output tenant -c 'TABLE tool.difference')" ''
+as tenant -c "CALL tool.recreate('idempotency_access_use')" -c 'DROP FUNCTION idempotency_attempt_for_use'
+is 'that repair does not turn a recreated marker into a grant' \
+    "$(install | sed 's/.*WARNING/WARNING/') $(output tenant -c "$SYNC" -c 'TABLE tool.difference')$(debits)" \
+    'WARNING:  01000 42501 42501 {"balance": 99}'
 
 as tenant -c "CALL tool.recreate('grant_idempotency')"
 is 'a recreated sentinel suspends the roles that it was granted to' "$(debits)" '42501 42501 42501'

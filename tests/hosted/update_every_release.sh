@@ -20,6 +20,8 @@ for file in "$ROOT"/tests/upgrade/*/hosted.sql; do
     release=$(basename "$(dirname "$file")")
     for damage in none PUBLIC blanket; do
         new_database "from_${release//./_}_${damage,,}"
+        # These roles must keep their access levels although default privileges name them.
+        as tenant -c 'ALTER DEFAULT PRIVILEGES GRANT EXECUTE ON FUNCTIONS TO app, operator'
         as tenant -1 -f "$file"
         grant app use
         # Version 0.2.0 has only the access level 'use'.

@@ -57,14 +57,17 @@ LANGUAGE sql AS $$
      WHERE o ~ '^(FUNCTION|PROCEDURE|TABLE|VIEW) '
 $$;
 
--- Grants each new witness (see access.sql) to the holders of its marker, so that they keep their access level. Called
--- by the installer.
+-- Grants each new witness (see access.sql) to the holders of its marker, so that they keep their access level. The
+-- marker may have been recreated, so they must also hold the level's other installed objects. Called by the installer.
 CREATE FUNCTION @extschema@.idempotency_grant_witnesses(objects text[]) RETURNS void
 LANGUAGE sql AS $$
     SELECT idempotency_execute(array_agg(format('GRANT EXECUTE ON %s TO %s', o, idempotency_grantee(a.grantee))))
       FROM unnest(objects) AS o, substring(o FROM '^FUNCTION idempotency_attempt_for_([a-z]+)') AS level,
            pg_proc AS p, aclexplode(p.proacl) AS a
      WHERE p.oid = to_regproc('idempotency_access_' || level)
+       AND NOT EXISTS (SELECT FROM idempotency_privilege() AS l JOIN idempotency_sql_acls() AS s USING (object)
+                        WHERE l.access = level AND l.object <> ALL (objects)
+                          AND a.grantee NOT IN (SELECT h.grantee FROM aclexplode(s.acl) AS h))
 $$;
 
 -- Lists the stray privileges (see access.sql) on the routines and views. Default privileges on tables can also let a

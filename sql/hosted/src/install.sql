@@ -80,7 +80,8 @@ BEGIN
     records := to_regclass(target || '.idempotency_record');
     SELECT pg_get_userbyid(c.relowner) INTO owner FROM pg_class AS c WHERE c.oid = records;
 
-    IF target ~ '[$@].*[$@]|^pg_' THEN
+    -- In search_path, "$user" means the current user's schema even when it is quoted.
+    IF target ~ '[$@].*[$@]|^pg_' OR target = '"$user"' THEN
         RAISE invalid_schema_name USING MESSAGE = 'cannot install "idempotency" in schema ' || target,
             HINT = 'Use a schema that is not a system schema and has no dollar signs or at signs in its name.';
     ELSIF EXISTS (SELECT FROM pg_depend AS d
@@ -274,7 +275,7 @@ BEGIN
 
     PERFORM idempotency_revoke_defaults(new_objects);
     IF old_grantees IS NOT NULL THEN
-        EXECUTE 'GRANT EXECUTE ON FUNCTION idempotency_access_use() TO ' || old_grantees;
+        EXECUTE 'GRANT EXECUTE ON FUNCTION idempotency_access_use, idempotency_attempt_for_use TO ' || old_grantees;
     END IF;
     PERFORM idempotency_grant_witnesses(new_objects);
     PERFORM idempotency_revoke_stray();
