@@ -38,53 +38,6 @@ EXCEPTION WHEN undefined_function THEN
 END
 $do$;
 
--- The tables' owner could replace a column with one of a custom type, whose casts and constraints this script would run
--- as superuser. The locks keep the columns in place. pg_typeof() sees them even if the transaction's snapshot is older.
-DO $do$
-DECLARE
-    relation text;
-    columns text[];
-    name text;
-    type regtype;
-BEGIN
-    FOR relation, columns IN VALUES
-        ('@extschema@.idempotency_record', '{scope, operation, request_key, state, request, response, http_status,
-            sqlstate, message, detail, hint, comparison, created_at, completed_at, attempt, token, lease_until,
-            recovery_point, recovery_data, provider_key}'),
-        ('@extschema@.operation_contract', '{operation, retention, tombstone_retention, retry_window, save_refusals,
-            refusal_sqlstates, transient_statuses, key_required, max_key_bytes, max_request_bytes, max_response_bytes,
-            lease, repeatable, ignored_paths, default_values, keep_request, redacted_request_paths, keep_response,
-            redacted_response_paths, repeatable_for, wait_timeout}'),
-        ('@extschema@.idempotency_purge_summary', '{relation, first_block, valid_during, fingerprint}'),
-        ('@extschema@.account', '{account_id, balance}'),
-        ('@extschema@.request_result', '{account_id, operation, request_key, request, response, created_at}'),
-        ('@extschema@.processed_message', '{subscriber, message_id, account_id, amount, message, processed_at}'),
-        ('@extschema@.accepted_message', '{subscriber, message_id, message, comparison, accepted_at}'),
-        ('@extschema@.accepted_position', '{subscriber, stream, position, accepted_at}'),
-        ('@extschema@.idempotency_attempt_history', '{scope, operation, request_key, entry_id, happened_at, event,
-            attempt, token, note, role, login_role, application_name}'),
-        ('@extschema@.idempotency_provider_secret', '{only_one, secret, made_at}'),
-        ('@extschema@.idempotency_late_transaction', '{transaction_id, seen_at, last_transaction_id}'),
-        ('@extschema@.idempotency_purge_state', '{relation, round, next_block, next_item, blocks_total, blocks_read,
-            records_purged, started_at, finished_at, blocks_skipped}'),
-        ('@extschema@.idempotency_grant_change', '{role, access, scopes, scope_setting}'),
-        ('@extschema@.idempotency_grant', '{role, access, scopes, scope_setting}')
-    LOOP
-        EXECUTE format('LOCK TABLE ONLY %s IN ACCESS SHARE MODE', relation);
-        FOREACH name IN ARRAY columns LOOP
-            EXECUTE format('SELECT pg_typeof((NULL::%s).%I)', relation, name) INTO type;
-            -- Types that are not built in have OIDs from 16384.
-            IF type::oid >= 16384 THEN
-                RAISE object_not_in_prerequisite_state USING
-                    MESSAGE = format('cannot update extension "idempotency": column "%s" of table %s has type %s',
-                                     name, relation, type),
-                    HINT = 'Restore the original type of the column, and repeat the update.';
-            END IF;
-        END LOOP;
-    END LOOP;
-END
-$do$;
-
 -- Application transactions lock these relations in any order, and one of them could be the victim of a deadlock. So
 -- only the first lock is awaited in full; if another is busy, all are released and that one is taken first.
 DO $do$
@@ -115,6 +68,67 @@ BEGIN
         END;
     END LOOP;
     PERFORM set_config('lock_timeout', caller_timeout, true);
+END
+$do$;
+
+-- The statements below run as superuser, and must not meet another role's code. Such code could be in a function that
+-- the role owns, in the casts and constraints of a column's type, or in a partition key. The locks keep the tables as
+-- they were checked. Catalog functions see that state even if the transaction's snapshot is older.
+DO $do$
+DECLARE
+    relation text;
+    is_altered bool;
+    columns text[];
+    name text;
+    type regtype;
+    problem text;
+BEGIN
+    FOR relation, is_altered, columns IN VALUES
+        ('@extschema@.idempotency_record', false, '{scope, operation, request_key, state, request, response,
+            http_status, sqlstate, message, detail, hint, comparison, created_at, completed_at, attempt, token,
+            lease_until, recovery_point, recovery_data, provider_key}'),
+        ('@extschema@.operation_contract', false, '{operation, retention, tombstone_retention, retry_window,
+            save_refusals, refusal_sqlstates, transient_statuses, key_required, max_key_bytes, max_request_bytes,
+            max_response_bytes, lease, repeatable, ignored_paths, default_values, keep_request, redacted_request_paths,
+            keep_response, redacted_response_paths, repeatable_for, wait_timeout}'),
+        ('@extschema@.request_result', false, '{account_id, operation, request_key, request, response, created_at}'),
+        ('@extschema@.processed_message', false, '{subscriber, message_id, account_id, amount, message, processed_at}'),
+        ('@extschema@.accepted_message', false, '{subscriber, message_id, message, comparison, accepted_at}'),
+        ('@extschema@.idempotency_attempt_history', false, '{scope, operation, request_key, entry_id, happened_at,
+            event, attempt, token, note, role, login_role, application_name}'),
+        ('@extschema@.idempotency_provider_secret', true, '{only_one, secret, made_at}'),
+        ('@extschema@.idempotency_late_transaction', false, '{transaction_id, seen_at, last_transaction_id}'),
+        ('@extschema@.idempotency_grant', false, '{role, access, scopes, scope_setting}')
+    LOOP
+        EXECUTE format('LOCK TABLE ONLY %s IN ACCESS SHARE MODE', relation);
+        IF is_altered AND pg_get_partkeydef(relation::regclass) IS NOT NULL THEN
+            problem := format('table %s is partitioned', relation);
+        END IF;
+        FOREACH name IN ARRAY columns LOOP
+            BEGIN
+                -- Fails if the column is missing. The next statement would then call a function of that name.
+                PERFORM has_column_privilege(relation, name, 'SELECT');
+                EXECUTE format('SELECT pg_typeof((NULL::%s).%I)', relation, name) INTO type;
+                -- Types that are not built in have OIDs from 16384.
+                IF type::oid >= 16384 THEN
+                    problem := format('column "%s" of table %s has type %s', name, relation, type);
+                END IF;
+            EXCEPTION WHEN undefined_column THEN
+                problem := format('column "%s" of table %s is missing', name, relation);
+            END;
+        END LOOP;
+    END LOOP;
+    -- One function stands for all, since REASSIGN OWNED moves them together. It also ties the table to its row type.
+    IF NOT EXISTS (
+        SELECT FROM pg_proc AS p JOIN pg_roles AS r ON r.oid = p.proowner AND r.rolsuper
+         WHERE p.oid = to_regprocedure('@extschema@.idempotency_check_contract(@extschema@.operation_contract)')
+    ) THEN
+        problem := 'its functions do not belong to a superuser, or table operation_contract was replaced';
+    END IF;
+    IF problem IS NOT NULL THEN
+        RAISE object_not_in_prerequisite_state USING MESSAGE = 'cannot update extension "idempotency": ' || problem,
+            HINT = 'Undo that change and repeat the update, or restore a dump into a new database.';
+    END IF;
 END
 $do$;
 
@@ -2702,9 +2716,13 @@ BEGIN
           FROM pg_attribute AS a
          WHERE a.attrelid = format('%s.%I', schema, source)::regclass AND a.attnum > 0 AND NOT a.attisdropped;
         IF target <> source THEN
-            -- The view keeps its definition, and only the relation in its FROM clauses is replaced.
-            query := replace(pg_get_viewdef(format('%s.%I', schema, target)::regclass, true),
-                             format(' %s.%I ', schema, source), format(' (%s) ', query));
+            -- The view keeps its definition, and only the relation in its FROM clauses is replaced. Quoted text is
+            -- skipped, because it can contain names that the tables' owner has chosen.
+            SELECT string_agg(CASE w.word[1] WHEN format('%s.%I', schema, source) THEN format('(%s)', query)
+                                             ELSE w.word[1] END, '' ORDER BY w.n)
+              INTO query
+              FROM regexp_matches(pg_get_viewdef(format('%s.%I', schema, target)::regclass, true),
+                                  $$(?:"[^"]*"|'[^']*'|[^"' ])+| +$$, 'g') WITH ORDINALITY AS w (word, n);
         END IF;
         EXECUTE format('CREATE OR REPLACE VIEW %s.%I WITH (security_barrier) AS %s', schema, target, query);
     END LOOP;

@@ -2,7 +2,8 @@
 
 -- CREATE EXTENSION puts the target schema first on the search_path, and other users may have created functions and
 -- operators there. With this setting, unqualified names resolve to pg_catalog; the extension's objects are qualified
--- with @extschema@. The server restores the installer's search_path at the end of the script.
+-- with the schema's placeholder. Never write that in a comment, which a line break in the schema's name would end.
+-- The server restores the installer's search_path at the end of the script.
 SET LOCAL search_path = pg_catalog, pg_temp;
 
 -- The schema's owner could rename it while this script waits for a lock, and create other functions under its name.

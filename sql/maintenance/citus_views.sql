@@ -150,9 +150,13 @@ BEGIN
           FROM pg_attribute AS a
          WHERE a.attrelid = format('%s.%I', schema, source)::regclass AND a.attnum > 0 AND NOT a.attisdropped;
         IF target <> source THEN
-            -- The view keeps its definition, and only the relation in its FROM clauses is replaced.
-            query := replace(pg_get_viewdef(format('%s.%I', schema, target)::regclass, true),
-                             format(' %s.%I ', schema, source), format(' (%s) ', query));
+            -- The view keeps its definition, and only the relation in its FROM clauses is replaced. Quoted text is
+            -- skipped, because it can contain names that the tables' owner has chosen.
+            SELECT string_agg(CASE w.word[1] WHEN format('%s.%I', schema, source) THEN format('(%s)', query)
+                                             ELSE w.word[1] END, '' ORDER BY w.n)
+              INTO query
+              FROM regexp_matches(pg_get_viewdef(format('%s.%I', schema, target)::regclass, true),
+                                  $$(?:"[^"]*"|'[^']*'|[^"' ])+| +$$, 'g') WITH ORDINALITY AS w (word, n);
         END IF;
         EXECUTE format('CREATE OR REPLACE VIEW %s.%I WITH (security_barrier) AS %s', schema, target, query);
     END LOOP;

@@ -36,33 +36,6 @@ EXCEPTION WHEN undefined_function THEN
 END
 $do$;
 
--- The tables' owner could replace a column with one of a custom type, whose casts and constraints this script would run
--- as superuser. The locks keep the columns in place. pg_typeof() sees them even if the transaction's snapshot is older.
-DO $do$
-DECLARE
-    relation text;
-    columns text[];
-    name text;
-    type regtype;
-BEGIN
-    FOR relation, columns IN VALUES
-@columns@
-    LOOP
-        EXECUTE format('LOCK TABLE ONLY %s IN ACCESS SHARE MODE', relation);
-        FOREACH name IN ARRAY columns LOOP
-            EXECUTE format('SELECT pg_typeof((NULL::%s).%I)', relation, name) INTO type;
-            -- Types that are not built in have OIDs from 16384.
-            IF type::oid >= 16384 THEN
-                RAISE object_not_in_prerequisite_state USING
-                    MESSAGE = format('cannot update extension "idempotency": column "%s" of table %s has type %s',
-                                     name, relation, type),
-                    HINT = 'Restore the original type of the column, and repeat the update.';
-            END IF;
-        END LOOP;
-    END LOOP;
-END
-$do$;
-
 -- Application transactions lock these relations in any order, and one of them could be the victim of a deadlock. So
 -- only the first lock is awaited in full; if another is busy, all are released and that one is taken first.
 DO $do$
@@ -88,6 +61,53 @@ BEGIN
         END;
     END LOOP;
     PERFORM set_config('lock_timeout', caller_timeout, true);
+END
+$do$;
+
+-- The statements below run as superuser, and must not meet another role's code. Such code could be in a function that
+-- the role owns, in the casts and constraints of a column's type, or in a partition key. The locks keep the tables as
+-- they were checked. Catalog functions see that state even if the transaction's snapshot is older.
+DO $do$
+DECLARE
+    relation text;
+    is_altered bool;
+    columns text[];
+    name text;
+    type regtype;
+    problem text;
+BEGIN
+    FOR relation, is_altered, columns IN VALUES
+@columns@
+    LOOP
+        EXECUTE format('LOCK TABLE ONLY %s IN ACCESS SHARE MODE', relation);
+        IF is_altered AND pg_get_partkeydef(relation::regclass) IS NOT NULL THEN
+            problem := format('table %s is partitioned', relation);
+        END IF;
+        FOREACH name IN ARRAY columns LOOP
+            BEGIN
+                -- Fails if the column is missing. The next statement would then call a function of that name.
+                PERFORM has_column_privilege(relation, name, 'SELECT');
+                EXECUTE format('SELECT pg_typeof((NULL::%s).%I)', relation, name) INTO type;
+                -- Types that are not built in have OIDs from 16384.
+                IF type::oid >= 16384 THEN
+                    problem := format('column "%s" of table %s has type %s', name, relation, type);
+                END IF;
+            EXCEPTION WHEN undefined_column THEN
+                problem := format('column "%s" of table %s is missing', name, relation);
+            END;
+        END LOOP;
+    END LOOP;
+    -- One function stands for all, since REASSIGN OWNED moves them together. It also ties the table to its row type.
+    IF NOT EXISTS (
+        SELECT FROM pg_proc AS p JOIN pg_roles AS r ON r.oid = p.proowner AND r.rolsuper
+         WHERE p.oid = to_regprocedure('@extschema@.idempotency_check_contract(@extschema@.operation_contract)')
+    ) THEN
+        problem := 'its functions do not belong to a superuser, or table operation_contract was replaced';
+    END IF;
+    IF problem IS NOT NULL THEN
+        RAISE object_not_in_prerequisite_state USING MESSAGE = 'cannot update extension "idempotency": ' || problem,
+            HINT = 'Undo that change and repeat the update, or restore a dump into a new database.';
+    END IF;
 END
 $do$;
 

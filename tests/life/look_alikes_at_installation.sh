@@ -25,6 +25,18 @@ meanwhile() {
 while_waiting during 'CREATE TABLE idempotency_record ()' 'CREATE EXTENSION idempotency' meanwhile
 check '  and binds no look-alike' '' "$(bound during)"
 
+sql -d postgres -c 'CREATE DATABASE named TEMPLATE template0 OWNER bank'
+check "a line break in the schema's name stays text" '' "$(as_owner named -v schema=$'x\nSELECT 1 / 0; --' 2>&1 <<'SQL'
+CREATE SCHEMA :"schema";
+CREATE EXTENSION idempotency SCHEMA :"schema";
+SQL
+)"
+# On Citus, a superuser's updates rewrite the views, whose definitions show the names that the owner has given.
+as_owner before -c 'ALTER TABLE operation_contract RENAME retention TO "a public.operation_contract b"'
+sql -d before -c 'SELECT idempotency_distribute_views()' >"$WORK/rewritten" 2>&1 || true
+check_match "a column's name stays text" 'idempotency_read_distributed.*"a public.operation_contract b" interval' \
+    "$(cat "$WORK/rewritten"; sql -d before -c "SELECT pg_get_viewdef('idempotency_operations')")"
+
 # The calls below are not exact themselves, so only the internal functions have look-alikes.
 grep -E '^CREATE \w+ public\.idempotency_' "$WORK/all" | as_owner fresh -1 -f -
 check 'no look-alike is called at run time' '2 1 1 0 0' "$(as_owner fresh 2>&1 <<'SQL' | xargs

@@ -109,8 +109,8 @@ SQL
 }
 # Prints the roles that may use each function and view.
 privileges() {
-    sql -d "$1" -c "SELECT DISTINCT o.privilege, a.grantee::regrole::text
-        FROM idempotency_object() AS o, aclexplode(o.acl) AS a ORDER BY 1, 2"
+    sql -d "$1" -c "SELECT DISTINCT o.privilege, a.grantee::regrole::text, a.is_grantable
+        FROM idempotency_object() AS o, aclexplode(o.acl) AS a ORDER BY 1, 2, 3"
 }
 
 # ---- a session that began before the update ----

@@ -42,7 +42,7 @@ meanwhile() {
     as_owner during -1 -f "$WORK/built_in"
     add_member during
     is_blocked during 'ALTER SCHEMA public RENAME TO moved'
-    is_blocked during 'ALTER TABLE idempotency_attempt_history RENAME note TO moved'
+    is_blocked during 'ALTER TABLE accepted_message RENAME message TO moved'
 }
 # The update waits when it first replaces a function.
 routines=$(sql -d during -c "SELECT string_agg(oid::regprocedure::text, ', ') FROM pg_proc
@@ -51,16 +51,58 @@ while_waiting during "GRANT EXECUTE ON ROUTINE $routines TO viewer" 'ALTER EXTEN
 check '  and binds no look-alike' '' "$(bound during)"
 check '  and a member that was added meanwhile keeps its owner' bank "$(member_runs_as during)"
 
-# The column is replaced after the updating transaction has taken its snapshot.
-copy earlier column_type bank
-cat >"$WORK/column.sql" <<'SQL'
+# The owner runs the statements on standard input after its updating transaction has taken a snapshot.
+# Prints the update's error.
+after_change() {
+    sql -d postgres -c 'DROP DATABASE IF EXISTS changed' 2>/dev/null
+    copy earlier changed bank
+    as_owner changed -c "CREATE FUNCTION probe() RETURNS int4 IMMUTABLE LANGUAGE plpgsql AS
+        \$\$ BEGIN IF current_user <> 'bank' THEN RAISE 'the probe ran as %', current_user; END IF; RETURN 1; END \$\$"
+    cat >"$WORK/change.sql"
+    as_owner changed -c 'BEGIN ISOLATION LEVEL REPEATABLE READ' -c 'SELECT' \
+        -c "\\! $PSQL -X -q -d changed -f $WORK/change.sql" -c 'ALTER EXTENSION idempotency UPDATE' 2>&1 |
+        sed -n 's/^.*ERROR: *//p'
+}
+REJECTED='cannot update extension "idempotency":'
+check 'a column of a custom type' "$REJECTED column \"access\" of table public.idempotency_grant has type public.level" \
+    "$(after_change <<'SQL'
 CREATE TYPE level AS ENUM ('use');
-CREATE FUNCTION level_text(level) RETURNS text LANGUAGE plpgsql AS $$ BEGIN RAISE 'a cast ran as %', current_user; END $$;
+CREATE FUNCTION level_text(level) RETURNS text RETURN probe()::text;
 CREATE CAST (level AS text) WITH FUNCTION level_text AS IMPLICIT;
 ALTER TABLE idempotency_grant RENAME access TO original;
 ALTER TABLE idempotency_grant ADD access level DEFAULT 'use';
 SQL
-check_match 'a column of a custom type is rejected' 'column "access" of table public.idempotency_grant has type public.level' \
-    "$(as_owner column_type -c 'BEGIN ISOLATION LEVEL REPEATABLE READ' -c 'SELECT' \
-        -c "\\! $PSQL -X -q -d column_type -f $WORK/column.sql" -c 'ALTER EXTENSION idempotency UPDATE' 2>&1 | grep ERROR)"
+)"
+# In the update from 0.1.0, the column "round" has the name of a built-in function.
+table=idempotency_grant column=role
+if [ "$EARLIER" = 0.1.0 ]; then table=idempotency_purge_state column=round; fi
+check 'a missing column' "$REJECTED column \"$column\" of table public.$table is missing" "$(after_change <<SQL
+CREATE FUNCTION as_number($table) RETURNS float8 RETURN probe();
+CREATE CAST ($table AS float8) WITH FUNCTION as_number AS IMPLICIT;
+ALTER TABLE $table RENAME $column TO original;
+SQL
+)"
+# The updates to 0.2.0 and 0.4.0 create a trigger on this table, which evaluates its partition key.
+if [[ $EARLIER = 0.[123].0 ]]; then
+    check 'a partition key' "$REJECTED table public.idempotency_provider_secret is partitioned" "$(after_change <<'SQL'
+ALTER TABLE idempotency_provider_secret RENAME TO original;
+CREATE TABLE idempotency_provider_secret (LIKE original) PARTITION BY LIST ((only_one::int4 + probe()));
+CREATE TABLE part PARTITION OF idempotency_provider_secret DEFAULT;
+SQL
+)"
+fi
+check_match 'another row type for contracts' "^$REJECTED .* operation_contract was replaced" "$(after_change <<'SQL'
+ALTER TABLE operation_contract RENAME TO original;
+CREATE TABLE operation_contract (LIKE original);
+CREATE FUNCTION idempotency_check_contract(contract operation_contract) RETURNS bool RETURN probe() = 1;
+SQL
+)"
+
+# A role that installed the extension while it was a superuser can replace the functions that the scripts call.
+install_earlier
+sql -d postgres -c 'CREATE ROLE former LOGIN SUPERUSER' -c 'CREATE DATABASE demoted TEMPLATE template0 OWNER former'
+PGUSER=former sql -d demoted -c 'CREATE EXTENSION idempotency' -c 'ALTER ROLE former NOSUPERUSER'
+install_today
+check_match "an ordinary role's functions" "$REJECTED its functions do not belong to a superuser" \
+    "$(PGUSER=former sql -d demoted -c 'ALTER EXTENSION idempotency UPDATE' 2>&1)"
 finish captured

@@ -16,6 +16,7 @@ make_data by_owner bank
 copy by_owner for_owner bank
 copy by_owner edited bank
 copy by_superuser in_use
+copy by_superuser read
 make_empty elsewhere
 make_empty changed
 sql -d changed <<'SQL'
@@ -113,12 +114,40 @@ wait $! || fail "a call that was open has failed: $(cat "$WORK/opened")"
 check 'a call that was open when the update began has committed' "$CURRENT completed" \
     "$(version in_use) $(sql -d in_use -c "SELECT state FROM find_request('1', 'debit:v1', 'open')")"
 
+# A transaction that has read a view takes an exclusive lock on a table while the update waits for it.
+cat >"$WORK/reader" <<'SQL'
+BEGIN;
+SELECT count(*) FROM idempotency_keys;
+DO $$ BEGIN
+    FOR n IN 1..300 LOOP
+        EXIT WHEN EXISTS (SELECT FROM pg_locks WHERE NOT granted);
+        PERFORM pg_sleep(0.1);
+    END LOOP;
+END $$;
+SELECT rename_subscriber('a', 'b');
+COMMIT;
+SQL
+# The update from 0.1.0 does not retry its locks.
+if [ "$EARLIER" != 0.1.0 ]; then
+    sql -d read -f "$WORK/reader" >"$WORK/read" 2>&1 &
+    for _ in $(seq 300); do
+        if [ "$(sql -d read -c "SELECT count(*) FROM pg_locks WHERE relation = 'idempotency_keys'::regclass
+            AND database = (SELECT oid FROM pg_database WHERE datname = 'read')")" != 0 ]; then break; fi
+        sleep 0.1
+    done
+    sql -d read -c 'ALTER EXTENSION idempotency UPDATE'
+    wait $! || fail "a reader has failed: $(cat "$WORK/read")"
+    step 'the update does not deadlock with a reader that locks a table'
+fi
+
 # The released update to 0.4.0 made one of two readers undroppable, on PostgreSQL 17 and later.
 if [ "$EARLIER" = 0.3.0 ]; then
     cat "$TODAYS/idempotency--0.3.0--0.4.0.sql" "$HERE/0.4.0/catalog_edit.sql" >"$WORK/released.sql"
     replace "$WORK/released.sql" "$SCRIPTS/idempotency--0.3.0--0.4.0.sql"
     PGUSER=bank sql -d edited -c "ALTER EXTENSION idempotency UPDATE TO '0.4.0'"
-    PGUSER=bank update_and_sync edited
-    same_catalogs fresh_owner edited
+    check 'edited: a reader has a dependency without an initial privilege' $((MAJOR >= 17)) "$(sql -d edited -c "
+        SELECT count(*) FROM pg_shdepend WHERE deptype = 'i' AND refobjid IN ('ops'::regrole, 'viewer'::regrole)")"
 fi
-finish by_superuser by_owner for_owner
+PGUSER=bank update_and_sync edited
+same_catalogs fresh_owner edited
+finish by_superuser by_owner for_owner edited

@@ -36,7 +36,7 @@ after() {
     sed -e "$1" released.sql >sql/part.sql
     if generate >errors; then
         grep -oE '^ *(.command.)?(CREATE|COMMENT|ALTER VIEW|LOCK)[A-Z ]* @extschema@[.a-z_]+' "$SCRIPT" |
-            sed -E 's/^ *|@extschema@\.//g; s/.command./guarded /' | paste -sd '|'
+            sed -E '/TABLE ONLY/d; s/^ *|@extschema@\.//g; s/.command./guarded /' | paste -sd '|'
     else
         tail -n 1 errors
     fi
@@ -76,6 +76,7 @@ check 'a statement that defines nothing' '-- Covers: GRANT SELECT' "$(after '$ a
 steps '-- Covers: TABLE t' '-- Locks: t' 'ALTER TABLE @extschema@.t ADD b int4;'
 check 'a covered change' 'guarded LOCK TABLE t' "$(after 's/t (a int4)/t (a int4, b int4)/')"
 check '  runs its step' 1 "$(grep -c 'ADD b int4' "$SCRIPT")"
+check '  after checking the table' 1 "$(grep -cF "('@extschema@.t', true, '{a}')" "$SCRIPT")"
 check_match 'a step without a change' 'remove TABLE t$' "$(after '')"
 steps 'DROP FUNCTION @extschema@.f(int4, text[]);'
 check 'a dropped function is created again' 'CREATE FUNCTION f|COMMENT ON FUNCTION f' "$(after 's/abs(1)/2/')"

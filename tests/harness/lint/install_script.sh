@@ -118,6 +118,10 @@ for script in "${found[@]}"; do
         echo "FAILED: ${script##*/} writes to a system catalog"
         exit 1
     fi
+    if grep -nE -e '--.*@ext(schema|owner)@' "$script"; then
+        echo "FAILED: ${script##*/} has a placeholder in a comment, which a line break in the name would end"
+        exit 1
+    fi
     if grep -nE 'SECURITY DEFINER|TO PUBLIC' "$script"; then
         echo "FAILED: ${script##*/} gives rights away"
         exit 1
