@@ -33,9 +33,9 @@ SQL
 )"
 # On Citus, a superuser's updates rewrite the views, whose definitions show the names that the owner has given.
 as_owner before -c 'ALTER TABLE operation_contract RENAME retention TO "a public.operation_contract b"'
-sql -d before -c 'SELECT idempotency_distribute_views()' >"$WORK/rewritten" 2>&1 || true
+sql -d before -c 'SELECT idempotency_distribute_views()' >/dev/null
 check_match "a column's name stays text" 'idempotency_read_distributed.*"a public.operation_contract b" interval' \
-    "$(cat "$WORK/rewritten"; sql -d before -c "SELECT pg_get_viewdef('idempotency_operations')")"
+    "$(sql -d before -c "SELECT pg_get_viewdef('idempotency_operations')")"
 
 # The calls below are not exact themselves, so only the internal functions have look-alikes.
 grep -E '^CREATE \w+ public\.idempotency_' "$WORK/all" | as_owner fresh -1 -f -
