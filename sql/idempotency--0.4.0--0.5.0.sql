@@ -171,7 +171,7 @@ $do$;
 -- Covers: TABLE idempotency_late_transaction
 -- Locks: idempotency_late_transaction
 -- The default is set separately, because the start of the transactions that are already listed is not known.
-ALTER TABLE @extschema@.idempotency_late_transaction ADD COLUMN started_at timestamptz;
+ALTER TABLE @extschema@.idempotency_late_transaction ADD COLUMN started_at timestamptz, ADD COLUMN ignores_range bool;
 ALTER TABLE @extschema@.idempotency_late_transaction ALTER COLUMN started_at SET DEFAULT transaction_timestamp();
 
 -- Covers: INDEX idempotency_late_transaction_period_idx
@@ -903,15 +903,11 @@ BEGIN
                             ELSE r.comparison END$value$
                    WHEN a.attname <> CASE table_name WHEN 'processed_message' THEN 'processed_at'
                                                      ELSE 'accepted_at' END THEN NULL
-                   -- Retention counts from the commit of a late transaction, which only the old row's xmin identifies.
-                   -- Citus does not expose xmin, so there the retention starts again.
+                   -- Retention counts from the commit of a late transaction, which may be known only by the old row's
+                   -- xmin. Citus does not expose xmin, so there the retention starts again.
                    WHEN is_distributed THEN '$4'
-                   ELSE format($value$GREATEST(r.%I, (
-                       SELECT max(COALESCE(l.seen_at, $4))
-                         FROM %s.idempotency_late_transaction AS l
-                        WHERE l.transaction_id = r.xmin
-                           OR r.xmin::text::int8 BETWEEN l.transaction_id::text::int8
-                             AND l.last_transaction_id::text::int8))$value$, a.attname, schema)
+                   ELSE format($$COALESCE(NULLIF(%2$s.idempotency_visible_at(r.xmin, r.%1$I), 'infinity'),
+                                          GREATEST(r.%1$I, $4))$$, a.attname, schema)
                END) AS c (new_value)
          WHERE a.attrelid = relation AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = '';
         EXECUTE statement USING subscriber, new_name, jsonb_build_object('digest_scope', subscriber), clock_timestamp();
@@ -1062,6 +1058,18 @@ BEGIN ATOMIC
       FROM to_jsonb(given) AS s;
 END;
 
+CREATE FUNCTION @extschema@.idempotency_as_contract(settings record, OUT contract @extschema@.operation_contract)
+LANGUAGE plpgsql IMMUTABLE PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+AS $function$
+BEGIN
+    contract := settings;
+END
+$function$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_as_contract(record) IS
+    'Internal: a contract whose first columns are the given settings, and whose other columns are NULL';
+
 CREATE OR REPLACE FUNCTION @extschema@.define_operation(
     operation text,
     retention interval DEFAULT NULL,
@@ -1086,11 +1094,11 @@ CREATE OR REPLACE FUNCTION @extschema@.define_operation(
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    SELECT @extschema@.idempotency_write_contract(ROW(
+    SELECT @extschema@.idempotency_write_contract(@extschema@.idempotency_as_contract(ROW(
         operation, retention, tombstone_retention, retry_window, save_refusals, refusal_sqlstates, transient_statuses,
         key_required, max_key_bytes, max_request_bytes, max_response_bytes, lease, repeatable, ignored_paths,
-        default_values, keep_request, redacted_request_paths, keep_response, redacted_response_paths, NULL, NULL
-    )::@extschema@.operation_contract, NULL::text[], true);
+        default_values, keep_request, redacted_request_paths, keep_response, redacted_response_paths
+    )), NULL::text[], true);
 END;
 
 COMMENT ON FUNCTION @extschema@.define_operation(
@@ -1100,6 +1108,38 @@ COMMENT ON FUNCTION @extschema@.define_operation(
     'Defines an operation; settings that are not passed have their defaults. Does nothing if the operation is already '
     'defined with the same effective values of these settings. Errors: 22023 invalid value, 42710 defined with other '
     'settings, which are listed, 42501 not the owner';
+
+CREATE OR REPLACE FUNCTION @extschema@.alter_operation(
+    operation text,
+    retention interval DEFAULT NULL,
+    tombstone_retention interval DEFAULT NULL,
+    retry_window interval DEFAULT NULL,
+    save_refusals bool DEFAULT NULL,
+    refusal_sqlstates text[] DEFAULT NULL,
+    transient_statuses int4[] DEFAULT NULL,
+    key_required bool DEFAULT NULL,
+    max_key_bytes int4 DEFAULT NULL,
+    max_request_bytes int4 DEFAULT NULL,
+    max_response_bytes int4 DEFAULT NULL,
+    lease interval DEFAULT NULL,
+    repeatable bool DEFAULT NULL,
+    ignored_paths text[] DEFAULT NULL,
+    default_values jsonb DEFAULT NULL,
+    keep_request text DEFAULT NULL,
+    redacted_request_paths text[] DEFAULT NULL,
+    keep_response text DEFAULT NULL,
+    redacted_response_paths text[] DEFAULT NULL,
+    reset text[] DEFAULT NULL
+) RETURNS void
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT @extschema@.idempotency_write_contract(@extschema@.idempotency_as_contract(ROW(
+        operation, retention, tombstone_retention, retry_window, save_refusals, refusal_sqlstates, transient_statuses,
+        key_required, max_key_bytes, max_request_bytes, max_response_bytes, lease, repeatable, ignored_paths,
+        default_values, keep_request, redacted_request_paths, keep_response, redacted_response_paths
+    )), reset, false);
+END;
 
 COMMENT ON FUNCTION @extschema@.alter_operation(
     text, interval, interval, interval, bool, text[], int4[], bool, int4, int4, int4, interval, bool, text[], jsonb,
@@ -1294,8 +1334,9 @@ BEGIN ATOMIC
                                   / ln(2::float8)),
                             CASE WHEN l.seen_at >= h.retained_from THEN 0 ELSE 10 END)) AS w (width)
          WHERE l.seen_at IS NULL OR l.seen_at < h.now - '10 minutes'::interval
-         -- Bounds the duration of the statement. Later rounds merge the rest.
-         LIMIT 1000000
+         -- Bounds the duration of the statement, so that a backlog cannot make every purge time out. A row takes about
+         -- 10 microseconds. Later rounds merge the rest.
+         LIMIT LEAST(1000000, 20000 * NULLIF(date_part('epoch', current_setting('statement_timeout')::interval), 0))
     ), locked AS MATERIALIZED (
         -- Rows that another purge has locked are skipped, and stay in force until it commits.
         SELECT c.*
@@ -1310,9 +1351,10 @@ BEGIN ATOMIC
                   l.transaction_id::text::int8 AS first,
                   COALESCE(l.last_transaction_id, l.transaction_id)::text::int8 AS last
     )
-    INSERT INTO @extschema@.idempotency_late_transaction (transaction_id, last_transaction_id, started_at, seen_at)
+    INSERT INTO @extschema@.idempotency_late_transaction
+           (transaction_id, last_transaction_id, started_at, seen_at, ignores_range)
     SELECT min(p.first)::text::xid, NULLIF(max(p.last), min(p.first))::text::xid, min(p.started_at),
-           COALESCE(max(p.seen_at), clock_timestamp())
+           COALESCE(max(p.seen_at), clock_timestamp()), p.slot IS NOT NULL AND NOT p.has_only_ids
       FROM part AS p WHERE NOT p.is_expired GROUP BY p.slot, p.half, p.has_only_ids;
 END;
 
@@ -1573,10 +1615,10 @@ CREATE OR REPLACE VIEW @extschema@.idempotency_estimate WITH (security_barrier) 
           FROM @extschema@.operation_contract AS c
          WHERE c.retention IS NOT NULL
     ), late AS NOT MATERIALIZED (
-        -- The SQL edition's table has no column started_at, so there the name refers to the NULL.
+        -- The SQL edition's table lacks the last two columns, so there the names refer to the NULLs.
         SELECT l.*
-          FROM (SELECT NULL::timestamptz) AS absent (started_at),
-               LATERAL (SELECT transaction_id, last_transaction_id, started_at, seen_at
+          FROM (SELECT NULL::timestamptz, NULL::bool) AS absent (started_at, ignores_range),
+               LATERAL (SELECT transaction_id, last_transaction_id, seen_at, started_at, ignores_range
                           FROM @extschema@.idempotency_late_transaction) AS l
     )
     SELECT g.operation,
@@ -1620,14 +1662,11 @@ CREATE OR REPLACE VIEW @extschema@.idempotency_estimate WITH (security_barrier) 
                                           WHERE l.started_at IS NOT NULL
                                                 AND tstzrange(LEAST(l.started_at, l.seen_at), l.seen_at)
                                                     @> r.completed_at
-                                             OR (l.transaction_id = r.writer
-                                                 OR l.last_transaction_id IS NOT NULL
-                                                    AND int8range(l.transaction_id::text::int8,
-                                                                  l.last_transaction_id::text::int8, '[]')
-                                                        @> r.writer::text::int8)
-                                                AND (l.started_at IS NULL
-                                                     OR (SELECT pg_snapshot_xmax(pg_current_snapshot())
-                                                                < '4294967296'))) END) END
+                                             OR l.transaction_id = r.writer
+                                             OR l.ignores_range IS NOT TRUE AND l.last_transaction_id IS NOT NULL
+                                                AND int8range(l.transaction_id::text::int8,
+                                                              l.last_transaction_id::text::int8, '[]')
+                                                    @> r.writer::text::int8) END) END
                      FROM unnest(g.states, g.times, g.writers) AS r (state, completed_at, writer)
                    OFFSET 0) AS f (state, completed_at)
             WHERE @extschema@.idempotency_fate(f.state, f.completed_at, e.expired_before,
@@ -1905,16 +1944,17 @@ CREATE FUNCTION @extschema@.idempotency_visible_at(writer xid, stored_at timesta
 LANGUAGE sql STABLE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    SELECT GREATEST(stored_at, max(COALESCE(l.seen_at, 'infinity')),
-                    CASE WHEN current_setting('track_commit_timestamp')::bool AND NOT pg_is_in_recovery()
-                         THEN pg_xact_commit_timestamp(writer) END)
-      FROM @extschema@.idempotency_late_transaction AS l
-     WHERE l.started_at IS NOT NULL AND tstzrange(LEAST(l.started_at, l.seen_at), l.seen_at) @> stored_at
-        OR (l.transaction_id = writer
-            OR l.last_transaction_id IS NOT NULL
-               AND int8range(l.transaction_id::text::int8, l.last_transaction_id::text::int8, '[]')
-                   @> writer::text::int8)
-           AND (l.started_at IS NULL OR (SELECT pg_snapshot_xmax(pg_current_snapshot()) < '4294967296'));
+    SELECT GREATEST(stored_at, (
+               SELECT max(COALESCE(l.seen_at, 'infinity'))
+                 FROM (SELECT transaction_id, last_transaction_id, started_at, seen_at, ignores_range
+                         FROM @extschema@.idempotency_late_transaction) AS l
+                WHERE l.started_at IS NOT NULL AND tstzrange(LEAST(l.started_at, l.seen_at), l.seen_at) @> stored_at
+                   OR l.transaction_id = writer
+                   OR l.ignores_range IS NOT TRUE AND l.last_transaction_id IS NOT NULL
+                      AND int8range(l.transaction_id::text::int8, l.last_transaction_id::text::int8, '[]')
+                          @> writer::text::int8),
+           CASE WHEN current_setting('track_commit_timestamp')::bool AND NOT pg_is_in_recovery()
+                THEN pg_xact_commit_timestamp(writer) END);
 END;
 
 COMMENT ON FUNCTION @extschema@.idempotency_visible_at(xid, timestamptz) IS
@@ -2355,7 +2395,9 @@ BEGIN
         $command$COMMENT ON COLUMN @extschema@.idempotency_late_transaction.last_transaction_id IS
     'Last transaction ID of a range: subtransactions, or transactions that a purge has merged; NULL for a single one'$command$,
         $command$COMMENT ON COLUMN @extschema@.idempotency_late_transaction.started_at IS
-    'Time at which the transaction, or the earliest of a range, started; NULL if it was recorded before version 0.5.0'$command$
+    'Time at which the transaction, or the earliest of a range, started; NULL if it was recorded before version 0.5.0'$command$,
+        $command$COMMENT ON COLUMN @extschema@.idempotency_late_transaction.ignores_range IS
+    'True if a purge has merged periods into this row; its range of IDs then serves only the libraries before 0.5.0'$command$
     ]::text[] LOOP
         BEGIN
             EXECUTE command;

@@ -238,15 +238,11 @@ BEGIN
                             ELSE r.comparison END$value$
                    WHEN a.attname <> CASE table_name WHEN 'processed_message' THEN 'processed_at'
                                                      ELSE 'accepted_at' END THEN NULL
-                   -- Retention counts from the commit of a late transaction, which only the old row's xmin identifies.
-                   -- Citus does not expose xmin, so there the retention starts again.
+                   -- Retention counts from the commit of a late transaction, which may be known only by the old row's
+                   -- xmin. Citus does not expose xmin, so there the retention starts again.
                    WHEN is_distributed THEN '$4'
-                   ELSE format($value$GREATEST(r.%I, (
-                       SELECT max(COALESCE(l.seen_at, $4))
-                         FROM %s.idempotency_late_transaction AS l
-                        WHERE l.transaction_id = r.xmin
-                           OR r.xmin::text::int8 BETWEEN l.transaction_id::text::int8
-                             AND l.last_transaction_id::text::int8))$value$, a.attname, schema)
+                   ELSE format($$COALESCE(NULLIF(%2$s.idempotency_visible_at(r.xmin, r.%1$I), 'infinity'),
+                                          GREATEST(r.%1$I, $4))$$, a.attname, schema)
                END) AS c (new_value)
          WHERE a.attrelid = relation AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = '';
         EXECUTE statement USING subscriber, new_name, jsonb_build_object('digest_scope', subscriber), clock_timestamp();

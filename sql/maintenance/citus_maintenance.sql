@@ -65,23 +65,23 @@ COMMENT ON FUNCTION @extschema@.idempotency_query_shards(regclass, text) IS
     'the query is a format string for the name';
 
 -- A late transaction may have written any record whose stored time lies in its period. This rule survives a rewrite of
--- the table, which changes xmin. IDs also find records that were written with a past time, but only until the first
--- wraparound: after it, merged ranges would cover the xmin of every older record again and again, and it would never be
--- purged. Rows without a period have nothing but their IDs.
+-- the table, which changes xmin. IDs also find records that were written with a past time. But the ranges of merged
+-- periods cover nearly all IDs, including those of rewrites and imports, and would restart old retentions repeatedly.
 CREATE FUNCTION @extschema@.idempotency_visible_at(writer xid, stored_at timestamptz) RETURNS timestamptz
 LANGUAGE sql STABLE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    SELECT GREATEST(stored_at, max(COALESCE(l.seen_at, 'infinity')),
-                    CASE WHEN current_setting('track_commit_timestamp')::bool AND NOT pg_is_in_recovery()
-                         THEN pg_xact_commit_timestamp(writer) END)
-      FROM @extschema@.idempotency_late_transaction AS l
-     WHERE l.started_at IS NOT NULL AND tstzrange(LEAST(l.started_at, l.seen_at), l.seen_at) @> stored_at
-        OR (l.transaction_id = writer
-            OR l.last_transaction_id IS NOT NULL
-               AND int8range(l.transaction_id::text::int8, l.last_transaction_id::text::int8, '[]')
-                   @> writer::text::int8)
-           AND (l.started_at IS NULL OR (SELECT pg_snapshot_xmax(pg_current_snapshot()) < '4294967296'));
+    SELECT GREATEST(stored_at, (
+               SELECT max(COALESCE(l.seen_at, 'infinity'))
+                 FROM (SELECT transaction_id, last_transaction_id, started_at, seen_at, ignores_range
+                         FROM @extschema@.idempotency_late_transaction) AS l
+                WHERE l.started_at IS NOT NULL AND tstzrange(LEAST(l.started_at, l.seen_at), l.seen_at) @> stored_at
+                   OR l.transaction_id = writer
+                   OR l.ignores_range IS NOT TRUE AND l.last_transaction_id IS NOT NULL
+                      AND int8range(l.transaction_id::text::int8, l.last_transaction_id::text::int8, '[]')
+                          @> writer::text::int8),
+           CASE WHEN current_setting('track_commit_timestamp')::bool AND NOT pg_is_in_recovery()
+                THEN pg_xact_commit_timestamp(writer) END);
 END;
 COMMENT ON FUNCTION @extschema@.idempotency_visible_at(xid, timestamptz) IS
     'Internal: time from which the retention of a record on this node counts, given its xmin and its stored time';

@@ -170,6 +170,18 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_write_contract(@extschema@.operation_contract, text[], bool) IS
     'Internal: inserts or changes a contract, for define_operation() and alter_operation()';
 
+-- A cast would fail if the owner has added a column to the table.
+CREATE FUNCTION @extschema@.idempotency_as_contract(settings record, OUT contract @extschema@.operation_contract)
+LANGUAGE plpgsql IMMUTABLE PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+AS $function$
+BEGIN
+    contract := settings;
+END
+$function$;
+COMMENT ON FUNCTION @extschema@.idempotency_as_contract(record) IS
+    'Internal: a contract whose first columns are the given settings, and whose other columns are NULL';
+
 CREATE FUNCTION @extschema@.define_operation(
     operation text,
     retention interval DEFAULT NULL,
@@ -194,11 +206,11 @@ CREATE FUNCTION @extschema@.define_operation(
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    SELECT @extschema@.idempotency_write_contract(ROW(
+    SELECT @extschema@.idempotency_write_contract(@extschema@.idempotency_as_contract(ROW(
         operation, retention, tombstone_retention, retry_window, save_refusals, refusal_sqlstates, transient_statuses,
         key_required, max_key_bytes, max_request_bytes, max_response_bytes, lease, repeatable, ignored_paths,
-        default_values, keep_request, redacted_request_paths, keep_response, redacted_response_paths, NULL, NULL
-    )::@extschema@.operation_contract, NULL::text[], true);
+        default_values, keep_request, redacted_request_paths, keep_response, redacted_response_paths
+    )), NULL::text[], true);
 END;
 COMMENT ON FUNCTION @extschema@.define_operation(
     text, interval, interval, interval, bool, text[], int4[], bool, int4, int4, int4, interval, bool, text[], jsonb,
@@ -233,11 +245,11 @@ CREATE FUNCTION @extschema@.alter_operation(
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    SELECT @extschema@.idempotency_write_contract(ROW(
+    SELECT @extschema@.idempotency_write_contract(@extschema@.idempotency_as_contract(ROW(
         operation, retention, tombstone_retention, retry_window, save_refusals, refusal_sqlstates, transient_statuses,
         key_required, max_key_bytes, max_request_bytes, max_response_bytes, lease, repeatable, ignored_paths,
-        default_values, keep_request, redacted_request_paths, keep_response, redacted_response_paths, NULL, NULL
-    )::@extschema@.operation_contract, reset, false);
+        default_values, keep_request, redacted_request_paths, keep_response, redacted_response_paths
+    )), reset, false);
 END;
 COMMENT ON FUNCTION @extschema@.alter_operation(
     text, interval, interval, interval, bool, text[], int4[], bool, int4, int4, int4, interval, bool, text[], jsonb,

@@ -67,8 +67,9 @@ BEGIN ATOMIC
                                   / ln(2::float8)),
                             CASE WHEN l.seen_at >= h.retained_from THEN 0 ELSE 10 END)) AS w (width)
          WHERE l.seen_at IS NULL OR l.seen_at < h.now - '10 minutes'::interval
-         -- Bounds the duration of the statement. Later rounds merge the rest.
-         LIMIT 1000000
+         -- Bounds the duration of the statement, so that a backlog cannot make every purge time out. A row takes about
+         -- 10 microseconds. Later rounds merge the rest.
+         LIMIT LEAST(1000000, 20000 * NULLIF(date_part('epoch', current_setting('statement_timeout')::interval), 0))
     ), locked AS MATERIALIZED (
         -- Rows that another purge has locked are skipped, and stay in force until it commits.
         SELECT c.*
@@ -83,9 +84,10 @@ BEGIN ATOMIC
                   l.transaction_id::text::int8 AS first,
                   COALESCE(l.last_transaction_id, l.transaction_id)::text::int8 AS last
     )
-    INSERT INTO @extschema@.idempotency_late_transaction (transaction_id, last_transaction_id, started_at, seen_at)
+    INSERT INTO @extschema@.idempotency_late_transaction
+           (transaction_id, last_transaction_id, started_at, seen_at, ignores_range)
     SELECT min(p.first)::text::xid, NULLIF(max(p.last), min(p.first))::text::xid, min(p.started_at),
-           COALESCE(max(p.seen_at), clock_timestamp())
+           COALESCE(max(p.seen_at), clock_timestamp()), p.slot IS NOT NULL AND NOT p.has_only_ids
       FROM part AS p WHERE NOT p.is_expired GROUP BY p.slot, p.half, p.has_only_ids;
 END;
 COMMENT ON FUNCTION @extschema@.idempotency_compact_late_transactions() IS

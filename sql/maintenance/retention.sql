@@ -5,7 +5,8 @@ CREATE TABLE @extschema@.idempotency_late_transaction (
     seen_at timestamptz,
     last_transaction_id xid,
     -- A default, so that sessions with the library of an earlier version fill the column too.
-    started_at timestamptz DEFAULT transaction_timestamp()
+    started_at timestamptz DEFAULT transaction_timestamp(),
+    ignores_range bool
 );
 -- The table has no primary key, because transaction IDs are reused, but a publication FOR ALL TABLES needs a replica
 -- identity.
@@ -36,6 +37,8 @@ COMMENT ON COLUMN @extschema@.idempotency_late_transaction.last_transaction_id I
     'Last transaction ID of a range: subtransactions, or transactions that a purge has merged; NULL for a single one';
 COMMENT ON COLUMN @extschema@.idempotency_late_transaction.started_at IS
     'Time at which the transaction, or the earliest of a range, started; NULL if it was recorded before version 0.5.0';
+COMMENT ON COLUMN @extschema@.idempotency_late_transaction.ignores_range IS
+    'True if a purge has merged periods into this row; its range of IDs then serves only the libraries before 0.5.0';
 COMMENT ON INDEX @extschema@.idempotency_late_transaction_transaction_id_idx IS
     'Used to look up the transaction that has written a record';
 COMMENT ON INDEX @extschema@.idempotency_late_transaction_range_idx IS 'Used for the same look-up in ranges';

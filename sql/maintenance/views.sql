@@ -153,10 +153,10 @@ CREATE VIEW @extschema@.idempotency_estimate WITH (security_barrier) AS
           FROM @extschema@.operation_contract AS c
          WHERE c.retention IS NOT NULL
     ), late AS NOT MATERIALIZED (
-        -- The SQL edition's table has no column started_at, so there the name refers to the NULL.
+        -- The SQL edition's table lacks the last two columns, so there the names refer to the NULLs.
         SELECT l.*
-          FROM (SELECT NULL::timestamptz) AS absent (started_at),
-               LATERAL (SELECT transaction_id, last_transaction_id, started_at, seen_at
+          FROM (SELECT NULL::timestamptz, NULL::bool) AS absent (started_at, ignores_range),
+               LATERAL (SELECT transaction_id, last_transaction_id, seen_at, started_at, ignores_range
                           FROM @extschema@.idempotency_late_transaction) AS l
     )
     SELECT g.operation,
@@ -200,14 +200,11 @@ CREATE VIEW @extschema@.idempotency_estimate WITH (security_barrier) AS
                                           WHERE l.started_at IS NOT NULL
                                                 AND tstzrange(LEAST(l.started_at, l.seen_at), l.seen_at)
                                                     @> r.completed_at
-                                             OR (l.transaction_id = r.writer
-                                                 OR l.last_transaction_id IS NOT NULL
-                                                    AND int8range(l.transaction_id::text::int8,
-                                                                  l.last_transaction_id::text::int8, '[]')
-                                                        @> r.writer::text::int8)
-                                                AND (l.started_at IS NULL
-                                                     OR (SELECT pg_snapshot_xmax(pg_current_snapshot())
-                                                                < '4294967296'))) END) END
+                                             OR l.transaction_id = r.writer
+                                             OR l.ignores_range IS NOT TRUE AND l.last_transaction_id IS NOT NULL
+                                                AND int8range(l.transaction_id::text::int8,
+                                                              l.last_transaction_id::text::int8, '[]')
+                                                    @> r.writer::text::int8) END) END
                      FROM unnest(g.states, g.times, g.writers) AS r (state, completed_at, writer)
                    OFFSET 0) AS f (state, completed_at)
             WHERE @extschema@.idempotency_fate(f.state, f.completed_at, e.expired_before,

@@ -39,7 +39,7 @@ $do$;
 -- Covers: TABLE idempotency_late_transaction
 -- Locks: idempotency_late_transaction
 -- The default is set separately, because the start of the transactions that are already listed is not known.
-ALTER TABLE @extschema@.idempotency_late_transaction ADD COLUMN started_at timestamptz;
+ALTER TABLE @extschema@.idempotency_late_transaction ADD COLUMN started_at timestamptz, ADD COLUMN ignores_range bool;
 ALTER TABLE @extschema@.idempotency_late_transaction ALTER COLUMN started_at SET DEFAULT transaction_timestamp();
 
 -- Covers: INDEX idempotency_late_transaction_period_idx

@@ -16,7 +16,7 @@ use core::cell::Cell;
 const LATE: i64 = 1_000_000;
 
 thread_local! {
-    /// The time of this transaction's first call of [`now`], which is the earliest timestamp that its records can have.
+    /// The earliest result of [`now`] in this transaction, which is the earliest timestamp that its records can have.
     /// `transaction_timestamp()` is unsuitable, because all transactions in one client message share that value.
     static FIRST_TIME: Cell<Option<i64>> = const { Cell::new(None) };
     /// Whether this transaction has written a record.
@@ -28,7 +28,7 @@ thread_local! {
 /// the timestamp and writing the record.
 pub fn now() -> i64 {
     let now = transaction::clock();
-    if FIRST_TIME.get().is_none() {
+    if FIRST_TIME.get().is_none_or(|first| now < first) {
         FIRST_TIME.set(Some(now));
     }
     now
@@ -58,12 +58,12 @@ pub fn note(is_prepared: bool) {
     // A transaction that became read-only cannot insert the row, and a transaction without an ID has written no record.
     if is_late && transaction::has_id() && !transaction::is_read_only() {
         if let Some(installation) = Installation::used_last() {
-            note_in(&installation, is_prepared);
+            note_in(&installation, is_prepared, first_time);
         }
     }
 }
 
-fn note_in(installation: &Installation, is_prepared: bool) {
+fn note_in(installation: &Installation, is_prepared: bool, first_time: i64) {
     let Ok(table) = installation.late_transactions() else {
         return;
     };
@@ -80,13 +80,19 @@ fn note_in(installation: &Installation, is_prepared: bool) {
         } else {
             Value::Timestamp(transaction::clock())
         };
+        let statement = purge::has_ranges(table.oid)
+            .then(|| purge::note_late(&installation.schema, purge::has_periods(table.oid)));
+        let arguments = [
+            Value::Text(memory.text(&ids)),
+            seen_at,
+            Value::Timestamp(first_time),
+        ];
         let run = StatementRun {
-            arguments: &[Value::Text(memory.text(&ids)), seen_at],
+            // The statement for the table of 0.1.0 has no third parameter.
+            arguments: &arguments[..if statement.is_some() { 3 } else { 2 }],
             result_types: &[],
             table: installation.named(table),
         };
-        let statement =
-            purge::has_ranges(table.oid).then(|| purge::note_late(&installation.schema));
         let plan = |connection: &_| match &statement {
             Some(statement) => plans::of_statement(connection, installation, statement),
             None => plans::of(connection, installation, Action::NoteLate, RunAs::Owner),
@@ -97,4 +103,20 @@ fn note_in(installation: &Installation, is_prepared: bool) {
             spi::execute(memory, plan, &run)
         }));
     });
+}
+
+#[cfg(any(test, feature = "pg_test"))]
+#[pgrx::pg_schema]
+mod tests {
+    use pgrx::prelude::*;
+
+    #[pg_test]
+    fn a_late_period_covers_records_from_before_a_clock_step() {
+        let check = |sql| assert_eq!(Spi::get_one::<bool>(sql), Ok(Some(true)), "{sql}");
+        check("SELECT accept_message('s', 'late')");
+        // As if the clock had stepped back by an hour after the transaction began.
+        super::FIRST_TIME.set(Some(super::now() - 3_600_000_000));
+        super::note(false);
+        check("SELECT started_at < now() - interval '59 min' FROM idempotency_late_transaction");
+    }
 }

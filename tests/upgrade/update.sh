@@ -81,9 +81,13 @@ if [[ $(version changed) == 0.[12].0 ]]; then
     check 'changed: an added contract column is reported' 1 \
         "$(sql -d changed -c 'ALTER EXTENSION idempotency UPDATE' 2>&1 | grep -c '^HINT: *Move added columns')"
     sql -d changed -c 'ALTER TABLE "Its own".operation_contract DROP COLUMN note'
+else
+    sql -d changed -c 'ALTER TABLE "Its own".operation_contract ADD COLUMN note text'
 fi
 sql -d changed -c 'ALTER EXTENSION idempotency UPDATE'
 check 'changed: updated' "$CURRENT" "$(version changed)"
+check '  and contracts can be defined' '9 days' "$(sql -d changed -c 'SET search_path = "Its own"' \
+    -c "SELECT define_operation('a:v1', retention => '9 days')" -c 'SELECT retention FROM operation_contract' | xargs)"
 # A superuser can update an extension that another role owns.
 update for_owner postgres bank
 same_catalogs fresh_owner for_owner

@@ -298,22 +298,21 @@ pub fn step(table: &Purged, schema: &str, features: Features) -> Statement {
 /// `idempotency_visible_at()`, so that no function is called for each record. The range expressions must match those of
 /// the table's GiST indexes, or the indexes are not used.
 fn may_have_written(completed_at: &str, features: Features) -> String {
-    let mut by_id = "l.transaction_id OPERATOR(pg_catalog.=) r.xmin".to_owned();
-    if features.late_ranges {
-        by_id += " OR l.last_transaction_id IS NOT NULL \
-                  AND pg_catalog.int8range(l.transaction_id::pg_catalog.text::pg_catalog.int8, \
-                                           l.last_transaction_id::pg_catalog.text::pg_catalog.int8, '[]') \
-                      OPERATOR(pg_catalog.@>) r.xmin::pg_catalog.text::pg_catalog.int8";
+    let by_id = "l.transaction_id OPERATOR(pg_catalog.=) r.xmin";
+    let by_range = "l.last_transaction_id IS NOT NULL \
+        AND pg_catalog.int8range(l.transaction_id::pg_catalog.text::pg_catalog.int8, \
+                                 l.last_transaction_id::pg_catalog.text::pg_catalog.int8, '[]') \
+            OPERATOR(pg_catalog.@>) r.xmin::pg_catalog.text::pg_catalog.int8";
+    if features.late_periods {
+        format!(
+            "{by_id} OR l.ignores_range IS NOT TRUE AND {by_range} OR l.started_at IS NOT NULL \
+             AND pg_catalog.tstzrange(LEAST(l.started_at, l.seen_at), l.seen_at) OPERATOR(pg_catalog.@>) r.{completed_at}"
+        )
+    } else if features.late_ranges {
+        format!("{by_id} OR {by_range}")
+    } else {
+        by_id.to_owned()
     }
-    if !features.late_periods {
-        return by_id;
-    }
-    format!(
-        "l.started_at IS NOT NULL \
-         AND pg_catalog.tstzrange(LEAST(l.started_at, l.seen_at), l.seen_at) OPERATOR(pg_catalog.@>) r.{completed_at} \
-         OR ({by_id}) AND (l.started_at IS NULL OR (SELECT \
-            pg_catalog.pg_snapshot_xmax(pg_catalog.pg_current_snapshot()) OPERATOR(pg_catalog.<) '4294967296'))"
-    )
 }
 
 /// Whether `idempotency_late_transaction` stores the start of each transaction; before 0.5.0 it does not.
@@ -328,19 +327,25 @@ pub fn has_ranges(late_transactions: Oid) -> bool {
 
 /// The statement that adds a transaction to `idempotency_late_transaction`: the range of its transaction and
 /// subtransaction IDs, and the time when its records became visible. The range is split into separate rows at multiples
-/// of 2^31, so that no row spans a transaction ID wraparound. The transaction's start is a column default.
-pub fn note_late(schema: &str) -> Statement {
+/// of 2^31, so that no row spans a transaction ID wraparound. With `periods`, the start is at the latest `$3`, the earliest
+/// timestamp of a record, because the clock may have stepped back.
+pub fn note_late(schema: &str, periods: bool) -> Statement {
     let schema = quoted(schema);
+    let (start_column, start) = if periods {
+        (", started_at", ", LEAST(pg_catalog.now(), $3)")
+    } else {
+        ("", "")
+    };
     Statement {
         text: format!(
-            "INSERT INTO {schema}.{LATE} (transaction_id, last_transaction_id, seen_at) \
+            "INSERT INTO {schema}.{LATE} (transaction_id, last_transaction_id, seen_at{start_column}) \
              SELECT pg_catalog.min(n.number)::pg_catalog.text::pg_catalog.xid, \
                     CASE WHEN pg_catalog.max(n.number) OPERATOR(pg_catalog.>) pg_catalog.min(n.number) \
-                         THEN pg_catalog.max(n.number)::pg_catalog.text::pg_catalog.xid END, $2 \
+                         THEN pg_catalog.max(n.number)::pg_catalog.text::pg_catalog.xid END, $2{start} \
                FROM pg_catalog.unnest(pg_catalog.string_to_array($1, ',')::pg_catalog.int8[]) AS n (number) \
               GROUP BY n.number OPERATOR(pg_catalog.>>) 31"
         ),
-        parameters: vec![Text, Timestamp],
+        parameters: vec![Text, Timestamp, Timestamp],
     }
 }
 

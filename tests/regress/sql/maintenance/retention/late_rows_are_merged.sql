@@ -24,12 +24,12 @@ CREATE FUNCTION t.add(transactions int) RETURNS void LANGUAGE sql AS $$
     INSERT INTO idempotency_late_transaction (transaction_id, last_transaction_id, started_at, seen_at)
     SELECT first::text::xid, NULLIF(last, first)::text::xid, started_at, seen_at FROM added;
 $$;
--- Each transaction is looked up by each end of its IDs with a past time, and by its start with an unrelated ID.
+-- Each transaction is looked up by its start with an unrelated ID, or without a start, by each end of its IDs.
 CREATE VIEW t.probe AS
     SELECT m.seen_at, idempotency_visible_at(p.writer::text::xid, p.stored_at) AS visible_at
       FROM t.model AS m, LATERAL (VALUES (m.first, '-infinity'), (m.last, '-infinity'), (2, m.started_at))
            AS p (writer, stored_at)
-     WHERE p.stored_at IS NOT NULL;
+     WHERE (m.started_at IS NULL) = (p.writer <> 2);
 
 SELECT setseed(0.49);
 DO $$
@@ -88,6 +88,31 @@ SELECT accept_message('s', 'new');
 SELECT sum(size_bytes) = pg_total_relation_size('accepted_message') + pg_total_relation_size('idempotency_late_transaction')
        AS is_counted
   FROM idempotency_metrics;
+
+-- A merged range covers the ID of an import or a rewrite. That does not restart the retention of their records.
+TRUNCATE idempotency_late_transaction, accepted_message;
+SELECT alter_operation('accept:v1', retention => '20 days') \gset
+INSERT INTO accepted_message (subscriber, message_id, accepted_at) VALUES ('s', 'old', now() - interval '60 days');
+INSERT INTO idempotency_late_transaction (transaction_id, started_at, seen_at)
+SELECT (xmin::text::int8 + n)::text::xid, now() - interval '1 day 2 s', now() - interval '1 day'
+  FROM accepted_message, unnest('{-1,9}'::int[]) AS n;
+SELECT idempotency_compact_late_transactions() \gset
+SELECT count(*) AS covering FROM accepted_message AS r, t.merged AS m WHERE r.xmin::text::int8 BETWEEN m.first AND m.last;
+SELECT rename_subscriber('s', 'renamed');
+SELECT expired_records FROM idempotency_metrics WHERE operation = 'accept:v1';
+SELECT purge_idempotency_batch(10);
+
+-- Under a statement timeout, a purge merges only a part of a backlog.
+TRUNCATE idempotency_late_transaction;
+INSERT INTO idempotency_late_transaction (transaction_id, started_at, seen_at)
+SELECT '1', NULL, now() - interval '1 day' FROM generate_series(1, 30);
+-- The timeout of a running statement does not change, so this one cannot expire.
+DO $$ BEGIN
+    SET LOCAL statement_timeout = '1 ms';
+    PERFORM idempotency_compact_late_transactions();
+    SET LOCAL statement_timeout = 0;
+END $$;
+SELECT count(*) FROM idempotency_late_transaction;
 
 -- Times that no transaction can have do not stop a purge.
 TRUNCATE idempotency_late_transaction;
