@@ -31,6 +31,11 @@ step m_rollback { ROLLBACK; }
 session purger
 step p_begin { BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM accepted_message; }
 step p_purge { SELECT purge_idempotency_batch(10); }
+# The error's text differs between server versions.
+step p_fail
+{
+    DO $$ BEGIN PERFORM purge_idempotency_batch(10); EXCEPTION WHEN serialization_failure THEN RAISE '40001'; END $$;
+}
 step p_end { ROLLBACK; }
 
 session writer
@@ -50,4 +55,4 @@ permutation m_begin m_merge p_purge look m_commit p_purge look
 permutation m_begin m_merge p_purge m_rollback look p_purge look
 permutation m_begin m_lock p_purge look m_commit p_purge look
 permutation w_begin m_begin m_merge w_prepare p_purge w_commit m_commit look p_purge look
-permutation p_begin m_merge p_purge p_end look
+permutation p_begin m_merge p_fail p_end look
