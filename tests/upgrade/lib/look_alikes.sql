@@ -9,7 +9,7 @@ WITH routine AS (
            -- The extension's types may not exist yet when a look-alike is created.
            COALESCE((SELECT 'TABLE (' || string_agg(format('%I %s', a.name, a.type::regtype), ', ' ORDER BY a.n) || ')'
                        FROM unnest(p.proargnames, p.proallargtypes, p.proargmodes) WITH ORDINALITY AS a (name, type, mode, n)
-                      WHERE a.mode IN ('o', 'b') AND p.prokind = 'f'),
+                      WHERE a.mode IN ('o', 'b') AND p.prokind = 'f' AND a.type < 16384),
                     regexp_replace(pg_get_function_result(p.oid), 'public\.\w+', 'record')) AS result
       FROM pg_proc AS p JOIN pg_depend AS d ON d.classid = 'pg_proc'::regclass AND d.objid = p.oid AND d.deptype = 'e'
       JOIN pg_extension AS e ON e.oid = d.refobjid AND e.extname = 'idempotency'
