@@ -26,11 +26,12 @@ while_waiting during 'CREATE TABLE idempotency_record ()' 'CREATE EXTENSION idem
 check '  and binds no look-alike' '' "$(bound during)"
 
 sql -d postgres -c 'CREATE DATABASE named TEMPLATE template0 OWNER bank'
-check "a line break in the schema's name stays text" '' "$(as_owner named -v schema=$'x\nSELECT 1 / 0; --' 2>&1 <<'SQL'
+# Recent minor versions reject such a name.
+check "a line break in the schema's name stays text" '' "$(as_owner named -v schema=$'x\nSELECT 1 / 0; --' 2>&1 <<'SQL' |
 CREATE SCHEMA :"schema";
 CREATE EXTENSION idempotency SCHEMA :"schema";
 SQL
-)"
+    sed '/schema: must not contain newline/d')"
 # On Citus, a superuser's updates rewrite the views, whose definitions show the names that the owner has given.
 as_owner before -c 'ALTER TABLE operation_contract RENAME retention TO "a public.operation_contract b"'
 sql -d before -c 'SELECT idempotency_distribute_views()' >/dev/null
