@@ -23,7 +23,7 @@ check "the update rebinds what the release's install script has bound" '' "$(bou
 # A SECURITY DEFINER function with the name of a function that is new in 0.3.0.
 add_member() {
     as_owner "$1" -c 'CREATE FUNCTION configure_operation(point) RETURNS name SECURITY DEFINER RETURN current_user' \
-        -c 'ALTER EXTENSION idempotency ADD FUNCTION configure_operation(point)'
+        -c "SET lock_timeout = '1s'" -c 'ALTER EXTENSION idempotency ADD FUNCTION configure_operation(point)'
 }
 member_runs_as() { as_owner "$1" -c 'SELECT configure_operation(point(0, 0))'; }
 
@@ -40,7 +40,8 @@ check 'an added member keeps its owner' "$CURRENT bank" "$(version before) $(mem
 copy earlier during bank
 meanwhile() {
     as_owner during -1 -f "$WORK/built_in"
-    add_member during
+    # Recent minor versions make ALTER EXTENSION ADD wait for the update.
+    check_match 'a member is added, or has to wait' '^$|lock timeout' "$(add_member during 2>&1)"
     is_blocked during 'ALTER SCHEMA public RENAME TO moved'
     is_blocked during 'ALTER TABLE accepted_message RENAME message TO moved'
 }
