@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # figures.sh [VERSION=SECONDS...]: runs 'make stress' on each version, and stops at the first violation. The default is
 # two hours on 18, and half an hour on each other version. Then writes the totals of all successful runs in this tree
-# to docs/faults.md. To reset the totals, remove target/stress-figures.
+# to tests/README.md. To reset the totals, remove target/stress-figures.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
-page=docs/faults.md
+page=tests/README.md
 [ $# -gt 0 ] || set -- 18=7200 17=1800 16=1800 15=1800
 figures=target/stress-figures
 mkdir -p "$figures"
