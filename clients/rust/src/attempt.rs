@@ -14,12 +14,6 @@ use crate::transaction::{self, Transaction};
 use crate::{Completion, Detail, Error, IntoCompletion, Key, Outcome};
 
 /// The argument of the callback that calls the provider.
-///
-/// ```
-/// fn header(attempt: &pg_idempotency::Attempt) -> (&str, &str) {
-///     ("Idempotency-Key", &attempt.provider_key)
-/// }
-/// ```
 #[derive(Clone, Debug)]
 pub struct Attempt {
     /// The idempotency key to send to the provider. It is the same on every retry.
@@ -32,23 +26,11 @@ pub struct Attempt {
 
 impl Attempt {
     /// Decodes the request as the first caller passed it. It can differ from yours in paths that the contract ignores.
-    ///
-    /// ```
-    /// # fn read(attempt: pg_idempotency::Attempt) -> Result<(), pg_idempotency::Error> {
-    /// let cents: i64 = attempt.request()?;
-    /// # Ok(()) }
-    /// ```
     pub fn request<T: DeserializeOwned>(&self) -> Result<T, Error> {
         sql::decode("request", &self.request)
     }
 
     /// Returns true if the lease was lost, or has run out without a renewal. Start no further provider calls then.
-    ///
-    /// ```
-    /// # fn poll(attempt: pg_idempotency::Attempt, provider_is_done: fn() -> bool) {
-    /// while !attempt.lease_lost() && !provider_is_done() {}
-    /// # }
-    /// ```
     pub fn lease_lost(&self) -> bool {
         self.lease.is_lost()
     }
@@ -57,7 +39,12 @@ impl Attempt {
 /// The error of a provider call. `?` converts any error into a failure after which the provider may have acted.
 ///
 /// ```
-/// fn charge_id(body: &str) -> Result<u64, pg_idempotency::Failure> {
+/// use pg_idempotency::Failure;
+///
+/// fn charge_id(status: u16, body: &str) -> Result<u64, Failure> {
+///     if status == 429 {
+///         return Err(Failure::not_performed("the provider's rate limit was reached"));
+///     }
 ///     Ok(body.parse()?)
 /// }
 /// ```
@@ -69,10 +56,6 @@ pub struct Failure {
 
 impl Failure {
     /// Declares that the provider certainly did nothing, so that a retry may call it again.
-    ///
-    /// ```
-    /// let failure = pg_idempotency::Failure::not_performed("the provider returned 429");
-    /// ```
     pub fn not_performed(cause: impl Into<BoxError>) -> Self {
         Self { cause: cause.into(), may_have_acted: false }
     }
@@ -87,7 +70,8 @@ impl<E: Into<BoxError>> From<E> for Failure {
 /// Commits a record of the attempt, calls a provider through `call`, and stores the response.
 ///
 /// `record` runs in the transaction that stores the response, unless the response is a refusal. The lease is renewed
-/// while `call` runs.
+/// on the same task while `call` runs, so `call` must not block its thread. If connections were closed during the call,
+/// the response is stored on a new one; `record` runs at most once.
 ///
 /// # Errors
 ///

@@ -21,7 +21,13 @@ impl Default for Options {
 /// Identifies a request for [`once`](crate::once) or [`attempt`](crate::attempt).
 ///
 /// ```
-/// let key = pg_idempotency::Key::new(42, "order:v1", "8e03978e").schema("keys");
+/// use std::time::Duration;
+/// use pg_idempotency::Key;
+///
+/// /// A retry of a running order waits for two seconds, and then fails with `InProgress`.
+/// fn order_key(tenant: i64, user: i64, header: &str) -> Key {
+///     Key::new(format!("{tenant}:{user}"), "order:v1", header).wait_timeout(Duration::from_secs(2))
+/// }
 /// ```
 #[derive(Clone, Debug)]
 pub struct Key {
@@ -35,10 +41,6 @@ pub struct Key {
 impl Key {
     /// `scope` is the authenticated user or tenant, `operation` is a name with a version, and `key` is chosen by the
     /// client. Each has 1 to 255 bytes; otherwise the call fails with [`InvalidArgument`](crate::Error).
-    ///
-    /// ```
-    /// let key = pg_idempotency::Key::new("ada", "order:v1", "8e03978e");
-    /// ```
     pub fn new(scope: impl Display, operation: impl Into<String>, key: impl Display) -> Self {
         Self {
             scope: scope.to_string(),
@@ -50,10 +52,6 @@ impl Key {
     }
 
     /// Sets the schema of the extension or the SQL edition. Default: `idempotency`.
-    ///
-    /// ```
-    /// let key = pg_idempotency::Key::new("ada", "order:v1", "k").schema("keys");
-    /// ```
     #[must_use]
     pub fn schema(mut self, schema: impl Into<String>) -> Self {
         self.options.schema = schema.into();
@@ -62,11 +60,6 @@ impl Key {
 
     /// Limits the wait for a transaction that holds the key, after which the call fails with
     /// [`InProgress`](crate::Error). Default: the database's setting for `once`, and zero for `attempt`.
-    ///
-    /// ```
-    /// # use std::time::Duration;
-    /// let key = pg_idempotency::Key::new("ada", "order:v1", "k").wait_timeout(Duration::from_secs(2));
-    /// ```
     #[must_use]
     pub fn wait_timeout(mut self, timeout: Duration) -> Self {
         self.options.wait_timeout = Some(timeout);
@@ -74,10 +67,6 @@ impl Key {
     }
 
     /// Makes the commit of a replay wait until the first call's commit is durable. Only the SQL edition needs this.
-    ///
-    /// ```
-    /// let key = pg_idempotency::Key::new("ada", "order:v1", "k").durable_replays(true);
-    /// ```
     #[must_use]
     pub fn durable_replays(mut self, durable: bool) -> Self {
         self.options.durable_replays = durable;
@@ -85,11 +74,6 @@ impl Key {
     }
 
     /// Sets the lease of an attempt, which is renewed while the provider call runs. Default: 30 seconds.
-    ///
-    /// ```
-    /// # use std::time::Duration;
-    /// let key = pg_idempotency::Key::new("ada", "charge:v1", "k").lease(Duration::from_secs(120));
-    /// ```
     #[must_use]
     pub fn lease(mut self, lease: Duration) -> Self {
         self.lease = lease;
@@ -98,10 +82,6 @@ impl Key {
 }
 
 /// Identifies a message for [`consume`](crate::consume).
-///
-/// ```
-/// let message = pg_idempotency::Message::new("mailer", "evt_1").schema("keys");
-/// ```
 #[derive(Clone, Debug)]
 pub struct Message {
     pub(crate) subscriber: String,
@@ -111,19 +91,11 @@ pub struct Message {
 
 impl Message {
     /// `subscriber` names the consumer, and `id` is the same on every delivery. Each has 1 to 255 bytes.
-    ///
-    /// ```
-    /// let message = pg_idempotency::Message::new("mailer", "evt_1");
-    /// ```
     pub fn new(subscriber: impl Into<String>, id: impl Display) -> Self {
         Self { subscriber: subscriber.into(), id: id.to_string(), options: Options::default() }
     }
 
     /// Like [`Key::schema`].
-    ///
-    /// ```
-    /// let message = pg_idempotency::Message::new("mailer", "evt_1").schema("keys");
-    /// ```
     #[must_use]
     pub fn schema(mut self, schema: impl Into<String>) -> Self {
         self.options.schema = schema.into();
@@ -131,10 +103,6 @@ impl Message {
     }
 
     /// Like [`Key::wait_timeout`]. Default: the database's setting.
-    ///
-    /// ```
-    /// let message = pg_idempotency::Message::new("mailer", "evt_1").wait_timeout(std::time::Duration::ZERO);
-    /// ```
     #[must_use]
     pub fn wait_timeout(mut self, timeout: Duration) -> Self {
         self.options.wait_timeout = Some(timeout);
@@ -142,10 +110,6 @@ impl Message {
     }
 
     /// Like [`Key::durable_replays`], for a duplicate delivery.
-    ///
-    /// ```
-    /// let message = pg_idempotency::Message::new("mailer", "evt_1").durable_replays(true);
-    /// ```
     #[must_use]
     pub fn durable_replays(mut self, durable: bool) -> Self {
         self.options.durable_replays = durable;

@@ -1,4 +1,5 @@
 #![doc = include_str!("../README.md")]
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod attempt;
 #[cfg(feature = "axum")]
@@ -22,7 +23,3 @@ pub use outcome::{Completion, IntoCompletion, Outcome};
 #[cfg(all(doctest, feature = "axum"))]
 #[doc = include_str!("../../../docs/rust.md")]
 struct Manual;
-
-#[cfg(all(doctest, feature = "axum"))]
-#[doc = include_str!("../../../docs/rust-attempts.md")]
-struct AttemptsManual;

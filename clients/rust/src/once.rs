@@ -11,8 +11,13 @@ use crate::{Error, IntoCompletion, Key, Message, Outcome};
 
 /// Runs `work` once per key, in the transaction that stores its response. A retry returns the stored response.
 ///
-/// `database` is a `&PgPool`, a `&mut PgConnection` or a `&mut Transaction`. If a transaction is already open, the
-/// function uses a savepoint, and you must commit before you respond. Otherwise it commits.
+/// `database` is a `&PgPool`, a `&mut PgConnection`, a `&mut Transaction` or a `&mut Tx`. If a sqlx transaction is
+/// already open, the function uses a savepoint, and you must commit before you respond. Otherwise it commits. A
+/// transaction that was opened by sending `BEGIN` is rolled back, and the call fails with [`Error::Configuration`].
+///
+/// A retry's `request` must serialize to the same JSON value, so use `BTreeSet` rather than `HashSet`. `work` returns
+/// any value that serde can convert to JSON and back, or a [`Completion`](crate::Completion). If that type changes, it
+/// must still accept the stored responses. If the compiler cannot infer the error type, write `Ok::<_, Error>(value)`.
 ///
 /// # Errors
 ///
@@ -20,6 +25,11 @@ use crate::{Error, IntoCompletion, Key, Message, Outcome};
 /// [`Error::RequestMismatch`] means that the key was used with a different `request`, and [`Error::InProgress`] that
 /// the [wait](Key::wait_timeout) for a concurrent call has timed out. [`Error::WrongState`] means that `work` has
 /// ended the transaction, with `COMMIT` or `ROLLBACK` or by ignoring the failure of a savepoint.
+///
+/// If you passed a transaction, `COMMIT` or `ROLLBACK` in `work` rolls that back too, and so can a second failed
+/// `begin()`. **Later statements of `work` and of the caller then commit one by one, without the key**, and the
+/// caller's `commit()` reports no error. Do not continue with that transaction after `WrongState`. This does not apply
+/// to `Tx` on a [direct connection](crate#connection-poolers).
 ///
 /// # Cancellation
 ///

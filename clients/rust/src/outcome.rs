@@ -29,9 +29,16 @@ pub struct Outcome<T> {
 /// Return this from a callback, instead of a plain response, to set the status or to store a refusal.
 ///
 /// ```
-/// # use pg_idempotency::Completion;
-/// # let in_stock = true;
-/// let completion = if in_stock { Completion::new(Some(7)).http_status(201) } else { Completion::refused(None) };
+/// use pg_idempotency::{Completion, Error, Key, Outcome, once};
+///
+/// async fn reserve_seat(pool: &sqlx::PgPool, user: i64, key: &str, seat: i32) -> Result<Outcome<bool>, Error> {
+///     once(pool, Key::new(user, "seat:v1", key), &seat, async |tx| {
+///         let update = sqlx::query("UPDATE seats SET holder = $1 WHERE id = $2 AND holder IS NULL");
+///         let taken = update.bind(user).bind(seat).execute(tx).await?.rows_affected() == 1;
+///         Ok(if taken { Completion::new(true).http_status(201) } else { Completion::refused(false) })
+///     })
+///     .await
+/// }
 /// ```
 #[derive(Clone, Debug)]
 pub struct Completion<T> {
@@ -42,28 +49,16 @@ pub struct Completion<T> {
 
 impl<T> Completion<T> {
     /// A successful response, with status 200.
-    ///
-    /// ```
-    /// let completion = pg_idempotency::Completion::new(7);
-    /// ```
     pub fn new(response: T) -> Self {
         Self { response, refused: false, http_status: 200 }
     }
 
     /// A business failure that is stored and replayed, with status 422. The callback's writes commit with it.
-    ///
-    /// ```
-    /// let completion = pg_idempotency::Completion::refused(String::from("sold out"));
-    /// ```
     pub fn refused(response: T) -> Self {
         Self { response, refused: true, http_status: 422 }
     }
 
     /// Sets the status, from 100 to 599.
-    ///
-    /// ```
-    /// let completion = pg_idempotency::Completion::new(7).http_status(201);
-    /// ```
     #[must_use]
     pub fn http_status(self, http_status: u16) -> Self {
         Self { http_status, ..self }
@@ -71,22 +66,11 @@ impl<T> Completion<T> {
 }
 
 /// What a callback may return: a [`Completion`], or any value that serde can convert to JSON and back.
-///
-/// ```
-/// use pg_idempotency::{Completion, IntoCompletion};
-///
-/// let completion: Completion<i64> = 7.into_completion();
-/// ```
 pub trait IntoCompletion {
     /// The type of [`Outcome::response`].
     type Response: Serialize + DeserializeOwned;
 
     /// Wraps a plain response in [`Completion::new`].
-    ///
-    /// ```
-    /// # use pg_idempotency::IntoCompletion;
-    /// let completion = String::from("sent").into_completion().http_status(202);
-    /// ```
     fn into_completion(self) -> Completion<Self::Response>;
 }
 

@@ -75,13 +75,6 @@ impl Config {
 }
 
 /// How a route is protected.
-///
-/// ```
-/// # use pg_idempotency::axum::{IdempotencyLayer, Mode};
-/// # fn configure(layer: IdempotencyLayer) {
-/// let (orders, payments) = (layer.clone().mode(Mode::Transaction), layer.mode(Mode::Attempt));
-/// # }
-/// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
     /// For a handler whose effects are all writes on [`Tx`](super::Tx). They happen exactly once, and a failed request
@@ -93,13 +86,6 @@ pub enum Mode {
 }
 
 /// The isolation level of a request's transaction.
-///
-/// ```
-/// # use pg_idempotency::axum::{IdempotencyLayer, IsolationLevel};
-/// # fn configure(layer: IdempotencyLayer) {
-/// let layer = layer.isolation_level(IsolationLevel::RepeatableRead);
-/// # }
-/// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IsolationLevel {
     /// `READ COMMITTED`.

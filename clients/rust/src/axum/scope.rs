@@ -7,12 +7,6 @@ use crate::Error;
 ///
 /// `None` or a blank string results in status 500, because users who shared a scope would receive each other's
 /// responses.
-///
-/// ```
-/// use pg_idempotency::axum::Scope;
-///
-/// let scopes = [Scope::from(42), Scope::from("ada"), Scope::from(Some(String::from("tenant-7")))];
-/// ```
 #[derive(Clone, Debug)]
 pub struct Scope(Option<String>);
 

@@ -49,13 +49,6 @@ impl<S> tower_layer::Layer<S> for CaptureLayer {
 }
 
 /// The service that [`CaptureLayer`] creates.
-///
-/// ```
-/// # use pg_idempotency::axum::{Capture, CaptureLayer};
-/// fn capture(routes: axum::Router) -> Capture<axum::Router> {
-///     tower_layer::Layer::layer(&CaptureLayer, routes)
-/// }
-/// ```
 #[derive(Clone, Debug)]
 pub struct Capture<S>(S);
 

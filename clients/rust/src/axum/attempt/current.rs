@@ -16,9 +16,16 @@ use crate::owner::Lease;
 /// `Option<CurrentAttempt>`.
 ///
 /// ```
-/// # async fn charge(_: &str) {}
-/// async fn pay(attempt: pg_idempotency::axum::CurrentAttempt) {
-///     charge(&attempt.provider_key).await;
+/// use axum::{extract::State, http::StatusCode};
+/// use pg_idempotency::axum::CurrentAttempt;
+/// # async fn charge(_: &str) -> std::io::Result<String> { Ok(String::new()) }
+///
+/// /// If the route's operation is repeatable, this can run again, so the row is unique for the provider's charge.
+/// async fn pay(State(pool): State<sqlx::PgPool>, attempt: CurrentAttempt) -> Result<String, StatusCode> {
+///     let id = charge(&attempt.provider_key).await.map_err(|_| StatusCode::BAD_GATEWAY)?;
+///     let insert = sqlx::query("INSERT INTO payments (charge) VALUES ($1) ON CONFLICT DO NOTHING").bind(&id);
+///     insert.execute(&pool).await.map_err(|_| StatusCode::INTERNAL_SERVER_ERROR)?;
+///     Ok(id)
 /// }
 /// ```
 #[derive(Clone, Debug)]
@@ -38,12 +45,6 @@ impl CurrentAttempt {
 
     /// Returns true if the lease was lost or has run out, or after `attempt_timeout`. Start no further provider calls
     /// then.
-    ///
-    /// ```
-    /// # fn poll(attempt: pg_idempotency::axum::CurrentAttempt, provider_is_done: fn() -> bool) {
-    /// while !attempt.lease_lost() && !provider_is_done() {}
-    /// # }
-    /// ```
     pub fn lease_lost(&self) -> bool {
         self.lease.is_lost()
     }

@@ -10,11 +10,6 @@ use crate::{Detail, Error, Key, sql, transaction};
 const MAX_BYTES: usize = 8 << 20;
 
 /// What retries get after [`resolve_attempt`].
-///
-/// ```
-/// # use pg_idempotency::axum::Resolution;
-/// let paid = Resolution::respond((axum::http::StatusCode::CREATED, "ch_1"));
-/// ```
 #[derive(Debug)]
 pub enum Resolution {
     /// The request took effect or failed permanently, and retries receive this response.
@@ -25,10 +20,6 @@ pub enum Resolution {
 
 impl Resolution {
     /// Creates [`Resolution::Respond`] from a value that a handler could return.
-    ///
-    /// ```
-    /// let paid = pg_idempotency::axum::Resolution::respond("ch_1");
-    /// ```
     pub fn respond(response: impl IntoResponse) -> Self {
         Self::Respond(response.into_response())
     }
@@ -46,11 +37,16 @@ impl Resolution {
 /// been resolved. Nothing is changed then.
 ///
 /// ```
+/// use axum::{Json, http::StatusCode};
 /// use pg_idempotency::axum::{Resolution, resolve_attempt};
 /// use pg_idempotency::{Error, Key};
 ///
-/// async fn allow_retry(pool: &sqlx::PgPool) -> Result<(), Error> {
-///     resolve_attempt(pool, Key::new(42, "http:v1", "8e03978e"), Resolution::RunAgain, "no charge was found").await
+/// async fn resolve(pool: &sqlx::PgPool, scope: &str, key: &str, charge: Option<String>) -> Result<(), Error> {
+///     let resolution = match charge {
+///         Some(id) => Resolution::respond((StatusCode::CREATED, Json(serde_json::json!({"charge": id})))),
+///         None => Resolution::RunAgain,
+///     };
+///     resolve_attempt(pool, Key::new(scope, "http:v1", key), resolution, "compared with the provider's list").await
 /// }
 /// ```
 pub fn resolve_attempt<'a, 'c: 'a>(

@@ -19,7 +19,7 @@ use crate::Error;
 /// The request's transaction. It dereferences to a [`PgConnection`], so pass `&mut *tx` to sqlx.
 ///
 /// `&mut Tx` also implements [`Acquire`], and with the feature `executor`, [`sqlx::Executor`]. In attempt mode, `Tx`
-/// is a transaction without a key.
+/// is a transaction without a key, with the [rules](crate::axum#transaction-mode) of transaction mode.
 ///
 /// Extracting it begins the transaction and reserves the key. On a retry, the extraction ends the request with the
 /// stored response. **Put `Tx` after the extractors that check permissions**, because a replay skips the later ones.
