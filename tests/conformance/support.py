@@ -1,4 +1,4 @@
-"""Application processes, an HTTP client, and a proxy that can lose responses. Everything listens on loopback."""
+"""Application processes, an HTTP client, and a proxy that delays or loses responses, all on loopback."""
 
 import http.client
 import json
@@ -12,6 +12,7 @@ import sys
 import threading
 import time
 import uuid
+from collections import deque
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple
@@ -176,20 +177,41 @@ def serving(handler):
             server.shutdown()
 
 
-def proxy(address, forward):
-    """Relays to a local address. Closes the connection when `forward(response bytes)` is false."""
+def proxy(address, forward=lambda _: True, *, delay=0, on_round_trip=lambda _: None):
+    """Relays to a local address. Closes the connection when `forward(response bytes)` is false.
+
+    Responses are held for `delay` seconds, so requests that are sent without waiting share one round trip.
+    `on_round_trip` gets the first response bytes of each.
+    """
 
     class Relay(socketserver.BaseRequestHandler):
         def handle(self):
+            self.request.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             with socket.socket(socket.AF_UNIX if isinstance(address, str) else socket.AF_INET) as server:
                 server.connect(address)
                 with suppress(ConnectionError):
-                    while True:
-                        source = select.select([self.request, server], [], [])[0][0]
-                        data = source.recv(65536)
-                        if not data or (source is server and not forward(data)):
-                            return
-                        (self.request if source is server else server).sendall(data)
+                    self.relay(self.request, server)
+
+        def relay(self, client, server):
+            sources, held, is_waiting = [client, server], deque(), False
+            while True:
+                ready = select.select(sources, [], [], max(0, held[0][0] - time.monotonic()) if held else None)[0]
+                if client in ready:
+                    if not (data := client.recv(65536)):
+                        return
+                    server.sendall(data)
+                    is_waiting = True
+                if server in ready:
+                    held.append((time.monotonic() + delay, data := server.recv(65536)))
+                    if not data:
+                        sources.remove(server)
+                while held and held[0][0] <= time.monotonic():
+                    if not (data := held.popleft()[1]) or not forward(data):
+                        return
+                    if is_waiting:
+                        on_round_trip(data)
+                    is_waiting = False
+                    client.sendall(data)
 
     return serving(Relay)
 

@@ -5,12 +5,15 @@ from django_app import Order, Response, api_view, app, idempotent, path, urlpatt
 # isort: split
 from django.db import transaction
 
+MODE = os.environ["MODE"]
 
-@transaction.atomic
+
 def create(request):
     return Response({"id": Order.objects.create(customer=request.user.pk, item=request.data["item"]).pk}, status=201)
 
 
-if os.environ["MODE"] == "package":
-    create = idempotent(scope=lambda request: request.user.pk)(create)
+if MODE != "transaction":
+    create = transaction.atomic(create)
+if MODE != "plain":
+    create = idempotent(scope=lambda request: request.user.pk, mode=MODE)(create)
 urlpatterns.append(path("bench", api_view(["POST"])(create)))

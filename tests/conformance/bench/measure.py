@@ -6,27 +6,32 @@ import re
 import subprocess
 import tempfile
 import uuid
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from statistics import median
 
-from support import App, Client, until
+from support import App, Client, proxy, until
 
 HERE = Path(__file__).parent
-# A framework's module and modes. "hand" sends the package's SQL without the package.
-FRAMEWORKS = {
-    "Django": ("django_bench", ["plain", "package"]),
-    "FastAPI": ("fastapi_bench", ["plain", "package", "peer"]),
-    "Express": ("node_bench", ["plain", "package", "hand", "peer"]),
-    "Fastify": ("node_bench", ["plain", "package", "hand", "peer"]),
-    "axum": ("axum_bench", ["plain", "package", "hand"]),
+MODES = ["plain", "transaction", "attempt"]
+# Each application's module and modes. "hand" sends the package's SQL without the package, and "peer" uses Redis.
+APPLICATIONS = {
+    "django": ("django_bench", MODES),
+    "flask": ("flask_bench", MODES),
+    "fastapi_psycopg": ("fastapi_bench", [*MODES, "peer"]),
+    "fastapi": ("fastapi_bench", [*MODES, "peer"]),
+    "express": ("node_bench", [*MODES, "hand", "peer"]),
+    "fastify": ("node_bench", [*MODES, "hand", "peer"]),
+    "axum": ("axum_bench", [*MODES, "hand"]),
 }
+BASELINE = "plain", "new"
 COLUMNS = {
-    "Unprotected": ("plain", "new"),
-    "pg-idempotency": ("package", "new"),
-    "Same SQL by hand": ("hand", "new"),
+    "Unprotected": BASELINE,
+    "Transaction": ("transaction", "new"),
+    "Replay": ("transaction", "same"),
+    "Attempt": ("attempt", "new"),
     "Redis-based": ("peer", "new"),
-    "pg-idempotency, replay": ("package", "same"),
+    "Same SQL by hand": ("hand", "new"),
 }
 
 
@@ -37,13 +42,13 @@ def cpu_seconds(app):
     return sum(int(each[11]) + int(each[12]) for each in fields) / os.sysconf("SC_CLK_TCK")
 
 
-def load(app, mode, keys):
+def load(app, mode, keys, seconds):
     """Returns the requests per second and the microseconds of CPU time per request."""
     key, client = uuid.uuid4().hex, Client(app, None)
     client.name = "ada"
     first, retry = (client.send("/bench", {"item": "lamp"}, key=key) for _ in range(2))
     assert (first.status, first.body == retry.body) == (201, mode != "plain"), (first, retry)
-    arguments = ["-t1", f"-c{options.connections}", f"-d{options.seconds}s", "-s", HERE / "requests.lua"]
+    arguments = ["-t1", f"-c{options.connections}", f"-d{seconds}s", "-s", HERE / "requests.lua"]
     before = cpu_seconds(app)
     output = subprocess.check_output(["wrk", *arguments, f"http://127.0.0.1:{app.port}/bench", key, keys], text=True)
     assert "Non-2xx" not in output, output
@@ -51,20 +56,31 @@ def load(app, mode, keys):
     return float(re.search(r"Requests/sec: *(\S+)", output)[1]), (cpu_seconds(app) - before) * 1e6 / requests
 
 
-def measure(framework, redis):
+def measure(name, environment):
     """Returns the results of each round, by column."""
-    module, modes = FRAMEWORKS[framework]
+    module, modes = APPLICATIONS[name]
     with ExitStack() as running:
         apps, results = {}, {column: [] for column in COLUMNS.values()}
         for mode in modes:
-            app = App(framework.lower(), module, HERE, MODE=mode, REDIS_SOCKET=str(redis))
-            apps[mode] = running.enter_context(closing(app))
-            load(app, mode, "new")  # Warm-up.
+            apps[mode] = running.enter_context(closing(App(name, module, HERE, MODE=mode, **environment)))
+            load(apps[mode], mode, "new", 4 if module == "node_bench" else 1)  # Warm-up; V8 compiles for a while.
         for _ in range(options.rounds):
             for (mode, keys), rounds in results.items():
                 if mode in apps:
-                    rounds.append(load(apps[mode], mode, keys))
+                    rounds.append(load(apps[mode], mode, keys, options.seconds))
     return results
+
+
+@contextmanager
+def network(redis, milliseconds):
+    """Yields the environment in which applications reach PostgreSQL and Redis with this added latency."""
+    if not milliseconds:
+        yield {"REDIS_URL": f"unix://{redis}"}
+        return
+    database, delay = f"{os.environ['PGHOST']}/.s.PGSQL.{os.environ['PGPORT']}", milliseconds / 1000
+    with proxy(database, delay=delay) as to_database, proxy(str(redis), delay=delay) as to_redis:
+        host = "127.0.0.1"
+        yield {"PGHOST": host, "PGPORT": str(to_database.port), "REDIS_URL": f"redis://{host}:{to_redis.port}"}
 
 
 def spread(values, form):
@@ -72,19 +88,19 @@ def spread(values, form):
 
 
 def print_table(title, measured, metric):
-    print(f"\n{title}, median and range of {options.rounds} rounds of {options.seconds} s:\n")
-    print(f"| Framework | {' | '.join(COLUMNS)} | Package / by hand |\n|---|---|{'---|' * len(COLUMNS)}")
-    for framework, results in measured.items():
-        values = {column: [each[metric] for each in rounds] for column, rounds in results.items()}
-        ratios = [ours / theirs for ours, theirs in zip(values["package", "new"], values["hand", "new"], strict=False)]
-        cells = [*(spread(each, ",.0f") for each in values.values()), spread(ratios, ".2f")]
-        print(f"| {framework} | {' | '.join(cells)} |")
+    print(f"\n{title}. The other columns are relative to the first:\n")
+    print(f"| Application | {' | '.join(COLUMNS)} |\n|---|{'---|' * len(COLUMNS)}")
+    for name, results in measured.items():
+        baseline, *others = ([each[metric] for each in rounds] for rounds in results.values())
+        ratios = [spread([a / b for a, b in zip(values, baseline, strict=False)], ".2f") for values in others]
+        print(f"| {name} | {spread(baseline, ',.0f')} | {' | '.join(ratios)} |", flush=True)
 
 
 parser = argparse.ArgumentParser(description=__doc__)
 for option, default in {"--seconds": 2, "--rounds": 3, "--connections": 8}.items():
     parser.add_argument(option, type=int, default=default)
-parser.add_argument("--frameworks", nargs="+", choices=FRAMEWORKS, default=list(FRAMEWORKS))
+parser.add_argument("--frameworks", nargs="+", type=str.lower, choices=APPLICATIONS, default=list(APPLICATIONS))
+parser.add_argument("--latency", nargs="+", type=float, default=[0, 1], help="milliseconds per round trip")
 options = parser.parse_args()
 
 with tempfile.TemporaryDirectory() as folder:
@@ -93,8 +109,11 @@ with tempfile.TemporaryDirectory() as folder:
     with subprocess.Popen(command, cwd=folder, stdout=subprocess.DEVNULL) as server:
         try:
             until(socket.exists)
-            measured = {framework: measure(framework, socket) for framework in options.frameworks}
+            print(f"Median and range of {options.rounds} rounds of {options.seconds} s.")
+            for latency in options.latency:
+                with network(socket, latency) as environment:
+                    measured = {name: measure(name, environment) for name in options.frameworks}
+                print_table(f"Requests per second with {latency:g} ms of latency", measured, 0)
+                print_table("Microseconds of the application's CPU time per request", measured, 1)
         finally:
             server.terminate()
-print_table("Requests per second", measured, 0)
-print_table("Microseconds of the application's CPU time per request", measured, 1)

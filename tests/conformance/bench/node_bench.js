@@ -5,10 +5,10 @@ import express from 'express';
 import Fastify from 'fastify';
 import pg from 'pg';
 
-const { APP, MODE, PORT, REDIS_SOCKET } = process.env;
-const adapter = MODE === 'package' ? await import(`pg-idempotency/${APP}`) : undefined;
+const { APP, MODE, PORT, REDIS_URL } = process.env;
+const adapter = ['transaction', 'attempt'].includes(MODE) ? await import(`pg-idempotency/${APP}`) : undefined;
 const pool = new pg.Pool();
-const idempotent = adapter?.idempotency({ pool, scope: () => 'ada' });
+const idempotent = adapter?.idempotency({ pool, scope: () => 'ada', mode: MODE });
 
 async function insert(db, { body }) {
   const { rows } = await db.query("INSERT INTO orders VALUES (DEFAULT, 'ada', $1) RETURNING id", [body.item]);
@@ -24,7 +24,7 @@ async function create(request) {
   return order;
 }
 
-/** Sends the package's statements in the same four round trips, with a naive fingerprint and no error handling. */
+/** Sends the package's statements in four round trips, with a naive fingerprint and no error handling. */
 async function byHand(request) {
   const { method, url: path, headers, body } = request;
   const key = headers['idempotency-key'];
@@ -51,7 +51,8 @@ async function byHand(request) {
 }
 
 async function withPeer() {
-  const storage = new RedisStorageAdapter({ socket: { path: REDIS_SOCKET } });
+  const { protocol, pathname: path } = new URL(REDIS_URL);
+  const storage = new RedisStorageAdapter(protocol === 'unix:' ? { socket: { path } } : { url: REDIS_URL });
   await storage.connect();
   const peer = new Idempotency(storage);
   return async ({ method, headers, body, url }) => {
@@ -64,7 +65,8 @@ async function withPeer() {
   };
 }
 
-const MODES = { plain: create, hand: byHand, package: (request) => insert(adapter.transactionOf(request), request) };
+const inTransaction = (request) => insert(adapter.transactionOf(request), request);
+const MODES = { plain: create, attempt: create, hand: byHand, transaction: inTransaction };
 const work = MODE === 'peer' ? await withPeer() : MODES[MODE];
 const handler = async (request, response) => void response.status(201).send(await work(request));
 
@@ -72,5 +74,6 @@ if (APP === 'express') {
   const route = adapter ? [adapter.captureBody, express.json(), idempotent(handler)] : [express.json(), handler];
   express().post('/bench', route).listen(Number(PORT), '127.0.0.1');
 } else {
-  await Fastify().post('/bench', idempotent?.() ?? {}, handler).listen({ port: Number(PORT), host: '127.0.0.1' });
+  const app = MODE === 'attempt' ? Fastify().addHook('onRoute', adapter.wrapHandler) : Fastify();
+  await app.post('/bench', idempotent?.() ?? {}, handler).listen({ port: Number(PORT), host: '127.0.0.1' });
 }

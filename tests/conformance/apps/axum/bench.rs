@@ -1,5 +1,6 @@
-//! The benchmark's route. MODE selects the handler: `plain`, `package`, or `hand` for the package's SQL without it.
+//! The benchmark's route. MODE is `plain`, `transaction`, `attempt`, or `hand` for the package's SQL without it.
 
+use std::convert::Infallible;
 use std::{env, io};
 
 use axum::body::Bytes;
@@ -8,7 +9,7 @@ use axum::http::{HeaderMap, StatusCode, header::CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router, routing::post};
 use base64::prelude::{BASE64_STANDARD, Engine};
-use pg_idempotency::axum::{IdempotencyLayer, Mode, Tx};
+use pg_idempotency::axum::{CaptureLayer, IdempotencyLayer, Mode, Tx};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
@@ -75,9 +76,11 @@ async fn hand(State(pool): State<PgPool>, headers: HeaderMap, request: Bytes) ->
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> io::Result<()> {
     let pool = PgPool::connect_lazy_with(PgConnectOptions::new());
+    let layer = IdempotencyLayer::new(pool.clone(), |_| "ada");
     let route = match &*env::var("MODE").unwrap() {
         "plain" => post(plain),
-        "package" => post(package).layer(IdempotencyLayer::new(pool.clone(), |_| "ada").mode(Mode::Transaction)),
+        "transaction" => post(package).layer(layer.mode(Mode::Transaction)),
+        "attempt" => post(plain).layer::<_, Infallible>(layer.mode(Mode::Attempt)).layer(CaptureLayer),
         "hand" => post(hand),
         mode => panic!("unknown mode {mode}"),
     };
