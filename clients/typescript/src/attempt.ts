@@ -42,10 +42,17 @@ export interface Attempt<R> {
   leaseLost: boolean;
 }
 
+/** The options of `attempt`. */
 export interface AttemptOptions<T, Tx> extends Options {
-  /** Runs in the transaction that completes the attempt, but not for a refusal. Runs again after a lost connection. */
+  /**
+   * Runs in the transaction that completes the attempt, but not for a refusal. After a lost connection, the transaction
+   * runs again on another one from the pool, so write only to `tx`.
+   */
   record?: (tx: Tx, response: T) => unknown;
-  /** The lease, which is renewed while the provider call runs. Default: 30 seconds. */
+  /**
+   * The lease in milliseconds, which is renewed while the provider call runs. If the database is a single client, the
+   * renewals use it, so the callback must not. Default: 30 seconds.
+   */
   leaseMs?: number;
 }
 
@@ -56,10 +63,12 @@ const RECONNECT_DELAYS_MS = [0, 200];
 const TESTING = "SELECT nullif(current_setting('idempotency.transactional_tests', true), '')::boolean AS testing";
 
 /**
- * Commits an attempt, calls the provider through `fn`, and stores its result, a JSON value or a `Result`.
- * An error from `fn` is thrown again and leaves the attempt unsettled, unless it is `NotPerformedError`.
- * Throws `InTransactionError`, `InProgressError` or `OutcomeUnknownError` without calling `fn`.
- * If `fn`'s result cannot be stored, the package's error has it in `response`.
+ * Commits an attempt, calls the provider through `fn`, and stores its result, a JSON value or a `Result`. An error from
+ * `fn` is thrown again and leaves the attempt unsettled, unless it is `NotPerformedError`.
+ *
+ * Throws `InTransactionError`, `InProgressError`, `OutcomeUnknownError` or `RequestMismatchError` without calling `fn`.
+ * Throws `ResponseNotStoredError` if the result is not JSON or the database is unreachable, and `StaleAttemptError` if
+ * another worker has taken over. Both have the result in `response`.
  */
 export async function attempt<R, T, Tx = ClientBase>(
   database: Database<Tx>,

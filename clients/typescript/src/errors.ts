@@ -3,7 +3,9 @@
 /** Base class. If the database reported the error, the driver's error is `cause`. */
 export class IdempotencyError extends Error {
   override readonly name: string = this.constructor.name;
+  /** The error's stable name, which error responses contain as `error.code`. */
   readonly reason: string = 'idempotency_error';
+  /** The status of the error response that the adapters send. */
   readonly httpStatus: number = 500;
   /** From `attempt`: the callback's result, if it could not be stored. Not enumerable, so that logs omit it. */
   declare readonly response?: unknown;

@@ -11,9 +11,14 @@ import { HeldResponse } from './http/transaction/hold.js';
 export * from './adapter.js';
 export type {} from './http/transaction/express.js'; // Declares req.transaction.
 
+/** The options of a protected route. */
 export type Options = RouteOptions<Request>;
 
-/** Hashes request bodies as they are parsed, and captures responses in attempt mode. Add it as the first middleware. */
+/**
+ * Hashes request bodies as they are parsed, because a parser rounds large numbers, and captures responses in attempt
+ * mode. Add it as the first middleware. If a parser reads the body first, a keyed request gets 500, and its handler
+ * does not run.
+ */
 export const captureBody: RequestHandler = (request, response, next) => {
   observeBody(request);
   observeResponse(request, response);
@@ -27,7 +32,14 @@ export const mapErrors: ErrorRequestHandler = (error, _request, response, next) 
   else next(error);
 };
 
-/** Returns `idempotent(handler, options?)`, which runs a route's final handler once per Idempotency-Key. */
+/**
+ * Returns `idempotent(handler, options?)`, which runs a route's final handler once per Idempotency-Key. The route's
+ * options override `defaults`. `idempotent` throws `ConfigurationError` for an invalid option.
+ *
+ * The handler must respond, throw or call `next(error)`. In transaction mode, `next()` without an error rolls back with
+ * 500. If no parser has read the body, the adapter buffers it, up to `maxRequestBytes`, and the handler can still read
+ * it.
+ */
 export function idempotency(defaults: Options) {
   // eslint-disable-next-line @typescript-eslint/no-explicit-any -- These are Express's own defaults.
   return function idempotent<Params = Request['params'], ResBody = any, ReqBody = any, Query = Request['query']>(

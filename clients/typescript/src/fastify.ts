@@ -10,6 +10,7 @@ export * from './adapter.js';
 export { wrapHandler } from './http/attempt/fastify.js';
 export type {} from './http/transaction/fastify.js'; // Declares request.transaction.
 
+/** The options of a protected route. */
 export type Options = RouteOptions<FastifyRequest>;
 
 /** A preParsing hook that hashes the body for `fingerprint()`. `idempotent()` includes it. */
@@ -27,7 +28,12 @@ export function mapErrors(error: Error, request: FastifyRequest, reply: FastifyR
 
 /**
  * Returns `idempotent(routeOptions?, options?)`, which adds hooks to a route's options so that its handler runs once
- * per Idempotency-Key. The key is reserved after the preHandler hooks. Attempt mode also needs `wrapHandler`.
+ * per Idempotency-Key. The route's options override `defaults`. `idempotent` throws `ConfigurationError` for an invalid
+ * option.
+ *
+ * The key is reserved after all preHandler hooks, including those that a plugin adds in onRoute, so a replay passes
+ * them too. A multipart body that the handler reads with `request.file()` is buffered first, up to `maxRequestBytes`.
+ * Attempt mode also needs `wrapHandler`.
  */
 export function idempotency(defaults: Options) {
   return function idempotent<const T extends object = object>(

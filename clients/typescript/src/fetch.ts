@@ -7,9 +7,17 @@ import { toResponse } from './http/web.js';
 
 export * from './adapter.js';
 
+/** The options of a protected route. */
 export type Options<R extends Request = Request> = RouteOptions<R>;
 
-/** Returns `idempotent(handler, options?)`, which runs a handler once per Idempotency-Key. */
+/**
+ * Returns `idempotent(handler, options?)`, which runs a handler once per Idempotency-Key. The route's options override
+ * `defaults`. `idempotent` throws `ConfigurationError` for an invalid option.
+ *
+ * In transaction mode, a thrown redirect keeps the handler's writes, and reaches the framework after COMMIT. The
+ * adapter recognizes a thrown `Response`, and the values that `redirect()` throws in Next.js and SvelteKit. In attempt
+ * mode, a thrown `Response` is stored, and any other error leaves the key without an outcome.
+ */
 export function idempotency<Base extends Request = Request>(defaults: Options<Base>) {
   return function idempotent<R extends Base, Rest extends unknown[]>(
     handler: (request: R, ...rest: Rest) => Response | Promise<Response>,

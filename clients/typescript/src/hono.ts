@@ -9,9 +9,17 @@ import { toResponse } from './http/web.js';
 export * from './adapter.js';
 export { captureResponse } from './http/attempt/hono.js';
 
+/** The options of a protected route. */
 export type Options = RouteOptions<Context>;
 
-/** Returns `idempotent(options?)`: middleware that runs the rest of a route once per Idempotency-Key. */
+/**
+ * Returns `idempotent(options?)`: middleware that runs the rest of a route once per Idempotency-Key. The route's
+ * options override `defaults`. `idempotent` throws `ConfigurationError` for an invalid option.
+ *
+ * In transaction mode, an error rolls the request back, and the queries of `app.onError` run on the pool, outside the
+ * transaction. Attempt mode needs `captureResponse` and Hono 4 or later; otherwise a keyed request gets 500 before its
+ * handler runs.
+ */
 export function idempotency(defaults: Options) {
   return function idempotent(options: Partial<Options> = {}): MiddlewareHandler {
     const merged = { ...defaults, ...options };

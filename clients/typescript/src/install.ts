@@ -5,8 +5,9 @@ import { DEFAULT_SCHEMA } from './sql.js';
 const read = (name: string) => readFileSync(join(__dirname, name), 'utf8');
 
 /**
- * Returns a single statement, without parameters, that installs or updates the SQL edition. It changes nothing if the
- * schema contains the extension or a newer edition, and fails if the extension is too old for this package.
+ * Returns a single statement, without parameters, that installs or updates the SQL edition in `schema` (default:
+ * `idempotency`). It changes nothing if the schema contains the extension or a newer edition, and fails if the
+ * extension is too old for this package. The function reads files of the package, so do not call it from bundled code.
  */
 export function installSql({ schema = DEFAULT_SCHEMA }: { schema?: string } = {}): string {
   const script = read('install.sql').replace('@schema@', Buffer.from(schema).toString('hex'));

@@ -15,6 +15,7 @@ export * from './adapter.js';
 // eslint-disable-next-line @typescript-eslint/no-explicit-any -- NestJS's own default, since guards add properties.
 type AnyRequest = any;
 
+/** The options of a protected route. */
 export type Options<Request = AnyRequest> = RouteOptions<Request>;
 
 /** Hashes request bodies as they are parsed, and captures responses in attempt mode. Pass it to the first `app.use`. */
@@ -24,14 +25,22 @@ export function captureBody(request: IncomingMessage, response: unknown, next: (
   next();
 }
 
-/** Runs a route once per Idempotency-Key. The key is reserved after the guards and before the pipes. */
+/**
+ * Runs a route once per Idempotency-Key. The key is reserved after the guards and before the pipes, so a replay passes
+ * the guards again. The application needs `captureBody`.
+ *
+ * In transaction mode, if an outer interceptor times out, the request rolls back, and a handler that has not started
+ * does not run. If it has started, a successful fallback response is replaced by 500.
+ */
 export class IdempotencyInterceptor<Request extends object = AnyRequest> {
   private readonly protect: (context: Context, next: Next) => Observable<unknown>;
 
+  /** Throws `ConfigurationError` for an invalid option. */
   constructor(options: Options<Request>) {
     this.protect = options.mode === 'attempt' ? inAttempt(options) : inTransaction(options);
   }
 
+  /** Called by NestJS. Contexts other than HTTP pass through unprotected. */
   intercept(context: Context, next: Next): Observable<unknown> {
     if (context.getType() !== 'http') return next.handle();
     return this.protect(context, next);

@@ -21,12 +21,13 @@ export async function setRetention<Tx = ClientBase>(
   await toDriver(database).transaction((_, query) => call.run(query));
 }
 
+/** The options of `purge`. */
 export interface PurgeOptions {
   /** The number of records per transaction. Default: 1000. */
   batchSize?: number;
-  /** Default: no limit. */
+  /** The most records to delete in this call. Default: no limit. */
   maxRows?: number;
-  /** Default: no limit. */
+  /** The milliseconds after which no further batch starts. Default: no limit. */
   timeLimitMs?: number;
   /** The schema of the extension or the SQL edition. Default: `idempotency`. */
   schema?: string;

@@ -1,4 +1,17 @@
-"""Idempotency keys that commit in the same PostgreSQL transaction as your work."""
+"""Idempotency keys that commit in the same PostgreSQL transaction as your work.
+
+The functions accept psycopg 3 and psycopg2 connections, SQLAlchemy 2's `Connection`, `Session` and `scoped_session`,
+and `django.db.connection`. `schema` names the schema of the extension or the SQL edition.
+
+Requests, messages and responses are JSON values. `Decimal`, `UUID`, `date` and `datetime` values are converted to
+strings. Pass keys and message IDs as strings: psycopg stores bytes in hexadecimal, with a warning, so decoding an ID
+later would change its key.
+
+Each error reason raises a subclass of `IdempotencyError`. Other database errors and the exceptions of callbacks pass
+through unchanged. Concurrent calls on one connection and SQLAlchemy's AUTOCOMMIT isolation level raise
+`ConfigurationError`. So does a database other than PostgreSQL, on which only `install` and `set_retention` succeed, and
+do nothing. A callback that is a generator, or returns a coroutine that it has not awaited, raises `TypeError`.
+"""
 
 from ._attempt import Attempt
 from ._attempt_mode.exchange import RouteAttempt

@@ -10,7 +10,9 @@ class IdempotencyError(Exception):
     """Base class. If the database reported the error, the driver's exception is `__cause__`."""
 
     reason: ClassVar[str] = "idempotency_error"
+    """The error's stable name, which error responses contain as `error.code`."""
     http_status: ClassVar[int] = 500
+    """The status of the error response that the adapters send."""
     response: Any = None
     """The provider's response, if `attempt` has called the provider and could not store the response."""
 

@@ -64,8 +64,11 @@ class Response(NamedTuple):
     """A complete HTTP response."""
 
     status: int
+    """The HTTP status code."""
     headers: Sequence[tuple[str, str]]
+    """Pairs of a name and a value. A value has one character per byte (ISO 8859-1)."""
     body: bytes
+    """The exact bytes of the body."""
 
     def stored(self) -> dict[str, object]:
         """Returns the stored form. The status is stored separately."""
@@ -120,8 +123,10 @@ def resolve_attempt(
 ) -> None:
     """Records an operator's decision about a key of `mode="attempt"` whose outcome is unknown.
 
-    Retries then get `response`, whose status is 200 to 599. `note` gives the reason, for the attempt's history.
-    The connection is synchronous, and its role needs `operate` access. Commits unless a transaction is open.
+    `scope` and `key` are the `scope` and `request_key` that the view `idempotency_attention` lists. Retries then get
+    `response`, whose status is 200 to 599; that decision is final. With `RUN_AGAIN`, the next retry runs the handler.
+    `note` gives the reason, for the attempt's history. The connection is synchronous, and its role needs `operate`
+    access. Commits unless a transaction is open.
 
     Raises `InvalidArgumentError` if the response could not be replayed, and `WrongStateError` if the key is resolved.
     """

@@ -9,9 +9,9 @@ export { type Fingerprint, observeBody } from './request.js';
 export { type HttpResponse, problem } from './response.js';
 
 /**
- * Returns the fingerprint of a Node or Fetch API request. An unread body is buffered and remains readable.
- * Throws `RequestTooLargeError` above `maxRequestBytes` (default: 16 MiB), or `ConfigurationError` if the body was read
- * earlier without `captureBody`.
+ * Returns the fingerprint of a Node request (on Fastify, `request.raw`) or a Fetch API request. An unread body is
+ * buffered and remains readable. Throws `RequestTooLargeError` above `maxRequestBytes` (default: 16 MiB), or
+ * `ConfigurationError` if the body was read earlier without `captureBody`.
  */
 export function fingerprint(
   request: (IncomingMessage & { originalUrl?: string }) | Request,

@@ -6,8 +6,9 @@ import { addKeySource } from './key.js';
 import { HEADER_NAME, type HttpResponse } from './response.js';
 
 /**
- * Return this from `scope` to ignore the request's key, for example for a guest.
- * Do not return it for expired credentials: the retry of a committed request would run again.
+ * Return this from `scope` to ignore the request's key, for example for a guest. Do not return it for expired
+ * credentials: the retry of a committed request would run again. On a route with `required` or `scopeSetting`, the
+ * request gets 500.
  */
 export const UNPROTECTED: unique symbol = Symbol('UNPROTECTED');
 
@@ -18,60 +19,110 @@ const MODES = ['transaction', 'attempt'] as const;
 const ISOLATION_LEVELS = ['read committed', 'repeatable read', 'serializable'] as const;
 const UNUSED_TRANSACTION = ['warn', 'error', 'ignore'] as const;
 
+/** The options of a protected route. A mode ignores the options of the other mode. */
 export interface RouteOptions<Request> {
-  /** A node-postgres pool, or the result of `transactionalPool()`. Attempt mode only copies its settings. */
+  /**
+   * A node-postgres `Pool` itself, not a module that wraps its `query`, or the result of `transactionalPool()`. Attempt
+   * mode only copies its settings.
+   */
   pool: Pool;
-  /** Returns the authenticated owner of the key, or `UNPROTECTED`. A null or empty result is an error. */
+  /**
+   * Returns the authenticated owner of the key: a string of 1 to 255 bytes without NUL, an integer, or `UNPROTECTED`.
+   * With any other result, including null or a blank string, the request gets 500.
+   */
   scope: (request: Request) => Scope | Promise<Scope>;
   /**
-   * `transaction` (the default) runs the handler exactly once, in the transaction that stores the key. `attempt` runs
-   * it unchanged and at most once, for example to call a provider.
+   * `transaction` runs the handler exactly once, in the transaction that stores the key. `attempt` runs it unchanged
+   * and at most once, for example to call a provider. Without a mode, the route uses transaction mode with the less
+   * strict checks of earlier releases.
    */
   mode?: (typeof MODES)[number];
   /** The name of the header that contains the key. Default: `Idempotency-Key`. */
   keyHeader?: string;
   /** Returns the request's key, or nothing if it has none. Replaces the header. */
   keyFrom?: (request: Request) => string | null | undefined | Promise<string | null | undefined>;
-  /** Returns true for a response that counts as a 5xx despite its status. The body is not compressed. */
+  /**
+   * If it returns true or throws, the response counts as a 5xx despite its status. The body is not compressed. In
+   * transaction mode this rolls back, so select only responses that report no successful write.
+   */
   isFailure?: (response: HttpResponse) => boolean | Promise<boolean>;
   /** If false, the response is not stored, and a retry gets 410. Default: true. */
   storeBody?: boolean;
-  /** Attempt mode: the lease, which is renewed every third of its length. Default: 30 seconds. */
+  /**
+   * Attempt mode: how long a key stays in progress after a crash, from 1 to 2,147,483,647 ms. The lease is renewed
+   * every third of its length. Default: 30 seconds.
+   */
   leaseMs?: number;
-  /** Attempt mode: the time after which the key of a running handler becomes `unknown`. Default: 15 minutes. */
+  /**
+   * Attempt mode: the time after which the key of a running handler becomes `unknown`, from 1 to 2,147,483,647 ms. A
+   * later response is still stored unless an operator has decided. Default: 15 minutes.
+   */
   attemptTimeoutMs?: number;
-  /** Attempt mode: the pool for the package's statements. Handlers must not use it. Default: a small copy of `pool`. */
+  /**
+   * Attempt mode: the pool for the package's statements. Handlers must not use it.
+   *
+   * By default, the routes of one `pool` share up to four connections with its settings, `Client` class and `connect`
+   * listeners. They close after the pool's idle timeout (10 seconds if it has none), and do not keep the process alive.
+   */
   attemptPool?: Pool;
-  /** The operation whose contract applies. Default: `http:v1`. */
+  /**
+   * The operation whose contract applies: a name and a version, such as `orders:v1`. Routes with the same operation
+   * share their keys. Default: `http:v1`.
+   */
   operation?: string;
-  /** Rejects a request without a key with 400, instead of running it unprotected. */
+  /** Rejects a request without a key with 400, instead of running it unprotected. Default: false. */
   required?: boolean;
-  /** How long a retry waits for the first request before 409. Default: 0. `null` uses the database's setting. */
+  /**
+   * How many milliseconds a retry waits for the first request before it gets 409. Default: 0. In transaction mode,
+   * `null` uses the database's setting.
+   */
   waitTimeoutMs?: number | null;
-  /** Rolls back every 4xx response instead of storing it. */
+  /** Transaction mode: rolls back every 4xx response instead of storing it. Default: false. */
   rollbackClientErrors?: boolean;
   /**
-   * Makes every 4xx response, thrown or sent, keep the writes that the handler has committed. If there are any, the
-   * response is stored. An explicit `false` silences the warning about discarded writes.
+   * Transaction mode, for compatibility: makes every 4xx response, thrown or sent, keep the writes that the handler has
+   * committed. If there are any, the response is stored. An explicit `false` silences the warning about discarded
+   * writes. Cannot be combined with `rollbackClientErrors`. Prefer attempt mode.
    */
   keepCommittedWrites?: boolean;
-  /** What to do if a handler succeeds without using the request's transaction. Default: `warn`, once per route. */
+  /**
+   * Transaction mode: what to do if a handler succeeds without using the request's transaction. `warn`, the default,
+   * logs once per route, and `error` rolls back with 500.
+   *
+   * `ignore` also turns off the check for writes on other connections. That check wraps the pool's `connect` method and
+   * its clients' `query` method, and follows the handler with `AsyncLocalStorage`.
+   */
   unusedTransaction?: (typeof UNUSED_TRANSACTION)[number];
-  /** Makes a replay wait until the stored response is durable. Only the SQL edition needs it. */
+  /**
+   * Makes a replay wait until the stored response is durable. Only the SQL edition needs it. The role needs EXECUTE on
+   * `pg_logical_emit_message`. Default: false.
+   */
   durableReplays?: boolean;
-  /** Default: 16 MiB. */
+  /** The largest request body. A larger one gets 413. Default: 16 MiB. */
   maxRequestBytes?: number;
-  /** Default: 8 MiB. */
+  /**
+   * The largest response body. In base64, it must also fit the contract's size limit. A larger response rolls back with
+   * 500 in transaction mode. In attempt mode it is sent, and a retry gets 410. Default: 8 MiB.
+   */
   maxResponseBytes?: number;
-  /** The time from the start of the handler to the end of its response. Default: 60 seconds. */
+  /**
+   * Transaction mode: the milliseconds from the start of the handler to the end of its response, after which the
+   * request rolls back. Default: 60 seconds.
+   */
   responseTimeoutMs?: number;
-  /** Default: the database's setting. */
+  /** Transaction mode: the isolation level of the request's transaction. Default: the database's setting. */
   isolationLevel?: (typeof ISOLATION_LEVELS)[number];
   /** The schema of the extension or the SQL edition. Default: `idempotency`. */
   schema?: string;
-  /** A setting, such as `app.tenant_id`, that is set to the scope for the transaction. */
+  /**
+   * A setting, such as `app.tenant_id`, that is set to the scope for the transaction. In attempt mode, it applies only
+   * to the package's statements.
+   */
   scopeSetting?: string;
-  /** Receives warnings, and the errors that the adapter does not pass to the framework. */
+  /**
+   * Receives warnings, and the errors that the adapter does not pass to the framework. Default: the console, or
+   * Fastify's logger.
+   */
   log?: (error: unknown) => void;
 }
 

@@ -8,6 +8,7 @@ import { ConfigurationError, InvalidArgumentError, RequestTooLargeError } from '
 import { partition } from '../text.js';
 import { mayHaveKey } from './key.js';
 
+/** Identifies a request. `path` is normalized, and `query` and `body` are digests of the form `KIND:HASH`. */
 export interface Fingerprint {
   method: string;
   path: string;

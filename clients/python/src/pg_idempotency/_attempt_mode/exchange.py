@@ -40,7 +40,10 @@ class RouteAttempt:
         return self._has_lost_lease()
 
     def not_performed(self) -> None:
-        """Declares that the handler certainly had no effect. Its response is not stored, and a retry runs it again."""
+        """Declares that the handler certainly had no effect. Its response is not stored, and a retry runs it again.
+
+        In a route, raising `NotPerformedError` does not free the key.
+        """
         self._is_declared_idle = True
 
 

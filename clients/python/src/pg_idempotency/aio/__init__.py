@@ -1,4 +1,8 @@
-"""The core functions for asyncio connections."""
+"""The core functions for asyncio connections. Their callbacks are asynchronous too.
+
+They accept psycopg 3's `AsyncConnection`, asyncpg's `Connection`, and SQLAlchemy 2's `AsyncConnection` and
+`AsyncSession`.
+"""
 
 import time
 from collections.abc import Awaitable, Callable

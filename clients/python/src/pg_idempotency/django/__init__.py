@@ -40,9 +40,26 @@ def idempotent(
 ) -> Callable[[View], View]:
     """Runs a view function or method once per Idempotency-Key, which it stores in the database `using`.
 
-    `scope(request)` returns the authenticated owner of the key, or `UNPROTECTED`. Place the decorator below
-    `@api_view` or `@api.post`, and below any decorator that checks permissions.
-    `mode="attempt"` needs `IdempotencyMiddleware`, and also accepts asynchronous views.
+    `scope(request)` returns the authenticated owner of the key: a string of 1 to 255 bytes, an integer, a UUID or
+    `UNPROTECTED`. With any other result, the request gets 500. Place the decorator below `@api_view` or `@api.post`,
+    and below any decorator that checks permissions. Raises `ConfigurationError` above the first two, on a class and on
+    `dispatch`. With django-ninja, the OpenAPI schema shows the header and the error responses.
+
+    In transaction mode, the view must be synchronous:
+
+    - A retry decorator above this one is protected on every try.
+    - To see the response to an exception, the package wraps Django's `BaseHandler.make_view_atomic`; no middleware is
+      needed.
+    - With ATOMIC_REQUESTS, Django opens and commits the transaction. If either step fails, the client gets 500 instead
+      of 503, but can still retry safely.
+    - In REST framework, the transaction stays open until `finalize_response` has returned. The stored response includes
+      the changes of that method, and of a subclass that edits the result of `super().post()`. A replay and the
+      package's error responses skip that code. If a view replaces `dispatch` with a method that calls no other
+      `dispatch`, the adapter calls `finalize_response` and commits when the decorated method returns.
+    - In django-ninja, the transaction stays open until the result is serialized.
+
+    Attempt mode needs `IdempotencyMiddleware`. The view, `scope` and `key_from` can be synchronous or asynchronous,
+    under WSGI and ASGI.
     """
     check_versions("django")
     route = Route(**options)

@@ -18,7 +18,14 @@ from ._exchange import django_response
 
 
 class IdempotencyMiddleware:
-    """Stores the responses of views with `mode="attempt"`. List it first in MIDDLEWARE."""
+    """Stores the responses of views with `mode="attempt"`. List it first in MIDDLEWARE.
+
+    Without it, a keyed request to such a view gets 500, and the view does not run. A test that calls a view with a
+    request from `RequestFactory` must call `IdempotencyMiddleware(view)(request)`.
+
+    Give timeout middleware the status 408 or 5xx. Any other response is stored if it is sent after the view has
+    returned, even if ATOMIC_REQUESTS is still committing the view's writes.
+    """
 
     sync_capable = async_capable = True
 

@@ -29,7 +29,12 @@ def request_key(request: HttpRequest) -> str:
 
 
 def fingerprint(request: HttpRequest, max_request_bytes: int = MAX_REQUEST_BYTES) -> dict[str, str]:
-    """Returns the request's fingerprint. Call it before reading `request.data` or the request stream."""
+    """Returns the request's fingerprint. Call it before reading `request.data` or the request stream.
+
+    Raises `ConfigurationError` if the stream was already read, `RequestTooLargeError` for a body above
+    `max_request_bytes` or DATA_UPLOAD_MAX_MEMORY_SIZE, and `InvalidArgumentError` for a chunked body that Django has
+    dropped.
+    """
     if is_from_ninja_test_client(request):
         return _ninja_test_fingerprint(request, max_request_bytes)
     content_type, length = request.META.get("CONTENT_TYPE"), int(request.META.get("CONTENT_LENGTH") or 0)

@@ -21,8 +21,10 @@ class Idempotency:
     """Protects routes, so that they run once per Idempotency-Key.
 
     `session` is the dependency that provides the handlers' Session or AsyncSession. `scope` is a dependency that
-    authenticates the request and returns the owner of the key: a string, an integer, a UUID or `UNPROTECTED`.
-    With `mode="attempt"`, the session only provides the connection settings, and `attempt_pool` can replace it.
+    authenticates the request and returns the owner of the key: a string of 1 to 255 bytes, an integer, a UUID or
+    `UNPROTECTED`. With any other result, the request gets 500. With `mode="attempt"`, both also run for requests
+    without a key. The session then only provides the connection settings, and `attempt_pool` can replace it. The
+    options are defaults, which each route can override.
     """
 
     def __init__(
@@ -32,16 +34,45 @@ class Idempotency:
         self._session, self._scope, self._options = session, scope, options
 
     def init_app(self, app: FastAPI) -> None:
-        """Adds the middleware of both modes, and describes the header in OpenAPI."""
+        """Adds the middleware of both modes, and describes the header and the error responses in OpenAPI.
+
+        Call it before or after adding other middleware, and on each mounted application too. A keyed request gets 500
+        if middleware of a mounted application would separate the response from the transaction.
+        """
         _transaction.init_app(app)
         _attempt_middleware.init_app(app)
         generate = app.openapi
         app.openapi = lambda: _describe(generate())  # type: ignore[method-assign]
 
     def __call__(self, **options: Unpack[Options]) -> Protection:
-        """Returns the dependency for a route or router. List it after the dependencies that check permissions.
+        """Returns a dependency in transaction mode, and a decorator in attempt mode.
 
-        With `mode="attempt"`, returns a decorator instead. Place it below `@app.post`.
+        List the dependency of a route or router after those that check permissions. If FastAPI skips one of them
+        because its parameters are invalid, the client gets FastAPI's 422 response, and nothing is stored or replayed.
+        In transaction mode:
+
+        - If the session dependency yields a session on an engine, or on a connection without a transaction, the adapter
+          commits and then responds. If the session has uncommitted writes, it first waits for the dependency to commit
+          them.
+        - If it yields inside `with session.begin()`, or on a connection whose transaction it has begun, the key is
+          stored in that transaction, and the response waits until the dependency has exited.
+        - Background tasks do not run on a replay.
+        - For a multipart request that is chunked or larger than 16 MiB, the handler can use `request.form()` but not
+          `request.stream()`.
+        - If a custom `APIRoute` catches an exception, its response counts as returned by the handler.
+
+        Place the decorator below `@app.post`. In attempt mode:
+
+        - A 401, 403 or 422 from a dependency or from validation does not use up the key.
+        - The outcome is recorded after the dependencies have exited. The end of the response waits for that for up to
+          10 seconds, or 0.25 seconds if there are background tasks.
+        - After a disconnect, `request.is_disconnected()` stays false until the response is complete. If the server or a
+          middleware cancels the handler, the key has no outcome.
+        - If another decorator calls a `def` handler directly in the event loop, a keyed request gets 500. Declare that
+          handler with `async def`.
+        - Trio is not supported.
+
+        Raises `ConfigurationError` if there is no `session`, except in attempt mode with `attempt_pool`.
         """
         route = Route(**(self._options | options))
         if route.mode == "attempt":

@@ -47,7 +47,11 @@ def request_key(request: Request) -> str:
 
 
 async def fingerprint(request: Request, max_request_bytes: int = MAX_REQUEST_BYTES) -> dict[str, str]:
-    """Returns the request's fingerprint. Call it before reading `request.stream()`."""
+    """Returns the request's fingerprint. Call it before reading `request.stream()`.
+
+    Raises `ConfigurationError` if the stream was already read, and `RequestTooLargeError` for a body above
+    `max_request_bytes`.
+    """
     exchange = Exchange.of(request)
     exchange.maps_errors, exchange.max_request_bytes = True, max_request_bytes
     check_request_size(exchange.received, max_request_bytes)

@@ -23,9 +23,12 @@ View = TypeVar("View", bound=Callable[..., Any])
 class Idempotency:
     """Creates decorators that run a view once per Idempotency-Key.
 
-    `session` is the views' scoped_session, such as `db.session`, or a function that returns the request's Session.
-    `scope()` returns the authenticated owner of the key: a string, an integer, a UUID or `UNPROTECTED`.
-    With `mode="attempt"`, the session only provides the connection settings, and `attempt_pool` can replace it.
+    `session` is the views' scoped_session, such as `db.session`, or a function that returns the request's Session. If
+    `db.session` exists only during a request, as in Alchemical, pass `lambda: db.session`. With `mode="attempt"`, the
+    session only provides the connection settings, and `attempt_pool` can replace it.
+
+    `scope()` returns the authenticated owner of the key: a string of 1 to 255 bytes, an integer, a UUID or
+    `UNPROTECTED`. With any other result, the request gets 500. The options are defaults, which each route can override.
     """
 
     def __init__(
@@ -39,7 +42,12 @@ class Idempotency:
         app.wsgi_app = _attempt.Middleware(app.wsgi_app)  # type: ignore[method-assign]
 
     def __call__(self, **options: Unpack[Options]) -> Callable[[View], View]:
-        """Returns the decorator. Place it below `@app.route` and below any decorator that checks permissions."""
+        """Returns the decorator. Place it below `@app.route` and below any decorator that checks permissions.
+
+        In transaction mode, the transaction stays open until Flask has built the response, so a retry decorator or a
+        `with session.begin()` decorator above this one runs inside it. The decorator raises `ConfigurationError` if
+        there is no `session`, except in attempt mode with `attempt_pool`.
+        """
         route = Route(**(self._options | options))
 
         def decorate(view: View) -> View:

@@ -20,7 +20,12 @@ def request_key() -> str:
 
 
 def fingerprint(max_request_bytes: int = MAX_REQUEST_BYTES) -> dict[str, str]:
-    """Returns the current request's fingerprint. Call it before reading `request.stream`."""
+    """Returns the current request's fingerprint. Call it before reading `request.stream`.
+
+    Raises `ConfigurationError` if the stream was already read, `RequestTooLargeError` for a body above
+    `max_request_bytes`, and `InvalidArgumentError` for a chunked body that the server cannot read or a multipart form
+    without a boundary.
+    """
     length = request.content_length
     check_request_size(length or 0, max_request_bytes)
     state = request.__dict__

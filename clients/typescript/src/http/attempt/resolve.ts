@@ -14,11 +14,13 @@ export const RUN_AGAIN: unique symbol = Symbol.for('pg-idempotency.run-again');
 export interface Resolution {
   /** From 200 to 599. */
   status: number;
+  /** Values are printable ISO 8859-1 text. Default: none. */
   headers?: Record<string, string | string[]> | Iterable<[string, string]>;
   /** A string is encoded as UTF-8. Default: empty. */
   body?: string | Uint8Array;
 }
 
+/** The options of `resolveAttempt`. */
 export interface ResolveOptions {
   /** The evidence for the decision. It is kept in the attempt's history. */
   note: string;
