@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Schedules purging with pg_cron as docs/retention.md describes, using a dedicated role and one transaction per batch.
+# Schedules purging with pg_cron as docs/production.md describes, using a dedicated role and one transaction per batch.
 # Also checks that with track_commit_timestamp, retention counts from the commit, even for rows that plain SQL inserted
 # without loading the library.
 set -euo pipefail
@@ -56,7 +56,7 @@ SQL
 # Extracts the manual's SQL block that begins with the comment '-- The schedule'.
 awk '/^```/ { inside = /^```pgsql/; first = 1; next }
     inside && first { here = index($0, "-- The schedule") == 1; first = 0 }
-    inside && here { print }' "$(dirname "${BASH_SOURCE[0]}")/../../docs/retention.md" >"$CLUSTER/schedule.sql"
+    inside && here { print }' "$(dirname "${BASH_SOURCE[0]}")/../../docs/production.md" >"$CLUSTER/schedule.sql"
 check 'the manual has a schedule' 1 "$(grep -c cron.schedule "$CLUSTER/schedule.sql")"
 run -c "SELECT grant_idempotency('purger', 'operate', scopes => '{*}')" >/dev/null
 PGUSER=purger run -f "$CLUSTER/schedule.sql" >/dev/null
