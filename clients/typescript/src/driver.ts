@@ -1,7 +1,9 @@
 // The driver interface, and its implementation for node-postgres.
-import type { ClientBase, Pool } from 'pg';
-import { connect, guard, isInTransaction, isPool, type Query } from './connection.js';
+import type { ClientBase, Pool, QueryResult } from 'pg';
+import { connect, guard, isInTransaction, isPool, type Query, type Row } from './connection.js';
 import { exclusive } from './exclusive.js';
+import type { Call } from './sql.js';
+import type { Step } from './transaction/batch.js';
 import { callbackTransaction, supervise } from './transaction/callback.js';
 import type { SharedTransaction } from './transaction/shared.js';
 
@@ -13,58 +15,107 @@ export interface Driver<Tx> {
   transaction<T>(work: (tx: Tx, query: Query) => Promise<T>): Promise<T>;
 }
 
+/**
+ * The first argument of the core functions: a node-postgres pool or client, whose callbacks receive a client, or a
+ * `Driver`, such as the result of `fromDrizzle`. Concurrent calls require a pool; on a single client or transaction,
+ * they throw `ConfigurationError`.
+ */
 export type Database<Tx> = Driver<Tx> | Pool | ClientBase;
+
+/** `row` is the result of the call that was sent with BEGIN, if any. */
+type Work<T> = (tx: ClientBase, query: Query, last: Query, row?: Row) => Promise<T>;
 
 export function toDriver<Tx>(database: Database<Tx>): Driver<Tx> {
   if ('transaction' in database) {
     if ('dialect' in database) throw new TypeError('pass fromDrizzle(db), or a Driver for another ORM');
     return database;
   }
-  return (isPool(database) ? poolDriver(database) : clientDriver(database)) as Driver<Tx>;
+  const driver: Driver<ClientBase> = { transaction: (work) => transact(database, (tx, query) => work(tx, query)) };
+  return driver as Driver<Tx>;
 }
 
-function poolDriver(pool: Pool): Driver<ClientBase> {
-  guard(pool);
-  return {
-    async transaction(work) {
-      const client = await connect(pool);
-      const transaction = callbackTransaction(client, pool);
-      try {
-        return await transact(transaction, TRANSACTION, work);
-      } finally {
-        client.release(transaction.mustClose);
-      }
-    },
-  };
-}
-
-function clientDriver(client: ClientBase): Driver<ClientBase> {
-  return {
-    transaction: (work) =>
-      exclusive(client, async () => {
-        const open = await isInTransaction(client);
-        return transact(callbackTransaction(client), open ? SAVEPOINT : TRANSACTION, work);
-      }),
-  };
-}
-
-const TRANSACTION = ['BEGIN', 'COMMIT', 'ROLLBACK'];
-const SAVEPOINT = ['SAVEPOINT once', 'RELEASE once', 'ROLLBACK TO once; RELEASE once'];
-
-async function transact<T>(
-  transaction: SharedTransaction,
-  [begin, commit, rollback]: string[],
-  work: (tx: ClientBase, query: Query) => Promise<T>,
+/**
+ * Like `Driver.transaction`, but sends `first` with BEGIN, and the statement that `work` passes to `last` with COMMIT,
+ * where the driver allows it. `work` gets the row of `first`. If it does not call `last`, it must have written nothing.
+ */
+export function keyedTransaction<Tx, T>(
+  database: Database<Tx>,
+  first: Call,
+  work: (tx: Tx, last: Query, row: Row) => Promise<T>,
 ): Promise<T> {
-  await transaction.send(begin);
+  const run = async (tx: unknown, query: Query, last: Query, row?: Row) =>
+    work(tx as Tx, last, row ?? (await first.run(query)));
+  if ('transaction' in database) return toDriver(database).transaction((tx, query) => run(tx, query, query));
+  return transact(database, run, first);
+}
+
+async function transact<T>(database: Pool | ClientBase, work: Work<T>, first?: Call): Promise<T> {
+  if (!isPool(database)) {
+    return exclusive(database, async () => {
+      const isOpen = await isInTransaction(database);
+      const transaction = callbackTransaction(database);
+      if (isOpen) return inSavepoint(transaction, work);
+      return inTransaction(transaction, work, first).finally(() => transaction.queue);
+    });
+  }
+  guard(database);
+  const client = await connect(database);
+  const transaction = callbackTransaction(client, database);
   try {
-    const result = await supervise(transaction, work);
-    await transaction.send(commit);
+    return await inTransaction(transaction, work, first);
+  } finally {
+    void transaction.queue.then(() => client.release(transaction.mustClose));
+  }
+}
+
+/** A replay does not wait for its COMMIT. The connection is free only when `transaction.queue` has resolved. */
+async function inTransaction<T>(transaction: SharedTransaction, work: Work<T>, first?: Call): Promise<T> {
+  let isCommitted = false;
+  async function commitAfter(steps: Step[]): Promise<QueryResult[]> {
+    const results = await transaction.sendAll([...steps, { text: 'COMMIT' }]);
+    isCommitted = true;
+    return results;
+  }
+  try {
+    const row = await begin(transaction, first);
+    const result = await supervise(transaction, (tx, query, last) => work(tx, query, last, row), commitAfter);
+    // A client that sends no batches may be part of an enclosing transaction, whose next query would overlap this one.
+    if (!isCommitted && first && transaction.sendsBatches) {
+      transaction.queue = commitAfter([]).catch(() => (transaction.mustClose = true));
+    } else if (!isCommitted) {
+      await commitAfter([]);
+    }
     transaction.close(true);
     return result;
   } catch (error) {
-    await transaction.send(rollback).catch(() => (transaction.mustClose = true));
-    transaction.close(false);
+    await rollBack(transaction, 'ROLLBACK');
     throw error;
   }
+}
+
+async function begin(transaction: SharedTransaction, first?: Call): Promise<Row | undefined> {
+  if (!first) return void (await transaction.send('BEGIN'));
+  try {
+    return (await transaction.sendAll([{ text: 'BEGIN' }, first.step()]))[1].rows[0] as Row;
+  } catch (error) {
+    throw first.translate(error);
+  }
+}
+
+async function inSavepoint<T>(transaction: SharedTransaction, work: Work<T>): Promise<T> {
+  await transaction.send('SAVEPOINT once');
+  try {
+    const result = await supervise(transaction, work);
+    await transaction.send('RELEASE once');
+    transaction.close(true);
+    return result;
+  } catch (error) {
+    await rollBack(transaction, 'ROLLBACK TO once; RELEASE once');
+    throw error;
+  }
+}
+
+async function rollBack(transaction: SharedTransaction, statement: string): Promise<void> {
+  await transaction.send(statement).catch(() => (transaction.mustClose = true));
+  transaction.close(false);
 }

@@ -1,7 +1,7 @@
 // Work inside the database: requests and messages.
 import type { ClientBase } from 'pg';
 import { rejectGenerator } from './callback.js';
-import { type Database, toDriver } from './driver.js';
+import { type Database, keyedTransaction } from './driver.js';
 import {
   type Argument,
   AWAIT_DURABILITY,
@@ -20,8 +20,12 @@ import { endedTransaction } from './transaction/rejections.js';
 
 const BEGAN = 'extract(epoch FROM pg_catalog.transaction_timestamp())::text AS began';
 
+/** The options of `once` and `consume`, which `attempt` also accepts. */
 export interface Options {
-  /** How long to wait for a transaction that holds the key. `null` uses the database's setting. */
+  /**
+   * How many milliseconds to wait for a transaction that holds the key, before `InProgressError`. `null` uses the
+   * database's setting, which is the default except in `attempt`, where the default is 0.
+   */
   waitTimeoutMs?: number | null;
   /** The schema of the extension or the SQL edition. Default: `idempotency`. */
   schema?: string;
@@ -30,8 +34,21 @@ export interface Options {
 }
 
 /**
- * Runs `fn` once per key and stores its result, a JSON value or a `Result`.
- * Commits, unless a transaction is already open. An error rolls back the work and frees the key.
+ * Runs `fn` once per key and stores its result, a JSON value or a `Result`. An error rolls back the work and frees the
+ * key. Commits, unless a transaction is already open; it then uses a savepoint, and you must commit before you send the
+ * response.
+ *
+ * The result is converted to JSON and back even on the first call, so a `bigint` or `Date` becomes a string. A `Map` or
+ * `Set` in the request or result is stored as `{}`, with a warning. A key that is a `Buffer` is read as UTF-8.
+ *
+ * `fn` must run its queries on `tx`, and must not be a generator. Its own transactions become savepoints, a COMMIT
+ * without BEGIN does nothing, and queries on `tx` fail after a rollback. Give a logger or job queue that writes during
+ * `fn` a separate pool.
+ *
+ * Throws `RequestMismatchError` if the key was used for a different request. Throws `ConfigurationError` and commits
+ * nothing if `fn` leaves a transaction open, or does what transaction mode rejects in a route, such as writing on the
+ * pool instead of `tx`. These checks need node-postgres, with or without Drizzle. With another driver, `fn` must not
+ * send COMMIT or ROLLBACK.
  */
 export async function once<T, Tx = ClientBase>(
   database: Database<Tx>,
@@ -43,18 +60,17 @@ export async function once<T, Tx = ClientBase>(
   options: Options = {},
 ): Promise<Outcome<T>> {
   const record = new Key(options.schema, scope, operation, key);
-  return toDriver(database).transaction(async (tx, query) => {
-    const row = await record.reserve(request, options.waitTimeoutMs).run(query);
+  return keyedTransaction(database, record.reserve(request, options.waitTimeoutMs), async (tx, last, row) => {
     if (row.state === 'acquired') {
-      return toOutcome<T>(await record.finish(toResult(await call(database, fn, tx))).run(query));
+      return toOutcome<T>(await record.finish(toResult(await call(database, fn, tx))).run(last));
     }
-    if (options.durableReplays) await query(AWAIT_DURABILITY, []);
+    if (options.durableReplays) await last(AWAIT_DURABILITY, []);
     return toOutcome<T>(row);
   });
 }
 
 /**
- * Runs `fn` for the first delivery of a message. Returns false for a duplicate.
+ * Runs `fn` for the first delivery of a message. Returns false for a duplicate. The rules for `fn` are as in `once`.
  * Commits, unless a transaction is already open. Acknowledge the message only after the commit.
  */
 export async function consume<Tx = ClientBase>(
@@ -67,17 +83,16 @@ export async function consume<Tx = ClientBase>(
 ): Promise<boolean> {
   const content: Argument = message == null ? ['jsonb', null] : jsonb(message);
   const args = [text(subscriber), text(messageId), content, interval(options.waitTimeoutMs)];
-  return toDriver(database).transaction(async (tx, query) => {
-    const accept = new Call(options.schema, 'accept_message', `accept_message AS first, ${BEGAN}`, args);
-    const { first, began } = await accept.run(query);
+  const accept = new Call(options.schema, 'accept_message', `accept_message AS first, ${BEGAN}`, args);
+  return keyedTransaction(database, accept, async (tx, last, { first, began }) => {
     if (!first) {
-      if (options.durableReplays) await query(AWAIT_DURABILITY, []);
+      if (options.durableReplays) await last(AWAIT_DURABILITY, []);
       return false;
     }
     await call(database, fn, tx);
     // The query fails if fn caught a database error; COMMIT would roll back silently. A custom driver lets fn end the
     // transaction.
-    if ((await query(`SELECT ${BEGAN}`, []))[0].began !== began) throw endedTransaction();
+    if ((await last(`SELECT ${BEGAN}`, []))[0].began !== began) throw endedTransaction();
     return true;
   });
 }

@@ -2,6 +2,7 @@
 import { translateCall } from './classify.js';
 import type { Query, Row } from './driver.js';
 import { InProgressError, OutcomeUnknownError } from './errors.js';
+import type { Step } from './transaction/batch.js';
 import { warn } from './warn.js';
 
 export const DEFAULT_SCHEMA = 'idempotency';
@@ -78,9 +79,6 @@ function toJsonMember(_name: string, member: unknown): unknown {
 
 export const identifier = (name: string): string => `"${name.replaceAll('"', '""')}"`;
 
-/** Quotes a string constant. It is correct under either value of standard_conforming_strings. */
-export const literal = (value: string): string => `E'${value.replace(/['\\]/g, '$&$&')}'`;
-
 export class Call {
   constructor(
     private readonly schema: string | undefined,
@@ -91,11 +89,9 @@ export class Call {
 
   /** `scopeSetting` is set to the first argument until the transaction ends, which may be with this statement. */
   async run(query: Query, scopeSetting?: string): Promise<Row> {
-    const args = this.args.map(([type], index) => `$${index + 1}::text::${type}`);
-    const values = this.args.map(([, value]) => value);
-    if (scopeSetting) args[0] = `pg_catalog.set_config($${values.push(scopeSetting)}::text, ${args[0]}, true)`;
+    const { text, values } = this.step(scopeSetting);
     try {
-      return (await query(this.select(args), values))[0];
+      return (await query(text, values))[0];
     } catch (error) {
       throw this.translate(error);
     }
@@ -106,13 +102,12 @@ export class Call {
     return translateCall(error, this.schema ?? DEFAULT_SCHEMA, this.name);
   }
 
-  /** The statement with constants instead of parameters, so that it can share a round trip with others. */
-  inline(): string {
-    return this.select(this.args.map(([type, value]) => `${value === null ? 'NULL' : literal(value)}::${type}`));
-  }
-
-  private select(args: string[]): string {
-    return `SELECT ${this.columns} FROM ${identifier(this.schema ?? DEFAULT_SCHEMA)}.${this.name}(${args.join(', ')})`;
+  step(scopeSetting?: string): Required<Step> {
+    const args = this.args.map(([type], index) => `$${index + 1}::text::${type}`);
+    const values = this.args.map(([, value]) => value);
+    if (scopeSetting) args[0] = `pg_catalog.set_config($${values.push(scopeSetting)}::text, ${args[0]}, true)`;
+    const schema = identifier(this.schema ?? DEFAULT_SCHEMA);
+    return { text: `SELECT ${this.columns} FROM ${schema}.${this.name}(${args.join(', ')})`, values };
   }
 }
 

@@ -1,12 +1,12 @@
 // Applies the rules of a shared transaction to the callbacks of `once`, `consume` and `attempt`.
-import type { ClientBase, Pool } from 'pg';
+import type { ClientBase, Pool, QueryResult } from 'pg';
 import { isPool, type Query, type Row } from '../connection.js';
+import type { Step } from './batch.js';
 import { prepareWatching, watched } from './bypass.js';
 import { sharedClient } from './client.js';
 import { tolerate } from './late.js';
 import { isInRequest, originalPool } from './pool.js';
 import { leftOpen, wroteOnPool } from './rejections.js';
-import { RESTORE_DURABILITY } from './settings.js';
 import { SharedTransaction } from './shared.js';
 
 /** `pool` is the one to which the client will return. It runs the queries that follow the COMMIT. */
@@ -15,11 +15,13 @@ export const callbackTransaction = (client: ClientBase, pool?: Pool): SharedTran
 
 /**
  * Runs `work` in a transaction that the caller has begun and will end. `work` cannot end it, and its own transactions
- * become savepoints. `query` is for the package's statements.
+ * become savepoints. `query` is for the package's statements, and `last` for the final one. With `commitAfter`, which
+ * runs statements and then COMMIT, `last` commits.
  */
 export async function supervise<T>(
   transaction: SharedTransaction,
-  work: (tx: ClientBase, query: Query) => Promise<T>,
+  work: (tx: ClientBase, query: Query, last: Query) => Promise<T>,
+  commitAfter?: (steps: Step[]) => Promise<QueryResult[]>,
 ): Promise<T> {
   const { client, blocks } = transaction;
   const tx = sharedClient(transaction, 'callback');
@@ -30,17 +32,29 @@ export async function supervise<T>(
       verified = blocks.count;
       return (await transaction.send(text, values)).rows as Row[];
     });
-  // The application or its ORM may have the client too, and use it instead of `tx`.
-  const restore = replaceQuery(client, tx.query);
-  try {
-    const result = await work(tx, query);
+  /** Stops accepting queries, and returns the statements that must precede COMMIT. */
+  async function seal(step?: Step): Promise<Step[]> {
     while (transaction.isRunningQuery) await transaction.queue;
     transaction.isOpen = false;
     if (transaction.failure) throw transaction.failure;
     if (blocks.open.size) throw transaction.fail(leftOpen());
     // A query that was not awaited may have aborted the transaction, and COMMIT would then roll back silently.
-    if (blocks.count > verified) await transaction.send('SELECT 1');
-    if (blocks.settings.weakensCommit()) await transaction.send(RESTORE_DURABILITY);
+    const check = step ?? (blocks.count > verified ? { text: 'SELECT 1' } : undefined);
+    return [...(check ? [check] : []), ...blocks.settings.beforeCommit()];
+  }
+  const last: Query = async (text, values) => {
+    if (!commitAfter) return query(text, values);
+    if (!transaction.isRunningQuery) return (await commitAfter(await seal({ text, values })))[0].rows as Row[];
+    // The statement's own round trip gives the code that awaits a running query the time to send its next one.
+    const rows = await query(text, values);
+    await commitAfter(await seal());
+    return rows;
+  };
+  // The application or its ORM may have the client too, and use it instead of `tx`.
+  const restore = replaceQuery(client, tx.query);
+  try {
+    const result = await work(tx, query, last);
+    if (transaction.isOpen) for (const { text } of await seal()) await transaction.send(text);
     return result;
   } finally {
     transaction.isOpen = false;

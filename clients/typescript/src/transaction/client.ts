@@ -1,5 +1,6 @@
 // Presents a shared transaction as a node-postgres client.
 import type { ClientBase, PoolClient, QueryResult, Submittable } from 'pg';
+import { BATCH } from './batch.js';
 import type { SharedTransaction } from './shared.js';
 import { isBoundary, parse, type Statement } from './statement.js';
 
@@ -22,8 +23,10 @@ export function sharedClient(transaction: SharedTransaction, kind: ClientKind): 
   );
   return override<ClientBase>(transaction.client, {
     query(...args: unknown[]) {
-      const cursor = args[0] as Submittable & { callback?: unknown };
+      const cursor = args[0] as Submittable & { callback?: unknown; text?: string };
       if (typeof cursor.submit !== 'function') return query(...args);
+      // The BEGIN of a nested `once` or `consume` must become a savepoint, so their statements are sent separately.
+      if (BATCH in cursor) return query(cursor.text);
       if (typeof args.at(-1) === 'function') cursor.callback ??= args.at(-1);
       transaction.submit(owner, cursor);
       return cursor;

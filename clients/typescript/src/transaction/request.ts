@@ -1,10 +1,10 @@
 // The transaction of one HTTP request: how it begins, waits for the handler, and ends.
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { Pool, PoolClient, QueryResult } from 'pg';
-import { IN_FAILED_TRANSACTION, sqlstate } from '../classify.js';
+import { IN_FAILED_TRANSACTION, isConnectionError, sqlstate } from '../classify.js';
 import { ignore, type Row } from '../connection.js';
 import type { Log } from '../warn.js';
-import { RESTORE_DURABILITY } from './settings.js';
+import type { Progress, Step } from './batch.js';
 import { SharedTransaction } from './shared.js';
 
 /** How long a failed request lets the handler finish its queries before it closes the connection. */
@@ -40,6 +40,8 @@ export function within<T>(ms: number, promise: Promise<T>): Promise<T | undefine
 export class RequestTransaction extends SharedTransaction<PoolClient> {
   declare readonly pool: Pool;
   private readonly keepsWrites: boolean;
+  /** Set once `commitAfter` has sent COMMIT. */
+  private commit?: Promise<QueryResult[]>;
 
   constructor(pool: Pool, client: PoolClient, { keepCommittedWrites, usesContext }: TransactionSettings, log: Log) {
     const options = { savepoint: 'pg_idempotency_handler', isolate: keepCommittedWrites, autocommits: usesContext };
@@ -53,11 +55,32 @@ export class RequestTransaction extends SharedTransaction<PoolClient> {
   }
 
   /** Runs BEGIN and the statements that follow it in one round trip, and returns the last one's row. */
-  async begin(statements: string[]): Promise<Row> {
+  async begin(steps: Step[]): Promise<Row> {
+    const all = [...steps];
     // This savepoint is never released, so it keeps the transaction ID that the handler's first write assigns to it.
-    const witness = this.keepsWrites ? 'SAVEPOINT pg_idempotency_writes; ' : '';
-    const results = await this.send(`${statements.join('; ')}; ${witness}${this.blocks.firstSavepoint()}`);
-    return (results as unknown as QueryResult<Row>[])[statements.length - 1].rows[0];
+    if (this.keepsWrites) all.push({ text: 'SAVEPOINT pg_idempotency_writes' });
+    if (this.sendsBatches) all.push({ text: this.blocks.firstSavepoint() });
+    return (await this.sendAll(all))[steps.length - 1].rows[0] as Row;
+  }
+
+  /**
+   * Runs the statements and COMMIT in one round trip; `end(true)` then reports the result of COMMIT. Throws only if the
+   * server has rejected one of the statements, so that nothing was committed.
+   */
+  async commitAfter(steps: Step[]): Promise<void> {
+    const progress = { completed: 0 };
+    const commit = this.sendCommit(steps, progress);
+    try {
+      await commit;
+    } catch (error) {
+      // After a timeout or a lost connection, which a pooler reports with a SQLSTATE, the COMMIT may have run.
+      if (progress.completed < steps.length && sqlstate(error) && !isConnectionError(error)) throw error;
+    }
+    this.commit = commit;
+  }
+
+  private sendCommit(steps: Step[], progress?: Progress): Promise<QueryResult[]> {
+    return this.sendAll([...steps, ...this.blocks.settings.beforeCommit(), { text: 'COMMIT' }], progress);
   }
 
   /**
@@ -129,8 +152,7 @@ export class RequestTransaction extends SharedTransaction<PoolClient> {
     try {
       // ROLLBACK would have to wait for a running query or an open cursor; closing the connection does not.
       if (!this.pending && commit) {
-        if (this.blocks.settings.weakensCommit()) await this.send(RESTORE_DURABILITY);
-        ({ command } = await this.send('COMMIT'));
+        ({ command } = (await (this.commit ?? this.sendCommit([]))).at(-1)!);
       } else if (!this.pending) {
         command = (await within(ROLLBACK_MS, this.send('ROLLBACK')))?.command;
       }

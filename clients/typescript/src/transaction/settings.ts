@@ -1,5 +1,6 @@
 // A transaction-local setting lasts until the real COMMIT, and all clients share one session. This finds the queries
 // that would see a value that was not meant for them.
+import type { Step } from './batch.js';
 import type { Assignment } from './statement.js';
 
 interface Change {
@@ -9,8 +10,6 @@ interface Change {
   holder?: object;
   isLocal: boolean;
 }
-
-export const RESTORE_DURABILITY = 'SET LOCAL synchronous_commit TO DEFAULT';
 
 const COMPUTED = 'a setting with a computed name';
 const DECIDE_ACCESS = new Set([
@@ -58,9 +57,10 @@ export class Settings {
     }
   }
 
-  /** Whether one of the handler's transactions would make the COMMIT of all the others less durable. */
-  weakensCommit(): boolean {
+  /** The statements that keep one of the handler's transactions from making the COMMIT of all others less durable. */
+  beforeCommit(): Step[] {
     const actual = this.changes.get('synchronous_commit')?.at(-1);
-    return Boolean(actual?.isLocal && actual.holder) && actual?.value !== 'on' && actual?.value !== 'remote_apply';
+    const isWeaker = actual?.isLocal && actual.holder && actual.value !== 'on' && actual.value !== 'remote_apply';
+    return isWeaker ? [{ text: 'SET LOCAL synchronous_commit TO DEFAULT' }] : [];
   }
 }

@@ -5,6 +5,7 @@ import { IN_FAILED_TRANSACTION, sqlstate, translate } from '../classify.js';
 import { ignore, queryError } from '../connection.js';
 import { ResponseNotStoredError, UnfinishedError } from '../errors.js';
 import type { Log } from '../warn.js';
+import { acceptsBatches, isText, type Progress, sendBatch, type Step } from './batch.js';
 import { type BlockOptions, Blocks, type Connection } from './blocks.js';
 import { unwatched } from './bypass.js';
 import { ENDED, tolerate } from './late.js';
@@ -26,6 +27,8 @@ export class SharedTransaction<Client extends ClientBase = ClientBase> implement
   queue: Promise<unknown> = Promise.resolve();
   /** Set if the handler could not clean up its session state, such as an advisory lock. */
   mustClose = false;
+  /** Whether `sendAll` needs only one round trip. */
+  sendsBatches: boolean;
 
   protected pending = 0;
   protected onChange?: () => void;
@@ -47,6 +50,7 @@ export class SharedTransaction<Client extends ClientBase = ClientBase> implement
     this.ended = new Promise((resolve) => (this.resolveEnded = resolve));
     this.blocks = new Blocks(this, options);
     this.clientQuery = client.query.bind(client);
+    this.sendsBatches = acceptsBatches(client);
   }
 
   get isRunningQuery(): boolean {
@@ -128,13 +132,37 @@ export class SharedTransaction<Client extends ClientBase = ClientBase> implement
     try {
       return await unwatched(() => this.clientQuery(statement, values));
     } catch (error) {
-      const isAborted = sqlstate(error) === IN_FAILED_TRANSACTION;
-      // The rejected statement may have been the handler's cleanup.
-      this.mustClose ||= this.isOpen && isAborted;
-      // A COMMIT that was not recognized has failed. Later statements would commit without the key.
-      if (translate(error) instanceof UnfinishedError) this.fail(endedTransaction());
-      throw queryError(this.client, error);
+      throw this.noteError(error);
     }
+  }
+
+  /**
+   * Runs the package's statements until one fails, in one round trip if the client allows it. The first call must begin
+   * with BEGIN: it finds out whether the client does, and may then repeat that statement.
+   */
+  async sendAll(steps: Step[], progress: Progress = { completed: 0 }): Promise<QueryResult[]> {
+    let results: QueryResult[] = [];
+    if (steps.length > 1 && (this.sendsBatches &&= steps.every(isText))) {
+      try {
+        results = await unwatched(() => sendBatch(this.client, this.clientQuery, steps, progress));
+      } catch (error) {
+        throw this.noteError(error);
+      }
+      this.sendsBatches = results.length === steps.length;
+    }
+    while ((progress.completed = results.length) < steps.length) {
+      const { text, values } = steps[results.length];
+      results.push(await this.send(text, values));
+    }
+    return results;
+  }
+
+  private noteError(error: unknown): unknown {
+    // The rejected statement may have been the handler's cleanup.
+    this.mustClose ||= this.isOpen && sqlstate(error) === IN_FAILED_TRANSACTION;
+    // A COMMIT that was not recognized has failed. Later statements would commit without the key.
+    if (translate(error) instanceof UnfinishedError) this.fail(endedTransaction());
+    return queryError(this.client, error);
   }
 
   /** Runs `work` after the queries that were sent earlier. */

@@ -64,8 +64,11 @@ function bindingOf(request: Bound, caller: string): Binding {
 }
 
 /**
- * Returns the request's transaction in the form of a node-postgres pool. Run queries on it, or pass it to an ORM.
- * Throws `ConfigurationError` outside a protected route.
+ * Returns the request's transaction in the form of a node-postgres pool. Run queries on it, or pass it to an ORM. In
+ * Hono, pass `c`.
+ *
+ * In attempt mode, and for GET, HEAD and OPTIONS requests without `scopeSetting`, there is no transaction, and each
+ * query commits by itself. Throws `ConfigurationError` outside a protected route.
  */
 export function transactionOf(request: object): Pool {
   return bindingOf(request, 'transactionOf').pool;

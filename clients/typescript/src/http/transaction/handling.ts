@@ -1,8 +1,8 @@
 // Runs a handler in its request's transaction, and decides whether that commits.
 import { classify, IN_FAILED_TRANSACTION, sqlstate } from '../../classify.js';
-import { queryOf } from '../../connection.js';
 import { InvalidArgumentError, ResponseNotStoredError, TransientStatusError } from '../../errors.js';
 import { type Key, Result } from '../../sql.js';
+import type { Step } from '../../transaction/batch.js';
 import { ALTERNATIVE, unfit } from '../../transaction/rejections.js';
 import { type RequestTransaction, within } from '../../transaction/request.js';
 import type { Log } from '../../warn.js';
@@ -115,7 +115,7 @@ export class Handling<Request extends object> {
     return !transaction.isBusy || (await within(BRIEF_MS, grace)) ? ended : transaction.blocks.wrote;
   }
 
-  /** Stores the response if there is a key. Returns false if the response is to be sent after a rollback. */
+  /** With a key, stores the response and sends COMMIT. Returns false if the response is to be sent after a rollback. */
   private async prepareCommit(response: HttpResponse): Promise<boolean> {
     const { transaction, run, key } = this;
     const { options } = this.route;
@@ -138,19 +138,19 @@ export class Handling<Request extends object> {
   }
 
   private async store(key: Key, response: HttpResponse): Promise<boolean> {
-    const { transaction } = this;
     const result = toResult(this.route.options, response);
+    const finish = key.finish(result, { columns: 'state' });
+    const steps: Step[] = [finish.step()];
+    if (result.httpStatus !== response.status && response.status >= 400) {
+      // Only the server knows the contract's transient statuses, and the stored status is not the real one.
+      const trial = key.finish(new Result(null, { httpStatus: response.status }), { columns: 'state' }).step();
+      steps.unshift({ text: 'SAVEPOINT pg_idempotency_trial' }, trial, { text: 'ROLLBACK TO pg_idempotency_trial' });
+    }
     try {
-      if (result.httpStatus !== response.status && response.status >= 400) {
-        // Only the server knows the contract's transient statuses, and the stored status is not the real one.
-        const trial = key.finish(new Result(null, { httpStatus: response.status }), { columns: 'state' });
-        await transaction
-          .send(`SAVEPOINT pg_idempotency_trial; ${trial.inline()}; ROLLBACK TO pg_idempotency_trial`)
-          .catch((error: unknown) => Promise.reject(trial.translate(error)));
-      }
-      await key.finish(result, { columns: 'state' }).run(queryOf(transaction.client));
+      await this.transaction.commitAfter(steps);
       return true;
-    } catch (cause) {
+    } catch (error) {
+      const cause = finish.translate(error);
       if (cause instanceof TransientStatusError) return false;
       if (cause instanceof InvalidArgumentError) throw new ResponseNotStoredError(cause.message, { cause });
       if (sqlstate(cause) !== IN_FAILED_TRANSACTION) throw cause;

@@ -1,7 +1,8 @@
 // A route in transaction mode, for all adapters: begins the transaction, reserves the key, and replays.
 import type { Pool } from 'pg';
 import { connect, guard } from '../../connection.js';
-import { AWAIT_DURABILITY, type Call, Key, literal } from '../../sql.js';
+import { AWAIT_DURABILITY, type Call, Key } from '../../sql.js';
+import type { Step } from '../../transaction/batch.js';
 import { prepareWatching } from '../../transaction/bypass.js';
 import { originalPool } from '../../transaction/pool.js';
 import { RequestTransaction } from '../../transaction/request.js';
@@ -69,9 +70,11 @@ export class Route<Request extends object> implements Policy<Request> {
       if (scope === undefined && this.settings.usesContext) {
         return void new Binding(exchange.request, this.pool, this.logOf(exchange));
       }
-      const statements = [options.isolationLevel ? `BEGIN ISOLATION LEVEL ${options.isolationLevel}` : 'BEGIN'];
+      const statements: Step[] = [
+        { text: options.isolationLevel ? `BEGIN ISOLATION LEVEL ${options.isolationLevel}` : 'BEGIN' },
+      ];
       if (scope !== undefined && options.scopeSetting) {
-        statements.push(`SELECT set_config(${literal(options.scopeSetting)}, ${literal(scope)}, true)`);
+        statements.push({ text: 'SELECT pg_catalog.set_config($1, $2, true)', values: [options.scopeSetting, scope] });
       }
       if (scope === undefined || !readKey) {
         await exchange.receiveBody(options.maxRequestBytes ?? MAX_REQUEST_BYTES);
@@ -81,7 +84,7 @@ export class Route<Request extends object> implements Policy<Request> {
       const { schema, operation = DEFAULT_OPERATION, maxRequestBytes, waitTimeoutMs = 0 } = options;
       const key = new Key(schema, scope, operation, readKey());
       const reserve = key.reserve(await exchange.fingerprint(maxRequestBytes), waitTimeoutMs);
-      return await this.transact(exchange, [...statements, reserve.inline()], scope, key, reserve);
+      return await this.transact(exchange, [...statements, reserve.step()], scope, key, reserve);
     } catch (error) {
       const response = problem(error, this.logOf(exchange));
       if (response) return response;
@@ -102,7 +105,7 @@ export class Route<Request extends object> implements Policy<Request> {
 
   private async transact(
     exchange: Exchange<Request>,
-    statements: string[],
+    statements: Step[],
     scope?: string,
     key?: Key,
     reserve?: Call,
@@ -117,17 +120,24 @@ export class Route<Request extends object> implements Policy<Request> {
     if (scopeSetting)
       transaction.blocks.settings.assign({ name: scopeSetting.toLowerCase(), value: scope, isLocal: true }, 0);
     let row;
-    let commit = false;
-    let isHandedOver = false;
     try {
-      row = await transaction.begin(statements).catch((error: unknown) => {
-        throw reserve ? reserve.translate(error) : error;
-      });
-      isHandedOver = !key || row.state === 'acquired';
-      if (isHandedOver) return await new Handling(this, exchange, transaction, key).respond();
-      if (this.options.durableReplays) commit = Boolean(await transaction.send(AWAIT_DURABILITY));
-    } finally {
-      if (!isHandedOver) await transaction.end(commit);
+      row = await transaction.begin(statements);
+    } catch (error) {
+      await transaction.end(false);
+      throw reserve ? reserve.translate(error) : error;
+    }
+    if (!key || row.state === 'acquired') return new Handling(this, exchange, transaction, key).respond();
+    if (this.options.durableReplays) {
+      try {
+        await transaction.commitAfter([{ text: AWAIT_DURABILITY }]);
+      } catch (error) {
+        await transaction.end(false);
+        throw error;
+      }
+      await transaction.end(true);
+    } else {
+      // A replay has written nothing, so it does not wait. The connection returns to the pool after the ROLLBACK.
+      transaction.end(false).catch(this.logOf(exchange));
     }
     return replay(this.options, exchange, row);
   }

@@ -1,0 +1,93 @@
+// Clients whose options or wrappers change how a query is sent.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import pg from 'pg';
+import { once } from 'pg-idempotency';
+import { route } from '../rules/support.js';
+import { insert } from '../support/database.js';
+import { startProxy } from './proxy.js';
+
+const wrapping = (wrapper) => ({
+  Client: class extends pg.Client {
+    query(...args) {
+      return wrapper((...changed) => super.query(...changed), ...args);
+    }
+  },
+});
+
+/** Each entry has the options of the pool, and whether statements can still share a round trip. */
+const CLIENTS = {
+  'pipeline mode': [{ pipeline: true }, true],
+  'binary results': [{ binary: true }, true],
+  'a wrapper that awaits the result': [wrapping(async (query, ...args) => await query(...args)), true],
+  'a wrapper that expects a promise': [wrapping((query, ...args) => query(...args).finally(() => {})), true],
+  'a wrapper that adds a comment': [
+    wrapping((query, config, values) => {
+      if (config.text) config.text = `/* traced */ ${config.text}`;
+      return query(config, values);
+    }),
+    true,
+  ],
+  'a wrapper that copies the query': [
+    wrapping((query, config, values) => query(config.text ? { ...config } : config, values)),
+    false,
+  ],
+  'a wrapper that expects a string': [wrapping((query, text, values) => query(text.trim(), values)), false],
+  // As with pg-native, the client's Query does not speak the protocol.
+  'another implementation': [
+    {
+      Client: class extends pg.Client {
+        static Query = class {};
+      },
+    },
+    false,
+  ],
+};
+
+for (const [kind, [options, shares]] of Object.entries(CLIENTS)) {
+  test(`a route and once work with ${kind}`, async () => {
+    const proxy = await startProxy(options);
+    async function handler({ request, write, respond }) {
+      await write(request.body.item);
+      respond(201);
+    }
+    const { send, rows, customer } = await route('express', handler, { pool: proxy.pool });
+    const order = (key, item) => send({ key, body: JSON.stringify({ item }) });
+    assert.equal((await order('secret', 'a')).status, 201);
+    assert.equal((await proxy.take()).length === 3, shares);
+    assert.equal((await order('secret', 'a')).replayed, true);
+    assert.equal((await order('secret', 'b')).reason, 'request_mismatch');
+    assert.equal((await order('other', 'commit fails')).status, 500);
+
+    const write = (tx) => tx.query(insert(customer, 'c')).then(() => 1);
+    const work = () => once(proxy.pool, customer, 'work:v1', 'secret', {}, write);
+    assert.deepEqual([(await work()).replayed, (await work()).replayed, await rows()], [false, true, ['a', 'c']]);
+    assert.doesNotMatch(proxy.texts.join(), /secret/);
+  });
+}
+
+test('once does not commit if a wrapper turns transactions into savepoints, as test libraries do', async () => {
+  const replacements = { BEGIN: 'SAVEPOINT test', COMMIT: 'RELEASE test' };
+  const { pool } = await startProxy(
+    wrapping((query, config, values) => {
+      if (config.text) config.text = replacements[config.text] ?? config.text;
+      return query(replacements[config] ?? config, values);
+    }),
+  );
+  const isReplay = async () => (await once(pool, 'rolled back', 'work:v1', 'k', {}, () => 1)).replayed;
+  for (let round = 0; round < 2; round++) {
+    let client = await pool.connect();
+    await client.query('START TRANSACTION');
+    client.release();
+    assert.deepEqual([await isReplay(), await isReplay()], [false, true]);
+    client = await pool.connect();
+    await client.query('ROLLBACK');
+    client.release();
+  }
+});
+
+test('a key that is a number is converted as the driver converts it', async () => {
+  const { pool } = await startProxy();
+  await once(pool, 7, 'work:v1', 42, {}, () => 1);
+  assert.equal((await once(pool, '7', 'work:v1', '42', {}, () => 2)).response, 1);
+});

@@ -1,0 +1,138 @@
+// The round trips of a route in transaction mode, and of once and consume.
+import assert from 'node:assert/strict';
+import { randomUUID } from 'node:crypto';
+import { test } from 'node:test';
+import { consume, once, transactionalPool } from 'pg-idempotency';
+import { gate, route } from '../rules/support.js';
+import { count, insert, until } from '../support/database.js';
+import { FRAMEWORKS } from '../support/servers.js';
+import { startProxy } from './proxy.js';
+
+const RESERVE = 'BEGIN reserve_request SAVEPOINT';
+const COMPLETE = 'complete_request COMMIT';
+
+const never = () => assert.fail('the callback must not run');
+const create = ({ write, respond }) => write('a').then(() => respond(201));
+
+/** Calls `work` while the response to the round trip `name` is withheld, and then `meanwhile`. */
+async function withheld(proxy, name, work, meanwhile = async () => {}) {
+  const relayed = gate();
+  let isWithheld = false;
+  proxy.intercept = (trip) => trip === name && ((isWithheld = true), relayed);
+  try {
+    const result = await work();
+    await until(() => isWithheld);
+    await meanwhile();
+    return result;
+  } finally {
+    proxy.intercept = undefined;
+    relayed.open();
+  }
+}
+
+for (const framework of FRAMEWORKS) {
+  test(`${framework}: a first request takes three round trips, and a replay waits for one`, async () => {
+    const proxy = await startProxy();
+    const { send, rows } = await route(framework, create, { pool: proxy.pool });
+    assert.equal((await send({ key: 'k' })).status, 201);
+    assert.deepEqual(await proxy.take(), [RESERVE, 'INSERT', COMPLETE]);
+    assert.equal((await withheld(proxy, 'ROLLBACK', () => send({ key: 'k' }))).replayed, true);
+    assert.deepEqual(await proxy.take(), [RESERVE, 'ROLLBACK']);
+    assert.deepEqual(await rows(), ['a']);
+  });
+}
+
+test("the handler's own transaction adds no round trip", async () => {
+  const proxy = await startProxy();
+  const pool = transactionalPool(proxy.pool);
+  async function handler({ write, respond }) {
+    const client = await pool.connect();
+    await client.query('BEGIN');
+    await write('a', client);
+    await client.query('COMMIT');
+    client.release();
+    respond(201);
+  }
+  const { send } = await route('express', handler, { pool });
+  assert.equal((await send({ key: 'k' })).status, 201);
+  assert.deepEqual(await proxy.take(), [RESERVE, 'INSERT', COMPLETE]);
+});
+
+test('options add no round trip, and no statement contains a value', async () => {
+  const proxy = await startProxy();
+  const options = { pool: proxy.pool, scope: () => 'secret scope', scopeSetting: 'app.tenant', durableReplays: true };
+  async function handler({ db, respond }) {
+    const { rows } = await db.query("SELECT current_setting('app.tenant') AS tenant");
+    respond(422, rows[0]);
+  }
+  for (const storeBody of [true, false]) {
+    const { send } = await route('express', handler, { ...options, storeBody, isolationLevel: 'serializable' });
+    const request = { key: `secret-${storeBody}` };
+    assert.equal((await send(request)).body, '{"tenant":"secret scope"}');
+    assert.equal((await proxy.take()).length, 3);
+    assert.equal((await send(request)).status, storeBody ? 422 : 410);
+    assert.deepEqual(await proxy.take(), ['BEGIN SELECT reserve_request SAVEPOINT', 'SELECT COMMIT']);
+  }
+  await once(proxy.pool, 'secret scope', 'work:v1', 'secret key', { secret: 1 }, () => 'secret response');
+  await consume(proxy.pool, 'secret scope', 'secret ID', { secret: 1 }, () => {});
+  assert.deepEqual(
+    proxy.texts.filter((text) => /secret|orders|[{}]/.test(text)),
+    [],
+  );
+});
+
+const CALLS = {
+  once: {
+    call: async (db, scope, fn, options) => !(await once(db, scope, 'work:v1', 'k', {}, fn, options)).replayed,
+    trips: ['BEGIN reserve_request', 'INSERT', COMPLETE],
+  },
+  consume: {
+    call: (db, scope, fn, options) => consume(db, scope, 'm', {}, fn, options),
+    trips: ['BEGIN accept_message', 'INSERT', 'SELECT COMMIT'],
+  },
+};
+
+for (const [name, { call, trips }] of Object.entries(CALLS)) {
+  test(`${name} on a pool takes three round trips, and a replay waits for one`, async () => {
+    const [proxy, scope] = [await startProxy(), randomUUID()];
+    assert.equal(await call(proxy.pool, scope, async (tx) => void (await tx.query(insert(scope)))), true);
+    assert.deepEqual(await proxy.take(), trips);
+    assert.equal(await withheld(proxy, 'COMMIT', () => call(proxy.pool, scope, never)), false);
+    assert.deepEqual(await proxy.take(), [trips[0], 'COMMIT']);
+    assert.equal(await call(proxy.pool, scope, never, { durableReplays: true }), false);
+    assert.deepEqual(await proxy.take(), [trips[0], 'SELECT COMMIT']);
+    assert.equal(await count(scope), 1);
+  });
+
+  const onClient = { skip: process.env.OLDEST && 'this release of node-postgres needs a probe for the status' };
+  test(`${name} on a client takes three round trips, and a replay leaves the client idle`, onClient, async () => {
+    const [proxy, scope] = [await startProxy(), randomUUID()];
+    const client = await proxy.pool.connect();
+    assert.equal(await call(client, scope, async (tx) => void (await tx.query(insert(scope)))), true);
+    assert.equal(await call(client, scope, never), false);
+    assert.equal(client.getTransactionStatus(), 'I');
+    client.release();
+    assert.deepEqual(await proxy.take(), [...trips, trips[0], 'COMMIT']);
+  });
+}
+
+test("a replay's connection is reused only after its transaction has ended", async () => {
+  const proxy = await startProxy();
+  const { send, customer } = await route('express', create, { pool: proxy.pool });
+  const replays = {
+    ROLLBACK: () => send({ key: 'k' }),
+    COMMIT: () => once(proxy.pool, customer, 'work:v1', 'k', {}, () => 1),
+  };
+  for (const [end, replay] of Object.entries(replays)) {
+    await replay();
+    await proxy.take();
+    await withheld(proxy, end, replay, async () => assert.equal(proxy.pool.idleCount, 0));
+    await proxy.take();
+    assert.equal(proxy.pool.idleCount, 1);
+
+    proxy.intercept = (trip, socket) => trip === end && socket.destroy();
+    await replay();
+    await until(() => proxy.pool.totalCount === 0);
+    proxy.intercept = undefined;
+  }
+});

@@ -1,0 +1,112 @@
+// What happens when the round trip with the completion and COMMIT fails.
+import assert from 'node:assert/strict';
+import { randomUUID } from 'node:crypto';
+import { test } from 'node:test';
+import { afterCommit, consume, once, Result } from 'pg-idempotency';
+import { gate, pool, route } from '../rules/support.js';
+import { count, insert } from '../support/database.js';
+import { startProxy } from './proxy.js';
+
+const COMPLETE = 'complete_request COMMIT';
+
+await pool.query(`
+  SELECT idempotency.configure_operation('small:v1', '{"max_response_bytes": 1024}');
+  CREATE TABLE checked (code text);
+  CREATE FUNCTION fail_with_code() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM fail(NEW.code); END $$;
+  CREATE CONSTRAINT TRIGGER at_commit AFTER INSERT ON checked INITIALLY DEFERRED
+    FOR EACH ROW EXECUTE FUNCTION fail_with_code()`);
+
+/** Serves a handler that writes a row and then calls `rest`. `calls` counts its runs and its afterCommit callbacks. */
+async function writing(rest, options, poolOptions) {
+  const proxy = await startProxy(poolOptions);
+  const calls = { handler: 0, afterCommit: 0 };
+  async function handler(context) {
+    calls.handler++;
+    afterCommit(context.request, () => calls.afterCommit++);
+    await context.write('a');
+    await rest(context);
+  }
+  return { proxy, calls, ...(await route('express', handler, { pool: proxy.pool, ...options })) };
+}
+
+test('a response that the server does not store is not committed', async () => {
+  const large = ({ respond }) => respond(201, { text: 'x'.repeat(5000) });
+  const { proxy, calls, send, rows } = await writing(large, { operation: 'small:v1' });
+  for (const handler of [1, 2]) {
+    assert.equal((await send({ key: 'k' })).status, 500);
+    assert.deepEqual((await proxy.take()).slice(2), [COMPLETE, 'ROLLBACK']);
+    assert.deepEqual([await rows(), calls, proxy.pool.idleCount], [[], { handler, afterCommit: 0 }, 1]);
+  }
+});
+
+// From the completion, 25P02 would mean that the handler's 4xx response can be sent.
+for (const code of ['23505', '25P02']) {
+  test(`error ${code} of a deferred constraint is reported as a failed COMMIT`, async () => {
+    const { proxy, calls, send, rows } = await writing(async ({ db, respond }) => {
+      await db.query('INSERT INTO checked VALUES ($1)', [code]);
+      respond(422);
+    });
+    for (const handler of [1, 2]) {
+      const { status, body } = await send({ key: 'k' });
+      assert.deepEqual([status >= 400, body], [true, `{"error":"${code}"}`]);
+      assert.equal((await proxy.take()).at(-1), COMPLETE);
+      assert.deepEqual([await rows(), calls], [[], { handler, afterCommit: 0 }]);
+    }
+  });
+}
+
+/** The error with which a pooler reports that it has lost the server. */
+function poolerError() {
+  const message = Buffer.from('E....SFATAL\0C08P01\0Mserver conn crashed?\0\0');
+  message.writeInt32BE(message.length - 1, 1);
+  return message;
+}
+
+const LOSSES = {
+  'a closed connection': (socket) => socket.destroy(),
+  "a pooler's error": (socket) => socket.end(poolerError()),
+};
+
+for (const [loss, lose] of Object.entries(LOSSES)) {
+  test(`${loss} instead of the response to COMMIT is an unknown outcome`, async () => {
+    const { proxy, calls, send, rows, customer } = await writing(({ respond }) => respond(201));
+    proxy.intercept = (trip, socket) => trip === COMPLETE && lose(socket);
+    assert.equal((await send({ key: 'k' })).status, 503);
+    assert.deepEqual([(await proxy.take()).at(-1), proxy.pool.totalCount], [COMPLETE, 0]);
+    assert.equal((await send({ key: 'k' })).replayed, true);
+    assert.deepEqual([await rows(), calls], [['a'], { handler: 1, afterCommit: 0 }]);
+
+    const work = () => once(proxy.pool, customer, 'work:v1', 'k', {}, (tx) => tx.query(insert(customer)).then(() => 1));
+    await assert.rejects(work(), /terminated|crashed/);
+    assert.deepEqual([(await work()).replayed, await count(customer)], [true, 2]);
+  });
+}
+
+test('query_timeout during COMMIT is an unknown outcome, and closes the connection', async (t) => {
+  const options = { query_timeout: 600_000, idleTimeoutMillis: 0 };
+  const { proxy, calls, send, rows } = await writing(({ respond }) => respond(201), {}, options);
+  const committed = gate();
+  proxy.intercept = (trip) => trip === COMPLETE && (committed.open(), gate());
+  t.mock.timers.enable({ apis: ['setTimeout'] });
+  const response = send({ key: 'k' });
+  await committed;
+  t.mock.timers.tick(options.query_timeout);
+  t.mock.timers.reset();
+  assert.deepEqual([(await response).status, proxy.pool.totalCount], [500, 0]);
+  assert.equal((await send({ key: 'k' })).replayed, true);
+  assert.deepEqual([await rows(), calls], [['a'], { handler: 1, afterCommit: 0 }]);
+});
+
+test('once and consume commit nothing if the last round trip fails', async () => {
+  const [proxy, scope] = [await startProxy(), randomUUID()];
+  const work = (item, result) =>
+    once(proxy.pool, scope, 'small:v1', 'k', {}, (tx) => tx.query(insert(scope, item)).then(() => result));
+  await assert.rejects(work('a', new Result(1, { httpStatus: 99 })), { name: 'InvalidArgumentError' });
+  assert.deepEqual((await proxy.take()).slice(2), [COMPLETE, 'ROLLBACK']);
+  await assert.rejects(work('commit fails', 1), { code: '23505' });
+  const deliver = (text) => consume(proxy.pool, scope, 'm', null, (tx) => tx.query(text).catch(() => {}));
+  await assert.rejects(deliver(insert(scope, 'commit fails')), { code: '23505' });
+  await assert.rejects(deliver(`${insert(scope)}; SELECT 1 / 0`), { code: '25P02' });
+  assert.equal(await count(scope), 0);
+  assert.deepEqual([(await work('a', 1)).replayed, await deliver(insert(scope)), await count(scope)], [false, true, 2]);
+});
