@@ -1,8 +1,8 @@
--- Every kind of bad input has its SQLSTATE and reason, and stores nothing.
+-- Each kind of invalid input raises its SQLSTATE and reason, and stores nothing.
 \i tests/regress/helpers/start.psql
 INSERT INTO account VALUES (1, 1000), (2, 9223372036854775807);
 
--- Missing or empty key, missing or non-positive amount: one SQLSTATE, one message.
+-- A null or empty key, and a null or non-positive amount, all raise the same SQLSTATE and message.
 SELECT statement, a.result, a.code, a.reason, a.message,
        strpos(a.detail, a.reason) > 0 AS reason_in_detail, a.hint <> '' AS hinted
   FROM (VALUES
@@ -27,7 +27,7 @@ SELECT statement, a.result, a.code, a.reason, a.message,
        t.attempt(statement) AS a
  ORDER BY n;
 
--- Other missing or unusable arguments, each told in its own words.
+-- Other null or empty arguments also raise 22023, with the reason in DETAIL and a hint.
 SELECT statement, a.result, a.code, a.reason,
        strpos(a.detail, a.reason) > 0 AS reason_in_detail, a.hint <> '' AS hinted
   FROM (VALUES
@@ -42,7 +42,7 @@ SELECT statement, a.result, a.code, a.reason,
        t.attempt(statement) AS a
  ORDER BY n;
 
--- Too long by one byte; the message says what the limit is and does not echo the key.
+-- A key or subscriber above 255 bytes is rejected. The message states the limit, and the error omits the key.
 SELECT what, a.result, a.code, a.reason,
        a.message ~ '\mbytes\M' AND a.message ~ '\m255\M' AS tells_limit,
        concat(a.message, a.detail, a.hint) ~ 'xxx' AS echoes_key
@@ -57,7 +57,7 @@ SELECT what, a.result, a.code, a.reason,
        t.attempt(statement) AS a
  ORDER BY n;
 
--- No such account: the foreign key's own name.
+-- An unknown account raises 23503 with the name of the foreign key.
 SELECT statement, a.result, a.code, a.reason
   FROM (VALUES
     (1, $$SELECT debit_once(99, 'k', 100)$$),
@@ -67,7 +67,7 @@ SELECT statement, a.result, a.code, a.reason
        t.attempt(statement) AS a
  ORDER BY n;
 
--- A balance that would overflow.
+-- A credit that would overflow the balance raises 22003.
 SELECT statement, a.result, a.code
   FROM (VALUES
     (1, $$SELECT consume_once('s', '00000000-0000-0000-0000-000000000001', 2, 1)$$),
@@ -78,7 +78,7 @@ SELECT statement, a.result, a.code
 
 SELECT * FROM t.store();
 
--- None of it used the keys up.
+-- The failed calls did not use up the key or the message ID, so valid calls with them succeed.
 SELECT debit_once(1, 'k', 100);
 SELECT consume_once('s', '00000000-0000-0000-0000-000000000001', 1, 50);
 SELECT * FROM t.store();

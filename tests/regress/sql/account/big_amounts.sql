@@ -1,4 +1,5 @@
--- Amounts at the edges of bigint, debited and delivered.
+-- Debits and credits at the limits of bigint. Amounts that are out of range, overflow or exceed the
+-- balance store nothing.
 \i tests/regress/helpers/start.psql
 INSERT INTO account VALUES (1, 9223372036854775807), (2, 0), (3, 9223372036854775806);
 
@@ -16,7 +17,7 @@ SELECT statement, a.result, a.code, a.reason
  ORDER BY n;
 SELECT * FROM t.store();
 
--- All of it at once, and back.
+-- The largest bigint can be debited and credited in one call, and a retry changes nothing.
 SELECT debit_once(1, 'a', 9223372036854775807);
 SELECT debit_once(1, 'a', 9223372036854775807);
 SELECT consume_once('s', '00000000-0000-0000-0000-000000000001', 2, 9223372036854775807);
@@ -26,7 +27,7 @@ SELECT consume_once('s', '00000000-0000-0000-0000-000000000002', 3, 1);
 SELECT * FROM t.store();
 SELECT request, response FROM request_result;
 
--- 2^53 and 2^53 + 1 are one float, and two amounts.
+-- Amounts are compared exactly: 2^53 and 2^53 + 1 are a mismatch, although they are equal as floats.
 SELECT debit_once(2, 'b', 9007199254740992);
 SELECT a.code, a.reason FROM t.attempt($$SELECT debit_once(2, 'b', 9007199254740993)$$) AS a;
 SELECT debit_once(2, 'b', 9007199254740992);
@@ -34,7 +35,7 @@ SELECT a.code, a.reason FROM t.attempt(
     $$SELECT consume_once('s', '00000000-0000-0000-0000-000000000001', 2, 9223372036854775806)$$)
     AS a;
 
--- The ends of account ids.
+-- The largest and smallest bigint, and zero, work as account IDs.
 INSERT INTO account VALUES (9223372036854775807, 10), (-9223372036854775808, 10), (0, 10);
 SELECT debit_once(9223372036854775807, 'k', 1);
 SELECT debit_once(-9223372036854775808, 'k', 2);

@@ -1,4 +1,4 @@
--- A message is applied at its first delivery; a redelivery answers NULL and changes nothing.
+-- The first delivery of a message credits the account. A redelivery returns NULL and changes nothing.
 \i tests/regress/helpers/start.psql
 INSERT INTO account VALUES (1, 900), (2, 0);
 \pset null '(null)'
@@ -15,22 +15,22 @@ SELECT subscriber, message_id, account_id, amount, message,
        processed_at <= clock_timestamp() AS processed_before_now
   FROM processed_message;
 
--- Without a message.
+-- The message argument is optional, and omitting it is the same as passing NULL.
 SELECT consume_once('billing', :'m2', 2, 5);
 SELECT consume_once('billing', :'m2', 2, 5);
 SELECT consume_once('billing', :'m2', 2, 5, NULL);
 
--- A redelivery stays one when the balance has moved since.
+-- A redelivery still returns NULL after the balance has changed.
 UPDATE account SET balance = 0 WHERE account_id = 1;
 SELECT consume_once('billing', :'m1', 1, 50, '{"type": "refund"}');
 
--- Each subscriber has its own inbox.
+-- Another subscriber can consume the same message ID, also only once.
 SELECT consume_once('audit', :'m1', 1, 50, '{"type": "refund"}');
 SELECT consume_once('audit', :'m1', 1, 50, '{"type": "refund"}');
 SELECT consume_once('audit', :'m3', 2, 7);
 SELECT * FROM t.store();
 
--- The same id with another account, amount or message is refused.
+-- Reusing a message ID with another account, amount or message is a mismatch, and changes nothing.
 SELECT differs, a.result, a.code, a.reason, a.message,
        substring(a.detail FROM 'Differing paths: .*') AS paths
   FROM (VALUES

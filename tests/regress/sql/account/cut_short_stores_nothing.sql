@@ -1,4 +1,4 @@
--- An effect that is cut short by a timeout or a full disk stores nothing and frees its key.
+-- A call that is interrupted by a statement timeout or a disk-full error stores nothing and leaves its key free.
 \i tests/regress/helpers/start.psql
 INSERT INTO account VALUES (1, 1000);
 CREATE FUNCTION dawdle() RETURNS trigger LANGUAGE plpgsql AS
@@ -10,7 +10,7 @@ SELECT debit_once(1, 'k', 100);
 \echo :LAST_ERROR_SQLSTATE
 SELECT consume_once('s', '00000000-0000-0000-0000-000000000001', 1, 50);
 \echo :LAST_ERROR_SQLSTATE
--- Within a block that catches it, the transaction goes on.
+-- After a rollback to a savepoint, the transaction continues, and nothing has been stored.
 BEGIN;
 SAVEPOINT a;
 SELECT debit_once(1, 'k', 100);

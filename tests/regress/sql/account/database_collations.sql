@@ -1,4 +1,4 @@
--- Databases of other collations give equal results, in equal order.
+-- The same calls give the same results, in the same order, in databases with different collations.
 \i tests/regress/helpers/bare.psql
 \set calls tests/regress/helpers/collation_calls.psql
 SELECT current_database() AS here,
@@ -14,8 +14,8 @@ SELECT :'digest' = :'expected' AS equal;
 \c :here
 DROP DATABASE idempotency_other;
 
--- Which of the two databases were made shows in the expected file (_1 ICU, _2 the C library, _3 both).
--- Where this server and machine have them: ICU's German and the C library's.
+-- Repeat the calls with the German collations of ICU and libc, if they are available. The expected file that matches
+-- shows which were tested: _1 for ICU, _2 for libc, and _3 for both.
 \set german_by_icu :expected
 \set german_by_libc :expected
 \o /dev/null

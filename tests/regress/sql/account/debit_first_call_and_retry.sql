@@ -1,4 +1,4 @@
--- A first call debits; every retry gets the first reply and changes nothing.
+-- The first call debits the account. Each retry returns the first response and changes nothing.
 \i tests/regress/helpers/start.psql
 INSERT INTO account VALUES (1, 1000), (2, 500);
 
@@ -7,12 +7,12 @@ SELECT debit_once(1, 'checkout-42', 100);
 SELECT debit_once(account_id => 1, request_key => 'checkout-42', amount => 100);
 SELECT * FROM t.store();
 
--- What is kept: the identity, the normalised request, the reply, the time.
+-- The record stores the account, operation, key, normalized request, response and creation time.
 SELECT account_id, operation, request_key, request, response,
        created_at <= clock_timestamp() AS created_before_now
   FROM request_result;
 
--- debit_request is the same operation, and says whether it was replayed.
+-- debit_request() shares its records with debit_once(), and also reports whether the call was a replay.
 SELECT * FROM debit_request(1, 'checkout-42', 100) \gdesc
 SELECT state, replayed, response, http_status, sqlstate, message, detail, hint
   FROM debit_request(1, 'checkout-42', 100);
@@ -27,7 +27,7 @@ SELECT replayed, response,
   FROM debit_request(1, 'checkout-43', 50);
 SELECT debit_once(1, 'checkout-43', 50);
 
--- The first reply is kept, however the balance moves: k1, k2, k1 again.
+-- A retry returns the original response, even after other debits and an UPDATE have changed the balance.
 SELECT debit_once(1, 'k1', 10);
 SELECT debit_once(1, 'k2', 10);
 SELECT debit_once(1, 'k1', 10);
@@ -35,7 +35,7 @@ UPDATE account SET balance = 7 WHERE account_id = 1;
 SELECT debit_once(1, 'k1', 10);
 SELECT debit_once(1, 'k2', 10);
 
--- The key belongs to the account: the same one on another account is another request.
+-- Keys are scoped to the account, so the same key on another account is a new request.
 SELECT debit_once(2, 'k1', 10);
 SELECT debit_once(2, 'k1', 10);
 SELECT * FROM t.store();

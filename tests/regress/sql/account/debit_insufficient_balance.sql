@@ -1,4 +1,4 @@
--- A debit beyond the balance is refused, stores nothing and leaves its key free.
+-- A debit that exceeds the balance raises P0001, stores nothing and leaves its key free.
 \i tests/regress/helpers/start.psql
 INSERT INTO account VALUES (1, 100), (2, 0);
 
@@ -13,12 +13,12 @@ SELECT statement, a.code, a.reason, a.message,
  ORDER BY n;
 SELECT * FROM t.store();
 
--- At the top level, outside any block that catches it.
+-- The same error is raised outside an exception block.
 SELECT debit_once(1, 'k', 101);
 \echo :LAST_ERROR_SQLSTATE
 SELECT * FROM t.store();
 
--- The key is free: the same request once there is money, or quite another one.
+-- The key can still be used: for the same request once the balance suffices, or for a different amount.
 UPDATE account SET balance = balance + 1 WHERE account_id = 1;
 SELECT debit_once(1, 'k', 101);
 SELECT debit_once(2, 'k', 1);
@@ -26,7 +26,7 @@ SELECT debit_once(2, 'k', 1);
 UPDATE account SET balance = 5 WHERE account_id = 2;
 SELECT debit_once(2, 'k', 2);
 
--- To the last unit, and not beyond.
+-- A debit of the entire balance succeeds, and a further debit of 1 fails.
 SELECT debit_once(2, 'k2', 3);
 SELECT debit_once(2, 'k3', 1);
 \echo :LAST_ERROR_SQLSTATE

@@ -1,4 +1,4 @@
--- A key reused with another amount is refused and changes nothing.
+-- Reusing a key with another amount raises a mismatch and changes nothing.
 \i tests/regress/helpers/start.psql
 INSERT INTO account VALUES (1, 1000);
 
@@ -13,16 +13,16 @@ SELECT statement, a.code, a.reason, a.message
        t.attempt(statement) AS a
  ORDER BY n;
 
--- Whole: what differs is named by its path, what to do stands in the hint.
+-- In the full error, DETAIL names the differing path and HINT says what to do.
 \x on
 SELECT code, reason, message, detail, hint
   FROM t.attempt($$SELECT debit_once(1, 'checkout-42', 101)$$);
 \x off
 
--- The first request is still answered.
+-- After the mismatches, the original request still replays.
 SELECT debit_once(1, 'checkout-42', 100);
 SELECT * FROM t.store();
 
--- Bad arguments are found before the key is looked at.
+-- Arguments are validated first: a negative amount with a used key is an invalid argument, not a mismatch.
 SELECT a.code, a.reason, a.message
   FROM t.attempt($$SELECT debit_once(1, 'checkout-42', -100)$$) AS a;

@@ -1,8 +1,8 @@
--- An account that is made and used in one transaction, and foreign keys that others have put on the
--- extension's tables: they are checked as for any statement, at once or at the commit.
+-- Foreign keys that an application adds to or from the extension's tables are checked as for any statement, immediately
+-- or at commit. This includes accounts that are created and used in the same transaction.
 \i tests/regress/helpers/start.psql
 \pset null '(null)'
--- Somebody's table refers to accounts.
+-- An application table has a deferred foreign key to account. Accounts can be created and debited in one transaction.
 CREATE TABLE invoice (n int PRIMARY KEY, account_id bigint NOT NULL REFERENCES account DEFERRABLE INITIALLY DEFERRED);
 BEGIN;
 INSERT INTO invoice VALUES (1, 1);
@@ -20,13 +20,14 @@ SELECT debit_once(2, 'k2', 100);
 SET CONSTRAINTS ALL IMMEDIATE;
 SELECT debit_once(2, 'k3', 100);
 COMMIT;
--- One that is not kept fails at the commit, whatever was debited meanwhile.
+-- A violated deferred foreign key fails at commit, which also rolls back the transaction's debit.
 BEGIN;
 INSERT INTO invoice VALUES (3, 3);
 SELECT debit_once(1, 'k3', 100);
 COMMIT;
 SELECT * FROM t.store();
--- An account that is debited and then deleted in the transaction that made it.
+-- An account that was created and debited in this transaction can be deleted only after its records. A debit then fails
+-- with 23503, unless the account is created again.
 BEGIN;
 INSERT INTO account VALUES (4, 1000);
 SELECT debit_once(4, 'k', 100);
@@ -44,7 +45,7 @@ INSERT INTO account VALUES (4, 10);
 SELECT debit_once(4, 'k', 1);
 UPDATE account SET account_id = 5 WHERE account_id = 2;
 ROLLBACK;
--- One that gets another number after its debit.
+-- After an account's ID changes, only the new ID can be debited. Once it has a record, the ID cannot change.
 BEGIN;
 INSERT INTO account VALUES (6, 1000);
 UPDATE account SET account_id = 7 WHERE account_id = 6;
@@ -55,8 +56,8 @@ UPDATE account SET account_id = 6 WHERE account_id = 7;
 ROLLBACK TO s;
 COMMIT;
 
--- An account refers to somebody's table: checked at the commit, also where a debit has replaced the
--- row that was inserted.
+-- account has a deferred foreign key to an application table. It is checked at commit, even if a debit has since
+-- updated the inserted row.
 CREATE TABLE owner (owner_id int PRIMARY KEY);
 ALTER TABLE account ADD COLUMN owner_id int REFERENCES owner DEFERRABLE INITIALLY DEFERRED;
 BEGIN;
@@ -68,7 +69,7 @@ INSERT INTO account VALUES (8, 1000, 1);
 SELECT debit_once(8, 'k', 100);
 INSERT INTO owner VALUES (1);
 COMMIT;
--- The constraint is added after the row, in the same transaction.
+-- A foreign key that is added between two debits of a new account is also checked at commit.
 ALTER TABLE account DROP COLUMN owner_id;
 BEGIN;
 INSERT INTO account VALUES (9, 1000);
@@ -79,7 +80,7 @@ SELECT debit_once(9, 'k2', 100);
 COMMIT;
 SELECT * FROM t.store();
 
--- Somebody's table refers to records.
+-- An application table has a deferred foreign key to idempotency_record. The commit fails unless the record exists.
 CREATE TABLE receipt (scope text, operation text, request_key text,
     FOREIGN KEY (scope, operation, request_key) REFERENCES idempotency_record DEFERRABLE INITIALLY DEFERRED);
 CREATE TABLE slip (account_id bigint, operation text, request_key text,
@@ -91,7 +92,8 @@ COMMIT;
 BEGIN;
 INSERT INTO receipt VALUES ('s', 'test:v1', 'k2');
 COMMIT;
--- In its own effect, the record is there to be referred to.
+-- An effect can insert a row that references its own record, even if the foreign key is immediate. A referenced debit
+-- record replays, and cannot be deleted.
 ALTER TABLE receipt ALTER CONSTRAINT receipt_scope_operation_request_key_fkey NOT DEFERRABLE;
 SELECT state FROM run_sql_once('s', 'test:v1', 'k3', '{}', 'INSERT INTO receipt VALUES (''s'', ''test:v1'', ''k3'') RETURNING 7');
 SELECT code FROM t.attempt($$SELECT state FROM run_sql_once('s', 'test:v1', 'k4', '{}', 'INSERT INTO receipt VALUES (''s'', ''test:v1'', ''other'') RETURNING 7')$$);
@@ -100,7 +102,7 @@ INSERT INTO slip VALUES (1, 'debit:v1', 'slip');
 SELECT debit_once(1, 'slip', 1);
 DELETE FROM request_result WHERE request_key = 'slip';
 SELECT count(*) FROM receipt;
--- ON UPDATE and ON DELETE of others do nothing where no key changes.
+-- A debit does not change the account's key, so it fires no cascading action on a referencing table.
 CREATE TABLE cascade (account_id bigint REFERENCES account ON UPDATE CASCADE ON DELETE CASCADE, n int);
 CREATE TABLE cascaded (what text);
 CREATE FUNCTION t.cascaded() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO cascaded VALUES (TG_OP); RETURN NEW; END';

@@ -3,7 +3,7 @@
 INSERT INTO account VALUES (1, 1000000), (2, 1000000);
 SET client_encoding = 'UTF8';
 
--- Each of these is a key of its own, though some rule somewhere makes pairs of them equal.
+-- These 34 keys are all distinct, although some collation or normalization would make pairs of them equal.
 CREATE TABLE candidate (n int GENERATED ALWAYS AS IDENTITY, what text, key text COLLATE "C");
 INSERT INTO candidate (what, key) VALUES
     ('lower case', 'key'),
@@ -42,7 +42,7 @@ INSERT INTO candidate (what, key) VALUES
     ('control character', E'\x01');
 SELECT count(*) AS keys, count(DISTINCT key) AS distinct_keys FROM candidate;
 
--- First calls, then retries: as many effects as there are keys.
+-- Each key executes on its first call and replays on its second.
 SELECT count(*) FILTER (WHERE NOT r.replayed) AS executed,
        count(*) FILTER (WHERE r.replayed) AS replayed
   FROM candidate, debit_request(1, key, 1) AS r;
@@ -50,11 +50,11 @@ SELECT count(*) FILTER (WHERE NOT r.replayed) AS executed,
        count(*) FILTER (WHERE r.replayed) AS replayed
   FROM candidate, debit_request(1, key, 1) AS r;
 SELECT * FROM t.store();
--- What was stored is what was sent, byte for byte.
+-- Every key is stored byte for byte as it was sent.
 SELECT count(*) AS unchanged
   FROM candidate AS c JOIN request_result AS r
     ON convert_to(r.request_key, 'UTF8') = convert_to(c.key, 'UTF8');
--- And so with subscribers, who must not be blank.
+-- The same values are also distinct as subscribers, except the blank ones, which are not valid subscribers.
 DELETE FROM candidate WHERE key ~ '^[ \t\n\f\r]*$' RETURNING what;
 SELECT count(*) AS accepted
   FROM candidate
@@ -65,7 +65,7 @@ SELECT count(*) AS accepted
 SELECT * FROM t.store();
 TRUNCATE request_result, processed_message;
 
--- 255 bytes are the most, whatever the number of characters.
+-- The limit on a key is 255 bytes, regardless of the number of characters.
 SELECT what, char_length(key) AS characters, octet_length(key) AS bytes,
        a.result AS replayed, a.code, a.reason
   FROM (VALUES
@@ -81,11 +81,11 @@ SELECT what, char_length(key) AS characters, octet_length(key) AS bytes,
     (10, 'ends differ', repeat('k', 254) || 'b')) AS v (n, what, key),
        t.attempt(format('SELECT replayed FROM debit_request(1, %L, 1)', key)) AS a
  ORDER BY n;
--- None was cut: two requests would share one key.
+-- No key was truncated, which could make two requests share a record.
 SELECT octet_length(request_key) AS bytes, count(*) FROM request_result
  GROUP BY octet_length(request_key);
 
--- The same key: independent on two accounts; the same id: independent for two subscribers.
+-- The same key is independent on two accounts, and the same message ID is independent for two subscribers.
 SELECT debit_once(1, 'shared', 10);
 SELECT debit_once(2, 'shared', 20);
 SELECT debit_once(1, 'shared', 10);
@@ -93,9 +93,9 @@ SELECT debit_once(2, 'shared', 20);
 SELECT consume_once('a', '00000000-0000-0000-0000-00000000000a', 1, 1);
 SELECT consume_once('b', '00000000-0000-0000-0000-00000000000a', 2, 2);
 SELECT consume_once('a', '00000000-0000-0000-0000-00000000000a', 1, 1) IS NULL AS again;
--- A UUID is a value: its spelling does not matter.
+-- Message IDs are compared as UUID values, so another spelling of the same UUID is a redelivery.
 SELECT consume_once('b', '{00000000-0000-0000-0000-00000000000A}', 2, 2) IS NULL AS again;
--- Other operations in the same table do not answer for debit:v1.
+-- Records of other operations with the same account and key do not cause a replay of debit:v1.
 INSERT INTO request_result VALUES (1, 'credit:v1', 'other', '{"amount": 1}', '{"balance": 0}'),
                                   (1, 'DEBIT:v1', 'other', '{"amount": 1}', '{"balance": 0}'),
                                   (1, 'debit:v2', 'other', '{"amount": 1}', '{"balance": 0}');

@@ -1,23 +1,23 @@
--- Many calls in one statement, in nested savepoints and in PL/pgSQL exception blocks; and replies that
--- stay exact while the balance moves by other hands in the same transaction.
+-- Many calls in one statement, in nested savepoints and in PL/pgSQL exception blocks. Responses stay exact while other
+-- statements in the same transaction change the balance.
 \i tests/regress/helpers/start.psql
 \pset null '(null)'
 INSERT INTO account VALUES (1, 100000), (2, 5), (3, 0);
--- Each of many calls sees what those before it have done.
+-- Each of 5,000 debits in one statement sees the balance that the previous one left.
 SELECT count(*), count(DISTINCT reply), min((reply ->> 'balance')::int), max((reply ->> 'balance')::int)
   FROM (SELECT debit_once(1, 'k' || n, 1) AS reply FROM generate_series(1, 5000) AS n) AS r;
 SELECT count(*), count(DISTINCT reply), min((reply ->> 'balance')::int), max((reply ->> 'balance')::int)
   FROM (SELECT debit_once(1, 'k' || n, 1) AS reply FROM generate_series(1, 5000) AS n) AS r;
 SELECT bool_and(response = jsonb_build_object('balance', 100000 - substr(request_key, 2)::int)) AS each_exact FROM request_result;
--- The same key over and over in one statement: one effect.
+-- A key that is used 1,000 times in one statement executes once.
 SELECT DISTINCT debit_once(1, 'same', 1) FROM generate_series(1, 1000) AS n;
 SELECT count(consume_once('s', md5('same')::uuid, 1, 1)) FROM generate_series(1, 1000) AS n;
 SELECT replayed, count(*) FROM generate_series(1, 1000) AS n, debit_request(1, left('same 2' || n, 6), 1) GROUP BY replayed ORDER BY replayed;
 SELECT replayed, count(*) FROM generate_series(1, 1000) AS n, run_sql_once('s', 'test:v1', left('same' || n, 4), '{}', 'SELECT 7') GROUP BY replayed ORDER BY replayed;
--- Doors mixed in one row: debit, credit, debit.
+-- Debits and a credit in the same select list each see the previous call's balance.
 SELECT n, debit_once(1, 'a' || n, 10) ->> 'balance' AS first, consume_once('mixed', md5(n::text)::uuid, 1, 3) AS second,
        debit_once(1, 'b' || n, 1) ->> 'balance' AS third FROM generate_series(1, 4) AS n;
--- In a WITH, a CASE, an aggregate, an INSERT's source and an UPDATE's condition.
+-- Calls work in a WITH query, in the source of an INSERT, and in the SET and WHERE clauses of an UPDATE.
 WITH first AS MATERIALIZED (SELECT debit_once(1, 'with', 1) AS reply), again AS MATERIALIZED (SELECT debit_once(1, 'with', 1) AS reply FROM first)
 SELECT first.reply = again.reply AS equal FROM first, again;
 CREATE TABLE replies (key text, reply jsonb);
@@ -25,12 +25,12 @@ INSERT INTO replies SELECT key, debit_once(1, key, 1) FROM unnest('{i1,i2,i1,i3,
 SELECT key, count(*), count(DISTINCT reply) FROM replies GROUP BY key ORDER BY key;
 UPDATE replies SET reply = debit_once(1, key, 1) WHERE debit_once(1, key, 1) = reply;
 SELECT key, count(*), count(DISTINCT reply) FROM replies GROUP BY key ORDER BY key;
--- One that fails undoes the statement as a whole.
+-- If one debit fails, the statement's earlier debits are rolled back.
 SELECT count(debit_once(2, 'f' || n, 1)) FROM generate_series(1, 6) AS n;
 SELECT count(*) FROM request_result WHERE account_id = 2;
 SELECT count(debit_once(2, 'f' || n, 1)) FROM generate_series(1, 5) AS n;
 
--- PL/pgSQL exception blocks: each a savepoint of its own; those that fail leave nothing.
+-- Each debit runs in a PL/pgSQL exception block. Blocks that fail leave no record and do not change the balance.
 CREATE FUNCTION t.each(calls int) RETURNS TABLE (outcome text, calls_of_it bigint) LANGUAGE plpgsql AS $$
 DECLARE
     outcomes text[];
@@ -62,7 +62,8 @@ SELECT :before_balance - balance AS taken FROM account WHERE account_id = 1;
 SELECT * FROM t.each(300);
 SELECT :before_balance - balance AS taken FROM account WHERE account_id = 1;
 
--- Savepoints: what is rolled back is free again, what is released stays, however deep.
+-- A rollback to a savepoint frees the keys used since then, including those in released savepoints.
+-- Earlier keys replay.
 BEGIN;
 SELECT debit_once(1, 's1', 1) - 'balance' AS called;
 SAVEPOINT a;
@@ -83,8 +84,8 @@ SELECT replayed FROM debit_request(1, 's2', 1);
 COMMIT;
 SELECT string_agg(request_key, ' ' ORDER BY request_key) FROM request_result WHERE request_key ~ '^s[0-9]$';
 
--- The balance moves by other hands between calls, and within one statement: a reply tells what its own
--- debit left, and keeps telling it.
+-- An UPDATE changes the balance between calls, also within one statement. Each response has the balance after its own
+-- debit, and a replay returns the same value.
 CREATE FUNCTION t.move(amount bigint) RETURNS bigint LANGUAGE sql VOLATILE AS
     'UPDATE account SET balance = balance + amount WHERE account_id = 3 RETURNING balance';
 BEGIN;
@@ -100,7 +101,7 @@ SELECT debit_once(3, 'm5', 10), consume_once('s', md5('m5')::uuid, 3, 1), debit_
 DELETE FROM request_result WHERE request_key = 'm5';
 SELECT debit_once(3, 'm5', 10);
 COMMIT;
--- Also where a WITH moves it, or makes the account, or the record.
+-- A call also sees a balance, account or record that a data-modifying WITH clause of its statement has written.
 WITH w AS (UPDATE account SET balance = balance + 1 WHERE account_id = 3 RETURNING account_id)
 SELECT debit_once(account_id, 'm7', 10) FROM w;
 WITH w AS (UPDATE account SET balance = balance + 1 WHERE account_id = 3 RETURNING account_id)
@@ -116,20 +117,20 @@ WITH w AS (INSERT INTO idempotency_record (scope, operation, request_key, state,
 SELECT state, replayed, response FROM w, run_sql_once('s', 'test:v1', request_key, '{}', 'SELECT 7');
 SELECT request_key, response, debit_once(3, request_key, 10) = response AS replayed FROM request_result WHERE account_id = 3 ORDER BY created_at;
 TABLE account ORDER BY account_id;
--- An effect moves the balance that a debit inside of it takes from, before and after.
+-- An effect updates the balance before and after a nested debit. The debit's retry returns its original response.
 CREATE FUNCTION t.effect(request jsonb) RETURNS jsonb LANGUAGE sql AS $$
     SELECT jsonb_build_array(t.move(1), debit_once(3, 'in effect', 2), t.move(1), debit_once(3, 'in effect', 2))
 $$;
 SELECT response FROM run_once('s', 'test:v1', 'effect', '{}', 't.effect(jsonb)');
 SELECT response FROM run_once('s', 'test:v1', 'effect', '{}', 't.effect(jsonb)');
--- A cursor that is open over the account while it is debited sees what it saw.
+-- A cursor that was opened before a debit still returns the earlier balance.
 BEGIN;
 DECLARE over CURSOR FOR SELECT balance FROM account WHERE account_id = 3;
 SELECT debit_once(3, 'cursor', 5);
 FETCH over;
 SELECT debit_once(3, 'cursor 2', 5);
 COMMIT;
--- As a prepared statement, by a plan that is kept.
+-- Calls work in a prepared statement, also with a generic plan. Finally, the records must account for the balance.
 PREPARE debit(text) AS SELECT debit_once(1, $1, 1) ->> 'balance' IS NOT NULL AS replied;
 EXECUTE debit('p1');
 EXECUTE debit('p1');

@@ -4,7 +4,7 @@ INSERT INTO account VALUES (1, 0);
 CREATE TABLE pair (n int GENERATED ALWAYS AS IDENTITY, what text, first jsonb, second jsonb);
 CREATE FUNCTION id(n int) RETURNS uuid LANGUAGE sql AS $$ SELECT lpad(n::text, 32, '0')::uuid $$;
 INSERT INTO pair (what, first, second) VALUES
-    -- equal
+    -- Pairs that are equal.
     ('names in another order', '{"a": 1, "b": {"c": 2, "d": 3}}',
                                '{"b": {"d": 3, "c": 2}, "a": 1}'),
     ('white space', '{"a":[1,2]}', E' {\n"a" : [ 1 , 2 ]\t} '),
@@ -24,7 +24,7 @@ INSERT INTO pair (what, first, second) VALUES
     ('empty string as a name', '{"": 1}', '{"": 1}'),
     ('nested 500 deep', (repeat('[', 500) || repeat(']', 500))::jsonb,
                         (repeat('[', 500) || ' ' || repeat(']', 500))::jsonb),
-    -- different
+    -- Pairs that differ.
     ('a name more', '{"id": 1}', '{"id": 1, "x": 2}'),
     ('a name less', '{"id": 1, "x": 2}', '{"id": 1}'),
     ('a value', '{"id": 1, "x": 2}', '{"id": 1, "x": 3}'),
@@ -60,20 +60,20 @@ SELECT what,
        substring(a.detail FROM 'Differing paths: (.*)\.$') AS paths
   FROM pair, t.attempt(format('SELECT consume_once(%L, %L, 1, 1, %L)', 's', id(n), second)) AS a
  ORDER BY n;
--- Whichever came first.
+-- The results are the same if the two messages of each pair arrive in the opposite order.
 SELECT count(consume_once('turned', id(n), 1, 1, second)) AS accepted FROM pair;
 SELECT count(*) FILTER (WHERE a.code IS NULL AND a.result IS NULL) AS redeliveries,
        count(*) FILTER (WHERE a.reason = 'idempotency_request_mismatch') AS mismatches,
        count(*) FILTER (WHERE (a.code IS NULL) IS DISTINCT FROM (first = second)) AS unlike_jsonb
   FROM pair,
        t.attempt(format('SELECT consume_once(%L, %L, 1, 1, %L)', 'turned', id(n), first)) AS a;
--- And the first once more: kept as it was.
+-- The original messages are still redeliveries, and the stored messages are unchanged.
 SELECT count(consume_once('s', id(n), 1, 1, first)) AS accepted_again FROM pair;
 SELECT count(*) AS kept FROM pair AS p JOIN processed_message AS m
     ON m.subscriber = 's' AND m.message_id = id(n) WHERE m.message = p.first;
 SELECT * FROM t.store();
 
--- What jsonb does not hold is refused by jsonb, before anything happens.
+-- Input that is not valid jsonb fails before the function runs, and stores nothing.
 \set VERBOSITY sqlstate
 SELECT consume_once('s', '00000000-0000-0000-0000-0000000000ff', 1, 1, '"\u0000"');
 SELECT consume_once('s', '00000000-0000-0000-0000-0000000000ff', 1, 1, '"\ud800"');
@@ -84,7 +84,7 @@ SELECT consume_once('s', '00000000-0000-0000-0000-0000000000ff', 1, 1, '1e999999
 \set VERBOSITY terse
 SELECT * FROM t.store();
 
--- A message of a megabyte, and one with ten thousand differences: still one short error.
+-- Large messages: 1 MB of text, 10,000 differing keys, and deep nesting. A mismatch has a DETAIL below 4,000 bytes.
 SELECT consume_once('s', id(1001), 1, 1, jsonb_build_object('text', repeat('x', 1048576)));
 SELECT consume_once('s', id(1001), 1, 1, jsonb_build_object('text', repeat('x', 1048576))) IS NULL
     AS redelivery;

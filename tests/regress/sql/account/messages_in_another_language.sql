@@ -1,11 +1,11 @@
--- A message text in another language changes nothing.
+-- Results, SQLSTATEs and reasons do not depend on lc_messages.
 \i tests/regress/helpers/start.psql
 INSERT INTO account VALUES (1, 1000);
 CREATE FUNCTION speak(locale text) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM set_config('lc_messages', locale, false);
 EXCEPTION WHEN OTHERS THEN
-    NULL; -- not on this machine
+    NULL; -- The locale is not installed.
 END $$;
 CREATE FUNCTION verdicts(key text) RETURNS SETOF text LANGUAGE sql AS $$
     SELECT concat_ws(' ', a.result, a.code, a.reason)

@@ -1,4 +1,4 @@
--- A mismatch names what differs by path and never shows a value, kept or sent.
+-- A mismatch error names the differing paths, and never includes a stored or submitted value.
 \i tests/regress/helpers/start.psql
 INSERT INTO account VALUES (1, 1000), (777777, 1000);
 CREATE FUNCTION id() RETURNS uuid LANGUAGE sql
@@ -30,7 +30,7 @@ SELECT s.* FROM (VALUES
        shown(statement) AS s
  ORDER BY n;
 
--- Other errors show neither key nor amount nor balance.
+-- Other errors do not include the key, amount or balance either.
 SELECT s.code, s.shows FROM (VALUES
     (1, $$SELECT debit_once(1, 'secret-key-2', 654321)$$),
     (2, $$SELECT debit_once(1, 'secret-key', -654321)$$),

@@ -1,15 +1,15 @@
--- Inside a transaction: savepoints, exception blocks, functions, triggers, many calls at once.
+-- Calls nested in transactions, savepoints, exception blocks, functions and triggers, and many calls in one statement.
 \i tests/regress/helpers/start.psql
 INSERT INTO account VALUES (1, 1000), (2, 50);
 
--- The whole transaction rolled back: nothing happened, the key is free.
+-- Rolling back the transaction undoes the calls and removes their records.
 BEGIN;
 SELECT debit_once(1, 'k', 100);
 SELECT consume_once('s', '00000000-0000-0000-0000-000000000001', 1, 7);
 ROLLBACK;
 SELECT * FROM t.store();
 
--- A savepoint rolled back before, around and after a call.
+-- Rolling back to a savepoint frees the keys used after it, even for another amount, and keeps the earlier records.
 BEGIN;
 SAVEPOINT a;
 SELECT debit_once(1, 'k', 100);
@@ -29,7 +29,7 @@ SELECT debit_once(1, 'k', 200);
 SELECT a.code, a.reason FROM t.attempt($$SELECT debit_once(1, 'k', 100)$$) AS a;
 SELECT replayed FROM debit_request(1, 'k2', 1);
 SELECT * FROM t.store();
--- Nested savepoints, released and rolled back.
+-- Rolling back to an outer savepoint also frees the keys that were used in released inner savepoints.
 BEGIN;
 SAVEPOINT a;
 SAVEPOINT b;
@@ -45,7 +45,8 @@ SELECT replayed FROM debit_request(1, 'k3', 1);
 SELECT replayed FROM debit_request(1, 'k4', 1);
 SELECT * FROM t.store();
 
--- An exception block catches a refusal; the key is free and the retry may succeed.
+-- An exception block catches "insufficient balance". The key stays free, and a retry succeeds once the
+-- balance suffices.
 DO $$
 DECLARE reply jsonb;
 BEGIN
@@ -70,7 +71,7 @@ EXCEPTION WHEN invalid_parameter_value THEN
     RAISE NOTICE '% %', SQLERRM, debit_once(2, 'patient', 120);
 END $$;
 
--- From a function, SQL and PL/pgSQL, with the application's own row in the same transaction.
+-- Calls from SQL and PL/pgSQL functions that also insert an application row debit once per key.
 CREATE TABLE purchase (id text PRIMARY KEY, reply jsonb);
 CREATE FUNCTION buy(id text, price bigint) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE reply jsonb := debit_once(1, 'buy ' || id, price);
@@ -86,7 +87,7 @@ SELECT buy('book', 5);
 SELECT buy('book', 5);
 SELECT buy_twice('pen');
 TABLE purchase;
--- From a trigger of the application's own.
+-- Calls from an application trigger debit once per key, and a failed debit fails the INSERT.
 CREATE TABLE orders (id int PRIMARY KEY, price bigint);
 CREATE FUNCTION pay() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
@@ -101,7 +102,8 @@ INSERT INTO orders VALUES (5, 50000);
 SELECT count(*) FROM orders;
 SELECT * FROM t.store();
 
--- In a CTE, a sub-select, a CASE, a LATERAL join, a cursor, a prepared statement.
+-- Calls work in a CTE, a subquery, a CASE, a lateral join, a cursor and a prepared statement. A call that is never
+-- evaluated has no effect.
 WITH d AS (SELECT debit_once(1, 'cte', 1) AS reply) SELECT reply FROM d;
 SELECT (SELECT debit_once(1, 'cte', 1)) = (SELECT debit_once(1, 'cte', 1)) AS same;
 SELECT CASE WHEN false THEN debit_once(1, 'never', 1) END;
@@ -127,19 +129,19 @@ END $$;
 SELECT balance FROM account WHERE account_id = 1;
 SELECT count(*) FROM request_result WHERE request_key LIKE 'prepared%';
 
--- Many calls in one statement, the same key among them: one effect a key.
+-- If one statement uses each key several times, each key executes once.
 SELECT i, debit_once(1, 'many ' || i % 3, 1) FROM generate_series(1, 7) AS i ORDER BY i;
 SELECT count(DISTINCT r.response) AS replies, count(*) FILTER (WHERE NOT r.replayed) AS executed
   FROM generate_series(1, 500) AS i, debit_request(1, 'batch ' || i % 50, 1) AS r;
 SELECT count(consume_once('s', lpad((100 + i % 50)::text, 32, '0')::uuid, 1, 1)) AS accepted
   FROM generate_series(1, 500) AS i;
--- One bad call in a statement takes the others with it.
+-- One invalid call rolls back the other calls of its statement.
 SELECT a.code FROM t.attempt(
     $$SELECT count(debit_once(1, 'doomed ' || i, 5 - i)) FROM generate_series(1, 5) AS i$$) AS a;
 SELECT count(*) FROM request_result WHERE request_key LIKE 'doomed%';
 SELECT * FROM t.store();
 
--- Each call in a transaction of its own, from a DO block that commits.
+-- In a DO block with COMMIT and ROLLBACK, only the committed calls leave records.
 DO $$
 BEGIN
     FOR i IN 1..4 LOOP
@@ -153,7 +155,7 @@ END $$;
 SELECT request_key FROM request_result
  WHERE request_key LIKE 'committed%' OR request_key = 'rolled back' ORDER BY request_key;
 
--- The account itself made and debited in one transaction.
+-- An account can be created, updated and debited in one transaction.
 BEGIN;
 INSERT INTO account VALUES (3, 10);
 SELECT debit_once(3, 'k', 4);

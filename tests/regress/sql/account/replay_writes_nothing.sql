@@ -1,11 +1,11 @@
--- A replay writes nothing and works where nothing can be written; a first call there is refused.
+-- A replay writes nothing, so it works in a read-only transaction. A first call there is rejected.
 \i tests/regress/helpers/start.psql
 \pset null '(null)'
 INSERT INTO account VALUES (1, 1000);
 SELECT debit_once(1, 'k', 100);
 SELECT consume_once('s', '00000000-0000-0000-0000-000000000001', 1, 50, '{"a": 1}');
 
--- Every row version as it is now, with whatever locks it.
+-- Save the location, xmin and xmax of every row, to detect new row versions and row locks.
 CREATE VIEW versions AS
     SELECT 'account' AS "table", ctid AS place, xmin::text AS creator, xmax::text AS locker
       FROM account
@@ -13,7 +13,7 @@ CREATE VIEW versions AS
     UNION ALL SELECT 'processed_message', ctid, xmin::text, xmax::text FROM processed_message;
 CREATE TABLE before AS TABLE versions;
 
--- No transaction id: not by either store, nor by a savepoint around, nor by a refused mismatch.
+-- Replays, redeliveries and mismatches assign no transaction ID, also in a savepoint and at higher isolation levels.
 BEGIN;
 SELECT debit_once(1, 'k', 100);
 SELECT pg_current_xact_id_if_assigned();
@@ -38,18 +38,18 @@ SELECT debit_once(1, 'k', 100);
 SELECT consume_once('s', '00000000-0000-0000-0000-000000000001', 1, 50, '{"a": 1}');
 SELECT pg_current_xact_id_if_assigned();
 COMMIT;
--- No new row version, no lock on an old one.
+-- No row has been updated or locked.
 SELECT count(*) FROM before;
 SELECT "table" FROM (TABLE versions EXCEPT TABLE before) AS changed;
 
--- The first call, in contrast.
+-- In contrast, a first call assigns a transaction ID.
 BEGIN;
 SELECT debit_once(1, 'other', 100);
 SELECT pg_current_xact_id_if_assigned() IS NOT NULL AS assigned;
 ROLLBACK;
 
 
--- Read-only transactions.
+-- In read-only transactions, replays succeed, and a first call fails with 25006.
 \set VERBOSITY sqlstate
 BEGIN READ ONLY;
 SELECT debit_once(1, 'k', 100);

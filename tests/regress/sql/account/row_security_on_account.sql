@@ -1,5 +1,5 @@
--- Row security on account: a caller to whom it applies acts for himself; an account that he may not
--- see does not exist for him, in a first call, a replay, a mismatch and a refusal alike.
+-- Row security on account applies to the caller. An account that a policy hides behaves like a nonexistent one, for
+-- first calls, replays, mismatches and debits above the balance.
 \i tests/regress/helpers/bare.psql
 \pset null '(null)'
 CREATE ROLE idempotency_test_owner;
@@ -17,14 +17,14 @@ SELECT bank.debit_once(2, 'theirs', 100);
 SELECT bank.consume_once('s', '00000000-0000-0000-0000-000000000002', 2, 50, '{"a": 1}');
 SELECT bank.grant_idempotency('idempotency_test_app', 'use', scopes => '{*}'),
        bank.grant_idempotency('idempotency_test_exempt', 'use', scopes => '{*}');
--- Without row security the caller needs no right on the table.
+-- Without row security, the caller needs no privileges on account.
 SET ROLE idempotency_test_app;
 SELECT bank.debit_once(1, 'before', 1);
 SET ROLE idempotency_test_owner;
 ALTER TABLE bank.account ENABLE ROW LEVEL SECURITY;
 CREATE POLICY own_account ON bank.account
     USING (account_id = nullif(current_setting('app.account_id', true), '')::bigint);
--- With it he needs them; they are asked for first.
+-- With row security, the caller needs privileges on account. Without them, every call fails with 42501, even a replay.
 SET ROLE idempotency_test_app;
 SET app.account_id = '1';
 SELECT n, code, message
@@ -36,7 +36,7 @@ SELECT n, code, message
 SET ROLE idempotency_test_owner;
 GRANT SELECT, UPDATE ON bank.account TO idempotency_test_app;
 
--- His own account.
+-- Calls on an account that the policy allows behave as usual.
 SET ROLE idempotency_test_app;
 SELECT bank.debit_once(1, 'mine', 100);
 SELECT bank.debit_once(1, 'mine', 100);
@@ -46,7 +46,7 @@ SELECT bank.consume_once('s', '00000000-0000-0000-0000-000000000001', 1, 50);
 SELECT code, reason FROM t.attempt($$SELECT bank.debit_once(1, 'mine', 101)$$);
 SELECT code, reason FROM t.attempt($$SELECT bank.debit_once(1, 'much', 100000)$$);
 
--- Another's: every field of every error is that of an account that is not there.
+-- Every field of every error is the same for a hidden account (2) as for a nonexistent one (3).
 CREATE TEMPORARY TABLE told AS
 SELECT account, call, a.*
   FROM (VALUES ('first call', 'SELECT bank.debit_once(%s, ''new'', 1)'),
@@ -65,7 +65,7 @@ SELECT count(DISTINCT (code, reason, message, replace(detail, '(2)', '(3)'), hin
                        regexp_replace(replace(context, '(2,', '(3,'), ', 2,', ', 3,'))) AS different, call
   FROM told GROUP BY call ORDER BY call;
 SELECT detail, hint FROM told WHERE call = 'replay' ORDER BY account;
--- The diagnostics that t.attempt does not ask for.
+-- The schema, table, column and data type fields of the errors are also the same.
 CREATE FUNCTION pg_temp.names(statement text, OUT s text, OUT t text, OUT c text, OUT d text)
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -76,7 +76,8 @@ END $$;
 SELECT account, n.* FROM (VALUES (2), (3)) AS w (account),
        pg_temp.names(format('SELECT bank.debit_once(%s, ''theirs'', 100)', account)) AS n ORDER BY account;
 
--- Nor do those tell that know debits by their account's scope.
+-- find_request() and abandon_request() do not reveal a hidden account either. Changing the policy's setting changes
+-- which account is visible.
 SELECT state FROM bank.find_request('1', 'debit:v1', 'mine');
 SELECT state FROM bank.find_request('2', 'debit:v1', 'theirs');
 SELECT state FROM bank.find_request('3', 'debit:v1', 'theirs');
@@ -93,13 +94,14 @@ SELECT bank.debit_once(2, 'theirs', 100);
 SELECT bank.debit_once(2, 'another', 100);
 SET app.account_id = '1';
 
--- row_security = off is for those who may turn it off; it is not his way around it.
+-- Setting row_security = off does not bypass the policy: the calls fail with 42501.
 SET row_security = off;
 SELECT code, message FROM t.attempt($$SELECT bank.debit_once(2, 'theirs', 100)$$);
 SELECT code, message FROM t.attempt($$SELECT bank.debit_once(1, 'mine', 100)$$);
 RESET row_security;
 
--- A policy that lets him see but not change: a first call is refused, a replay is answered.
+-- If a policy allows SELECT but not UPDATE, a replay succeeds and a first call fails. A debit that violates a WITH
+-- CHECK clause fails, and leaves its key free.
 SET ROLE idempotency_test_owner;
 CREATE POLICY others ON bank.account FOR SELECT USING (account_id = 2);
 SET ROLE idempotency_test_app;
@@ -114,7 +116,7 @@ SELECT (bank.debit_once(1, 'floor', 1) ->> 'balance')::int < 1000 AS the_same_ke
 SET ROLE idempotency_test_owner;
 DROP POLICY floor ON bank.account;
 
--- The owner, a superuser and a role with BYPASSRLS are exempt, and need nothing more than before.
+-- The table's owner, a superuser and a role with BYPASSRLS are exempt, and need no additional privileges.
 SELECT bank.debit_once(2, 'theirs', 100), bank.debit_once(2, 'owner', 1) IS NOT NULL AS new;
 SET ROLE idempotency_test_exempt;
 SELECT bank.debit_once(2, 'theirs', 100), bank.debit_once(2, 'exempt', 1) IS NOT NULL AS new;
@@ -123,7 +125,7 @@ SELECT bank.debit_once(2, 'theirs', 100), bank.debit_once(2, 'exempt 2', 1) IS N
 RESET row_security;
 RESET ROLE;
 SELECT bank.debit_once(2, 'theirs', 100), bank.debit_once(2, 'superuser', 1) IS NOT NULL AS new;
--- Forced, the policies are the owner's as well; the others stay exempt.
+-- With FORCE ROW LEVEL SECURITY, the policies also apply to the owner. Superusers and BYPASSRLS roles stay exempt.
 SET ROLE idempotency_test_owner;
 ALTER TABLE bank.account FORCE ROW LEVEL SECURITY;
 SELECT code, reason FROM t.attempt($$SELECT bank.debit_once(2, 'theirs', 100)$$);
@@ -138,7 +140,7 @@ SET ROLE idempotency_test_app;
 SELECT code, reason FROM t.attempt($$SELECT bank.debit_once(2, 'theirs', 100)$$);
 SELECT bank.debit_once(1, 'mine', 100);
 
--- A definer function of the application's: its owner's policies, with the caller's setting.
+-- In an application's SECURITY DEFINER function, the policies of the function's owner apply, with the caller's setting.
 RESET ROLE;
 CREATE SCHEMA app;
 CREATE FUNCTION app.pay(account bigint, key text) RETURNS jsonb LANGUAGE sql SECURITY DEFINER
@@ -151,7 +153,7 @@ SELECT app.pay(1, 'mine');
 RESET ROLE;
 SELECT code, reason FROM t.attempt($$SELECT app.pay(2, 'theirs')$$);
 
--- Taken away again in a live session.
+-- Disabling row security takes effect in the open session, and the caller again needs no privileges on account.
 SET ROLE idempotency_test_owner;
 ALTER TABLE bank.account DISABLE ROW LEVEL SECURITY, NO FORCE ROW LEVEL SECURITY;
 REVOKE ALL ON bank.account FROM idempotency_test_app;

@@ -1,4 +1,4 @@
--- A set-based consumer that fills processed_message by hand lives beside consume_once.
+-- A consumer that inserts batches directly into processed_message can be used together with consume_once().
 \i tests/regress/helpers/start.psql
 \pset null '(null)'
 INSERT INTO account VALUES (1, 100), (2, 0);
@@ -8,7 +8,7 @@ INSERT INTO incoming VALUES
     ('00000000-0000-0000-0000-000000000002', 1, 20),
     ('00000000-0000-0000-0000-000000000003', 2, 30);
 
--- One message of the batch came by consume_once before.
+-- consume_once() has already applied one message of the batch, so the batch skips it.
 SELECT consume_once('billing', '00000000-0000-0000-0000-000000000002', 1, 20);
 
 PREPARE consume_batch AS
@@ -30,11 +30,11 @@ EXECUTE consume_batch;
 EXECUTE consume_batch;
 SELECT * FROM t.store();
 
--- The same with the columns named.
+-- An INSERT that names only the subscriber, message ID and account also works.
 INSERT INTO processed_message (subscriber, message_id, account_id)
 VALUES ('billing', '00000000-0000-0000-0000-000000000004', 2) ON CONFLICT DO NOTHING;
 
--- Afterwards each of these ids is a redelivery.
+-- consume_once() treats each of these IDs as a redelivery, but reports a mismatch if the account differs.
 SELECT consume_once('billing', '00000000-0000-0000-0000-000000000001', 1, 10);
 SELECT consume_once('billing', '00000000-0000-0000-0000-000000000002', 1, 20);
 SELECT consume_once('billing', '00000000-0000-0000-0000-000000000003', 2, 30);
@@ -43,6 +43,6 @@ SELECT consume_once('billing', '00000000-0000-0000-0000-000000000004', 2, 40);
 SELECT a.code, a.reason, substring(a.detail FROM 'Differing paths: .*') AS paths
   FROM t.attempt($$SELECT consume_once('billing', '00000000-0000-0000-0000-000000000003',
                                        1, 30)$$) AS a;
--- Another subscriber has not seen them.
+-- Another subscriber can still consume the same message ID.
 SELECT consume_once('audit', '00000000-0000-0000-0000-000000000003', 2, 30);
 SELECT * FROM t.store();

@@ -1,4 +1,4 @@
--- No such account is 23503 at the call, also where the foreign key would not fire, or only later.
+-- An unknown account raises 23503 during the call, even if the foreign key is disabled or deferred.
 \i tests/regress/helpers/start.psql
 INSERT INTO account VALUES (1, 1000);
 CREATE FUNCTION verdicts() RETURNS TABLE (result text, code text, reason text)
@@ -13,20 +13,20 @@ LANGUAGE sql AS $$
      ORDER BY n
 $$;
 
--- As a replication worker, which fires no triggers.
+-- The error is raised with session_replication_role = replica, which disables foreign key triggers.
 SET session_replication_role = replica;
 SELECT * FROM verdicts();
 RESET session_replication_role;
 SELECT * FROM t.store();
 
--- With the foreign keys' triggers off.
+-- The error is raised if the tables' triggers are disabled.
 ALTER TABLE request_result DISABLE TRIGGER ALL;
 ALTER TABLE processed_message DISABLE TRIGGER ALL;
 SELECT * FROM verdicts();
 ALTER TABLE request_result ENABLE TRIGGER ALL;
 ALTER TABLE processed_message ENABLE TRIGGER ALL;
 
--- Deferred to the commit: the call knows already.
+-- If the foreign keys are deferred, the call raises the error without waiting for the commit.
 ALTER TABLE request_result ALTER CONSTRAINT request_result_account_id_fkey
     DEFERRABLE INITIALLY DEFERRED;
 ALTER TABLE processed_message ALTER CONSTRAINT processed_message_account_id_fkey
