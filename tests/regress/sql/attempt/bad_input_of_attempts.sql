@@ -1,4 +1,4 @@
--- What cannot be used is refused by name, and changes nothing.
+-- The attempt functions reject invalid arguments with an error that names the argument, and change nothing.
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/attempts.psql
 \pset null '(null)'
@@ -34,10 +34,10 @@ INSERT INTO bad (call) VALUES
     ($$reconcile_attempt('s', 'charge:v1', 'unknown', 'completed', 'note', new_provider_key => true)$$);
 SELECT left(replace(call, 'aaaaaaaa-0000-4000-8000-000000000000', 'a'), 100) AS call, a.result, a.code, a.reason, a.message
   FROM bad, t.attempt('SELECT * FROM ' || call) AS a ORDER BY n;
--- An interval without an end exists since 17: where it does not, it is no interval.
+-- An infinite lease is rejected: as too long on PostgreSQL 17 and later, and as an invalid interval before that.
 SELECT a.code ~ '^22' AS refused FROM t.attempt($$SELECT begin_attempt('s', 'charge:v1', 'new', '{}', 'infinity')$$) AS a;
 SELECT count(*) AS hints FROM bad, t.attempt('SELECT * FROM ' || call) AS a WHERE a.hint <> '';
--- A contract may ask for no more.
+-- A contract's lease must also be greater than zero and at most 30 days.
 SELECT a.code, a.message, a.hint FROM t.attempt($$SELECT define_operation('long:v1', lease => '31 days')$$) AS a;
 SELECT a.code, a.message FROM t.attempt($$SELECT define_operation('long:v1', lease => '0')$$) AS a;
 SELECT define_operation('long:v1', lease => '30 days');
@@ -47,7 +47,7 @@ DELETE FROM idempotency_record WHERE operation = 'long:v1';
 SELECT count(*) AS as_before FROM before JOIN idempotency_record AS r USING (scope, operation, request_key) WHERE r = before;
 SELECT count(*) FROM idempotency_record;
 
--- Sizes are the contract's.
+-- The contract's limits on the sizes of keys, requests and responses apply to attempts.
 SELECT define_operation('small:v1', max_request_bytes => 100, max_response_bytes => 100, max_key_bytes => 3);
 SELECT state FROM begin_attempt('s', 'small:v1', 'k', '{}', token => :a);
 SELECT n, t.short(statement) FROM (VALUES

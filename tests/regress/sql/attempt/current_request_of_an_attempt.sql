@@ -1,4 +1,5 @@
--- current_request() in a transaction in which an attempt's owner has shown his token: which attempt its rows belong to.
+-- After a call with a valid token, current_request() returns that attempt for the rest of the transaction. A trigger
+-- uses it to label rows.
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/attempts.psql
 \i tests/regress/helpers/effects.psql
@@ -22,11 +23,11 @@ BEGIN;
 SELECT state FROM renew_attempt('s', 'sync:v1', 'k', :b);
 INSERT INTO parcel VALUES ('renewed');
 SELECT * FROM current_request();
--- What is performed here comes first, while it is.
+-- Inside a nested run_sql_once(), it returns that request. Afterward, it returns the attempt again.
 SELECT response FROM run_sql_once('s', 'pay:v1', 'p', '{}', 'INSERT INTO parcel VALUES (''within'') RETURNING request_key');
 SELECT state FROM checkpoint_attempt('s', 'sync:v1', 'k', :b, 'labelled');
 INSERT INTO parcel VALUES ('checked');
--- The latest of several, and what it was before a savepoint.
+-- With several attempts, it returns the latest. Rolling back to a savepoint restores the previous one.
 SAVEPOINT a;
 SELECT state FROM begin_attempt('s', 'sync:v1', 'other', '{}', token => :a);
 INSERT INTO parcel VALUES ('another');
@@ -39,7 +40,7 @@ RELEASE b;
 INSERT INTO parcel VALUES ('completed');
 COMMIT;
 TABLE parcel;
--- Who is told of another's attempt works on none.
+-- Calls that return in_progress, because another owner has the attempt, do not set the current request.
 SELECT state FROM begin_attempt('s', 'sync:v1', 'live', '{}', token => :c);
 BEGIN;
 SELECT state FROM begin_attempt('s', 'sync:v1', 'live', '{}', token => :d);

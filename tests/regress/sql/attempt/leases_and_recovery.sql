@@ -1,9 +1,10 @@
--- A lease is judged by the database's clock alone, wherever its owner is; whoever takes over goes on from the last point.
+-- Leases are measured by the database's clock. An owner that takes over an attempt continues from its
+-- last recovery point.
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/attempts.psql
 \pset null ''
 
--- Two time zones, and a transaction that began long ago.
+-- The session's time zone does not affect a lease, and a lease starts at the call, not at the start of the transaction.
 SET timezone = 'Pacific/Kiritimati';
 SELECT state FROM begin_attempt('s', 'sync:v1', 'zone', '{}', '10 minutes', :a);
 SET timezone = 'Pacific/Midway';
@@ -17,23 +18,24 @@ BEGIN;
 SELECT pg_sleep(0.02);
 SELECT state, lease_until > now() + interval '120 ms' AS from_now_on FROM begin_attempt('s', 'sync:v1', 'old transaction', '{}', '100 ms');
 COMMIT;
--- The clock was set back by a year: no lease is that long, so that nobody waits for it, and only its owner may go on.
+-- A lease that ends a year from now, as if the clock had been set back, exceeds the maximum. The attempt becomes
+-- unknown instead of blocking others, and its owner can still complete it.
 SELECT state FROM begin_attempt('s', 'sync:v1', 'set back', '{}', token => :a);
 UPDATE idempotency_record SET lease_until = lease_until + interval '1 year' WHERE request_key = 'set back';
 SELECT state, retry_after FROM begin_attempt('s', 'sync:v1', 'set back', '{}');
 SELECT state FROM complete_attempt('s', 'sync:v1', 'set back', :a, '1');
--- A lease is the contract's where the call does not say.
+-- If a call specifies no lease, the contract's lease applies.
 SELECT alter_operation('sync:v1', lease => '2 hours');
 SELECT lease_until - clock_timestamp() BETWEEN interval '119 minutes' AND interval '2 hours' AS two_hours FROM begin_attempt('s', 'sync:v1', 'contract', '{}', token => :a);
 SELECT lease_until - clock_timestamp() BETWEEN interval '119 minutes' AND interval '2 hours' AS two_hours FROM renew_attempt('s', 'sync:v1', 'contract', :a);
 SELECT lease_until - clock_timestamp() < interval '1 minute' AS shorter FROM renew_attempt('s', 'sync:v1', 'contract', :a, '30 seconds');
--- Whether it may be repeated is asked when it has run out.
+-- The contract's repeatable setting is read when an expired attempt is retried, not when the attempt begins.
 SELECT state FROM begin_attempt('s', 'charge:v1', 'later', '{}', :now);
 SELECT alter_operation('charge:v1', repeatable => true);
 SELECT state, attempt FROM begin_attempt('s', 'charge:v1', 'later', '{}');
 SELECT alter_operation('charge:v1', reset => '{repeatable}');
 
--- A phase: its own rows and the point commit together, or neither does.
+-- A checkpoint commits or rolls back together with the application's rows in the same transaction.
 CREATE TABLE shipment (id text);
 SELECT state, recovery_point FROM begin_attempt('s', 'sync:v1', 'phases', '{"order": 7}', token => :a);
 BEGIN;
@@ -45,19 +47,20 @@ BEGIN;
 INSERT INTO shipment VALUES ('kept');
 SELECT state FROM checkpoint_attempt('s', 'sync:v1', 'phases', :a, 'charged', '{"charge": "ch_1"}', :now);
 COMMIT;
--- The lease has run out: another goes on from there, and then from further on. The same point may come again, with other data.
+-- After the lease expires, a new owner receives the recovery point, and the old token is stale. A checkpoint can repeat
+-- a point with new data, and the last point survives a release.
 SELECT state, attempt, recovery_point, recovery_data, request FROM begin_attempt('s', 'sync:v1', 'phases', '{"order": 7}', token => :b);
 SELECT t.short($$SELECT * FROM checkpoint_attempt('s', 'sync:v1', 'phases', 'aaaaaaaa-0000-4000-8000-000000000000', 'shipped')$$);
 SELECT recovery_point, recovery_data FROM checkpoint_attempt('s', 'sync:v1', 'phases', :b, 'charged', '{"charge": "ch_1", "parcels": 1}');
 SELECT recovery_point, recovery_data FROM checkpoint_attempt('s', 'sync:v1', 'phases', :b, 'shipped');
 SELECT state, recovery_point FROM release_attempt('s', 'sync:v1', 'phases', :b);
 SELECT state, attempt, recovery_point FROM begin_attempt('s', 'sync:v1', 'phases', '{"order": 7}', token => :c);
--- A slow owner whose attempt was given up as unknown still says how far it came.
+-- The owner of an attempt that has become unknown can still record a checkpoint.
 SELECT state FROM begin_attempt('s', 'charge:v1', 'slow', '{}', :now, :a);
 SELECT state FROM begin_attempt('s', 'charge:v1', 'slow', '{}');
 SELECT state, recovery_point FROM checkpoint_attempt('s', 'charge:v1', 'slow', :a, 'charged', '{"charge": "ch_2"}');
 SELECT state, recovery_point, recovery_data FROM find_attempt('s', 'charge:v1', 'slow');
--- The end, in one transaction with a last phase. What was needed to go on is kept no longer.
+-- A checkpoint and the completion can share a transaction. Completion clears the recovery data and the lease.
 BEGIN;
 INSERT INTO shipment VALUES ('last');
 SELECT state FROM checkpoint_attempt('s', 'sync:v1', 'phases', :c, 'told', '{"mail": "ada@example.com"}');
@@ -65,7 +68,8 @@ SELECT state, recovery_point, recovery_data FROM complete_attempt('s', 'sync:v1'
 COMMIT;
 SELECT recovery_point, recovery_data, lease_until FROM idempotency_record WHERE request_key = 'phases';
 
--- The commits are synchronous, whatever the setting, but that of a heartbeat: what a provider is asked next rests on them.
+-- Changes to an attempt are flushed at commit even with synchronous_commit = off, because the next call to the provider
+-- depends on them. Only lease renewals are exempt.
 SET synchronous_commit = off;
 BEGIN; SELECT state FROM begin_attempt('s', 'sync:v1', 'flushed', '{}', token => :a); SELECT pg_current_wal_insert_lsn() AS written \gset
 COMMIT; SELECT pg_current_wal_flush_lsn() >= :'written' AS flushed;

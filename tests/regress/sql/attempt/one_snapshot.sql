@@ -1,4 +1,5 @@
--- Above READ COMMITTED an attempt that nobody has changed since the transaction began is told as everywhere.
+-- At isolation levels above READ COMMITTED, the attempt functions give their usual results if the attempt has not
+-- changed since the transaction began.
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/attempts.psql
 \pset null ''

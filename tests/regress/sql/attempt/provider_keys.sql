@@ -1,10 +1,11 @@
--- The key by which a provider knows a retry: one for an identity, made by a secret of the database's own.
+-- The provider key lets an external service recognize retries. It is derived from the scope, operation, request key and
+-- a per-database secret.
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/attempts.psql
 
 DELETE FROM idempotency_provider_secret;
 CREATE TABLE sent (n serial, provider_key text);
--- Ten tries of one call: one key, which was stored before it was told.
+-- Ten attempts of one request receive the same provider key, which is formatted as a UUID and stored in the record.
 INSERT INTO sent (provider_key) SELECT provider_key FROM begin_attempt('s', 'sync:v1', 'k', '{}', :now);
 SELECT format($$INSERT INTO sent (provider_key) SELECT provider_key FROM begin_attempt('s', 'sync:v1', 'k', '{}', '1 microsecond') RETURNING %s AS try$$, n) FROM generate_series(2, 10) AS n
 \gexec
@@ -12,13 +13,15 @@ SELECT count(*), count(DISTINCT provider_key) AS keys, min(provider_key) ~ '^[0-
        bool_and(octet_length(provider_key) = 36) AS octets, bool_and(provider_key = r.provider_key) AS stored
   FROM sent JOIN idempotency_record AS r USING (provider_key);
 SELECT count(*) FROM idempotency_provider_secret;
--- Another for every other identity, also where the parts are the same when they are put together; the same again after the record was deleted.
+-- Another scope, operation or key gives another provider key, even if their concatenation is the same. A request whose
+-- record was deleted receives its previous provider key.
 SELECT count(DISTINCT b.provider_key) FROM (VALUES ('s', 'sync:v1', 'k2'), ('s2', 'sync:v1', 'k'), ('s', 'charge:v1', 'k'), ('sk', 'sync:v1', '2'), ('s', 'sync:v12', 'k')) AS v (s, o, k), begin_attempt(s, o, k, '{}') AS b
  WHERE b.provider_key <> (SELECT min(provider_key) FROM sent);
 DELETE FROM idempotency_record WHERE request_key = 'k' AND operation = 'sync:v1' AND scope = 's';
 SELECT provider_key = (SELECT min(provider_key) FROM sent) AS the_same FROM begin_attempt('s', 'sync:v1', 'k', '{}', :now, :a);
 
--- A provider may replay a stored failure for a key: a person may ask for a new one, each time another.
+-- A provider may replay a stored failure. The verdict 'retry' keeps the provider key, unless new_provider_key is set,
+-- which generates a different one each time.
 SELECT state FROM begin_attempt('s', 'charge:v1', 'failed', '{}', :now, :a);
 SELECT provider_key AS first FROM find_attempt('s', 'charge:v1', 'failed') \gset
 SELECT state, provider_key = :'first' AS kept FROM reconcile_attempt('s', 'charge:v1', 'failed', 'retry', 'not there');
@@ -28,12 +31,13 @@ SELECT state, provider_key = :'first' AS kept, provider_key AS second FROM begin
 SELECT :'state', :'kept';
 SELECT provider_key IN (:'first', :'second') AS known FROM reconcile_attempt('s', 'charge:v1', 'failed', 'retry', 'again', new_provider_key => true);
 
--- A copy of the database is another client of the provider's: as docs/external-calls.md says, it forgets the secret and the keys of what is unfinished.
+-- After deleting the secret and the provider keys of unfinished attempts, as recommended for a copy of a database, the
+-- next attempt creates a new secret and receives a new provider key.
 DELETE FROM idempotency_provider_secret;
 UPDATE idempotency_record SET provider_key = NULL WHERE lease_until IS NOT NULL;
 SELECT state, provider_key = (SELECT min(provider_key) FROM sent) AS the_same, length(provider_key) FROM begin_attempt('s', 'sync:v1', 'k', '{}');
 SELECT count(*) FROM idempotency_provider_secret;
--- There is one secret, and a transaction that was rolled back has made none.
+-- The table can hold only one secret, and a rolled-back first attempt leaves none.
 SELECT a.code, a.reason FROM t.attempt('INSERT INTO idempotency_provider_secret DEFAULT VALUES') AS a;
 SELECT a.code, a.reason FROM t.attempt('INSERT INTO idempotency_provider_secret (only_one) VALUES (false)') AS a;
 DELETE FROM idempotency_provider_secret;

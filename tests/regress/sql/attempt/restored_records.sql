@@ -1,4 +1,5 @@
--- A record comes back as it was before: whoever had the attempt then goes on, and nobody who came later.
+-- A record is restored from a backup taken before a takeover. The owner at the time of the backup can complete the
+-- attempt, and later owners cannot.
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/attempts.psql
 \pset null ''
@@ -12,7 +13,7 @@ SELECT state FROM begin_attempt('s', 'sync:v1', 'k', '{}', :now, :a);
 INSERT INTO backup TABLE idempotency_record;
 SELECT state, attempt FROM begin_attempt('s', 'sync:v1', 'k', '{}', token => :b);
 SELECT restore();
--- Attempt 2 comes again, and is another one: its number says nothing, and the token of the first is refused.
+-- The takeover's token is stale after the restore, even once a new takeover has reused attempt number 2.
 SELECT n, t.short(statement) FROM (VALUES
     (1, $$SELECT * FROM complete_attempt('s', 'sync:v1', 'k', 'bbbbbbbb-0000-4000-8000-000000000000', '1')$$),
     (2, $$SELECT * FROM begin_attempt('s', 'sync:v1', 'k', '{}', token => 'bbbbbbbb-0000-4000-8000-000000000000')$$)) AS v (n, statement) ORDER BY n;
@@ -22,7 +23,8 @@ SELECT t.short($$SELECT * FROM complete_attempt('s', 'sync:v1', 'k', 'bbbbbbbb-0
 SELECT restore();
 SELECT state, attempt FROM complete_attempt('s', 'sync:v1', 'k', :a, '1');
 
--- What its owner has said of the outcome since is forgotten: he says it anew, in other words, and may repeat those.
+-- A restore also undoes mark_attempt_unknown(). The owner can call it again with another note, and only that note is
+-- then accepted as a retry.
 SELECT restore();
 SELECT state FROM mark_attempt_unknown('s', 'sync:v1', 'k', :a, 'no reply in 30 s');
 SELECT restore();

@@ -1,4 +1,4 @@
--- The bodies that the attempt functions return.
+-- Which requests, responses and recovery data the attempt functions return.
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/attempts.psql
 -- A new owner receives the first request if it was stored whole, and otherwise its own, whatever the contract says now.
@@ -13,7 +13,8 @@ SELECT request FROM begin_attempt('s', 'sync:v1', 'whole', '{"card": "4242", "tr
 :redact;
 SELECT request FROM begin_attempt('s', 'sync:v1', 'whole', '{"card": "4242", "try": 2}', token => :b);
 
--- find_attempt() shows the request to support and operate, the token to use and operate, and no body to read.
+-- find_attempt() shows the request with the 'support' and 'operate' grants, and the token with 'use' and 'operate'.
+-- With 'read', it shows no request, response or recovery data.
 SELECT state FROM checkpoint_attempt('s', 'sync:v1', 'whole', :b, 'sent', '{"step": 1}');
 SELECT state FROM complete_attempt('s', 'sync:v1', 'redacted', :b, '{"charge": 1}');
 CREATE ROLE idempotency_test_app;

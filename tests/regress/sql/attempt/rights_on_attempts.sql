@@ -1,4 +1,4 @@
--- Who may do what: owners of attempts use, people read or operate, each for their scopes.
+-- Which attempt functions the 'use', 'read' and 'operate' grants allow, inside and outside their scopes.
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/attempts.psql
 \pset null ''
@@ -31,7 +31,7 @@ RESET ROLE;
 SELECT left(call, 70) AS call, replace(role, 'idempotency_test_', '') AS role, answer, n FROM seen JOIN call USING (n) ORDER BY n, role
 \crosstabview call role answer
 
--- A reader sees how it stands, and neither token nor bodies.
+-- With 'read', find_attempt() shows the state, but not the token, provider key, request, response or recovery data.
 SET ROLE idempotency_test_reader;
 SELECT state, attempt, recovery_point, token, recovery_data, request, response, provider_key IS NOT NULL AS provider_key FROM find_attempt('a', 'sync:v1', 'k');
 SET ROLE idempotency_test_operator;
@@ -40,7 +40,7 @@ RESET ROLE;
 SELECT state FROM complete_attempt('a', 'sync:v1', 'k', :a, '{"secret": 1}', 201);
 SET ROLE idempotency_test_reader;
 SELECT state, http_status, response FROM find_attempt('a', 'sync:v1', 'k');
--- An operator claims in his scopes alone, also where a setting names them.
+-- claim_stale_attempts() claims only in the caller's scopes, including a scope that comes from a setting.
 SET ROLE idempotency_test_tenant;
 SELECT a.code, a.reason FROM t.attempt('SELECT claim_stale_attempts(10)') AS a;
 SET app.tenant = 'c';
@@ -49,12 +49,12 @@ SET ROLE idempotency_test_operator;
 SELECT scope, request_key, state FROM claim_stale_attempts(10) ORDER BY 1, 2;
 RESET ROLE;
 SELECT scope, request_key, role FROM idempotency_attempt_history WHERE event = 'taken_over' ORDER BY 1, 2;
--- Nobody reads the tables, the secret above all.
+-- Even the 'operate' grant does not allow reading the secret or the history table directly.
 SET ROLE idempotency_test_operator;
 SELECT a.code FROM t.attempt('SELECT * FROM idempotency_provider_secret') AS a UNION ALL SELECT a.code FROM t.attempt('SELECT * FROM idempotency_attempt_history') AS a;
 RESET ROLE;
 
--- What may only read is told so at once, but what has ended is answered.
+-- In a read-only transaction, a completed attempt replays. Beginning or claiming an attempt fails with 25006.
 BEGIN READ ONLY;
 SELECT state, response FROM begin_attempt('a', 'sync:v1', 'k', '{"card": "4242"}');
 SELECT state FROM find_attempt('b', 'sync:v1', 'k');

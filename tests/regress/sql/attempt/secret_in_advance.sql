@@ -1,4 +1,4 @@
--- The provider secret can exist before the first attempt, and an unused one gives way to that of a dump.
+-- The provider secret can be created before the first attempt. An unused secret is replaced by the one from a dump.
 \i tests/regress/helpers/start.psql
 
 SELECT create_provider_secret() AS created, create_provider_secret() AS again;
@@ -15,7 +15,7 @@ SELECT provider_key = :'first' AS same_key FROM begin_attempt('s', 'pay:v1', 'k'
 SELECT code FROM t.attempt($$INSERT INTO idempotency_provider_secret (made_at) VALUES ('2020-01-01')$$);
 SELECT secret = (SELECT secret FROM backup) AS kept FROM idempotency_provider_secret;
 
--- An unused one is, even if it is older than the dump's secret and the dump's attempts arrive first.
+-- An unused secret is replaced, even if it is older than the dump's secret and the dump's attempts are restored first.
 TRUNCATE idempotency_record, idempotency_attempt_history, idempotency_provider_secret;
 INSERT INTO idempotency_provider_secret (made_at) VALUES ('2020-01-01');
 INSERT INTO idempotency_record TABLE dumped_record;
@@ -27,7 +27,7 @@ TRUNCATE idempotency_record;
 INSERT INTO idempotency_provider_secret DEFAULT VALUES ON CONFLICT DO NOTHING;
 SELECT secret = (SELECT secret FROM backup) AS kept FROM idempotency_provider_secret;
 
--- Only the settings for attempts create the secret.
+-- Defining or changing a contract creates the secret only if the call sets an option that concerns attempts.
 CREATE FUNCTION t.creates_secret(command text) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
     DELETE FROM idempotency_provider_secret;

@@ -1,11 +1,10 @@
--- Every state of an attempt, and what each call makes of it: each arrow that there is, and each that there
--- must not be.
+-- The state machine of attempts: every call is applied to every state, to check both allowed and forbidden transitions.
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/effects.psql
 \i tests/regress/helpers/attempts.psql
 \pset null ''
 
--- One key for each state and call, brought into that state by its owner.
+-- Create one key for each combination of state and call, and bring it into that state.
 CREATE TABLE state (n int, state text, operation text, lease interval);
 INSERT INTO state VALUES
     (1, 'in progress', 'charge:v1', '1 hour'), (2, 'run out', 'charge:v1', '1 microsecond'),
@@ -50,16 +49,16 @@ SELECT t.short(format(end_of, key, :a)) AS became, count(*)
  GROUP BY cell.state, 1 ORDER BY cell.state;
 SELECT a.state, count(*) FROM cell, abandon_request('s', operation, key) AS a WHERE cell.state = 'abandoned' GROUP BY 1;
 
--- Each in a transaction of its own.
+-- Run each call in a separate transaction.
 CREATE TABLE seen (n int, state text, c int, call text, answer text, became text);
 SELECT format($$INSERT INTO seen SELECT n, state, c, who || ': ' || call, t.short(statement) FROM cell WHERE key = %L$$, key) FROM cell ORDER BY c, n
 \gexec
 UPDATE seen SET became = r.state || CASE WHEN r.lease_until = '-infinity' THEN ', given back' ELSE '' END
   FROM idempotency_record AS r WHERE r.request_key = seen.state || '/' || c;
--- What the caller is told.
+-- The result of each call (rows) in each initial state (columns).
 SELECT call, state, answer, n FROM seen ORDER BY c, n
 \crosstabview call state answer n
--- What is in the table afterwards.
+-- The record's state after each call.
 SELECT call, state, became, n FROM seen WHERE c NOT IN (19, 20) ORDER BY c, n
 \crosstabview call state became n
 

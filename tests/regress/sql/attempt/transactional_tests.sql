@@ -22,7 +22,7 @@ SELECT state, response FROM reconcile_attempt('s', 'charge:v1', 'unknown', 'comp
 ROLLBACK;
 SELECT count(*) FROM idempotency_record;
 
--- It cannot commit, whatever the setting is by then, and neither be prepared.
+-- Such a transaction cannot commit or be prepared, even if the setting has been turned off in the meantime.
 BEGIN;
 SELECT state FROM begin_attempt('s', 'charge:v1', 'k', '{}', token => :a);
 SELECT state FROM complete_attempt('s', 'charge:v1', 'k', :a, '{"charge": 1}');
@@ -37,7 +37,7 @@ PREPARE TRANSACTION 'idempotency test';
 SELECT state FROM begin_attempt('s', 'charge:v1', 'k', '{}', token => :a)\; SELECT state FROM mark_attempt_unknown('s', 'charge:v1', 'k', :a);
 SELECT count(*) FROM idempotency_record;
 
--- What a savepoint has taken back does no harm; what was released into the transaction does.
+-- The transaction can commit if the completion was rolled back to a savepoint, but not if that savepoint was released.
 BEGIN;
 SAVEPOINT test;
 SELECT state FROM begin_attempt('s', 'charge:v1', 'k', '{}', token => :a);
@@ -54,13 +54,13 @@ SELECT state FROM begin_attempt('s', 'charge:v1', 'k', '{}', token => :a);
 SELECT state FROM complete_attempt('s', 'charge:v1', 'k', :a, '{"charge": 1}');
 RELEASE test;
 COMMIT;
--- The session is free of it.
+-- The restriction ends with the transaction, so the session's next transaction can commit.
 BEGIN;
 SELECT state FROM begin_attempt('s', 'charge:v1', 'k', '{}', token => :a);
 COMMIT;
 SELECT request_key, state FROM idempotency_record ORDER BY request_key;
 
--- Set for a database, or by a driver when it connects: before the library is there.
+-- The setting also works if it is set for the database, and so before the library is loaded.
 ALTER DATABASE :"DBNAME" SET idempotency.transactional_tests = on;
 \c -
 \set VERBOSITY terse

@@ -1,4 +1,5 @@
--- A reply that says "try again" is no final one, where the contract lists its status: nothing is stored under it.
+-- A response whose status is in the contract's transient_statuses is returned as released. The effect is rolled back,
+-- and no record is stored.
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/effects.psql
 \i tests/regress/helpers/attempts.psql
@@ -8,12 +9,13 @@ SELECT define_operation('pay:v1', transient_statuses => '{429,500,503}');
 SELECT o.* FROM t.outcome($$SELECT * FROM run_once('s', 'pay:v1', 'k', '{"amount": 1, "reply": {"error": "busy", "$http_status": 503}}', 'pay(jsonb)')$$) AS o;
 SELECT state, replayed, response, http_status, created_at, completed_at, expires_at FROM run_once('s', 'pay:v1', 'k', '{"amount": 1}', 'pay(jsonb)', 429);
 SELECT count(*) AS payments, (SELECT count(*) FROM idempotency_record) AS records FROM payment;
--- The key is as good as new, for another request too; and what is final stays so.
+-- The key stays free, even for a different request. A stored response still replays, and an unlisted status is stored.
 SELECT state, replayed, http_status FROM run_once('s', 'pay:v1', 'k', '{"amount": 2}', 'pay(jsonb)');
 SELECT state, replayed, http_status FROM run_once('s', 'pay:v1', 'k', '{"amount": 2}', 'pay(jsonb)', 503);
 SELECT state, http_status, response FROM run_sql_once('s', 'pay:v1', 'sql', '{}', $$INSERT INTO payment (amount) VALUES (7) RETURNING jsonb_build_object('$http_status', 500, 'n', 1)$$);
 SELECT state, http_status FROM run_sql_once('s', 'pay:v1', 'sql', '{}', $$SELECT jsonb_build_object('$http_status', 504)$$);
--- In a transaction with other work, twice, and within another effect.
+-- A transient response rolls back only its own effect, also when repeated in one transaction or nested
+-- in another effect.
 BEGIN;
 INSERT INTO payment (amount) VALUES (10);
 SELECT state FROM run_once('s', 'pay:v1', 'twice', '{"amount": 3}', 'pay(jsonb)', 503);
@@ -24,7 +26,7 @@ COMMIT;
 SELECT response FROM run_sql_once('s', 'outer:v1', 'k', '{}', $$SELECT state FROM run_once('s', 'pay:v1', 'inner', '{"amount": 6}', 'pay(jsonb)', 503)$$);
 SELECT amount FROM payment ORDER BY n;
 SELECT request_key, state, http_status FROM t.kept();
--- An error is an error, and with saved refusals one that is listed as 422 is stored, unless 422 says "try again".
+-- An effect's error is raised as usual. With save_refusals, it is stored with status 422, unless 422 is transient.
 SELECT o.code, o.message FROM t.outcome($$SELECT * FROM run_once('s', 'pay:v1', 'error', '{"amount": 1, "raise": "P0001"}', 'pay(jsonb)')$$) AS o;
 SELECT alter_operation('pay:v1', save_refusals => true);
 SELECT o.* FROM t.outcome($$SELECT * FROM run_once('s', 'pay:v1', 'error', '{"amount": 1, "raise": "P0001"}', 'pay(jsonb)')$$) AS o;
@@ -32,13 +34,13 @@ SELECT alter_operation('pay:v1', transient_statuses => '{422}');
 SELECT o.* FROM t.outcome($$SELECT * FROM run_once('s', 'pay:v1', 'another', '{"amount": 1, "raise": "P0001"}', 'pay(jsonb)')$$) AS o;
 SELECT o.state FROM t.outcome($$SELECT * FROM find_request('s', 'pay:v1', 'another')$$) AS o;
 SELECT alter_operation('pay:v1', transient_statuses => '{429,500,503}');
--- Without a key as well.
+-- A transient status also rolls back the effect of a call without a key.
 SELECT define_operation('free:v1', key_required => false, transient_statuses => '{503}');
 SELECT count(*) FROM payment;
 SELECT state, http_status FROM run_once('s', 'free:v1', NULL, '{"amount": 1}', 'pay(jsonb)', 503);
 SELECT count(*) FROM payment;
 
--- Who finishes himself is told what to do instead.
+-- Functions that store an explicit response reject a transient status with 55000, and their hint says what to do.
 BEGIN;
 SELECT state FROM reserve_request('s', 'pay:v1', 'reserved', '{}');
 SELECT a.code, a.reason, a.message, a.detail, a.hint FROM t.attempt($$SELECT complete_request('{}', 503)$$) AS a;

@@ -7,7 +7,8 @@ INSERT INTO t.scenario (steps) VALUES
     ('begin release'), ('begin retry'), ('begin'), ('begin retry begin release'), ('begin begin release'),
     ('begin retry verdict'), ('begin retry verdict begin release'), ('begin retry verdict begin retry'),
     ('begin retry new_key begin retry'), ('begin release new_key begin');
--- The steps are the key. Every lease expires immediately, and each attempt began three days ago.
+-- Each scenario's list of steps is its request key. Every lease expires immediately, and each attempt
+-- is backdated by three days.
 DO $$
 DECLARE
     key text;
@@ -36,7 +37,8 @@ BEGIN
 EXCEPTION WHEN raise_exception THEN
     RETURN SQLERRM;
 END $$;
--- One row for each scenario: begin_attempt() and claim_stale_attempts() agree.
+-- The result of a takeover under each contract. There is one row per scenario, because begin_attempt() and
+-- claim_stale_attempts() agree.
 CREATE VIEW t.takeover AS
 SELECT DISTINCT n, steps, t.try(call, steps) AS unlimited,
        t.try(call, steps, '{"repeatable_for": "4 days"}') AS four_days,
@@ -45,7 +47,7 @@ SELECT DISTINCT n, steps, t.try(call, steps) AS unlimited,
   FROM t.scenario, unnest(ARRAY[$$begin_attempt('s', 'sync:v1', %L, '{}')$$, 'claim_stale_attempts(99) WHERE request_key = %L']) AS call
  ORDER BY n;
 TABLE t.takeover;
--- A replaced provider key ages too.
+-- After the provider key is replaced, repeatable_for counts from the replacement. Backdate it by two days.
 INSERT INTO idempotency_attempt_history (scope, operation, request_key, happened_at, event, attempt, role, login_role)
 SELECT scope, operation, request_key, happened_at - interval '2 days', event, attempt, role, login_role
   FROM idempotency_attempt_history WHERE event = 'provider_key_replaced';
@@ -58,7 +60,8 @@ SELECT steps,
        t.try($$reconcile_attempt('s', 'sync:v1', %L, 'retry', 'failed', new_provider_key => true)$$, steps) AS new_key
   FROM t.scenario ORDER BY n;
 
--- The attempt needs attention since its release. The last owner's token identifies it, but cannot complete it.
+-- An unsettled attempt that is not repeatable becomes unknown, with its release time as the end of its lease. The last
+-- owner's token identifies it for reconciliation, but cannot complete it.
 SELECT provider_key AS key FROM begin_attempt('s', 'sync:v1', 'k', '{}', token => :a) \gset
 SELECT state FROM retry_attempt('s', 'sync:v1', 'k', :a);
 SELECT alter_operation('sync:v1', repeatable => false);
