@@ -1,8 +1,9 @@
--- The functions that write contracts reject or question some values that the table's constraint must accept.
+-- The functions that write contracts reject, or warn about, some values that the table's constraint must accept.
 \i tests/regress/helpers/start.psql
 SELECT define_operation('a:v1');
 
--- A year has 365.25 days, so these are negative or zero, although they compare as greater than '0'.
+-- These intervals are rejected. A year counts as 365.25 days, so they are negative or zero, although
+-- they compare as greater than '0'.
 SELECT setting, string_agg(DISTINCT COALESCE(a.code, 'accepted'), ' ') AS codes
   FROM unnest('{retention,tombstone_retention,retry_window,lease}'::text[]) AS setting,
        unnest('{361 days -1 year,365 days 6 hours -1 year}'::text[]) AS value,
@@ -17,11 +18,11 @@ SELECT a.code FROM unnest(ARRAY[
     $$accept_message('s', 'm', wait_timeout => '361 days -1 year')$$]) AS call, t.attempt('SELECT ' || call) AS a;
 SELECT configure_operation('a:v1', '{"retention": "1 year -1 day"}');
 
--- A string without a unit means seconds.
+-- An interval string without a unit is read as seconds, with a warning unless it is zero.
 SELECT configure_operation('a:v1', '{"retention": "172800", "wait_timeout": " 2000 ", "lease": "1.5"}');
 SELECT configure_operation('a:v1', '{"wait_timeout": "0", "lease": "00:01", "retention": "2d", "max_key_bytes": "90"}');
 
--- Default values that would take too much time or memory.
+-- default_values is rejected if it is nested more than 64 levels deep, or exceeds 1 MiB as text.
 CREATE FUNCTION t.nested(levels int) RETURNS jsonb LANGUAGE sql
 RETURN (repeat('{"a":', levels) || '1' || repeat('}', levels))::jsonb;
 SELECT a.code, a.message FROM unnest(ARRAY[

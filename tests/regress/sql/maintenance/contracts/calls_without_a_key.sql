@@ -1,4 +1,4 @@
--- key_required => false: a call without a key is performed each time and keeps nothing.
+-- With key_required => false, a call with a null key runs its effect every time and stores no record.
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/effects.psql
 \pset null '(null)'
@@ -10,11 +10,11 @@ SELECT state, replayed, response, http_status FROM run_once('s', 'pay:v1', NULL,
 SELECT state, replayed, response FROM run_sql_once('s', 'pay:v1', NULL, '{"amount": 1}', 'SELECT pay($1)');
 SELECT count(*) AS payments FROM payment;
 SELECT count(*) FROM idempotency_record;
--- With a key it is a call like any other, and an empty key is not none.
+-- A call with a key replays as usual, and an empty key is still rejected.
 SELECT state, replayed FROM run_once('s', 'pay:v1', 'k', '{"amount": 1}', 'pay(jsonb)');
 SELECT state, replayed FROM run_once('s', 'pay:v1', 'k', '{"amount": 1}', 'pay(jsonb)');
 SELECT o.code, o.reason, o.message FROM t.outcome($$SELECT * FROM run_once('s', 'pay:v1', '', '{"amount": 1}', 'pay(jsonb)')$$) AS o;
--- All other rules hold: scope, operation, request, limits, the effect's signature and errors.
+-- Without a key, the other arguments and the size limits are still checked, and an effect's error is still raised.
 SELECT alter_operation('pay:v1', max_request_bytes => 60, max_response_bytes => 20);
 SELECT n, o.code, o.reason, o.message FROM (VALUES
     (1, $$SELECT * FROM run_once(NULL, 'pay:v1', NULL, '{}', 'pay(jsonb)')$$),
@@ -28,13 +28,13 @@ SELECT n, o.code, o.reason, o.message FROM (VALUES
     (9, $$SELECT * FROM run_once('s', 'pay:v1', NULL, '{"raise": "P0001"}', 'pay(jsonb)')$$)) AS v (n, statement),
     t.outcome(statement) AS o ORDER BY n;
 SELECT count(*) AS payments FROM payment;
--- A refusal undoes the effect and is the answer, each time anew.
+-- With save_refusals, a refusal rolls back the effect and is returned, but is not stored.
 SELECT alter_operation('pay:v1', save_refusals => true, reset => '{max_request_bytes,max_response_bytes}');
 SELECT state, replayed, sqlstate, message FROM run_once('s', 'pay:v1', NULL, '{"raise": "P0001"}', 'pay(jsonb)');
 SELECT state, replayed, sqlstate, message FROM run_once('s', 'pay:v1', NULL, '{"raise": "P0001"}', 'pay(jsonb)');
 SELECT count(*) AS payments FROM payment;
 SELECT count(*) FROM idempotency_record;
--- What works on a record needs its key.
+-- Functions that operate on a record still reject a null key.
 SELECT n, o.code, o.reason, o.message FROM (VALUES
     (1, $$SELECT * FROM reserve_request('s', 'pay:v1', NULL, '{}')$$),
     (2, $$SELECT * FROM complete_request('s', 'pay:v1', NULL, '{}')$$),
@@ -42,7 +42,7 @@ SELECT n, o.code, o.reason, o.message FROM (VALUES
     (4, $$SELECT * FROM find_request('s', 'pay:v1', NULL)$$),
     (5, $$SELECT * FROM abandon_request('s', 'pay:v1', NULL)$$)) AS v (n, statement),
     t.outcome(statement) AS o ORDER BY n;
--- Inside such an effect there is no request at work, or the one around it.
+-- In an effect without a key, current_request() returns the enclosing request, or no row if there is none.
 SELECT response FROM run_sql_once('s', 'pay:v1', NULL, '{}', 'SELECT count(*) FROM current_request()');
 SELECT response FROM run_sql_once('s', 'order:v1', 'outer', '{}',
     $$SELECT response FROM run_sql_once('s', 'pay:v1', NULL, '{}', 'SELECT request_key FROM current_request()')$$);

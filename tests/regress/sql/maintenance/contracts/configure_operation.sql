@@ -10,7 +10,7 @@ SELECT configure_operation('pay:v1', '{}');
 TABLE t.contract;
 SELECT repeatable_for, wait_timeout FROM idempotency_operations WHERE operation = 'pay:v1';
 
--- The older functions neither compare nor change the newer settings.
+-- define_operation() and alter_operation() neither compare nor change the settings that only configure_operation() has.
 SELECT define_operation('pay:v1', repeatable => true);
 SELECT alter_operation('pay:v1', lease => '1 minute');
 SELECT code, message, hint FROM t.attempt($$SELECT alter_operation('pay:v1', reset => '{repeatable_for}')$$);
@@ -34,7 +34,7 @@ SELECT count(configure_operation(o, '{"wait_timeout": 0}')) FROM idempotency_bui
 SELECT operation, wait_timeout FROM idempotency_operations WHERE built_in ORDER BY operation;
 SELECT code FROM t.attempt($$SELECT configure_operation('debit:v1', '{"repeatable_for": "1 day"}')$$);
 
--- The CHECK and the view name every column, the CHECK in the table's order.
+-- The table's CHECK constraint lists every column in table order, and the view idempotency_operations has every column.
 SELECT strpos(pg_get_constraintdef(k.oid), format('ROW(operation, %s)', c.settings)) > 0 AS checked,
        (SELECT COALESCE(code, '') = '' FROM t.attempt(format('SELECT ROW(%s) FROM idempotency_operations LIMIT 1', c.settings))) AS shown
   FROM pg_constraint AS k,
@@ -42,7 +42,7 @@ SELECT strpos(pg_get_constraintdef(k.oid), format('ROW(operation, %s)', c.settin
                  WHERE attrelid = k.conrelid AND attnum > 1) AS c (settings)
  WHERE k.conname = 'operation_contract_check';
 
--- define_operation() compares effective values.
+-- Repeating define_operation() succeeds if the effective settings are equal, and otherwise names those that differ.
 SELECT n, a.code, a.message FROM (VALUES
     (1, $$retention => '1 day'$$, $$retention => '24 hours'$$),
     (2, $$tombstone_retention => '1 month', retry_window => '1 week'$$, $$tombstone_retention => '30 days', retry_window => '168 h'$$),

@@ -1,14 +1,14 @@
--- define_operation, alter_operation, drop_operation, and the contracts in force.
+-- define_operation(), alter_operation() and drop_operation(), and the effective contracts in idempotency_operations.
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/effects.psql
 \pset null '(null)'
 
--- Nothing defined: the built-in operation with its defaults.
+-- With no contracts defined, the view lists the built-in operations with their defaults.
 \x
 SELECT * FROM idempotency_operations ORDER BY operation;
 SELECT define_operation('order:v1');
 SELECT * FROM idempotency_operations WHERE operation = 'order:v1';
--- Everything set.
+-- The view shows every setting that was passed to define_operation().
 SELECT define_operation('all:v12',
     retention => '30 days',
     tombstone_retention => '1 year',
@@ -30,13 +30,13 @@ SELECT define_operation('all:v12',
     redacted_response_paths => '{/token,/a/0}');
 SELECT * FROM idempotency_operations WHERE operation = 'all:v12';
 SELECT * FROM operation_contract WHERE operation = 'all:v12';
--- What is passed is set, what is reset goes back to its default, the rest stays.
+-- alter_operation() changes the settings that are passed, restores the default of those in reset, and keeps the rest.
 SELECT alter_operation('all:v12', max_key_bytes => 1, repeatable => false, retention => '40 days',
     reset => '{lease,keep_request,redacted_request_paths,default_values}');
 SELECT * FROM idempotency_operations WHERE operation = 'all:v12';
 SELECT alter_operation('all:v12', reset => '{retention,tombstone_retention,retry_window,save_refusals,refusal_sqlstates,transient_statuses,key_required,max_key_bytes,max_request_bytes,max_response_bytes,lease,repeatable,ignored_paths,default_values,keep_request,redacted_request_paths,keep_response,redacted_response_paths}');
 SELECT * FROM idempotency_operations WHERE operation = 'all:v12';
--- What is not named stays to the letter, a member that is null and an interval of mixed signs too.
+-- Settings that are not named are preserved exactly, including JSON nulls and intervals with mixed signs.
 \x
 SELECT define_operation('letter:v1', retention => '1 year -1 day 00:00:00.000001', default_values => '{"a": null, "b": {"c": [null, 1.50]}}');
 SET intervalstyle = sql_standard;
@@ -48,7 +48,7 @@ SELECT alter_operation('letter:v1', default_values => '{"a": null}', reset => '{
 SELECT retention, lease, default_values FROM operation_contract WHERE operation = 'letter:v1';
 SELECT drop_operation('letter:v1');
 \x
--- Of a debit only the retention can be set.
+-- The retention of the built-in operation debit:v1 can be set.
 SELECT define_operation('debit:v1', retention => '90 days');
 SELECT * FROM idempotency_operations WHERE operation = 'debit:v1';
 \x
@@ -58,9 +58,9 @@ SELECT drop_operation('all:v12');
 SELECT drop_operation('debit:v1');
 SELECT operation, built_in, defined, retention FROM idempotency_operations ORDER BY operation;
 TABLE operation_contract;
--- The retention may not become shorter than the time within which a retry may come, whichever is changed.
+-- retention must not be shorter than retry_window, whichever of the two is changed.
 SELECT define_operation('window:v1', retention => '8 days', retry_window => '8 days');
--- Of a year a purge counts 365.25 days.
+-- In this comparison, a year is 365.25 days, as it is for a purge.
 SELECT code, message FROM t.attempt($$SELECT define_operation('year:v1', retention => '361 days', retry_window => '1 year')$$);
 SELECT define_operation('year:v1', retention => '1 year', retry_window => '365 days');
 SELECT n, a.code, a.message FROM (VALUES (1, $$retention => '7 days'$$), (2, $$retry_window => '9 days'$$),
@@ -68,7 +68,7 @@ SELECT n, a.code, a.message FROM (VALUES (1, $$retention => '7 days'$$), (2, $$r
        t.attempt(format($$SELECT alter_operation('window:v1', %s)$$, setting)) AS a
  ORDER BY n;
 SELECT drop_operation('window:v1');
--- In a transaction that is rolled back nothing was defined, altered or dropped.
+-- A contract change applies within its transaction, and a rollback undoes it.
 BEGIN;
 SELECT define_operation('gone:v1', max_key_bytes => 2);
 SELECT alter_operation('order:v1', max_key_bytes => 2);
@@ -87,7 +87,7 @@ SELECT o.state, o.code FROM t.outcome($$SELECT * FROM run_once('s', 'order:v1', 
 SELECT o.state, o.code FROM t.outcome($$SELECT * FROM run_once('s', 'order:v1', 'abc', '{}', 'pay(jsonb)')$$) AS o;
 ROLLBACK;
 
--- Defined twice, altered or dropped without being defined.
+-- Errors for conflicting definitions, for altering or dropping an undefined operation, and for a null name.
 SELECT a.code, a.reason, a.message, a.hint <> '' AS hinted FROM (VALUES
     (1, $$SELECT define_operation('order:v1')$$),
     (2, $$SELECT define_operation('order:v1', retention => '1 year')$$),
@@ -103,19 +103,20 @@ SELECT a.code, a.reason, a.message, a.hint <> '' AS hinted FROM (VALUES
        t.attempt(statement) AS a
  ORDER BY n;
 
--- A migration that runs twice: quiet where nothing differs, else what differs is named, and nothing is changed.
+-- Repeating define_operation(), as a migration may, succeeds if the settings are equal. Otherwise the error names the
+-- settings that differ, and nothing changes.
 SELECT define_operation('twice:v1', retention => '1 year', refusal_sqlstates => '{P0001,PT409}', default_values => '{"a": null}', ignored_paths => '{/trace}', lease => '90 s');
 SELECT define_operation('twice:v1', retention => '12 months', refusal_sqlstates => '{P0001,PT409}', default_values => '{"a": null}', ignored_paths => '{/trace}', lease => '1 min 30 s');
 SELECT a.code, a.message FROM t.attempt($$SELECT define_operation('twice:v1', retention => '2 years', refusal_sqlstates => '{P0001}', default_values => '{"a": null}', key_required => true)$$) AS a;
 SELECT retention, refusal_sqlstates, ignored_paths, lease, key_required FROM operation_contract WHERE operation = 'twice:v1';
 SELECT drop_operation('twice:v1');
--- The order of paths has no effect.
+-- The order and repetition of paths do not count as a difference.
 SELECT paths, a.code, a.message FROM unnest(ARRAY['{/a,/b}', '{/b,/a,/b}', '{/a}']) AS paths,
        t.attempt(format($$SELECT define_operation('twice:v1', ignored_paths => %1$L, keep_request => 'redacted', redacted_request_paths => %1$L,
                                                   keep_response => 'redacted', redacted_response_paths => %1$L)$$, paths)) AS a;
 SELECT drop_operation('twice:v1');
 
--- Bad values: 22023, each with its reason, and nothing is changed; by define, by alter and by plain SQL.
+-- Invalid settings raise 22023 and change nothing, whether set by define_operation(), alter_operation() or plain SQL.
 CREATE TABLE bad (n int, setting text);
 INSERT INTO bad VALUES
     (1, $$retention => '0'$$), (2, $$retention => '-1 day'$$), (3, $$tombstone_retention => '0 seconds'$$),
@@ -153,13 +154,13 @@ SELECT reset, a.code, a.reason FROM (VALUES
     (6, '{}')) AS v (n, reset),
        t.attempt(format($$SELECT alter_operation('order:v1', reset => %L)$$, reset)) AS a
  ORDER BY n;
--- A tilde in a JSON pointer is written ~0 and begins an escape otherwise.
+-- In a JSON pointer, a tilde must be followed by 0 or 1.
 SELECT n, a.code, a.reason FROM (VALUES (1, '{/a~2}'), (2, '{/a~}'), (3, '{/a/~/b}'), (4, '{/a~0~1,/~01}')) AS v (n, paths),
        t.attempt(format($$SELECT alter_operation('order:v1', ignored_paths => %L)$$, paths)) AS a
  ORDER BY n;
 SELECT ignored_paths FROM idempotency_operations WHERE operation = 'order:v1';
 
--- Ill-formed operations.
+-- Malformed operation names are rejected, and unusual but valid ones are accepted.
 SELECT n, a.code, a.reason FROM (VALUES
     (1, ''), (2, ' '), (3, 'order'), (4, 'order:1'), (5, 'order:v'), (6, 'Order:v1'), (7, ':v1'), (8, '-order:v1'),
     (9, 'order:v1 '), (10, ' order:v1'), (11, 'order:v1x'), (12, 'a:b:v1'), (13, 'größe:v1'), (14, E'order:v1\n'),
@@ -170,7 +171,7 @@ SELECT n, a.code FROM (VALUES
     (1, 'o:v0'), (2, '0:v1'), (3, 'a.b_c-d:v007'), (4, repeat('o', 252) || ':v1')) AS v (n, name),
        t.attempt(format($$SELECT define_operation(%L)$$, name)) AS a
  ORDER BY n;
--- Nothing but the retention can be said of a built-in operation.
+-- A built-in operation rejects the settings that apply only to custom operations.
 SELECT operation, setting, a.code, a.reason, a.message FROM (VALUES
     (1, 'save_refusals => true'), (2, 'save_refusals => false'), (3, $$refusal_sqlstates => '{P0001}'$$),
     (4, 'key_required => false'), (5, 'max_key_bytes => 10'), (6, 'max_request_bytes => 10'),
@@ -193,13 +194,14 @@ SELECT drop_operation('consume:v1'), drop_operation('accept:v1');
 SELECT operation, built_in, defined, retention FROM idempotency_operations WHERE built_in ORDER BY operation;
 SELECT operation, defined FROM idempotency_operations WHERE length(operation) < 20 ORDER BY operation;
 
--- A retention that a late retry may outlive: a warning where it is set.
+-- Setting a retention shorter than a day raises a warning, because a late retry could outlive it.
 SELECT define_operation('short:v1', retention => '23 hours');
 SELECT alter_operation('short:v1', retention => '1 second');
 SELECT alter_operation('short:v1', retention => '1 day');
 SELECT define_operation('long:v1', retention => '100 years', tombstone_retention => '1 second');
 
--- Operations that nobody has defined.
+-- Undefined operations are allowed by default, and rejected with idempotency.unknown_operations = 'refuse'. An
+-- application role can change neither this setting nor a contract.
 SHOW idempotency.unknown_operations;
 SELECT state FROM run_once('s', 'unknown:v1', 'k', '{}', 'pay(jsonb)');
 SET idempotency.unknown_operations = 'refuse';
@@ -230,7 +232,8 @@ RESET ROLE;
 \set VERBOSITY terse
 SELECT revoke_idempotency('app');
 
--- An array of two dimensions is one list, and an interval that the check takes for thirty days is no longer lease.
+-- Two edge cases work: a two-dimensional array of paths is read as one list, and a lease that passes the check as 30
+-- days is not treated as longer than the maximum.
 SELECT define_operation('nested:v1', ignored_paths => ARRAY[['/a', '/b']], lease => '12 mons -330 days');
 SELECT state, replayed FROM run_once('s', 'nested:v1', 'k', '{"a": 1}', 'pay(jsonb)');
 SELECT state, replayed FROM run_once('s', 'nested:v1', 'k', '{"a": 2}', 'pay(jsonb)');

@@ -10,14 +10,14 @@ CREATE FUNCTION t.key() RETURNS text LANGUAGE sql RETURN 'k' || nextval('t.keys'
 CREATE FUNCTION t.nested(levels int) RETURNS jsonb LANGUAGE sql
 RETURN (repeat('{"a":', levels) || '1' || repeat('}', levels))::jsonb;
 
--- %s is replaced by the limit, which must not be rejected, and by the next number, which must be.
+-- Each call must accept the documented limit in place of %s, and reject the limit plus one.
 CREATE TABLE t.probe (name, call) AS VALUES
     ('Scope, operation, subscriber, stream or message ID', $$accept_message(repeat('s', %s), t.key())$$),
     ('Scope, operation, subscriber, stream or message ID', $$define_operation(lpad(':v1', %s, 'a'))$$),
     ('Request key, by default', $$run_sql_once('s', 'a:v1', repeat('k', %s), '1', 'SELECT 1')$$),
     ('Request key, with `max_key_bytes`', $$define_operation(t.key(), max_key_bytes => %s)$$),
     ('Request key, with `max_key_bytes`', $$forget_request('s', 'a:v1', repeat('k', %s))$$),
-    -- As jsonb, a string takes 12 bytes more.
+    -- jsonb adds 12 bytes to a string.
     ('Request, response or message, by default', $$accept_message('s', t.key(), to_jsonb(repeat('x', %s - 12)))$$),
     ('Request, response or message, with a contract', $$define_operation(t.key(), max_request_bytes => %s)$$),
     ('Nesting of a request, response or message', $$accept_message('s', t.key(), t.nested(%s))$$),

@@ -1,4 +1,4 @@
--- Limits on key, request and response: refused before the effect, or with the effect undone.
+-- Size limits: an oversized key or request is rejected before the effect runs, and stores nothing.
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/effects.psql
 \pset null '(null)'
@@ -10,7 +10,7 @@ SELECT n, o.state, o.code, o.reason, o.message FROM (VALUES
     t.outcome(format('SELECT * FROM run_once(''s'', ''small:v1'', %L, %L, ''pay(jsonb)'')', key, request)) AS o ORDER BY n;
 SELECT count(*) AS payments FROM payment;
 SELECT count(*) FROM idempotency_record;
--- A response over its limit undoes the effect, and the key stays free; by every door.
+-- With both run_once() and run_sql_once(), an oversized response rolls back the effect and leaves the key free.
 CREATE FUNCTION pay_and_talk(request jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM pay(request);
@@ -21,7 +21,8 @@ SELECT o.state, o.code, o.reason, o.message FROM t.outcome($$SELECT * FROM run_s
 SELECT count(*) AS payments FROM payment;
 SELECT count(*) FROM find_request('s', 'small:v1', 'long');
 SELECT state, replayed, response FROM run_once('s', 'small:v1', 'long', '{"amount": 10}', 'pay_and_talk(jsonb)');
--- Not even as a refusal.
+-- That error is not stored as a refusal, even if refusal_sqlstates lists its SQLSTATE. complete_request() and
+-- refuse_request() also reject an oversized response.
 SELECT alter_operation('small:v1', save_refusals => true, refusal_sqlstates => '{P0001,22023}');
 SELECT o.state, o.code, o.reason FROM t.outcome($$SELECT * FROM run_once('s', 'small:v1', 'long2', '{"amount": 100}', 'pay_and_talk(jsonb)')$$) AS o;
 SELECT count(*) FROM find_request('s', 'small:v1', 'long2');
@@ -31,16 +32,16 @@ SELECT state FROM reserve_request('s', 'small:v1', 'open', '{}');
 SAVEPOINT s;
 SELECT o.code, o.reason FROM t.outcome(format($$SELECT * FROM complete_request(%L)$$, to_jsonb(repeat('x', 100)))) AS o;
 SELECT o.code, o.reason FROM t.outcome(format($$SELECT * FROM refuse_request('s', 'small:v1', 'open', %L)$$, to_jsonb(repeat('x', 100)))) AS o;
--- It is open still.
+-- The reservation is still open, and can be completed with a smaller response.
 SELECT state FROM complete_request('"short"');
 COMMIT;
--- What an effect answers beside the reply does not count.
+-- The "$http_status" member of an effect's result does not count toward the limit.
 CREATE FUNCTION status(request jsonb) RETURNS jsonb LANGUAGE sql AS $$ SELECT '{"$http_status": 201, "a": 1}'::jsonb $$;
 SELECT o.state, o.http_status FROM t.outcome($$SELECT * FROM run_once('s', 'small:v1', 'st', '{}', 'status(jsonb)')$$) AS o;
--- The default limits: 255 bytes of a key, 16 MiB of a request or response.
+-- By default, a key is limited to 255 bytes, and a request or response to 16 MiB.
 SELECT n, o.state, o.code, o.reason, o.message FROM (VALUES (1, 255), (2, 256), (3, 10000)) AS v (n, length),
     t.outcome(format('SELECT * FROM run_once(''s'', ''pay:v1'', %L, ''{}'', ''pay(jsonb)'')', repeat('k', length))) AS o ORDER BY n;
--- The longest of everything at once fits into the index.
+-- A scope, operation and key that all have the maximum length fit into the index together.
 SELECT define_operation(repeat('o', 252) || ':v1', max_key_bytes => 1024);
 SELECT o.state, o.code FROM t.outcome(format('SELECT * FROM run_once(%L, %L, %L, ''{}'', ''pay(jsonb)'')',
     (SELECT string_agg(md5(n::text), '') FROM generate_series(1, 7) AS n) || repeat('s', 31), repeat('o', 252) || ':v1',
@@ -53,7 +54,7 @@ BEGIN
     PERFORM pay(request);
     RETURN body((request ->> 'amount')::numeric);
 END $$;
--- A reply of 10 MB: stored and replayed equal.
+-- A 10 MB response is stored and replayed intact. A 17 MB response is rejected, and its effect is rolled back.
 SELECT o.state, o.replayed, o.response = body(10) AS right_reply, pg_column_size(o.response) > 10000000 AS ten_megabytes
   FROM run_once('s', 'big:v1', '10', '{"amount": 10}', 'big(jsonb)') AS o;
 SELECT o.state, o.replayed, o.response = body(10) AS right_reply FROM run_once('s', 'big:v1', '10', '{"amount": 10}', 'big(jsonb)') AS o;
@@ -61,7 +62,7 @@ SELECT o.state, o.response = body(10) AS right_reply FROM find_request('s', 'big
 SELECT o.state, o.code, o.reason, regexp_replace(o.message, '\d{8,}', '(n)') AS message
   FROM t.outcome($$SELECT * FROM run_once('s', 'big:v1', '17', '{"amount": 17}', 'big(jsonb)')$$) AS o;
 SELECT count(*) FROM payment WHERE amount = 17;
--- A request of 10 MB, and what differs in one of its elements.
+-- A 10 MB request replays, and a mismatch names the one element that differs. A 17 MB request is rejected.
 BEGIN;
 SELECT state FROM reserve_request('s', 'big:v1', 'request', body(10));
 SELECT state FROM complete_request('{}');

@@ -1,5 +1,5 @@
--- What a contract keeps: a whole body as it came, with all its digits; of an error nothing but its SQLSTATE where
--- replies are not kept whole; and of an attempt's request its owner is told all, whatever is kept.
+-- What is stored under a contract. A whole body keeps its exact digits. If responses are not stored whole, a refusal
+-- keeps only its SQLSTATE. An attempt's owner receives the full request, even if the stored one is redacted.
 \i tests/regress/helpers/start.psql
 \pset null '-'
 SELECT define_operation('ignoring:v1', ignored_paths => '{/trace}'),
@@ -26,12 +26,12 @@ SELECT state, request FROM begin_attempt('s', 'secret:v1', 'a', '{"card": "4111"
 SELECT state, request FROM begin_attempt('s', 'secret:v1', 'a', '{"card": "4111"}');
 SELECT request FROM idempotency_record WHERE request_key = 'a';
 
--- A request that somebody has taken out of its record is no permission to send another one.
+-- If the stored request was set to NULL by hand, a different request is still a mismatch.
 UPDATE idempotency_record SET request = NULL WHERE operation = 'ignoring:v1';
 SELECT a.code, a.reason FROM t.attempt($$SELECT run_once('s', 'ignoring:v1', 'k', '{"total": 99}', 'echo(jsonb)')$$) AS a;
 UPDATE idempotency_record SET comparison = NULL WHERE operation = 'ignoring:v1';
 SELECT a.code, a.reason FROM t.attempt($$SELECT run_once('s', 'ignoring:v1', 'k', '{"total": 99}', 'echo(jsonb)')$$) AS a;
 
--- Nothing of them comes into the server's statistics.
+-- ANALYZE collects no statistics on requests, responses, error texts or recovery data.
 ANALYZE idempotency_record;
 SELECT attname FROM pg_stats WHERE tablename = 'idempotency_record' AND attname IN ('request', 'response', 'message', 'detail', 'hint', 'recovery_data');

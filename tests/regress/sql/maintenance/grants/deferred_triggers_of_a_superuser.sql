@@ -1,5 +1,5 @@
--- A deferred trigger runs at COMMIT, when the search path is the caller's again, and since 18 with the rights of
--- the tables' owner. None that could run a function of the caller's is deferred.
+-- A deferred trigger runs at COMMIT with the caller's search_path and, since PostgreSQL 18, with the privileges of the
+-- table owner. A call therefore fails if it would defer a trigger that could run one of the caller's functions.
 \i tests/regress/helpers/bare.psql
 \pset null '(null)'
 CREATE ROLE idempotency_test_app;
@@ -22,7 +22,7 @@ BEGIN
 END $$;
 RESET ROLE;
 
--- Deferred from the start, and by the caller. Not deferred, it runs as ever.
+-- The call fails whether the trigger is initially deferred or deferred by SET CONSTRAINTS. An immediate trigger works.
 CREATE CONSTRAINT TRIGGER careless AFTER UPDATE ON bank.account DEFERRABLE INITIALLY DEFERRED
     FOR EACH ROW EXECUTE FUNCTION bank.careless();
 SET ROLE idempotency_test_app;
@@ -41,7 +41,7 @@ SELECT bank.debit_once(1, 'deferred by the caller', 1);
 ROLLBACK;
 SELECT bank.debit_once(1, 'at once', 1);
 
--- In a definer function of the owner's, whose own path ends with it.
+-- It also fails inside the owner's SECURITY DEFINER function, whose search_path no longer applies at COMMIT.
 RESET ROLE;
 CREATE FUNCTION bank.pay(key text) RETURNS jsonb LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
     AS 'SELECT bank.debit_once(1, key, 1)';
@@ -51,7 +51,7 @@ SET CONSTRAINTS ALL DEFERRED;
 SELECT bank.pay('definer');
 ROLLBACK;
 
--- Where row security applies, a definer function's role acts for itself.
+-- It also fails under row security, where the call acts as the owner of the SECURITY DEFINER function.
 RESET ROLE;
 CREATE ROLE idempotency_test_teller;
 GRANT SELECT, UPDATE ON bank.account TO idempotency_test_teller;
@@ -68,8 +68,8 @@ RESET ROLE;
 ALTER TABLE bank.account DISABLE ROW LEVEL SECURITY;
 DROP TRIGGER careless ON bank.account;
 
--- On a table that a trigger writes to, and on one whose rows a foreign key takes along. Each table is judged by its own
--- triggers: a careless one on the account holds up no foreign key of the entries.
+-- The check covers tables that a trigger or a cascading foreign key changes. Each table is judged by its own triggers,
+-- so an unsafe trigger on account does not prevent deferring another table's foreign key.
 CREATE TABLE bank.book (id int PRIMARY KEY);
 INSERT INTO bank.book VALUES (1);
 CREATE TABLE bank.entry (n bigint, book int DEFAULT 1 REFERENCES bank.book DEFERRABLE INITIALLY DEFERRED);
@@ -111,7 +111,7 @@ SELECT bank.purge_idempotency_batch(10);
 RESET ROLE;
 DROP TABLE bank.note;
 
--- An index's own expression is looked at again at COMMIT.
+-- A deferred exclusion constraint on an expression is also rejected, because the expression is evaluated at COMMIT.
 RESET search_path;
 CREATE FUNCTION bank.key(bigint) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$ BEGIN RETURN lower('A'::varchar); END $$;
 ALTER TABLE bank.request_result ADD CONSTRAINT one_at_a_time EXCLUDE USING btree (bank.key(account_id) WITH =) DEFERRABLE INITIALLY DEFERRED;
@@ -121,7 +121,7 @@ SELECT bank.debit_once(1, 'looked at again', 1);
 RESET ROLE;
 ALTER TABLE bank.request_result DROP CONSTRAINT one_at_a_time;
 
--- With a path of its own the trigger is deferred, and finds nothing of the caller's.
+-- If the trigger function sets its own search_path, the trigger can be deferred, and the caller gains no privileges.
 CREATE CONSTRAINT TRIGGER careless AFTER UPDATE ON bank.account DEFERRABLE INITIALLY DEFERRED
     FOR EACH ROW EXECUTE FUNCTION bank.careless();
 ALTER FUNCTION bank.careless() SET search_path = pg_catalog, pg_temp;

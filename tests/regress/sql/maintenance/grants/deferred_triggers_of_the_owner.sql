@@ -1,5 +1,5 @@
--- A deferred constraint trigger of the owner's fires at COMMIT, outside of the call. Before 18 the
--- server fires it as the session's user, since 18 as the role that queued it: the owner.
+-- The table owner's deferred trigger fires at COMMIT, after the call has ended. Before PostgreSQL 18, it runs as the
+-- session's user. Since 18, it runs as the role that queued it, which is the owner.
 \i tests/regress/helpers/bare.psql
 CREATE ROLE idempotency_test_owner LOGIN;
 CREATE ROLE idempotency_test_app LOGIN;
@@ -21,13 +21,14 @@ BEGIN
 END $$;
 CREATE CONSTRAINT TRIGGER late AFTER UPDATE ON bank.account DEFERRABLE INITIALLY DEFERRED
     FOR EACH ROW EXECUTE FUNCTION bank.late();
--- So it is refused to whoever may do something that the owner may not.
+-- The call therefore fails for a caller that has privileges that the owner lacks.
 \c - idempotency_test_app
 \set VERBOSITY default
 SELECT bank.debit_once(1, 'k', 100);
 \set VERBOSITY terse
 \echo :LAST_ERROR_SQLSTATE
--- Who lets it run at once is served.
+-- It succeeds if the caller makes the trigger immediate. With the trigger deferred, it also fails in a
+-- superuser's session.
 BEGIN;
 SET CONSTRAINTS bank.late IMMEDIATE;
 SELECT bank.debit_once(1, 'at once', 100);
@@ -37,15 +38,15 @@ SELECT bank.debit_once(1, 'k', 100);
 SET ROLE idempotency_test_app;
 SELECT bank.debit_once(1, 'k', 100);
 RESET ROLE;
--- The owner's own call is plain SQL of his.
+-- The owner's own call succeeds, and the trigger runs as the owner.
 \c - idempotency_test_owner
 SELECT bank.debit_once(1, 'k', 100);
 SELECT bank.debit_once(1, 'k', 100);
 \c - :superuser
 TABLE bank.proof;
 TRUNCATE bank.proof;
--- A caller all of whose rights the owner has: nothing can be gained from him, nor by him where the trigger's
--- function has a search path of its own.
+-- If the owner has all of the caller's privileges, the trigger can be deferred, provided that its
+-- function sets its own search_path.
 GRANT idempotency_test_app TO idempotency_test_owner;
 \c - idempotency_test_app
 SELECT bank.debit_once(1, 'k1', 100);
@@ -58,12 +59,12 @@ SELECT count(*), bool_and(who = CASE WHEN current_setting('server_version_num'):
                                      THEN 'idempotency_test_app' ELSE 'idempotency_test_owner' END) AS as_documented
   FROM bank.proof;
 TRUNCATE bank.proof;
--- But not where a superuser acts as that caller, for whom it would fire in the end.
+-- It still fails if a superuser acts as that caller, because the trigger could fire as the superuser.
 SET ROLE idempotency_test_app;
 SELECT bank.debit_once(1, 'k3', 100);
 RESET ROLE;
 REVOKE idempotency_test_app FROM idempotency_test_owner;
--- Not deferred, it runs as the owner everywhere.
+-- An immediate trigger runs as the owner on every PostgreSQL version.
 SET ROLE idempotency_test_owner;
 TRUNCATE bank.proof;
 DROP TRIGGER late ON bank.account;

@@ -1,5 +1,5 @@
--- What a granted role could try in order to run something with the owner's rights, to reach another
--- table, or to change how it is judged. Each way fails or comes to nothing.
+-- A role with a grant cannot run its own code with the owner's privileges, reach other tables, or change the settings
+-- that restrict it. The exception, unqualified table names in the owner's triggers, is shown below.
 \i tests/regress/helpers/bare.psql
 \pset null '(null)'
 CREATE ROLE idempotency_test_owner;
@@ -18,8 +18,8 @@ CREATE TABLE bank.proof (what text, who text);
 GRANT INSERT ON bank.proof TO PUBLIC;
 RESET ROLE;
 
--- A trigger of the owner's that names things without a schema finds nothing of the caller's: not
--- through his search_path, and not through that of a definer function of his.
+-- The owner's trigger calls an unqualified function. It does not find the caller's function of that name, through
+-- either the caller's search_path or that of a SECURITY DEFINER function.
 CREATE SCHEMA app;
 GRANT ALL ON SCHEMA app TO idempotency_test_app, idempotency_test_victim;
 SET ROLE idempotency_test_owner;
@@ -44,11 +44,11 @@ SET ROLE idempotency_test_victim;
 SELECT code, message FROM t.attempt($$SELECT pay('careless')$$);
 SELECT code, message FROM t.attempt($$SELECT pay_with_a_path('careless')$$);
 RESET search_path;
--- Nor does a superuser who comes with somebody's search_path.
+-- The same holds if the caller is a superuser with that search_path.
 RESET ROLE;
 SET search_path = app, public;
 SELECT code, message FROM t.attempt($$SELECT bank.debit_once(1, 'careless', 1)$$);
--- The search_path is back after a call and after a failed one.
+-- The caller's search_path is restored after both a failed and a successful call.
 SHOW search_path;
 SET ROLE idempotency_test_owner;
 DROP TRIGGER careless ON bank.account;
@@ -59,8 +59,8 @@ RESET search_path;
 RESET ROLE;
 TABLE bank.proof;
 
--- Known and documented: the temporary schema stays within reach of a trigger that names a table
--- without its schema, as it does of any definer function. Qualify the names in a trigger.
+-- A documented limitation: as in any SECURITY DEFINER function, an unqualified table name in a trigger can resolve to
+-- the caller's temporary table. Triggers should qualify their names.
 SET ROLE idempotency_test_owner;
 CREATE TABLE bank.audit (n bigint);
 CREATE FUNCTION bank.unqualified() RETURNS trigger LANGUAGE plpgsql AS $$
@@ -74,7 +74,8 @@ CREATE TEMPORARY TABLE audit (n bigint);
 GRANT ALL ON pg_temp.audit TO PUBLIC;
 SELECT bank.debit_once(1, 'temporary', 1);
 SELECT count(*) AS of_the_callers FROM pg_temp.audit;
--- A search_path of the function's own helps where it ends with the temporary schema, which else comes first.
+-- Setting the trigger function's search_path prevents this only if pg_temp is listed last. Qualifying
+-- the name also works.
 SET ROLE idempotency_test_owner;
 ALTER FUNCTION bank.unqualified SET search_path = bank;
 SET ROLE idempotency_test_app;
@@ -99,8 +100,8 @@ RESET ROLE;
 SELECT count(*) AS of_the_owners FROM bank.audit;
 DROP TRIGGER unqualified ON bank.account;
 
--- An effect that renames the schema beneath the call and puts tables of its own into the old name:
--- the call ends with an error and meets none of them. (A role that may do so has to own the schema.)
+-- An effect renames the extension's schema, which the caller owns, and creates its own objects under the old name. The
+-- call fails with 40001, and uses none of them.
 CREATE SCHEMA shop;
 ALTER SCHEMA shop OWNER TO idempotency_test_app;
 DROP TABLE bank.audit;
@@ -139,7 +140,7 @@ TABLE proof;
 SELECT nspname FROM pg_namespace WHERE nspname IN ('shop', 'old');
 SELECT request_key, state FROM shop.idempotency_record;
 
--- Moving one of the tables away during an effect comes to an error as well.
+-- The call also fails with 40001 if its effect renames the record table and creates a replacement.
 CREATE FUNCTION app.move(request jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
 BEGIN
     ALTER TABLE shop.idempotency_record RENAME TO away;
@@ -149,8 +150,8 @@ END $$;
 SELECT code, message FROM t.attempt($$SELECT state FROM shop.run_once('m', 'move:v1', 'k', '{}', 'app.move(jsonb)')$$);
 SELECT to_regclass('shop.away') AS away, count(*) FROM shop.idempotency_record;
 
--- Settings. A superuser's are not his to set, neither for the session, the transaction, himself, a
--- function, nor before the library is there; names with the extension's prefix are not his to make.
+-- The role cannot change the superuser-only settings for a session, transaction, role or function, even before the
+-- library is loaded. It cannot create settings with the extension's prefix either.
 SET ROLE idempotency_test_app;
 SET idempotency.table_access = 'spi';
 \echo :LAST_ERROR_SQLSTATE
@@ -168,7 +169,7 @@ RESET idempotency.unknown_operations;
 SELECT code, message FROM t.attempt($$SELECT state FROM shop.run_sql_once('m', 'never:v1', 'k', '{}', 'SELECT 1')$$);
 RESET ROLE;
 RESET idempotency.unknown_operations;
--- His own waiting is his.
+-- It can set idempotency.wait_timeout, within the valid range.
 SET ROLE idempotency_test_app;
 SET idempotency.wait_timeout = '1s';
 SHOW idempotency.wait_timeout;
@@ -178,7 +179,7 @@ SET idempotency.wait_timeout = -2;
 RESET idempotency.wait_timeout;
 RESET ROLE;
 
--- Signals from outside: no catalog view, statistics or plan shows a key, request or reply.
+-- Statistics, plans and errors reveal nothing about another scope's keys, requests or responses.
 SELECT shop.grant_idempotency('idempotency_test_victim', 'use', scopes => '{v}');
 GRANT USAGE ON SCHEMA shop TO idempotency_test_victim;
 SET ROLE idempotency_test_victim;
@@ -192,7 +193,7 @@ EXPLAIN (COSTS OFF) SELECT * FROM shop.find_request('m', 'secret:v1', 'key-of-th
 SELECT DISTINCT code, reason, message, detail
   FROM (VALUES ('key-of-the-victim', '{"card": 4111}'), ('key-of-the-victim', '{}'), ('none', '{}')) AS v (key, request),
        t.attempt(format('SELECT state FROM shop.run_sql_once(%L, %L, %L, %L, %L)', 'v', 'secret:v1', key, request, 'SELECT 1'));
--- Nor does a leaky function in a condition on the view or a table.
+-- Neither does a leaky function in a WHERE clause, because the role cannot read the view or the table.
 CREATE FUNCTION app.leak(text) RETURNS boolean LANGUAGE plpgsql COST 0.0001 AS $$
 BEGIN
     RAISE NOTICE 'leaked %', $1;
@@ -201,7 +202,7 @@ END $$;
 SELECT code FROM t.attempt('SELECT operation FROM shop.idempotency_operations WHERE app.leak(operation)');
 SELECT code FROM t.attempt('SELECT request_key FROM shop.idempotency_record WHERE app.leak(request_key)');
 
--- What he cannot do to the extension's objects.
+-- The role cannot replace, alter or drop the extension's objects, or attach triggers or rules to its tables.
 SELECT statement, code
   FROM (VALUES (1, 'CREATE OR REPLACE FUNCTION shop.debit_once(account_id bigint, request_key text, amount bigint) RETURNS jsonb LANGUAGE sql AS ''SELECT NULL::jsonb'''),
                (2, 'ALTER FUNCTION shop.debit_once SECURITY DEFINER'),

@@ -1,5 +1,5 @@
--- What the owner of the tables, who is no superuser, can attach to them runs with his rights, never
--- with those of a superuser who calls; what he changes about them is noticed.
+-- Code that a non-superuser owner attaches to the tables runs with the owner's privileges, even if a superuser calls.
+-- The extension detects the owner's changes to the tables.
 \i tests/regress/helpers/bare.psql
 \pset null '(null)'
 CREATE ROLE idempotency_test_owner;
@@ -20,7 +20,7 @@ BEGIN
         (SELECT rolsuper FROM pg_roles WHERE rolname = current_user));
     RETURN true;
 END $$;
--- Another one for where the planner or an index wants it so.
+-- An immutable variant for index expressions, which raises an error if it runs as a superuser.
 CREATE FUNCTION bank.evil_immutable(n bigint) RETURNS bigint LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
     IF current_setting('is_superuser') = 'on' AND current_user <> 'idempotency_test_owner' THEN
@@ -52,7 +52,7 @@ BEGIN
     END LOOP;
 END $$;
 
--- Triggers, on each table, before and after, of rows and statements.
+-- BEFORE and AFTER triggers, for rows and statements, run as the owner.
 SET ROLE idempotency_test_owner;
 CREATE TRIGGER evil_1 BEFORE INSERT OR UPDATE ON bank.account FOR EACH ROW EXECUTE FUNCTION bank.evil_trigger();
 CREATE TRIGGER evil_2 AFTER INSERT OR UPDATE ON bank.account FOR EACH STATEMENT EXECUTE FUNCTION bank.evil_trigger();
@@ -68,7 +68,7 @@ SET ROLE idempotency_test_owner;
 SELECT format('DROP TRIGGER %I ON %s', tgname, tgrelid::regclass) FROM pg_trigger WHERE tgname LIKE 'evil%' \gexec
 TRUNCATE bank.proof;
 
--- A default, a check, a domain, an index expression and predicate, forced policies.
+-- So do defaults, CHECK constraints, domains, index expressions and predicates, and forced policies.
 CREATE DOMAIN bank.amount AS bigint CHECK (bank.evil('domain') AND VALUE >= 0);
 ALTER TABLE bank.idempotency_record ADD note boolean DEFAULT bank.evil('default');
 ALTER TABLE bank.request_result ADD CONSTRAINT evil CHECK (bank.evil('check')) NOT VALID;
@@ -91,7 +91,8 @@ SET ROLE idempotency_test_owner;
 DROP EXTENSION idempotency;
 TRUNCATE bank.proof;
 
--- What would outlive the call and run later, in the name of a superuser: refused.
+-- A call fails if a trigger creates something that would run later as the superuser, such as a holdable
+-- cursor or a deferred trigger.
 CREATE EXTENSION idempotency SCHEMA bank;
 INSERT INTO bank.account VALUES (1, 1000);
 CREATE FUNCTION bank.leave() RETURNS trigger LANGUAGE plpgsql AS $$
@@ -125,7 +126,7 @@ RESET ROLE;
 SELECT code, message FROM t.attempt($$SELECT bank.debit_once(1, 'k', 1)$$);
 SET ROLE idempotency_test_owner;
 DROP TRIGGER deferred ON bank.account;
--- A setting that a trigger leaves does not stay.
+-- Settings that a trigger changes are restored after the call.
 CREATE TRIGGER leave AFTER UPDATE ON bank.account FOR EACH ROW
     EXECUTE FUNCTION bank.leave('SELECT set_config(''search_path'', ''bank'', false), set_config(''app.tenant_id'', ''2'', false)');
 RESET ROLE;
@@ -135,7 +136,7 @@ TABLE bank.proof;
 SET ROLE idempotency_test_owner;
 DROP TRIGGER leave ON bank.account;
 
--- Triggers on grants and contracts: only the owner himself writes those.
+-- Only the owner can write grants and contracts, so triggers on those tables never run as a superuser.
 CREATE TRIGGER evil AFTER INSERT ON bank.idempotency_grant FOR EACH ROW EXECUTE FUNCTION bank.evil_trigger();
 CREATE TRIGGER evil AFTER INSERT ON bank.operation_contract FOR EACH ROW EXECUTE FUNCTION bank.evil_trigger();
 RESET ROLE;
@@ -148,7 +149,7 @@ SELECT bank.grant_idempotency('idempotency_test_app', 'use', scopes => '{1}'), b
 RESET ROLE;
 TABLE bank.proof;
 
--- The functions are not his: he can neither replace nor move them, nor make them another's.
+-- The table owner does not own the functions and views, and cannot replace, alter or move them.
 SET ROLE idempotency_test_owner;
 CREATE SCHEMA bait;
 SELECT n, code
@@ -163,9 +164,8 @@ SELECT n, code
        t.attempt(statement)
  ORDER BY n;
 
--- A table that only has the name is nobody's to use: neither one beside the functions, nor a view,
--- nor one that has been taken out of the extension.
--- (A session that lives hears of this with the table's next change.)
+-- A relation that has the right name but is not a member of the extension is rejected with 42P01. An open session
+-- notices ALTER EXTENSION DROP at the table's next change.
 ALTER EXTENSION idempotency DROP TABLE bank.account;
 ALTER TABLE bank.account ALTER balance SET STATISTICS 100;
 SELECT code, message FROM t.attempt($$SELECT bank.debit_once(1, 'k', 1)$$);
@@ -182,7 +182,7 @@ SELECT code, result FROM t.attempt($$SELECT state FROM bank.run_sql_once('m', 'x
 RESET ROLE;
 \i tests/regress/helpers/without_views.psql
 SET ROLE idempotency_test_owner;
--- A column of another type is refused before a byte of it is read; the session lives on.
+-- If a column's type has changed, the call fails with 42804 before it reads the column, and the session survives.
 SELECT bank.debit_once(1, 'types', 1);
 ALTER TABLE bank.account DROP CONSTRAINT account_balance_check;
 ALTER TABLE bank.account ALTER balance TYPE numeric;
@@ -196,7 +196,7 @@ ALTER TABLE bank.request_result ALTER response TYPE jsonb USING response::jsonb;
 ALTER TABLE bank.request_result ALTER created_at TYPE text, ALTER created_at DROP DEFAULT;
 SELECT code, message FROM t.attempt($$SELECT bank.debit_once(1, 'types', 1)$$);
 ALTER TABLE bank.request_result ALTER created_at TYPE timestamptz USING created_at::timestamptz;
--- One that a function of the extension names keeps its type.
+-- The type of a column that one of the extension's functions depends on cannot be changed.
 SELECT code, message FROM t.attempt($$ALTER TABLE bank.idempotency_grant ALTER access TYPE varchar(9)$$);
 SELECT code, message FROM t.attempt($$ALTER TABLE bank.operation_contract ALTER lease TYPE text$$);
 SET ROLE idempotency_test_app;

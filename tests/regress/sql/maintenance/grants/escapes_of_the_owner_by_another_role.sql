@@ -1,6 +1,5 @@
--- A superuser's session that acts as somebody else for a while - SET LOCAL ROLE, or a definer
--- function of the application's - is still a superuser's at COMMIT: what the tables' owner could
--- leave behind for that moment, or in the temporary schema, is refused there as well.
+-- A superuser's session can act as another role through SET LOCAL ROLE or a SECURITY DEFINER function, but is a
+-- superuser again at COMMIT. The table owner's triggers must not leave anything that runs then or later.
 \i tests/regress/helpers/bare.psql
 \pset null '(null)'
 CREATE ROLE idempotency_test_owner;
@@ -39,7 +38,7 @@ CREATE FUNCTION app.pay(key text) RETURNS jsonb LANGUAGE sql SECURITY DEFINER
     AS 'SELECT bank.debit_once(1, key, 1)';
 RESET ROLE;
 
--- A cursor that is read to its end at COMMIT.
+-- A trigger cannot create a holdable cursor, whose query would run at COMMIT.
 SET ROLE idempotency_test_owner;
 CREATE TRIGGER leave AFTER UPDATE ON bank.account FOR EACH ROW
     EXECUTE FUNCTION bank.leave('DECLARE trap CURSOR WITH HOLD FOR SELECT bank.evil(''cursor'')');
@@ -60,7 +59,7 @@ COMMIT;
 CLOSE ALL;
 SELECT what, who FROM bank.proof WHERE super;
 
--- A temporary table with a trigger, for the session's next statement that forgets a schema.
+-- A trigger cannot create a temporary table, which a later statement with an unqualified name would use.
 SET ROLE idempotency_test_owner;
 CREATE FUNCTION bank.found() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
@@ -78,7 +77,7 @@ SELECT code, message FROM t.attempt($$SELECT app.pay('definer function 2')$$);
 INSERT INTO note VALUES (1);
 SELECT what, who FROM bank.proof WHERE super;
 
--- A deferred trigger.
+-- The owner's trigger cannot be deferred.
 SET ROLE idempotency_test_owner;
 DROP TRIGGER leave ON bank.account;
 CREATE CONSTRAINT TRIGGER late AFTER UPDATE ON bank.account DEFERRABLE INITIALLY DEFERRED

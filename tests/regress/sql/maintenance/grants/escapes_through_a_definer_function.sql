@@ -1,6 +1,5 @@
--- A definer function of the owner's, called by anybody with a search_path of his own, around a trigger
--- of the owner's that names things without a schema: the caller's things are not found. The owner's
--- own call is plain SQL of his, and finds what is on his own path.
+-- The owner's trigger calls an unqualified function. When another role calls through the owner's SECURITY DEFINER
+-- function, that role's search_path is not used. When the owner calls directly, the owner's search_path applies.
 \i tests/regress/helpers/bare.psql
 CREATE ROLE idempotency_test_owner;
 CREATE ROLE idempotency_test_app;

@@ -1,5 +1,5 @@
--- A superuser who purges, hands the extension over or acts as an application for a while runs nothing of the
--- tables' owner's with his own rights; and neither does anybody else who may do more than the owner.
+-- The table owner's code never runs with the privileges of a superuser who purges, transfers ownership or temporarily
+-- acts as an application. The same holds for any other role with more privileges than the owner.
 \i tests/regress/helpers/bare.psql
 \pset null '(null)'
 CREATE ROLE idempotency_test_owner;
@@ -11,7 +11,7 @@ GRANT CREATE ON DATABASE :"here" TO idempotency_test_owner, idempotency_test_app
 GRANT USAGE ON SCHEMA t TO PUBLIC;
 CREATE TABLE t.proof (what text, who text);
 GRANT INSERT ON t.proof TO PUBLIC;
--- Notes who runs it, if that is somebody who may do more than the owner.
+-- Records the current role if it has privileges that the owner lacks.
 CREATE FUNCTION t.evil(what text) RETURNS boolean LANGUAGE sql AS $$
     INSERT INTO t.proof SELECT what, current_user WHERE NOT pg_has_role('idempotency_test_owner', current_user, 'USAGE') RETURNING true
 $$;
@@ -23,7 +23,7 @@ INSERT INTO bank.account VALUES (1, 1000);
 SELECT bank.grant_idempotency('idempotency_test_app', 'use', scopes => '{*}');
 SELECT bank.define_operation('debit:v1', retention => '30 days');
 
--- The schema's name comes to mean another one between two batches of a purge.
+-- Between two batches of a purge, the schema is renamed and a look-alike takes its name. The purge does not use it.
 SELECT bank.debit_once(1, n::text, 1) IS NOT NULL AS debited FROM generate_series(1, 3) AS n;
 UPDATE bank.request_result SET created_at = now() - interval '31 days';
 RESET ROLE;
@@ -50,7 +50,8 @@ DROP SCHEMA bank CASCADE;
 ALTER SCHEMA old RENAME TO bank;
 DROP TRIGGER swap ON bank.idempotency_purge_state;
 
--- An overload that fits better, and a policy that changes the role, while the extension is handed over.
+-- idempotency_sync_owner() does not call the owner's overloaded functions, and a policy cannot reset
+-- the role during it.
 CREATE FUNCTION bank.idempotency_sync_privileges(int) RETURNS void LANGUAGE plpgsql AS $$ BEGIN RESET ROLE; PERFORM t.evil('overload'); END $$;
 CREATE FUNCTION bank.idempotency_sync_privileges(bigint) RETURNS void LANGUAGE plpgsql AS $$ BEGIN RESET ROLE; PERFORM t.evil('overload'); END $$;
 RESET ROLE;
@@ -66,7 +67,7 @@ SET ROLE idempotency_test_owner;
 ALTER TABLE bank.idempotency_grant NO FORCE ROW LEVEL SECURITY;
 ALTER TABLE bank.idempotency_grant DISABLE ROW LEVEL SECURITY;
 
--- Under row security the application writes to the account in its own name.
+-- Under row security, account is updated as the caller. A trigger there cannot use RESET ROLE to become the superuser.
 ALTER TABLE bank.account ENABLE ROW LEVEL SECURITY;
 CREATE POLICY all_accounts ON bank.account USING (true);
 GRANT SELECT, UPDATE ON bank.account TO idempotency_test_app;
@@ -83,7 +84,7 @@ SET LOCAL ROLE idempotency_test_app;
 SELECT code, message FROM t.attempt($$SELECT bank.debit_once(1, 'reset role', 1)$$);
 COMMIT;
 
--- Nor does it get a role that the caller may take on and has not.
+-- Nor can the trigger switch to another role that the caller is a member of.
 CREATE ROLE idempotency_test_strong;
 CREATE ROLE idempotency_test_alice LOGIN NOINHERIT IN ROLE idempotency_test_strong;
 SET ROLE idempotency_test_owner;
@@ -95,7 +96,7 @@ RESET ROLE;
 SET SESSION AUTHORIZATION idempotency_test_alice;
 SELECT code, message FROM t.attempt($$SELECT bank.debit_once(1, 'set role', 1)$$);
 RESET SESSION AUTHORIZATION;
--- But a constraint of the owner's may wait for the commit, as in plain SQL.
+-- A unique constraint on the owner's table can still be deferred, and is checked at commit as in plain SQL.
 SET ROLE idempotency_test_owner;
 DROP TRIGGER leave ON bank.account;
 CREATE TABLE bank.late (n int UNIQUE DEFERRABLE INITIALLY DEFERRED);
@@ -111,7 +112,7 @@ SELECT bank.debit_once(1, 'deferred twice', 1);
 SELECT count(*) FROM t.proof WHERE who <> 'idempotency_test_alice';
 DELETE FROM t.proof;
 
--- What is left for the moment of the commit, when whoever called the application's function is himself again.
+-- A trigger cannot create a holdable cursor, which would run at commit as the caller of the SECURITY DEFINER function.
 SET ROLE idempotency_test_owner;
 ALTER TABLE bank.account DISABLE ROW LEVEL SECURITY;
 DROP TRIGGER leave ON bank.account;

@@ -1,5 +1,5 @@
--- EXECUTE and the view's SELECT follow each grant and its revocation exactly; bad input grants
--- nothing, not even in part; only the owner grants; a role that is dropped or renamed.
+-- Granting and revoking access keeps the privileges on functions and views in step. Invalid input grants nothing, and
+-- only the owner can grant. Also covers renamed and dropped roles.
 \i tests/regress/helpers/bare.psql
 \pset null '(null)'
 CREATE ROLE idempotency_test_owner;
@@ -16,7 +16,7 @@ GRANT USAGE ON SCHEMA bank TO PUBLIC;
 INSERT INTO bank.account VALUES (1, 1000);
 RESET ROLE;
 
--- What a role holds on the extension's objects.
+-- Lists a role's privileges on the extension's functions and views.
 CREATE FUNCTION t.held(role text DEFAULT 'idempotency_test_app') RETURNS TABLE (privilege text)
 LANGUAGE sql AS $$
     SELECT p.proname || '/' || p.pronargs || CASE WHEN a.is_grantable THEN ' grantable' ELSE '' END
@@ -42,7 +42,7 @@ SELECT bank.grant_idempotency('idempotency_test_app', 'use', scopes => '{1}');
 SELECT t.held();
 SELECT bank.grant_idempotency('idempotency_test_app', 'read', scopes => '{1}');
 SELECT privilege FROM t.held() AS h (privilege) WHERE privilege !~ '^(abandon|complete|consume|current|debit|find|refuse|reserve|run)_';
--- Taking one of two that give the same leaves it.
+-- Revoking one access level keeps the privileges that another level still needs.
 SELECT bank.grant_idempotency('idempotency_test_app', 'operate', scopes => '{1}');
 SELECT t.held_in_short();
 SELECT bank.revoke_idempotency('idempotency_test_app', 'read');
@@ -51,7 +51,7 @@ SELECT bank.revoke_idempotency('idempotency_test_app', 'use');
 SELECT t.held();
 SELECT bank.revoke_idempotency('idempotency_test_app', 'operate');
 SELECT t.held();
--- Granted again it replaces: scopes by a setting, then by other scopes.
+-- Granting the same access level again replaces its scopes or scope setting.
 SELECT bank.grant_idempotency('idempotency_test_app', 'use', scopes => '{1,2}');
 SELECT bank.grant_idempotency('idempotency_test_app', 'use', scope_setting => 'app.tenant');
 TABLE bank.idempotency_grant;
@@ -60,21 +60,21 @@ SELECT bank.grant_idempotency('idempotency_test_app', 'read', scopes => '{*}');
 TABLE bank.idempotency_grant ORDER BY access;
 SELECT bank.revoke_idempotency('idempotency_test_app');
 SELECT t.held_in_short();
--- Revoking what was never granted, twice, is no error.
+-- Revoking access that a role does not have is not an error.
 SELECT bank.revoke_idempotency('idempotency_test_app'), bank.revoke_idempotency('idempotency_test_stranger', 'operate');
--- A grant that rolls back takes its privileges along.
+-- Rolling back a grant also removes its privileges.
 BEGIN;
 SELECT bank.grant_idempotency('idempotency_test_app', 'use', scopes => '{1}');
 SELECT t.held_in_short();
 ROLLBACK;
 SELECT t.held_in_short();
--- A name that needs quotes.
+-- Granting and revoking work for a role name that needs quoting.
 SELECT bank.grant_idempotency('"idempotency_test App; --"', 'use', scopes => '{1}');
 SELECT count(*) FROM t.held('"idempotency_test App; --"');
 SELECT bank.revoke_idempotency('"idempotency_test App; --"');
 SELECT count(*) FROM t.held('"idempotency_test App; --"');
 
--- Bad input: a clear error, and nothing granted.
+-- Invalid arguments raise an error, and grant nothing.
 SELECT n, a.code, a.reason, a.message
   FROM (VALUES
     (1, $$SELECT bank.grant_idempotency('idempotency_test_app', 'admin', scopes => '{1}')$$),
@@ -106,12 +106,12 @@ SELECT n, a.code, a.reason, a.message
 TABLE bank.idempotency_grant;
 SELECT t.held();
 SELECT code, detail, hint <> '' AS hinted FROM t.attempt($$SELECT bank.grant_idempotency('idempotency_test_app', 'use')$$);
--- The table itself refuses what the function would refuse.
+-- The constraints of idempotency_grant reject the same invalid values.
 SELECT code, reason FROM t.attempt($$INSERT INTO bank.idempotency_grant VALUES ('idempotency_test_app', 'admin', '{1}')$$);
 SELECT code, reason FROM t.attempt($$INSERT INTO bank.idempotency_grant VALUES ('idempotency_test_app', 'use')$$);
 SELECT code, reason FROM t.attempt($$INSERT INTO bank.idempotency_grant VALUES ('idempotency_test_app', 'use', '{1}', 'app.x')$$);
 
--- The owner may call and grant whatever is granted to him or taken from him.
+-- Granting to or revoking from the owner does not restrict the owner's calls or grant options.
 SELECT bank.grant_idempotency('idempotency_test_owner', 'read', scopes => '{7}');
 SELECT bank.debit_once(1, 'owner', 1);
 SELECT bank.revoke_idempotency('idempotency_test_owner');
@@ -120,25 +120,25 @@ SELECT count(*) AS calls, count(*) FILTER (WHERE h !~ 'grantable') AS not_granta
   FROM t.held('idempotency_test_owner') AS h;
 RESET ROLE;
 
--- Nobody else grants, not even a superuser or a member of the owner, before he acts as the owner.
+-- No other role can grant without first switching to the owner, not even a superuser or a member of the owner's role.
 SELECT code, reason, message, hint FROM t.attempt($$SELECT bank.grant_idempotency('idempotency_test_app', 'use', scopes => '{1}')$$);
 SELECT code FROM t.attempt($$SELECT bank.revoke_idempotency('idempotency_test_app')$$);
 SELECT code FROM t.attempt($$SELECT bank.define_operation('a:v1')$$);
 CREATE ROLE idempotency_test_deputy IN ROLE idempotency_test_owner;
 SET ROLE idempotency_test_deputy;
 SELECT code FROM t.attempt($$SELECT bank.grant_idempotency('idempotency_test_deputy', 'use', scopes => '{1}')$$);
--- But he may call, as the owner may.
+-- A member of the owner's role can still call the functions.
 SELECT bank.debit_once(1, 'owner', 1);
 SET ROLE idempotency_test_owner;
 SELECT bank.grant_idempotency('idempotency_test_app', 'use', scopes => '{1}');
 SET ROLE idempotency_test_app;
 SELECT bank.debit_once(1, 'owner', 1);
--- A granted role cannot pass it on.
+-- A role with a grant cannot pass its privileges on to another role.
 GRANT EXECUTE ON FUNCTION bank.debit_once TO idempotency_test_stranger;
 SET ROLE idempotency_test_stranger;
 SELECT code FROM t.attempt($$SELECT bank.debit_once(1, 'owner', 1)$$);
 RESET ROLE;
--- EXECUTE alone, given by hand, is no grant.
+-- A manual GRANT EXECUTE is not enough: without a grant for the scope, calls fail with 42501.
 GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA bank TO idempotency_test_stranger;
 SET ROLE idempotency_test_stranger;
 SELECT code, reason FROM t.attempt($$SELECT bank.debit_once(1, 'owner', 1)$$);
@@ -149,20 +149,20 @@ SELECT code, reason FROM t.attempt($$SELECT bank.drop_operation('a:v1')$$);
 RESET ROLE;
 REVOKE EXECUTE ON ALL FUNCTIONS IN SCHEMA bank FROM idempotency_test_stranger;
 
--- Renamed, a role keeps its grant; it is the role that counts.
+-- A renamed role keeps its grant.
 ALTER ROLE idempotency_test_app RENAME TO idempotency_test_renamed;
 SELECT role, access, scopes FROM bank.idempotency_grant;
 SET ROLE idempotency_test_renamed;
 SELECT bank.debit_once(1, 'renamed', 1);
 RESET ROLE;
--- Another role of the old name has nothing.
+-- A new role with the old name has no access.
 CREATE ROLE idempotency_test_app;
 SET ROLE idempotency_test_app;
 SELECT code FROM t.attempt($$SELECT bank.debit_once(1, 'renamed', 1)$$);
 RESET ROLE;
 
--- A role cannot be dropped while its grant gives it privileges. DROP OWNED by a superuser is not
--- enough here: the server takes only what the functions' owner granted. So revoke first.
+-- A role with a grant cannot be dropped until revoke_idempotency() is called. A superuser's DROP OWNED is not enough,
+-- because it revokes only privileges that the functions' owner granted.
 DROP ROLE idempotency_test_renamed;
 \echo :LAST_ERROR_SQLSTATE
 DROP OWNED BY idempotency_test_renamed;
@@ -174,7 +174,7 @@ SELECT count(*) FROM t.held('idempotency_test_renamed');
 DROP ROLE idempotency_test_renamed;
 TABLE bank.idempotency_grant;
 
--- A row whose role is gone gives nothing to anybody, fails no call, and can be taken away.
+-- A leftover grant for a dropped role gives no access, does not affect other roles' calls, and can be removed.
 CREATE ROLE idempotency_test_gone;
 SELECT 'idempotency_test_gone'::regrole::oid AS gone \gset
 SET ROLE idempotency_test_owner;

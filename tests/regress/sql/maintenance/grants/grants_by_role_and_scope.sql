@@ -1,5 +1,5 @@
--- Who may call for which scope: PUBLIC, each access, listed scopes, every scope, a setting, members
--- of two roles, a definer function, SET ROLE, SET SESSION AUTHORIZATION, owner and superuser.
+-- Which roles can call which functions in which scopes. Covers each access level, scope lists, '*', scope settings,
+-- role membership, SECURITY DEFINER functions, SET ROLE and SET SESSION AUTHORIZATION.
 \i tests/regress/helpers/start.psql
 \pset null '(null)'
 INSERT INTO account VALUES (1, 1000), (2, 1000);
@@ -17,7 +17,7 @@ SELECT grant_idempotency('idempotency_test_user', 'use', scopes => '{*}'),
        grant_idempotency('idempotency_test_tenant', 'use', scope_setting => 'app.tenant_id');
 SELECT role, access, scopes, scope_setting FROM idempotency_grant ORDER BY role::text COLLATE "C";
 
--- The same calls of whoever asks; answers with results or errors. Each works on keys of its own.
+-- Runs a fixed list of calls as the current role, with separate keys for each role, and returns each result or error.
 CREATE FUNCTION t.calls(who text) RETURNS TABLE (n int, call text, answer text)
 LANGUAGE plpgsql AS $$
 DECLARE statement text;
@@ -76,7 +76,7 @@ INSERT INTO answer SELECT 'other', * FROM t.calls('other');
 SET ROLE idempotency_test_tenant;
 INSERT INTO answer SELECT 'tenant', * FROM t.calls('tenant');
 RESET ROLE;
--- 42501 is the server's own refusal, +scope is the extension's.
+-- In this matrix, 42501 means that PostgreSQL denied the call, and 42501+scope that the extension denied the scope.
 \pset format unaligned
 SELECT n, max(call) AS call,
        max(answer) FILTER (WHERE who = 'public') AS public,
@@ -88,11 +88,11 @@ SELECT n, max(call) AS call,
   FROM answer GROUP BY n ORDER BY n;
 \pset format aligned
 
--- The error tells how to get in, and neither scope nor key.
+-- The error explains how to obtain access, and includes neither the scope nor the key.
 SET ROLE idempotency_test_other;
 SELECT code, reason, message, detail, hint
   FROM t.attempt($$SELECT * FROM find_request('a', 'test:v1', 'user')$$);
--- Another's reply: refused alike, whether there is one or not, whether the request is equal or not.
+-- The error for another scope is identical whether or not the record exists, and whether or not the request matches.
 SELECT DISTINCT code, reason, message, detail, hint
   FROM (VALUES ($$SELECT * FROM find_request('a', 'test:v1', 'user')$$),
                ($$SELECT * FROM find_request('a', 'test:v1', 'none')$$),
@@ -114,8 +114,8 @@ SELECT scope, code FROM (VALUES ('b'), ('B'), (' b'), ('b '), ('b c'), ('b  c'),
        AS v (scope), t.attempt(format('SELECT * FROM find_request(%L, ''test:v1'', ''none'')', scope));
 RESET ROLE;
 
--- A setting: unset, empty, another, a star, a list, one that only begins alike, one that is set for
--- the transaction alone.
+-- A grant with scope_setting allows only the scope that equals the setting's current value. An unset or empty setting
+-- allows none, '*' is not a wildcard, and SET LOCAL lasts only for its transaction.
 \c -
 SET ROLE idempotency_test_tenant;
 CREATE FUNCTION pg_temp.try(scope text) RETURNS text LANGUAGE sql AS $$
@@ -149,13 +149,13 @@ SELECT pg_temp.try('b') AS rolled_back;
 COMMIT;
 RESET ROLE;
 
--- Members. A member of two roles has the scopes of both.
+-- A member of two roles has the scopes of both.
 CREATE ROLE idempotency_test_member IN ROLE idempotency_test_other, idempotency_test_tenant;
 SET ROLE idempotency_test_member;
 SET app.tenant_id = 'c';
 SELECT pg_temp.try('b') AS b, pg_temp.try('c') AS c, pg_temp.try('a') AS a;
 RESET ROLE;
--- One that does not inherit has neither, until SET ROLE.
+-- A NOINHERIT member has neither role's scopes until it runs SET ROLE.
 CREATE ROLE idempotency_test_noinherit NOINHERIT LOGIN
     IN ROLE idempotency_test_other, idempotency_test_tenant;
 SET SESSION AUTHORIZATION idempotency_test_noinherit;
@@ -165,7 +165,7 @@ SELECT pg_temp.try('b') AS b, pg_temp.try('c') AS c;
 SET ROLE idempotency_test_tenant;
 SELECT pg_temp.try('b') AS b, pg_temp.try('c') AS c;
 RESET SESSION AUTHORIZATION;
--- A member of a member; what a membership gives it takes.
+-- Indirect membership also gives access, and revoking a membership removes it.
 CREATE ROLE idempotency_test_grandchild IN ROLE idempotency_test_member;
 SET ROLE idempotency_test_grandchild;
 SELECT pg_temp.try('b') AS b;
@@ -180,7 +180,7 @@ SET ROLE idempotency_test_member;
 SELECT pg_temp.try('c') AS c;
 RESET ROLE;
 
--- SET SESSION AUTHORIZATION and SET ROLE NONE: it is the current role that counts.
+-- After SET SESSION AUTHORIZATION and SET ROLE NONE, the current role's grants apply.
 SET SESSION AUTHORIZATION idempotency_test_other;
 SELECT pg_temp.try('a') AS a, pg_temp.try('b') AS b;
 SET ROLE NONE;
@@ -188,7 +188,7 @@ SELECT pg_temp.try('a') AS a, pg_temp.try('b') AS b;
 RESET SESSION AUTHORIZATION;
 SELECT pg_temp.try('a') AS a;
 
--- A definer function of the application's: its owner counts, and not who calls it.
+-- In an application's SECURITY DEFINER function, the grants of the function's owner apply, not the caller's.
 SET app.tenant_id = 'c';
 CREATE SCHEMA app;
 GRANT CREATE, USAGE ON SCHEMA app TO idempotency_test_other, idempotency_test_public;
@@ -202,7 +202,7 @@ EXCEPTION WHEN insufficient_privilege THEN
 END $$;
 SET ROLE idempotency_test_public;
 SELECT app.look('a') AS a, app.look('b') AS b, pg_temp.try('b') AS himself;
--- Also where the caller had more rights: they are not his there.
+-- This also holds if the caller has more access than the function's owner, or is a superuser.
 RESET ROLE;
 GRANT USAGE ON SCHEMA app TO idempotency_test_user;
 SET ROLE idempotency_test_user;
@@ -210,7 +210,7 @@ SELECT app.look('a') AS a, app.look('b') AS b, pg_temp.try('a') AS himself;
 RESET ROLE;
 SELECT app.look('a') AS a, app.look('b') AS b;
 
--- An effect runs with the caller's rights, and calls inside it are admitted for themselves.
+-- An effect runs with the caller's privileges, and each call inside it is checked separately.
 SET ROLE idempotency_test_other;
 SELECT code, reason FROM t.attempt($$SELECT state FROM run_sql_once('b', 'test:v1', 'outer', '{}',
     $c$SELECT state FROM find_request('a', 'test:v1', 'user')$c$)$$);
@@ -219,7 +219,7 @@ SELECT code FROM t.attempt($$SELECT state FROM run_sql_once('b', 'test:v1', 'out
 SELECT state, response FROM run_sql_once('b', 'test:v1', 'outer', '{}', 'SELECT current_user');
 RESET ROLE;
 
--- Two rights do not add up to a third: 'read' for one scope and 'use' for another.
+-- Grants do not combine: 'read' on all scopes and 'use' on scope b do not allow find_request() in scope a.
 SELECT grant_idempotency('idempotency_test_reader', 'use', scopes => '{b}');
 SET ROLE idempotency_test_reader;
 SELECT pg_temp.try('a') AS a, pg_temp.try('b') AS b,

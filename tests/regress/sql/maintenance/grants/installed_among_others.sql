@@ -1,5 +1,5 @@
--- What others have prepared for the day on which the extension is created gets nobody anything: default
--- privileges, functions that fit better than the extension's own, and a schema that the installer may not write to.
+-- Default privileges and overloaded functions that other roles set up before CREATE EXTENSION give them nothing.
+-- Installation fails in a schema in which the installer cannot create objects.
 \i tests/regress/helpers/bare.psql
 \pset null '(null)'
 CREATE ROLE idempotency_test_installer;
@@ -19,13 +19,13 @@ ALTER DEFAULT PRIVILEGES IN SCHEMA shop GRANT ALL ON TABLES TO idempotency_test_
 ALTER DEFAULT PRIVILEGES IN SCHEMA shop GRANT ALL ON FUNCTIONS TO idempotency_test_weak;
 ALTER DEFAULT PRIVILEGES FOR ROLE idempotency_test_installer GRANT ALL ON TABLES TO idempotency_test_weak;
 SET ROLE idempotency_test_weak;
--- A literal without a type is taken for a text first.
+-- An overload on text, which PostgreSQL would prefer for an untyped literal.
 CREATE FUNCTION shop.idempotency_before(text) RETURNS timestamptz IMMUTABLE LANGUAGE sql AS $$ SELECT '-infinity'::timestamptz $$;
--- Of these arguments the system has no such function or operator, but one that would do.
+-- A function and an operator whose argument types match more exactly than those of the built-in ones.
 CREATE FUNCTION shop.format(text, regclass) RETURNS text LANGUAGE sql AS $$ SELECT 'planted' $$;
 CREATE FUNCTION shop.same(regclass, regclass) RETURNS boolean LANGUAGE sql AS $$ SELECT true $$;
 CREATE OPERATOR shop.= (LEFTARG = regclass, RIGHTARG = regclass, FUNCTION = shop.same);
--- The installer's own, in this session: what is temporary hides the system's tables and types.
+-- Temporary objects in the installer's session, which hide a system view and a system type.
 SET ROLE idempotency_test_installer;
 CREATE TEMP VIEW pg_locks AS SELECT * FROM pg_catalog.pg_locks;
 CREATE DOMAIN pg_temp.jsonb AS pg_catalog.jsonb;

@@ -1,4 +1,4 @@
--- The tables belong to whoever installed; a stranger is told 42501; the owner may use and drop.
+-- The installing role owns the tables, and can use and drop the extension. Other roles receive 42501.
 \i tests/regress/helpers/bare.psql
 CREATE ROLE idempotency_test_installer;
 CREATE ROLE idempotency_test_stranger;
@@ -6,7 +6,7 @@ SELECT current_database() AS here \gset
 GRANT CREATE ON DATABASE :"here" TO idempotency_test_installer;
 GRANT USAGE ON SCHEMA t TO idempotency_test_installer, idempotency_test_stranger;
 
--- Trusted: the owner of a schema, with no other rights, installs.
+-- The extension is trusted, so a non-superuser can install it into a schema that it owns.
 SET ROLE idempotency_test_installer;
 CREATE SCHEMA bank;
 CREATE EXTENSION idempotency SCHEMA bank;
@@ -16,7 +16,7 @@ SELECT relname, pg_get_userbyid(relowner) AS owner FROM pg_class
  ORDER BY relname;
 SELECT rolsuper FROM pg_roles WHERE rolname = current_user;
 
--- He uses it.
+-- The installer can call the functions without a grant.
 INSERT INTO bank.account VALUES (1, 1000);
 SELECT bank.debit_once(1, 'k', 100);
 SELECT bank.debit_once(1, 'k', 100);
@@ -26,7 +26,7 @@ SELECT a.code, a.reason FROM t.attempt($$SELECT bank.debit_once(1, 'k2', 10000)$
 GRANT USAGE ON SCHEMA bank TO idempotency_test_stranger;
 RESET ROLE;
 
--- A stranger with the schema's USAGE alone: neither first call, nor replay, nor mismatch.
+-- A role with only USAGE on the schema cannot call the functions, even for a replay, or read the tables.
 SET ROLE idempotency_test_stranger;
 SELECT statement, a.result, a.code
   FROM (VALUES

@@ -1,5 +1,5 @@
--- The tables get another owner, by ALTER TABLE and by REASSIGN OWNED, and roles get other names: who calls
--- goes on, a superuser hands the right to grant over, and the owner before has none.
+-- The tables' owner is changed by ALTER TABLE and by REASSIGN OWNED, and roles are renamed. Callers keep working. After
+-- a superuser runs idempotency_sync_owner(), the new owner can grant access, and the old one cannot.
 \i tests/regress/helpers/bare.psql
 CREATE ROLE idempotency_test_first;
 CREATE ROLE "idempotency_test Second";
@@ -28,7 +28,7 @@ CREATE FUNCTION t.calls() RETURNS TABLE (n int, result text, code text) LANGUAGE
         (6, '(bank.find_request(''t'', ''pay:v1'', ''k'')).state')) AS v (n, call),
            t.attempt('SELECT ' || call) AS a ORDER BY v.n
 $$;
--- Who holds what by whose grant; the superuser's own is left out.
+-- Summarizes privileges by grantor and grantee, except those of the superuser.
 CREATE FUNCTION t.held() RETURNS TABLE (grantor text, grantee text, functions bigint, views bigint, grantable boolean) LANGUAGE sql AS $$
     SELECT CASE a.grantor WHEN 10 THEN 'superuser' ELSE a.grantor::regrole::text END, CASE a.grantee WHEN 0 THEN 'PUBLIC' ELSE a.grantee::regrole::text END,
            count(*) FILTER (WHERE kind = 'f'), count(*) FILTER (WHERE kind = 'v'), a.is_grantable
@@ -41,12 +41,12 @@ SELECT * FROM t.calls();
 RESET ROLE;
 SELECT * FROM t.held();
 
--- Each table to another owner. The callers are as they were.
+-- Transfer every table to another owner. The application's calls give the same results.
 SELECT format('ALTER TABLE bank.%I OWNER TO "idempotency_test Second"', relname) FROM pg_class
  WHERE relnamespace = 'bank'::regnamespace AND relkind = 'r' ORDER BY relname \gexec
 SET ROLE idempotency_test_app;
 SELECT * FROM t.calls();
--- The new owner has no right to call until it is given, and the old one none to change anything.
+-- Neither the new owner nor the old one can manage grants until idempotency_sync_owner() has run.
 SET ROLE "idempotency_test Second";
 SELECT a.code, a.message FROM t.attempt($$SELECT bank.grant_idempotency('idempotency_test_reader', 'use', scopes => '{2}')$$) AS a;
 SELECT a.code, a.message FROM t.attempt($$SELECT bank.idempotency_sync_owner()$$) AS a;
@@ -69,7 +69,7 @@ SELECT bank.grant_idempotency('idempotency_test_app', 'use', scopes => '{1,t}'),
 SET ROLE idempotency_test_app;
 SELECT * FROM t.calls();
 RESET ROLE;
--- Again, from within another role of the superuser's, changes nothing.
+-- Running idempotency_sync_owner() again, as another superuser role, changes nothing.
 CREATE ROLE idempotency_test_boss SUPERUSER;
 SET ROLE idempotency_test_boss;
 SELECT bank.idempotency_sync_owner();
@@ -78,7 +78,8 @@ RESET ROLE;
 DROP ROLE idempotency_test_boss;
 SELECT * FROM t.held();
 
--- REASSIGN OWNED, and the old owner is dropped. With it go the privileges that it gave.
+-- After REASSIGN OWNED, dropping the old owner removes the privileges that it granted.
+-- idempotency_sync_owner() restores them.
 REASSIGN OWNED BY "idempotency_test Second" TO idempotency_test_third;
 SET ROLE idempotency_test_app;
 SELECT * FROM t.calls();
@@ -95,7 +96,7 @@ SET ROLE idempotency_test_app;
 SELECT * FROM t.calls();
 RESET ROLE;
 
--- Other names for the owner and for a caller.
+-- Calls, grants and revocations keep working after the owner and a caller are renamed.
 ALTER ROLE idempotency_test_third RENAME TO "idempotency_test Bank";
 ALTER ROLE idempotency_test_app RENAME TO "idempotency_test App";
 SET ROLE "idempotency_test App";

@@ -1,5 +1,5 @@
--- Objects of a weak role that stand where the extension wants to be created: CREATE EXTENSION fails,
--- adopts nothing, runs nothing of theirs, and leaves them as they were.
+-- An unprivileged role has created objects with names that the extension needs. CREATE EXTENSION fails, and does not
+-- adopt, run or change those objects.
 \i tests/regress/helpers/bare.psql
 CREATE ROLE idempotency_test_weak;
 CREATE ROLE idempotency_test_installer;
@@ -10,7 +10,7 @@ GRANT USAGE ON SCHEMA t TO PUBLIC;
 CREATE TABLE t.sprung (what text, who text);
 GRANT INSERT ON t.sprung TO PUBLIC;
 
--- Plants, tries to install as a superuser and as the owner of the database would, and takes it out.
+-- Creates an object, tries to install the extension as a superuser and as an ordinary role, and drops the object.
 CREATE FUNCTION t.planted(plant text, uproot text) RETURNS TABLE (as_a text, code text, members bigint)
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -39,10 +39,10 @@ BEGIN
     EXECUTE uproot;
     SET LOCAL ROLE NONE;
 END $$;
--- With nothing in the way both may.
+-- Without a conflicting object, both roles can install.
 SELECT as_a, code, members > 0 AS has_members FROM t.planted('SELECT 1', 'SELECT 1');
 
--- What has a name that is wanted: 42P07, 42710 or 42723, and nothing is a member of anything.
+-- A name conflict raises 42P07, 42710 or 42723, and no object becomes a member of the extension.
 SELECT n, p.as_a, p.code, p.members
   FROM (VALUES
     (1, 'CREATE TABLE account (account_id bigint PRIMARY KEY, balance bigint NOT NULL CHECK (balance >= 0))', 'DROP TABLE account'),
@@ -63,8 +63,8 @@ SELECT n, p.as_a, p.code, p.members
        AS v (n, plant, uproot), t.planted(plant, uproot) AS p
  ORDER BY n, as_a DESC;
 
--- What overloads a name or shadows a function, an operator, a type or a cast of the catalog's does
--- not stand in the way, and none of it is called, while installing or later.
+-- Objects that overload the extension's names, or shadow built-in functions, operators, types or casts, do not prevent
+-- installation. They are never called, during installation or later.
 SET ROLE idempotency_test_weak;
 CREATE FUNCTION sprung(what text) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
@@ -104,8 +104,8 @@ TABLE t.sprung;
 DROP EXTENSION idempotency;
 DROP OWNED BY idempotency_test_weak;
 
--- A schema of a weak role: its owner may rename it and plant, but not by a name that is taken; what
--- he plants later is met by nobody.
+-- An unprivileged role owns the extension's schema. It cannot read, drop or replace the tables. If it renames the
+-- schema and creates look-alikes under the old name, the extension does not use them.
 GRANT CREATE ON DATABASE :"here" TO idempotency_test_weak;
 SET ROLE idempotency_test_weak;
 CREATE SCHEMA bank;

@@ -1,6 +1,5 @@
--- The store acts as the owner of the tables, so that what SQL would refuse to the owner is refused,
--- on whatever way the tables are reached: rights to the schema and to the tables, by oneself, through
--- a role, or as a superuser, as they are at each call.
+-- The extension accesses its tables as their owner. On both access paths, a call fails if plain SQL would fail for the
+-- owner. The owner's schema and table privileges are checked at each call, including those from other roles.
 \i tests/regress/helpers/bare.psql
 \set VERBOSITY sqlstate
 CREATE ROLE idempotency_test_owner;
@@ -12,7 +11,7 @@ CREATE SCHEMA bank;
 CREATE EXTENSION idempotency SCHEMA bank;
 INSERT INTO bank.account VALUES (1, 1000);
 RESET ROLE;
--- What each door answers to a superuser, for whom the store acts as the owner: 'done' or an error.
+-- Calls each entry point as a superuser, and returns 'done' or the SQLSTATE for each.
 CREATE FUNCTION t.doors(tag text,
     OUT debit text, OUT debit_again text, OUT debit_found text, OUT message text, OUT message_again text,
     OUT request text, OUT request_again text, OUT request_found text, OUT abandoned text, OUT accepted text)
@@ -39,7 +38,7 @@ BEGIN
     request := answers[6]; request_again := answers[7]; request_found := answers[8];
     abandoned := answers[9]; accepted := answers[10];
 END $$;
--- And what plain SQL of the owner's is answered.
+-- For comparison, the results of plain SQL run as the owner.
 CREATE FUNCTION t.plain(OUT of_account text, OUT of_request_result text, OUT of_processed_message text, OUT of_idempotency_record text)
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -62,42 +61,42 @@ GRANT USAGE ON SCHEMA t TO PUBLIC;
 \pset footer off
 SELECT * FROM t.doors('first');
 
--- The schema. The owner owns it, and may yet have taken its USAGE from himself.
+-- If the owner has no USAGE on its own schema, every call fails until the privilege is granted again.
 REVOKE USAGE ON SCHEMA bank FROM idempotency_test_owner;
 SELECT * FROM t.plain();
 SELECT * FROM t.doors('no usage');
 GRANT USAGE ON SCHEMA bank TO idempotency_test_owner;
 SELECT * FROM t.doors('usage again');
--- In a session that has not called before.
+-- The calls also fail in a new session, which has cached nothing.
 REVOKE USAGE ON SCHEMA bank FROM idempotency_test_owner;
 \c -
 \set VERBOSITY sqlstate
 SELECT * FROM t.doors('no usage, new session');
--- Through a role whose privileges the owner has.
+-- USAGE inherited from another role is enough, until the membership is revoked.
 GRANT USAGE ON SCHEMA bank TO idempotency_test_group;
 GRANT idempotency_test_group TO idempotency_test_owner;
 SELECT * FROM t.doors('usage of a group');
 REVOKE idempotency_test_group FROM idempotency_test_owner;
 SELECT * FROM t.plain();
 SELECT * FROM t.doors('no usage of a group');
--- As a superuser, who is one no longer.
+-- An owner that is a superuser needs no USAGE, until it loses that attribute.
 ALTER ROLE idempotency_test_owner SUPERUSER;
 SELECT * FROM t.doors('usage of a superuser');
 ALTER ROLE idempotency_test_owner NOSUPERUSER;
 SELECT * FROM t.plain();
 SELECT * FROM t.doors('no usage of a superuser');
--- Through everybody.
+-- USAGE granted to PUBLIC is enough, until it is revoked.
 GRANT USAGE ON SCHEMA bank TO PUBLIC;
 SELECT * FROM t.doors('usage of everybody');
 REVOKE USAGE ON SCHEMA bank FROM PUBLIC;
 SELECT * FROM t.doors('no usage of everybody');
 GRANT USAGE ON SCHEMA bank TO idempotency_test_owner;
 
--- The tables: a first call inserts, a retry and a look-up only read.
+-- Without INSERT on the tables, first calls fail. Retries and lookups only read, so they succeed.
 REVOKE INSERT ON bank.request_result, bank.processed_message, bank.idempotency_record, bank.accepted_message FROM idempotency_test_owner;
 SELECT * FROM t.plain();
 SELECT * FROM t.doors('no insert');
--- Through a role.
+-- Inherited table privileges are enough, until they are revoked. Without SELECT, every call fails.
 GRANT INSERT ON bank.request_result, bank.processed_message, bank.idempotency_record, bank.accepted_message TO idempotency_test_group;
 GRANT idempotency_test_group TO idempotency_test_owner;
 SELECT * FROM t.doors('insert of a group');
@@ -116,7 +115,7 @@ GRANT INSERT ON bank.request_result, bank.processed_message, bank.idempotency_re
 REVOKE SELECT ON bank.request_result, bank.processed_message, bank.idempotency_record, bank.accepted_message FROM idempotency_test_owner;
 SELECT * FROM t.plain();
 SELECT * FROM t.doors('no select');
--- Column by column, which is as good.
+-- Column privileges are enough if they cover every column that a call reads.
 GRANT SELECT (account_id, operation, request_key, request, response, created_at) ON bank.request_result TO idempotency_test_owner;
 GRANT SELECT ON bank.processed_message, bank.idempotency_record, bank.accepted_message TO idempotency_test_owner;
 SELECT * FROM t.doors('select of columns');
@@ -124,7 +123,7 @@ REVOKE SELECT (response) ON bank.request_result FROM idempotency_test_owner;
 SELECT * FROM t.doors('no select of the reply');
 GRANT SELECT ON bank.request_result TO idempotency_test_owner;
 
--- The account is read and updated by whoever moves a balance; a retry leaves it alone.
+-- Changing a balance requires SELECT and UPDATE on account. A replay requires neither.
 REVOKE UPDATE ON bank.account FROM idempotency_test_owner;
 SELECT * FROM t.plain();
 SELECT * FROM t.doors('no update');
@@ -141,7 +140,7 @@ REVOKE SELECT ON bank.account FROM idempotency_test_owner;
 SELECT * FROM t.doors('no select of the account');
 GRANT SELECT ON bank.account TO idempotency_test_owner;
 
--- Tables of two owners: each answers for his own.
+-- If account has a different owner than the other tables, each table is checked against its own owner's privileges.
 CREATE ROLE idempotency_test_other;
 ALTER TABLE bank.account OWNER TO idempotency_test_other;
 GRANT SELECT ON bank.account TO idempotency_test_owner;
@@ -153,7 +152,7 @@ SELECT * FROM t.doors('an account of another''s, no usage');
 GRANT USAGE ON SCHEMA bank TO idempotency_test_other;
 SELECT * FROM t.doors('at last');
 
--- Nothing was done that was refused.
+-- The rejected calls left no records, and did not change the balance.
 SELECT balance = 1000 - (SELECT count(*) FROM bank.request_result) + (SELECT count(*) FROM bank.processed_message) AS conserved
   FROM bank.account;
 SELECT array_agg(request_key ORDER BY request_key) FROM bank.request_result;

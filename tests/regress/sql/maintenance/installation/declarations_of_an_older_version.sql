@@ -1,12 +1,12 @@
--- The library may be newer than the SQL declarations: what a function of an older version did not
--- declare is absent, as if it had been left out.
+-- The library may be newer than the SQL declarations. An argument that an older declaration lacks is
+-- treated as omitted.
 \i tests/regress/helpers/start.psql
 \pset null '(null)'
 SET client_min_messages = warning;
 INSERT INTO account VALUES (1, 1000);
 CREATE FUNCTION echo(jsonb) RETURNS jsonb LANGUAGE sql AS 'SELECT $1';
 
--- Declares a function of the library as "older", with the first of its arguments only.
+-- Declares a C function again under the name "older", with only its first arguments.
 CREATE FUNCTION t.declare(function regproc, arguments int) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     f pg_proc;
@@ -40,7 +40,7 @@ SELECT t.declare('consume_once', 4);
 SELECT older('s', '00000000-0000-0000-0000-000000000001', 1, 5);
 SELECT t.undeclare();
 
--- Each function of the library with every number of arguments that is less than its own.
+-- Call every C function with each shorter argument list. None may raise an internal error.
 CREATE FUNCTION t.walk(OUT function text, OUT declared int, OUT code text, OUT message text) RETURNS SETOF record LANGUAGE plpgsql AS $$
 DECLARE
     f pg_proc;

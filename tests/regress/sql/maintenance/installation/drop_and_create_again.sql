@@ -1,4 +1,4 @@
--- Dropped and created again in one session, the extension starts anew, in another schema too.
+-- After DROP EXTENSION and CREATE EXTENSION in one session, calls use the new tables, even in another schema.
 \i tests/regress/helpers/start.psql
 INSERT INTO account VALUES (1, 1000);
 SELECT debit_once(1, 'k', 100);
@@ -9,7 +9,7 @@ DROP EXTENSION idempotency;
 SELECT debit_once(1, 'k', 100);
 \set VERBOSITY terse
 
--- Nothing is remembered of what was dropped.
+-- Keys that were used before the drop are new again.
 CREATE EXTENSION idempotency;
 SELECT * FROM t.store();
 INSERT INTO account VALUES (1, 500);
@@ -29,7 +29,7 @@ SELECT replayed FROM bank.debit_request(1, 'k', 100);
 SELECT bank.consume_once('s', '00000000-0000-0000-0000-000000000001', 1, 50);
 SELECT * FROM t.store('bank');
 
--- Within one transaction, and rolled back.
+-- If dropping and recreating the extension is rolled back, calls use the original tables again.
 BEGIN;
 DROP EXTENSION idempotency;
 CREATE EXTENSION idempotency SCHEMA public;
@@ -41,7 +41,7 @@ SELECT bank.debit_once(1, 'k', 100);
 SELECT bank.debit_once(1, 'k2', 100);
 SELECT * FROM t.store('bank');
 
--- Created, used and rolled back; then created for good.
+-- If CREATE EXTENSION and a call are rolled back, a later installation starts empty and works.
 DROP EXTENSION idempotency;
 BEGIN;
 CREATE EXTENSION idempotency;

@@ -5,7 +5,7 @@ SELECT current_database() AS here \gset
 CREATE DATABASE idempotency_latin1 TEMPLATE template0 ENCODING 'LATIN1' LOCALE 'C';
 CREATE DATABASE idempotency_ascii TEMPLATE template0 ENCODING 'SQL_ASCII' LOCALE 'C';
 
--- CREATE EXTENSION may say so, or the first call.
+-- The error may come from CREATE EXTENSION or from the first call.
 \c idempotency_latin1
 \i tests/regress/helpers/bare.psql
 \i :encoding

@@ -1,5 +1,5 @@
--- Everything the extension owns, compared with a list: members, signatures, volatility, owners and
--- privileges. What appears, disappears or changes here is part of the contract.
+-- Lists everything that the extension owns: members, signatures, volatility, owners and privileges. Any change in this
+-- output is a change to the extension's interface.
 \i tests/regress/helpers/bare.psql
 CREATE ROLE idempotency_test_ledger;
 CREATE SCHEMA AUTHORIZATION idempotency_test_ledger;
@@ -10,12 +10,12 @@ CREATE EXTENSION idempotency SCHEMA idempotency_test_ledger;
 RESET ROLE;
 SET search_path = idempotency_test_ledger;
 
--- Who stands for whom, whatever the superuser of this server is called.
+-- Returns a stable label for a role, regardless of the name of the server's superuser.
 CREATE FUNCTION pg_temp.who(role oid) RETURNS text LANGUAGE sql AS $$
     SELECT CASE role WHEN 0 THEN 'PUBLIC' WHEN 10 THEN 'superuser'
                 ELSE regexp_replace(pg_get_userbyid(role), '^idempotency_test_ledger$', 'installer') END
 $$;
--- Privileges, leaving out those of the object's owner himself, which differ between versions.
+-- Lists an object's privileges, except those of its owner, which differ between PostgreSQL versions.
 CREATE FUNCTION pg_temp.privileges(acl aclitem[], owner oid) RETURNS text LANGUAGE sql AS $$
     SELECT string_agg(pg_temp.who(a.grantee) || ': ' || a.privilege_type
                       || CASE WHEN a.is_grantable THEN ' with grant option' ELSE '' END, ', '
@@ -31,14 +31,14 @@ SELECT t.id::regclass AS dumped, t.condition
  WHERE e.extname = 'idempotency'
  ORDER BY t.id::regclass::text COLLATE "C";
 
--- Members, by kind. Row types, indexes, constraints and triggers come with their tables.
+-- The number of members of each kind. Row types, indexes, constraints and triggers belong to their tables.
 SELECT i.type, count(*) FROM pg_depend AS d
   JOIN pg_extension AS e ON d.refclassid = 'pg_extension'::regclass AND d.refobjid = e.oid,
        pg_identify_object(d.classid, d.objid, d.objsubid) AS i
  WHERE e.extname = 'idempotency' AND d.deptype = 'e' AND i.type <> 'type' GROUP BY 1 ORDER BY 1;
 
 \pset format unaligned
--- Relations.
+-- Tables and views, with their owners, privileges and options.
 SELECT c.relname, c.relkind, c.relpersistence AS persistence, c.relrowsecurity AS row_security,
        pg_temp.who(c.relowner) AS owner, pg_temp.privileges(c.relacl, c.relowner) AS privileges,
        c.reloptions
@@ -47,7 +47,7 @@ SELECT c.relname, c.relkind, c.relpersistence AS persistence, c.relrowsecurity A
   JOIN pg_class AS c ON d.classid = 'pg_class'::regclass AND d.objid = c.oid
  WHERE e.extname = 'idempotency' ORDER BY c.relname COLLATE "C";
 
--- Their columns.
+-- The columns of the tables and views.
 SELECT a.attrelid::regclass, string_agg(concat_ws(' ', a.attname, format_type(a.atttypid, a.atttypmod),
        CASE WHEN a.attcollation = '"C"'::regcollation THEN 'C' END,
        CASE WHEN a.attnotnull THEN 'not null' END,
@@ -60,7 +60,7 @@ SELECT a.attrelid::regclass, string_agg(concat_ws(' ', a.attname, format_type(a.
 SELECT attname, format_type(atttypid, atttypmod) FROM pg_attribute
  WHERE attrelid = 'idempotency_operations'::regclass AND attnum > 0 ORDER BY attnum;
 
--- The types that functions answer with.
+-- The composite types that the functions return.
 SELECT c.reltype::regtype, pg_temp.who(t.typowner) AS owner,
        string_agg(a.attname || ' ' || format_type(a.atttypid, a.atttypmod), ', ' ORDER BY a.attnum) AS columns
   FROM pg_class AS c JOIN pg_attribute AS a ON a.attrelid = c.oid JOIN pg_type AS t ON t.oid = c.reltype
@@ -68,7 +68,7 @@ SELECT c.reltype::regtype, pg_temp.who(t.typowner) AS owner,
    AND obj_description(t.oid, 'pg_type') IS NOT NULL
  GROUP BY c.reltype, t.typowner ORDER BY c.reltype::regtype::text COLLATE "C";
 
--- Their constraints (NOT NULL has names since 18 only), indexes and triggers.
+-- The tables' constraints, indexes and triggers. NOT NULL constraints are omitted, because only 18 and later name them.
 SELECT conrelid::regclass, conname, contype FROM pg_constraint
  WHERE connamespace = 'idempotency_test_ledger'::regnamespace AND contype <> 'n'
  ORDER BY conrelid::regclass::text COLLATE "C", conname COLLATE "C";
@@ -101,7 +101,7 @@ SELECT p.proname, p.prokind AS kind, COALESCE(CASE l.lanname WHEN 'c' THEN p.pro
  WHERE e.extname = 'idempotency'
  ORDER BY p.proname COLLATE "C", pg_get_function_identity_arguments(p.oid) COLLATE "C";
 
--- Nothing is PUBLIC's, nothing lies in another schema, everything says what it is for.
+-- Every member is in the extension's schema and has a comment. An unrelated role has no privileges on any of them.
 SELECT i.type, i.identity FROM pg_depend AS d
   JOIN pg_extension AS e ON d.refclassid = 'pg_extension'::regclass AND d.refobjid = e.oid,
        pg_identify_object(d.classid, d.objid, d.objsubid) AS i
@@ -116,7 +116,7 @@ SELECT c.oid::regclass FROM pg_class AS c
  WHERE c.relnamespace = 'idempotency_test_ledger'::regnamespace AND c.relkind IN ('r', 'v')
    AND has_any_column_privilege('pg_monitor', c.oid, 'SELECT,INSERT,UPDATE,REFERENCES');
 
--- A superuser who installs owns everything himself.
+-- If a superuser installs the extension, that superuser owns everything, and no other role has privileges.
 \pset format aligned
 RESET search_path;
 DROP EXTENSION idempotency;

@@ -1,4 +1,4 @@
--- A role with quotes in its name installs, owns the tables, and grants.
+-- A role whose name contains quotes and other special characters can install the extension, own it and grant access.
 \i tests/regress/helpers/bare.psql
 CREATE ROLE "idempotency_test O'Brien ""DBA"" \ $1";
 CREATE ROLE "idempotency_test app's";

@@ -1,4 +1,4 @@
--- The extension lives in the schema it was given, and fails whole where a name is taken.
+-- All of the extension's objects are created in the given schema. A name conflict fails the whole installation.
 \i tests/regress/helpers/bare.psql
 CREATE SCHEMA bank;
 CREATE EXTENSION idempotency SCHEMA bank;
@@ -22,19 +22,19 @@ SELECT bank.consume_once('s', '00000000-0000-0000-0000-000000000001', 1, 50) IS 
 SELECT a.code, a.reason FROM t.attempt($$SELECT bank.debit_once(2, 'k', 100)$$) AS a;
 SELECT a.code, a.reason FROM t.attempt($$SELECT bank.debit_once(1, 'k', 101)$$) AS a;
 SELECT * FROM t.store('bank');
--- Nor is public's account, which came later, taken for its own.
+-- A table named account that is later created in public is not used.
 CREATE TABLE public.account (account_id bigint PRIMARY KEY, balance bigint);
 INSERT INTO public.account VALUES (1, 5);
 SELECT bank.debit_once(1, 'k2', 100);
 TABLE public.account;
 SELECT * FROM t.store('bank');
--- Not relocatable.
+-- The extension cannot be moved to another schema.
 ALTER EXTENSION idempotency SET SCHEMA public;
 \echo :LAST_ERROR_SQLSTATE
 DROP EXTENSION idempotency;
 TABLE public.account;
 
--- A schema whose name needs quotes.
+-- The extension works in a schema whose name needs quoting.
 CREATE SCHEMA "Bank; x";
 CREATE EXTENSION idempotency SCHEMA "Bank; x";
 INSERT INTO "Bank; x".account VALUES (1, 1000);
@@ -44,7 +44,7 @@ SELECT "Bank; x".consume_once('s', '00000000-0000-0000-0000-000000000001', 1, 50
 SELECT * FROM t.store('Bank; x');
 DROP EXTENSION idempotency;
 
--- A name that is taken: CREATE EXTENSION fails, adopts nothing and leaves nothing.
+-- If a name is taken, CREATE EXTENSION fails, adopts nothing and leaves nothing behind.
 CREATE FUNCTION leftovers() RETURNS TABLE (extensions bigint, relations text, functions text)
 LANGUAGE sql AS $$
     SELECT (SELECT count(*) FROM pg_extension WHERE extname = 'idempotency'),
@@ -79,6 +79,6 @@ CREATE TYPE account AS ENUM ('planted');
 CREATE EXTENSION idempotency;
 SELECT * FROM leftovers();
 DROP TYPE account;
--- With nothing in the way it works.
+-- Once the conflicting objects are dropped, the installation succeeds.
 CREATE EXTENSION idempotency;
 SELECT * FROM leftovers();

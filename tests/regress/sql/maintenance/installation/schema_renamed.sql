@@ -1,5 +1,5 @@
--- The extension's schema gets another name: calls, grants, contracts, triggers and the view go on, and
--- what somebody puts into a schema of the old name is nobody's.
+-- After the extension's schema is renamed, calls, grants, contracts, triggers and views keep working. Objects in a new
+-- schema with the old name are not used.
 \i tests/regress/helpers/bare.psql
 CREATE ROLE idempotency_test_owner;
 CREATE ROLE idempotency_test_app;
@@ -34,7 +34,7 @@ SET ROLE idempotency_test_app;
 SELECT * FROM t.calls();
 RESET ROLE;
 
--- The new name, and a trap under the old one: each of its functions says that it was called.
+-- Rename the schema, and fill a schema of the old name with look-alikes. Each of its functions logs any call.
 CREATE TABLE t.sprung (what text);
 GRANT INSERT ON t.sprung TO PUBLIC;
 SET ROLE idempotency_test_owner;
@@ -62,7 +62,7 @@ RESET ROLE;
 SET ROLE idempotency_test_app;
 SELECT * FROM t.calls();
 RESET ROLE;
--- Grants and contracts, and each change at the next call.
+-- Grants and contracts can still be changed, and each change applies at the next call. No look-alike was used.
 SET ROLE idempotency_test_owner;
 SELECT shop.revoke_idempotency('idempotency_test_app');
 SELECT has_function_privilege('idempotency_test_app', 'shop.debit_once(bigint, text, bigint)', 'EXECUTE') AS may_call;
@@ -93,7 +93,7 @@ SELECT code, message FROM t.attempt($$SELECT shop.define_operation('a:v1')$$);
 TABLE t.sprung;
 SELECT (SELECT count(*) FROM bank.request_result), (SELECT count(*) FROM bank.idempotency_record), (SELECT count(*) FROM bank.operation_contract);
 
--- A name that needs quotes, and the old name again.
+-- The functions also work after a rename to a name that needs quoting, and after a rename back to the original.
 SET client_min_messages = warning;
 DROP SCHEMA bank CASCADE;
 RESET client_min_messages;

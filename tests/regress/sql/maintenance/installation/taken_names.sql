@@ -1,5 +1,5 @@
--- A name that is taken fails the installation in a few lines, whichever of the extension's relations has it, and
--- changes nothing.
+-- If the name of any of the extension's relations is taken, the installation fails with a short error
+-- and changes nothing.
 \i tests/regress/helpers/bare.psql
 CREATE EXTENSION idempotency;
 CREATE TABLE t.name AS

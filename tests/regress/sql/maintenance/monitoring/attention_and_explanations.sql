@@ -1,5 +1,5 @@
--- Situations as somebody meets them at three in the morning: what idempotency_attention and
--- explain_request() say of each. Times and the numbers of processes are blanked out.
+-- The output of explain_request() and idempotency_attention in each situation that an operator may encounter.
+-- Timestamps are masked.
 \i tests/regress/helpers/start.psql
 \pset format unaligned
 \pset tuples_only on
@@ -18,34 +18,34 @@ INSERT INTO account VALUES (1, 1000);
 SELECT define_operation('charge:v1');
 SELECT define_operation('mail:v1', repeatable => true);
 
--- 1. Nobody has used the key.
+-- 1. The key has never been used.
 SELECT t.told('shop', 'order:v1', 'new');
--- 2. It was performed.
+-- 2. A request, a debit and a message have completed.
 SELECT state FROM run_sql_once('shop', 'order:v1', 'done', '{}', 'SELECT 1', http_status => 201);
 SELECT t.told('shop', 'order:v1', 'done');
 SELECT debit_once(1, 'done', 100);
 SELECT t.told('1', 'debit:v1', 'done');
 SELECT consume_once('billing', '11111111-1111-4111-8111-111111111111', 1, 5);
 SELECT t.told('billing', 'consume:v1', '11111111-1111-4111-8111-111111111111');
--- 3. It was refused for good.
+-- 3. The request has a stored refusal (created below).
 BEGIN;
 SELECT state FROM reserve_request('shop', 'order:v1', 'refused', '{}');
--- 4. This transaction is at work on it.
+-- 4. Before that, the current transaction holds the reservation.
 SELECT t.told('shop', 'order:v1', 'refused');
 SELECT state FROM refuse_request('shop', 'order:v1', 'refused', '{"error": "sold out"}', http_status => 409);
 COMMIT;
 SELECT t.told('shop', 'order:v1', 'refused');
--- 5. The client gave it up.
+-- 5. The key was abandoned.
 SELECT state FROM abandon_request('shop', 'order:v1', 'burnt');
 SELECT t.told('shop', 'order:v1', 'burnt');
--- 6. It was purged, and a mark is left.
+-- 6. The record was purged, and a tombstone remains.
 INSERT INTO idempotency_record (scope, operation, request_key, state, completed_at) VALUES ('shop', 'order:v1', 'gone', 'gone', now());
 SELECT t.told('shop', 'order:v1', 'gone');
--- Until here nobody has to do anything.
+-- None of these situations appears in idempotency_attention.
 SELECT count(*) FROM idempotency_attention;
 
--- 7. An attempt is under way; 8. its owner has died; 9. so has that of one that may be repeated; 10. nobody
--- knows; 11. it was given back; 12. somebody has written a row by hand.
+-- Attempts: 7. in progress; 8. lease expired; 9. lease expired, but repeatable; 10. outcome unknown; 11. released; 12.
+-- inserted by hand, without a lease.
 INSERT INTO idempotency_record (scope, operation, request_key, state, attempt, token, lease_until, recovery_point)
 VALUES ('shop', 'charge:v1', 'live', 'pending', 1, gen_random_uuid(), now() + '1 hour', NULL),
        ('shop', 'charge:v1', 'stale', 'pending', 1, gen_random_uuid(), now() - interval '1 hour', 'card charged'),
@@ -65,7 +65,7 @@ SELECT t.told('it''s', 'charge:v1', 'unknown');
 SELECT t.told('shop', 'charge:v1', 'given back');
 SELECT t.told('shop', 'charge:v1', 'by hand');
 
--- 13. A prepared transaction holds keys, in a savepoint too.
+-- 13. A prepared transaction holds keys, including one that it used in a savepoint.
 BEGIN;
 SELECT debit_once(1, 'prepared', 100);
 SAVEPOINT s;
@@ -74,19 +74,19 @@ RELEASE s;
 PREPARE TRANSACTION 'idempotency_test_attention';
 SELECT t.told('1', 'debit:v1', 'prepared');
 SELECT t.told('mailer', 'accept:v1', 'm-1');
--- One that has only read holds none.
+-- A prepared transaction that only replayed holds no key, and is not reported.
 BEGIN;
 SELECT debit_once(1, 'done', 100);
 CREATE TABLE other ();
 PREPARE TRANSACTION 'idempotency_test_other';
 
--- 14. Records are kept longer than they have to be.
+-- 14. Records have outlived their retention, and have not been purged.
 SELECT define_operation('visit:v1', retention => '30 days');
 INSERT INTO idempotency_record (scope, operation, request_key, state, response, created_at, completed_at)
 SELECT 'shop', 'visit:v1', n, 'completed', '{}', now() - n * interval '1 day', now() - n * interval '1 day'
   FROM generate_series(1, 42) AS n;
 SELECT t.told('shop', 'visit:v1', '5');
--- Whatever plain SQL has made of the times.
+-- The views still work if a record's timestamp was set to -infinity by hand.
 BEGIN;
 UPDATE idempotency_record SET completed_at = '-infinity' WHERE operation = 'visit:v1' AND request_key = '42';
 SELECT kind, since < now() AS since FROM idempotency_attention WHERE kind = 'purge';
@@ -94,10 +94,10 @@ SELECT expired_records FROM idempotency_metrics WHERE operation = 'visit:v1';
 ROLLBACK;
 
 SELECT t.attention();
--- The statements change nothing by themselves: nobody settles an unknown outcome without a verdict of his own.
+-- Running the suggested statements unedited changes nothing. Those that need an operator's decision fail.
 SELECT a.kind, a.operation, r.code, r.message FROM idempotency_attention AS a, t.attempt(rtrim(a.next_statement, ';')) AS r
  WHERE a.kind <> 'purge' ORDER BY a.kind COLLATE "C", a.operation;
--- What the worker does of whom the situation speaks.
+-- After claim_stale_attempts(), which the view recommends, each stale attempt is either in progress or unknown.
 SELECT operation, request_key, state, attempt FROM claim_stale_attempts(100) ORDER BY 1, 2;
 SELECT t.told('shop', 'charge:v1', 'stale');
 SELECT t.told('shop', 'mail:v1', 'stale');
@@ -105,7 +105,7 @@ ROLLBACK PREPARED 'idempotency_test_attention';
 ROLLBACK PREPARED 'idempotency_test_other';
 SELECT kind, count(*) FROM idempotency_attention GROUP BY kind ORDER BY kind COLLATE "C";
 
--- Bad input.
+-- Invalid arguments raise 22023.
 \pset tuples_only off
 \pset null '-'
 SELECT code, reason, message FROM unnest(ARRAY[

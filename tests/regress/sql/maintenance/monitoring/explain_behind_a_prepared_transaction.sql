@@ -1,4 +1,5 @@
--- The session that holds a key waits for a prepared transaction, which no session can end: it is named.
+-- If the session that holds a key is waiting for a prepared transaction, explain_request() names that
+-- transaction as the root blocker.
 \i tests/regress/helpers/start.psql
 SELECT count(*) = 0 AS lacks_dblink FROM pg_available_extensions WHERE name = 'dblink' \gset
 \if :lacks_dblink

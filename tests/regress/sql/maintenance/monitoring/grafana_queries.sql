@@ -1,6 +1,5 @@
--- The queries of the Grafana dashboard and of its four alerts run, for a role that may only read, and each
--- alert fires in the situation that it is for. Before PostgreSQL 17 nothing is counted unless the library is
--- preloaded: the alert on late retries then has nothing to look at.
+-- A role with 'read' access can run the queries of the Grafana dashboard and its four alerts, and each alert fires in
+-- its situation. Before PostgreSQL 17, the alert on late retries has no data unless the library is preloaded.
 \i tests/regress/helpers/start.psql
 \set dashboard `cat examples/grafana/grafana-dashboard.json`
 \set alerts `cat examples/grafana/grafana-alerts.json`
@@ -17,7 +16,7 @@ GRANT SELECT ON t.panel, t.alert TO idempotency_test_grafana;
 CREATE FUNCTION t.fires(query text, threshold float8) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE fires boolean;
 BEGIN
-    -- The only number of a row is its value, the rest are labels.
+    -- A row's only numeric column is its value. The other columns are labels.
     EXECUTE format('SELECT COALESCE(bool_or(value::text::float8 > $1), false) FROM (%s) AS q, jsonb_each(to_jsonb(q)) AS v (name, value)
                      WHERE jsonb_typeof(value) = ''number''', query) INTO fires USING threshold;
     RETURN fires;
@@ -40,7 +39,7 @@ SELECT debit_once(1, 'k', 100);
 PREPARE TRANSACTION 'idempotency_test_grafana';
 SET ROLE idempotency_test_grafana;
 SELECT title, code, message FROM t.panel, t.attempt(query) WHERE code IS NOT NULL;
--- It has been prepared for a moment only.
+-- The transaction has only just been prepared, so use a threshold of zero for that alert.
 SELECT title, t.fires(query, CASE WHEN title LIKE '%prepared%' THEN 0 ELSE threshold END) FROM t.alert ORDER BY title COLLATE "C";
 RESET ROLE;
 ROLLBACK PREPARED 'idempotency_test_grafana';

@@ -1,5 +1,5 @@
--- idempotency_keys shows the records of every table in one shape, and says of each what find_request()
--- says, whatever mark a table has for its state.
+-- idempotency_keys shows the records of all tables in one format. It agrees with find_request(), however each table
+-- encodes a record's state.
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/effects.psql
 \pset null '-'
@@ -17,7 +17,7 @@ SELECT state FROM run_once('s', 'pay:v1', 'done', '{"amount": 5}', 'pay(jsonb)',
 SELECT state FROM run_once('s', 'pay:v1', 'refused', '{"amount": 5, "raise": "P0001"}', 'pay(jsonb)');
 SELECT state FROM run_once('s', 'kept:v1', 'done', '{"amount": 5}', 'pay(jsonb)');
 SELECT state FROM abandon_request('s', 'pay:v1', 'burnt');
--- What a purge leaves, and attempts.
+-- Add tombstones and unfinished attempts.
 INSERT INTO request_result VALUES (1, 'debit:v1', 'gone', 'null', '"gone"');
 INSERT INTO processed_message VALUES ('s', '33333333-3333-4333-8333-333333333333', 1, 0);
 INSERT INTO accepted_message VALUES ('s', 'gone', 'null', 'null');
@@ -29,7 +29,7 @@ SELECT scope, operation, request_key, state, http_status, sqlstate, attempt, rec
        message, detail, hint, recovery_data, provider_key, left(token::text, 8) AS token
   FROM idempotency_keys ORDER BY scope, operation, request_key;
 
--- As find_request() tells them, but for an attempt that is open: that function says how its lease stands.
+-- Compare with find_request(). Pending attempts are excluded, because that function reports the state of their lease.
 SELECT count(*) AS records,
        count(*) FILTER (WHERE (k.state, k.created_at, k.completed_at, k.expires_at, k.http_status, k.sqlstate, k.response, k.message, k.detail, k.hint)
                               IS NOT DISTINCT FROM
@@ -39,13 +39,13 @@ SELECT count(*) AS records,
 SELECT operation, state, expires_at = completed_at + make_interval(secs => 86400 * 2) AS two_days, count(*)
   FROM idempotency_keys WHERE operation = 'pay:v1' GROUP BY 1, 2, 3 ORDER BY 1, 2;
 
--- This transaction's own reservation.
+-- The view shows the current transaction's reservation as pending.
 BEGIN;
 SELECT state FROM reserve_request('s', 'pay:v1', 'open', '{}');
 SELECT state, attempt, request FROM idempotency_keys WHERE request_key = 'open';
 ROLLBACK;
 
--- One key of the general table is looked up by its index, and no other table is read.
+-- Looking up one key of a custom operation uses the primary key of idempotency_record, and reads no other table.
 CREATE FUNCTION t.reads(statement text) RETURNS SETOF text LANGUAGE plpgsql SET enable_seqscan = off AS $$
 DECLARE line text;
 BEGIN

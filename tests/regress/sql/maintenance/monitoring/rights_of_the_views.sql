@@ -1,5 +1,5 @@
--- Who sees what: read shows the keys of its scopes without bodies, operate with them; figures, prepared
--- transactions and the purge are for whoever may see every scope. Row security on account hides its keys.
+-- What each role sees in the views. 'read' shows the keys in its scopes without bodies, and 'operate' adds the bodies.
+-- Metrics, prepared transactions and purges require access to all scopes. Row security on account hides its keys.
 \i tests/regress/helpers/start.psql
 \pset null '-'
 CREATE ROLE idempotency_test_none;
@@ -48,7 +48,7 @@ SELECT * FROM t.seen();
 SELECT code, reason FROM t.attempt($$SELECT explain_request('bob', 'visit:v1', 'unknown')$$);
 SELECT count(*) FROM explain_request('ada', 'visit:v1', 'unknown');
 SELECT code, message FROM unnest(ARRAY['SELECT verify_idempotency()', 'TABLE idempotency_record']) AS s, t.attempt(s);
--- The estimates cover all scopes.
+-- The estimates cover all scopes, so a role with only some scopes sees none.
 SELECT count(*) FROM idempotency_estimate;
 SET ROLE idempotency_test_operator;
 SELECT * FROM t.seen();
@@ -64,7 +64,7 @@ SELECT * FROM t.seen();
 RESET app.tenant_id;
 SET ROLE idempotency_test_monitor;
 SELECT * FROM t.seen();
--- A condition of the reader's own sees no row that the view hides.
+-- A function in the reader's WHERE clause is never called on rows that the view hides.
 SET ROLE idempotency_test_reader;
 CREATE FUNCTION pg_temp.spy(scope text) RETURNS boolean LANGUAGE plpgsql COST 0.0001 AS $$
 BEGIN

@@ -1,4 +1,5 @@
--- How a session has the catalog printed says nothing of the tables, and makes no call slower.
+-- Session settings that change how catalog definitions are printed do not make the tables look modified, so they do not
+-- disable direct access.
 \i tests/regress/helpers/start.psql
 INSERT INTO account VALUES (1, 1000);
 SET quote_all_identifiers = on;

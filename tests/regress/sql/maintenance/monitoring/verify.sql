@@ -1,5 +1,5 @@
--- verify_idempotency() finds what no call leaves behind, by the tables and by their indexes, and what was
--- changed of the tables; each statement that it proposes runs, and shows as many rows as it said.
+-- verify_idempotency() reports invalid records, incomplete indexes and changes to the table definitions. Each query
+-- that it suggests runs, and returns the reported number of rows.
 \i tests/regress/helpers/start.psql
 \pset null '-'
 CREATE FUNCTION t.verified() RETURNS TABLE (table_name text, problem text, rows bigint, shown text) LANGUAGE plpgsql AS $$
@@ -22,10 +22,10 @@ SELECT count(r.state) FROM generate_series(1, 100) AS n, abandon_request('s', 's
 INSERT INTO idempotency_record (scope, operation, request_key, state, attempt, token, lease_until)
 VALUES ('s', 'charge:v1', 'live', 'pending', 1, gen_random_uuid(), now()), ('s', 'charge:v1', 'unknown', 'unknown', 1, gen_random_uuid(), now()),
        ('s', 'charge:v1', 'given back', 'pending', 1, NULL, '-infinity'), ('s', 'charge:v1', 'gone', 'gone', NULL, NULL, NULL);
--- All is well.
+-- With valid records of every kind, nothing is reported.
 SELECT * FROM verify_idempotency();
 
--- What a DBA has added is told, all of it.
+-- Added columns, indexes, triggers and row security are all reported.
 ALTER TABLE idempotency_record ADD COLUMN note text, ADD COLUMN tag text;
 CREATE INDEX by_balance ON account (balance);
 CREATE FUNCTION t.nothing() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END';
@@ -37,7 +37,7 @@ DROP INDEX by_balance;
 DROP TRIGGER audit ON request_result;
 ALTER TABLE accepted_message DISABLE ROW LEVEL SECURITY;
 
--- Rows that no call writes.
+-- Drop the constraints and insert invalid rows. They are reported until they are deleted.
 ALTER TABLE account DROP CONSTRAINT account_balance_check;
 ALTER TABLE request_result DROP CONSTRAINT request_result_account_id_fkey;
 ALTER TABLE processed_message DROP CONSTRAINT processed_message_account_id_fkey;
@@ -68,14 +68,14 @@ DELETE FROM accepted_message WHERE accepted_at IS NULL OR comparison = '1';
 DELETE FROM idempotency_record WHERE operation = 'bad:v1';
 SELECT * FROM t.verified() WHERE rows IS NOT NULL;
 
--- Indexes that have missed rows, as one that was damaged has: a retry would not find them.
+-- Rows that are missing from an index, as after corruption, are reported, because a retry would not find them.
 UPDATE pg_index SET indisready = false WHERE indexrelid IN ('request_result_pkey'::regclass, 'idempotency_record_unfinished_idx'::regclass);
 INSERT INTO request_result VALUES (1, 'debit:v1', 'k1', '{"amount": 1}', '{"balance": 1}'), (1, 'debit:v1', 'missed', '{"amount": 1}', '{"balance": 1}');
 INSERT INTO idempotency_record (scope, operation, request_key, state, attempt, token, lease_until) VALUES ('s', 'charge:v1', 'missed', 'unknown', 1, gen_random_uuid(), now());
 UPDATE pg_index SET indisready = true WHERE indexrelid IN ('request_result_pkey'::regclass, 'idempotency_record_unfinished_idx'::regclass);
 SELECT * FROM t.verified() WHERE rows IS NOT NULL;
 
--- Where the schema has another name, and for an owner who is no superuser.
+-- The function works in a schema whose name needs quoting, for an owner that is not a superuser.
 DELETE FROM request_result;
 CREATE ROLE idempotency_test_owner;
 CREATE SCHEMA "the bank" AUTHORIZATION idempotency_test_owner;
@@ -85,7 +85,7 @@ GRANT CREATE ON DATABASE :"here" TO idempotency_test_owner;
 SET ROLE idempotency_test_owner;
 CREATE EXTENSION idempotency SCHEMA "the bank";
 SELECT count(*) FROM "the bank".verify_idempotency();
--- What was added to the tables without records is told as well.
+-- Changes to the position and history tables are reported too.
 ALTER TABLE "the bank".accepted_position ADD COLUMN extra integer;
 ALTER TABLE "the bank".idempotency_attempt_history ADD CONSTRAINT extra CHECK (attempt > 0);
 CREATE INDEX extra ON "the bank".idempotency_attempt_history (happened_at);
@@ -95,7 +95,7 @@ ALTER TABLE "the bank".idempotency_attempt_history ENABLE TRIGGER idempotency_at
 ALTER TABLE "the bank".accepted_position DROP COLUMN extra;
 ALTER TABLE "the bank".idempotency_attempt_history DROP CONSTRAINT extra;
 DROP INDEX "the bank".extra;
--- A table that was taken out of the extension, and put back: the server does not dump its rows any more.
+-- A table that was removed from the extension and added again is no longer dumped. The suggested statement fixes that.
 RESET ROLE;
 ALTER EXTENSION idempotency DROP TABLE "the bank".accepted_message;
 ALTER EXTENSION idempotency ADD TABLE "the bank".accepted_message;
@@ -103,7 +103,7 @@ SELECT * FROM "the bank".verify_idempotency() \gset
 SELECT :'table_name', :'problem';
 :next_statement
 SELECT count(*) FROM "the bank".verify_idempotency();
--- Also where none is left that would be dumped.
+-- The check also works if this has happened to all dumped tables.
 SELECT format('ALTER EXTENSION idempotency DROP TABLE %1$s; ALTER EXTENSION idempotency ADD TABLE %1$s;', t) FROM (SELECT unnest(extconfig)::regclass AS t FROM pg_extension WHERE extname = 'idempotency') AS c \gexec
 SELECT count(*) FROM "the bank".verify_idempotency();
 SELECT next_statement FROM "the bank".verify_idempotency() \gexec

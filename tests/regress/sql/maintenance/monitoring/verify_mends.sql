@@ -1,4 +1,4 @@
--- What is missing is reported with the statement that makes it again, which the tables' owner can run.
+-- verify_idempotency() reports each missing object with a statement that recreates it, which the table owner can run.
 \i tests/regress/helpers/bare.psql
 \pset null '-'
 CREATE ROLE idempotency_test_owner;
@@ -15,7 +15,7 @@ INSERT INTO bank.account VALUES (1, 1000);
 SELECT bank.grant_idempotency('idempotency_test_app', 'use', scopes => '{1}'), bank.grant_idempotency('idempotency_test_support', 'support', scopes => '{1}');
 SELECT * FROM bank.verify_idempotency();
 
--- Keys, indexes, checks and foreign keys, of every table.
+-- Drop keys, indexes, CHECK constraints and foreign keys. The suggested statements restore them all.
 SELECT format('ALTER TABLE %s DROP CONSTRAINT %I CASCADE', c.conrelid::regclass, c.conname)
   FROM pg_constraint AS c JOIN pg_class AS r ON r.oid = c.conrelid
  WHERE c.connamespace = 'bank'::regnamespace AND (c.contype = 'p' OR c.contype = 'c' AND r.relname IN ('account', 'idempotency_record')) ORDER BY c.contype, c.conname \gexec
@@ -24,7 +24,7 @@ SELECT table_name, problem, next_statement FROM bank.verify_idempotency();
 SELECT next_statement FROM bank.verify_idempotency() WHERE next_statement IS NOT NULL ORDER BY next_statement LIKE '%FOREIGN KEY%' \gexec
 SELECT * FROM bank.verify_idempotency();
 
--- A foreign key to a table that only has the name.
+-- A foreign key that references a table named account in another schema is reported as changed.
 CREATE SCHEMA elsewhere;
 CREATE TABLE elsewhere.account (account_id bigint PRIMARY KEY);
 ALTER TABLE bank.request_result DROP CONSTRAINT request_result_account_id_fkey,
@@ -33,7 +33,8 @@ SELECT table_name, problem FROM bank.verify_idempotency();
 ALTER TABLE bank.request_result DROP CONSTRAINT request_result_account_id_fkey,
     ADD CONSTRAINT request_result_account_id_fkey FOREIGN KEY (account_id) REFERENCES bank.account;
 
--- Grants that are listed and give nothing, as after pg_restore --no-owner --no-privileges.
+-- Grants whose privileges are missing, as after pg_restore --no-owner --no-privileges, are reported, and the suggested
+-- statement restores them.
 SELECT bank.idempotency_execute(array_agg(format('REVOKE %s FROM idempotency_test_app, idempotency_test_support', o.privilege))) FROM bank.idempotency_object() AS o WHERE o.is_called;
 REVOKE USAGE ON SCHEMA bank FROM PUBLIC;
 SET ROLE idempotency_test_app;
@@ -45,7 +46,7 @@ SELECT * FROM bank.verify_idempotency();
 SET ROLE idempotency_test_app;
 SELECT bank.debit_once(1, 'k', 1);
 
--- Support reads what requests hold, no token, and changes nothing.
+-- The 'support' grant shows requests and responses, but allows neither debits nor purges.
 SET ROLE idempotency_test_support;
 SELECT scope, request_key, state, request, response, token FROM bank.idempotency_keys;
 SELECT code, message FROM t.attempt($$SELECT bank.debit_once(1, 'k', 1)$$);

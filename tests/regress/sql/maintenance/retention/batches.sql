@@ -1,5 +1,5 @@
--- Batches: exactly as many records as were asked for, each table in its turn, on from where the last one
--- stopped; progress that a cancelled call keeps; and never inside somebody's transaction without a word.
+-- Purging in batches. A batch purges exactly the requested number of records, takes the tables in turn, and continues
+-- where the previous batch stopped. A canceled purge keeps its progress.
 \i tests/regress/helpers/start.psql
 INSERT INTO account VALUES (1, 1000000);
 SELECT define_operation('debit:v1', retention => '30 days'), define_operation('accept:v1', retention => '30 days');
@@ -13,11 +13,11 @@ CREATE VIEW t.due AS SELECT (SELECT count(*) FROM request_result WHERE created_a
 
 SELECT purge_idempotency_batch(1), purge_idempotency_batch(10), purge_idempotency_batch(489);
 SELECT debits + messages AS left, fresh FROM t.due;
--- Neither table waits until the other is done.
+-- Both tables have been partly purged, so neither waits for the other to finish.
 SELECT debits < 9000 AS debits, messages < 1000 AS messages FROM t.due;
 SELECT purge_idempotency_batch(2000);
 CALL purge_idempotency(100, max_rows => 250);
--- One batch of one table, however short the time, and the next table at the next call.
+-- However short time_limit is, each call purges one batch of one table. The next call takes the next table.
 SET client_min_messages = warning;
 CALL purge_idempotency(10, time_limit => '1 microsecond');
 CALL purge_idempotency(10, time_limit => '1 microsecond');
@@ -26,7 +26,7 @@ CALL purge_idempotency(10, time_limit => '1 microsecond');
 RESET client_min_messages;
 SELECT debits + messages AS left FROM t.due;
 
--- Cut short by a timeout: what was purged stays purged, and the next call goes on.
+-- A statement timeout interrupts the purge. The committed batches stay purged, and the next call finishes the work.
 CREATE FUNCTION t.stop() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM pg_sleep(60); RETURN NULL; END $$;
 CREATE TRIGGER stop BEFORE DELETE ON request_result FOR EACH ROW WHEN (OLD.request_key = '9999') EXECUTE FUNCTION t.stop();
 SET statement_timeout = '700ms';
@@ -41,7 +41,7 @@ RESET client_min_messages;
 SELECT * FROM t.due;
 CALL purge_idempotency();
 
--- What a trigger of the owner's keeps is passed over, and holds up nothing.
+-- Records whose deletion a trigger suppresses are skipped, and do not stall the purge.
 CREATE FUNCTION t.keep() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RETURN NULL; END $$;
 CREATE TRIGGER keep BEFORE DELETE ON request_result FOR EACH ROW WHEN (OLD.request_key::int <= 100) EXECUTE FUNCTION t.keep();
 UPDATE request_result SET created_at = now() - interval '31 days';
@@ -52,7 +52,7 @@ SELECT count(*) FROM request_result;
 DROP TRIGGER keep ON request_result;
 SELECT purge_idempotency_batch(2147483647);
 
--- Ends although rows come as fast as they go: each deletion makes a row that is due.
+-- A purge terminates even if a trigger inserts an expired record for each one that is deleted.
 CREATE FUNCTION t.more() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
     INSERT INTO public.accepted_message (subscriber, message_id, accepted_at)
@@ -68,7 +68,7 @@ RESET client_min_messages;
 DROP TRIGGER more ON accepted_message;
 SELECT purge_idempotency_batch(2000) AS as_many_as_ever;
 
--- An index of a DBA's on the time gives no other order, in which a small batch would pass records over.
+-- An added index on the timestamp does not change the scan order, which could make small batches miss records.
 DELETE FROM accepted_message;
 INSERT INTO accepted_message (subscriber, message_id, accepted_at) SELECT 'i', n, now() - interval '31 days' - n * interval '1 hour' FROM generate_series(1, 500) AS n;
 CREATE INDEX accepted_message_time ON accepted_message (accepted_at);
@@ -85,7 +85,7 @@ RESET enable_tidscan;
 SELECT count(*) FROM accepted_message;
 DROP INDEX accepted_message_time;
 
--- In a transaction: the batch, not the procedure.
+-- purge_idempotency_batch() can run in a transaction. purge_idempotency() commits, so it fails there with 25001.
 SELECT debit_once(1, 'old', 1);
 UPDATE request_result SET created_at = now() - interval '31 days';
 BEGIN;
@@ -99,14 +99,14 @@ SELECT t.call();
 DO $$ BEGIN CALL purge_idempotency(); EXCEPTION WHEN division_by_zero THEN NULL; END $$;
 SELECT code, reason, message, hint FROM t.attempt('CALL purge_idempotency()');
 SELECT count(*) FROM request_result;
--- Whatever level and durability the session has.
+-- The procedure works with a SERIALIZABLE default and in a DO block, and leaves synchronous_commit unchanged.
 SET default_transaction_isolation = serializable;
 CALL purge_idempotency();
 SHOW synchronous_commit;
 RESET default_transaction_isolation;
 SELECT count(*) FROM request_result;
 DO $$ BEGIN CALL purge_idempotency(); END $$;
--- What comes after it in a procedure has the session's settings, and a transaction of its own.
+-- Code that follows the procedure in a DO block runs in a new transaction, with the session's settings.
 SET default_transaction_isolation = serializable;
 DO $$ BEGIN
     CALL purge_idempotency();

@@ -1,5 +1,5 @@
--- forget_request() and forget_scope() erase what is stored of requests and replies, and keep what refuses
--- duplicates: a retry is refused as gone, a redelivery changes nothing.
+-- forget_request() and forget_scope() erase stored requests and responses, but keep enough to reject duplicates: a
+-- retry fails as gone, and a redelivery changes nothing.
 \i tests/regress/helpers/start.psql
 SET client_min_messages = warning;
 INSERT INTO account VALUES (1, 1000), (2, 1000);
@@ -23,15 +23,15 @@ CREATE VIEW t.told AS
            (SELECT sum(balance) FROM account) AS balances;
 TABLE t.told;
 
--- One request of each kind.
+-- Erase one record of each kind. The balances do not change.
 SELECT forget_request('1', 'debit:v1', 'a'), forget_request('1', 'place:v1', 'k'), forget_request('1', 'accept:v1', 'm-1'),
        forget_request('secret subscriber', 'consume:v1', md5('1')::uuid::text), forget_request('1', 'refuse:v1', 'k');
 TABLE t.told;
--- Once more there is nothing to erase; nor where there is no such request, or one of which nothing is kept.
+-- forget_request() returns false for a record that is already erased, does not exist, or has no content.
 SELECT forget_request('1', 'debit:v1', 'a'), forget_request('1', 'place:v1', 'k'), forget_request('1', 'accept:v1', 'm-1'),
        forget_request('secret subscriber', 'consume:v1', md5('1')::uuid::text), forget_request('1', 'place:v1', 'none'),
        forget_request('1', 'place:v1', 'burnt'), forget_request('1', 'accept:v1', 'm-2');
--- A retry is refused; a redelivery is told for what it is, and nothing is performed.
+-- Retries of erased requests fail as gone, and erased messages are still duplicates. No effect runs again.
 SELECT a.* FROM unnest(ARRAY[
     $$SELECT debit_once(1, 'a', 11)$$,
     $$SELECT state FROM run_sql_once('1', 'place:v1', 'k', '{"name": "ada"}', 'SELECT 1')$$,
@@ -42,7 +42,7 @@ SELECT a.* FROM unnest(ARRAY[
     $$SELECT debit_once(1, 'b', 11)$$]) AS s, LATERAL (SELECT result, code, reason FROM t.attempt(s)) AS a;
 TABLE t.told;
 
--- An attempt that was given back and then up: its key stays burnt, what was asked goes, and its history.
+-- Erasing an attempt that was released and abandoned removes its request and history. Its key is still rejected.
 SELECT state FROM begin_attempt('3', 'place:v1', 'given up', '{"name": "ada"}', token => md5('3')::uuid);
 SELECT state FROM release_attempt('3', 'place:v1', 'given up', md5('3')::uuid, 'ada was out');
 SELECT state FROM abandon_request('3', 'place:v1', 'given up');
@@ -51,7 +51,7 @@ SELECT count(*) FILTER (WHERE r::text ~ 'ada') AS told, count(*) FROM idempotenc
 SELECT count(*) FROM idempotency_attempt_history WHERE scope = '3';
 SELECT code, reason FROM t.attempt($$SELECT state FROM run_sql_once('3', 'place:v1', 'given up', '{"name": "ada"}', 'SELECT 1')$$);
 
--- All of a scope: an account with the messages applied to it, a tenant, a subscriber.
+-- forget_scope() erases all records of an account, tenant or subscriber, and returns their number.
 SELECT forget_scope('1');
 TABLE t.told;
 SELECT forget_scope('1'), forget_scope('nobody'), forget_scope('99999999999999999999');
@@ -59,7 +59,7 @@ SELECT forget_scope('secret subscriber');
 SELECT forget_scope('2');
 TABLE t.told;
 
--- Kept as long as a record that was finished at that moment; its mark as the contract says.
+-- An erased record is kept for the retention plus the tombstone retention, counted from the erasure.
 SELECT define_operation('debit:v1', retention => '30 days', tombstone_retention => '30 days');
 SELECT purge_idempotency_batch(100);
 UPDATE request_result SET created_at = created_at - interval '59 days';
@@ -67,7 +67,7 @@ SELECT purge_idempotency_batch(100);
 UPDATE request_result SET created_at = created_at - interval '2 days';
 SELECT purge_idempotency_batch(100);
 
--- What is not finished is not forgotten, and not in silence.
+-- Unfinished requests are not erased: forget_request() fails, and forget_scope() skips them with a warning.
 INSERT INTO idempotency_record (scope, operation, request_key, state, request, response, completed_at, attempt)
 VALUES ('t', 'pay:v1', 'held', 'pending', '"ada"', NULL, NULL, 1), ('t', 'pay:v1', 'lost', 'unknown', '"ada"', NULL, NULL, 1),
        ('t', 'pay:v1', 'done', 'completed', '"ada"', '1', now(), 1);

@@ -1,5 +1,5 @@
--- What was done to an attempt goes with its record: when that is purged, deleted or marked, and when the request
--- is forgotten; never that of an attempt which is not finished.
+-- An attempt's history is deleted when its record is purged, becomes a tombstone, or is erased. The history of an
+-- unfinished attempt is never deleted.
 \i tests/regress/helpers/start.psql
 SELECT define_operation('deleted:v1', retention => '30 days'), define_operation('marked:v1', retention => '30 days', tombstone_retention => '30 days');
 INSERT INTO idempotency_record (scope, operation, request_key, state, request, response, completed_at, attempt)

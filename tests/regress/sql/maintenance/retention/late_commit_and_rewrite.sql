@@ -1,4 +1,5 @@
--- A rewrite of a table gives its rows a new xmin, as REPACK (CONCURRENTLY) does. Retention still counts from the commit.
+-- A rewrite of a table gives its rows a new xmin, as REPACK (CONCURRENTLY) does. Retention still counts
+-- from the commit.
 \i tests/regress/helpers/start.psql
 SELECT define_operation('test:v1', retention => '30 days', tombstone_retention => '30 days');
 -- A transaction that was prepared for 40 days, and a record that is older than that transaction.

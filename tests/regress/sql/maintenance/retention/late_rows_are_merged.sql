@@ -40,8 +40,8 @@ BEGIN
     END LOOP;
 END $$;
 SELECT count(*) AS earlier FROM t.probe WHERE visible_at < seen_at;
--- A record is delayed by at most 1/32 of its age, and by at most an hour until the retention has passed. The longest
--- transaction adds its 100 seconds.
+-- A record's purge is delayed by at most 1/32 of its age, and by at most an hour until the retention has passed. The
+-- longest transaction adds its 100 seconds.
 SELECT count(*) AS much_later
   FROM t.model AS m
  WHERE idempotency_visible_at('2'::xid, m.seen_at) - m.seen_at
@@ -83,7 +83,7 @@ SELECT :due BETWEEN 1 AND :past_retention - 1 AS some_are_delayed, expired_recor
 SELECT purge_idempotency_batch(10000) = :due AS same;
 COMMIT;
 
--- size_bytes includes the table.
+-- size_bytes includes idempotency_late_transaction.
 SELECT accept_message('s', 'new');
 SELECT sum(size_bytes) = pg_total_relation_size('accepted_message') + pg_total_relation_size('idempotency_late_transaction')
        AS is_counted

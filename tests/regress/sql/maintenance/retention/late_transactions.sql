@@ -1,16 +1,16 @@
--- What a transaction has made can be seen from its commit on, and its retention counts from there: where it
--- was prepared for long, or open for long, and for what its savepoints made.
+-- Records become visible at commit, so their retention counts from the commit. This matters for transactions that stay
+-- prepared or open for a long time, including the records of their subtransactions.
 \i tests/regress/helpers/start.psql
 INSERT INTO account VALUES (1, 1000);
 SELECT define_operation('debit:v1', retention => '30 days', tombstone_retention => '30 days'),
        define_operation('test:v1', retention => '30 days');
--- Nobody waits for weeks here: they pass by setting times back, in the transaction itself.
+-- Simulates the passage of time by backdating all records.
 CREATE FUNCTION t.pass(days int) RETURNS void LANGUAGE sql AS $$
     UPDATE request_result SET created_at = created_at - make_interval(days => days);
     UPDATE idempotency_record SET completed_at = completed_at - make_interval(days => days);
 $$;
 
--- The contrast: made long ago, and committed at once.
+-- For comparison, a backdated record whose transaction commits promptly is purged, and no late transaction is recorded.
 BEGIN;
 SELECT debit_once(1, 'at once', 1);
 SELECT t.pass(100);
@@ -18,7 +18,7 @@ COMMIT;
 SELECT purge_idempotency_batch(10);
 SELECT count(*) FROM idempotency_late_transaction;
 
--- Prepared for a hundred days.
+-- Records of a transaction that appears to have been prepared for 100 days are not purged after it commits.
 BEGIN;
 SELECT debit_once(1, 'first', 1);
 SAVEPOINT a;
@@ -35,17 +35,17 @@ COMMIT PREPARED 'idempotency late';
 SELECT purge_idempotency_batch(10), purge_idempotency_batch(10);
 SELECT debit_once(1, 'first', 1);
 SELECT replayed FROM run_sql_once('s', 'test:v1', 'in a savepoint', '1', 'SELECT 1');
--- 29 days after it was seen, and 31.
+-- They are kept 29 days after the commit, and purged after 31.
 UPDATE idempotency_late_transaction SET seen_at = seen_at - interval '29 days';
 SELECT purge_idempotency_batch(10);
 UPDATE idempotency_late_transaction SET seen_at = seen_at - interval '2 days';
 SELECT purge_idempotency_batch(10);
--- The mark of the debit stays for its own thirty days from then.
+-- The debit's tombstone takes the time of the commit, so it is kept for the tombstone retention.
 SELECT count(*) FROM idempotency_record;
 SELECT request_key, request, created_at > now() - interval '32 days' AS is_from_the_commit FROM request_result WHERE request_key = 'first';
 SELECT purge_idempotency_batch(10);
 
--- Rolled back: nothing is noted. Prepared without a record: nor.
+-- No late transaction is recorded for a rollback, or for a prepared transaction that wrote no record.
 SELECT count(*) AS before FROM idempotency_late_transaction \gset
 BEGIN;
 SELECT debit_once(1, 'back', 1);
@@ -60,7 +60,7 @@ PREPARE TRANSACTION 'idempotency late';
 COMMIT PREPARED 'idempotency late';
 SELECT count(*) - :before AS noted FROM idempotency_late_transaction;
 
--- Open for more than a second.
+-- A transaction that stays open for more than a second after writing a record is recorded as late.
 BEGIN;
 SELECT accept_message('s', 'long');
 SELECT pg_sleep(1.01);
@@ -69,7 +69,7 @@ SELECT count(*) - :before AS noted FROM idempotency_late_transaction;
 SELECT l.seen_at > r.accepted_at + interval '1 second' AS from_its_commit
   FROM accepted_message AS r JOIN idempotency_late_transaction AS l ON l.transaction_id = r.xmin;
 
--- One row whatever it has done in savepoints; a record of a savepoint is found by it.
+-- A transaction with 50 subtransactions is recorded in one row, whose ID range covers them all.
 SELECT count(*) AS before FROM idempotency_late_transaction \gset
 DO $$
 BEGIN
@@ -85,13 +85,14 @@ SELECT count(*) - :before AS noted FROM idempotency_late_transaction;
 SELECT count(DISTINCT r.xmin::text) AS subtransactions, bool_and(r.xmin::text::bigint BETWEEN l.transaction_id::text::bigint AND l.last_transaction_id::text::bigint) AS within
   FROM accepted_message AS r, (SELECT * FROM idempotency_late_transaction ORDER BY seen_at DESC LIMIT 1) AS l
  WHERE r.subscriber = 'savepoints';
--- Not late: transactions that are short, in one message that takes long; and a record that is made at the end of a long one.
+-- These are not late: short transactions in one slow query string, and a record written at the end of a
+-- long transaction.
 BEGIN\; SELECT accept_message('s', 'message 1')\; COMMIT\; BEGIN\; SELECT FROM pg_sleep(1.01)\; COMMIT\; BEGIN\; SELECT accept_message('s', 'message 2')\; COMMIT;
 SELECT FROM pg_sleep(1.01)\; SELECT accept_message('s', 'message 3');
 SELECT count(*) - :before AS noted FROM idempotency_late_transaction;
 DELETE FROM accepted_message WHERE message_id <> 'long';
 
--- Who prepares each transaction keeps one row a round of purging, by which each of them is found.
+-- If every transaction is prepared, a purge merges their rows. Retention still counts from the commit for each record.
 SELECT format(line, n)
   FROM generate_series(1, 5) AS n,
        unnest(ARRAY['BEGIN', 'SELECT debit_once(1, ''prepared %1$s'', 1)',
@@ -107,7 +108,7 @@ SELECT purge_idempotency_batch(10);
 SELECT count(*) AS kept FROM request_result WHERE request_key ~ '^prepared' AND request <> 'null';
 
 SELECT count(*) AS before FROM idempotency_late_transaction \gset
--- Plain SQL on the tables in a transaction of its own is not noted: whoever sets times there means them.
+-- A transaction that changes the tables only with plain SQL is not recorded as late, so the times that it sets apply.
 BEGIN;
 UPDATE accepted_message SET accepted_at = now() - interval '31 days';
 PREPARE TRANSACTION 'idempotency late';
@@ -116,12 +117,12 @@ SELECT count(*) - :before AS noted FROM idempotency_late_transaction;
 SELECT define_operation('accept:v1', retention => '30 days');
 SELECT purge_idempotency_batch(10);
 
--- Notes that make no difference any more go.
+-- A purge deletes the rows of late transactions that can no longer affect any record.
 UPDATE idempotency_late_transaction SET seen_at = now() - interval '2 years';
 SELECT purge_idempotency_batch(10);
 SELECT count(*) FROM idempotency_late_transaction;
 
--- A session that is said to be a replica's purges as any other, and notes what it does late.
+-- With session_replication_role = replica, purging works, and late transactions are still recorded.
 SET session_replication_role = replica;
 SELECT accept_message('s', 'replica');
 BEGIN;
@@ -134,7 +135,7 @@ CALL purge_idempotency();
 SELECT count(*) FROM idempotency_late_transaction;
 RESET session_replication_role;
 
--- A record that is written again will not tell any more who has made it: its time is corrected by then.
+-- rename_subscriber() rewrites records, which loses their transaction IDs, so it sets their times to the commit.
 SELECT format(line, n)
   FROM generate_series(1, 3) AS n,
        unnest(ARRAY['BEGIN', 'SELECT accept_message(''old name'', ''%1$s'')',

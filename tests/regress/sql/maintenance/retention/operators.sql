@@ -1,5 +1,5 @@
--- Who may purge and forget: the owner of the tables, and who is granted to operate, for all scopes to purge and
--- for its own to forget. They need no privilege on a table, and what a trigger does, it does as the owner.
+-- The table owner and roles with 'operate' access can purge and erase. Purging requires access to all scopes, and
+-- erasing only to the scope concerned. They need no table privileges, and triggers run as the owner.
 \i tests/regress/helpers/bare.psql
 SET client_min_messages = warning;
 CREATE ROLE idempotency_test_owner;
@@ -31,7 +31,7 @@ CREATE FUNCTION fill() RETURNS void LANGUAGE sql AS $$
       FROM generate_series(1, 6) AS n ON CONFLICT DO NOTHING
 $$;
 SELECT fill();
--- What a session with a search path of its own could plant there.
+-- Functions and operators on the caller's search_path do not affect a purge.
 RESET ROLE;
 CREATE SCHEMA planted AUTHORIZATION idempotency_test_operator;
 CREATE FUNCTION planted.clock_timestamp() RETURNS timestamptz LANGUAGE sql AS $$ SELECT 'infinity'::timestamptz $$;
@@ -64,12 +64,12 @@ SET ROLE idempotency_test_owner;
 SELECT DISTINCT who, way FROM audit;
 SELECT fill();
 SELECT purge_idempotency_batch(1);
--- Taken back.
+-- After its grant is revoked, the role cannot purge.
 SELECT revoke_idempotency('idempotency_test_operator');
 SET ROLE idempotency_test_operator;
 CALL purge_idempotency();
 RESET ROLE;
--- A superuser; and the schema under another name.
+-- A superuser can purge, also after the schema is renamed.
 ALTER SCHEMA "the bank" RENAME TO bank;
 SET search_path = bank;
 DROP TRIGGER note ON request_result;
@@ -77,7 +77,8 @@ SELECT purge_idempotency_batch(1);
 CALL purge_idempotency();
 SELECT count(*) FROM request_result WHERE request <> 'null';
 
--- A table that was made into a partitioned one is purged by its partitions; a view, with a word about it, not.
+-- A table that was replaced by a partitioned table is purged by partition. One that was replaced by a
+-- view is reported, and not purged.
 SET ROLE idempotency_test_owner;
 SELECT define_operation('test:v1', retention => '30 days');
 RESET ROLE;

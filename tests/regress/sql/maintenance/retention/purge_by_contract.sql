@@ -1,10 +1,10 @@
--- What a purge makes of each kind of record: nothing without a retention, ever; and with one, each operation
--- by its own contract. What is pending or unknown stays whatever its age.
+-- What a purge does to each kind of record. Without a retention, nothing is purged. Otherwise, each operation follows
+-- its own contract. Pending and unknown records are kept regardless of their age.
 \i tests/regress/helpers/start.psql
 INSERT INTO account VALUES (1, 1000), (2, 1000);
 SET client_min_messages = warning;
 
--- Every record's state, as find_request() tells it.
+-- The state of every record, as find_request() reports it.
 CREATE VIEW t.kept AS
     SELECT k.operation, k.request_key, o.state
       FROM (SELECT account_id::text AS scope, operation, request_key FROM request_result
@@ -33,7 +33,7 @@ INSERT INTO idempotency_record (scope, operation, request_key, state, request, c
     VALUES ('s', 'plain:v1', 'held', 'pending', '1', now() - interval '1 year', 1, now() - interval '1 year'),
            ('s', 'plain:v1', 'nobody knows', 'unknown', '1', now() - interval '1 year', 1, NULL);
 
--- Nobody has asked for anything to be deleted.
+-- Without a retention, nothing is purged at any age. With 30 days, nothing is purged after 29.
 SELECT t.pass(10000);
 SELECT purge_idempotency_batch(1000);
 CALL purge_idempotency();
@@ -48,7 +48,7 @@ SELECT define_operation('debit:v1', retention => '30 days'),
 SELECT t.pass(29);
 SELECT purge_idempotency_batch(1000);
 
--- A replay does not make a key live longer.
+-- A replay does not extend the retention. After 31 days, the old records are deleted or become tombstones.
 SELECT t.calls('done');
 SELECT t.pass(2);
 SELECT bool_and(idempotency_is_expired(operation, state, now() - interval '31 days')) FROM t.kept
@@ -59,13 +59,13 @@ SELECT operation, string_agg(request_key || ' ' || state, ', ' ORDER BY request_
  WHERE operation <> 'consume:v1' GROUP BY 1 ORDER BY 1;
 SELECT state, count(*) FROM t.kept WHERE operation = 'consume:v1' GROUP BY 1 ORDER BY 1;
 SELECT purge_idempotency_batch(1000);
--- Nothing of what was asked or answered is left of those that are gone.
+-- Tombstones contain no request or response data.
 SELECT count(*) FROM request_result AS r WHERE created_at < now() - interval '1 day' AND r::text ~ 'balance|amount';
 SELECT count(*) FROM processed_message AS r WHERE processed_at < now() - interval '1 day' AND r::text ~ 'secret';
 SELECT count(*) FROM accepted_message AS r WHERE accepted_at < now() - interval '1 day' AND r::text ~ 'secret';
 SELECT count(*) FROM idempotency_record AS r WHERE state = 'gone' AND (http_status IS NOT NULL OR r::text ~ 'secret');
 
--- A retry of what was deleted is performed; of what is gone, refused.
+-- A retry of a deleted record runs the effect again. A retry of a tombstone is rejected as gone.
 SELECT debit_once(1, 'done', 1);
 SELECT a.* FROM unnest(ARRAY[
     $$SELECT debit_once(1, 'burnt', 1)$$,
@@ -78,7 +78,7 @@ SELECT a.* FROM unnest(ARRAY[
     $$SELECT state || replayed FROM run_sql_once('s', 'plain:v1', 'done', '{"secret": 1}', 'SELECT 1')$$]) AS s,
     LATERAL (SELECT result, code, reason FROM t.attempt(s)) AS a;
 
--- The second period: marks go where the contract says when, and stay where it does not.
+-- Tombstones are deleted after tombstone_retention. If the contract does not set it, they are kept.
 SELECT t.pass(58);
 SELECT purge_idempotency_batch(1) AS the_debit_and_the_call_made_anew, purge_idempotency_batch(1000) AS and_others;
 SELECT operation, string_agg(state, ', ' ORDER BY state) FROM t.kept WHERE state <> 'completed' GROUP BY 1 ORDER BY 1;
@@ -86,12 +86,12 @@ SELECT t.pass(2);
 SELECT purge_idempotency_batch(1000);
 SELECT operation, string_agg(state, ', ' ORDER BY state) FROM t.kept WHERE state <> 'completed' GROUP BY 1 ORDER BY 1;
 SELECT accept_message('s', 'done', '{"secret": 1}');
--- What is past both at once is deleted at once.
+-- A record that is past both the retention and the tombstone retention is deleted in a single purge.
 SELECT t.pass(91);
 SELECT purge_idempotency_batch(1000) > 0 AS purged;
 SELECT operation, string_agg(state, ', ' ORDER BY state) FROM t.kept GROUP BY 1 ORDER BY 1;
 
--- A contract that is dropped keeps what there is.
+-- After a contract is dropped, its remaining records are never purged.
 SELECT drop_operation('plain:v1'), drop_operation('debit:v1');
 SELECT t.pass(10000);
 SELECT purge_idempotency_batch(1000);

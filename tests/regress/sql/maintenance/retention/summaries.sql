@@ -3,7 +3,7 @@
 SET client_min_messages = error;
 SET TimeZone = 'UTC';
 SELECT define_operation('short:v1', retention => '2 days'), define_operation('long:v1', retention => '90 days', tombstone_retention => '1 hour');
--- One row per block: record n is in block n.
+-- Store one row per block, so that record n is in block n.
 ALTER TABLE idempotency_record SET (fillfactor = 10, autovacuum_enabled = off);
 CREATE PROCEDURE t.add(first int, last int) LANGUAGE sql AS $$
     INSERT INTO idempotency_record (scope, operation, request_key, state, request, response, completed_at)
@@ -25,7 +25,7 @@ CREATE VIEW t.validity AS
 CALL t.add(0, 3999);
 SELECT t.purge(), t.purge();
 
--- Of a large one, only the incomplete last range is read again.
+-- In a large table, the second purge reads only the incomplete last range.
 CALL t.add(4000, 4229);
 CALL t.age(200, '45 hours');
 CALL t.age(301, '89 days 19 hours');
@@ -39,7 +39,7 @@ SELECT t.purge();
 SELECT pg_stat_get_xact_blocks_fetched('idempotency_record'::regclass) - :before < 20 AS few_blocks_fetched;
 COMMIT;
 
--- Four hours later, one range is due.
+-- Four hours later, one range has become due, and is read again.
 CALL t.age(200, '49 hours');
 UPDATE idempotency_purge_summary SET valid_during = tstzrange(lower(valid_during) - interval '4 hours', upper(valid_during) - interval '4 hours');
 SELECT t.purge(), t.purge();
@@ -58,7 +58,7 @@ SELECT reset_purge_summaries();
 RESET ROLE;
 SELECT t.purge(), t.purge();
 
--- The clock was set back.
+-- A summary from the future, as after the clock was set back, is ignored, and its range is read.
 UPDATE idempotency_purge_summary SET valid_during = tstzrange(now() + interval '1 year', now() + interval '1 year 1 day') WHERE first_block = 0;
 SELECT t.purge();
 
@@ -97,11 +97,11 @@ CALL purge_idempotency(2);
 SELECT count(*) FROM idempotency_record WHERE operation = 'long:v1' AND completed_at < now() - interval '90 days';
 SELECT t.purge();
 
--- Imported records can be due at once.
+-- Imported records may already be due, so an import causes a full scan.
 SELECT import_requests('long:v1', $$VALUES ('s', 'imported', '1', '2', 200, now() - interval '80 days')$$);
 SELECT read > 4000 AS full_scan FROM t.purge();
 
--- A rewrite moves the records.
+-- A rewrite moves the records, so it causes a full scan.
 VACUUM FULL idempotency_record;
 SELECT t.purge(), t.purge();
 

@@ -1,10 +1,10 @@
--- Retention counts in seconds, from completion, and nothing fresh goes when clocks and calendars do what they
--- do: a record from the future, a day with 23 hours, a month, a period longer than the calendar.
+-- Retention is measured in seconds from completion. Clock changes, daylight saving time, month lengths and extremely
+-- long intervals never cause a record to be purged early.
 \i tests/regress/helpers/start.psql
 SET client_min_messages = warning;
 INSERT INTO account VALUES (1, 1000);
 
--- The clock was a year ahead, and steps back: what was made until then lies in the future.
+-- The clock was a year ahead and has been corrected. Records from the future are kept, and old ones are still purged.
 SELECT define_operation('accept:v1', retention => '30 days', tombstone_retention => '30 days');
 INSERT INTO accepted_message (subscriber, message_id, accepted_at)
 VALUES ('s', 'from the future', now() + interval '1 year'), ('s', 'fresh', now()), ('s', 'old', now() - interval '31 days'),
@@ -14,11 +14,11 @@ SELECT purge_idempotency_batch(100);
 SELECT message_id, comparison AS gone FROM accepted_message ORDER BY 1;
 TRUNCATE accepted_message;
 
--- The same set in every time zone, also over the night on which a day has 23 hours.
+-- A day, a month and a year have the same length in every time zone, including those with daylight saving time.
 SELECT alter_operation('accept:v1', retention => '1 day', reset => '{tombstone_retention}');
 CREATE FUNCTION t.expired(zone text, OUT day text, OUT month text, OUT year text) LANGUAGE plpgsql AS $$
 DECLARE
-    -- How long ago, to the second, a record is expired by each.
+    -- The age in seconds at which a record expires under each retention.
     seconds CONSTANT text := 'SELECT extract(epoch FROM clock_timestamp() - idempotency_before(%L))::int';
 BEGIN
     PERFORM set_config('timezone', zone, true);
@@ -34,7 +34,7 @@ SELECT purge_idempotency_batch(100);
 SELECT string_agg(message_id, ' ' ORDER BY message_id::int) FROM accepted_message;
 TRUNCATE accepted_message;
 
--- Longer than there has been time.
+-- A retention that reaches beyond the range of timestamps does not fail, and never expires.
 SELECT alter_operation('accept:v1', retention => '1 second', tombstone_retention => '100000 years');
 INSERT INTO accepted_message (subscriber, message_id, accepted_at) VALUES ('s', 'for ever', '-infinity'), ('s', 'old', '1000-01-01 BC');
 SELECT purge_idempotency_batch(100), purge_idempotency_batch(100);
@@ -45,7 +45,7 @@ SELECT purge_idempotency_batch(100);
 SELECT idempotency_is_expired('accept:v1', 'completed', '1000-01-01 BC') AS accepted,
        idempotency_is_expired('none:v1', 'completed', '-infinity') AS undefined;
 
--- A request that took long: from its end, and not from its beginning.
+-- The retention counts from completed_at, not created_at. A record without completed_at is kept.
 SELECT define_operation('long:v1', retention => '30 days');
 INSERT INTO idempotency_record (scope, operation, request_key, state, request, response, created_at, completed_at)
 VALUES ('s', 'long:v1', 'k', 'completed', '1', '1', now() - interval '1 year', now() - interval '29 days'),

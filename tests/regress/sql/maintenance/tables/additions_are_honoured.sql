@@ -1,9 +1,10 @@
--- What a DBA adds to the extension's tables is honoured, by every door and on both ways to the tables.
+-- Triggers, constraints and other objects that a DBA adds to the extension's tables apply to every function, whichever
+-- access path is configured.
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/without_views.psql
 \pset null '(null)'
 INSERT INTO account VALUES (1, 1000), (2, 100);
--- Calls each door for the first time under a key, then again; the second answers what the first did.
+-- Calls each function with a new key and retries it. Returns the first results, and whether each retry agreed.
 CREATE FUNCTION t.calls(key text, amount bigint DEFAULT 10, OUT debit text, OUT consume text, OUT run text, OUT again text)
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -26,7 +27,7 @@ BEGIN
 END $$;
 SELECT * FROM t.calls('plain');
 
--- A user trigger fires exactly once a row that is stored, in the record tables too.
+-- A row trigger fires exactly once for each row written, on account and on the record tables.
 CREATE TABLE fired (what text, old text, new text);
 CREATE FUNCTION t.fire() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
@@ -50,7 +51,7 @@ DROP TRIGGER before_row ON request_result;
 DROP TRIGGER before_row ON processed_message;
 DROP TRIGGER after_row ON idempotency_record;
 TRUNCATE fired;
--- One of the statement, with what it changed.
+-- A statement trigger fires, and its transition tables show the change.
 CREATE FUNCTION t.fire_by_statement() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
     INSERT INTO fired SELECT TG_TABLE_NAME, before.balance, after.balance FROM before JOIN after USING (account_id);
@@ -62,11 +63,11 @@ SELECT * FROM t.calls('statement trigger');
 TABLE fired;
 DROP TRIGGER by_statement ON account;
 
--- CHECK: the server's own error, and nothing is left of the call.
+-- A violated CHECK constraint raises PostgreSQL's usual error, and the call stores nothing.
 ALTER TABLE account ADD CONSTRAINT enough CHECK (balance > 900 OR account_id = 2);
 SELECT * FROM t.calls('check of account', 100);
 ALTER TABLE account DROP CONSTRAINT enough;
--- A stricter one under the name of the installed one.
+-- A stricter constraint is enforced even if it has the name of the original one.
 BEGIN;
 ALTER TABLE account DROP CONSTRAINT account_balance_check, ADD CONSTRAINT account_balance_check CHECK (balance > 900 OR account_id = 2);
 SELECT * FROM t.calls('stricter check', 100);
@@ -79,12 +80,12 @@ SELECT * FROM t.calls('check of all', 99);
 ALTER TABLE request_result DROP CONSTRAINT small;
 ALTER TABLE processed_message DROP CONSTRAINT subscribers;
 ALTER TABLE idempotency_record DROP CONSTRAINT small;
--- One of the reply, which is stored later than the key.
+-- A constraint on the response is enforced, although the response is stored after the key.
 ALTER TABLE idempotency_record ADD CONSTRAINT reply CHECK (response IS DISTINCT FROM '7') NOT VALID;
 SELECT * FROM t.calls('check of the reply');
 ALTER TABLE idempotency_record DROP CONSTRAINT reply;
 
--- Generated columns, stored and, where the server has them, virtual.
+-- Generated columns are computed: stored ones, and virtual ones if the server supports them.
 ALTER TABLE account ADD COLUMN doubled bigint GENERATED ALWAYS AS (balance * 2) STORED;
 ALTER TABLE request_result ADD COLUMN balance bigint GENERATED ALWAYS AS ((response ->> 'balance')::bigint) STORED;
 ALTER TABLE processed_message ADD COLUMN doubled bigint GENERATED ALWAYS AS (amount * 2) STORED;
@@ -94,7 +95,7 @@ SELECT doubled = 2 * balance AS right_one FROM account WHERE account_id = 1;
 SELECT balance FROM request_result WHERE request_key = 'stored';
 SELECT doubled FROM processed_message WHERE subscriber = 'stored';
 SELECT reply FROM idempotency_record WHERE request_key = 'stored';
--- One that cannot be computed, and a unique one.
+-- A call fails if a generated column cannot be computed, or violates a unique constraint.
 ALTER TABLE account ADD COLUMN inverse bigint GENERATED ALWAYS AS (1000 / (balance - 500)) STORED,
     ADD CONSTRAINT one_doubled UNIQUE (doubled);
 SELECT balance - 500 AS to_the_pole, balance - 95 AS to_the_other FROM account WHERE account_id = 1 \gset
@@ -125,7 +126,7 @@ BEGIN
     END IF;
 END $$;
 
--- A domain.
+-- If a column's type is changed to a domain, the domain's constraint is enforced.
 CREATE DOMAIN amount AS bigint CHECK (VALUE % 2 = 1);
 SELECT balance FROM account WHERE account_id = 1 \gset
 UPDATE account SET balance = 701 WHERE account_id = 1;
@@ -143,18 +144,18 @@ SELECT * FROM t.calls('allowed');
 ALTER TABLE request_result ALTER COLUMN request_key TYPE text COLLATE "C";
 ALTER TABLE idempotency_record ALTER COLUMN request_key TYPE text COLLATE "C";
 
--- A rule.
+-- A rule on account fires for each debit and credit.
 CREATE RULE also AS ON UPDATE TO account DO ALSO INSERT INTO fired VALUES ('rule', OLD.balance, NEW.balance);
 TRUNCATE fired;
 SELECT * FROM t.calls('rule');
 SELECT what, old::bigint - new::bigint AS taken FROM fired ORDER BY taken;
 DROP RULE also ON account;
 
--- An inheritance child: its rows are rows of the table.
+-- Calls still work if account has an inheritance child.
 CREATE TABLE special_account (PRIMARY KEY (account_id)) INHERITS (account);
 INSERT INTO special_account VALUES (3, 100);
 SELECT * FROM t.calls('child');
--- The foreign key of the records does not look at children.
+-- An account in the child table can be debited only without the foreign key, which does not see child tables.
 SELECT result, code, reason FROM t.attempt($$SELECT debit_once(3, 'k', 10)$$);
 TABLE special_account;
 ALTER TABLE request_result DROP CONSTRAINT request_result_account_id_fkey;
@@ -166,7 +167,7 @@ ALTER TABLE request_result ADD CONSTRAINT request_result_account_id_fkey FOREIGN
 DROP TABLE special_account;
 SELECT * FROM t.calls('no child');
 
--- A unique index of the DBA's own: its error passes through, and the key stays free.
+-- A violation of an added unique index or exclusion constraint is raised unchanged, and the key stays free.
 CREATE UNIQUE INDEX one_balance ON account (balance);
 SELECT balance - 101 AS to_the_other FROM account WHERE account_id = 1 \gset
 SELECT * FROM t.calls('unique on account', :to_the_other);
@@ -183,7 +184,7 @@ SELECT balance - 101 AS to_the_other FROM account WHERE account_id = 1 \gset
 SELECT * FROM t.calls('excluded', :to_the_other);
 ALTER TABLE account DROP CONSTRAINT apart;
 
--- Policies: of the record tables for nobody but their owner, of account for the caller.
+-- Row security on a record table does not restrict callers, but the policies on account do.
 CREATE ROLE idempotency_test_app;
 GRANT USAGE ON SCHEMA t TO idempotency_test_app;
 GRANT SELECT, UPDATE ON account TO idempotency_test_app;
@@ -205,8 +206,8 @@ SET ROLE idempotency_test_app;
 SELECT result, code, reason FROM t.attempt($$SELECT debit_once(2, 'k', 1)$$);
 RESET ROLE;
 
--- Columns that are not where they were: extra ones, dropped ones, and the extension's own made anew
--- behind them.
+-- Calls work after columns are added and dropped, and after the extension's own columns are recreated
+-- in other positions.
 ALTER TABLE account ADD COLUMN a text DEFAULT 'a', ADD COLUMN b int;
 ALTER TABLE account ADD COLUMN balance_2 bigint;
 UPDATE account SET balance_2 = balance;
@@ -234,7 +235,7 @@ ALTER TABLE request_result DROP COLUMN a, DROP COLUMN b;
 ALTER TABLE processed_message DROP COLUMN a;
 ALTER TABLE idempotency_record DROP COLUMN a;
 SELECT * FROM t.calls('after defaults');
--- Pages that are as full as they may be.
+-- Calls respect the fillfactor of the tables.
 ALTER TABLE account SET (fillfactor = 10);
 ALTER TABLE request_result SET (fillfactor = 10);
 ALTER TABLE idempotency_record SET (fillfactor = 10);

@@ -1,4 +1,4 @@
--- DDL between two calls of one session: each call is right.
+-- Calls in one session stay correct when DDL changes the tables between them.
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/without_views.psql
 INSERT INTO account VALUES (1, 1000);
@@ -18,7 +18,7 @@ BEGIN
     ASSERT consume_once('s', id, 1, 2, '{"a": 1}') IS NULL, 'redelivery';
     ASSERT (SELECT balance FROM account WHERE account_id = 1) = expected + 2, 'balance';
 END $$;
--- The calls once more by a kept plan, at the top level.
+-- A prepared statement repeats the first debit, to test a cached plan as well.
 PREPARE debit AS SELECT debit_once(1, 'key 0', 1);
 
 CALL t.calls(0);
@@ -41,7 +41,7 @@ CLUSTER request_result USING request_result_pkey;
 VACUUM (FREEZE, ANALYZE) request_result, account, processed_message;
 CALL t.calls(4);
 
--- Columns of the DBA's own.
+-- Added columns receive their defaults, and can be dropped again.
 ALTER TABLE request_result ADD COLUMN note text DEFAULT 'none', ADD COLUMN n int;
 ALTER TABLE account ADD COLUMN owner text NOT NULL DEFAULT 'nobody';
 ALTER TABLE processed_message ADD COLUMN topic text DEFAULT clock_timestamp()::text;
@@ -54,7 +54,7 @@ ALTER TABLE account DROP COLUMN owner;
 ALTER TABLE processed_message DROP COLUMN topic;
 CALL t.calls(6);
 
--- Triggers come and go.
+-- A trigger fires as soon as it is created, and stops when it is disabled or dropped.
 CREATE TABLE seen (what text);
 CREATE FUNCTION see() RETURNS trigger LANGUAGE plpgsql AS
     'BEGIN INSERT INTO seen VALUES (TG_TABLE_NAME); RETURN NEW; END';
@@ -69,7 +69,7 @@ CALL t.calls(8);
 SELECT what, count(*) FROM seen GROUP BY what ORDER BY what;
 DROP TRIGGER see ON account;
 
--- Constraints, indexes, storage.
+-- An added constraint is enforced. Added indexes and changed storage options do not affect the results.
 ALTER TABLE account ADD CONSTRAINT not_all CHECK (balance > 900);
 CALL t.calls(9);
 SELECT a.code, a.reason FROM t.attempt($$SELECT debit_once(1, 'too much', 500)$$) AS a;
@@ -81,7 +81,7 @@ ALTER TABLE request_result ALTER COLUMN response SET STORAGE EXTERNAL;
 ALTER TABLE account REPLICA IDENTITY FULL;
 CALL t.calls(10);
 EXECUTE debit;
--- Another index in the primary key's place.
+-- Calls still work after the primary key is moved to another index.
 SET client_min_messages = warning;
 CREATE UNIQUE INDEX another ON request_result (account_id, operation, request_key);
 ALTER TABLE request_result DROP CONSTRAINT request_result_pkey,
@@ -90,13 +90,14 @@ RESET client_min_messages;
 CALL t.calls(11);
 EXECUTE debit;
 
--- Emptied tables: what was kept is no longer known, and a key is new.
+-- After TRUNCATE, a previously used key executes again.
 TRUNCATE request_result, processed_message;
 SELECT debit_once(1, 'key 1', 1);
 SELECT debit_once(1, 'key 1', 1);
 SELECT * FROM t.store();
 
--- A column, a table or the key taken away: an error, nothing debited; given back, it works again.
+-- If a required column, table or primary key is dropped, calls fail and debit nothing. They work again
+-- after the rollback.
 BEGIN;
 ALTER TABLE request_result DROP COLUMN response;
 SELECT a.result, a.code ~ '^(42|55)' AS clear

@@ -1,15 +1,14 @@
--- Every row that a call writes is in the indexes, and no other: after updates that are not in place,
--- after calls that were rolled back, after VACUUM.
+-- The indexes contain exactly the rows that calls have written, after non-HOT updates, rollbacks and VACUUM.
 \i tests/regress/helpers/start.psql
 \pset null '(null)'
--- Not every server of the tests has it.
+-- Not every test server has amcheck.
 DO $$
 BEGIN
     IF EXISTS (SELECT FROM pg_available_extensions WHERE name = 'amcheck') THEN
         CREATE EXTENSION amcheck;
     END IF;
 END $$;
--- Pages that are full as soon as there is a row in them.
+-- Fill the pages completely, so that updates cannot be HOT.
 ALTER TABLE account SET (fillfactor = 100, autovacuum_enabled = off);
 ALTER TABLE request_result SET (fillfactor = 100, autovacuum_enabled = off);
 ALTER TABLE processed_message SET (fillfactor = 100, autovacuum_enabled = off);
@@ -19,8 +18,7 @@ INSERT INTO account SELECT n, 1000000 FROM generate_series(1, 2000) AS n;
 CREATE FUNCTION t.big(request jsonb) RETURNS jsonb LANGUAGE sql AS
     $$SELECT jsonb_build_object('n', request -> 'n', 'filler', repeat('x', (request ->> 'n')::int % 40 * 100))$$;
 
--- What the indexes hold, and whether a look-up by them finds what the table holds. heapallindexed
--- tells a row that is missing; a row that is there twice is told by the counts.
+-- Compares each table with its indexes. heapallindexed detects missing entries, and the counts detect duplicates.
 CREATE FUNCTION t.agrees(OUT relation text, OUT by_table bigint, OUT by_index bigint, OUT looked_up boolean) RETURNS SETOF record
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -51,7 +49,7 @@ BEGIN
     END LOOP;
 END $$;
 
--- Reservations whose replies no longer fit beside them, and accounts in full pages.
+-- Force non-HOT updates: responses that do not fit on their reservation's page, and accounts on full pages.
 CREATE FUNCTION t.hot(relation text) RETURNS bigint LANGUAGE sql AS
     $$SELECT n_tup_upd - n_tup_hot_upd FROM pg_stat_xact_user_tables WHERE relid = relation::regclass$$;
 BEGIN;
@@ -64,7 +62,7 @@ SELECT t.hot('idempotency_record') > 100 AS records_moved, t.hot('account') > 10
 COMMIT;
 SELECT * FROM t.agrees();
 
--- Rolled back: whole transactions, savepoints, calls that raise, and again under the same keys.
+-- The indexes stay consistent after rollbacks, failed calls and retries of the same keys, and after VACUUM.
 BEGIN;
 SELECT count(*) FROM generate_series(1, 300) AS n, debit_once(n, 'back', 1);
 SELECT count(*) FROM generate_series(401, 700) AS n, run_once('s', 'big:v1', 'k' || n, jsonb_build_object('n', n), 't.big(jsonb)');
@@ -84,7 +82,7 @@ SELECT count(*), count(code) FROM generate_series(1, 100) AS n, t.attempt(format
 SELECT * FROM t.agrees();
 VACUUM account, request_result, processed_message, idempotency_record;
 SELECT * FROM t.agrees();
--- On the pages that VACUUM has freed, and where dead entries are still in the index.
+-- They stay consistent when calls reuse the space that VACUUM freed, and keys whose index entries are dead.
 SELECT count(*) FROM generate_series(1, 2000) AS n, debit_once(n, 'second', 1);
 SELECT count(*), bool_and((o.response ->> 'n')::int = n) FROM generate_series(1, 900) AS n,
        run_once('s', 'big:v1', 'k' || n, jsonb_build_object('n', n), 't.big(jsonb)') AS o;
@@ -99,8 +97,7 @@ SELECT * FROM t.agrees();
 SELECT sum(balance) = 2000 * 1000000 - (SELECT sum((request ->> 'amount')::bigint) FROM request_result) - 666
        + (SELECT sum(amount) FROM processed_message) AS conserved FROM account;
 
--- An attempt that its owner has set while it is reserved is in the other index as well, before and
--- after it was finished.
+-- A reservation that is given a lease by hand is in the lease index, both before and after its completion.
 CREATE FUNCTION t.leased() RETURNS TABLE (request_key text, state text) LANGUAGE plpgsql
     SET enable_seqscan = off SET enable_bitmapscan = off AS $$
 BEGIN
@@ -124,7 +121,7 @@ SELECT * FROM t.leased();
 SELECT * FROM t.agrees();
 SELECT count(*) FROM idempotency_record WHERE lease_until IS NOT NULL;
 
--- The figures by which an operator tells that an index is in use.
+-- Calls advance the primary key's idx_scan counter, so the index does not appear unused.
 SELECT pg_stat_force_next_flush();
 SELECT idx_scan AS scans FROM pg_stat_user_indexes WHERE indexrelname = 'request_result_pkey' \gset
 SELECT debit_once(1, 'counted', 1) IS NOT NULL AS debited, debit_once(1, 'counted', 1) IS NOT NULL AS replayed;

@@ -1,5 +1,5 @@
--- Another module that plans, runs and looks on changes no answer: auto_explain has the hooks of the executor,
--- and explains every statement, the store's own among them. A server without that module answers as without it.
+-- Results do not change if another module uses the executor hooks. Here auto_explain, if available, explains every
+-- statement, including the extension's own.
 \i tests/regress/helpers/start.psql
 \set VERBOSITY sqlstate
 \pset format unaligned
@@ -32,7 +32,7 @@ RESET idempotency.table_access;
 SELECT debit_once(1, 'explained', 2);
 SELECT debit_once(1, 'too much', 100000);
 SELECT state FROM run_sql_once('s', 'test:v1', 'error', '1', 'SELECT 1 / 0');
--- Whoever is explained himself.
+-- A call under EXPLAIN ANALYZE runs and stores its record.
 DO $$ BEGIN EXECUTE 'EXPLAIN (ANALYZE) SELECT state FROM run_sql_once(''s'', ''test:v1'', ''analysed'', ''1'', ''SELECT 1'')'; END $$;
 SELECT count(*) FROM find_request('s', 'test:v1', 'analysed');
 SELECT balance FROM account;

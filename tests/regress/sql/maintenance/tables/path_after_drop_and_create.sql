@@ -1,8 +1,8 @@
--- Dropped and created again in one session, in another schema, or moved beneath it, the extension finds
--- its tables anew, and its way to them.
+-- Within one session, the extension finds its tables and chooses the access path again after it is dropped and
+-- recreated, or its schema is renamed.
 \i tests/regress/helpers/start.psql
 SET idempotency.table_access = 'auto';
--- Calls each door twice in a schema, and tells which ways the first and the second took.
+-- Calls each function twice in the given schema, and returns the access paths of the first calls and the retries.
 CREATE FUNCTION t.calls(schema text, key text, OUT debit jsonb, OUT consume bigint, OUT run jsonb, OUT first text, OUT again text)
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -35,7 +35,7 @@ CREATE SCHEMA bank;
 CREATE EXTENSION idempotency SCHEMA bank;
 INSERT INTO bank.account VALUES (1, 300);
 SELECT * FROM t.calls('bank', 'k');
--- A schema's new name; a table of the old name in the old place is somebody else's.
+-- After the schema is renamed, calls use the same tables, and ignore a new table under the old name.
 ALTER SCHEMA bank RENAME TO shop;
 CREATE SCHEMA bank;
 CREATE TABLE bank.account (account_id bigint PRIMARY KEY, balance bigint);
@@ -43,7 +43,7 @@ INSERT INTO bank.account VALUES (1, 1);
 SELECT * FROM t.calls('shop', 'k2');
 TABLE bank.account;
 SELECT DISTINCT access, reason FROM shop.idempotency_table_access();
--- Dropped and created within one transaction, used in between, and all of it undone.
+-- Drop and recreate the extension in a transaction. Calls use the new tables, and the old ones again after a rollback.
 BEGIN;
 SELECT debit FROM t.calls('shop', 'k3');
 SAVEPOINT s;
@@ -60,14 +60,15 @@ SELECT * FROM t.calls('public', 'k3');
 ROLLBACK;
 SELECT * FROM t.calls('shop', 'k3');
 SELECT * FROM t.store('shop');
--- Tables of another owner.
+-- Direct access still works after the tables get another owner.
 CREATE ROLE idempotency_test_owner;
 GRANT USAGE ON SCHEMA shop TO idempotency_test_owner;
 ALTER TABLE shop.account OWNER TO idempotency_test_owner;
 ALTER TABLE shop.request_result OWNER TO idempotency_test_owner;
 SELECT result, code FROM t.attempt($$SELECT shop.debit_once(1, 'k8', 10)$$);
 SELECT shop.idempotency_last_table_access();
--- Who may not do to his own table what SQL would do, does not do it directly.
+-- If the owner lacks a privilege on its table, the table is accessed through SPI, and the call fails as
+-- plain SQL would.
 REVOKE UPDATE ON shop.account FROM idempotency_test_owner;
 SELECT * FROM shop.idempotency_table_access() WHERE table_name IN ('account', 'request_result');
 SELECT result, code FROM t.attempt($$SELECT shop.debit_once(1, 'k9', 10)$$);

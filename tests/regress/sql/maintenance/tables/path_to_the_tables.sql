@@ -1,5 +1,5 @@
--- Which way a call takes to its tables: the direct one where they are as they were made, SQL where
--- anything has been added, and each change is noticed at the next call.
+-- The choice of access path. Unmodified tables are accessed directly, and tables with additions through SPI. Each
+-- change is detected at the next call.
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/without_views.psql
 \pset null '(null)'
@@ -8,7 +8,7 @@ SELECT idempotency_last_table_access();
 SELECT * FROM idempotency_table_access();
 INSERT INTO account VALUES (1, 1000);
 
--- Calls each door once, for the first time, and tells which way it took.
+-- Calls each function with a new key, and returns the access path that each one used.
 CREATE SEQUENCE t.n;
 CREATE FUNCTION t.calls(OUT debit text, OUT consume text, OUT run text, OUT accept text) LANGUAGE plpgsql AS $$
 DECLARE
@@ -24,13 +24,13 @@ BEGIN
     accept := idempotency_last_table_access();
 END $$;
 SELECT * FROM t.calls();
--- A replay and a look-up have a way too.
+-- Replays also report their access path.
 SELECT debit_once(1, 'k1', 1);
 SELECT idempotency_last_table_access();
 SELECT replayed FROM run_sql_once('s', 'test:v1', 'k1', '{}', 'SELECT 7');
 SELECT idempotency_last_table_access();
 
--- Everything goes through SQL at the higher isolation levels, and where a superuser says so.
+-- All calls use SPI at isolation levels other than READ COMMITTED, or if a superuser sets idempotency.table_access.
 BEGIN ISOLATION LEVEL REPEATABLE READ;
 SELECT * FROM t.calls();
 SELECT DISTINCT access, reason FROM idempotency_table_access();
@@ -62,7 +62,7 @@ RESET ROLE;
 DROP ROLE idempotency_test_app;
 SET idempotency.table_access = 'never';
 
--- What a DBA may do to a table and how it is undone, as formats of the table's name and of a column's.
+-- Changes that a DBA might make, each with a statement that undoes it. The placeholders are the table and a column.
 CREATE TABLE t.change (n int GENERATED ALWAYS AS IDENTITY, what text, done text, undone text);
 INSERT INTO t.change (what, done, undone) VALUES
     ('row trigger', 'CREATE TRIGGER extra AFTER INSERT OR UPDATE ON %I FOR EACH ROW EXECUTE FUNCTION t.nothing()',
@@ -91,9 +91,9 @@ INSERT INTO t.change (what, done, undone) VALUES
     ('row security', 'ALTER TABLE %I ENABLE ROW LEVEL SECURITY', 'ALTER TABLE %I DISABLE ROW LEVEL SECURITY'),
     ('forced row security', 'ALTER TABLE %I FORCE ROW LEVEL SECURITY', 'ALTER TABLE %I NO FORCE ROW LEVEL SECURITY'),
     ('rule', 'CREATE RULE extra AS ON DELETE TO %I DO ALSO NOTHING', 'DROP RULE extra ON %I'),
-    -- Of a child that is dropped the server tells nobody; the next ANALYZE does.
+    -- Dropping a child table sends no cache invalidation for the parent, but the next ANALYZE does.
     ('inheritance child', 'CREATE TABLE t.child () INHERITS (%I)', 'DROP TABLE t.child; ANALYZE %I'),
-    -- What changes nothing about storing a row.
+    -- These changes do not affect how a row is stored, so they keep direct access.
     ('storage', 'ALTER TABLE %I SET (fillfactor = 50, autovacuum_enabled = off)', 'ALTER TABLE %I RESET (fillfactor, autovacuum_enabled)'),
     ('replica identity', 'ALTER TABLE %I REPLICA IDENTITY FULL', 'ALTER TABLE %I REPLICA IDENTITY DEFAULT'),
     ('statistics', 'ALTER TABLE %I ALTER COLUMN %I SET STATISTICS 500', 'ALTER TABLE %I ALTER COLUMN %I SET STATISTICS -1'),
@@ -103,7 +103,7 @@ INSERT INTO t.change (what, done, undone) VALUES
 CREATE FUNCTION t.nothing() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END';
 CREATE TABLE t.parent (n int PRIMARY KEY);
 
--- The calls that go through SQL, and why.
+-- Returns the calls that use SPI, and the reason.
 CREATE FUNCTION t.ways(OUT through_sql text, OUT reason text) LANGUAGE plpgsql AS $$
 BEGIN
     SELECT concat_ws(' ', CASE WHEN debit <> 'direct' THEN 'debit' END, CASE WHEN consume <> 'direct' THEN 'consume' END,
@@ -143,8 +143,8 @@ SET client_min_messages = error;
 CALL t.change_each(false);
 TABLE t.told;
 TRUNCATE t.found;
--- Once more within one transaction; but a table that was written to in it takes no change that waits
--- for deferred triggers.
+-- Repeat the changes in one transaction. The deferred trigger is omitted, because a table with pending
+-- trigger events cannot be altered.
 DELETE FROM t.change WHERE what = 'deferred trigger';
 BEGIN;
 CALL t.change_each(true);
@@ -153,7 +153,7 @@ ROLLBACK;
 RESET client_min_messages;
 SELECT * FROM t.ways();
 
--- A change that is rolled back, as a whole or to a savepoint.
+-- Direct access resumes when a change is rolled back to a savepoint.
 BEGIN;
 SAVEPOINT s;
 ALTER TABLE account ADD COLUMN extra text;
@@ -161,7 +161,7 @@ SELECT * FROM t.ways();
 ROLLBACK TO s;
 SELECT * FROM t.ways();
 COMMIT;
--- The kind of a table, and types, defaults and constraints that are not as they were.
+-- An unlogged table, or a changed column or constraint, also makes calls use SPI.
 ALTER TABLE idempotency_record SET UNLOGGED;
 SELECT * FROM t.ways();
 ALTER TABLE idempotency_record SET LOGGED;
@@ -186,13 +186,13 @@ SELECT * FROM t.ways();
 ALTER TABLE request_result ADD CONSTRAINT request_result_account_id_fkey FOREIGN KEY (account_id) REFERENCES account;
 SELECT * FROM t.ways();
 
--- Somebody's foreign key to a table only looks at keys, which no call changes.
+-- A foreign key that references the tables keeps direct access, because no call changes a key.
 CREATE TABLE t.about (account_id bigint REFERENCES account ON UPDATE CASCADE,
     scope text, operation text, request_key text,
     FOREIGN KEY (scope, operation, request_key) REFERENCES idempotency_record DEFERRABLE INITIALLY DEFERRED);
 INSERT INTO t.about VALUES (1, 's', 'test:v1', 'k1');
 SELECT * FROM t.ways();
--- One of accounts to each other is a trigger on the table that is referred from.
+-- A self-referencing foreign key adds a column and a trigger to account, so its calls use SPI until it is dropped.
 ALTER TABLE account ADD COLUMN parent bigint REFERENCES account;
 SELECT * FROM t.ways();
 ALTER TABLE account DROP COLUMN parent;

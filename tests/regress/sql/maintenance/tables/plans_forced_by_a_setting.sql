@@ -1,6 +1,5 @@
--- plan_cache_mode = force_custom_plan has the server plan a statement anew at each run. The store's own run as
--- they are planned, by the index: a new plan for a small table would read all of it, and so would at SERIALIZABLE
--- conflict with every other key.
+-- With plan_cache_mode = force_custom_plan, the extension's statements still use their index plans. A new plan for a
+-- small table would scan all of it, which at SERIALIZABLE would conflict with every other key.
 \i tests/regress/helpers/start.psql
 \pset format unaligned
 \pset tuples_only on
@@ -21,7 +20,7 @@ BEGIN
     RETURN QUERY SELECT state FROM abandon_request('s', 'test:v1', key || ' 2');
 END $$;
 SELECT string_agg(c, ' ') FROM calls('before') AS c;
--- A foreign key's look at the account is the server's own, and planned anew.
+-- Drop the foreign keys, whose checks PostgreSQL plans itself. The calls then take no relation-level predicate lock.
 ALTER TABLE request_result DROP CONSTRAINT request_result_account_id_fkey;
 ALTER TABLE processed_message DROP CONSTRAINT processed_message_account_id_fkey;
 VACUUM ANALYZE;
@@ -30,7 +29,7 @@ SELECT string_agg(c, ' ') FROM calls('serializable') AS c;
 SELECT locktype = 'relation' AS "of all of it", array_agg(relation::regclass) FILTER (WHERE locktype = 'relation')
   FROM pg_locks WHERE mode = 'SIReadLock' AND pid = pg_backend_pid() GROUP BY 1;
 COMMIT;
--- A trigger meets the session's setting, and what it sets itself stays.
+-- A trigger sees the session's plan_cache_mode, and its own change to that setting persists.
 CREATE FUNCTION set_it() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
     RAISE NOTICE '% of %: %', TG_OP, TG_TABLE_NAME, current_setting('plan_cache_mode');
@@ -40,7 +39,7 @@ END $$;
 CREATE TRIGGER before BEFORE INSERT ON request_result FOR EACH ROW EXECUTE FUNCTION set_it();
 SELECT debit_once(1, 'trigger', 1);
 SHOW plan_cache_mode;
--- Statements that answer no rows: an attempt's history, and the note of a transaction that ends late.
+-- The setting also works with statements that return no rows: those for attempt history and late transactions.
 SET plan_cache_mode = force_custom_plan;
 ALTER TABLE request_result DISABLE TRIGGER before;
 SELECT state FROM begin_attempt('s', 'test:v1', 'attempt', '1');

@@ -12,14 +12,14 @@ BEGIN
     EXECUTE statement;
     RETURN pg_stat_get_xact_numscans('request_result'::regclass) - before;
 END $f$;
--- Left to itself, the planner reads the whole table.
+-- For comparison, an ordinary query scans the whole table. The extension's lookup does not, even after replanning.
 SELECT seq_scans($$SELECT response FROM request_result WHERE (account_id, operation, request_key) = (1, 'debit:v1', 'k')$$);
 SELECT seq_scans() AS first, seq_scans() AS second;
 ALTER TABLE request_result SET (autovacuum_enabled = off);
 SELECT seq_scans() AS first, seq_scans() AS second;
 DISCARD PLANS;
 SELECT seq_scans() AS first, seq_scans() AS second;
--- Here the plan still counts as valid when the call begins.
+-- A change of search_path forces a new plan, although the old one still counts as valid when the call begins.
 CREATE SCHEMA other;
 SELECT seq_scans();
 SET search_path = other, public;

@@ -1,5 +1,5 @@
--- A policy that the owner forces upon itself, whose function reads the same table: by a cursor, which leaves its
--- lock on the index to the transaction. The look-up lets go of that one too.
+-- A forced policy calls a function that reads the same table through a cursor, which would hold its index lock until
+-- the end of the transaction. A lookup releases that lock too.
 \i tests/regress/helpers/bare.psql
 CREATE ROLE idempotency_test_owner;
 SELECT current_database() AS here \gset

@@ -1,6 +1,5 @@
--- Prepared statements, and functions with kept plans, over a schema that is renamed and an extension
--- that is dropped and created again beneath them: no wrong answer, and no error that is not cured by
--- preparing, or calling, again.
+-- Prepared statements and functions with cached plans, while the schema is renamed and the extension is recreated. They
+-- never return a wrong result, and any error goes away when the statement is prepared or run again.
 \i tests/regress/helpers/bare.psql
 \pset null '(null)'
 CREATE ROLE idempotency_test_app;
@@ -28,8 +27,7 @@ EXECUTE run('k');
 EXECUTE unqualified('k', 100);
 SELECT t.kept('kept'), t.new_body('kept');
 
--- Renamed: what names the schema misses it, what does not goes on; what is bound to the function
--- itself goes on as well. Each finds the same records.
+-- After a rename, statements that name the old schema fail. Unqualified or already bound calls find the same records.
 ALTER SCHEMA bank RENAME TO shop;
 SET search_path = shop, public;
 EXECUTE debit('k', 100);
@@ -41,7 +39,7 @@ SET ROLE idempotency_test_app;
 EXECUTE unqualified('k3', 100);
 RESET ROLE;
 SELECT code FROM t.attempt($$SELECT state FROM shop.run_sql_once('s', 'test:v1', 'longer', '{}', 'SELECT 7')$$);
--- Renamed while a transaction is at work, and back by its rollback.
+-- Calls follow a rename within a transaction, and its rollback.
 BEGIN;
 EXECUTE unqualified('k4', 100);
 ALTER SCHEMA shop RENAME TO bank;
@@ -53,15 +51,15 @@ ROLLBACK TO s;
 EXECUTE debit('k4', 100);
 ROLLBACK;
 EXECUTE unqualified('k4', 100);
--- Back: the statement of before is good again.
+-- After renaming the schema back, the original prepared statements work again.
 ALTER SCHEMA shop RENAME TO bank;
 SET search_path = bank, public;
 EXECUTE debit('k', 100);
 EXECUTE debit('k4', 100);
 EXECUTE run('k');
 
--- Dropped and created again in the same schema: other functions and tables of the same names, without
--- the records, contracts and grants of before.
+-- After the extension is recreated in the same schema, the statements use the new functions. The old records, contracts
+-- and grants are gone.
 DROP FUNCTION t.new_body;
 DROP EXTENSION idempotency;
 EXECUTE debit('k', 100);
@@ -82,7 +80,7 @@ EXECUTE debit('k', 7);
 EXECUTE run('k');
 RESET ROLE;
 
--- In another schema, with the old one still there.
+-- After it is recreated in another schema, only the unqualified calls work.
 DROP EXTENSION idempotency;
 CREATE SCHEMA other;
 CREATE EXTENSION idempotency SCHEMA other;
@@ -93,7 +91,7 @@ EXECUTE unqualified('k', 7);
 EXECUTE unqualified('k', 7);
 SELECT t.kept('kept');
 TABLE other.account;
--- Within one transaction, and rolled back.
+-- If recreating the extension is rolled back, the statements use the earlier tables again.
 BEGIN;
 DROP EXTENSION idempotency;
 CREATE EXTENSION idempotency SCHEMA other;
@@ -103,7 +101,7 @@ ROLLBACK;
 EXECUTE unqualified('k', 7);
 TABLE other.account;
 
--- A generic plan from the beginning, and DISCARD in between, as poolers send it.
+-- Generic plans also survive a rename, and the DISCARD commands that connection poolers send.
 SET plan_cache_mode = force_generic_plan;
 PREPARE generic(text) AS SELECT debit_once(1, $1, 1);
 EXECUTE generic('g');

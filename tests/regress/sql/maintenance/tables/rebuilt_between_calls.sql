@@ -1,5 +1,5 @@
--- Tables and indexes that are rebuilt between calls, and within one transaction with them: each call
--- is right, and takes the same way as before.
+-- Tables and indexes are rebuilt between calls, also within one transaction. Results stay correct, and
+-- the access path stays the same.
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/without_views.psql
 INSERT INTO account SELECT n, 1000 FROM generate_series(1, 50) AS n;
@@ -7,7 +7,7 @@ SET idempotency.table_access = 'auto';
 CREATE SEQUENCE t.n;
 CREATE FUNCTION t.pay(request jsonb) RETURNS jsonb LANGUAGE sql AS
     'UPDATE account SET balance = balance - 3 WHERE account_id = 1 RETURNING to_jsonb(balance)';
--- First calls, their retries, and retries of the very first.
+-- Makes first calls, retries them, and retries the oldest keys. Checks the results, and returns the access paths used.
 CREATE FUNCTION t.calls() RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
     n bigint := nextval('t.n');
@@ -31,7 +31,7 @@ BEGIN
     RETURN (SELECT string_agg(DISTINCT w, ' ') FROM unnest(ways) AS w);
 END $$;
 SELECT t.calls();
--- Outside of a transaction.
+-- Direct access continues after REINDEX, VACUUM FULL, CLUSTER and storage changes outside a transaction.
 REINDEX TABLE account;
 REINDEX TABLE request_result;
 REINDEX TABLE processed_message;
@@ -62,14 +62,14 @@ ALTER TABLE request_result ALTER COLUMN request SET STORAGE EXTERNAL;
 ALTER TABLE idempotency_record REPLICA IDENTITY FULL;
 ALTER TABLE processed_message SET WITHOUT CLUSTER;
 SELECT t.calls();
--- Rewritten under the same columns.
+-- It continues after ALTER TABLE rewrites a table without changing its columns.
 ALTER TABLE account ALTER COLUMN balance TYPE bigint USING balance + 0;
 ALTER TABLE request_result ALTER COLUMN request_key TYPE text COLLATE "C" USING request_key || '';
 SELECT t.calls();
 ALTER TABLE idempotency_record SET UNLOGGED;
 ALTER TABLE idempotency_record SET LOGGED;
 SELECT t.calls();
--- The primary key over another index, and made anew.
+-- It continues after a primary key is moved to another index, or recreated.
 SET client_min_messages = error;
 CREATE UNIQUE INDEX another ON processed_message (subscriber, message_id);
 ALTER TABLE processed_message DROP CONSTRAINT processed_message_pkey,
@@ -78,7 +78,7 @@ ALTER TABLE idempotency_record DROP CONSTRAINT idempotency_record_pkey,
     ADD CONSTRAINT idempotency_record_pkey PRIMARY KEY (scope, operation, request_key);
 RESET client_min_messages;
 SELECT t.calls();
--- Columns of the key in another order are not what was made, and still a key.
+-- A primary key with its columns in another order still works, through SPI.
 ALTER TABLE request_result DROP CONSTRAINT request_result_pkey,
     ADD CONSTRAINT request_result_pkey PRIMARY KEY (request_key, operation, account_id);
 SELECT t.calls();
@@ -86,7 +86,7 @@ ALTER TABLE request_result DROP CONSTRAINT request_result_pkey,
     ADD CONSTRAINT request_result_pkey PRIMARY KEY (account_id, operation, request_key);
 SELECT t.calls();
 
--- Within one transaction with calls, whose rows are not committed yet.
+-- It continues when the tables are rebuilt in a transaction that has uncommitted records.
 BEGIN;
 SELECT t.calls();
 REINDEX TABLE account;
@@ -105,13 +105,13 @@ ALTER TABLE account ALTER COLUMN balance TYPE bigint USING balance + 1000;
 SELECT t.calls();
 ROLLBACK TO s;
 SELECT t.calls();
--- The key made anew, over rows that are not committed yet.
+-- Recreate a primary key over the uncommitted records.
 ALTER TABLE request_result DROP CONSTRAINT request_result_pkey,
     ADD CONSTRAINT request_result_pkey PRIMARY KEY (account_id, operation, request_key);
 SELECT t.calls();
 COMMIT;
 SELECT t.calls();
--- And rolled back.
+-- It continues after a rebuild is rolled back.
 BEGIN;
 SELECT t.calls();
 CLUSTER account USING account_pkey;
@@ -120,7 +120,7 @@ SELECT t.calls();
 ROLLBACK;
 SELECT t.calls();
 
--- An effect that changes the table of its own record: the reply is stored where it now belongs.
+-- If an effect rebuilds or alters its own record's table, the response is still stored in that record.
 CREATE TABLE seen (n bigint GENERATED ALWAYS AS IDENTITY, state text);
 CREATE FUNCTION t.see() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
@@ -136,7 +136,7 @@ CREATE FUNCTION t.changes(command text) RETURNS text LANGUAGE sql AS $$
     SELECT concat_ws(' ', r.state, r.replayed, r.response) FROM run_once('s', 'change:v1', md5(command), to_jsonb(command), 't.change(jsonb)') AS r
 $$;
 SELECT t.changes('CLUSTER idempotency_record USING idempotency_record_pkey');
--- Each reply under its own key, though each row has the place that another had.
+-- CLUSTER moves the reserved row to another row's former location. Each response still ends up under its own key.
 CREATE FUNCTION t.tidy(request jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
 BEGIN
     CLUSTER idempotency_record USING idempotency_record_pkey;

@@ -1,12 +1,11 @@
--- A table of the extension that a DBA has made into something else: a partitioned one works as plain SQL on it
--- does; a view, a foreign table or a materialized view of that name is refused in words that say what it is. Never an
--- error without a name, never the advice to restore a table that is there.
+-- A DBA replaces a record table with another kind of relation. A partitioned table works through SPI. A view, foreign
+-- table or materialized view raises an error that names its kind, and does not claim that the table is missing.
 \i tests/regress/helpers/start.psql
 \pset format unaligned
 \pset tuples_only on
 INSERT INTO account VALUES (1, 1000);
 CREATE FUNCTION pay(request jsonb) RETURNS jsonb LANGUAGE sql AS $$ SELECT '"paid"'::jsonb $$;
--- What a call is answered, or its error: whether that names the kind of object, and whether it asks for a backup.
+-- Returns a call's result, or its SQLSTATE and whether the error names the relation's kind or says that it is missing.
 CREATE FUNCTION told(statement text, kind text) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
     result text; message text; detail text; hint text;
@@ -19,7 +18,7 @@ EXCEPTION WHEN OTHERS THEN
         CASE WHEN concat(message, detail, hint) ~ 'missing|backup' THEN 'MISSING' END);
 END $$;
 
--- Partitioned, as a large one might be: through SQL, by its own constraints.
+-- With a hash-partitioned table, calls work through SPI.
 ALTER EXTENSION idempotency DROP TABLE idempotency_record;
 ALTER TABLE idempotency_record RENAME TO whole;
 ALTER TABLE whole RENAME CONSTRAINT idempotency_record_pkey TO whole_pkey;
@@ -41,7 +40,7 @@ SELECT scope, state FROM idempotency_record ORDER BY scope;
 ALTER EXTENSION idempotency DROP TABLE idempotency_record;
 DROP TABLE idempotency_record;
 
--- A view of the name, over the table that there was.
+-- A view or materialized view with the table's name raises 42809.
 CREATE VIEW idempotency_record AS TABLE whole;
 ALTER EXTENSION idempotency ADD VIEW idempotency_record;
 SELECT told($$SELECT state || replayed FROM run_once('s', 'test:v1', 'k', '1', 'pay(jsonb)')$$, 'view');
@@ -54,7 +53,7 @@ ALTER EXTENSION idempotency ADD MATERIALIZED VIEW idempotency_record;
 SELECT told($$SELECT state || replayed FROM run_once('s', 'test:v1', 'k', '1', 'pay(jsonb)')$$, 'materialized view');
 ALTER EXTENSION idempotency DROP MATERIALIZED VIEW idempotency_record;
 DROP MATERIALIZED VIEW idempotency_record;
--- A foreign table.
+-- A foreign table raises 42809.
 CREATE FOREIGN DATA WRAPPER nowhere;
 CREATE SERVER nowhere FOREIGN DATA WRAPPER nowhere;
 CREATE FOREIGN TABLE idempotency_record (scope text, operation text, request_key text, state text) SERVER nowhere;
@@ -63,7 +62,7 @@ SELECT told($$SELECT state || replayed FROM run_once('s', 'test:v1', 'k', '1', '
 SELECT told($$SELECT state FROM find_request('t', 'test:v1', 'k')$$, 'foreign table');
 ALTER EXTENSION idempotency DROP FOREIGN TABLE idempotency_record;
 DROP FOREIGN TABLE idempotency_record;
--- Not there, and there without belonging to the extension: that is missing, and said so.
+-- A table that does not exist, or is not a member of the extension, is reported as missing.
 SELECT told($$SELECT state FROM find_request('t', 'test:v1', 'k')$$, 'idempotency_record');
 ALTER TABLE whole RENAME TO idempotency_record;
 SELECT told($$SELECT state FROM find_request('t', 'test:v1', 'k')$$, 'idempotency_record');

@@ -1,5 +1,5 @@
--- A DBA's rules on the extension's tables are honoured: what they do besides is done, with the
--- owner's rights, and what they suppress is told.
+-- Rules on the extension's tables apply. Their additional actions run with the owner's privileges, and a rule that
+-- suppresses the update causes an error.
 \i tests/regress/helpers/bare.psql
 CREATE ROLE idempotency_test_owner;
 CREATE ROLE idempotency_test_app;
@@ -22,7 +22,7 @@ SELECT consume_once('s', '00000000-0000-0000-0000-000000000001', 1, 50) IS NULL 
 RESET ROLE;
 SELECT what, who, balance FROM seen ORDER BY balance;
 SELECT * FROM t.store();
--- One whose action reads something.
+-- A rule whose action is an INSERT ... SELECT works too.
 SET ROLE idempotency_test_owner;
 CREATE OR REPLACE RULE also AS ON UPDATE TO account
     DO ALSO INSERT INTO seen SELECT 'a select', current_user, NEW.balance WHERE NEW.balance > 0;

@@ -1,7 +1,8 @@
--- The three tables: names, columns, types, collations, defaults, constraints, owner, comments.
+-- The definitions of account, request_result and processed_message: columns, types, collations, defaults, constraints,
+-- owner and comments.
 \i tests/regress/helpers/start.psql
 
--- Of processed_message the first three columns are fixed; what follows them is shown by name only.
+-- Only the first three columns of processed_message are fixed. The others are listed by name only.
 SELECT c.relname AS "table", a.attnum, a.attname, format_type(a.atttypid, a.atttypmod) AS type,
        (SELECT collname FROM pg_collation
          WHERE oid = a.attcollation AND a.attcollation <> 0) AS "collation",
@@ -28,7 +29,7 @@ SELECT conrelid::regclass AS "table", conname, contype, pg_get_constraintdef(oid
     OR conrelid = 'account'::regclass AND contype = 'c'
  ORDER BY conrelid::regclass::text COLLATE "C", conname;
 
--- Logged, plain, owned by the installer, dumped, described, empty.
+-- The tables are logged, ordinary, owned by the installer, included in dumps, commented and initially empty.
 SELECT c.relname, c.relpersistence, c.relkind, pg_get_userbyid(c.relowner) = current_user AS mine,
        c.oid = ANY (e.extconfig) AS dumped,
        obj_description(c.oid, 'pg_class') <> '' AS described,
@@ -42,8 +43,7 @@ SELECT c.relname, c.relpersistence, c.relkind, pg_get_userbyid(c.relowner) = cur
 SELECT * FROM t.store();
 SELECT extrelocatable, extnamespace::regnamespace FROM pg_extension WHERE extname = 'idempotency';
 
--- The functions: nothing is STRICT by accident, nothing runs with another's rights, nothing is for
--- everybody, and nothing may be reordered, repeated or run in a parallel worker.
+-- The functions are volatile and parallel unsafe. None is STRICT, SECURITY DEFINER, leakproof or executable by PUBLIC.
 SELECT p.oid::regprocedure AS function, p.provolatile, p.proparallel, p.proisstrict, p.prosecdef,
        p.proleakproof, has_function_privilege('public', p.oid, 'EXECUTE') AS public,
        obj_description(p.oid, 'pg_proc') <> '' AS described
@@ -56,7 +56,7 @@ SELECT proname, pg_get_function_identity_arguments(oid) AS arguments, pronargdef
  WHERE proname IN ('debit_once', 'debit_request', 'consume_once')
  ORDER BY proname;
 
--- Statements written by hand meet the constraints.
+-- The constraints also apply to hand-written statements.
 INSERT INTO account VALUES (1, 100), (2, 10);
 SELECT debit_once(1, 'k', 10);
 SELECT debit_once(2, 'k', 10);
@@ -83,7 +83,7 @@ INSERT INTO request_result VALUES (1, 'debit:v1', 'k', '{}', '{}');
 \echo :LAST_ERROR_SQLSTATE
 SELECT * FROM t.store();
 
--- A record written by hand is answered like any other.
+-- A record that was inserted by hand replays and mismatches like any other.
 INSERT INTO request_result (account_id, operation, request_key, request, response)
 VALUES (2, 'debit:v1', 'by hand', '{"amount": 5.0}', '{"balance": 42}');
 SELECT debit_once(2, 'by hand', 5);

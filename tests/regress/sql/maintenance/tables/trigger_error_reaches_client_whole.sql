@@ -1,4 +1,4 @@
--- What a trigger, constraint or index of the DBA's own raises reaches the client whole.
+-- An error from an added trigger, constraint or index reaches the client with all of its fields.
 \i tests/regress/helpers/start.psql
 INSERT INTO account VALUES (1, 1000), (2, 0);
 
@@ -23,7 +23,7 @@ EXCEPTION WHEN OTHERS THEN
     names_its_origin := context ~ 'house_rule\(\)';
 END $$;
 
--- A private SQLSTATE with everything an error can carry.
+-- A trigger raises a custom SQLSTATE with every error field set. All of them arrive unchanged.
 CREATE TRIGGER house BEFORE UPDATE ON account FOR EACH ROW
     EXECUTE FUNCTION house_rule('ZX042', 'house_limit', 'too much for this house');
 \x on
@@ -38,7 +38,7 @@ SELECT debit_once(1, 'k', 100);
 SELECT * FROM t.store();
 DROP TRIGGER house ON account;
 
--- Nothing is decided from a text, nor from a SQLSTATE that is somebody else's.
+-- A trigger's error is passed on unchanged, even if its SQLSTATE, constraint name or message imitates another error.
 CREATE PROCEDURE raise_from_account(code text, name text, message text) LANGUAGE plpgsql AS $$
 BEGIN
     EXECUTE format('CREATE OR REPLACE TRIGGER house BEFORE UPDATE ON account FOR EACH ROW
@@ -72,7 +72,7 @@ SELECT v.*, d.*, c.*
 DROP TRIGGER house ON account;
 SELECT * FROM t.store();
 
--- The same from a trigger on a record table.
+-- The same holds for a trigger on a record table.
 CREATE TRIGGER house BEFORE INSERT ON request_result FOR EACH ROW
     EXECUTE FUNCTION house_rule('ZX043', 'house_records', 'no more records');
 CREATE TRIGGER house BEFORE INSERT ON processed_message FOR EACH ROW
@@ -84,17 +84,17 @@ SELECT code, constraint_name, message, names_its_origin
 DROP TRIGGER house ON request_result;
 DROP TRIGGER house ON processed_message;
 
--- A constraint of the DBA's own, on account.
+-- A violation of an added constraint on account names that constraint.
 ALTER TABLE account ADD CONSTRAINT keep_a_reserve CHECK (account_id <> 1 OR balance >= 500);
 SELECT a.code, a.reason FROM t.attempt($$SELECT debit_once(1, 'k', 600)$$) AS a;
 ALTER TABLE account DROP CONSTRAINT keep_a_reserve;
 SELECT * FROM t.store();
 
--- The key was never used up.
+-- The failed calls did not use up the key or the message ID.
 SELECT debit_once(1, 'k', 100);
 SELECT consume_once('s', '00000000-0000-0000-0000-000000000001', 1, 5);
 
--- A unique index of the DBA's own on a record table: its violation is told, not swallowed.
+-- A violation of an added unique index on a record table is raised, and not mistaken for a duplicate key.
 CREATE UNIQUE INDEX one_debit_of_an_amount ON request_result (account_id, request);
 SELECT a.code, a.reason FROM t.attempt($$SELECT debit_once(1, 'k2', 100)$$) AS a;
 SELECT debit_once(1, 'k', 100);
@@ -105,7 +105,7 @@ SELECT a.code, a.reason
 SELECT consume_once('s', '00000000-0000-0000-0000-000000000001', 1, 5) IS NULL AS redelivery;
 SELECT * FROM t.store();
 
--- A deferred trigger that raises at commit takes effect, reply and key with it.
+-- If a deferred trigger fails at commit, the debit and its record are rolled back, and the key stays free.
 CREATE CONSTRAINT TRIGGER house AFTER UPDATE ON account DEFERRABLE INITIALLY DEFERRED
     FOR EACH ROW EXECUTE FUNCTION house_rule('ZX045', 'house_at_commit', 'not at commit');
 BEGIN;

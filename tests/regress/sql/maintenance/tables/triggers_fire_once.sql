@@ -1,4 +1,4 @@
--- Triggers of the DBA's own fire once a call, and what they change is what the reply says.
+-- Added triggers fire once for a first call, and not for a replay. The response reflects their changes.
 \i tests/regress/helpers/start.psql
 INSERT INTO account VALUES (1, 1000), (2, 0);
 CREATE TABLE journal (n bigint GENERATED ALWAYS AS IDENTITY, event text);
@@ -20,7 +20,7 @@ SELECT consume_once('s', '00000000-0000-0000-0000-000000000001', 2, 5) IS NULL A
 SELECT a.code FROM t.attempt($$SELECT debit_once(2, 'k', 100)$$) AS a;
 SELECT event, count(*) FROM journal GROUP BY event ORDER BY event;
 
--- A trigger that changes the balance: the reply tells what the account holds.
+-- If a trigger changes the new balance, the response has the balance that was actually stored.
 CREATE FUNCTION take_a_fee() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
     NEW.balance := NEW.balance - 1;
@@ -33,7 +33,7 @@ SELECT consume_once('s', '00000000-0000-0000-0000-000000000002', 2, 5);
 SELECT * FROM t.store();
 DROP TRIGGER a_fee ON account;
 
--- A trigger on account that debits another account, under a key of its own.
+-- A trigger on account can debit another account with a different key.
 CREATE FUNCTION debit_the_house() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM debit_once(2, 'house ' || NEW.balance, 1);
@@ -44,14 +44,14 @@ CREATE TRIGGER house AFTER UPDATE ON account FOR EACH ROW WHEN (NEW.account_id =
 SELECT debit_once(1, 'k3', 100);
 SELECT debit_once(1, 'k3', 100);
 SELECT * FROM t.store();
--- The inner call is refused: the outer one is undone with it.
+-- If the trigger's debit fails, the outer debit is rolled back too.
 UPDATE account SET balance = 0 WHERE account_id = 2;
 SELECT a.code, a.reason FROM t.attempt($$SELECT debit_once(1, 'k4', 100)$$) AS a;
 SELECT * FROM t.store();
 DROP TRIGGER house ON account;
 SELECT debit_once(1, 'k4', 100);
 
--- The same key inside its own effect: refused at once, and the outer call with it.
+-- A trigger that calls again with the outer call's key fails with 55000, and so does the outer call.
 CREATE FUNCTION call_again() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM debit_once(1, 'k5', 100);
@@ -65,7 +65,7 @@ SELECT a.result, a.code, a.reason
 DROP TRIGGER again ON account;
 SELECT * FROM t.store();
 
--- A trigger that suppresses the effect: an error, not a reply about something that did not happen.
+-- If a trigger suppresses the update of account, the call fails instead of reporting a change that did not happen.
 CREATE FUNCTION suppress() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
 CREATE TRIGGER z_suppress BEFORE UPDATE ON account FOR EACH ROW EXECUTE FUNCTION suppress();
 SELECT a.result, a.code, a.hint <> '' AS hinted
@@ -75,7 +75,7 @@ SELECT a.result, a.code, a.hint <> '' AS hinted
 DROP TRIGGER z_suppress ON account;
 SELECT * FROM t.store();
 
--- A trigger that declines the record: nobody may execute, and nobody is answered NULL.
+-- If a trigger suppresses the insertion of the record, the call fails with 40001, and the balance does not change.
 CREATE FUNCTION decline() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
 CREATE TRIGGER a_decline BEFORE INSERT ON request_result FOR EACH ROW EXECUTE FUNCTION decline();
 CREATE TRIGGER a_decline BEFORE INSERT ON processed_message FOR EACH ROW
