@@ -1,4 +1,4 @@
--- What is kept of a message and how it is compared is the contract's of accept:v1, at the first delivery.
+-- The contract of accept:v1 at the first delivery determines how a message is stored and compared.
 \i tests/regress/helpers/start.psql
 \pset null '(null)'
 SELECT accept_message('s', 'plain', '{"n": 1, "tag": 1}');
@@ -20,13 +20,14 @@ SELECT accept_message('s', 'nothing', '{"n": 1}'), accept_message('s', 'nothing'
 SELECT alter_operation('accept:v1', max_request_bytes => 100);
 SELECT a.code, a.message FROM t.attempt($$SELECT accept_message('s', 'large', to_jsonb(repeat('x', 100)))$$) AS a;
 SELECT message_id, verdict FROM accept_messages('s', '{small,large}', ARRAY['1', to_jsonb(repeat('x', 100))]);
--- A record is compared as it was made, whatever the contract says by now. Equal messages leave other digests.
+-- After the contract is dropped, each record is still compared under its own rules. Equal messages with different IDs
+-- have different digests.
 SELECT drop_operation('accept:v1');
 SELECT verdict FROM accept_messages('s', '{plain,ignored,digest,redacted,nothing}',
     ARRAY['{"n": 1, "tag": 1}', '{"n": 1, "tag": 9}', '{"n": 1, "tag": 9}', '{"n": 1, "card": 1, "tag": 9}', '{"n": 9}']::jsonb[]);
 SELECT message_id, message, comparison - 'digest' AS comparison, comparison ? 'digest' AS digested FROM accepted_message ORDER BY message_id;
 SELECT count(DISTINCT comparison -> 'digest') FROM accepted_message WHERE message_id LIKE '%digest';
--- A record of a later version is not guessed at.
+-- A record with an unknown comparison version raises 0A000.
 INSERT INTO accepted_message (subscriber, message_id, message, comparison) VALUES ('s', 'later', '1', '{"version": 99}');
 SELECT a.code FROM t.attempt($$SELECT accept_message('s', 'later', '1')$$) AS a;
 SELECT a.code FROM t.attempt($$SELECT accept_messages('s', '{later}', '{1}')$$) AS a;

@@ -1,4 +1,4 @@
--- A batch is decided in the order in which it is given: one verdict a message.
+-- accept_messages() returns one verdict for each message, in the order of the input.
 \i tests/regress/helpers/start.psql
 \pset null '(null)'
 
@@ -6,25 +6,25 @@ SELECT * FROM accept_messages('billing', '{c,a,b}');
 SELECT * FROM accept_messages('billing', '{a,d,b,d,e,a}');
 SELECT * FROM accept_messages('billing', '{only}', NULL, '1 s');
 SELECT message_id, message, comparison FROM accepted_message ORDER BY message_id;
--- With messages: compared with what was accepted before, in this batch or ever.
+-- Each message is compared with the one accepted under its ID, in this batch or earlier.
 SELECT * FROM accept_messages('audit', '{m1,m2,m3,m1,m1,m2,m3,m3}',
     ARRAY['{"n": 1}', NULL, 'null', '{"n":1.0}', '{"n": 2}', NULL, NULL, 'null']::jsonb[]);
 SELECT * FROM accept_messages('audit', '{m1,m2,m1,m4,m3}', ARRAY['{"n": 2}', '1', '{"n": 1}', '4', 'null']::jsonb[]);
 SELECT * FROM accept_messages('audit', '{m2,m1}');
 SELECT message_id, message, comparison FROM accepted_message WHERE subscriber = 'audit' ORDER BY message_id;
--- A single call and a batch know each other's messages.
+-- accept_message() and accept_messages() share their records.
 SELECT accept_message('audit', 'm4', '4'), accept_message('audit', 'm5', '5');
 SELECT verdict FROM accept_messages('audit', '{m5,m4,m6}', '{5,4,6}');
 SELECT accept_message('audit', 'm6', '6');
--- Ids of any text, in any order; the bounds of an array do not matter.
+-- IDs can be any text, and are compared byte for byte. The arrays' lower bounds do not matter.
 SELECT ordinality, message_id, verdict FROM accept_messages('spellings', ARRAY['b', 'B', ' b', 'ä', E'a\u0308', '"', ',', 'NULL', repeat('é', 127), 'b']);
 SELECT * FROM accept_messages('bounds', '[5:6]={x,y}', '[0:1]={1,2}');
--- What was burnt or purged holds up no other.
+-- An abandoned or purged ID gets its own verdict, and does not affect the rest of the batch.
 SELECT state FROM abandon_request('billing', 'accept:v1', 'burnt');
 INSERT INTO accepted_message (subscriber, message_id, message, comparison) VALUES ('billing', 'purged', 'null', 'null');
 SELECT * FROM accept_messages('billing', '{purged,f,burnt,burnt}');
 
--- Composes with a set-based effect, in one statement.
+-- One INSERT ... SELECT can accept a batch and apply its new messages.
 CREATE TABLE parcel (order_id text PRIMARY KEY, weight int);
 CREATE PROCEDURE t.take(ids text[], messages jsonb[]) LANGUAGE sql AS $$
     INSERT INTO parcel
@@ -36,11 +36,11 @@ $$;
 CALL t.take('{m1,m2,m1}', ARRAY['{"order": "o1", "grams": 1}', '{"order": "o2", "grams": 2}', '{"order": "o1", "grams": 1}']::jsonb[]);
 CALL t.take('{m3,m2}', ARRAY['{"order": "o3", "grams": 3}', '{"order": "o2", "grams": 2}']::jsonb[]);
 TABLE parcel;
--- The effect fails: so do the marks.
+-- If that INSERT fails, the batch's records are rolled back too.
 SELECT a.code FROM t.attempt($$CALL t.take('{m4,m5}', ARRAY['{"order": "o4"}', '{"order": "o1"}']::jsonb[])$$) AS a;
 SELECT verdict FROM accept_messages('warehouse', '{m4}');
 
--- A redelivered batch writes nothing, and works where nothing can be written.
+-- A redelivered batch writes nothing, and works in a read-only transaction.
 CREATE TABLE before AS SELECT ctid AS place, xmin::text AS creator, xmax::text AS locker FROM accepted_message;
 BEGIN READ ONLY;
 SELECT DISTINCT verdict FROM accept_messages('billing', '{a,b,c,d,e,a}') ORDER BY 1;
@@ -54,7 +54,7 @@ SELECT pg_current_xact_id_if_assigned();
 SELECT verdict FROM accept_messages('billing', '{a,serializable}');
 ROLLBACK;
 SELECT count(*) FROM (SELECT ctid, xmin::text, xmax::text FROM accepted_message EXCEPT TABLE before) AS changed;
--- A savepoint.
+-- After a rollback to a savepoint, the messages accepted in it are new again.
 BEGIN;
 SAVEPOINT a;
 SELECT verdict FROM accept_messages('billing', '{undone,a}');
@@ -62,7 +62,7 @@ ROLLBACK TO a;
 SELECT verdict FROM accept_messages('billing', '{a,undone}');
 COMMIT;
 
--- Bad input. What is wrong with one message alone is in unusable_messages.
+-- Invalid arguments fail the whole call. Problems with individual messages are tested in unusable_messages.
 SELECT n, a.result, a.code, a.reason, a.message FROM (VALUES
     (1, $$SELECT accept_messages(NULL, '{a}')$$),
     (2, $$SELECT accept_messages('', '{a}')$$),
@@ -78,7 +78,7 @@ SELECT n, a.result, a.code, a.reason, a.message FROM (VALUES
     t.attempt(statement) AS a ORDER BY n;
 SELECT count(*) FROM accepted_message WHERE subscriber = 's';
 
--- 10,000 messages of which 30 % are duplicates: 20 % from before, 10 % in the batch.
+-- In a batch of 10,000 messages, 2,000 were accepted earlier and 1,000 repeat within the batch.
 SELECT count(*) FILTER (WHERE verdict = 'accepted') AS accepted
   FROM accept_messages('many', (SELECT array_agg('id ' || n ORDER BY n) FROM generate_series(1, 2000) AS n));
 SELECT verdict, count(*), min(ordinality), max(ordinality)
@@ -88,13 +88,13 @@ SELECT verdict, count(*), bool_and(message_id = 'id ' || (10001 - ordinality)) A
   FROM accept_messages('many', (SELECT array_agg('id ' || n ORDER BY n DESC) FROM generate_series(1, 10000) AS n))
  GROUP BY 1 ORDER BY 1;
 SELECT count(*) FROM accepted_message WHERE subscriber = 'many';
--- Large messages, which are stored out of line.
+-- Large messages, which are stored out of line, are recognized as duplicates.
 SELECT verdict, count(*) FROM accept_messages('large', (SELECT array_agg(n::text) FROM generate_series(1, 20) AS n),
     (SELECT array_agg(to_jsonb((SELECT string_agg(md5((n * i)::text), '') FROM generate_series(1, 500) AS i))) FROM generate_series(1, 20) AS n)) GROUP BY 1;
 SELECT verdict, count(*) FROM accept_messages('large', (SELECT array_agg(n::text) FROM generate_series(1, 20) AS n),
     (SELECT array_agg(to_jsonb((SELECT string_agg(md5((n * i)::text), '') FROM generate_series(1, 500) AS i))) FROM generate_series(1, 20) AS n)) GROUP BY 1;
 
--- A grant is for the subscriber. Triggers of the owner's fire once for each message that is accepted.
+-- A grant's scopes restrict the subscriber. An added trigger fires once for each accepted message.
 CREATE ROLE idempotency_test_consumer;
 GRANT USAGE ON SCHEMA t TO idempotency_test_consumer;
 SELECT grant_idempotency('idempotency_test_consumer', 'use', '{billing}');

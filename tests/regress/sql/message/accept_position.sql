@@ -1,4 +1,4 @@
--- Messages with a position in a log: whatever is not beyond the last one accepted is a redelivery.
+-- accept_position() accepts a log position only if it is greater than the last one accepted.
 \i tests/regress/helpers/start.psql
 \pset null '(null)'
 
@@ -6,13 +6,13 @@ SELECT find_position('billing', 'orders/3');
 SELECT accept_position('billing', 'orders/3', 0), accept_position('billing', 'orders/3', 0);
 SELECT n, accept_position('billing', 'orders/3', n) FROM unnest('{1,2,2,1,5,4,9223372036854775807,7}'::bigint[]) WITH ORDINALITY AS v (n, o) ORDER BY o;
 SELECT find_position('billing', 'orders/3');
--- "position" is a keyword of SQL, and so needs its quotes where arguments are named.
+-- "position" is a SQL keyword, so it must be quoted as an argument name.
 SELECT accept_position(subscriber => 'billing', stream => 'orders/4', "position" => 7, wait_timeout => '1 s');
--- Each subscriber and each stream by itself, bytewise.
+-- Each subscriber and stream has its own position. Their names are compared byte for byte.
 SELECT accept_position('audit', 'orders/3', 1), accept_position('billing', 'Orders/3', 1), accept_position('billing', 'orders/3 ', 1);
 SELECT subscriber, stream, "position", accepted_at <= clock_timestamp() AS accepted_before_now FROM accepted_position ORDER BY 1, 2;
 
--- It goes with the transaction.
+-- A rollback, also to a savepoint, restores the previous position.
 BEGIN;
 SELECT accept_position('billing', 'orders/4', 8);
 SAVEPOINT a;
@@ -22,7 +22,7 @@ SELECT accept_position('billing', 'orders/4', 9), accept_position('billing', 'or
 ROLLBACK;
 SELECT find_position('billing', 'orders/4'), find_position('billing', 'orders/5');
 
--- A redelivery writes nothing, and works where nothing can be written; a first delivery does not.
+-- A redelivery writes nothing, and works in a read-only transaction. A first delivery fails there.
 CREATE TABLE before AS SELECT ctid AS place, xmin::text AS creator, xmax::text AS locker FROM accepted_position;
 BEGIN READ ONLY;
 SELECT accept_position('billing', 'orders/4', 7), find_position('billing', 'orders/4');
@@ -38,7 +38,7 @@ BEGIN ISOLATION LEVEL SERIALIZABLE;
 SELECT accept_position('billing', 'orders/4', 8), accept_position('billing', 'orders/4', 8);
 ROLLBACK;
 
--- With an effect for a whole poll, in one statement.
+-- As the condition of an INSERT, it skips the positions that an earlier poll has applied.
 CREATE TABLE parcel (n int PRIMARY KEY);
 PREPARE poll (bigint[], int[]) AS
     INSERT INTO parcel SELECT p.n FROM unnest($1, $2) WITH ORDINALITY AS p ("position", n, o)
@@ -47,7 +47,7 @@ EXECUTE poll('{1,2,3}', '{10,20,30}');
 EXECUTE poll('{2,3,4}', '{20,30,40}');
 TABLE parcel;
 
--- Bad input.
+-- Invalid arguments raise 22023, and store nothing.
 SELECT n, a.result, a.code, a.reason, a.message FROM (VALUES
     (1, $$SELECT accept_position(NULL, 'x', 1)$$),
     (2, $$SELECT accept_position('', 'x', 1)$$),
@@ -63,7 +63,7 @@ SELECT n, a.result, a.code, a.reason, a.message FROM (VALUES
     (12, $$SELECT find_position('s', NULL)$$)) AS v (n, statement), t.attempt(statement) AS a ORDER BY n;
 SELECT count(*) FROM accepted_position WHERE subscriber = 's';
 
--- Grants are for subscribers.
+-- A grant's scopes are the subscribers that the role may use.
 CREATE ROLE idempotency_test_reader;
 GRANT USAGE ON SCHEMA t TO idempotency_test_reader;
 SELECT grant_idempotency('idempotency_test_reader', 'use', '{billing}');
@@ -75,7 +75,7 @@ SELECT a.code FROM t.attempt($$SELECT count(*) FROM accepted_position$$) AS a;
 RESET ROLE;
 DROP OWNED BY idempotency_test_reader;
 DROP ROLE idempotency_test_reader;
--- What a DBA does to the table is honoured.
+-- A trigger that is added to accepted_position fires, and its error fails the call.
 CREATE FUNCTION t.keep_back() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE EXCEPTION 'not beyond 100'; END $$;
 CREATE TRIGGER keep_back BEFORE INSERT OR UPDATE ON accepted_position FOR EACH ROW WHEN (NEW."position" > 100) EXECUTE FUNCTION t.keep_back();
 SELECT a.code, a.message FROM t.attempt($$SELECT accept_position('billing', 'orders/4', 101)$$) AS a;

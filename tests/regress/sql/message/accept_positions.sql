@@ -1,15 +1,15 @@
--- Many positions of a log by one update: one verdict each, as single calls in their order would answer.
+-- accept_positions() handles a batch with one update. Its verdicts match those of single calls in the same order.
 \i tests/regress/helpers/start.psql
 \pset null '(null)'
 
 SELECT * FROM accept_positions('billing', 'orders/3', '{5,3,5,7,6,8}');
 SELECT find_position('billing', 'orders/3'), accept_position('billing', 'orders/3', 8), accept_position('billing', 'orders/3', 9);
 SELECT ordinality, "position", verdict FROM accept_positions(subscriber => 'billing', stream => 'orders/3', positions => '[4:6]={9,10,9223372036854775807}', wait_timeout => '1 s');
--- What can be no position holds up no other.
+-- A null or negative position fails, without affecting the others.
 SELECT * FROM accept_positions('billing', 'orders/4', '{0,NULL,-1,1}');
 SELECT subscriber, stream, "position" FROM accepted_position ORDER BY 1, 2;
 
--- With an effect for a whole poll, in one statement.
+-- One INSERT ... SELECT can accept a poll's positions and apply the new ones.
 CREATE TABLE parcel (n int PRIMARY KEY);
 PREPARE poll (bigint[], int[]) AS
     INSERT INTO parcel SELECT ($2)[a.ordinality] FROM accept_positions('warehouse', 'parcels/0', $1) AS a WHERE a.verdict = 'accepted' ORDER BY a.ordinality;
@@ -17,14 +17,14 @@ EXECUTE poll('{1,2,3}', '{10,20,30}');
 EXECUTE poll('{2,3,4}', '{20,30,40}');
 TABLE parcel;
 
--- A redelivery writes nothing, and works where nothing can be written.
+-- A redelivered batch writes nothing, and works in a read-only transaction.
 BEGIN READ ONLY;
 SELECT verdict, count(*) FROM accept_positions('billing', 'orders/4', '{1,0,NULL}') GROUP BY 1 ORDER BY 1;
 SELECT pg_current_xact_id_if_assigned();
 SELECT a.code FROM t.attempt($$SELECT accept_positions('billing', 'orders/4', '{1,2}')$$) AS a;
 COMMIT;
 
--- 100,000 positions in one transaction, by the thousand: one version of the row for each call.
+-- One transaction accepts 100,000 positions in batches of 1,000. A later batch that overlaps them is half duplicates.
 BEGIN;
 SELECT a.verdict, count(*), min(a."position"), max(a."position")
   FROM generate_series(0, 99) AS n,
@@ -34,7 +34,7 @@ COMMIT;
 SELECT find_position('import', 'log');
 SELECT verdict, count(*) FROM accept_positions('import', 'log', (SELECT array_agg(n ORDER BY n) FROM generate_series(95001, 105000) AS n)) GROUP BY 1 ORDER BY 1;
 
--- Any batch, whatever was accepted before, is decided as single calls decide it.
+-- Random batches receive the same verdicts as the equivalent single calls.
 SELECT setseed(0.19);
 CREATE TABLE drawn AS SELECT batch, n, floor(random() * 20 - 10)::bigint + batch AS "position" FROM generate_series(1, 50) AS batch, generate_series(1, 12) AS n;
 CREATE TABLE decided (way text, batch int, n bigint, verdict text);
@@ -52,7 +52,7 @@ BEGIN
 END $$;
 SELECT count(*) FILTER (WHERE way = 'batch') AS decided, count(DISTINCT (batch, n, verdict)) AS different, count(DISTINCT verdict) AS verdicts FROM decided;
 
--- Bad input.
+-- Invalid arguments raise 22023, and store nothing.
 SELECT n, a.result, a.code, a.reason, a.message FROM (VALUES
     (1, $$SELECT accept_positions(NULL, 'x', '{1}')$$),
     (2, $$SELECT accept_positions(' ', 'x', '{1}')$$),

@@ -1,5 +1,5 @@
--- One rule for who consumes: 1 to 255 bytes, not all of them blank. consume_once() of 0.1.0 has accepted a blank one; what it has
--- left is still found, is still a redelivery, and can be renamed and forgotten.
+-- Every function requires a subscriber of 1 to 255 bytes that is not blank. Version 0.1.0 allowed a blank one in
+-- consume_once(), so such records can still be found, redelivered, renamed and erased.
 \i tests/regress/helpers/start.psql
 \pset null '(null)'
 INSERT INTO account VALUES (1, 100);
@@ -13,7 +13,7 @@ SELECT n, a.result, a.code, a.message FROM (VALUES
     (4, 'SELECT accept_position(%L, %L, 1)'),
     (5, 'SELECT verdict FROM accept_positions(%L, %L, ARRAY[1])'),
     (6, 'SELECT import_messages(%L, ''SELECT 1, now()'') -- %s')) AS v (n, statement), t.attempt(format(statement, E' \t', :'new')) AS a ORDER BY n;
--- Blank is what has nothing but ASCII's spaces, everywhere.
+-- Only ASCII white space counts as blank, so Unicode spaces are valid subscribers.
 SELECT consume_once(U&'\00a0', :'new', 1, 5), accept_message(U&'\00a0', 'm'), accept_position(U&'\00a0', 'm', 1), import_messages(U&'\3000', $$SELECT 'm', now()$$);
 
 SELECT consume_once(E' \t', :'known', 1, 5) AS redelivery;

@@ -1,5 +1,5 @@
--- An effect for each message of a batch that is new, in their order, or for all of them at once: one bad
--- message holds up no other, and leaves neither its effect nor its mark.
+-- consume_batch() runs an effect for each new message in order, or once for all of them. A message that fails leaves
+-- neither an effect nor a record, and does not affect the others.
 \i tests/regress/helpers/start.psql
 \pset null '(null)'
 
@@ -20,20 +20,20 @@ CREATE FUNCTION t.parcels() RETURNS text LANGUAGE sql AS $$ SELECT string_agg(or
 
 SELECT * FROM consume_batch('w', '{m3,m1,m2}', ARRAY['{"order": "c", "grams": 3}', '{"order": "a", "grams": 1}', '{"order": "b", "grams": 2}']::jsonb[], 'take(jsonb)');
 SELECT t.parcels();
--- Again, with one that is new, one twice, and one of another content.
+-- A second batch has a redelivery, a new message that occurs twice, and a mismatch. Only the new one is applied.
 SELECT * FROM consume_batch('w', '{m1,m4,m2,m4,m3}', ARRAY['{"order": "a", "grams": 1}', '{"order": "d", "grams": 4}', '{"order": "b", "grams": 7}',
     '{"order": "d", "grams": 4}', '{"order": "c", "grams": 3}']::jsonb[], 'take(jsonb)');
 SELECT t.parcels();
--- Failures: by what the effect raises, by a constraint, by the value. The rest stands, in its order.
+-- Messages that violate a constraint or have an invalid value fail. The others are applied in order.
 SELECT * FROM consume_batch('w', '{x1,x2,x3,x4,x5,x2,m1}', ARRAY['{"order": "e", "grams": 5}', '{"order": "bad", "grams": 0}', '{"order": "f", "grams": 6}',
     '{"grams": "much"}', '{"order": "g", "grams": 7}', '{"order": "bad", "grams": 0}', '{"order": "a", "grams": 1}']::jsonb[], 'take(jsonb)');
 SELECT t.parcels();
 SELECT count(*) FROM find_request('w', 'accept:v1', 'x2');
--- Another content under the id of one that has failed was compared with nothing that stands: it is new the next time.
+-- If a message fails, a different message with its ID in the same batch fails too, but is new in a later batch.
 SELECT ordinality, message_id, verdict, sqlstate FROM consume_batch('w', '{x6,x6}', ARRAY['{"order": "bad", "grams": 0}', '{"order": "j", "grams": 10}']::jsonb[], 'take(jsonb)');
 SELECT verdict FROM consume_batch('w', '{x6}', ARRAY['{"order": "j", "grams": 10}']::jsonb[], 'take(jsonb)');
--- A constraint that is checked at the end of the transaction would fail the whole batch there: an effect that
--- checks at its own end lets only its message fail.
+-- A deferred constraint would fail the whole batch at commit. If the effect checks it immediately, only
+-- its own message fails.
 CREATE TABLE parcel_of_order (order_id text PRIMARY KEY DEFERRABLE INITIALLY DEFERRED);
 CREATE FUNCTION put(message jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
 BEGIN
@@ -43,18 +43,18 @@ BEGIN
     RETURN NULL;
 END $$;
 SELECT ordinality, verdict, sqlstate FROM consume_batch('w', '{z1,z2,z3}', ARRAY['{"order": "a"}', '{"order": "a"}', '{"order": "b"}']::jsonb[], 'put(jsonb)');
--- Stopping: nothing overtakes what has failed, and what was not come to is new the next time.
+-- With on_error => 'stop', new messages after a failure are not reached, and are applied by a later batch.
 SELECT ordinality, message_id, verdict, sqlstate FROM consume_batch('w', '{y1,y2,y3,y3,m1}', ARRAY['{"order": "h", "grams": 8}', '{"order": "bad", "grams": 0}',
     '{"order": "i", "grams": 9}', '{"order": "i", "grams": 9}', '{"order": "a", "grams": 1}']::jsonb[], 'take(jsonb)', on_error => 'stop');
 SELECT ordinality, message_id, verdict, sqlstate FROM consume_batch('w', '{y1,y2,y3}', ARRAY['{"order": "h", "grams": 8}', '{"order": "mended", "grams": 1}',
     '{"order": "i", "grams": 9}']::jsonb[], 'take(jsonb)', on_error => 'stop');
 SELECT t.parcels();
--- What was burnt or purged is neither applied nor holds it up.
+-- Abandoned and purged IDs get their own verdicts, and the effect does not run for them.
 SELECT state FROM abandon_request('w', 'accept:v1', 'burnt');
 INSERT INTO accepted_message (subscriber, message_id, message, comparison) VALUES ('w', 'purged', 'null', 'null');
 SELECT verdict FROM consume_batch('w', '{burnt,purged}', '{1,1}', 'take(jsonb)');
 
--- A message that cannot be kept, or compared, is told by itself, and holds up no other; and stops a batch like any that fails.
+-- A message that is nested too deeply fails individually. With 'stop', it ends the batch like any other failure.
 SELECT repeat('[', 5001) || repeat(']', 5001) AS deep \gset
 SELECT ordinality, message_id, verdict, sqlstate, message FROM consume_batch('w', '{d1,d2,d3,m1,d2}', ARRAY['{"order": "l", "grams": 1}', :'deep', '{"order": "m", "grams": 1}', :'deep', '1']::jsonb[], 'take(jsonb)');
 SELECT ordinality, message_id, verdict, sqlstate FROM consume_batch('w', '{d4,d5,d6}', ARRAY['{"order": "n", "grams": 1}', :'deep', '{"order": "o", "grams": 1}']::jsonb[], 'take(jsonb)', 'stop');
@@ -62,7 +62,8 @@ SELECT ordinality, message_id, verdict FROM consume_batch('w', '{f1,f2,d8,d9}', 
 SELECT ordinality, message_id, verdict FROM consume_batch('w', '{d8,d9}', ARRAY[:'deep', :'deep']::jsonb[], 'take(jsonb)', 'stop');
 SELECT ordinality, verdict FROM consume_batch('w', '{d5,d6}', ARRAY['{"order": "p", "grams": 1}', '{"order": "o", "grams": 1}']::jsonb[], 'take(jsonb)');
 
--- For all at once: called with what is new, and where it fails with halves of that.
+-- A set-based effect receives all new messages. If it fails, it is retried on each half, to isolate the
+-- failing messages.
 TRUNCATE parcel RESTART IDENTITY;
 SELECT * FROM consume_batch('set', '{s2,s1,s2}', ARRAY['{"order": "b", "grams": 2}', '{"order": "a", "grams": 1}', '{"order": "b", "grams": 2}']::jsonb[], 'take(text[],jsonb[])');
 SELECT ordinality, message_id, verdict, sqlstate FROM consume_batch('set', '{s1,s3,s4,s5,s6,s7}', ARRAY['{"order": "a", "grams": 1}', '{"order": "c", "grams": 3}',
@@ -71,7 +72,7 @@ SELECT ordinality, message_id, verdict, sqlstate FROM consume_batch('set', '{s4,
     '{"order": "h", "grams": 8}']::jsonb[], 'take(text[],jsonb[])', 'stop');
 SELECT t.parcels();
 
--- 10,000 messages of which 30% were delivered before: in one subtransaction, where nothing fails.
+-- Of 10,000 messages, 3,000 were delivered before. If none fails, all effects run in one subtransaction.
 TRUNCATE parcel RESTART IDENTITY;
 CREATE FUNCTION t.poll(first int, last int, OUT ids text[], OUT messages jsonb[]) LANGUAGE sql AS $$
     SELECT array_agg('big-' || n ORDER BY n), array_agg(jsonb_build_object('order', n, 'grams', n) ORDER BY n) FROM generate_series(first, last) AS n
@@ -79,19 +80,20 @@ $$;
 SELECT count(*) FROM t.poll(1, 3000) AS p, accept_messages('big', p.ids, p.messages) AS a WHERE a.verdict = 'accepted';
 BEGIN;
 SELECT verdict, count(*), min(ordinality), max(ordinality) FROM t.poll(1, 10000) AS p, consume_batch('big', p.ids, p.messages, 'take(jsonb)') GROUP BY 1 ORDER BY 1;
--- The transaction's own id, and one for the effects.
+-- The effects share one transaction ID. The records have two: one for the earlier 3,000 messages, and
+-- one for this batch.
 SELECT count(DISTINCT xmin::text) FROM parcel;
 SELECT count(DISTINCT xmin::text) FROM accepted_message WHERE subscriber = 'big';
 SELECT bool_and(order_id = (n + 3000)::text) AS in_order FROM parcel;
 COMMIT;
--- One bad message among a thousand: 999 done, one reported by its own place.
+-- With one bad message among 1,000, both kinds of effect apply 999 and report the failure at its position.
 SELECT verdict, count(*), min(ordinality) AS first, min(sqlstate) AS sqlstate
   FROM t.poll(10001, 11000) AS p, consume_batch('big', p.ids, p.messages[:499] || '{"order": "bad", "grams": 0}'::jsonb || p.messages[501:], 'take(jsonb)') GROUP BY 1 ORDER BY 1;
 SELECT verdict, count(*), min(ordinality) AS first, min(sqlstate) AS sqlstate
   FROM t.poll(11001, 12000) AS p, consume_batch('big', p.ids, p.messages[:499] || '{"order": "bad", "grams": 0}'::jsonb || p.messages[501:], 'take(text[],jsonb[])') GROUP BY 1 ORDER BY 1;
 SELECT count(*), count(DISTINCT order_id) FROM parcel;
 
--- A redelivered batch writes nothing, also where the effect has gone, and where nothing can be written.
+-- A redelivered batch writes nothing. It works in a read-only transaction, and even if the effect has been dropped.
 BEGIN READ ONLY;
 SELECT verdict FROM consume_batch('w', '{m1,m3}', ARRAY['{"order": "a", "grams": 1}', '{"order": "x"}']::jsonb[], 'take(jsonb)');
 SELECT pg_current_xact_id_if_assigned();
@@ -105,7 +107,7 @@ EXECUTE gone('m1');
 EXECUTE gone('new');
 SELECT count(*) FROM find_request('w', 'accept:v1', 'new');
 
--- What an effect sees, and may do.
+-- In an effect, current_request() returns its message. An effect can return NULL, but cannot commit.
 CREATE TABLE seen (request text, rights text);
 CREATE FUNCTION look(message jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
 BEGIN
@@ -126,17 +128,18 @@ SELECT * FROM consume_batch('look', '{l1,l2,l3,l4,l5}', ARRAY['{"do": "accept it
     '{"do": "accept itself", "id": "l3"}']::jsonb[], 'look(jsonb)');
 TABLE seen;
 SELECT count(*) FROM current_request();
--- No message's fault: nothing is done of the whole batch, and it is to come again.
+-- Errors that are not the message's fault, such as a lock timeout, serialization failure or cancellation, fail the
+-- whole batch, and record nothing.
 SELECT n, a.code, (SELECT count(*) FROM find_request('look', 'accept:v1', 'again')) AS marked
   FROM (VALUES (1, 'wait'), (2, 'serialize')) AS v (n, what),
        t.attempt(format($$SELECT consume_batch('look', '{again,and_again}', ARRAY['1', '{"do": "%s"}']::jsonb[], 'look(jsonb)')$$, what)) AS a ORDER BY n;
 SELECT consume_batch('look', '{again,and_again}', ARRAY['1', '{"do": "be cancelled"}']::jsonb[], 'look(jsonb)');
 SELECT count(*) FROM find_request('look', 'accept:v1', 'again');
--- A reservation that an effect leaves open cannot commit, as anywhere.
+-- If an effect leaves a reservation unfinished, the commit fails.
 BEGIN;
 SELECT verdict FROM consume_batch('look', '{open}', '{"{\"do\": \"reserve\"}"}', 'look(jsonb)');
 COMMIT;
--- The effect runs with the caller's rights.
+-- The effect runs with the caller's privileges.
 CREATE ROLE idempotency_test_consumer;
 GRANT USAGE ON SCHEMA t TO idempotency_test_consumer;
 GRANT INSERT ON seen TO idempotency_test_consumer;
@@ -154,14 +157,14 @@ RESET ROLE;
 TABLE seen;
 DROP OWNED BY idempotency_test_consumer;
 DROP ROLE idempotency_test_consumer;
--- A mark that cannot be taken back would keep its message from ever being applied.
+-- If a trigger prevents deleting a failed message's record, the call fails, because the message could never be applied.
 CREATE FUNCTION t.keep() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RETURN NULL; END $$;
 CREATE TRIGGER keep BEFORE DELETE ON accepted_message FOR EACH ROW EXECUTE FUNCTION t.keep();
 SELECT a.code, a.reason FROM t.attempt($$SELECT consume_batch('look', '{k1,k2}', ARRAY['1', '{"do": "commit"}']::jsonb[], 'look(jsonb)')$$) AS a;
 SELECT count(*) FROM accepted_message WHERE message_id ~ '^k';
 DROP TRIGGER keep ON accepted_message;
 
--- Bad input.
+-- Invalid arguments raise 22023, and store nothing.
 CREATE FUNCTION wrong(text) RETURNS jsonb LANGUAGE sql AS 'SELECT NULL::jsonb';
 CREATE FUNCTION wrong(text[], jsonb[]) RETURNS jsonb LANGUAGE sql AS 'SELECT NULL::jsonb';
 CREATE FUNCTION wrong(jsonb) RETURNS SETOF jsonb LANGUAGE sql AS 'SELECT NULL::jsonb';

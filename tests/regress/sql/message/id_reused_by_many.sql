@@ -1,7 +1,8 @@
--- Thousands of messages under the id of a large one: each is compared, which takes as long as it is large itself.
+-- Thousands of small messages reuse the ID of one large message. The cost of each comparison must depend on the small
+-- message, not on the large one.
 \i tests/regress/helpers/start.psql
 
--- Compared by rules of its own, for which it has to be read whole.
+-- With ignored paths, which require parsing the whole stored message, every small message is a mismatch.
 SELECT define_operation('accept:v1', ignored_paths => '{/sent_at}');
 CREATE TABLE large AS SELECT jsonb_build_object('sent_at', 1, 'lines', jsonb_agg(jsonb_build_object('n', n, 'text', repeat('x', 70)))) AS message
   FROM generate_series(1, 20000) AS n;
@@ -11,7 +12,7 @@ SELECT verdict, count(*), min(ordinality)
 SELECT verdict, count(*), min(ordinality)
   FROM large, accept_messages('s', array_fill('id'::text, '{10000}'), (SELECT array_agg(jsonb_build_object('n', n)) FROM generate_series(1, 9999) AS n) || (message || '{"sent_at": 2}'))
  GROUP BY 1 ORDER BY 1;
--- Compared plainly.
+-- The result is the same with plain jsonb equality.
 SELECT drop_operation('accept:v1');
 SELECT verdict, count(*), min(ordinality)
   FROM large, accept_messages('plain', array_fill('id'::text, '{10000}'), message || (SELECT array_agg(jsonb_build_object('n', n)) FROM generate_series(1, 9999) AS n))
