@@ -1,9 +1,9 @@
--- Every kind of bad input to the general functions has its SQLSTATE and reason, and stores nothing.
+-- The functions for custom operations reject each kind of invalid input with a SQLSTATE and reason, and store nothing.
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/effects.psql
 \pset null '(null)'
 INSERT INTO account VALUES (1, 1000);
--- Each function with one bad part of the identity.
+-- Call each function with each invalid scope, operation or key. All functions raise the same error for it.
 CREATE TABLE call (n int, form text);
 INSERT INTO call VALUES
     (1, $$SELECT * FROM run_once(%s, %s, %s, '{}', 'pay(jsonb)')$$),
@@ -29,12 +29,12 @@ SELECT bad.n, what, count(*) AS refused, count(DISTINCT o.message) AS messages, 
   FROM bad, call, t.outcome(format(form, quote_nullable(scope), quote_nullable(operation), quote_nullable(key))) AS o
  WHERE o.code = '22023' AND o.reason = 'idempotency_invalid_argument'
  GROUP BY bad.n, what ORDER BY bad.n;
--- DETAIL has the reason, HINT says what to do, and nothing is echoed.
+-- Each error has the reason in DETAIL and a hint, and does not include the invalid value.
 SELECT count(*), bool_and(strpos(a.detail, a.reason) > 0) AS reason_in_detail, bool_and(a.hint <> '') AS hinted,
        bool_or(concat(a.message, a.detail, a.hint) ~ 'sss|ooo|kkk') AS echoes
   FROM bad, call, t.attempt(format(form, quote_nullable(scope), quote_nullable(operation), quote_nullable(key))) AS a;
 
--- Other arguments.
+-- An invalid request, response, effect, status or wait_timeout raises 22023.
 SELECT n, o.code, o.reason, o.message FROM (VALUES
     (1, $$SELECT * FROM run_once('s', 'pay:v1', 'k', NULL, 'pay(jsonb)')$$),
     (2, $$SELECT * FROM run_once('s', 'pay:v1', 'k', '{}', NULL)$$),
@@ -56,7 +56,7 @@ SELECT n, o.code, o.reason, o.message FROM (VALUES
     (35, $$SELECT * FROM refuse_request('s', 'pay:v1', 'k', NULL)$$),
     (41, $$SELECT * FROM abandon_request('s', 'pay:v1', 'k', '-1 month')$$)) AS v (n, statement),
     t.outcome(statement) AS o ORDER BY n;
--- A bad reply leaves the reservation open, to be finished well.
+-- An invalid response or status leaves the reservation open, so it can still be completed.
 BEGIN;
 SELECT state FROM reserve_request('s', 'pay:v1', 'open', '{}');
 SELECT n, o.code, o.reason FROM (VALUES
@@ -67,7 +67,7 @@ SELECT n, o.code, o.reason FROM (VALUES
 SELECT state FROM complete_request('{}');
 COMMIT;
 
--- The built-in operations have functions of their own.
+-- The built-in operations cannot be run or completed by these functions. A debit's scope must be an account ID.
 SELECT n, o.state, o.code, o.reason, o.message FROM (VALUES
     (1, $$SELECT * FROM run_once('1', 'debit:v1', 'k', '{"amount": 1}', 'pay(jsonb)')$$),
     (2, $$SELECT * FROM run_sql_once('1', 'debit:v1', 'k', '{"amount": 1}', 'SELECT 1')$$),
@@ -87,12 +87,12 @@ SELECT n, o.state, o.code, o.reason, o.message FROM (VALUES
 SELECT count(*) AS payments FROM payment;
 SELECT request_key FROM t.kept();
 SELECT * FROM t.store();
--- A request with what jsonb cannot hold never comes as far as an effect.
+-- A request that is not valid jsonb fails before the effect runs.
 SELECT a.code FROM t.attempt($$SELECT run_once('s', 'pay:v1', 'k', '{"a": "\u0000"}', 'pay(jsonb)')$$) AS a;
 SELECT a.code FROM t.attempt($$SELECT run_once('s', 'pay:v1', 'k', '{"a": "\ud800"}', 'pay(jsonb)')$$) AS a;
 SELECT a.code FROM t.attempt($$SELECT run_once('s', 'pay:v1', 'k', '{"a": 1', 'pay(jsonb)')$$) AS a;
 SELECT count(*) AS payments FROM payment;
--- The longest and oddest that is allowed.
+-- Scopes and keys of the maximum length, or with unusual characters, are accepted.
 SELECT n, o.state FROM (VALUES
     (1, repeat('s', 255), 'pay:v1', repeat('k', 255)), (2, 'ß', '0:v0', ' '), (3, ' s ', 'a.b-c_d:v00', E'\t'),
     (4, '*', 'pay:v1', '''"\'), (5, 'pay:v1', 'pay:v1', 'pay:v1'), (6, U&'\00A0', 'pay:v1', U&'\200b')) AS v (n, s, o, k),

@@ -1,5 +1,5 @@
--- What an unfinished reservation was paid for by postgres_fdw is not committed there, whichever of the two a session has
--- used first: a refused COMMIT has committed nothing on another server. That is this server itself, by another connection.
+-- If an unfinished reservation fails a commit, writes through postgres_fdw are not committed on the remote server
+-- either, whichever module the session used first. The remote server is another connection to this one.
 \i tests/regress/helpers/start.psql
 \getenv host PGHOST
 \getenv port PGPORT
@@ -16,12 +16,12 @@ CREATE FUNCTION pay_there(place text) RETURNS void LANGUAGE sql AS 'INSERT INTO 
 CREATE VIEW outcome AS
     SELECT (SELECT count(*) FROM transfer) AS transfers, (SELECT count(*) FROM idempotency_record) AS records;
 
--- In a session of its own each: postgres_fdw asks to be told of commits when it is first used. This library does when it
--- is loaded, as the first thing of all.
+-- Most cases use a new session, because the order of the commit callbacks matters: postgres_fdw registers its callback
+-- at first use, and this library at load time, which is here the start of the session.
 ALTER DATABASE :"DBNAME" SET session_preload_libraries = 'idempotency';
 \c -
 \set VERBOSITY terse
--- After the reservation.
+-- The remote write follows the reservation.
 BEGIN;
 SELECT state FROM reserve_request('s', 'pay:v1', 'k', '{}');
 INSERT INTO transfer_there VALUES ('after');
@@ -29,13 +29,13 @@ COMMIT;
 TABLE outcome;
 \c -
 \set VERBOSITY terse
--- Before it.
+-- The remote write precedes the reservation.
 BEGIN;
 INSERT INTO transfer_there VALUES ('before');
 SELECT state FROM reserve_request('s', 'pay:v1', 'k', '{}');
 COMMIT;
 TABLE outcome;
--- In the same session again.
+-- A second transaction in the same session.
 BEGIN;
 SELECT state FROM reserve_request('s', 'pay:v1', 'k', '{}');
 INSERT INTO transfer_there VALUES ('again');
@@ -43,7 +43,7 @@ COMMIT;
 TABLE outcome;
 \c -
 \set VERBOSITY terse
--- In one statement, which is its own transaction.
+-- The reservation and the remote write are in one autocommit statement.
 SELECT state FROM reserve_request('s', 'pay:v1', 'k', '{}'), pay_there('one statement');
 TABLE outcome;
 \c -
@@ -52,12 +52,12 @@ WITH paid AS (INSERT INTO transfer_there VALUES ('one statement')) SELECT state 
 TABLE outcome;
 \c -
 \set VERBOSITY terse
--- In one message of several.
+-- They are two statements of one query string.
 SELECT state FROM reserve_request('s', 'pay:v1', 'k', '{}')\; INSERT INTO transfer_there VALUES ('one message');
 TABLE outcome;
 \c -
 \set VERBOSITY terse
--- By commands that are no queries.
+-- The remote write is a COPY or a TRUNCATE.
 SELECT state FROM reserve_request('s', 'pay:v1', 'k', '{}')\; COPY transfer_there (place) FROM PROGRAM 'echo copied';
 TABLE outcome;
 INSERT INTO transfer VALUES ('stays');
@@ -66,7 +66,7 @@ INSERT INTO transfer VALUES ('stays');
 SELECT state FROM reserve_request('s', 'pay:v1', 'k', '{}')\; TRUNCATE transfer_there;
 TABLE outcome;
 TRUNCATE transfer;
--- In a procedure that commits, first used before the reservation and after it.
+-- A procedure that commits makes the remote write, before or after the reservation.
 CREATE PROCEDURE pay(place text, before boolean, finish boolean) LANGUAGE plpgsql AS $$
 DECLARE
     state text;
@@ -93,7 +93,7 @@ CALL pay('procedure, after', false, false);
 TABLE outcome;
 \c -
 \set VERBOSITY terse
--- By a deferred trigger, at the commit itself.
+-- A deferred trigger makes the remote write during the commit.
 CREATE TABLE invoice (n int);
 CREATE FUNCTION pay_late() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
@@ -108,7 +108,7 @@ COMMIT;
 TABLE outcome;
 \c -
 \set VERBOSITY terse
--- A savepoint that is rolled back opens the reservation again.
+-- Rolling back to a savepoint reopens a completed reservation, so the commit fails.
 BEGIN;
 SELECT state FROM reserve_request('s', 'pay:v1', 'k', '{}');
 SAVEPOINT a;
@@ -118,7 +118,7 @@ INSERT INTO transfer_there VALUES ('savepoint');
 COMMIT;
 TABLE outcome;
 
--- What is finished commits in both places.
+-- If the reservation is completed, both the local and the remote changes commit.
 \c -
 \set VERBOSITY terse
 BEGIN;

@@ -1,4 +1,4 @@
--- An unfinished reservation cannot commit, however the transaction ends.
+-- A transaction with an unfinished reservation cannot commit, regardless of how the commit is requested.
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/effects.psql
 \pset null '(null)'
@@ -7,7 +7,7 @@ BEGIN
     RAISE NOTICE 'records: %, payments: %', (SELECT count(*) FROM idempotency_record), (SELECT count(*) FROM payment);
 END $$;
 
--- COMMIT.
+-- COMMIT fails, and rolls back the transaction's other writes.
 BEGIN;
 INSERT INTO payment (amount) VALUES (1);
 SELECT state FROM reserve_request('s', 'pay:v1', 'k', '{}');
@@ -15,7 +15,7 @@ SELECT state FROM reserve_request('s', 'pay:v1', 'k', '{}');
 COMMIT;
 \set VERBOSITY terse
 CALL tell();
--- END, COMMIT AND CHAIN, COMMIT of a transaction at each level.
+-- END and COMMIT AND CHAIN fail too, at every isolation level.
 BEGIN;
 SELECT state FROM reserve_request('s', 'pay:v1', 'k', '{}');
 END;
@@ -28,7 +28,7 @@ BEGIN ISOLATION LEVEL SERIALIZABLE;
 SELECT state FROM reserve_request('s', 'pay:v1', 'k', '{}');
 COMMIT;
 CALL tell();
--- An implicit commit: of one statement, and of several in one message.
+-- An implicit commit fails, unless the same query string also completes the reservation.
 SELECT state FROM reserve_request('s', 'pay:v1', 'k', '{}');
 INSERT INTO payment (amount) SELECT 1 FROM reserve_request('s', 'pay:v1', 'k', '{}');
 SELECT state FROM reserve_request('s', 'pay:v1', 'k', '{}')\; INSERT INTO payment (amount) VALUES (1);
@@ -36,7 +36,8 @@ DO $$ BEGIN PERFORM reserve_request('s', 'pay:v1', 'k', '{}'); END $$;
 CALL tell();
 SELECT state FROM reserve_request('s', 'pay:v1', 'k', '{}')\; SELECT state FROM complete_request('1');
 SELECT state, response FROM find_request('s', 'pay:v1', 'k');
--- PREPARE TRANSACTION: open, it fails; finished, it holds the key until it is settled.
+-- PREPARE TRANSACTION fails with an unfinished reservation. With a completed one, it holds the key
+-- until it is resolved.
 BEGIN;
 SELECT state FROM reserve_request('s', 'pay:v1', 'p', '{}');
 PREPARE TRANSACTION 'idempotency open';
@@ -46,7 +47,7 @@ BEGIN;
 SELECT state FROM reserve_request('s', 'pay:v1', 'p', '{}');
 SELECT state FROM complete_request('"prepared"');
 PREPARE TRANSACTION 'idempotency finished';
--- The session is free of it: another transaction commits, and its own reservations are counted alone.
+-- After PREPARE TRANSACTION, the session's next transactions are independent of it, and see its key as in progress.
 BEGIN;
 INSERT INTO payment (amount) VALUES (1);
 COMMIT;
@@ -66,7 +67,7 @@ PREPARE TRANSACTION 'idempotency run';
 ROLLBACK PREPARED 'idempotency run';
 SELECT count(*) FROM find_request('s', 'pay:v1', 'r');
 
--- How many are open is told; finishing each lets it commit.
+-- The error reports the number of unfinished reservations. The commit succeeds once all are finished.
 BEGIN;
 SELECT count(*) FROM generate_series(1, 3) AS n, reserve_request('s', 'three:v1', n::text, '{}');
 SELECT state FROM complete_request('s', 'three:v1', '2', '{}');
@@ -78,7 +79,7 @@ SELECT count(*) FROM generate_series(1, 3) AS n, reserve_request('s', 'three:v1'
 SELECT count(*) FROM generate_series(1, 3) AS n, refuse_request('s', 'three:v1', n::text, '{}');
 COMMIT;
 SELECT count(*) FROM idempotency_record WHERE operation = 'three:v1';
--- Rolled back, or failed and rolled back: nothing is left of it in the session.
+-- A reservation in a rolled-back or failed transaction does not affect the session's next transaction.
 BEGIN;
 SELECT state FROM reserve_request('s', 'pay:v1', 'x', '{}');
 ROLLBACK;
@@ -92,7 +93,7 @@ COMMIT;
 SELECT count(*) FROM current_request();
 SELECT count(*) FROM find_request('s', 'pay:v1', 'x');
 
--- A procedure's inner COMMIT, and its ROLLBACK.
+-- In a procedure, COMMIT fails with an unfinished reservation, and ROLLBACK discards it.
 CREATE PROCEDURE ship(key text, finish boolean, ending text) LANGUAGE plpgsql AS $$
 BEGIN
     INSERT INTO payment (amount) VALUES (5);
@@ -115,7 +116,7 @@ CALL ship('d', true, 'rollback');
 CALL ship('e', false, 'none');
 SELECT request_key, state FROM t.kept() WHERE request_key ~ '^[a-e]';
 SELECT count(*) FROM payment WHERE amount = 5;
--- The procedure catches the inner COMMIT's failure by trying again in another call.
+-- The same holds in a DO block, which can reserve, complete and commit in a loop.
 DO $$
 BEGIN
     PERFORM reserve_request('s', 'ship:v1', 'do', '{}');
@@ -133,7 +134,8 @@ BEGIN
 END $$;
 SELECT request_key, response FROM t.kept() WHERE request_key ~ '^loop|^do';
 
--- A deferred trigger that reserves at the commit, and one that finishes there.
+-- A deferred trigger that leaves a reservation unfinished fails the commit. One that completes it lets
+-- the commit succeed.
 CREATE TABLE late (key text, finish boolean);
 CREATE FUNCTION reserve_late() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
@@ -174,13 +176,13 @@ SELECT state FROM reserve_request('s', 'late:v1', 'f', '{}');
 COMMIT;
 SELECT state, response FROM find_request('s', 'late:v1', 'f');
 DROP TRIGGER complete_late ON late;
--- A cursor that is read out at the commit.
+-- The commit also fails if a holdable cursor makes a reservation while it is materialized.
 BEGIN;
 DECLARE held CURSOR WITH HOLD FOR SELECT state FROM reserve_request('s', 'late:v1', 'held', '{}');
 COMMIT;
 SELECT count(*) FROM find_request('s', 'late:v1', 'held');
 
--- run_once, a debit and a consumption leave nothing open.
+-- run_once(), debit_once() and consume_once() leave no unfinished reservation, even if they fail.
 INSERT INTO account VALUES (1, 1000);
 BEGIN;
 SELECT state FROM run_once('s', 'pay:v1', 'ok', '{"amount": 1}', 'pay(jsonb)');
@@ -193,14 +195,14 @@ SELECT a.code FROM t.attempt($$SELECT debit_once(1, 'bad', 5000)$$) AS a;
 SELECT a.code FROM t.attempt($$SELECT consume_once('s', '00000000-0000-0000-0000-000000000002', 99, 1)$$) AS a;
 COMMIT;
 CALL tell();
--- The record deleted beneath a reservation: it is as unfinished as before.
+-- If the reserved record is deleted, the reservation cannot be completed, and the commit still fails.
 BEGIN;
 SELECT state FROM reserve_request('s', 'pay:v1', 'deleted', '{}');
 DELETE FROM idempotency_record WHERE request_key = 'deleted';
 SELECT o.code, o.reason FROM t.outcome($$SELECT * FROM complete_request('{}')$$) AS o;
 COMMIT;
 SELECT count(*) FROM find_request('s', 'pay:v1', 'deleted');
--- The extension dropped beneath it.
+-- The commit also fails if the extension is dropped during the reservation.
 BEGIN;
 SELECT state FROM reserve_request('s', 'pay:v1', 'dropped', '{}');
 DROP EXTENSION idempotency CASCADE;

@@ -1,11 +1,11 @@
--- A savepoint rolled back forgets the reservations made after it and opens again those finished after it.
+-- Rolling back to a savepoint discards the reservations made after it, and reopens those finished after it.
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/effects.psql
 \pset null '(null)'
 CREATE FUNCTION r(key text) RETURNS text LANGUAGE sql AS $$ SELECT state FROM reserve_request('s', 'ship:v1', key, '{}') $$;
 CREATE FUNCTION c(key text) RETURNS text LANGUAGE sql AS $$ SELECT state FROM complete_request('s', 'ship:v1', key, '{}') $$;
 
--- Made after it, rolled back: forgotten, and free to be made again.
+-- A reservation made after the savepoint is discarded, and its key can be reserved again.
 BEGIN;
 SAVEPOINT a;
 SELECT r('made after');
@@ -25,7 +25,7 @@ ROLLBACK TO a;
 SELECT r('made again');
 SELECT c('made again');
 COMMIT;
--- Made and finished after it, rolled back: forgotten.
+-- A reservation that was made and completed after the savepoint is discarded.
 BEGIN;
 SAVEPOINT a;
 SELECT r('both after');
@@ -33,7 +33,7 @@ SELECT c('both after');
 ROLLBACK TO a;
 SELECT o.code FROM t.outcome($$SELECT * FROM complete_request('s', 'ship:v1', 'both after', '{}')$$) AS o;
 COMMIT;
--- Made before it, finished after it, rolled back: open again.
+-- A reservation made before the savepoint and completed after it is reopened, and must be finished again.
 BEGIN;
 SELECT r('finished after');
 SAVEPOINT a;
@@ -49,7 +49,7 @@ ROLLBACK TO a;
 SELECT state FROM refuse_request('s', 'ship:v1', 'finished after', '"second thought"');
 COMMIT;
 SELECT state, response FROM find_request('s', 'ship:v1', 'finished after');
--- Made and finished before it: untouched.
+-- A reservation that was made and completed before the savepoint is unaffected.
 BEGIN;
 SELECT r('before');
 SELECT c('before');
@@ -58,7 +58,7 @@ SELECT r('x');
 ROLLBACK TO a;
 SELECT o.state, o.replayed FROM t.outcome($$SELECT * FROM complete_request('s', 'ship:v1', 'before', '{}')$$) AS o;
 COMMIT;
--- Released: as if made in the surrounding level.
+-- Releasing a savepoint passes its reservations and completions to the enclosing level.
 BEGIN;
 SAVEPOINT a;
 SELECT r('released');
@@ -93,7 +93,7 @@ SELECT c('finished two levels down');
 RELEASE b;
 RELEASE a;
 COMMIT;
--- A savepoint that is rolled back to again and again, and one of the same name.
+-- Each repeated rollback reopens the reservation. With two savepoints of one name, only the inner one is rolled back.
 BEGIN;
 SELECT r('again and again');
 SAVEPOINT a;
@@ -112,7 +112,7 @@ SAVEPOINT a;
 SELECT r('same name 2');
 ROLLBACK TO a;
 COMMIT;
--- Finished, opened again and finished in turns, at three levels.
+-- With three nested savepoints, each rollback restores the reservations as they were at that savepoint.
 BEGIN;
 SELECT r('in turns');
 SAVEPOINT a;
@@ -131,7 +131,7 @@ SELECT o.state FROM t.outcome($$SELECT * FROM complete_request('{"at": "last"}')
 COMMIT;
 SELECT state, response FROM find_request('s', 'ship:v1', 'in turns');
 SELECT count(*) FROM find_request('s', 'ship:v1', 'in turns 2');
--- After an error: the savepoint saves what was before it.
+-- After an error and a rollback to the savepoint, the earlier reservation can be completed again.
 BEGIN;
 SELECT r('error');
 SAVEPOINT a;
@@ -141,7 +141,7 @@ ROLLBACK TO a;
 SELECT o.state FROM t.outcome($$SELECT * FROM complete_request('{"after": "error"}')$$) AS o;
 COMMIT;
 SELECT state, response FROM find_request('s', 'ship:v1', 'error');
--- The failed commit's own savepoints.
+-- A commit that fails inside a savepoint leaves no state behind for the next transaction.
 BEGIN;
 SAVEPOINT a;
 SELECT r('fails');
@@ -152,7 +152,7 @@ SELECT r('works');
 SELECT c('works');
 COMMIT;
 
--- Exceptions handled in PL/pgSQL are savepoints too.
+-- PL/pgSQL exception blocks behave like savepoints.
 CREATE PROCEDURE tell() LANGUAGE plpgsql AS $$
 BEGIN
     RAISE NOTICE 'open: %', coalesce((SELECT request_key FROM current_request()), '(none)');
@@ -212,7 +212,7 @@ BEGIN
     END LOOP;
 END $$;
 SELECT count(*) FROM idempotency_record WHERE request_key LIKE 'plpgsql loop %';
--- Within an effect, and a contract that undoes a refused one.
+-- A stored refusal rolls back its effect, including the reservations that the effect made or completed.
 CREATE FUNCTION reserves(request jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM r(request ->> 'made');
@@ -232,7 +232,8 @@ SELECT request_key FROM current_request();
 SELECT c('effect 2');
 COMMIT;
 SELECT request_key, state FROM t.kept() WHERE request_key LIKE 'effect %';
--- Reserved, deleted by the table's owner, reserved anew deeper down: every one of them must be finished.
+-- A key is completed, its record deleted, and the key reserved again in a savepoint. After the rollback, the commit
+-- succeeds only if the first reservation was completed before the savepoint.
 BEGIN;
 SELECT r('anew');
 SELECT c('anew');

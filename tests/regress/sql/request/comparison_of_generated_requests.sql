@@ -1,5 +1,5 @@
--- Generated pairs of requests: the extension's verdict is that of Postgres's own jsonb equality.
--- SEED=0.123 in the environment repeats a run; the server's log and a disagreement tell the seed.
+-- For random pairs of requests, the extension's comparison agrees with jsonb equality. To repeat a run, set SEED in the
+-- environment, as in SEED=0.123. The seed appears in the server log, and in any disagreement.
 \i tests/regress/helpers/start.psql
 \getenv seed SEED
 \if :{?seed}
@@ -26,7 +26,7 @@ BEGIN
         ELSE to_json(left(md5(random()::text), floor(random() * 8)::int))::text END;
 END $$;
 
--- A request as text, with names twice, any spelling of numbers and any order.
+-- Returns a random request as text, with duplicate keys, varied number formats and any key order.
 CREATE FUNCTION any_json(depth int) RETURNS text LANGUAGE plpgsql VOLATILE AS $$
 DECLARE
     parts text[] := '{}';
@@ -45,7 +45,7 @@ BEGIN
     RETURN '{' || array_to_string(parts, ', ') || '}';
 END $$;
 
--- The same value in another spelling.
+-- Returns a different spelling of the same value.
 CREATE FUNCTION respelt(value jsonb) RETURNS text LANGUAGE plpgsql VOLATILE AS $$
 DECLARE
     plain text;
@@ -69,7 +69,7 @@ BEGIN
     END CASE;
 END $$;
 
--- A value that differs in one place, if at all.
+-- Returns a value that differs in at most one place.
 CREATE FUNCTION altered(value jsonb) RETURNS jsonb LANGUAGE plpgsql VOLATILE AS $$
 DECLARE
     kind text := jsonb_typeof(value);
@@ -111,13 +111,13 @@ BEGIN
     RETURN any_of('null', 'true', 'false', '0', '""', '[]', '{}')::jsonb;
 END $$;
 
--- By jsonb's equality, by the extension's own comparison, and by a digest.
+-- Four contracts, which compare by jsonb equality, by the extension's own comparison, and by digest.
 SELECT define_operation('whole:v1');
 SELECT define_operation('tree:v1', ignored_paths => '{/not/there}');
 SELECT define_operation('digest:v1', keep_request => 'digest', ignored_paths => '{/ig}');
 SELECT define_operation('lenient:v1', ignored_paths => '{/ig}', default_values => '{"d": 1}');
 
--- As such a contract compares: Postgres's words for it.
+-- The model: the value that each contract compares, computed with PostgreSQL's operators.
 CREATE FUNCTION compared(operation text, value jsonb) RETURNS jsonb LANGUAGE sql IMMUTABLE AS $$
     SELECT CASE
         WHEN jsonb_typeof(value) <> 'object' OR operation IN ('whole:v1', 'tree:v1') THEN value
@@ -172,7 +172,7 @@ BEGIN
 END $$;
 CALL compare(500 * :long_times, 8);
 
--- Each pair was compared in four ways, most of them near misses, and both verdicts are well represented.
+-- Each pair was compared under all four contracts, and both matches and mismatches occurred often.
 SELECT sum(count) / 4 = 8 * 500 * :long_times AS all FROM seen;
 SELECT operation, equal, verdict, count > 500 * :long_times AS many FROM seen ORDER BY operation, equal, verdict;
 SELECT count(*) FROM idempotency_record;

@@ -1,4 +1,4 @@
--- Pairs of requests that some comparison somewhere gets wrong; the oracle is jsonb's equality.
+-- Pairs of requests that JSON comparisons commonly get wrong. The extension must agree with jsonb equality.
 \i tests/regress/helpers/start.psql
 SELECT define_operation('tree:v1', ignored_paths => '{/not/there}');
 SELECT define_operation('digest:v1', keep_request => 'digest');
@@ -109,7 +109,7 @@ SELECT n, what, CASE WHEN kept::jsonb = given::jsonb THEN 'equal' ELSE 'differ' 
        verdict('defaults:v1', kept::jsonb, given::jsonb) AS e, verdict('defaults:v1', given::jsonb, kept::jsonb) AS eb
  ORDER BY n;
 
--- None of them is stored as another value than it is.
+-- Each request is stored exactly as jsonb represents it.
 BEGIN;
 SELECT count(*) FROM pair, reserve_request('s', 'plain:v1', n::text, kept::jsonb) AS r;
 SELECT count(*) AS right_ones FROM pair JOIN idempotency_record ON request_key = n::text AND request::text = kept::jsonb::text;

@@ -1,9 +1,9 @@
--- A step * of a contract's paths, and a member * of its defaults: every element of an array.
--- SEED=0.123 in the environment repeats a run; the server's log and a disagreement tell the seed.
+-- In a contract's paths and default values, * stands for every element of an array. To repeat a run, set SEED in the
+-- environment, as in SEED=0.123. The seed appears in the server log, and in any disagreement.
 \i tests/regress/helpers/start.psql
 \pset null '(null)'
 
--- What the README says, in SQL. A value without what a path leads to, or with a mark in its place.
+-- A SQL model of the documented rules. at_path() removes the value at a path, or replaces it with a mark.
 CREATE FUNCTION at_path(value jsonb, steps text[], mark jsonb) RETURNS jsonb LANGUAGE plpgsql IMMUTABLE AS $$
 DECLARE
     step text := steps[1];
@@ -32,7 +32,7 @@ BEGIN
     RETURN value;
 END $$;
 
--- What a request that lacks all of the defaults is taken to hold; NULL where they only speak of elements.
+-- Returns what the defaults add to a request that has none of them, or NULL if they apply only to array elements.
 CREATE FUNCTION added(defaults jsonb) RETURNS jsonb LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
     IF jsonb_typeof(defaults) <> 'object' OR defaults = '{}' THEN
@@ -56,7 +56,7 @@ CREATE FUNCTION compared(value jsonb, ignored text[], defaults jsonb) RETURNS js
     SELECT filled(at_paths(value, ignored), at_paths(coalesce(defaults, '{}'), ignored))
 $$;
 
--- By example. Where two requests are told apart, the paths say where.
+-- Examples, compared in both directions. A mismatch names the differing paths.
 CREATE TABLE example (n int GENERATED ALWAYS AS IDENTITY, ignored text[] DEFAULT '{}', defaults jsonb, kept jsonb, given jsonb);
 INSERT INTO example (ignored, kept, given) VALUES
     ('{/items/*/t}', '{"items": [{"t": 1, "id": 1}, {"t": 2, "id": 2}]}', '{"items": [{"id": 1, "t": 9}, {"id": 2}]}'),
@@ -119,11 +119,11 @@ EXCEPTION WHEN SQLSTATE 'UNDO1' THEN
     NULL;
 END $$;
 SELECT n, t.* FROM example AS e, tried('whole', e) AS t ORDER BY n;
--- The same where only a digest is left to compare.
+-- The verdicts are the same if only a digest or a redacted request is stored.
 SELECT n, keep, t.* FROM example AS e, unnest('{redacted,digest}'::text[]) AS keep, tried(keep, e) AS t
  WHERE left(t.forth, 5) <> CASE WHEN t.oracle THEN 'acqui' ELSE '22023' END OR t.forth <> t.back ORDER BY n;
 
--- Redacted: every element, of the request and of the response.
+-- A redacted path with * applies to every element, in both requests and responses.
 SELECT define_operation('redacted:v1', keep_request => 'redacted', redacted_request_paths => '{/cards/*/number,/pins/*,/none/*}',
                         keep_response => 'redacted', redacted_response_paths => '{/*/token}');
 SELECT response FROM run_sql_once('s', 'redacted:v1', 'k', '{"cards": [{"number": "4111", "of": "a"}, {"number": "4222"}, {}, 7], "pins": [1, [2]], "none": []}',
@@ -132,7 +132,8 @@ SELECT replayed, response FROM run_sql_once('s', 'redacted:v1', 'k', '{"cards": 
 SELECT verdict('redacted:v1', 'k', '{"cards": [{"number": "4111", "of": "a"}, {"number": "4223"}, {}, 7], "pins": [1, [2]], "none": []}');
 SELECT request, comparison - 'digest' AS comparison FROM idempotency_record;
 
--- A record is read by the rules that it was made by. By those of version 1 a * was a name.
+-- A record is compared under its own comparison version. In version 1, * was an ordinary key. A later
+-- version raises 0A000.
 SELECT define_operation('old:v1', ignored_paths => '{/items/*/t}', default_values => '{"o": {"*": {"d": 1}}}');
 SELECT key, state FROM unnest('{one,two,three}'::text[]) AS key, run_sql_once('s', 'old:v1', key, '{"items": [{"t": 1}], "n": 1}', 'SELECT 1');
 SELECT request_key, comparison FROM idempotency_record WHERE operation = 'old:v1' ORDER BY 1;
@@ -144,12 +145,12 @@ SELECT key, given, verdict('old:v1', key, given::jsonb)
  ORDER BY key, given COLLATE "C";
 SELECT a.code, a.message, a.hint FROM t.attempt($$SELECT reserve_request('s', 'old:v1', 'three', '{}')$$) AS a;
 
--- Refused where it could not mean anything.
+-- A * in default_values is rejected unless its value is an object.
 SELECT defaults, a.code, a.message, a.hint
   FROM unnest(ARRAY['{"tags": {"*": "x"}}', '{"*": null}', '{"a": {"*": {"b": {"*": [{}]}}}}', '{"a": {"*": {"b": {"*": {"c": [{}, []]}}}}}']) AS defaults,
        t.attempt(format('SELECT define_operation(''d:v%s'', default_values => %L)', length(defaults), defaults)) AS a;
 
--- Small requests under contracts made at random, in which every step occurs where it leads somewhere and where not.
+-- Random small requests under random contracts must agree with the model, whether or not a path matches anything.
 \getenv seed SEED
 \if :{?seed}
 \else
@@ -189,7 +190,7 @@ BEGIN
     END LOOP;
     RETURN '{' || array_to_string(parts, ',') || '}';
 END $$;
--- With some of it changed, here and there.
+-- Returns the value with a few random changes.
 CREATE FUNCTION altered(value jsonb, seldom int) RETURNS jsonb LANGUAGE plpgsql VOLATILE AS $$
 BEGIN
     IF one_in(seldom) THEN

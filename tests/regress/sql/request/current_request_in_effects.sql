@@ -1,4 +1,4 @@
--- current_request: the identity at work, for triggers, audit rows and outbox rows.
+-- current_request() returns the scope, operation and key of the running request, for use in triggers and audit rows.
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/effects.psql
 \pset null '(null)'
@@ -26,12 +26,12 @@ BEGIN
     END LOOP;
 END $$;
 
--- Outside any effect: no row.
+-- Outside an effect, it returns no row.
 SELECT count(*) FROM current_request();
 INSERT INTO payment (amount) VALUES (1);
 UPDATE account SET balance = balance;
 CALL tell();
--- In an effect's triggers, by every door; not after it, nor for a replay.
+-- Triggers that fire during an effect see its request, whichever function runs it. A replay fires no trigger.
 SELECT replayed FROM run_once('shop', 'pay:v1', 'k', '{"amount": 5}', 'pay(jsonb)');
 CALL tell();
 SELECT replayed FROM run_once('shop', 'pay:v1', 'k', '{"amount": 5}', 'pay(jsonb)');
@@ -44,18 +44,18 @@ SELECT state FROM debit_request(1, 'debit 2', 100);
 SELECT consume_once('inbox', '00000000-0000-0000-0000-0000000000AA', 1, 50);
 CALL tell();
 SELECT count(*) FROM current_request();
--- After an effect that failed: no row.
+-- After a failed effect, it returns no row.
 SELECT o.code FROM t.outcome($$SELECT * FROM run_once('shop', 'pay:v1', 'bad', '{"raise": "P0001"}', 'pay(jsonb)')$$) AS o;
 SELECT count(*) FROM current_request();
 
--- The transaction that reserved: from reserving to finishing.
+-- After reserve_request(), it returns that request until the request is finished.
 BEGIN;
 SELECT count(*) FROM current_request();
 SELECT state FROM reserve_request('shop', 'ship:v1', 'k1', '{}');
 SELECT * FROM current_request();
 INSERT INTO payment (amount) VALUES (1);
 CALL tell();
--- The latest of several; the innermost effect before those around it.
+-- With several reservations, it returns the latest unfinished one. A running effect takes precedence.
 SELECT state FROM reserve_request('shop', 'ship:v1', 'k2', '{}');
 SELECT request_key FROM current_request();
 SELECT replayed FROM run_once('shop', 'pay:v1', 'within', '{"amount": 5}', 'pay(jsonb)');
@@ -63,7 +63,7 @@ CALL tell();
 SELECT request_key FROM current_request();
 SELECT state FROM complete_request('shop', 'ship:v1', 'k2', '{}');
 SELECT request_key FROM current_request();
--- A savepoint rolled back: as it was at the savepoint.
+-- Rolling back to a savepoint restores the request that was current then.
 SAVEPOINT s;
 SELECT state FROM reserve_request('shop', 'ship:v1', 'k3', '{}');
 SELECT request_key FROM current_request();
@@ -82,7 +82,7 @@ SELECT request_key FROM current_request();
 ROLLBACK;
 SELECT count(*) FROM current_request();
 
--- Nested: each its own.
+-- Each nested effect sees its own request, and the outer effect sees its own again afterward.
 CREATE FUNCTION outer_effect(request jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
     seen text[] := ARRAY[(SELECT request_key FROM current_request())];
@@ -106,14 +106,14 @@ END $$;
 SELECT response FROM run_once('shop', 'order:v1', 'outer', '1', 'outer_effect(jsonb)');
 CALL tell();
 SELECT count(*) FROM current_request();
--- The same with a contract that saves refusals.
+-- The same holds under a contract that saves refusals.
 SELECT define_operation('pay:v1', save_refusals => true);
 SELECT state FROM run_once('shop', 'pay:v1', 'refused', '{"amount": 1, "raise": "P0001"}', 'pay(jsonb)');
 SELECT count(*) FROM current_request();
 SELECT response FROM run_once('shop', 'order:v1', 'outer 2', '2', 'outer_effect(jsonb)');
 SELECT count(*) FROM current_request();
 
--- As a column's default, so that no effect needs to pass it on.
+-- It can supply a column's default, so that effects need not pass the key on.
 CREATE FUNCTION request_key() RETURNS text LANGUAGE sql AS 'SELECT request_key FROM current_request()';
 CREATE TABLE outbox (event text, request_key text DEFAULT request_key());
 SELECT response FROM run_sql_once('shop', 'emit:v1', 'emitted', '{}', 'INSERT INTO outbox (event) VALUES (''made'')');

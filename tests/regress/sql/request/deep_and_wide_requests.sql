@@ -1,4 +1,4 @@
--- Requests and replies of any depth the server can hold, and of any width: told apart, stored, no crash.
+-- Very deep and very wide requests and responses are stored, replayed and compared without a crash.
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/effects.psql
 \pset null '(null)'
@@ -13,7 +13,7 @@ SELECT define_operation('tree:v1', ignored_paths => '{/not/there}');
 SELECT define_operation('defaults:v1', default_values => '{"x": {"y": 1}}');
 SELECT define_operation('digest:v1', keep_request => 'digest', keep_response => 'digest');
 SELECT define_operation('redacted:v1', keep_request => 'redacted', redacted_request_paths => '{/a/a/a}', keep_response => 'redacted', redacted_response_paths => '{/a/a/a}');
--- The server's own limit is its stack: what it reads, is worked on.
+-- Under every contract, values nested up to 5,000 levels deep complete, replay and mismatch correctly.
 CREATE TABLE told AS
 SELECT operation, kind, depth, f.state AS first, f.code AS first_code, r.state AS replay, r.code AS replay_code, m.code AS mismatch
   FROM unnest('{whole:v1,tree:v1,defaults:v1,digest:v1,redacted:v1}'::text[]) AS operation, unnest('{array,object,mixed}'::text[]) AS kind,
@@ -24,11 +24,11 @@ SELECT operation, kind, depth, f.state AS first, f.code AS first_code, r.state A
 SELECT first, first_code, replay, replay_code, mismatch, count(*) FROM told GROUP BY 1, 2, 3, 4, 5;
 SELECT operation, kind, depth, first_code, replay_code, mismatch FROM told
  WHERE first IS DISTINCT FROM 'completed' OR replay IS DISTINCT FROM 'completed' OR mismatch IS DISTINCT FROM '22023' ORDER BY 1, 2, 3;
--- Beyond it: the server's own error, nothing else.
+-- A value too deep for PostgreSQL to parse raises its stack depth error, and stores nothing.
 SELECT kind, a.code FROM unnest('{array,object,mixed}'::text[]) AS kind,
        t.attempt(format('SELECT state FROM run_once(''s'', ''tree:v1'', ''too deep'', nest(1000000, ''1'', %L), ''echo(jsonb)'')', kind)) AS a;
 SELECT count(*) FROM find_request('s', 'tree:v1', 'too deep');
--- The stack almost used up: an error of the server's, and the session lives.
+-- With the stack nearly exhausted, a call either completes or raises 54001, and the session survives.
 CREATE FUNCTION deeper(levels int, call text) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
     answer text;
@@ -43,7 +43,7 @@ SELECT bool_and(a.result = 'completed' OR a.code = '54001') AS answered_or_refus
   FROM generate_series(10, 400, 10) AS levels,
        t.attempt(format('SELECT deeper(%s, %L)', levels, $$SELECT state FROM run_once('s', 'tree:v1', 'deep', nest(3000, '1', 'mixed'), 'echo(jsonb)')$$)) AS a;
 SELECT state FROM run_once('s', 'tree:v1', 'alive', '{}', 'echo(jsonb)');
--- Wide: many members, many elements, long names and texts.
+-- Values with many members or elements, or long keys or strings, complete, replay and mismatch correctly.
 CREATE TABLE wide (what text, request jsonb, other jsonb);
 INSERT INTO wide SELECT 'members', jsonb_object_agg('m' || n, n), jsonb_object_agg('m' || n, n) || '{"m7777": 0}' FROM generate_series(1, 10000) AS n;
 INSERT INTO wide SELECT 'elements', jsonb_agg(n), jsonb_agg(n) || '0' FROM generate_series(1, 20000) AS n;

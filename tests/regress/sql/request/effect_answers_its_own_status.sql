@@ -1,4 +1,4 @@
--- An effect's own HTTP status: the member $http_status of its reply, which is taken out.
+-- An effect sets the HTTP status with a top-level "$http_status" member, which is removed from its response.
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/effects.psql
 \pset null '(null)'
@@ -24,7 +24,7 @@ SELECT state, replayed, response, http_status
   FROM run_sql_once('shop', 'pay:v1', 'sql', '{}', $$SELECT '{"$http_status": 303, "to": "/x"}'::jsonb$$);
 SELECT response, http_status FROM idempotency_record WHERE request_key = 'sql';
 
--- A status that is none: refused, the effect undone, nothing kept.
+-- An invalid status raises 22023, rolls back the effect and stores nothing.
 DELETE FROM payment;
 SELECT n, o.code, o.reason, o.message FROM (VALUES
     (1, '99'), (2, '600'), (3, '0'), (4, '-200'), (5, '201.5'), (6, '1e300'), (7, '"201"'),
@@ -35,7 +35,7 @@ SELECT n, o.code, o.reason, o.message FROM (VALUES
 SELECT count(*) AS payments FROM payment;
 SELECT count(*) FROM find_request('shop', 'pay:v1', 'bad');
 
--- The argument's status is checked before anything is done, on a replay too.
+-- The http_status argument is validated before the effect runs, even for a replay.
 SELECT n, o.code, o.reason, o.message FROM (VALUES
     (1, 'new', '99'), (2, 'new', '600'), (3, 'new', '-1'), (4, 'new', 'NULL'), (5, '1', '0')) AS v (n, k, status),
        t.outcome(format($$SELECT * FROM run_once('shop', 'pay:v1', %L, '{}', 'pay(jsonb)', %s)$$, k, status)) AS o
@@ -43,7 +43,7 @@ SELECT n, o.code, o.reason, o.message FROM (VALUES
 SELECT count(*) AS payments FROM payment;
 SELECT count(*) FROM find_request('shop', 'pay:v1', 'new');
 
--- In complete_request and refuse_request the status is an argument, and a reply is left alone.
+-- complete_request() takes the status only from its argument, and stores a "$http_status" member unchanged.
 BEGIN;
 SELECT state FROM reserve_request('shop', 'pay:v1', 'reserved', '{}');
 SELECT response, http_status FROM complete_request('shop', 'pay:v1', 'reserved', '{"$http_status": 201}', 202);

@@ -1,13 +1,13 @@
--- A prepared statement keeps its effect by number, which is nobody's once the function has been dropped and
--- made again. A finished key is answered whatever became of its effect; a first call says what happened and
--- what to do; and given as a parameter the effect is looked up by name at each call.
+-- A prepared statement refers to its effect by OID, which becomes invalid if the function is dropped
+-- and recreated. A completed key still replays, and a first call fails with a hint. An effect that is
+-- passed as a parameter is looked up at each call.
 \i tests/regress/helpers/start.psql
 \pset format unaligned
 \pset tuples_only on
 CREATE ROLE idempotency_test_app;
 SELECT grant_idempotency('idempotency_test_app', 'use', scopes => '{*}');
 CREATE FUNCTION pay(request jsonb) RETURNS jsonb LANGUAGE sql AS $$ SELECT '"first"'::jsonb $$;
--- What a call is answered: its outcome, or what its error says.
+-- Returns a call's outcome, or its SQLSTATE and what the error text mentions.
 CREATE FUNCTION told(statement text) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
     outcome record;
@@ -27,7 +27,7 @@ PREPARE by_name(text, text) AS SELECT state, replayed, response FROM run_once('s
 EXECUTE literal('a');
 EXECUTE parameter('b', 'pay(jsonb)');
 EXECUTE by_name('c', 'pay(jsonb)');
--- A function in which the statement is kept.
+-- A PL/pgSQL function also caches the statement.
 CREATE FUNCTION pay_once(key text) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
     outcome record;
@@ -36,27 +36,27 @@ BEGIN
     RETURN outcome::text;
 END $$;
 SELECT pay_once('d');
--- The number as the application might keep it.
+-- Save the OID, as an application might, and drop the function.
 SELECT 'pay(jsonb)'::regprocedure::oid AS old \gset
 
 DROP FUNCTION pay(jsonb);
--- Dropped: finished keys are answered.
+-- Completed keys still replay.
 EXECUTE literal('a');
 EXECUTE literal('b');
 SELECT pay_once('a');
 SELECT told($$EXECUTE literal('a')$$);
 SELECT told(format('SELECT state, replayed FROM run_once(''s'', ''pay:v1'', ''a'', ''1'', %s)', :old));
--- A first call is told that the function is not there any more, and nothing is stored.
+-- A first call reports that the function was dropped, and stores nothing.
 SELECT told($$EXECUTE literal('new')$$);
 SELECT told(format('SELECT state, replayed FROM run_once(''s'', ''pay:v1'', ''new'', ''1'', %s)', :old));
 SELECT told($$SELECT pay_once('new')$$);
 SELECT count(*) FROM find_request('s', 'pay:v1', 'new');
--- By name the server itself says that there is no such function.
+-- If the effect is passed by name, PostgreSQL itself reports that it does not exist.
 SELECT told($$EXECUTE by_name('new', 'pay(jsonb)')$$);
--- A key used for another request is that, whatever became of the effect.
+-- A different request under a used key is still a mismatch.
 SELECT told(format('SELECT state, replayed FROM run_once(''s'', ''pay:v1'', ''a'', ''2'', %s)', :old));
 
--- Made again: the same, and by name the new one performs.
+-- After the function is recreated, cached statements still fail for new keys. Passing it by name runs the new function.
 CREATE FUNCTION pay(request jsonb) RETURNS jsonb LANGUAGE sql AS $$ SELECT '"second"'::jsonb $$;
 EXECUTE literal('a');
 EXECUTE parameter('b', 'pay(jsonb)');
@@ -65,19 +65,19 @@ SELECT told($$SELECT pay_once('new')$$);
 SELECT count(*) FROM find_request('s', 'pay:v1', 'new');
 EXECUTE parameter('e', 'pay(jsonb)');
 EXECUTE by_name('f', 'pay(jsonb)');
--- Prepared anew, it performs.
+-- Once the statement is prepared again, it runs the new function.
 DEALLOCATE literal;
 PREPARE literal AS SELECT state, replayed, response FROM run_once('s', 'pay:v1', $1, '1', 'pay(jsonb)');
 EXECUTE literal('new');
 EXECUTE literal('new');
--- What a retry is given as its effect does not matter, as long as it could be one or is none.
+-- A replay succeeds even with OID 0 as its effect. A first call fails.
 SELECT told($$SELECT state, replayed FROM run_once('s', 'pay:v1', 'a', '1', 0)$$);
 SELECT told($$SELECT state, replayed FROM run_once('s', 'pay:v1', 'new 2', '1', 0)$$);
 
--- Replaced in place, it keeps its number.
+-- CREATE OR REPLACE keeps the OID, so the prepared statement runs the new body.
 CREATE OR REPLACE FUNCTION pay(request jsonb) RETURNS jsonb LANGUAGE sql AS $$ SELECT '"third"'::jsonb $$;
 EXECUTE literal('g');
--- Made again as something that is no effect.
+-- If the function is recreated with an invalid signature, replays succeed, and first calls fail.
 PREPARE later AS SELECT state, replayed, response FROM run_once('s', 'pay:v1', $1, '1', 'pay(jsonb)');
 EXECUTE later('h');
 DROP FUNCTION pay(jsonb);
@@ -87,7 +87,7 @@ SELECT told($$EXECUTE later('new 3')$$);
 SELECT told($$EXECUTE by_name('h', 'pay(jsonb)')$$);
 SELECT told($$EXECUTE by_name('new 3', 'pay(jsonb)')$$);
 DROP FUNCTION pay(jsonb);
--- A transaction that drops it and is rolled back.
+-- If dropping the function is rolled back, the prepared statement works again.
 CREATE FUNCTION pay(request jsonb) RETURNS jsonb LANGUAGE sql AS $$ SELECT '"fourth"'::jsonb $$;
 PREPARE latest AS SELECT state, replayed, response FROM run_once('s', 'pay:v1', $1, '1', 'pay(jsonb)');
 BEGIN;
@@ -96,7 +96,7 @@ SELECT told($$EXECUTE latest('i')$$);
 ROLLBACK;
 EXECUTE latest('i');
 
--- Retries of a caller who may not execute it any more, or who cannot see its schema.
+-- A caller that has lost access to the effect can still replay, but cannot make a first call.
 CREATE SCHEMA shop;
 CREATE FUNCTION shop.pay(request jsonb) RETURNS jsonb LANGUAGE sql AS $$ SELECT '"shop"'::jsonb $$;
 GRANT USAGE ON SCHEMA shop TO idempotency_test_app;

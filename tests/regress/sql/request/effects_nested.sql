@@ -1,4 +1,4 @@
--- Effects that call the extension: other keys work at any nesting, the same key fails at once.
+-- An effect can call the extension with other keys, at any depth. A call with its own key fails immediately.
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/effects.psql
 \pset null '(null)'
@@ -14,17 +14,17 @@ BEGIN
 END $$;
 SELECT replayed, response FROM run_once('shop', 'order:v1', '1', '{"key": "1", "amount": 5}', 'order_it(jsonb)');
 SELECT replayed, response FROM run_once('shop', 'order:v1', '1', '{"key": "1", "amount": 5}', 'order_it(jsonb)');
--- The inner keys are keys like any other.
+-- The inner calls stored ordinary records, which replay outside the effect.
 SELECT replayed, response FROM run_once('shop', 'pay:v1', '1', '{"key": "1", "amount": 5}', 'pay(jsonb)');
 SELECT replayed, response FROM debit_request(1, '1', 10);
--- Another order with the inner keys of the first: they are replayed within it.
+-- A second order that uses the same inner keys replays the inner calls.
 SELECT replayed, response FROM run_once('shop', 'order:v1', '2', '{"key": "1", "amount": 5}', 'order_it(jsonb)');
--- An inner mismatch undoes the outer call.
+-- A mismatch in an inner call fails the outer call, which stores nothing.
 SELECT o.code, o.reason FROM t.outcome($$SELECT * FROM run_once('shop', 'order:v1', '3', '{"key": "1", "amount": 6}', 'order_it(jsonb)')$$) AS o;
 SELECT * FROM t.store();
 SELECT request_key, state, response FROM t.kept();
 
--- The outer effect fails after the inner calls: all of it is undone.
+-- If the outer effect fails after the inner calls, they are rolled back too.
 CREATE FUNCTION order_and_fail(request jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM order_it(request);
@@ -35,7 +35,7 @@ SELECT * FROM t.store();
 SELECT count(*) FROM idempotency_record;
 SELECT replayed FROM run_once('shop', 'order:v1', '4', '{"key": "4", "amount": 6}', 'order_it(jsonb)');
 
--- The inner call fails, and the outer effect goes on without it.
+-- The outer effect can catch an inner call's error and reuse the inner key.
 CREATE FUNCTION order_or_else(request jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
 BEGIN
     BEGIN
@@ -48,7 +48,7 @@ END $$;
 SELECT replayed, response FROM run_once('shop', 'order:v1', 'else', '{"amount": 8}', 'order_or_else(jsonb)');
 SELECT count(*) FROM payment WHERE amount = 8;
 
--- Twenty deep.
+-- Effects can nest 20 levels deep, and each sees its own current_request().
 CREATE FUNCTION deeper(request jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
     depth int := (request ->> 'depth')::int;
@@ -64,7 +64,7 @@ SELECT replayed, response FROM run_once('shop', 'deep:v1', '1', '{"depth": 1}', 
 SELECT replayed, response FROM run_once('shop', 'deep:v1', '18', '{"depth": 18}', 'deeper(jsonb)');
 SELECT count(*) FROM idempotency_record WHERE operation = 'deep:v1';
 
--- The same key within its own effect: 55000 at once, by every door that could wait or run.
+-- Inside an effect, every function that would run, wait for or finish the effect's own key raises 55000 immediately.
 CREATE FUNCTION calls(request jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM pay('{"amount": 1000}');
@@ -85,14 +85,14 @@ SELECT call, o.code, o.reason, o.message FROM (VALUES
        t.outcome(format($$SELECT * FROM run_once('s', 'own:v1', 'k', %L, 'calls(jsonb)')$$,
                         jsonb_build_object('call', call))) AS o
  ORDER BY n;
--- With another key's effect between the two.
+-- This also holds if another key's effect is nested between the two calls.
 SELECT o.code, o.reason
   FROM t.outcome(format($$SELECT * FROM run_once('s', 'own:v1', 'k', %L, 'calls(jsonb)')$$,
            jsonb_build_object('call', format($$SELECT run_once('s', 'between:v1', 'k', %L, 'calls(jsonb)')$$,
                jsonb_build_object('call', $$SELECT run_once('s', 'own:v1', 'k', '{}', 'pay(jsonb)')$$))))) AS o;
 SELECT count(*) FROM payment WHERE amount = 1000;
 SELECT count(*) FROM find_request('s', 'own:v1', 'k');
--- Caught by the effect, it may go on; find_request only reads.
+-- The effect can catch that error and continue. find_request() on its own key returns acquired.
 CREATE FUNCTION catches(request jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
     found text := (SELECT state FROM find_request('s', 'own:v1', 'caught'));
@@ -106,7 +106,7 @@ BEGIN
 END $$;
 SELECT state, replayed, response FROM run_once('s', 'own:v1', 'caught', '{}', 'catches(jsonb)');
 SELECT state, replayed, response FROM run_once('s', 'own:v1', 'caught', '{}', 'catches(jsonb)');
--- By a trigger on the effect's table.
+-- A trigger on the effect's table gets the same error if it uses the effect's key.
 CREATE FUNCTION again() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM run_once('s', 'own:v1', 'trigger', '{"amount": 5000}', 'pay(jsonb)');
@@ -117,7 +117,7 @@ SELECT o.code, o.reason FROM t.outcome($$SELECT * FROM run_once('s', 'own:v1', '
 SELECT o.code, o.reason FROM t.outcome($$SELECT * FROM run_sql_once('s', 'own:v1', 'trigger', '{"amount": 5000}',
     'INSERT INTO payment (amount) VALUES (5000)')$$) AS o;
 DROP TRIGGER again ON payment;
--- A debit and a consumption, by a trigger on account.
+-- So does a trigger on account that repeats the running debit or credit.
 CREATE FUNCTION debit_again() RETURNS trigger LANGUAGE plpgsql SET search_path = public AS $$
 BEGIN
     PERFORM debit_once(1, 'own', 5);
@@ -149,7 +149,8 @@ SELECT * FROM t.store();
 SELECT debit_once(1, 'own', 5);
 SELECT consume_once('s', '00000000-0000-0000-0000-0000000000bb', 1, 5);
 
--- Many keys in one statement and in one transaction; each call stands for itself.
+-- Many keys in one statement and one transaction are independent: each executes once, and a rollback
+-- frees only its own.
 CREATE FUNCTION is_one(jsonb) RETURNS jsonb LANGUAGE sql AS $$ SELECT '1'::jsonb $$;
 BEGIN;
 SELECT count(*) FILTER (WHERE NOT o.replayed) AS performed, count(*) FILTER (WHERE o.replayed) AS replayed

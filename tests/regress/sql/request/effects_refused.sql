@@ -1,4 +1,4 @@
--- What cannot be an effect is refused by its signature, before anything is done.
+-- A function with the wrong signature is rejected as an effect before anything runs.
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/effects.psql
 \pset null '(null)'
@@ -35,7 +35,7 @@ SELECT effect, o.code, o.reason, o.message FROM (VALUES
        t.outcome(format($$SELECT * FROM run_once('s', 'bad:v1', 'k', '{}', %L)$$, effect)) AS o
  ORDER BY n;
 
--- Functions that do not exist.
+-- An effect that is null, malformed or does not exist is rejected, and nothing is stored.
 SELECT effect, o.code FROM (VALUES
     (1, 'no_such_function(jsonb)'), (2, 'pay(text)'), (3, 'other.pay(jsonb)'), (4, 'pay'), (5, ''), (6, '-'),
     (7, '999999999'), (8, '0'), (9, 'pay(jsonb); DROP TABLE payment')) AS v (n, effect),
@@ -47,7 +47,7 @@ SELECT o.code, o.reason, o.message FROM t.outcome($$SELECT * FROM run_once('s', 
 SELECT count(*) AS payments FROM payment;
 SELECT count(*) AS records FROM idempotency_record;
 
--- Forms that are effects: OUT and INOUT, strict, default, domains aside, in any schema and language.
+-- Valid effects include functions with OUT or INOUT parameters or a default, strict ones, and those with unusual names.
 CREATE FUNCTION answers_by_out(jsonb, OUT reply jsonb) LANGUAGE sql AS $$ SELECT '"out"'::jsonb $$;
 CREATE FUNCTION answers_by_inout(INOUT body jsonb) LANGUAGE sql AS $$ SELECT body || '"inout"' $$;
 CREATE FUNCTION has_a_default(body jsonb DEFAULT '{}') RETURNS jsonb LANGUAGE sql AS $$ SELECT '"default"'::jsonb $$;
@@ -65,7 +65,7 @@ SELECT effect, o.state, o.response, o.code FROM (VALUES
        t.outcome(format($$SELECT * FROM run_once('s', 'good:v1', %L, '[1]', %L)$$, effect, effect)) AS o
  ORDER BY n;
 
--- A function that changes between calls of one session: each call finds it as it is.
+-- If the effect is replaced, recreated or moved between calls, each call uses its current definition.
 CREATE FUNCTION changes(jsonb) RETURNS jsonb LANGUAGE sql AS $$ SELECT '1'::jsonb $$;
 SELECT response FROM run_once('s', 'changes:v1', '1', '{}', 'changes(jsonb)');
 CREATE OR REPLACE FUNCTION changes(jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$ BEGIN RETURN 2; END $$;
@@ -81,5 +81,5 @@ SELECT response FROM run_once('s', 'changes:v1', '5', '{}', 'other.changes(jsonb
 DROP FUNCTION other.changes(jsonb);
 CREATE FUNCTION other.changes(jsonb) RETURNS SETOF jsonb LANGUAGE sql AS $$ SELECT '6'::jsonb $$;
 SELECT o.response, o.code FROM t.outcome($$SELECT * FROM run_once('s', 'changes:v1', '6', '{}', 'other.changes(jsonb)')$$) AS o;
--- A retry does not need what the effect needed.
+-- A replay does not depend on the effect that it is given.
 SELECT replayed, response FROM run_once('s', 'changes:v1', '5', '{}', 'other.changed(jsonb)');

@@ -1,7 +1,8 @@
--- An effect of the owner's that changes, locks or deletes its own record before it is finished.
+-- An effect that runs as the table owner updates, locks or deletes its own record. The call completes, unless the
+-- record was deleted.
 \i tests/regress/helpers/start.psql
 \pset null '(null)'
--- Runs the request as a statement, then replies.
+-- Runs the statement in the request, and returns a fixed response.
 CREATE FUNCTION t.does(request jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
 BEGIN
     EXECUTE request ->> 'statement';
@@ -26,6 +27,6 @@ SELECT key, r.* FROM (VALUES
     (7, 'in between', $$DO 'BEGIN SELECT 1 / 0; EXCEPTION WHEN division_by_zero THEN UPDATE idempotency_record SET recovery_point = ''half'' WHERE request_key = ''in between''; END'$$)) AS v (n, key, statement),
     t.told(key, statement) AS r
  ORDER BY n;
--- The same of a command.
+-- A command of run_sql_once() can also update its own pending record.
 SELECT state, replayed, response FROM run_sql_once('s', 'own:v1', 'sql', '{}', $$UPDATE idempotency_record SET recovery_point = 'half' WHERE request_key = 'sql' RETURNING state$$);
 SELECT state, replayed, response FROM run_sql_once('s', 'own:v1', 'sql', '{}', 'SELECT 1');

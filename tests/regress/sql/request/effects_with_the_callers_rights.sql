@@ -1,4 +1,5 @@
--- An effect runs with its caller's rights, row policies, settings and search path; EXECUTE is checked.
+-- An effect runs with the caller's privileges, row security policies, settings and search_path. The
+-- caller needs EXECUTE.
 \i tests/regress/helpers/start.psql
 \set VERBOSITY sqlstate
 CREATE ROLE cashier;
@@ -15,24 +16,24 @@ END $$;
 REVOKE EXECUTE ON FUNCTION pay FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION pay TO cashier;
 
--- As oneself.
+-- The effect's current_user is the caller.
 SET ROLE cashier;
 SELECT response FROM run_once('s', 'pay:v1', 'k', '{"amount": 1}', 'pay(jsonb)');
 SELECT response FROM run_sql_once('s', 'pay:v1', 'sql', '{"amount": 1}', 'INSERT INTO payment (amount) VALUES (($1 ->> ''amount'')::int) RETURNING made_by');
--- Not what the caller may not: another table, the extension's own.
+-- The effect cannot do anything that the caller cannot, including reading the extension's tables.
 SELECT state FROM run_sql_once('s', 'pay:v1', 'x', '{}', 'DELETE FROM payment');
 SELECT state FROM run_sql_once('s', 'pay:v1', 'x', '{}', 'SELECT count(*) FROM idempotency_record');
 SELECT state FROM run_sql_once('s', 'pay:v1', 'x', '{}', 'UPDATE account SET balance = 0');
 SELECT state FROM run_sql_once('s', 'pay:v1', 'x', '{}', 'CREATE ROLE more');
 RESET ROLE;
 TABLE payment;
--- No EXECUTE, no effect, no record; a retry that is answered needs none.
+-- Without EXECUTE on the effect, a first call fails and stores nothing. A replay succeeds.
 SET ROLE clerk;
 SELECT state FROM run_once('s', 'pay:v1', 'clerk', '{"amount": 1}', 'pay(jsonb)');
 SELECT replayed, response FROM run_once('s', 'pay:v1', 'k', '{"amount": 1}', 'pay(jsonb)');
 RESET ROLE;
 SELECT count(*) FROM find_request('s', 'pay:v1', 'clerk');
--- Whatever the session has planned before as another role, and however simple the function is.
+-- EXECUTE is checked at each call, even for a trivial function that the session has already run as another role.
 CREATE FUNCTION simple(request jsonb) RETURNS jsonb LANGUAGE sql IMMUTABLE AS $$ SELECT request || '{"simple": true}' $$;
 REVOKE EXECUTE ON FUNCTION simple FROM PUBLIC;
 SELECT count(*) FROM generate_series(1, 20) AS n, run_once('s', 'simple:v1', n::text, '{}', 'simple(jsonb)');
@@ -49,7 +50,7 @@ REVOKE EXECUTE ON FUNCTION simple FROM clerk;
 SET ROLE clerk;
 SELECT state FROM run_once('s', 'simple:v1', 'clerk 2', '{}', 'simple(jsonb)');
 RESET ROLE;
--- A schema that the caller may not use.
+-- An effect in a schema on which the caller has no USAGE is rejected, even if it is passed by OID.
 CREATE SCHEMA hidden;
 CREATE FUNCTION hidden.pay(jsonb) RETURNS jsonb LANGUAGE sql AS $$ SELECT '"hidden"'::jsonb $$;
 SELECT response FROM run_once('s', 'pay:v1', 'hidden', '{}', 'hidden.pay(jsonb)');
@@ -59,7 +60,7 @@ SELECT state FROM run_once('s', 'pay:v1', 'hidden 2', '{}', 'hidden.pay(jsonb)')
 SELECT state FROM run_once('s', 'pay:v1', 'hidden 2', '{}', :hidden);
 RESET ROLE;
 
--- SECURITY DEFINER is the effect's own affair, and the caller's rights come back.
+-- A SECURITY DEFINER effect runs as its owner, and the caller's role is restored afterward.
 CREATE FUNCTION as_owner(request jsonb) RETURNS jsonb LANGUAGE plpgsql SECURITY DEFINER AS $$
 BEGIN
     DELETE FROM payment WHERE amount = 1;
@@ -68,7 +69,7 @@ END $$;
 SET ROLE cashier;
 SELECT response, current_user FROM run_once('s', 'own:v1', 'k', '{}', 'as_owner(jsonb)');
 SELECT count(*) FROM payment;
--- An effect that fails in the middle of that, saved as a refusal or not.
+-- If such an effect fails and is stored as a refusal, the caller's role and settings are restored.
 RESET ROLE;
 SELECT define_operation('saves:v1', save_refusals => true);
 CREATE FUNCTION fails_as_owner(request jsonb) RETURNS jsonb LANGUAGE plpgsql SECURITY DEFINER SET work_mem = '2MB' AS $$
@@ -82,7 +83,7 @@ SELECT current_user, current_setting('work_mem') = '2MB' AS left_behind;
 SELECT state FROM run_sql_once('s', 'pay:v1', 'after', '{}', 'DELETE FROM payment');
 ROLLBACK;
 RESET ROLE;
--- Row policies of the caller's.
+-- The effect sees the rows that the caller's policies allow.
 CREATE TABLE secret (owner text, word text);
 INSERT INTO secret VALUES ('cashier', 'mine'), ('clerk', 'theirs');
 ALTER TABLE secret ENABLE ROW LEVEL SECURITY;
@@ -100,7 +101,7 @@ SELECT count(*) FROM generate_series(1, 20) AS n, run_once('s', 'tell:v1', n::te
 SET ROLE clerk;
 SELECT response FROM run_once('s', 'tell:v1', 'clerk 2', '{}', 'tell(jsonb)');
 RESET ROLE;
--- The search path is the caller's for what the effect names, in every call anew.
+-- Names in the effect resolve by the caller's current search_path, at each call.
 CREATE SCHEMA one;
 CREATE SCHEMA two;
 CREATE FUNCTION one.name() RETURNS text LANGUAGE sql AS $$ SELECT 'one' $$;

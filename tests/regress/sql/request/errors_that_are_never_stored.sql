@@ -2,7 +2,7 @@
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/effects.psql
 \pset null '(null)'
--- All that can be listed is listed.
+-- The contract saves refusals for many SQLSTATEs. Transient and unlisted errors are still raised unchanged.
 SELECT define_operation('pay:v1', save_refusals => true, refusal_sqlstates => '{P0001,P0002,22012,23505,23514,42501,22023,55000}');
 CREATE FUNCTION kept_after(sqlstate text, OUT code text, OUT message text, OUT detail text, OUT hint text, OUT kept bigint)
 LANGUAGE plpgsql AS $$
@@ -28,14 +28,14 @@ SELECT what, k.* FROM (VALUES
 SELECT count(*) AS payments FROM payment;
 SELECT count(*) FROM idempotency_record;
 
--- None of them can be listed either.
+-- A contract cannot list transient, system or non-error SQLSTATEs as refusals.
 SELECT raised, a.code, a.reason, a.message
   FROM (VALUES (1, '40001'), (2, '40P01'), (3, '55P03'), (4, '57014'), (5, '57P01'), (6, '53100'), (7, '08006'),
                (8, '58030'), (9, 'XX000'), (10, '25006'), (11, '00000'), (12, '01000'), (13, '02000')) AS v (n, raised),
        t.attempt(format($$SELECT alter_operation('pay:v1', refusal_sqlstates => ARRAY['P0001', %L])$$, raised)) AS a
  ORDER BY n;
 
--- The real ones. A statement timeout in the middle of the effect:
+-- Real errors are not stored either. First, a statement timeout during the effect.
 CREATE FUNCTION sleeps(request jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM pay('{"amount": 1}');
@@ -47,17 +47,17 @@ SET statement_timeout = '200ms';
 SELECT state FROM run_once('shop', 'pay:v1', 'slow', '{}', 'sleeps(jsonb)');
 RESET statement_timeout;
 SELECT count(*) FROM find_request('shop', 'pay:v1', 'slow');
--- The caller cancels itself; a file is missing; the recursion has no end.
+-- Then a cancellation, a missing file and infinite recursion.
 SELECT state FROM run_sql_once('shop', 'pay:v1', 'cancelled', '{}',
     $$DO 'BEGIN PERFORM pg_cancel_backend(pg_backend_pid()); PERFORM pg_sleep(30); END'$$);
 SELECT state FROM run_sql_once('shop', 'pay:v1', 'file', '{}', $$SELECT pg_read_file('/no/such/file')$$);
 CREATE FUNCTION endless(request jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$ BEGIN RETURN endless(request); END $$;
 SELECT state FROM run_once('shop', 'pay:v1', 'endless', '{}', 'endless(jsonb)');
--- A first call where nothing can be written.
+-- A first call in a read-only transaction fails with 25006.
 BEGIN READ ONLY;
 SELECT state FROM run_once('shop', 'pay:v1', 'read only', '{}', 'pay(jsonb)');
 ROLLBACK;
--- The effect's own attempt to make its transaction read-only.
+-- So does an effect that makes its own transaction read-only.
 CREATE FUNCTION reads_only(request jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
 BEGIN
     SET LOCAL transaction_read_only = on;
@@ -67,10 +67,10 @@ SELECT state FROM run_once('shop', 'pay:v1', 'reads only', '{}', 'reads_only(jso
 \set VERBOSITY terse
 SELECT count(*) AS payments FROM payment;
 SELECT count(*) FROM idempotency_record;
--- Each key is as free as ever.
+-- All of these keys are still free.
 SELECT o.state, o.replayed, count(*) FROM unnest('{40001,57014,53100,slow,cancelled,file,endless,read only,reads only}'::text[]) AS k,
        run_once('shop', 'pay:v1', k, '{"amount": 2}', 'pay(jsonb)') AS o GROUP BY o.state, o.replayed;
--- A refusal that is found at the commit only: the whole transaction fails, and its keys with it.
+-- A deferred constraint that fails at commit is not stored as a refusal. It rolls back the whole transaction.
 CREATE TABLE parent (id int PRIMARY KEY);
 CREATE TABLE child (id int REFERENCES parent DEFERRABLE INITIALLY DEFERRED);
 SELECT state FROM run_sql_once('shop', 'pay:v1', 'deferred', '{}', 'INSERT INTO child VALUES (1)');

@@ -1,5 +1,4 @@
--- run_sql_once: a first column of any type that the catalog knows gives a reply, or an error that says
--- what is wrong with it.
+-- For a first column of any type in the catalog, run_sql_once() returns a response or a meaningful error.
 \i tests/regress/helpers/start.psql
 \pset null '(null)'
 
@@ -11,13 +10,13 @@ BEGIN
 EXCEPTION WHEN OTHERS THEN
     GET STACKED DIAGNOSTICS code = RETURNED_SQLSTATE, message = MESSAGE_TEXT;
 END $$;
--- The reply that to_jsonb would make of the same column, in a statement.
+-- For comparison, returns what to_jsonb() makes of the same column in an ordinary query.
 CREATE FUNCTION t.in_a_statement(command text, OUT response text) LANGUAGE plpgsql AS $$
 BEGIN
     EXECUTE format('SELECT to_jsonb(c)::text FROM (%s) AS s (c)', command) INTO response;
 END $$;
 
--- Pseudo-types, and the like.
+-- Pseudo-types, domains, composite types and special values.
 CREATE FUNCTION does_it(request jsonb) RETURNS void LANGUAGE plpgsql AS 'BEGIN END';
 CREATE FUNCTION many_times(n int) RETURNS SETOF void LANGUAGE sql AS 'SELECT NULL::void FROM generate_series(1, n)';
 CREATE PROCEDURE answers_nothing(request jsonb) LANGUAGE plpgsql AS 'BEGIN END';
@@ -72,14 +71,14 @@ SELECT command, r.* FROM (VALUES
        t.reply(command) AS r
  ORDER BY n;
 
--- A cast of somebody's own to json is used, as to_jsonb uses it, and sees what the command has done.
+-- A custom cast to json is used, as in to_jsonb(), and it sees the command's changes.
 CREATE TABLE seen (n int);
 CREATE FUNCTION mood_to_json(mood) RETURNS json STABLE LANGUAGE sql AS $$SELECT json_build_object('mood', $1::text, 'rows', (SELECT count(*) FROM seen))$$;
 CREATE CAST (mood AS json) WITH FUNCTION mood_to_json(mood);
 SELECT response FROM t.reply($$INSERT INTO seen VALUES (1), (2) RETURNING 'well'::mood$$);
 DROP CAST (mood AS json);
 
--- Every type there is, with a value of it where a literal makes one.
+-- Try every type in pg_type, with a value if one of these literals is valid for it, and otherwise with NULL.
 CREATE FUNCTION t.value(type regtype, OUT command text) LANGUAGE plpgsql AS $$
 DECLARE
     literal text;
@@ -107,13 +106,13 @@ CREATE TABLE t.walked AS
       FROM pg_type AS type, t.value(type.oid) AS v, t.reply(COALESCE(v.command, format('SELECT NULL::%s', type.oid::regtype))) AS r;
 RESET client_min_messages;
 SELECT count(*) > 500 AS many, count(*) FILTER (WHERE command IS NOT NULL) > 250 AS with_values FROM t.walked;
--- The same as in a statement, where it has a value; null where it has none.
+-- Each response equals that of to_jsonb(), and NULL becomes JSON null.
 SELECT type, w.response, s.response AS in_a_statement
   FROM t.walked AS w, t.in_a_statement(command) AS s
  WHERE command IS NOT NULL AND code IS NULL AND typtype <> 'p' AND w.response IS DISTINCT FROM s.response;
 SELECT type, response FROM t.walked WHERE command IS NULL AND code IS NULL AND response <> 'null';
--- What was refused, and the pseudo-types that were not. In what words the server refuses a value of type
--- internal depends on its version.
+-- List the types that failed, and the pseudo-types that did not. The type internal is omitted, because its error
+-- message depends on the PostgreSQL version.
 SELECT type, code, message FROM t.walked WHERE code IS NOT NULL AND type <> 'internal'::regtype ORDER BY type::text COLLATE "C";
 SELECT type, response FROM t.walked WHERE code IS NULL AND typtype = 'p' ORDER BY type::text COLLATE "C";
 

@@ -1,4 +1,5 @@
--- find_request reads and writes nothing; abandon_request tells whether it was committed, or burns the key.
+-- find_request() looks up a key without writing. abandon_request() returns the key's result if it has one, and
+-- otherwise blocks the key.
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/effects.psql
 \pset null '(null)'
@@ -8,7 +9,7 @@ SELECT state FROM run_once('s', 'pay:v1', 'done', '{"amount": 1}', 'pay(jsonb)',
 SELECT state FROM run_once('s', 'pay:v1', 'refused', '{"raise": "P0001"}', 'pay(jsonb)');
 SELECT debit_once(1, 'done', 100);
 
--- find_request: finished, a debit, none.
+-- find_request() returns completed and refused requests and debits, and no row for another scope, operation or key.
 SELECT state, replayed, response, http_status, sqlstate, message, detail, hint, created_at IS NOT NULL AS created,
        completed_at >= created_at AS ends_after FROM find_request('s', 'pay:v1', 'done');
 SELECT state, replayed, response, http_status, sqlstate, message, detail, hint, created_at IS NOT NULL AS created,
@@ -22,7 +23,7 @@ SELECT * FROM find_request('99', 'debit:v1', 'done');
 SELECT * FROM find_request('s2', 'pay:v1', 'done');
 SELECT * FROM find_request('s', 'pay:v2', 'done');
 SELECT * FROM find_request('s', 'pay:v1', 'DONE');
--- No transaction id, whatever it finds; in a read-only transaction, at every isolation level.
+-- It assigns no transaction ID, and works in read-only and serializable transactions.
 BEGIN;
 SELECT f.state FROM find_request('s', 'pay:v1', 'done') AS f;
 SELECT f.state FROM find_request('1', 'debit:v1', 'done') AS f;
@@ -38,7 +39,8 @@ BEGIN ISOLATION LEVEL SERIALIZABLE READ ONLY DEFERRABLE;
 SELECT f.state FROM find_request('s', 'pay:v1', 'done') AS f;
 SELECT pg_current_xact_id_if_assigned();
 COMMIT;
--- What this transaction has open is acquired; what it has finished is finished; and back, with a savepoint.
+-- It shows the transaction's own reservation as acquired, then completed, and acquired again after a
+-- savepoint rollback.
 BEGIN;
 SELECT state FROM reserve_request('s', 'pay:v1', 'own', '{}');
 SELECT state, replayed, response, http_status, created_at IS NOT NULL AS created, completed_at FROM find_request('s', 'pay:v1', 'own');
@@ -50,12 +52,12 @@ SELECT state, response FROM find_request('s', 'pay:v1', 'own');
 ROLLBACK;
 SELECT count(*) FROM find_request('s', 'pay:v1', 'own');
 
--- abandon_request: what is finished is answered, and stays.
+-- abandon_request() returns a finished request's result, and leaves the record unchanged.
 SELECT state, replayed, response, http_status FROM abandon_request('s', 'pay:v1', 'done');
 SELECT state, replayed, response, http_status, sqlstate FROM abandon_request('s', 'pay:v1', 'refused');
 SELECT state, replayed, response, http_status FROM abandon_request('1', 'debit:v1', 'done');
--- The answer binds, so that what it tells of must not be lost either: the transaction has a number, by which its
--- commit is flushed.
+-- For a finished request, it assigns no transaction ID, and works in a read-only transaction.
+-- Abandoning a new key fails there.
 BEGIN;
 SELECT state FROM abandon_request('s', 'pay:v1', 'done');
 SELECT state FROM abandon_request('1', 'debit:v1', 'done');
@@ -67,7 +69,7 @@ SELECT a.code FROM t.attempt($$SELECT abandon_request('s', 'pay:v1', 'never')$$)
 SELECT a.code FROM t.attempt($$SELECT abandon_request('1', 'debit:v1', 'never')$$) AS a;
 COMMIT;
 SELECT replayed, response FROM run_once('s', 'pay:v1', 'done', '{"amount": 1}', 'pay(jsonb)');
--- None: the key is burnt, and a late original is refused by every door.
+-- An unused key is abandoned. If the original request arrives later, every function rejects it.
 SELECT state, replayed, response, http_status, sqlstate, message, created_at IS NOT NULL AS created, completed_at >= created_at AS ends_after
   FROM abandon_request('s', 'pay:v1', 'never');
 SELECT state, replayed, response, http_status, sqlstate, message, created_at IS NOT NULL AS created, completed_at >= created_at AS ends_after
@@ -83,11 +85,11 @@ SELECT n, o.code, o.reason, o.message FROM (VALUES
 SELECT a.code, a.reason, a.detail, a.hint FROM t.attempt($$SELECT run_once('s', 'pay:v1', 'never', '{"amount": 1}', 'pay(jsonb)')$$) AS a;
 SELECT o.code, o.reason FROM t.outcome($$SELECT * FROM complete_request('s', 'pay:v1', 'never', '1')$$) AS o;
 SELECT request_key, state, request, response, http_status, ends_after_it_began FROM t.kept() WHERE request_key = 'never';
--- A refusal of an abandoned key is not saved as one of the contract's either, though it is called from an effect.
+-- That rejection is not stored as a refusal, even if the contract lists its SQLSTATE.
 SELECT alter_operation('pay:v1', refusal_sqlstates => '{P0001,22023}');
 SELECT o.code, o.reason FROM t.outcome($$SELECT * FROM run_once('s', 'pay:v1', 'never', '{"amount": 1}', 'pay(jsonb)')$$) AS o;
 SELECT state FROM find_request('s', 'pay:v1', 'never');
--- A debit.
+-- A debit's key can be abandoned too, after which the debit is rejected.
 SELECT state, replayed, response, http_status, created_at IS NOT NULL AS created, completed_at IS NOT NULL AS completed
   FROM abandon_request('2', 'debit:v1', 'never');
 SELECT state, replayed, response, http_status, created_at IS NOT NULL AS created, completed_at IS NOT NULL AS completed
@@ -97,10 +99,10 @@ SELECT a.result, a.code, a.reason FROM t.attempt($$SELECT debit_once(2, 'never',
 SELECT a.result, a.code, a.reason FROM t.attempt($$SELECT state FROM debit_request(2, 'never', 100)$$) AS a;
 SELECT account_id, request_key, request, response FROM request_result ORDER BY account_id, request_key;
 SELECT * FROM t.store();
--- Other keys are as free as ever.
+-- Other keys are unaffected.
 SELECT debit_once(2, 'never 2', 100);
 SELECT state FROM run_once('s', 'pay:v1', 'never 2', '{"amount": 1}', 'pay(jsonb)');
--- It binds at the commit: rolled back, the key is free.
+-- If the abandonment is rolled back, the key is free again.
 BEGIN;
 SELECT state FROM abandon_request('s', 'pay:v1', 'undone');
 SELECT o.code, o.reason FROM t.outcome($$SELECT * FROM run_once('s', 'pay:v1', 'undone', '{"amount": 1}', 'pay(jsonb)')$$) AS o;
@@ -112,7 +114,7 @@ SELECT state FROM abandon_request('1', 'debit:v1', 'undone');
 ROLLBACK TO a;
 SELECT debit_once(1, 'undone', 1);
 COMMIT;
--- In a transaction with other work, prepared, and from within an effect.
+-- A key can be abandoned in a transaction with other work, in a prepared transaction, and inside an effect.
 BEGIN;
 SELECT state FROM run_once('s', 'pay:v1', 'other work', '{"amount": 1}', 'pay(jsonb)');
 SELECT state FROM abandon_request('s', 'pay:v1', 'with other work');
@@ -124,19 +126,19 @@ COMMIT PREPARED 'idempotency abandon';
 SELECT state, replayed FROM abandon_request('s', 'pay:v1', 'prepared');
 SELECT response FROM run_sql_once('s', 'give-up:v1', 'k', '{}', $$SELECT state FROM abandon_request('s', 'pay:v1', 'within')$$);
 SELECT state FROM find_request('s', 'pay:v1', 'within');
--- What this transaction reserved cannot be abandoned by it; what it has finished is answered.
+-- A transaction cannot abandon its own open reservation. Once it has completed it, the result is returned.
 BEGIN;
 SELECT state FROM reserve_request('s', 'pay:v1', 'mine', '{}');
 SELECT a.code, a.reason, a.detail, a.hint FROM t.attempt($$SELECT abandon_request('s', 'pay:v1', 'mine')$$) AS a;
 SELECT state FROM complete_request('"mine"');
 SELECT state, replayed, response FROM abandon_request('s', 'pay:v1', 'mine');
 COMMIT;
--- Abandoned and reserved in one transaction: refused.
+-- A transaction cannot reserve a key that it has abandoned.
 BEGIN;
 SELECT state FROM abandon_request('s', 'pay:v1', 'both');
 SELECT o.code, o.reason FROM t.outcome($$SELECT * FROM reserve_request('s', 'pay:v1', 'both', '{}')$$) AS o;
 COMMIT;
--- The commit is synchronous, whatever the setting: see that it is flushed.
+-- An abandonment is flushed at commit, even with synchronous_commit = off.
 SET synchronous_commit = off;
 BEGIN;
 SELECT state FROM abandon_request('s', 'pay:v1', 'flushed');
@@ -145,7 +147,8 @@ COMMIT;
 SELECT pg_current_wal_flush_lsn() >= :'written' AS flushed;
 RESET synchronous_commit;
 
--- An attempt that another release, or the operator, has left: its state is what it is.
+-- Attempts and a tombstone that were inserted by hand are reported in their stored state. A different
+-- request is a mismatch.
 INSERT INTO idempotency_record (scope, operation, request_key, state, request, attempt, lease_until) VALUES
     ('s', 'charge:v1', 'live', 'pending', '{}', 1, clock_timestamp() + interval '1 hour'),
     ('s', 'charge:v1', 'expired', 'pending', '{}', 1, clock_timestamp() - interval '1 hour'),

@@ -1,4 +1,4 @@
--- The import procedure, and source columns that cannot be converted or do not compare like text.
+-- import_all_requests(), and source columns that cannot be converted or do not compare like text.
 \i tests/regress/helpers/start.psql
 CREATE TABLE old_key AS
 SELECT 's' AS scope, 'k' || n AS key, n::text AS request, '{"total": 1.50}' AS response, '201' AS status, '2025-01-01' AS at

@@ -1,4 +1,4 @@
--- DETAIL of a mismatch names the differing paths, added, missing or changed, up to a limit, never values.
+-- The DETAIL of a mismatch lists the paths that were added, removed or changed, up to a limit, and never their values.
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/effects.psql
 \pset null '(null)'
@@ -40,18 +40,18 @@ SELECT n, kept, given, d.* FROM (VALUES
     (24, '["a"]', '["A"]'),
     (25, '{"0": 1}', '[1]')) AS v (n, kept, given),
     differ(kept, given) AS d ORDER BY n;
--- At most eight, and then it says that there may be more.
+-- At most eight paths are listed, followed by "and possibly more".
 SELECT n, d.* FROM generate_series(6, 11) AS n,
     differ((SELECT jsonb_object_agg('p' || i, i) FROM generate_series(10, 9 + n) AS i), (SELECT jsonb_object_agg('p' || i, i + 1) FROM generate_series(10, 9 + n) AS i)) AS d ORDER BY n;
 SELECT d.* FROM differ((SELECT jsonb_agg(i) FROM generate_series(1, 100000) AS i), (SELECT jsonb_agg(i + 1) FROM generate_series(1, 100000) AS i)) AS d;
 SELECT d.* FROM differ('[]', (SELECT jsonb_agg(i) FROM generate_series(1, 100000) AS i)) AS d;
 SELECT d.* FROM differ((SELECT jsonb_object_agg('n' || lpad(i::text, 6, '0'), i) FROM generate_series(1, 20000) AS i), (SELECT jsonb_object_agg('n' || lpad(i::text, 6, '0'), -i) FROM generate_series(1, 20000) AS i)) AS d;
--- A path is shown to its end, not to any length.
+-- A very long path is shortened, and keeps its end.
 SELECT length(d.paths) < 200 AS short, right(d.paths, 20) AS paths, d.rust_paths FROM differ(
     jsonb_build_object(repeat('long', 100000), jsonb_build_object('end', 1)), jsonb_build_object(repeat('long', 100000), jsonb_build_object('end', 2))) AS d;
 SELECT length(d.paths) < 200 AS short, right(d.paths, 20) AS paths, d.rust_paths FROM differ(
     jsonb_build_object(repeat('ä€😀', 1000), 1), jsonb_build_object(repeat('ä€😀', 1000), 2)) AS d;
--- Never a value.
+-- The error includes no value from either request.
 SELECT d.paths ~ '4111|5222|secret|Ada|Eve' AS shows FROM differ(
     '{"card": "4111", "holder": {"name": "Ada", "pin": 41114111}, "tags": ["secret"]}',
     '{"card": "5222", "holder": {"name": "Eve", "pin": 52225222}, "tags": ["secret2"]}') AS d;

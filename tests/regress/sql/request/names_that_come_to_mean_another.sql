@@ -1,7 +1,6 @@
--- A name in a command of run_sql_once means what it would mean if the command were prepared anew:
--- also where a table, a function, an operator or a type of that name was made since, in a schema that
--- comes first or with arguments that fit better; where a membership was lost; where a setting reads the
--- text in another way.
+-- Names in a cached command of run_sql_once() resolve as if it were prepared again: after an object of the same name is
+-- created earlier on the search_path or with better-matching arguments, after a role membership is revoked, and after a
+-- parser setting changes.
 \i tests/regress/helpers/start.psql
 \pset null '(null)'
 CREATE SEQUENCE t.keys;
@@ -13,7 +12,7 @@ END $$;
 CREATE FUNCTION t.told(command text, request jsonb DEFAULT '{}') RETURNS text LANGUAGE sql AS
     $$SELECT COALESCE(code || ' ' || message, result) FROM t.attempt(format('SELECT t.ask(%L, %L)', command, request))$$;
 
--- A table in a schema that comes first.
+-- A new table in an earlier schema hides the original, until it is dropped.
 CREATE SCHEMA first;
 CREATE TABLE ledger (made_in text DEFAULT 'public', n int);
 SET search_path = first, public;
@@ -23,14 +22,14 @@ SELECT t.ask($$INSERT INTO ledger (n) VALUES (1) RETURNING made_in$$);
 DROP TABLE first.ledger;
 SELECT t.ask($$INSERT INTO ledger (n) VALUES (1) RETURNING made_in$$);
 RESET search_path;
--- A temporary table, in a session that has one already.
+-- So does a new temporary table, in a session that already has a temporary schema.
 CREATE TEMP TABLE another (n int);
 SELECT t.ask($$INSERT INTO ledger (n) VALUES (1) RETURNING made_in$$);
 CREATE TEMP TABLE ledger (made_in text DEFAULT 'temporary', n int);
 SELECT t.ask($$INSERT INTO ledger (n) VALUES (1) RETURNING made_in$$);
 DROP TABLE pg_temp.ledger;
 SELECT t.ask($$INSERT INTO ledger (n) VALUES (1) RETURNING made_in$$);
--- One that is moved there, and one that is given the name.
+-- So does a table that is moved to the earlier schema and then renamed.
 CREATE TABLE ledger_of_old (made_in text DEFAULT 'old', n int);
 SET search_path = first, public;
 SELECT t.ask($$INSERT INTO ledger (n) VALUES (1) RETURNING made_in$$);
@@ -39,12 +38,12 @@ SELECT t.ask($$INSERT INTO ledger (n) VALUES (1) RETURNING made_in$$);
 ALTER TABLE first.ledger_of_old RENAME TO ledger;
 SELECT t.ask($$INSERT INTO ledger (n) VALUES (1) RETURNING made_in$$);
 RESET search_path;
--- A function whose arguments fit better.
+-- A new overload whose arguments match better is used.
 CREATE FUNCTION kind_of(n numeric) RETURNS text LANGUAGE sql AS $$SELECT 'numeric'$$;
 SELECT t.ask($$SELECT kind_of(1)$$);
 CREATE FUNCTION kind_of(n int) RETURNS text LANGUAGE sql AS $$SELECT 'integer'$$;
 SELECT t.ask($$SELECT kind_of(1)$$);
--- An operator in a schema that comes first.
+-- A new operator in an earlier schema is used.
 CREATE FUNCTION t.public_one(int, int) RETURNS text LANGUAGE sql AS $$SELECT 'public'$$;
 CREATE FUNCTION t.first_one(int, int) RETURNS text LANGUAGE sql AS $$SELECT 'first'$$;
 CREATE OPERATOR public.|#| (LEFTARG = int, RIGHTARG = int, FUNCTION = t.public_one);
@@ -53,7 +52,7 @@ SELECT t.ask($$SELECT 1 |#| 2$$);
 CREATE OPERATOR first.|#| (LEFTARG = int, RIGHTARG = int, FUNCTION = t.first_one);
 SELECT t.ask($$SELECT 1 |#| 2$$);
 RESET search_path;
--- Changed by the command itself, which then runs its own text again.
+-- A command can change the catalog and then run its own text recursively.
 CREATE FUNCTION t.makes(n int) RETURNS jsonb LANGUAGE plpgsql AS $f$
 BEGIN
     EXECUTE format('CREATE TABLE made_%s ()', n);
@@ -62,7 +61,7 @@ END $f$;
 SELECT t.ask('SELECT t.makes(($1 ->> ''n'')::int + 1)', '{"n": 0}');
 DROP TABLE made_1, made_2, made_3;
 SELECT t.ask('SELECT t.makes(($1 ->> ''n'')::int + 1)', '{"n": 0}');
--- A schema that is the caller's by a membership only.
+-- Revoking the membership that gave USAGE on a schema makes the command fail.
 CREATE ROLE idempotency_test_app;
 CREATE ROLE idempotency_test_group;
 GRANT idempotency_test_group TO idempotency_test_app;
@@ -80,7 +79,7 @@ REVOKE idempotency_test_group FROM idempotency_test_app;
 SET ROLE idempotency_test_app;
 SELECT t.told($$INSERT INTO closed.secret VALUES (1) RETURNING n$$);
 RESET ROLE;
--- Settings by which a text is read.
+-- Changes to transform_null_equals and array_nulls apply to the command.
 SELECT t.ask($$SELECT ($1 ->> 'x') = NULL$$), t.ask($$SELECT '{NULL, a}'::text[]$$);
 SET transform_null_equals = on;
 SET array_nulls = off;

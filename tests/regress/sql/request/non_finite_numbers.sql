@@ -1,4 +1,5 @@
--- JSON_QUERY can put NaN and infinities into a jsonb, whose dump could not be restored. It exists from PostgreSQL 17.
+-- NaN and infinities in a jsonb value are rejected, because a dump that contains them could not be restored.
+-- JSON_QUERY, available since PostgreSQL 17, can produce them.
 \i tests/regress/helpers/start.psql
 INSERT INTO account VALUES (1, 1000);
 SELECT run_sql_once('s', 'a:v1', 'used', '1', 'SELECT 1') IS NULL AS is_null;

@@ -1,16 +1,16 @@
--- An outcome is one composite value, usable wherever a value is; its type may have columns more or
--- fewer at its end than the library knows.
+-- An outcome is a composite value that can be used in any expression. Its type may have more or fewer trailing columns
+-- than the library knows.
 \i tests/regress/helpers/bare.psql
 CREATE EXTENSION idempotency SCHEMA public;
 \i tests/regress/helpers/effects.psql
 INSERT INTO account VALUES (1, 1000);
 
--- Its type has its OID and no modifier, so that a column of it can be taken.
+-- The result has the type idempotency_outcome, so a field can be selected from it.
 SELECT pg_typeof(debit_request(1, 'k', 100)), (debit_request(1, 'k', 100)).response;
 SELECT pg_typeof(run_once('s', 'pay:v1', 'k', '{"amount": 5}', 'pay(jsonb)')),
        (run_once('s', 'pay:v1', 'k', '{"amount": 5}', 'pay(jsonb)')).replayed,
        (run_sql_once('s', 'sql:v1', 'k', '1', 'SELECT 7')).state;
--- In FROM, by name, with a column list, beside other rows.
+-- It works in FROM, with column aliases, in lateral joins and in ROWS FROM.
 SELECT state, response FROM run_once('s', 'pay:v1', 'k', '{"amount": 5}', 'pay(jsonb)');
 SELECT o.state, o.response FROM run_once('s', 'pay:v1', 'k', '{"amount": 5}', 'pay(jsonb)') AS o (state, again);
 SELECT n, o.state, o.replayed, o.response
@@ -20,7 +20,7 @@ SELECT n, (o).replayed, (o).response
 SELECT * FROM ROWS FROM (debit_request(1, 'k', 100), generate_series(1, 2)) WITH ORDINALITY
     AS o (state, replayed, response, status, a, b, c, d, created_at, completed_at, expires_at, n, place)
  WHERE created_at IS NULL;
--- In an aggregate, in CASE, COALESCE, an array, a comparison and a row.
+-- It works in aggregates, CASE, COALESCE, arrays, comparisons and to_jsonb().
 SELECT count(debit_request(1, 'a' || n, 1)), max((debit_request(1, 'a' || n, 1)).response ->> 'balance')
   FROM generate_series(1, 10) AS n;
 SELECT bool_and((o).replayed) FROM (SELECT array_agg(debit_request(1, 'a' || n, 1)) AS os FROM generate_series(1, 10) AS n) AS a, unnest(os) AS o;
@@ -28,11 +28,11 @@ SELECT CASE WHEN n > 1 THEN (debit_request(1, 'c', 1)).replayed END AS only_wher
 SELECT (COALESCE(NULL, debit_request(1, 'c', 1))).state, (ARRAY[debit_request(1, 'c', 1)])[1].replayed;
 SELECT debit_request(1, 'c', 1) = debit_request(1, 'c', 1) AS equal, (debit_request(1, 'c', 1), 2) IS NULL AS nothing;
 SELECT to_jsonb(debit_request(1, 'c', 1)) - '{created_at,completed_at}'::text[] AS as_an_object;
--- In a table, a view and a WHERE.
+-- It can be stored in a table, and used in a WHERE clause.
 CREATE TABLE answer AS SELECT n, debit_request(1, 't' || n, 2) AS outcome FROM generate_series(1, 2) AS n;
 SELECT n, (outcome).state, (outcome).response FROM answer ORDER BY n;
 SELECT count(*) FROM generate_series(1, 2) AS n WHERE (debit_request(1, 't' || n, 2)).replayed;
--- In PL/pgSQL: assigned, looped over, returned, and in one transaction often.
+-- In PL/pgSQL, it can be assigned, looped over and returned, many times in one transaction.
 CREATE FUNCTION assigned() RETURNS idempotency_outcome LANGUAGE plpgsql AS $$
 DECLARE
     o idempotency_outcome;
@@ -54,7 +54,7 @@ SELECT a.state, b.state, (passed_on()).replayed FROM passed_on() AS a, passed_on
 PREPARE it (text) AS SELECT (o).state, (o).replayed FROM debit_request(1, $1, 1) AS o;
 EXECUTE it ('p');
 EXECUTE it ('p');
--- The others: reserving and finishing, refusing, abandoning; and a set of none or one.
+-- The other functions return the same type. find_request() returns a set of zero or one.
 BEGIN;
 SELECT (reserve_request('s', 'pay:v1', 'r1', '1')).state, (complete_request('s', 'pay:v1', 'r1', '2')).response;
 SELECT (reserve_request('s', 'pay:v1', 'r2', '1')).state, (complete_request('3')).response;
@@ -71,7 +71,7 @@ BEGIN
     RAISE NOTICE '% %', o.state, o.response;
 END $$;
 
--- A later version has a column more, at the end; also between two calls of one transaction.
+-- A column that a later version appends to the type is NULL, even if it is added between two calls of one transaction.
 DROP TABLE answer;
 CREATE FUNCTION across() RETURNS text LANGUAGE plpgsql AS $$
 DECLARE a text; b text;
@@ -92,18 +92,18 @@ SELECT state, response, added_later FROM find_request('s', 'pay:v1', 'r1');
 SELECT (find_request('s', 'pay:v1', 'r1')).added_later;
 EXECUTE it ('p');
 SELECT (passed_on()).replayed, state, replayed, response ->> 'balance' AS balance FROM assigned();
--- An earlier one has fewer.
+-- Calls also work if the type has fewer columns, as in an earlier version.
 ALTER TYPE idempotency_outcome DROP ATTRIBUTE added_later;
 ALTER TYPE idempotency_outcome DROP ATTRIBUTE completed_at;
 SELECT to_jsonb(debit_request(1, 'c', 1)) - 'created_at' AS as_an_object;
 SELECT * FROM find_request('s', 'pay:v1', 'r2') WHERE created_at IS NULL;
 SELECT state, response FROM find_request('s', 'pay:v1', 'r2');
 EXECUTE it ('p');
--- One that is gone from the middle is left out, and the others stay in their places.
+-- If a column in the middle is dropped, the other columns keep their values.
 ALTER TYPE idempotency_outcome DROP ATTRIBUTE replayed;
 SELECT to_jsonb(debit_request(1, 'c', 1)) - 'created_at' AS as_an_object;
 SELECT state, response, http_status FROM find_request('s', 'pay:v1', 'r2');
--- One of another type is refused, where it holds something.
+-- If a column's type was changed, a call that has a value for it fails with 42804.
 ALTER TYPE idempotency_outcome ALTER ATTRIBUTE response TYPE text;
 SELECT a.code, a.message, a.hint FROM t.attempt($$SELECT debit_request(1, 'c', 1)$$) AS a;
 SELECT a.code, a.message FROM t.attempt($$SELECT debit_request(1, 'new', 1)$$) AS a;
@@ -111,7 +111,7 @@ SELECT a.code, a.message FROM t.attempt($$SELECT state FROM find_request('s', 'p
 SELECT (abandon_request('s', 'pay:v1', 'burnt')).state;
 ALTER TYPE idempotency_outcome ALTER ATTRIBUTE response TYPE jsonb;
 SELECT (debit_request(1, 'c', 1)).response = debit_once(1, 'c', 1) AS as_before;
--- Declared by hand: as a table, with OUT parameters, as something that is no row.
+-- The C function also works if it is declared with RETURNS TABLE or OUT parameters. A scalar result type raises 42804.
 SELECT probin AS library FROM pg_proc WHERE proname = 'debit_request' \gset
 SELECT prosrc AS symbol FROM pg_proc WHERE proname = 'debit_request' \gset
 CREATE FUNCTION as_table(bigint, text, bigint) RETURNS TABLE (state text, replayed bool, response jsonb)

@@ -1,4 +1,4 @@
--- A replay of any operation writes nothing, and works where nothing can be written.
+-- A replay of a custom operation writes nothing, and works in a read-only transaction.
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/effects.psql
 \pset null '(null)'
@@ -34,7 +34,7 @@ SELECT pg_current_xact_id_if_assigned();
 COMMIT;
 SELECT ctid AS place, xmin::text AS creator, xmax::text AS locker FROM idempotency_record EXCEPT TABLE before;
 SELECT count(*) AS payments FROM payment;
--- A session's first call, when plans and contracts are not known yet.
+-- This also holds for a session's first call, before any plan or contract is cached.
 \c -
 \pset null '(null)'
 BEGIN;
@@ -54,7 +54,7 @@ COMMIT;
 BEGIN ISOLATION LEVEL SERIALIZABLE READ ONLY DEFERRABLE;
 SELECT count(*) FROM first_calls() WHERE replayed;
 COMMIT;
--- A first call there is refused, by each function.
+-- In a read-only transaction, each function rejects a first call with 25006.
 BEGIN READ ONLY;
 SELECT state FROM run_once('s', 'pay:v1', 'new', '{}', 'pay(jsonb)');
 ROLLBACK;
@@ -79,7 +79,7 @@ SELECT state FROM run_once('s', 'pay:v1', 'new', '{}', 'pay(jsonb)');
 RESET default_transaction_read_only;
 SELECT count(*) FROM idempotency_record;
 SELECT count(*) AS payments FROM payment;
--- A call without a key in a read-only transaction does what its effect may do.
+-- A call without a key works in a read-only transaction, unless its effect writes.
 SELECT define_operation('keyless:v1', key_required => false);
 BEGIN READ ONLY;
 SELECT state, response FROM run_sql_once('s', 'keyless:v1', NULL, '{}', 'SELECT 1');

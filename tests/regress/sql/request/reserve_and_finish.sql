@@ -1,4 +1,4 @@
--- reserve_request, then complete_request or refuse_request, in one transaction.
+-- A transaction reserves a key with reserve_request(), and finishes it with complete_request() or refuse_request().
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/effects.psql
 \pset null '(null)'
@@ -6,7 +6,7 @@
 BEGIN;
 SELECT state, replayed, response, http_status, sqlstate, message, detail, hint, created_at IS NOT NULL AS created, completed_at
   FROM reserve_request('shop', 'ship:v1', 'k', '{"n": 1}');
--- Again in the same transaction with an equal request: the same answer; with another, a mismatch.
+-- Reserving the key again in the same transaction returns acquired for an equal request, and is a mismatch for another.
 SELECT state, replayed FROM reserve_request('shop', 'ship:v1', 'k', '{"n": 1.0}');
 SELECT o.code, o.reason FROM t.outcome($$SELECT * FROM reserve_request('shop', 'ship:v1', 'k', '{"n": 2}')$$) AS o;
 SELECT state, replayed FROM find_request('shop', 'ship:v1', 'k');
@@ -17,11 +17,11 @@ COMMIT;
 SELECT state, replayed, response, http_status FROM reserve_request('shop', 'ship:v1', 'k', '{"n": 1}');
 SELECT state, replayed, response, http_status FROM run_once('shop', 'ship:v1', 'k', '{"n": 1}', 'pay(jsonb)');
 SELECT o.code, o.reason FROM t.outcome($$SELECT * FROM reserve_request('shop', 'ship:v1', 'k', '{"n": 2}')$$) AS o;
--- What run_once has performed, reserve answers.
+-- reserve_request() replays a request that run_once() completed.
 SELECT state FROM run_once('shop', 'pay:v1', 'paid', '{"amount": 1}', 'pay(jsonb)');
 SELECT state, replayed, response, http_status FROM reserve_request('shop', 'pay:v1', 'paid', '{"amount": 1}');
 
--- All forms of finishing.
+-- Every form of complete_request() and refuse_request() stores its response and status.
 BEGIN;
 SELECT state FROM reserve_request('shop', 'ship:v1', 'status', '{}');
 SELECT state, response, http_status FROM complete_request('shop', 'ship:v1', 'status', '1', 201);
@@ -41,7 +41,7 @@ COMMIT;
 SELECT request_key, state, request, response, http_status FROM t.kept() WHERE request_key NOT IN ('k', 'paid');
 SELECT state, replayed, response, http_status, sqlstate FROM run_once('shop', 'ship:v1', 'refused', '{}', 'pay(jsonb)');
 
--- Twice: the same reply is harmless, another one is refused, and so is the other way to finish.
+-- Finishing twice with an equal response is a replay. A different response, or the other function, raises 55000.
 BEGIN;
 SELECT state FROM reserve_request('shop', 'ship:v1', 'twice', '{}');
 SELECT state, replayed, response, http_status FROM complete_request('shop', 'ship:v1', 'twice', '{"a": 1, "b": 2}');
@@ -60,7 +60,7 @@ SELECT o.code, o.reason FROM t.outcome($$SELECT * FROM refuse_request('shop', 's
 SELECT o.code, o.reason FROM t.outcome($$SELECT * FROM complete_request('shop', 'ship:v1', 'refused twice', '1', 422)$$) AS o;
 COMMIT;
 
--- What nobody, or another transaction, has reserved.
+-- A transaction can finish only a key that it has reserved itself with reserve_request().
 SELECT n, o.code, o.reason FROM (VALUES
     (1, $$SELECT * FROM complete_request('shop', 'ship:v1', 'nobody', '1')$$),
     (2, $$SELECT * FROM refuse_request('shop', 'ship:v1', 'nobody', '1')$$),
@@ -72,11 +72,11 @@ SELECT n, o.code, o.reason FROM (VALUES
 BEGIN;
 SELECT replayed FROM run_once('shop', 'pay:v1', 'own', '{"amount": 1}', 'pay(jsonb)');
 SELECT o.code, o.reason FROM t.outcome($$SELECT * FROM complete_request('shop', 'pay:v1', 'own', '{"paid": 1}')$$) AS o;
--- A replay is no reservation.
+-- A replayed reserve_request() leaves nothing to complete.
 SELECT state FROM reserve_request('shop', 'ship:v1', 'k', '{"n": 1}');
 SELECT o.code, o.reason FROM t.outcome($$SELECT * FROM complete_request('{}')$$) AS o;
 COMMIT;
--- The short form: exactly one must be open.
+-- complete_request() without a key requires exactly one open reservation.
 BEGIN;
 SELECT o.code, o.reason, o.message FROM t.outcome($$SELECT * FROM complete_request('{}')$$) AS o;
 SELECT a.detail, a.hint FROM t.attempt($$SELECT complete_request('{}')$$) AS a;
@@ -88,7 +88,8 @@ SELECT state, response FROM complete_request('"two"');
 SELECT o.code FROM t.outcome($$SELECT * FROM complete_request('{}')$$) AS o;
 COMMIT;
 SELECT request_key, response FROM t.kept() WHERE request_key IN ('one', 'two');
--- A reservation within an effect belongs to the transaction; the short form means it, not the effect.
+-- An effect can make a reservation, which outlives it. complete_request() without a key refers to that reservation, not
+-- to the effect's own key.
 CREATE FUNCTION reserves(request jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM reserve_request('shop', 'ship:v1', request ->> 'key', '{}');
@@ -105,7 +106,8 @@ SELECT state FROM find_request('shop', 'ship:v1', 'left');
 SELECT state FROM complete_request('2');
 COMMIT;
 SELECT state, response FROM find_request('shop', 'ship:v1', 'left');
--- run_once on a key that this transaction has reserved: at once, and the reservation stays.
+-- run_once() and abandon_request() fail immediately on a key that this transaction has reserved. The
+-- reservation stays open.
 BEGIN;
 SELECT state FROM reserve_request('shop', 'pay:v1', 'both', '{"amount": 1}');
 SELECT o.code, o.reason FROM t.outcome($$SELECT * FROM run_once('shop', 'pay:v1', 'both', '{"amount": 1}', 'pay(jsonb)')$$) AS o;
@@ -114,14 +116,14 @@ SELECT o.code, o.reason FROM t.outcome($$SELECT * FROM abandon_request('shop', '
 SELECT state FROM complete_request('1');
 SELECT replayed, response FROM run_once('shop', 'pay:v1', 'both', '{"amount": 1}', 'pay(jsonb)');
 COMMIT;
--- Many at once, finished in another order.
+-- A transaction can hold 1,000 reservations, and complete them in reverse order.
 BEGIN;
 SELECT count(*) FROM generate_series(1, 1000) AS n, reserve_request('shop', 'many:v1', n::text, to_jsonb(n)) AS r WHERE r.state = 'acquired';
 SELECT count(*) FROM generate_series(1000, 1, -1) AS n, complete_request('shop', 'many:v1', n::text, to_jsonb(-n)) AS r WHERE r.state = 'completed';
 COMMIT;
 SELECT count(*) FROM generate_series(1, 1000) AS n, reserve_request('shop', 'many:v1', n::text, to_jsonb(n)) AS r WHERE r.response = to_jsonb(-n);
 
--- The savepoint recipe: the effect is undone, the refusal kept.
+-- To store a refusal without its partial effect, roll back to a savepoint before refuse_request().
 BEGIN;
 SELECT state FROM reserve_request('shop', 'pay:v1', 'recipe', '{"amount": 3}');
 SAVEPOINT effect;
@@ -132,7 +134,7 @@ COMMIT;
 SELECT count(*) FROM payment WHERE amount = 333;
 SELECT state, replayed, response, http_status FROM reserve_request('shop', 'pay:v1', 'recipe', '{"amount": 3}');
 
--- A record that somebody has settled by hand meanwhile is not finished once more.
+-- If the reserved record was finished by a manual UPDATE, complete_request() fails and does not overwrite it.
 BEGIN;
 SELECT state FROM reserve_request('shop', 'pay:v1', 'by hand', '{}');
 UPDATE idempotency_record SET state = 'refused', response = '1', http_status = 402, completed_at = created_at WHERE request_key = 'by hand';

@@ -1,4 +1,4 @@
--- run_sql_once: one statement, which sees the request as $1; its last row's first column replies.
+-- run_sql_once() runs one statement, with the request as $1. The response is the first column of its last row.
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/effects.psql
 \pset null '(null)'
@@ -10,11 +10,11 @@ SELECT state, replayed, response, http_status
   FROM run_sql_once('shop', 'pay:v1', 'k', '{"amount": 5}',
        $$INSERT INTO payment (amount, made_by) VALUES (($1 ->> 'amount')::numeric, 'sql') RETURNING amount$$);
 SELECT amount, made_by FROM payment;
--- The command is no part of the identity.
+-- A retry with another command replays. A retry with another request is a mismatch.
 SELECT replayed, response FROM run_sql_once('shop', 'pay:v1', 'k', '{"amount": 5}', 'SELECT 1');
 SELECT o.code, o.reason FROM t.outcome($$SELECT * FROM run_sql_once('shop', 'pay:v1', 'k', '{"amount": 6}', 'SELECT 1')$$) AS o;
 
--- Replies of every type, of several rows, of none.
+-- The responses of commands that return various types, several rows or no rows. Each replays unchanged.
 CREATE TABLE body (j jsonb, t text);
 ALTER TABLE body ALTER COLUMN j SET STORAGE EXTERNAL;
 INSERT INTO body VALUES ('{"short": 1}', 'short'),
@@ -75,7 +75,7 @@ SELECT command, r.* FROM (VALUES
  ORDER BY n;
 SELECT amount, count(*) FROM payment GROUP BY amount ORDER BY amount;
 
--- A procedure, and what it answers.
+-- A CALL runs once, and its INOUT parameter is the response.
 CREATE PROCEDURE book(request jsonb, INOUT reply jsonb DEFAULT NULL) LANGUAGE plpgsql AS $$
 BEGIN
     INSERT INTO payment (amount) VALUES (77);
@@ -85,7 +85,7 @@ SELECT replayed, response FROM run_sql_once('shop', 'call:v1', 'k', '{}', 'CALL 
 SELECT replayed, response FROM run_sql_once('shop', 'call:v1', 'k', '{}', 'CALL book($1)');
 SELECT count(*) FROM payment WHERE amount = 77;
 
--- What is refused, each with its own SQLSTATE: nothing is done, the key stays free.
+-- Empty commands, multiple statements and transaction control are rejected. Nothing is written, and the key stays free.
 CREATE PROCEDURE commits(request jsonb) LANGUAGE plpgsql AS $$
 BEGIN
     INSERT INTO payment (amount) VALUES (88);
@@ -111,14 +111,14 @@ SELECT command, o.code FROM (VALUES
 SELECT o.code, o.reason, o.message FROM t.outcome($$SELECT * FROM run_sql_once('shop', 'bad:v1', 'k', '{}', NULL)$$) AS o;
 SELECT count(*) FROM payment WHERE amount > 77;
 SELECT count(*) FROM find_request('shop', 'bad:v1', 'k');
--- A syntax error points into the command, not into the query around it.
+-- An error's position refers to the command, not to the calling query.
 \set VERBOSITY default
 SELECT state FROM run_sql_once('shop', 'bad:v1', 'k', '{}', 'SELEC 1');
 SELECT state FROM run_sql_once('shop', 'bad:v1', 'k', '{}', 'SELECT nothing_here');
 \set VERBOSITY terse
 SELECT replayed, response FROM run_sql_once('shop', 'bad:v1', 'k', '{}', 'SELECT 1');
 
--- The caller's own search_path is the command's.
+-- The command uses the caller's search_path.
 CREATE SCHEMA mine;
 CREATE TABLE mine.payment (amount numeric);
 SET search_path = mine, public;

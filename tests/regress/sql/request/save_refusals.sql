@@ -1,10 +1,10 @@
--- save_refusals: a refusal undoes the effect, is stored, and is answered again on every retry.
+-- With save_refusals, a business error rolls back the effect, is stored as a refusal, and is replayed on every retry.
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/effects.psql
 \pset null '(null)'
 INSERT INTO account VALUES (1, 1000);
 
--- Without it a refusal is an error and rolls back with its key.
+-- Without save_refusals, the error is raised and nothing is stored. With it, the same call returns a refusal.
 SELECT o.state, o.code, o.message FROM t.outcome($$SELECT * FROM run_once('shop', 'pay:v1', 'k', '{"raise": "P0001"}', 'pay(jsonb)')$$) AS o;
 SELECT count(*) FROM idempotency_record;
 
@@ -20,17 +20,17 @@ SELECT state, replayed, response, http_status, sqlstate, message, detail, hint
 SELECT state, replayed, sqlstate, message
   FROM reserve_request('shop', 'pay:v1', 'k', '{"amount": 5, "raise": "P0001"}');
 SELECT state, replayed, sqlstate, message FROM abandon_request('shop', 'pay:v1', 'k');
--- The effect is undone, the key is used.
+-- The effect was rolled back, but the key is used, so a different request is a mismatch.
 SELECT count(*) AS payments FROM payment;
 SELECT * FROM t.kept();
 SELECT o.code, o.reason FROM t.outcome($$SELECT * FROM run_once('shop', 'pay:v1', 'k', '{"amount": 5}', 'pay(jsonb)')$$) AS o;
--- It was a refusal under the contract of its time, and stays one.
+-- A stored refusal still replays after the contract is changed or dropped.
 SELECT alter_operation('pay:v1', reset => '{save_refusals}');
 SELECT state, replayed, sqlstate, message FROM run_once('shop', 'pay:v1', 'k', '{"amount": 5, "raise": "P0001"}', 'pay(jsonb)');
 SELECT drop_operation('pay:v1');
 SELECT state, replayed, sqlstate, message FROM run_once('shop', 'pay:v1', 'k', '{"amount": 5, "raise": "P0001"}', 'pay(jsonb)');
 
--- Which SQLSTATEs: P0001 unless others are listed.
+-- Only P0001 is stored by default. refusal_sqlstates replaces that list.
 CREATE FUNCTION state_of(operation text, request jsonb, OUT state text, OUT replayed boolean,
     OUT sqlstate text, OUT code text, OUT kept bigint) LANGUAGE plpgsql AS $$
 BEGIN
@@ -56,7 +56,7 @@ SELECT operation, raised, s.state, s.replayed, s.sqlstate FROM (VALUES
  ORDER BY n;
 SELECT count(*) AS payments FROM payment;
 
--- An error of the server's own that is listed; fields that an error lacks.
+-- A listed PostgreSQL error is stored too. A DETAIL or HINT that the error lacks is NULL.
 CREATE TABLE stock (item text PRIMARY KEY, amount int CONSTRAINT enough CHECK (amount >= 0));
 INSERT INTO stock VALUES ('tea', 1);
 SELECT state, replayed, sqlstate, message, detail IS NULL AS no_detail, hint
@@ -65,7 +65,7 @@ SELECT state, replayed, sqlstate, message, detail IS NULL AS no_detail, hint
   FROM run_sql_once('shop', 'listed:v1', 'check', '{}', 'UPDATE stock SET amount = amount - 2 RETURNING amount');
 SELECT state, replayed, sqlstate, message, detail, hint
   FROM run_sql_once('shop', 'listed:v1', 'zero', '{}', 'SELECT 1 / 0');
--- Unlisted, it passes through whole, with its constraint and table.
+-- An unlisted error is raised unchanged, with its constraint, table and context.
 \set VERBOSITY default
 DO $$
 DECLARE
@@ -81,10 +81,10 @@ END $$;
 SELECT count(*) FROM find_request('shop', 'plain:v1', 'check');
 TABLE stock;
 
--- An effect that finishes is completed as always, and an error that it catches is its own affair.
+-- Under the same contract, a successful effect completes and replays as usual.
 SELECT state, replayed, response FROM run_once('shop', 'plain:v1', 'fine', '{"amount": 1}', 'pay(jsonb)');
 SELECT state, replayed, response FROM run_once('shop', 'plain:v1', 'fine', '{"amount": 1}', 'pay(jsonb)');
--- A refusal by an inner call refuses the outer one: all of the effect is undone.
+-- An inner debit that exceeds the balance becomes the outer call's refusal, and the whole effect is rolled back.
 CREATE FUNCTION debit_it(request jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM pay(request);
@@ -97,7 +97,8 @@ SELECT state, replayed, sqlstate, message, detail, hint <> '' AS hinted
   FROM run_once('shop', 'plain:v1', 'debit', '{"amount": 9, "first": "a", "key": "b", "debit": 5000}', 'debit_it(jsonb)');
 SELECT * FROM t.store();
 SELECT count(*) FROM payment WHERE amount = 9;
--- Two contracts, both of which save: the inner refusal is the inner call's answer.
+-- If both operations save refusals, the inner refusal is returned to the outer effect, and kept only if
+-- that effect succeeds.
 CREATE FUNCTION pay_twice(request jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
     inner_state text := (SELECT state FROM run_once('shop', 'plain:v1', 'inner', '{"amount": 3, "raise": "P0001"}', 'pay(jsonb)'));
@@ -112,7 +113,7 @@ SELECT count(*) FROM find_request('shop', 'plain:v1', 'inner');
 SELECT state, response, sqlstate, message FROM run_once('shop', 'listed:v1', 'outer 2', '{}', 'pay_twice(jsonb)');
 SELECT state, replayed, sqlstate, message FROM find_request('shop', 'plain:v1', 'inner');
 
--- Deep in a transaction: what was done before stays, what comes after goes on.
+-- A refusal does not affect the transaction's other work. If the transaction rolls back, the key is free.
 BEGIN;
 INSERT INTO stock VALUES ('before', 1);
 SAVEPOINT s;
@@ -126,7 +127,7 @@ BEGIN;
 SELECT state FROM run_once('shop', 'plain:v1', 'rolled back', '{"amount": 4, "raise": "P0001"}', 'pay(jsonb)');
 ROLLBACK;
 SELECT state, replayed FROM run_once('shop', 'plain:v1', 'rolled back', '{"amount": 4}', 'pay(jsonb)');
--- Settings, roles and locks that the effect made go with it.
+-- A refusal also reverts the settings and the role that the effect set.
 CREATE ROLE cashier;
 CREATE FUNCTION changes_settings(request jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
 BEGIN
@@ -139,7 +140,7 @@ SET LOCAL app.tenant = 'outside';
 SELECT state FROM run_once('shop', 'plain:v1', 'settings', '{}', 'changes_settings(jsonb)');
 SELECT current_setting('app.tenant'), current_user;
 COMMIT;
--- Hundreds of refusals in one statement.
+-- One statement can store and replay hundreds of refusals.
 SELECT o.state, o.replayed, count(*)
   FROM generate_series(1, 400) AS n,
        run_once('shop', 'plain:v1', 'many ' || n % 200, jsonb_build_object('n', n % 200, 'raise', 'P0001'), 'pay(jsonb)') AS o
@@ -147,21 +148,21 @@ SELECT o.state, o.replayed, count(*)
 SELECT count(*) AS payments FROM payment;
 SELECT count(*) FROM current_request();
 
--- In a text of any language and length, whole.
+-- A long message with multibyte characters is stored and replayed intact.
 SELECT state, length(message) AS length, left(message, 3) AS begins, right(message, 3) AS ends, octet_length(message) AS bytes
   FROM run_sql_once('shop', 'plain:v1', 'long', '{}',
        $$DO 'BEGIN RAISE EXCEPTION USING MESSAGE = ''äß€'' || repeat(''😀'', 50000) || ''end''; END'$$);
 SELECT state, replayed, length(message) AS length, left(message, 3) AS begins, right(message, 3) AS ends, octet_length(message) AS bytes
   FROM run_sql_once('shop', 'plain:v1', 'long', '{}', 'SELECT 1');
 
--- refuse_request is the other way to refuse: a reply of the caller's own, by any contract.
+-- refuse_request() stores a refusal with the caller's own response and status, and needs no contract.
 BEGIN;
 SELECT state FROM reserve_request('shop', 'own:v1', 'k', '{}');
 SELECT state, replayed, response, http_status, sqlstate FROM refuse_request('shop', 'own:v1', 'k', '{"why": "closed"}', 410);
 COMMIT;
 SELECT state, replayed, response, http_status, sqlstate FROM run_once('shop', 'own:v1', 'k', '{}', 'pay(jsonb)');
 
--- A debit's refusal is never saved, whatever is tried.
+-- save_refusals cannot be set for debit:v1, so a failed debit is never stored.
 SELECT a.code, a.reason, a.message FROM t.attempt($$SELECT define_operation('debit:v1', save_refusals => true)$$) AS a;
 SELECT a.code FROM t.attempt($$SELECT debit_once(1, 'too much', 5000)$$) AS a;
 SELECT count(*) FROM find_request('1', 'debit:v1', 'too much');
