@@ -1,6 +1,6 @@
--- A bounded wait costs no subtransaction with a transaction id of its own where nobody holds the key: more than 64
--- of those in a transaction make every snapshot of the server slower. A hundred calls in one transaction take
--- one id, or a few where the server has work of its own; with subtransactions they take a hundred more.
+-- If nobody holds the key, a call with a wait timeout assigns no subtransaction ID, because more than 64 in one
+-- transaction slow down every snapshot on the server. One hundred calls must use fewer than 50 transaction IDs, which
+-- leaves room for background activity.
 \i tests/regress/helpers/start.psql
 \pset format unaligned
 \pset tuples_only on
@@ -26,7 +26,7 @@ SELECT pg_current_xact_id()::text::bigint - :before < 50 AS few;
 SELECT pg_current_xact_id()::text::bigint AS before \gset
 SELECT count(r.state) FROM generate_series(1, 100) AS n, abandon_request('burnt', 'test:v1', n::text, wait_timeout => '1 minute') AS r;
 SELECT pg_current_xact_id()::text::bigint - :before < 50 AS few;
--- Not at all is a bound as well; and for ever, which never took any.
+-- The same holds for a wait timeout of 0 (no wait) and of -1 (no limit).
 SET idempotency.wait_timeout = 0;
 SELECT pg_current_xact_id()::text::bigint AS before \gset
 SELECT count(debit_once(1, 'no ' || n::text, 1)) FROM generate_series(1, 100) AS n;

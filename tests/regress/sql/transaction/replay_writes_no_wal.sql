@@ -1,5 +1,5 @@
--- After a first read, replays write no WAL and use no transaction id, however many there are. Others
--- may write some at any time, so that one of several tries has to be quiet.
+-- After the first read, replays write no WAL and assign no transaction ID. Other processes can write WAL at any time,
+-- so the test requires only one of several rounds to write none.
 \i tests/regress/helpers/start.psql
 INSERT INTO account VALUES (1, 1000);
 SELECT count(debit_once(1, 'k' || n, 1)), count(consume_once('s', md5(n::text)::uuid, 1, 1)) FROM generate_series(1, 200) AS n;
@@ -20,7 +20,7 @@ BEGIN
         ASSERT pg_current_xact_id_if_assigned() IS NULL, 'a transaction id';
         written := pg_current_wal_insert_lsn() - before;
         EXIT WHEN try > 0 AND written = 0;
-        -- The next try sees pages that are pruned and hints that are set.
+        -- The next round finds the pages already pruned and the hint bits set.
         PERFORM pg_sleep(0.05);
     END LOOP;
     ASSERT written = 0, 'WAL: ' || written;

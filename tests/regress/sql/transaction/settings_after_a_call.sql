@@ -1,5 +1,5 @@
--- A call leaves no setting of the session behind that it set for its own sake, whatever triggers,
--- policies and effects set meanwhile; what these set themselves ends as it would after plain SQL.
+-- A call restores every setting that it changes for itself, even if triggers, policies or effects change settings
+-- during it. Their own changes last as long as they would in plain SQL.
 \i tests/regress/helpers/start.psql
 \pset format unaligned
 \pset tuples_only on
@@ -7,7 +7,7 @@ CREATE ROLE idempotency_test_app;
 SELECT grant_idempotency('idempotency_test_app', 'use', scopes => '{*}');
 GRANT SELECT ON pg_settings TO idempotency_test_app;
 INSERT INTO account VALUES (1, 1000);
--- A trigger that sets a setting: name, value, whether for the transaction only.
+-- A trigger that changes a setting. Its arguments are the name, the value, and whether the change is local.
 CREATE FUNCTION set_it() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM set_config(TG_ARGV[0], TG_ARGV[1], TG_ARGV[2]::boolean);
@@ -17,7 +17,7 @@ CREATE FUNCTION set_it(request jsonb) RETURNS jsonb LANGUAGE sql AS
     $$ SELECT to_jsonb(set_config(request ->> 0, request ->> 1, (request ->> 2)::boolean)) $$;
 CREATE TABLE settings_before (name text, setting text);
 GRANT SELECT ON settings_before TO PUBLIC;
--- Remembers what is set, and tells what is set otherwise.
+-- :remember saves all settings, and :differing lists those that have changed since.
 \set remember 'TRUNCATE settings_before; INSERT INTO settings_before SELECT name, setting FROM pg_settings;'
 \set differing 'SELECT ''DIFFERS'', s.name, b.setting AS before, s.setting AS after FROM pg_settings AS s JOIN public.settings_before AS b USING (name) WHERE s.setting IS DISTINCT FROM b.setting ORDER BY s.name;'
 \set debit 'SELECT debit_once(1, gen_random_uuid()::text, 1) IS NOT NULL;'
@@ -26,7 +26,7 @@ GRANT SELECT ON settings_before TO PUBLIC;
 \set bounded_request 'SELECT state FROM run_sql_once(''s'', ''test:v1'', gen_random_uuid()::text, ''1'', ''SELECT 7'', wait_timeout => ''300 ms'');'
 \set reservation 'SELECT r.state, c.state FROM gen_random_uuid() AS key, reserve_request(''s'', ''test:v1'', key::text, ''1'') AS r, complete_request(''s'', ''test:v1'', key::text, ''1'') AS c;'
 
--- Triggers on the record tables, for the transaction only.
+-- Triggers on the record tables set lock_timeout locally during calls with a wait timeout. No setting stays changed.
 CREATE TRIGGER before BEFORE INSERT ON request_result FOR EACH ROW EXECUTE FUNCTION set_it('lock_timeout', '7s', 'true');
 CREATE TRIGGER after AFTER INSERT ON processed_message FOR EACH ROW EXECUTE FUNCTION set_it('lock_timeout', '7s', 'true');
 CREATE TRIGGER before BEFORE INSERT ON idempotency_record FOR EACH STATEMENT EXECUTE FUNCTION set_it('lock_timeout', '7s', 'true');
@@ -37,7 +37,7 @@ SET idempotency.wait_timeout = '300ms';
 SHOW lock_timeout; SHOW idempotency.wait_timeout;
 DISCARD ALL;
 SHOW lock_timeout; SHOW idempotency.wait_timeout;
--- Beside a lock_timeout of the session's own, longer and shorter than the wait.
+-- The session's own lock_timeout is preserved, whether it is longer or shorter than the wait timeout.
 SET idempotency.wait_timeout = '300ms';
 SET lock_timeout = '2s';
 :remember
@@ -49,7 +49,7 @@ SHOW lock_timeout;
 RESET lock_timeout;
 SHOW lock_timeout;
 :remember
--- Rolled back, by the transaction and by a savepoint; beside what the transaction has set for itself.
+-- No setting stays changed after a rollback or a savepoint, or if the transaction has set lock_timeout itself.
 BEGIN; :debit :message :request ROLLBACK;
 :differing
 BEGIN; SAVEPOINT here; :debit :request ROLLBACK TO here; COMMIT;
@@ -60,25 +60,25 @@ BEGIN; SET LOCAL lock_timeout = '5s'; :debit :message :request COMMIT;
 :differing
 BEGIN; SET lock_timeout = '5s'; :debit ROLLBACK;
 :differing
--- By another role than the tables' owner.
+-- The same holds for a caller that does not own the tables.
 SET ROLE idempotency_test_app;
 BEGIN; :debit :message :request COMMIT;
 :differing
 SHOW lock_timeout;
 RESET ROLE;
--- A call that fails.
+-- The same holds after a failed call.
 SELECT debit_once(2, 'no account', 1);
 SELECT debit_once(1, 'too much', 1000000);
 BEGIN; SAVEPOINT here; SELECT debit_once(1, 'too much', 1000000); ROLLBACK TO here; :debit COMMIT;
 :differing
--- Whatever bounds it: the waiting setting itself.
+-- The same holds if the trigger sets idempotency.wait_timeout locally.
 DROP TRIGGER before ON request_result;
 CREATE TRIGGER before BEFORE INSERT ON request_result FOR EACH ROW EXECUTE FUNCTION set_it('idempotency.wait_timeout', '9s', 'true');
 :debit
 :differing
 DROP TRIGGER before ON request_result;
 
--- For the session: it stays where the transaction commits, and only there.
+-- A trigger's session-level change persists if the transaction commits, and not if it rolls back.
 CREATE TRIGGER before BEFORE INSERT ON request_result FOR EACH ROW EXECUTE FUNCTION set_it('lock_timeout', '7s', 'false');
 BEGIN; :debit ROLLBACK;
 :differing
@@ -91,7 +91,7 @@ RESET idempotency.wait_timeout;
 :debit
 :differing
 RESET lock_timeout;
--- But for a caller who is not the owner: a trigger of the owner's leaves nothing behind in another's session.
+-- If the caller is not the owner, even a session-level change by the owner's trigger is reverted.
 SET ROLE idempotency_test_app;
 :debit
 :differing
@@ -104,7 +104,7 @@ DROP TRIGGER before ON request_result;
 DROP TRIGGER before ON idempotency_record;
 DROP TRIGGER after ON processed_message;
 
--- What the planner is told while a statement is planned: a policy's function is run then.
+-- A policy's function changes planner settings while the extension plans a statement. No setting stays changed.
 CREATE FUNCTION is_allowed(n int) RETURNS boolean LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
     PERFORM set_config('enable_seqscan', 'on', true), set_config('plan_cache_mode', 'auto', true);
@@ -122,7 +122,8 @@ ALTER TABLE account DISABLE ROW LEVEL SECURITY;
 DROP POLICY everybody ON account;
 \c -
 \set VERBOSITY terse
--- Effects, which are their caller's own: for the transaction, and for the session.
+-- An effect's changes behave like the caller's own: local ones end with the transaction, and
+-- session-level ones persist.
 SET idempotency.wait_timeout = '300ms';
 SELECT define_operation('refusing:v1', save_refusals => true);
 :remember
@@ -151,8 +152,7 @@ SELECT response FROM run_once('s', 'refusing:v1', 'effect 6', '["search_path", "
 RESET search_path;
 :differing
 
--- A role that is set is the one that acts, then and later: by an effect, and by a trigger of the
--- owner's own on each table.
+-- A role that an effect or the owner's trigger sets stays in effect after the call, as in plain SQL.
 BEGIN;
 SELECT response FROM run_once('s', 'test:v1', 'role', '["role", "idempotency_test_app", true]', 'set_it(jsonb)');
 SELECT current_user, current_setting('role');
