@@ -1,5 +1,5 @@
-# Whether a message of consume:v1 was applied: abandon_request waits for whoever is applying it, no longer than
-# its bound, and tells. find_request waits for nobody.
+# abandon_request() on consume:v1 waits, up to its timeout, for a transaction that is applying the message, and then
+# reports the result. find_request() does not wait.
 
 setup { INSERT INTO account VALUES (1, 1000); }
 setup
@@ -39,6 +39,6 @@ step a_commit { COMMIT; }
 permutation c_begin c_consume a_find a_abandon c_commit a_find
 permutation c_begin c_consume a_abandon c_rollback a_find c_consume a_abandon
 permutation c_begin c_consume a_now c_commit a_now
-# Behind an older snapshot the message cannot be seen: to be asked again in a new transaction.
+# If the caller's snapshot predates the delivery, the call fails with 40001, and succeeds in a new transaction.
 permutation a_rr c_begin c_consume a_abandon c_commit a_commit a_abandon
 permutation a_rr c_consume a_now a_commit a_now

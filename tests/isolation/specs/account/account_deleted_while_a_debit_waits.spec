@@ -1,5 +1,5 @@
-# An account that is deleted, or gets another number, while a call waits for it: the call fails with the
-# foreign key's own error, the same fields on both ways to the tables, and leaves nothing.
+# An account is deleted, or its ID changed, while a call waits for it. The call fails with the foreign key's error,
+# identically on both access paths, and stores nothing.
 
 setup
 {
@@ -55,11 +55,11 @@ permutation q_begin q_move d_debit q_commit total
 permutation q_begin q_move s_debit q_commit total
 permutation q_begin q_move d_consume q_commit total
 permutation q_begin q_move s_consume q_commit total
-# Changed first, then deleted.
+# The result is the same if the balance is updated before the account is deleted or renumbered.
 permutation q_begin q_raise q_delete d_debit q_commit total
 permutation q_begin q_raise q_delete s_debit q_commit total
 permutation q_begin q_raise q_move d_debit q_commit total
 permutation q_begin q_raise q_move s_debit q_commit total
-# With its own number again, it is there.
+# If the ID is changed and then changed back, the debit succeeds.
 permutation q_begin q_there_and_back d_debit q_commit total
 permutation q_begin q_there_and_back s_debit q_commit total

@@ -1,5 +1,5 @@
-# abandon_request on a debit leaves a record that refers to its account, whose balance it does not touch:
-# the account must not be deleted beneath it, and one that is being deleted is waited for.
+# Abandoning a debit inserts a record that references the account, without updating the account. The call waits for a
+# concurrent deletion, and never leaves an orphaned record.
 
 setup
 {
@@ -54,9 +54,9 @@ permutation q_begin q_delete d_soon q_commit total
 permutation q_begin q_delete d_abandon q_rollback total
 permutation q_begin q_move d_abandon q_commit total
 permutation q_begin q_move s_abandon q_commit total
-# A change of the balance is waited for by neither.
+# Neither access path waits for an update of the balance.
 permutation q_begin q_raise d_abandon s_abandon q_commit total
-# The record first: the deletion waits, and is refused.
+# If the record comes first, the deletion waits. It fails if the record commits, and succeeds otherwise.
 permutation d_begin d_abandon q_told d_commit total
 permutation s_begin s_abandon q_told s_commit total
 permutation d_begin d_abandon q_told d_rollback total

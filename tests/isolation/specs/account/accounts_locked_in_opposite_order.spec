@@ -1,5 +1,5 @@
-# Two transactions lock accounts 1, 2 and 2, 1. The victim gets the server's 40P01, leaves no
-# record, and its retry works.
+# Two transactions lock accounts 1 and 2 in opposite orders. The deadlock victim gets 40P01 and leaves
+# no record, and its retry succeeds.
 
 setup
 {
@@ -20,7 +20,7 @@ teardown
     DELETE FROM account;
 }
 
-# Only session two looks for deadlocks in time, so that it is always the victim.
+# Session two has the shorter deadlock_timeout, so it is always the victim.
 session one
 setup { SET deadlock_timeout = '100s'; BEGIN; }
 step a_debit_1 { SELECT debit_once(1, 'a1', 10); }

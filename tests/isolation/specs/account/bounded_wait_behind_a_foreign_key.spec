@@ -1,5 +1,5 @@
-# A bounded wait for a key that comes to its end within an insert, behind a foreign key's look-up: the call says so,
-# and the session goes on. What had been opened before is closed by whoever has opened it.
+# abandon_request() first waits for a lock on account, which its foreign key check needs, and then for a key that
+# another transaction has inserted. The second wait times out with the in-progress error, and the session can retry.
 
 setup
 {

@@ -1,6 +1,6 @@
-# The same message with another amount while the winner is open. The loser waits: refused (22023)
-# when the winner commits, executed when the winner rolls back. At the higher levels the commit is
-# the server's 40001 first, and the transaction started again is refused.
+# A second session delivers the same message with another amount while the winner's transaction is open, and waits. If
+# the winner commits, it gets a mismatch (22023). If the winner rolls back, it executes. Above READ COMMITTED, the
+# winner's commit causes 40001, and the retried transaction gets the mismatch.
 
 setup
 {

@@ -1,6 +1,5 @@
-# The record is purged exactly between the loser's lost insert and its look-up: a statement
-# trigger on processed_message stops the loser there. It reserves again and executes, or finds who
-# did meanwhile.
+# The record is deleted after the loser's insert has found a conflict, and before its lookup. A statement trigger on
+# processed_message pauses the loser at that point.
 
 setup
 {
@@ -51,9 +50,9 @@ step p_open { SELECT pg_advisory_unlock(4711); }
 session oracle
 step total { TABLE total; }
 
-# Lost, then purged: new.
+# The record is deleted, so the loser reserves the ID again and executes.
 permutation p_close w_begin w_call l_call w_commit p_purge p_open l_again total
-# Lost, purged, and made anew by another: answered.
+# The record is deleted and recreated by another session, so the loser reports a redelivery.
 permutation p_close w_begin w_call l_call w_commit p_purge w_call p_open l_again total
-# Lost, not purged: answered.
+# The record is not deleted, so the loser reports a redelivery.
 permutation p_close w_begin w_call l_call w_commit p_open l_again total

@@ -1,5 +1,5 @@
-# The balance does not bear a debit, and a credit is committed before that is answered: the debit is made or refused,
-# and never taken for one that somebody suppresses.
+# A debit finds the balance too low, and the balance is raised before the call returns. The debit succeeds or reports an
+# insufficient balance, and is never mistaken for an update that a trigger suppressed.
 
 setup
 {

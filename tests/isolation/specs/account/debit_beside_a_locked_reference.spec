@@ -1,5 +1,5 @@
-# A table that refers to accounts, and goes with them, is none of a debit's: it neither waits for who has locked that
-# table, as a migration does, nor locks it.
+# Another table references account with cascading actions. A debit neither waits for a lock on that table, as a
+# migration might hold, nor takes one.
 
 setup
 {

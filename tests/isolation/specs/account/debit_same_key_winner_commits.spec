@@ -1,6 +1,5 @@
-# Two sessions with one key; the first to come commits. The loser waits. At READ COMMITTED it is
-# then answered with the first reply; at the higher levels it gets the server's 40001 and its
-# transaction, started again, is answered so. One effect in every case.
+# Two sessions use the same key, and the first commits. The loser waits. At READ COMMITTED, it then replays the first
+# response. At higher levels, it gets 40001, and its retry replays. The debit is applied once.
 
 setup
 {
@@ -41,19 +40,19 @@ step l_rollback { ROLLBACK; }
 session oracle
 step total { TABLE total; }
 
-# The loser comes while the winner is open.
+# The loser calls while the winner's transaction is open.
 permutation w_rc w_call l_rc l_call w_commit l_again l_commit total
 permutation w_rc w_call l_rc l_call w_commit l_commit l_again total
 permutation w_rr w_call l_rr l_call w_commit l_rollback l_rr l_again l_commit total
 permutation w_ser w_call l_ser l_call w_commit l_rollback l_ser l_again l_commit total
 
-# The loser comes when the winner has committed, but began before: with a snapshot, and without.
+# The loser begins before the winner commits, and calls afterward. It gets 40001 only if it holds an older snapshot.
 permutation l_rc l_snapshot w_rc w_call w_commit l_again l_commit total
 permutation l_rr l_snapshot w_rr w_call w_commit l_call l_rollback l_rr l_again l_commit total
 permutation l_ser l_snapshot w_ser w_call w_commit l_call l_rollback l_ser l_again l_commit total
 permutation l_rr w_rr w_call w_commit l_again l_commit total
 permutation l_ser w_ser w_call w_commit l_again l_commit total
 
-# The levels mixed: it is the loser's own that counts.
+# With different isolation levels, only the loser's level matters.
 permutation w_ser w_call l_rc l_call w_commit l_again l_commit total
 permutation w_rc w_call l_rr l_call w_commit l_rollback l_rr l_again l_commit total

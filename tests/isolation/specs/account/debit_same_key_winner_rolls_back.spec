@@ -1,5 +1,5 @@
-# Two sessions with one key; the first to come rolls back, or fails and is rolled back by the
-# server. The loser, who waited, executes, at every isolation level.
+# Two sessions use the same key, and the first rolls back or fails. The waiting loser then executes, at
+# every isolation level.
 
 setup
 {
@@ -44,11 +44,11 @@ permutation w_rc w_call l_rc l_call w_rollback l_again l_commit l_again total
 permutation w_rr w_call l_rr l_call w_rollback l_again l_commit l_again total
 permutation w_ser w_call l_ser l_call w_rollback l_again l_commit l_again total
 
-# The winner's transaction fails: its key is free at once, before it says ROLLBACK.
+# An error in the winner's transaction frees the key immediately, before the client ends the transaction.
 permutation w_rc w_call l_rc l_call w_fail l_again l_commit w_commit total
 permutation w_rr w_call l_rr l_call w_fail l_again l_commit w_commit total
 permutation w_ser w_call l_ser l_call w_fail l_again l_commit w_commit total
 
-# The winner is gone before the loser comes, and comes back when the loser is done.
+# The winner rolls back before the loser calls. Its own later retry is a replay.
 permutation w_rc w_call w_rollback l_rc l_call l_commit w_rc w_call w_commit total
 permutation w_ser w_call w_rollback l_ser l_call l_commit w_ser w_call w_commit total

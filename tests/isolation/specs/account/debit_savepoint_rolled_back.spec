@@ -1,6 +1,5 @@
-# A savepoint rolled back around a call frees the key at once: who waits for it executes though
-# the transaction stays open. One released, or set after the call and rolled back, changes
-# nothing.
+# Rolling back to a savepoint before a call frees the key immediately, so a waiter executes while the holder's
+# transaction is still open. Releasing the savepoint, or rolling back to a later one, does not.
 
 setup
 {
@@ -45,27 +44,28 @@ step w_commit { COMMIT; }
 session oracle
 step total { TABLE total; }
 
-# Rolled back around the call: the waiter executes before the holder ends.
+# The holder rolls back to the savepoint, and the waiter executes before the holder's transaction ends.
 permutation h_rc h_save h_call w_rc w_call h_to w_commit h_commit total
 permutation h_rr h_save h_call w_rr w_call h_to w_commit h_commit total
 permutation h_ser h_save h_call w_ser w_call h_to h_rollback w_commit total
 
-# The holder calls again in its turn, and waits for the waiter now.
+# The holder then calls again, and waits for the former waiter.
 permutation h_rc h_save h_call w_rc w_call h_to h_call w_commit h_commit total
 
-# Nobody waits: the holder calls again after the roll-back, and that counts.
+# Nobody is waiting at the rollback. Whichever session calls next executes.
 permutation h_rc h_save h_call h_to h_call w_rc w_call h_commit w_commit total
 permutation h_rc h_save h_call h_to h_commit w_rc w_call w_commit total
 
-# Released: the waiter waits for the whole transaction.
+# The savepoint is released, so the waiter waits until the transaction ends.
 permutation h_rc h_save h_call w_rc w_call h_release h_commit w_commit total
 permutation h_rc h_save h_call w_rc w_call h_release h_rollback w_commit total
 
-# Set after the call: its roll-back does not touch the call.
+# The savepoint follows the call, so rolling back to it keeps the record.
 permutation h_rc h_call h_save w_rc w_call h_to h_commit w_commit total
 permutation h_rc h_call h_save h_call h_to w_rc w_call h_commit w_again w_commit total
 
-# The waiter's own savepoint around what it waited for.
+# The waiter rolls back to its own savepoint. After executing, it can execute again. After 40001, it fails again until
+# it starts a new transaction.
 permutation h_rc h_call w_rc w_save w_call h_rollback w_to w_again w_commit h_rc h_call h_commit
     total
 permutation h_rc h_call w_rr w_save w_call h_commit w_to w_call w_commit w_again total

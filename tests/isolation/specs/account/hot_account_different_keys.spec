@@ -1,6 +1,5 @@
-# One hot account, different keys: nobody is answered for another, and no effect is lost. At READ
-# COMMITTED the second goes on with the balance that the first left; at the higher levels it gets
-# the server's 40001, its key stays free, and its transaction started again executes.
+# Two sessions change one account with different keys, and no update is lost. At READ COMMITTED, the second continues
+# from the balance that the first left. At higher levels, it gets 40001 if the first commits, and its retry executes.
 
 setup
 {
@@ -47,7 +46,7 @@ session oracle
 step total { TABLE total; }
 step retry { SELECT debit_once(1, 'k2', 10); }
 
-# What is stored is the reply that was given, not the one that the balance before the wait promised.
+# The stored response has the balance after the wait, so a retry returns what the call returned.
 permutation a_rc a_debit b_rc b_debit a_commit b_commit total retry
 permutation a_rc a_debit b_rc b_debit a_rollback b_commit total
 permutation a_rc a_consume b_rc b_consume a_commit b_commit total

@@ -1,5 +1,5 @@
-# Two debits that the balance does not both bear. Whether the second is refused hangs on how the
-# first ends. A refused one stores nothing.
+# The balance covers only one of two concurrent debits. The second fails if the first commits, and succeeds if it rolls
+# back. A failed debit stores nothing.
 
 setup
 {

@@ -1,5 +1,5 @@
-# Plain SQL at work on the account of a call, again and again: the call waits for each, decides by what
-# the last has left, and never says that an account is missing that is there.
+# Plain SQL updates the account, once or repeatedly, while a call waits. The call uses the final balance, and never
+# reports an existing account as missing.
 
 setup
 {
@@ -64,6 +64,6 @@ permutation a_begin a_savepoint a_take d_debit a_back a_commit total
 permutation a_begin a_savepoint a_delete a_back d_debit a_commit total
 permutation a_begin a_add a_savepoint a_delete a_back d_debit a_commit total
 permutation a_begin a_add a_savepoint a_delete a_back s_debit a_commit total
-# The call before them.
+# If the call comes first, the UPDATE waits for it.
 permutation d_begin d_debit a_add d_commit total
 permutation d_begin d_debit a_begin a_add d_consume d_commit a_commit total

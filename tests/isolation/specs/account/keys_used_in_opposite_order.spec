@@ -1,5 +1,5 @@
-# Two transactions use the same two keys in opposite order: a deadlock over keys. The victim gets
-# 40P01 and leaves nothing; started again, it is answered with the winner's replies.
+# Two transactions use the same two keys in opposite orders, and deadlock. The victim gets 40P01 and stores nothing. Its
+# retry replays the winner's responses.
 
 setup
 {

@@ -1,5 +1,5 @@
-# Row locks of others on an account: those that a foreign key takes hold no call up, on either way to the
-# tables; stronger ones do, until they are let go. And a call holds up no foreign key.
+# Row locks on an account, on both access paths. A call does not wait for a foreign key's lock, but waits for stronger
+# ones. A call does not block foreign key checks.
 
 setup
 {
@@ -62,12 +62,12 @@ step s_commit { COMMIT; }
 session oracle
 step total { TABLE total; }
 
-# Not waited for.
+# A call does not wait for FOR KEY SHARE, which foreign key checks take.
 permutation o_begin o_invoice d_debit o_commit total
 permutation o_begin o_invoice s_debit o_commit total
 permutation o_begin o_key_share d_debit s_debit d_consume s_consume o_commit total
 permutation o_begin o_key_share a_begin a_key_share d_debit o_commit s_debit a_commit total
-# Waited for.
+# It waits for FOR SHARE, FOR NO KEY UPDATE, FOR UPDATE and an UPDATE.
 permutation o_begin o_share d_debit o_commit total
 permutation o_begin o_share s_debit o_commit total
 permutation o_begin o_no_key_update d_consume o_rollback total
@@ -77,9 +77,9 @@ permutation o_begin o_update s_debit o_commit total
 permutation o_begin o_key_share o_pay d_debit o_commit total
 permutation o_begin o_key_share o_pay s_debit o_commit total
 permutation o_begin o_share a_begin a_key_share d_debit o_commit a_commit total
-# A foreign key's look at an account that is being debited does not wait either.
+# A foreign key check does not wait for an uncommitted debit.
 permutation d_begin d_debit o_invoice a_begin a_key_share d_commit a_commit total
 permutation s_begin s_debit o_invoice a_begin a_key_share s_commit a_commit total
-# Whoever refers to the account while it is debited, and both go on.
+# One transaction references the account while another debits it, in either order, and neither waits.
 permutation d_begin d_debit o_begin o_invoice d_consume d_rollback o_commit d_debit total
 permutation o_begin o_invoice d_begin d_debit a_invoice o_commit d_commit total

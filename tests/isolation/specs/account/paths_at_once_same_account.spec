@@ -1,5 +1,5 @@
-# One session on each way to the tables at once, for one hot account under different keys: the second
-# goes on with what the first has left, in either order, however the first ends.
+# Two sessions, one on each access path, change the same account with different keys. In either order, the second uses
+# the balance that the first leaves when it commits or rolls back.
 
 setup
 {
@@ -54,25 +54,26 @@ step s_rollback { ROLLBACK; }
 session oracle
 step total { TABLE total; }
 
-# The balance suffices for both.
+# The balance covers both debits.
 permutation d_begin d_debit s_begin s_small d_commit s_commit total
 permutation s_begin s_debit d_begin d_small s_commit d_commit total
 permutation d_begin d_debit s_begin s_small d_rollback s_commit total
 permutation s_begin s_debit d_begin d_small s_rollback d_commit total
-# It does not, unless the first takes back what it took.
+# The balance covers the second debit only if the first rolls back.
 permutation d_begin d_debit s_debit d_commit total
 permutation s_begin s_debit d_debit s_commit total
 permutation d_begin d_debit s_debit d_rollback total
 permutation s_begin s_debit d_debit s_rollback total
-# It does only with what the first puts there.
+# A debit that the committed balance covers waits for a concurrent credit. One that needs the credit fails without
+# waiting, and succeeds after the credit commits.
 permutation d_begin d_consume s_debit d_commit s_debit total
 permutation s_debit s_begin s_consume d_debit s_commit d_debit total
 permutation s_debit s_begin s_consume d_debit s_rollback total
-# Credits.
+# Two concurrent credits are both applied.
 permutation d_begin d_consume s_consume d_commit total
 permutation s_begin s_consume d_consume s_commit total
-# A savepoint of the first that is rolled back lets the second go on.
+# The first session rolls back to a savepoint, so the second debit succeeds once that transaction ends.
 permutation d_begin d_savepoint d_debit s_debit d_back d_commit total
 permutation s_begin s_savepoint s_debit d_debit s_back s_commit total
-# Both keep to accounts of their own first, and meet then.
+# The sessions first debit different accounts without waiting, and then the same one.
 permutation d_begin s_begin d_two s_small d_small s_commit d_commit total

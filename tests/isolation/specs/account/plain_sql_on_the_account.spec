@@ -1,5 +1,5 @@
-# Plain SQL on the account at the same time. The debit waits for it, then decides by what it left;
-# an account that is gone by then is 23503, and one that is only being made is not there yet.
+# Plain SQL changes the account concurrently. A debit waits for it, and uses the resulting balance. An account that has
+# been deleted by then, or whose INSERT has not committed, raises 23503.
 
 setup
 {

@@ -1,5 +1,5 @@
-# The record is gone when the loser looks for it: never NULL, never "no data found". The loser
-# goes back to the start and executes, for the key is new now.
+# The winner's record is deleted before the loser looks it up. The loser starts again and executes, rather than return
+# NULL or a "no data found" error.
 
 setup
 {
@@ -41,14 +41,14 @@ step l_commit { COMMIT; }
 session oracle
 step total { TABLE total; }
 
-# Made and deleted in the transaction that the loser waits for.
+# The transaction that the loser waits for creates the record and deletes it.
 permutation w_begin w_debit l_begin l_debit w_delete w_commit l_commit total
 permutation w_begin w_debit w_delete l_begin l_debit w_commit l_commit total
 permutation w_begin w_consume l_begin l_consume w_delete_message w_commit l_commit total
 
-# Deleted and called again there.
+# That transaction deletes the record and calls again, so the loser replays the second response.
 permutation w_begin w_debit l_begin l_debit w_delete w_debit w_commit l_commit total
 
-# Committed before, deleted by then.
+# The record is committed and deleted before the loser calls.
 permutation w_debit w_delete l_debit total
 permutation w_consume w_delete_message l_consume total

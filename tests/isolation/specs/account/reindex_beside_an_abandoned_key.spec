@@ -1,5 +1,5 @@
-# Whoever gives a debit up has looked its key up, and waits for the transaction that holds it. It locks the tables
-# anew afterwards, and their indexes after them: as REINDEX does, which has come in between.
+# abandon_request() waits for the transaction that holds a debit's key, while REINDEX queues for the table. The call
+# then locks the table before its indexes, as REINDEX does, so the two do not deadlock.
 
 setup
 {

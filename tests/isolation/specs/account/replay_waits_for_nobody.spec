@@ -1,5 +1,4 @@
-# A replay waits for nobody: not for who holds the account, nor for who locks or is deleting the
-# record.
+# A replay does not wait for a transaction that has locked or updated the account or the record.
 
 setup
 {

@@ -1,5 +1,5 @@
-# A caller under row security has to look at the account first, and locks its record's table before: whoever locks
-# both tables in that order waits for it, and not in a circle.
+# Under row security, a call reads account before its record, but locks the record table first. It therefore does not
+# deadlock with a session that locks both tables in that order.
 
 setup
 {

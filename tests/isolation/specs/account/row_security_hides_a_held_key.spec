@@ -1,5 +1,5 @@
-# Whoever may not see an account does not learn that another transaction is at work on one of its
-# keys either: neither by waiting nor by idempotency_in_progress. It is as if there were no account.
+# If row security hides an account, a call does not reveal that another transaction holds one of its keys, by waiting or
+# by an in-progress error. It fails as for a nonexistent account.
 
 setup
 {

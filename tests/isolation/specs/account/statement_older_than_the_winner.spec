@@ -1,6 +1,5 @@
-# A statement of the loser's that began, and took its snapshot, before the winner did; a gate
-# within the statement holds it up. The look-up must not run on that old snapshot: the loser is
-# answered, and the debit of another key sees the balance as it is.
+# The loser's statement takes its snapshot before the winner runs, and pauses at a gate. The call must use a new
+# snapshot, so that it replays the winner's record and sees the current balance.
 
 setup
 {
@@ -63,9 +62,9 @@ step total { TABLE total; }
 permutation g_close l_begin l_debit w_debit g_open l_commit total
 permutation g_close l_begin l_request w_debit g_open l_commit total
 permutation g_close l_begin l_consume w_consume g_open l_commit total
-# The balance was spent meanwhile, or raised.
+# The winner spends or raises the balance with another key, and the loser's debit sees that.
 permutation g_close l_debit w_debit_all g_open total
 permutation g_close l_debit w_consume g_open total
-# The gate is a row that the winner's transaction holds.
+# The gate is a row lock that the winner's transaction holds.
 permutation w_begin w_lock l_begin l_row w_debit w_commit l_commit total
 permutation w_begin w_lock w_debit l_begin l_row w_commit l_commit total

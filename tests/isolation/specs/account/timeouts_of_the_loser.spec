@@ -1,5 +1,5 @@
-# The loser's own lock_timeout and statement_timeout stay themselves, and the winner is not
-# disturbed. The wrapper tells the SQLSTATE.
+# A waiting call fails with the usual error at its own lock_timeout or statement_timeout, and the winner is unaffected.
+# told() returns the SQLSTATE and message.
 
 setup
 {

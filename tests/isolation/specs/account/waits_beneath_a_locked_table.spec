@@ -1,6 +1,6 @@
-# While account is locked against writing, a debit waits for it with its key in hand: another call under
-# the key waits for that one, for as long as idempotency.wait_timeout says. And a debit locks its record's
-# table first, so that whoever locks both tables in that order waits for it, and not in a circle.
+# While account is locked against writes, a debit waits with its key already reserved, so a second call with that key
+# waits up to idempotency.wait_timeout. A debit locks its record table before account, so it does not deadlock with a
+# session that locks both in that order.
 
 setup
 {
@@ -46,7 +46,7 @@ session oracle
 step later { SELECT FROM pg_sleep(0.3); }
 step total { TABLE total; }
 
-# The first calls of two sessions: they wait for no table that they do not use, and in one order for those they do.
+# Even a session's first call waits for no table that it does not use, and locks the others in that order.
 permutation o_begin o_others f_debit o_commit total
 permutation o_begin o_records s_debit(*) o_whole o_commit total
 permutation o_begin o_records f_debit o_whole o_commit total

@@ -1,5 +1,5 @@
-# Somebody begins an attempt while its owner is just beginning it, finishing it, or in a phase of it: he waits for
-# that transaction, within his bound, and never for the lease.
+# A second caller begins an attempt while its owner's transaction is beginning, finishing or checkpointing it. The
+# caller waits for that transaction, up to its timeout, but never for the lease.
 
 setup
 {
@@ -58,9 +58,10 @@ step t_renew_now { SET idempotency.wait_timeout = '10ms'; SELECT state FROM rene
 step t_renew_briefly { SELECT state, lease_until > clock_timestamp() AS runs FROM renew_attempt('s', 'charge:v1', 'k', 'aaaaaaaa-0000-4000-8000-000000000000', '1 second'); }
 step t_look { RESET idempotency.wait_timeout; }
 
-# The lease runs: nobody waits for that.
+# With a live lease and no open transaction, calls report in_progress without waiting.
 permutation x_begin x_abandon x_find
-# The owner is finishing.
+# The owner is completing or releasing the attempt. The caller sees the committed result, or in_progress if it does not
+# wait or the owner rolls back.
 permutation o_begin o_complete x_begin o_commit
 permutation o_begin o_complete x_begin o_rollback
 permutation o_begin o_complete x_mismatch o_commit
@@ -72,15 +73,15 @@ permutation o_begin o_complete x_abandon o_commit
 permutation o_begin o_complete x_abandon o_rollback
 permutation o_begin o_complete x_rr x_begin o_commit x_commit x_begin
 permutation x_ser x_look o_complete x_begin x_commit x_begin
-# A phase is open. A heartbeat from another connection waits as well, within its bound.
+# A checkpoint is uncommitted. A renewal from another connection also waits, up to its timeout.
 permutation o_begin o_phase x_begin o_commit
 permutation o_begin o_phase t_renew o_commit
 permutation o_begin o_phase t_renew_now(*) t_look o_commit
-# A row that somebody has merely locked: who comes second waits in the row's own queue, within his bound too.
+# The row is only locked. A second waiter queues for the tuple lock, and its timeout still applies.
 permutation o_begin o_lock x_renew t_renew_now(*) t_look o_commit
-# Its lease begins after the wait, however long that was.
+# A renewed lease starts after the wait, however long that took.
 permutation o_begin o_phase t_renew_briefly o_later o_rollback
-# The first attempt is just being begun, or the request performed in a transaction.
+# Another transaction is beginning the key's first attempt, or running it with run_sql_once().
 permutation o_begin o_new x_new o_commit
 permutation o_begin o_new x_new o_rollback
 permutation o_begin o_new x_new_now o_commit x_new_now

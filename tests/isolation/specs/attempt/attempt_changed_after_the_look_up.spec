@@ -1,5 +1,5 @@
-# An attempt is changed after a caller has looked it up and before he changes it himself: what he writes rests on what
-# he has found, so he looks again. A trigger holds his statement up in between.
+# Another session changes an attempt between a caller's lookup and its update, where a trigger pauses the caller. The
+# caller looks the attempt up again, and does not overwrite the change.
 
 setup
 {

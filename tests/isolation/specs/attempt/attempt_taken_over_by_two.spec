@@ -1,5 +1,5 @@
-# The lease of an attempt has run out, and several want it at once: one gets it, at every isolation level.
-# Beside them the owner may come back, and a completer passes over what is being worked on.
+# Several callers try to take over an expired attempt. Exactly one acquires it, at every isolation level. Also covers
+# the previous owner's return, and claim_stale_attempts().
 
 setup
 {
@@ -48,18 +48,18 @@ step o_rollback { ROLLBACK; }
 session oracle
 step total { TABLE total; }
 
-# Both begin.
+# Two sessions call begin_attempt(). The second acquires the attempt only if the first rolls back.
 permutation f_rc f_begin s_rc s_begin f_commit s_commit total
 permutation f_rc f_begin s_rr s_begin f_commit s_commit s_begin total
 permutation f_ser f_begin s_ser s_begin f_commit s_commit s_begin total
 permutation f_rc f_begin s_rc s_begin f_rollback s_commit total
 permutation f_ser f_begin s_ser s_begin f_rollback s_commit total
 permutation f_rc f_begin s_now f_commit total
-# The second looked before the first came.
+# The second session's transaction reads the table before the first takes over the attempt.
 permutation s_rr s_look f_begin s_begin s_commit s_begin total
 permutation s_ser s_look f_begin s_begin s_commit s_begin total
 permutation s_rc s_look f_begin s_begin s_commit total
-# The owner comes back at the same moment.
+# The previous owner renews or completes the attempt during a takeover. The first to commit wins.
 permutation o_rc o_renew s_begin o_commit total
 permutation o_rc o_renew s_begin o_rollback total
 permutation o_rc o_complete s_begin o_commit total
@@ -68,7 +68,7 @@ permutation f_rc f_begin o_complete f_commit total
 permutation f_rc f_begin o_complete f_rollback total
 permutation f_rc f_begin o_rr o_complete f_commit o_rollback o_complete total
 permutation o_rr o_look f_begin o_complete o_rollback o_complete total
-# Completers do not wait for each other, for whoever begins, nor for an owner.
+# claim_stale_attempts() does not wait for another claim, a takeover or a renewal.
 permutation f_rc f_claim s_claim f_commit s_claim total
 permutation f_rc f_claim s_claim f_rollback s_claim total
 permutation f_rc f_begin s_claim f_commit total

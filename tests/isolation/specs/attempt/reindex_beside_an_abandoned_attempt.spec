@@ -1,5 +1,5 @@
-# Whoever gives an attempt up has looked its key up, and waits for the transaction that is changing it. It locks the
-# tables anew afterwards, and their indexes after them: as REINDEX does, which has come in between.
+# A call waits for the transaction that is releasing an attempt, while REINDEX queues for a table. The call then locks
+# the tables before their indexes, as REINDEX does, so the two do not deadlock.
 
 setup { SELECT state FROM begin_attempt('s', 'charge:v1', 'k', jsonb_build_object('amount', 5), token => '00000000-0000-0000-0000-00000000000a'); }
 teardown { DELETE FROM idempotency_record; DELETE FROM idempotency_attempt_history; }

@@ -1,6 +1,6 @@
-# Two calls with one token, as when a client repeats its call while the first one is still under way. The second has found
-# no attempt, or an expired one, and is held up before it reads the history, where the first has written the token by then.
-# It looks again: it is the same attempt, or another request.
+# Two calls use the same token, as when a client retries while its first call is still running. The second finds no live
+# attempt, and pauses before it reads the history, to which the first then adds the token. The second looks again, and
+# returns the same attempt, or a mismatch if its request differs.
 
 setup
 {

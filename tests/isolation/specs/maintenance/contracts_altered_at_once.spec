@@ -1,5 +1,5 @@
-# Two owners' sessions alter one contract at once: what each has set stands, and the later one of an operation
-# that was dropped meanwhile is told so.
+# Two sessions alter the same contract concurrently, and both changes are kept. If the first drops the
+# contract, the second fails.
 
 setup { SELECT define_operation('pay:v1', retention => '90 days', max_key_bytes => 10, lease => '1 hour'); }
 teardown { DELETE FROM operation_contract; }

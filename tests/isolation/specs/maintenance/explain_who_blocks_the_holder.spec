@@ -1,6 +1,5 @@
-# The session that holds a key may be held up itself: explain_request follows whoever blocks whom to the one that
-# waits for nobody, and tells how to end that one. It shows no statement. Times, ages and numbers of processes are
-# blanked out.
+# If the session that holds a key is itself blocked, explain_request() follows the chain to the root blocker, and shows
+# how to terminate it. It shows no statement text. Times, ages and process IDs are masked.
 
 setup
 {

@@ -1,5 +1,5 @@
-# explain_request names the session that holds a key without having committed, and who waits for it, and
-# waits for nobody itself; the views do not either. Times and numbers of processes are blanked out.
+# explain_request() names the session that holds an uncommitted key, and reports waiting calls. Neither it nor the views
+# wait for that session. Times and process IDs are masked.
 
 setup
 {

@@ -1,6 +1,5 @@
-# A grant and its revocation are in force at the next call of a session that lives already, also
-# inside a transaction, at every isolation level; before its commit nobody knows of a change, and
-# its rollback takes it back.
+# A committed grant or revocation applies at an open session's next call, even inside a transaction, at every isolation
+# level. An uncommitted or rolled-back one has no effect on other sessions.
 
 setup
 {
@@ -47,23 +46,23 @@ step g_calls { SELECT told('a') AS a, told('b') AS b, told('c') AS c; }
 step g_commit { COMMIT; }
 teardown { RESET ROLE; }
 
-# Without a transaction of its own, then inside one.
+# The grantee calls in autocommit mode, and then in a transaction at each isolation level.
 permutation g_calls o_grant g_calls o_narrow g_calls o_revoke g_calls
 permutation g_rc g_calls o_grant g_calls o_revoke g_calls g_commit
 permutation g_rr g_calls o_grant g_calls o_narrow g_calls o_revoke g_calls g_commit
 permutation g_ser g_calls o_grant g_calls o_narrow g_calls o_revoke g_calls g_commit
 
-# Not before the commit; not at all after a rollback, or one to a savepoint.
+# A change applies only after its commit, and never if it is rolled back.
 permutation g_calls o_begin o_grant g_calls o_commit g_calls
 permutation g_calls o_begin o_grant g_calls o_rollback g_calls
 permutation g_calls o_begin o_revoke g_calls o_rollback g_calls
 permutation g_rr g_calls o_begin o_revoke g_calls o_commit g_calls g_commit
 permutation g_calls o_begin o_savepoint o_grant o_rollback_to o_commit g_calls
 
-# However the table is written to; the function privileges are the server's own matter.
+# A DELETE or TRUNCATE on idempotency_grant also applies at the next call.
 permutation g_calls o_delete g_calls
 permutation g_rr g_calls o_delete g_calls g_commit
 permutation g_calls o_truncate g_calls
 
-# The session that grants has it at once, and no longer after its rollback.
+# The granting session sees its own grant immediately, and loses it at a rollback.
 permutation o_role o_own o_reset o_begin o_grant o_role o_own o_reset o_rollback o_role o_own o_reset

@@ -1,5 +1,5 @@
-# Two sessions that grant and revoke at once, to different roles: one after the other, and no error of
-# the server's own (tuple concurrently updated). A third one, which only calls, waits for neither.
+# Concurrent grants and revocations run one after the other, and do not fail with "tuple concurrently updated". A
+# session that only calls the extension waits for neither.
 
 setup
 {

@@ -1,5 +1,5 @@
-# A call waits for whoever holds its key, and performs when that one has rolled back. Its record bears the time from
-# before the wait, and can be seen from its commit on: that is noted, since its retention counts from there.
+# A call waits for its key, and executes after the holder rolls back. Its record has the time from before the wait, so
+# its transaction is recorded as late, and retention counts from the commit.
 
 setup
 {

@@ -1,4 +1,4 @@
-# A role's membership is in force at the next call of a session that lives already, as a grant is.
+# A change of role membership applies at an open session's next call, as a grant does.
 
 setup
 {

@@ -1,13 +1,13 @@
-# No schedule gives an error that is nobody's (XX000): the extension dropped while a session makes its
-# first call, and tables altered behind the snapshot of a transaction that asks about them.
+# Concurrent DDL does not make the extension raise an internal error (XX000). The extension is dropped during calls, and
+# tables are altered after a transaction has taken its snapshot.
 #
-# One comes from the server itself, before any code of the extension runs: its parser looks up the row
-# type of a function (idempotency_outcome), waits for whoever drops it, and finds it gone.
+# The XX000 errors in the expected output come from PostgreSQL, before any of the extension's code runs: the parser
+# looks up a function's result type, waits for the session that is dropping it, and finds it gone.
 
 setup { SET client_min_messages = warning; }
 setup { DROP EXTENSION IF EXISTS idempotency CASCADE; }
 setup { CREATE EXTENSION idempotency SCHEMA public; }
-# The server keeps the type of a column that a view reads.
+# Drop the views, because PostgreSQL cannot change the type of a column that a view uses.
 setup
 {
     ALTER EXTENSION idempotency DROP VIEW idempotency_keys;
@@ -79,7 +79,7 @@ step d_default { ALTER TABLE request_result ALTER COLUMN request SET DEFAULT '1'
 step d_type { ALTER TABLE idempotency_record ALTER COLUMN http_status TYPE bigint; }
 step d_commit { COMMIT; }
 
-# The first call of a session, and a later one.
+# The extension is dropped while each function is called, in a session's first call and in later ones.
 permutation d_begin d_drop c_debit d_commit
 permutation d_begin d_drop c_message d_commit
 permutation d_begin d_drop c_request d_commit
@@ -96,22 +96,22 @@ permutation c_position d_begin d_drop c_attempt d_commit
 permutation c_debit d_begin d_drop c_purge d_commit
 permutation d_begin d_drop c_spi c_debit d_commit c_auto
 permutation d_begin d_drop c_ways d_commit
-# The tables are known, but not yet how they are to be reached.
+# The session has already used the table, through SPI or directly.
 permutation c_spi c_debit c_auto d_begin d_drop c_debit d_commit
 permutation c_debit d_begin d_drop c_debit d_commit
 permutation c_request d_begin d_drop c_request d_commit
-# The first call on a table of a session that has called on another one.
+# The session has used another table, and now makes its first call on this one.
 permutation c_request d_begin d_drop c_debit d_commit
 permutation c_request d_begin d_drop c_message d_commit
 permutation c_debit d_begin d_drop c_request d_commit
 permutation c_debit d_begin d_drop c_find d_commit
 permutation c_debit d_begin d_drop c_ways d_commit
 permutation c_request d_begin d_rename c_debit d_commit
-# Dropped and made again beneath a call.
+# The extension is dropped and recreated while a call waits.
 permutation d_begin d_drop d_again c_debit d_commit c_debit
 permutation c_request d_begin d_drop d_again c_request d_commit c_request
 
-# Asked about behind an older snapshot.
+# idempotency_table_access() runs in a transaction that began before the tables were altered.
 permutation c_rr d_add_constraint c_ways c_commit c_ways
 permutation c_serializable d_add_constraint c_ways c_commit
 permutation c_rr d_drop_constraint c_ways c_commit

@@ -1,5 +1,5 @@
-# A table is given to another owner while a session makes its first call, which has read whose it was. Nothing is run
-# in the old owner's name: the call is repeated, and finds the new one.
+# A table's owner changes while a session's first call waits, after it has read the old owner. The call fails with 40001
+# rather than run as the old owner, and its retry succeeds.
 
 setup
 {

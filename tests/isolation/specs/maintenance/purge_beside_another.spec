@@ -1,5 +1,5 @@
-# Two purges at once: the second leaves a table that the first is at work on to it, says so, and purges others;
-# and a record that is changed just after a purge has found it due is not purged.
+# With two concurrent purges, the second skips the tables that the first is purging, reports that, and purges the
+# others. A record that changes just after a purge has found it due is not purged.
 
 setup
 {
@@ -7,7 +7,7 @@ setup
     INSERT INTO idempotency_record (scope, operation, request_key, state, request, response, completed_at)
         SELECT 's', 'test:v1', n, 'completed', '1', '1', now() - interval '31 days' FROM generate_series(1, 5) AS n;
     INSERT INTO accepted_message SELECT 's', n, NULL, NULL, now() - interval '31 days' FROM generate_series(1, 5) AS n;
-    -- Each knows its tables.
+    -- A first purge creates the progress row of each table.
     SELECT purge_idempotency_batch(1);
     CREATE VIEW total AS
         SELECT (SELECT count(*) FROM accepted_message) + (SELECT count(*) FROM idempotency_record) AS left,
@@ -33,7 +33,7 @@ step b_call { CALL purge_idempotency(2); }
 step b_all { SELECT purge_idempotency_batch(100); }
 
 session owner
-# The purge stops where it decides on the first record, until the lock is let go.
+# Makes the purge pause at its first record, until o_go releases the advisory lock.
 step o_stop {
     DELETE FROM accepted_message;
     ALTER FUNCTION idempotency_fate RENAME TO decided;

@@ -1,5 +1,5 @@
-# A purge beside retries, late completions and changed contracts: none waits for what it need not, no key is new
-# before its record has gone, and what was changed since the purge has seen it stays.
+# A purge runs concurrently with retries, late completions and contract changes. Nothing waits unnecessarily, a key
+# becomes free only when its deletion commits, and a record that has changed is checked again.
 
 setup
 {
@@ -58,22 +58,22 @@ step o_rollback { ROLLBACK; }
 session oracle
 step total { TABLE total; }
 
-# A retry while the purge is not committed is answered from the record; afterwards it is a first call.
+# A retry replays the record until the purge commits. After that, it executes again.
 permutation p_begin p_purge c_retry c_run p_commit c_retry c_run total
 permutation p_begin p_purge c_retry c_run p_rollback c_retry c_run total
 permutation c_begin c_retry p_call c_retry c_commit total
 permutation c_rr c_retry p_call c_retry c_commit c_retry total
-# What another transaction is changing is left alone; what it has changed is judged anew.
+# A purge skips a record that another transaction is updating, and later uses its new completion time.
 permutation o_begin o_complete p_call o_commit p_call total
 permutation o_begin o_complete p_call o_rollback p_call total
 permutation p_begin p_purge o_complete p_commit total
 permutation p_rr p_look o_complete p_purge p_rollback total
-# An attempt of a year ago is nobody's to purge, and counts from when somebody has settled it.
+# A year-old unfinished attempt is not purged. Its retention starts when it is completed or reconciled.
 permutation p_call o_begin o_reconcile p_call o_commit p_call total
 permutation p_begin p_purge o_reconcile p_commit p_call total
 permutation p_call o_begin o_finish p_call o_commit p_call total
 permutation p_begin p_purge o_finish p_commit total
-# A contract: while it is being changed it lets nothing go, and it does not change beneath a batch.
+# A purge skips an operation whose contract is being changed, and a contract change waits for a running batch.
 permutation o_begin o_longer o_drop p_call o_commit p_call total
 permutation o_begin o_longer o_drop p_call o_rollback p_call total
 permutation p_begin p_purge o_longer p_rollback p_call total

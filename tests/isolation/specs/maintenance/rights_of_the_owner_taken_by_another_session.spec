@@ -1,6 +1,5 @@
-# Rights that the owner of the tables loses while another session calls: its next call is refused as
-# SQL would refuse the owner, also inside a transaction that has called before, at every isolation
-# level. What the owner had directly, through a role, or as a superuser.
+# The table owner loses a privilege that it had directly, through a role, or as a superuser. Another session's next call
+# fails as plain SQL would for the owner, even inside an open transaction, at every isolation level.
 
 setup
 {
@@ -19,7 +18,7 @@ setup
     EXCEPTION WHEN insufficient_privilege THEN
         RETURN SQLSTATE;
     END $$;
-    -- A debit, a message and a request under one key, and the look for the debit's record.
+    -- Runs a debit, a credit and a request with one key, and looks up the debit's record.
     CREATE FUNCTION calls(key text) RETURNS text LANGUAGE sql VOLATILE AS $$
         SELECT concat_ws(' | ', told(format('SELECT debit_once(1, %L, 100)', key)),
             told(format('SELECT consume_once(''s'', md5(%L)::uuid, 1, 50)', key)),
@@ -72,19 +71,19 @@ session oracle
 step total { SELECT balance, (SELECT count(*) FROM request_result) AS requests, (SELECT count(*) FROM processed_message) AS messages,
                     (SELECT count(*) FROM idempotency_record) AS records FROM account; }
 
-# Between two calls.
+# The privilege is lost between two autocommit calls.
 permutation a_grant c_first a_revoke c_first c_next a_grant c_next total
 permutation a_join c_first a_leave c_first c_next total
 permutation a_super c_first a_no_super c_first c_next total
 permutation a_grant a_super a_no_insert c_first a_no_super c_first c_next total
 
-# Between two calls of one transaction.
+# The privilege is lost between two calls of one transaction.
 permutation a_grant c_begin c_first a_revoke c_first c_next c_commit total
 permutation a_join c_begin c_first a_leave c_first c_next c_commit total
 permutation a_super c_begin c_first a_no_super c_first c_next c_commit total
 permutation a_join c_rr c_first a_leave c_first c_next c_commit total
 permutation a_super c_serializable c_first a_no_super c_first c_next c_commit total
 
-# Not before it is committed, and not at all where it is rolled back.
+# The loss applies only after its commit, and never if it is rolled back.
 permutation a_grant c_first a_begin a_revoke c_first a_commit c_first total
 permutation a_super c_first a_begin a_no_super c_next a_rollback c_first total

@@ -1,5 +1,5 @@
-# The schema gets another name, the tables another owner and the roles other names, while sessions live: each
-# call finds what it needs, and a revocation is still noticed.
+# While sessions stay connected, the schema and roles are renamed, and the tables change owner. Calls keep working, and
+# a revocation still takes effect.
 
 setup
 {
@@ -60,7 +60,7 @@ teardown
     CREATE EXTENSION idempotency SCHEMA public;
 }
 
-# Plans are kept, descriptions are cached: each of these calls has been made before.
+# Each permutation calls before the change, so that the session has cached plans and table metadata.
 session app
 setup { SET ROLE idempotency_test_app; }
 step a_calls { SELECT * FROM public.calls(); }

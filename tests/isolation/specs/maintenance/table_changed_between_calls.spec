@@ -1,5 +1,5 @@
-# What another session does to a table is noticed by the next call of a session that lives already: it
-# goes through SQL, and takes the direct way again when the change is taken back.
+# An open session notices another session's change to a table at its next call. It uses SPI while the change exists, and
+# direct access again after it is undone.
 
 setup
 {
@@ -54,7 +54,7 @@ step policy_off { ALTER TABLE account DISABLE ROW LEVEL SECURITY; DROP POLICY ex
 step rule { CREATE RULE extra AS ON DELETE TO idempotency_record DO ALSO NOTHING; }
 step rule_off { DROP RULE extra ON idempotency_record; }
 step child { CREATE TABLE child () INHERITS (account); }
-# Of a child that is dropped the server tells nobody; the next ANALYZE does.
+# Dropping a child table sends no cache invalidation for the parent, but the next ANALYZE does.
 step child_off { DROP TABLE child; ANALYZE account; }
 step generated { ALTER TABLE request_result ADD COLUMN extra text GENERATED ALWAYS AS (md5(request_key)) STORED; }
 step identity { ALTER TABLE account REPLICA IDENTITY FULL; }
@@ -79,9 +79,9 @@ permutation ways generated ways column_off ways
 permutation ways identity ways identity_off ways
 permutation ways setting ways setting_off ways
 permutation ways rebuild ways vacuum ways rebuild_2 ways
-# In a transaction that is open already.
+# A transaction that is already open notices the change too.
 permutation c_begin trigger ways c_commit trigger_off c_begin ways c_commit
-# Not before its commit, and not at all after a rollback.
+# A rolled-back change has no effect.
 permutation ways begin trigger rollback ways
-# A session that calls for the first time.
+# The change is also noticed if it precedes the permutation's first call.
 permutation trigger ways trigger_off ways

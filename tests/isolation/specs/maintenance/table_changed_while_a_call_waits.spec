@@ -1,5 +1,5 @@
-# A table that another session changes while a call waits for its lock, or between two calls of one
-# transaction: the change is noticed by the call that waits, whichever way it had taken before.
+# Another session changes a table while a call waits for its lock, or between two calls of one transaction. The call
+# honors the change, whichever access path it used before.
 
 setup
 {
@@ -83,7 +83,7 @@ step h_rollback { ROLLBACK; }
 session oracle
 step total { TABLE total; }
 
-# The call waits for the lock of the change.
+# The call waits for the DDL's lock, and then uses the table as it is.
 permutation c_first a_begin a_column c_debit a_commit c_again a_extra total
 permutation c_first a_begin a_trigger c_debit a_commit c_again total
 permutation c_first a_begin a_fee c_debit a_commit c_again total
@@ -96,10 +96,10 @@ permutation c_first a_begin a_record_column c_debit a_commit c_again a_record_ex
 permutation c_first a_begin a_record_trigger c_debit a_commit c_again total
 permutation c_first c_run a_begin a_run_trigger c_run a_commit total
 permutation c_first a_begin a_run_trigger c_run a_commit total
-# In a transaction that has read from the table already, and so holds its weakest lock.
+# A change is also noticed in a transaction that has already called the extension.
 permutation c_first c_begin c_find a_begin a_record_trigger c_debit a_commit c_commit total
 permutation c_first c_begin c_run a_trigger c_debit c_second c_commit total
-# Taken away again between two calls of one transaction.
+# The trigger is dropped after the caller's transaction, and no longer fires.
 permutation c_first a_trigger c_begin c_run c_debit c_commit a_drop c_second total
-# The call waits for a key, and a change waits for the call: it does not come in between.
+# The call waits for a key, and the DDL waits for the call, so only the next call fires the new trigger.
 permutation c_first h_begin h_key c_debit a_record_trigger h_rollback c_second total

@@ -1,5 +1,5 @@
-# A table that is locked against writing, as by CREATE INDEX: a replay does not wait, a new call does, and
-# then goes on, by the table as it is by then.
+# A table is locked against writes, as by CREATE INDEX. A replay does not wait. A first call waits, and then uses the
+# table as it is after the lock is released.
 
 setup
 {
@@ -67,12 +67,12 @@ permutation o_begin o_records r_all c_new o_commit total
 permutation o_begin o_index r_all d_new o_commit total
 permutation o_begin o_index r_all d_new o_rollback total
 permutation o_begin o_index_records r_all d_new o_commit total
-# An index that is rebuilt cannot be read meanwhile.
+# A first call also waits for REINDEX, because the index cannot be read in the meantime.
 permutation o_begin o_reindex d_new o_commit total
 permutation o_begin o_reindex m_new o_rollback total
 permutation o_begin o_reindex_records d_new o_commit total
-# Who waits has found his key free, which not even a deleted row had; whoever holds the lock takes it: his own insert
-# loses, and leaves no row.
+# The waiting call found no row for its key, not even a dead one. The lock's holder then uses that key, so the waiting
+# call's insert loses, and it replays.
 permutation o_begin o_records d_never o_debit o_commit total
 permutation o_begin o_records m_never o_message o_commit total
 permutation o_begin o_records c_never o_command o_commit total

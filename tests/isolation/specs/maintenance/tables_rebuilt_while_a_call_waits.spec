@@ -1,6 +1,6 @@
-# REINDEX holds the table in SHARE mode and asks for its indexes. A call that has looked its key up, and
-# then goes on to insert, waits for that as a bare INSERT ... ON CONFLICT does; it does not hold the
-# index while it asks for the table. And a retry waits for nothing that a SELECT would not wait for.
+# REINDEX locks a table in SHARE mode and then locks its indexes. To avoid a deadlock, a call that inserts after its
+# lookup must not hold the index while it waits for the table, just like INSERT ... ON CONFLICT. A replay waits only for
+# what a SELECT would wait for.
 
 setup
 {
@@ -37,7 +37,7 @@ step h_lock { LOCK TABLE account IN ACCESS EXCLUSIVE MODE; }
 step h_rollback { ROLLBACK; }
 step h_commit { COMMIT; }
 
-# Its statement_timeout only ends a wait that has no end, so that the test does.
+# The statement_timeout only keeps the test from hanging.
 session caller
 setup { SET deadlock_timeout = '50ms'; SET statement_timeout = '15s'; }
 step c_ever { SET idempotency.wait_timeout = -1; }
@@ -49,7 +49,7 @@ step c_accept { SELECT told($$SELECT accept_message('s', 'k')$$); }
 step c_reserve { SELECT told($$SELECT r.state || ' ' || c.state FROM reserve_request('s', 'test:v1', 'k', '[]') AS r, complete_request('s', 'test:v1', 'k', '1') AS c$$); }
 step c_abandon { SELECT told($$SELECT state FROM abandon_request('s', 'test:v1', 'k')$$); }
 step c_done { SELECT 'done' AS c; }
-# Retries, and what only looks.
+# Replays and lookups.
 step c_debit_again { SELECT told($$SELECT debit_once(1, 'old', 1)$$); }
 step c_message_again { SELECT told($$SELECT consume_once('s', '00000000-0000-0000-0000-000000000002', 1, 1)$$); }
 step c_request_again { SELECT told($$SELECT state FROM run_sql_once('s', 'test:v1', 'old', '[]', 'SELECT 1')$$); }
@@ -77,26 +77,26 @@ session oracle
 step total { SELECT balance, (SELECT count(*) FROM request_result) AS requests, (SELECT count(*) FROM processed_message) AS messages,
                     (SELECT count(*) FROM idempotency_record) AS records FROM account; }
 
-# A call that has looked and waits for its key's holder, and a REINDEX that waits for him as well.
+# A call with a timeout and a REINDEX both wait for the key's holder. Both finish, without a deadlock.
 permutation c_long h_begin h_debit c_debit(d_reindex_results) d_reindex_results h_rollback d_done c_done total
 permutation c_long h_begin h_message c_message(d_reindex_messages) d_reindex_messages h_rollback d_done c_done total
 permutation c_long h_begin h_request c_request(d_reindex_records) d_reindex_records h_rollback d_done c_done total
 permutation c_long h_begin h_accept c_accept(d_reindex_accepted) d_reindex_accepted h_rollback d_done c_done total
 permutation c_long h_begin h_request c_reserve(d_reindex_records) d_reindex_records h_rollback d_done c_done total
 permutation c_long h_begin h_request c_abandon(d_reindex_records) d_reindex_records h_rollback d_done c_done total
-# Without a limit of its own.
+# The same holds for a call without a timeout.
 permutation c_ever h_begin h_debit c_debit d_reindex_results(c_debit) h_rollback d_done c_done total
 permutation c_ever h_begin h_request c_request d_reindex_records(c_request) h_commit d_done c_done total
-# And one on the accounts, which a debit has looked at, or whose key its record has locked.
+# The same holds for a REINDEX of account, which the call has read or whose row it has locked.
 permutation c_ever h_begin h_debit c_debit(d_reindex_account) d_reindex_account h_rollback d_done c_done total
 permutation c_ever h_begin h_message c_message(d_reindex_account) d_reindex_account h_rollback d_done c_done total
 permutation c_long h_begin h_debit c_debit(d_reindex_account) d_reindex_account h_rollback d_done c_done total
-# A call that waits for the table of accounts has locked its record's table before, as an INSERT has whose foreign
-# key is looked up. It knows the tables, and need not look at them first.
+# A call that waits for a lock on account has already locked its record table, like an INSERT with a foreign key, so a
+# REINDEX of that table waits for it. The first replay lets the session cache the tables' metadata.
 permutation c_ever c_debit_again h_begin h_lock c_debit d_reindex_results(c_debit) h_commit d_done c_done total
 permutation c_ever c_message_again h_begin h_lock c_message d_reindex_messages(c_message) h_commit d_done c_done total
 
-# An index that is being made: retries do not wait, first calls do.
+# During CREATE INDEX, replays and lookups do not wait, but first calls do.
 permutation d_begin d_create c_debit_again c_find_debit c_debit d_commit total
 permutation d_begin d_create_messages c_message_again c_message d_commit total
 permutation d_begin d_create_records c_request_again c_reserve_again c_find c_abandon_again c_request d_commit total

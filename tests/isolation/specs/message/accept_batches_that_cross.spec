@@ -1,5 +1,5 @@
-# Two consumers of one subscriber with crossing batches: ids are locked in their own order, so that neither
-# waits for the other in a circle. Who comes second waits for the whole of what it shares.
+# Two consumers of one subscriber submit overlapping batches in different orders. IDs are locked in sorted order, so
+# they cannot deadlock. The second batch waits for the first if they share a new ID.
 
 setup { SELECT accept_message('s', 'before'); }
 teardown { DELETE FROM accepted_message; }
@@ -37,7 +37,7 @@ step total { SELECT subscriber, message_id, message FROM accepted_message ORDER 
 
 permutation a_begin a_ab b_begin b_ba n_call a_commit b_commit total
 permutation a_begin a_ab b_begin b_ba a_rollback b_commit total
-# Each waits while it is in the midst of its batch: one has a, and the other has not come to b.
+# A third session holds b, so the first batch waits while holding a. The second waits for a, and does not take b.
 permutation h_begin h_b a_begin a_ab b_begin b_ba h_rollback a_commit b_commit total
 
 permutation a_begin a_mine b_begin b_theirs a_commit b_commit total

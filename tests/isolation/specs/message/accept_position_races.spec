@@ -1,5 +1,5 @@
-# Two consumers of one stream, as while a partition changes hands: who comes second waits, and accepts only what
-# is beyond the first. Another stream and another subscriber wait for nobody.
+# Two consumers read one stream, as during a partition reassignment. The second waits for the first, and accepts only
+# later positions. Other streams and subscribers do not wait.
 
 setup
 {
@@ -53,22 +53,22 @@ step n_let_go { SELECT FROM pg_advisory_unlock(1); }
 session oracle
 step total { SELECT subscriber, stream, "position" FROM accepted_position ORDER BY 1, 2; }
 
-# The same message at both: the second has written nothing.
+# The second session accepts its position only if it is beyond the committed one. If not, it writes nothing.
 permutation a_begin a_11 b_begin b_11 n_call a_commit b_written b_commit total
 permutation a_begin a_11 b_begin b_11 a_rollback b_commit total
 permutation a_begin a_11 b_begin b_12 a_commit b_commit total
 permutation a_begin a_12 b_begin b_11 a_commit b_commit total
 permutation a_begin a_first b_begin b_first a_commit b_written b_commit total
 permutation a_begin a_first b_begin b_first a_rollback b_commit total
-# A batch that waits is decided anew by what the first has accepted.
+# A batch that waited is checked again against the position that the first session committed.
 permutation a_begin a_12 b_begin b_many a_commit b_commit total
 permutation a_begin a_12 b_begin b_many a_rollback b_commit total
-# A redelivery waits for nobody, nor does a look.
+# Neither a redelivery nor find_position() waits.
 permutation a_begin a_11 b_10 b_find a_commit b_find total
 permutation a_begin a_11 b_begin b_limited(*) b_commit a_commit total
-# On an old snapshot it starts again.
+# At REPEATABLE READ, the second session fails with 40001 if the first commits, and succeeds if it rolls back.
 permutation b_rr b_find a_begin a_11 b_12 a_commit b_commit total
 permutation b_rr b_find a_begin a_11 b_12 a_rollback b_commit total
-# The first has found the stream free, and is held up by a trigger before it moves on: the second was faster.
+# A trigger pauses one session after its check, and another accepts the same position. The paused one returns false.
 permutation n_hold s_11 a_11 n_let_go total
 permutation n_hold s_first a_first n_let_go total

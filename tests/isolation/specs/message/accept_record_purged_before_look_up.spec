@@ -1,5 +1,5 @@
-# The record is purged exactly between the loser's lost insert and its look-up: a statement trigger on
-# accepted_message stops the loser there. It reserves that message again, alone, or finds who did meanwhile.
+# A record is deleted after the loser's insert has found a conflict, and before its lookup. A statement trigger on
+# accepted_message pauses the loser at that point. The loser then retries only that message.
 
 setup
 {
@@ -36,7 +36,7 @@ step p_open { SELECT pg_advisory_unlock(4711); }
 session oracle
 step total { SELECT message_id, message FROM accepted_message ORDER BY 1; }
 
-# Lost, then purged: new.
+# The record is deleted, so the loser accepts the message.
 permutation p_close w_begin w_call l_call w_commit p_purge p_open total
-# Lost, purged, and made anew by another, with other content: refused.
+# The record is deleted and recreated with other content, so the loser reports a mismatch.
 permutation p_close w_begin w_call l_call w_commit p_purge w_other p_open total

@@ -1,5 +1,5 @@
-# Two consumers of one subscriber with one message: who comes second waits, and is told of a redelivery, or
-# executes where the first rolls back. Another subscriber waits for nobody.
+# Two consumers of one subscriber accept the same message. The second waits. It reports a redelivery if the first
+# commits, and accepts the message if the first rolls back. Another subscriber does not wait.
 
 setup { SELECT 1; }
 teardown { DELETE FROM accepted_message; }
@@ -36,6 +36,6 @@ permutation w_rc w_call l_rr l_call w_commit l_commit total
 permutation w_ser w_call l_ser l_call w_commit l_commit total
 permutation w_ser w_call l_ser l_call w_rollback l_commit total
 
-# Giving it up waits as well.
+# abandon_request() also waits. It returns completed after a commit, and abandons the ID after a rollback.
 permutation w_rc w_call l_rc l_abandon w_commit l_commit total
 permutation w_rc w_call l_rc l_abandon w_rollback l_commit w_rc w_call w_rollback total

@@ -1,5 +1,5 @@
-# Two consumers of one subscriber whose batches cross: what they share is applied by one of them, also where its
-# effect fails in the other, or the other rolls back in the middle.
+# Two consumers of one subscriber submit overlapping batches. Each shared message is applied exactly once, even if the
+# first consumer rolls back, or its effect fails for that message.
 
 setup
 {
@@ -39,5 +39,5 @@ step total { SELECT p.order_id, p.taken_by, m.subscriber FROM parcel AS p FULL J
 
 permutation a_begin a_ab b_begin b_cba n_call a_commit b_commit total
 permutation a_begin a_ab b_begin b_cba a_rollback b_commit total
-# The first could not apply b, and the second can.
+# The effect fails for b in the first session, so the second applies it.
 permutation a_begin a_fails b_begin b_fails a_commit b_commit total

@@ -1,5 +1,5 @@
-# The effect of a batch is dropped and made again while the batch is applied, which has to call it once more since a
-# message has failed. That is no message's fault: the call ends, and all of them come again.
+# The effect is dropped and recreated during a batch, which must call it again because a message has failed. The
+# messages are not at fault, so the whole call fails and records nothing, and a retry applies them all.
 
 setup
 {

@@ -1,5 +1,5 @@
-# A subscriber moves from consume_once to accept_message, or takes another name, while calls in its name are under
-# way: what they apply goes with it.
+# A subscriber is moved from consume_once() to accept_message(), or renamed, while its calls are running. The move waits
+# for them, and includes the messages that they apply.
 
 setup
 {
@@ -29,7 +29,7 @@ step o_rename { SELECT rename_subscriber('s', 'new'); }
 session forgotten
 step f_old { SELECT consume_once('s', '00000000-0000-0000-0000-000000000003', 1, 3); }
 
-# Waits for the message that is being applied, and is bounded: it has only looked yet.
+# This session has a wait timeout, so it has only looked up the message when it waits for the consumer.
 session retry
 setup { SET idempotency.wait_timeout = '1h'; }
 step r_old { SELECT consume_once('s', '00000000-0000-0000-0000-000000000002', 1, 2); }
@@ -41,8 +41,8 @@ step renamed { SELECT accept_message('new', 'm') AS message, accept_position('ne
 
 permutation c_begin c_old o_begin o_stop c_commit o_import f_old o_commit again
 permutation c_begin c_old c_accept o_rename c_commit renamed
-# A snapshot from before would not show what is applied last.
+# Renaming and importing fail at REPEATABLE READ, whose snapshot could miss the latest messages.
 permutation c_begin c_old o_one_snapshot c_commit o_rename o_commit
 permutation c_begin c_old o_one_snapshot c_commit o_import o_commit
-# Who waits for the holder comes before who renames.
+# A call that is already waiting for the consumer finishes before the rename, and does not apply the message again.
 permutation c_begin c_old r_old o_rename c_commit r_balance

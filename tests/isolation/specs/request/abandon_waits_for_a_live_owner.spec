@@ -1,5 +1,5 @@
-# Did it commit? abandon_request waits for a live owner and answers with the record, or burns the key, and
-# then a late original is refused. At every isolation level; for debits too.
+# abandon_request() waits for the transaction that holds the key. It returns the result if that commits. Otherwise it
+# abandons the key, and a late original request is rejected. Covers every isolation level, and debits.
 
 setup
 {
@@ -62,24 +62,24 @@ session oracle
 step total { TABLE total; }
 step debits { SELECT balance, (SELECT count(*) FROM request_result) AS requests FROM account; }
 
-# It commits.
+# The owner commits, so abandon_request() returns its result. Above READ COMMITTED, that takes a retry.
 permutation w_rc w_run a_abandon w_commit total
 permutation w_rc w_reserve a_abandon w_complete w_commit total
 permutation w_ser w_run a_rc a_abandon w_commit a_commit total
 permutation w_rc w_run a_rr a_abandon w_commit a_rollback a_abandon total
 permutation w_rc w_run a_ser a_abandon w_commit a_rollback a_abandon total
 permutation w_rc w_debit a_debit w_commit debits
-# It rolls back, and its late retry is refused.
+# The owner rolls back or fails to commit, so the key is abandoned, and the owner's retry is rejected.
 permutation w_rc w_run a_abandon w_rollback w_run total
 permutation w_rc w_reserve a_rr a_abandon w_rollback a_commit w_rc w_reserve w_commit total
 permutation w_rc w_reserve a_abandon w_commit w_run total
 permutation w_rc w_debit a_debit w_rollback w_debit debits
-# The late original comes while the key is being burnt, and waits for that.
+# The original request arrives during the abandonment, and waits. It executes only if the abandonment rolls back.
 permutation a_rc a_abandon w_rc w_run a_commit w_commit total
 permutation a_rc a_abandon w_rc w_run a_rollback w_commit total
 permutation a_rc a_abandon w_ser w_run a_commit w_rollback w_run total
 permutation a_rc a_debit w_rc w_debit a_commit w_commit debits
 permutation a_rc a_debit w_rc w_debit a_rollback w_commit debits
-# Two who ask.
+# Two sessions abandon the same key. The second waits, and both return abandoned.
 permutation a_rc a_abandon s_abandon a_commit total
 permutation a_rc a_abandon s_abandon a_rollback total

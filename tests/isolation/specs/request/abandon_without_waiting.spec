@@ -1,4 +1,4 @@
-# abandon_request with a wait of 0 answers at once, whoever holds the key.
+# With a wait timeout of 0, abandon_request() fails immediately with 55P03 while another transaction holds the key.
 
 setup
 {

@@ -1,5 +1,5 @@
-# A contract changed by another session between call and retry: it holds from the next call on. A retry is a replay by
-# the rules that its record was made under, or by today's.
+# A contract that another session changes applies from the next call. A retry replays if it matches under either the
+# record's rules or the current ones.
 
 setup
 {
@@ -65,20 +65,21 @@ session oracle
 step total { TABLE total; }
 step kept { SELECT request_key, request, comparison, response FROM idempotency_record ORDER BY request_key; }
 
-# Defined after the first call: the first record stays strict, the second is lenient.
+# A record from before the contract stores no ignored paths, and a later one does. A retry matches under
+# either set of rules.
 permutation c_a d_define c_b c_a c_a2 c_b2 kept
 permutation d_define c_a2 c_b2 d_strict c_b2 c_a c_b d_drop c_b2 c_b kept
-# Not yet committed, it holds for nobody; rolled back, for nobody ever.
+# An uncommitted or rolled-back contract does not apply to other sessions.
 permutation d_begin d_define c_a c_b d_commit c_b c_a2 c_b2
 permutation d_begin d_define c_a2 d_rollback c_b2
-# In one transaction of the caller's, whatever its level.
+# The change also applies inside the caller's open transaction, even at REPEATABLE READ.
 permutation d_define c_begin c_a2 d_strict c_b2 c_a c_b c_commit total
 permutation d_define c_rr c_look d_strict c_a c_b c_commit total
-# Between reserving and completing.
+# The contract changes between reservation and completion. The record keeps the comparison rules of its reservation.
 permutation d_define c_begin c_reserve d_strict c_again d_redacts c_complete c_commit kept
 permutation d_define c_begin c_reserve d_drop c_again c_complete c_commit kept
-# Refusals saved from now on.
+# After save_refusals is set, an error is stored. It still replays after the contract is dropped.
 permutation d_define c_bad d_saves c_bad d_drop c_bad total
-# Two who define it at once: the second is told so.
+# Two sessions define the operation differently. The second waits, and fails with 42710 if the first commits.
 permutation d_begin d_define e_define d_commit e_alter
 permutation d_begin d_define e_define d_rollback e_alter

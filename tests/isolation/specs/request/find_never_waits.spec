@@ -1,4 +1,5 @@
-# find_request never waits, whatever another transaction does with the key, and sees what is committed.
+# find_request() never waits for a transaction that is writing or locking the key's record, and sees
+# only committed changes.
 
 setup
 {

@@ -1,4 +1,5 @@
-# An import skips held keys at first, and waits for them when no others remain. It never ends while a key lacks a record.
+# An import skips held keys at first, and waits for them when no others remain. It never ends while a
+# key lacks a record.
 
 setup {
     CREATE TABLE old_key AS SELECT 's' AS scope, 'k' || n AS key, to_jsonb(n) AS request, to_jsonb(n * 10) AS response, 200 AS status, now() AS at
@@ -43,7 +44,7 @@ step total { SELECT request_key, response FROM idempotency_record ORDER BY 1; }
 
 permutation a_begin a_reserve b_import total a_complete a_commit b_import total
 permutation a_begin a_reserve b_import total a_rollback b_import total
-# Only a held key remains.
+# If only a held key remains, the import waits for it, up to its wait timeout.
 permutation a_begin a_reserve b_import b_import a_rollback b_import total
 permutation a_begin a_reserve b_import b_import a_complete a_commit total
 permutation a_begin a_reserve b_import b_no_wait b_import(*) b_begin b_commit a_rollback
@@ -51,13 +52,13 @@ permutation a_begin a_reserve b_import b_contract b_import(*) b_begin b_commit a
 # The procedure commits all other keys before it waits.
 permutation a_begin a_reserve b_all total a_rollback total
 permutation a_begin a_reserve b_serializable b_all a_complete a_commit total
-# A retry that comes meanwhile waits for the import, and is answered from it.
+# A concurrent retry waits for the import. It replays the imported response, or executes if the import rolls back.
 permutation b_begin b_import c_retry b_commit total
 permutation b_begin b_import c_retry b_rollback b_import total
 # Two imports at once: the second waits, because the first may roll back.
 permutation b_begin b_import a_import b_commit a_import total
 permutation b_begin b_import a_import b_rollback a_import total
-# A lock on the table is waited for.
+# An import waits for a lock on the table.
 permutation a_begin a_lock b_import a_commit b_import
-# All that an import has looked at is recorded by a call before it writes: it goes on to the next.
+# If a call records the key that an import has selected, the import continues with the next key.
 permutation a_hold b_one c_first a_let total

@@ -1,5 +1,5 @@
-# A reservation held open while another session wants the key: completed, refused, rolled back, or
-# left; waiting for ever, not at all, or for a time, by argument or by setting.
+# One session holds a reservation while another wants the key. The holder completes, refuses, rolls back or fails to
+# commit. The other session waits indefinitely, for a limited time, or not at all.
 
 setup
 {
@@ -68,21 +68,23 @@ step t_now { SELECT told($$SELECT * FROM run_once('s', 'pay:v1', 'k', jsonb_buil
 session oracle
 step total { TABLE total; }
 
-# Completed, refused, rolled back.
+# The waiter replays a completion or refusal, and acquires the key after a rollback.
 permutation h_begin h_reserve o_begin o_reserve h_complete h_commit o_commit total
 permutation h_begin h_reserve o_begin o_reserve h_refuse h_commit o_commit total
 permutation h_begin h_reserve o_begin o_reserve h_rollback o_complete o_commit total
 permutation h_begin h_savepoint h_reserve o_begin o_reserve h_back o_complete h_commit o_commit total
-# Not finished when it wants to commit: its commit fails, and the other one has the key.
+# The holder commits without finishing. Its commit fails, and the waiter acquires the key.
 permutation h_begin h_reserve o_begin o_reserve h_commit o_complete o_commit total
-# At REPEATABLE READ.
+# At REPEATABLE READ, the waiter must retry its transaction if the holder commits, and acquires the key
+# if it rolls back.
 permutation h_begin h_reserve o_rr o_reserve h_complete h_commit o_rollback o_reserve total
 permutation h_begin h_reserve o_rr o_reserve h_rollback o_complete o_commit total
-# Not waiting, and waiting no longer than that; nothing is left of it.
+# With no wait or a short timeout, calls fail with 55P03 and leave nothing behind. With a long one, they
+# wait for the holder.
 permutation h_begin h_reserve o_now o_soon(*) o_run_now o_sql_soon(*) o_abandon_now o_mismatch_now o_other_key_now h_complete h_commit o_now o_run_now o_mismatch_now o_abandon_now total
 permutation h_begin h_reserve o_begin o_now o_soon(*) o_now h_rollback o_now o_complete o_commit total
 permutation h_begin h_reserve o_begin o_reserve t_now h_complete h_commit t_now o_commit total
 permutation h_begin h_reserve o_begin o_patient h_complete h_commit o_commit total
 permutation h_begin h_reserve o_begin o_patient h_rollback o_complete o_commit total
-# By the setting; an argument goes before it.
+# The setting also limits the wait, and an argument overrides it.
 permutation h_begin h_reserve o_setting o_told o_begin o_patient h_complete h_commit o_commit o_reset total

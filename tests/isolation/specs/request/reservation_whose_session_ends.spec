@@ -1,4 +1,4 @@
-# The session that holds a reservation ends without a word: the key is free, the one who waited has it.
+# The session that holds a reservation is terminated. The waiting session then acquires the key.
 
 setup
 {

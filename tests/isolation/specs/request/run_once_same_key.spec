@@ -1,5 +1,5 @@
-# Two sessions run one key; the first commits, rolls back, fails or asks for something else, at every
-# isolation level. One effect, and the loser has the winner's reply, or executes.
+# Two sessions call with the same key, at every isolation level. The effect commits once: the loser replays the winner's
+# response, or executes if the winner rolls back or fails.
 
 setup
 {
@@ -56,7 +56,7 @@ step l_commit { COMMIT; }
 session oracle
 step total { TABLE total; }
 
-# The winner commits while the loser waits.
+# The winner commits while the loser waits. The loser replays, after a retry if it is above READ COMMITTED.
 permutation w_rc w_call l_rc l_call w_commit l_commit l_call total
 permutation w_rr w_call l_rc l_call w_commit l_commit total
 permutation w_ser w_call l_rc l_sql w_commit l_commit total
@@ -64,7 +64,7 @@ permutation w_rc w_call l_rr l_call w_commit l_commit l_call total
 permutation w_rc w_call l_ser l_call w_commit l_commit l_call total
 permutation w_ser w_call l_ser l_call w_commit l_commit l_call total
 permutation w_rc w_call l_call w_commit total
-# ... before the loser comes, whose snapshot is older or not.
+# The winner commits before the loser calls. The loser must retry only if it holds an older snapshot.
 permutation l_rr l_look w_rc w_call w_commit l_call l_commit l_call total
 permutation l_ser l_look w_ser w_call w_commit l_call l_commit l_call total
 permutation l_rc l_look w_rc w_call w_commit l_call l_commit total
@@ -75,8 +75,8 @@ permutation w_rr w_call l_rr l_call w_rollback l_commit l_call total
 permutation w_ser w_call l_ser l_call w_rollback l_commit l_call total
 permutation w_rc w_call l_rc l_call w_fail l_commit w_commit total
 permutation w_rc w_call l_sql w_rollback total
-# Another request: refused after the wait, or executed if the key is free again.
+# A loser with a different request gets a mismatch if the winner commits, and executes if it rolls back.
 permutation w_rc w_call l_rc l_other w_commit l_commit total
 permutation w_rc w_call l_rc l_other w_rollback l_commit l_call total
-# Another key never waits.
+# A call with another key does not wait.
 permutation w_rc w_call l_free w_commit total

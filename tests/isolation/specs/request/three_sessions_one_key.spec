@@ -1,4 +1,5 @@
-# Three sessions on one key, in several orders: one effect, and three equal replies.
+# Three sessions use one key, in several orders. The effect commits at most once, and every replay has
+# the same response.
 
 setup
 {
@@ -49,14 +50,15 @@ session oracle
 step total { TABLE total; }
 
 permutation a_begin a_run b_begin b_run c_begin c_run a_commit b_commit c_commit total
-# The first rolls back, then the second: each time the next one executes.
+# The first session rolls back, and then the second. Each time, the next waiter executes.
 permutation a_begin a_run b_begin b_run a_rollback c_begin c_run b_rollback c_commit total
-# Reserved by the first, abandoned by it, taken by the second, asked for by the third.
+# The first session rolls back its reservation and the second acquires it, while the third only looks it up. Then the
+# first commits, and the third has a different request.
 permutation a_begin a_reserve b_begin b_reserve c_find a_rollback c_find b_complete c_find b_commit c_find total
 permutation a_begin a_run b_begin b_reserve c_other a_commit b_commit total
-# One at another isolation level.
+# One of the waiters uses REPEATABLE READ.
 permutation a_begin a_run b_rr b_run c_begin c_run a_commit b_rollback c_commit total
-# The third wants to know: it waits for whoever has it.
+# The third session calls abandon_request(), which waits for the current holder of the key.
 permutation a_begin a_run b_begin b_run c_abandon a_commit b_commit total
 permutation a_begin a_reserve b_begin b_run a_rollback c_abandon b_commit total
 permutation a_begin a_reserve b_begin b_run a_rollback c_abandon b_rollback b_run total

@@ -1,5 +1,5 @@
-# One session on each way to the tables at once, for the same key: either waits for the other as it
-# would for its like, and is answered as after its like. The first of each permutation holds the key.
+# Two sessions use the same key, one with direct access and one through SPI. They wait and replay as if both used the
+# same access path. The first session in each permutation holds the key.
 
 setup
 {
@@ -81,7 +81,7 @@ permutation d_begin d_run s_run_other d_commit total
 permutation s_begin s_run d_run_other s_commit total
 permutation d_begin d_run s_not_long d_commit s_not_long total
 
-# A retry on the other way, after the commit.
+# A record that one access path has committed replays or mismatches on the other.
 permutation d_debit s_debit d_debit s_other d_other total
 permutation s_consume d_consume s_consume d_consume_other total
 permutation d_run s_run d_run s_run_other total

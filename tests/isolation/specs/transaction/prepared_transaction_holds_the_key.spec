@@ -1,5 +1,5 @@
-# A prepared transaction holds the key: it is waited for, or not, as any other; nobody's session
-# holds it, and only COMMIT PREPARED or ROLLBACK PREPARED lets go.
+# A prepared transaction holds its keys until COMMIT PREPARED or ROLLBACK PREPARED. Calls wait for it, or time out, as
+# for any other transaction.
 
 setup
 {

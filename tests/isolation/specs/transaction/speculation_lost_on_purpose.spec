@@ -1,11 +1,11 @@
-# A speculative insert that loses, and one that is held, on purpose and not by chance: an index of the DBA's
-# own, over a function that waits for a gate, comes before the primary key's or after it. Whoever loses takes its
-# row back and answers as if it had come later; who waits for a holder waits for its end.
+# Deterministic races in a speculative insert. An added expression index pauses the insert at a gate,
+# before or after the primary key's entry is made. The loser removes its row and behaves like a later
+# caller. A waiter waits until the holder finishes.
 
 setup
 {
     INSERT INTO account VALUES (1, 1000);
-    -- It says that it is immutable, and is, but for the time it takes.
+    -- The function's result is constant, so it can be declared IMMUTABLE. Only its duration varies.
     CREATE FUNCTION gate(n timestamptz) RETURNS int LANGUAGE plpgsql IMMUTABLE AS $$
     BEGIN
         IF current_setting('app.gate', true) = 'closed' THEN
@@ -42,7 +42,7 @@ teardown
 session keeper
 step k_close { SELECT FROM pg_advisory_lock(1); }
 step k_open { SELECT FROM pg_advisory_unlock(1); }
-# The primary keys' indexes made anew are younger, and so come after the DBA's.
+# A rebuilt primary key index has a higher OID, so it is updated after the added index.
 step k_results { REINDEX INDEX CONCURRENTLY request_result_pkey; }
 step k_messages { REINDEX INDEX CONCURRENTLY processed_message_pkey; }
 step k_records { REINDEX INDEX CONCURRENTLY idempotency_record_pkey; }
@@ -74,7 +74,8 @@ session oracle
 step total { SELECT balance, (SELECT count(*) FROM request_result) AS requests, (SELECT count(*) FROM processed_message) AS messages,
                     (SELECT count(*) FROM idempotency_record) AS records FROM account; }
 
-# The slow one has inserted its row and not its key; the fast one does all of it; the slow one loses.
+# The slow session has inserted its row, but not its index entry. The fast one completes the call, and
+# the slow one loses.
 permutation s_ever k_results k_close s_debit f_debit k_open total
 permutation s_ever k_messages k_close s_message f_message k_open total
 permutation s_ever k_records k_close s_request f_request k_open total
@@ -83,22 +84,22 @@ permutation s_ever k_accepted k_close s_accept_many f_accept k_open total
 permutation s_ever k_records k_close s_abandon f_request k_open total
 permutation s_long k_records k_close s_request f_request k_open total
 permutation s_ever k_results k_close s_debit f_other k_open total
-# Against one that has not committed yet.
+# The fast session has not committed yet, so the slow one waits for its commit or rollback.
 permutation s_ever k_results k_close s_debit f_begin f_debit k_open f_commit total
 permutation s_ever k_results k_close s_debit f_begin f_debit k_open f_rollback total
 permutation s_ever k_records k_close s_request f_begin f_request k_open f_rollback total
 permutation s_long k_records k_close s_request f_begin f_request k_open f_commit total
-# Cancelled before it knows.
+# The slow session is canceled at the gate. Its retry replays the fast session's result.
 permutation s_ever k_results k_close s_debit f_debit k_cancel k_open s_debit total
 permutation s_ever k_records k_close s_request k_cancel f_request k_open s_request total
 
-# The slow one has inserted its key, speculatively: the others wait for it.
+# The slow session has inserted its primary key entry speculatively, so the fast session waits for it.
 permutation s_ever k_close s_debit f_debit k_open total
 permutation s_ever k_close s_message f_message k_open total
 permutation s_ever k_close s_request f_request k_open total
 permutation s_ever k_close s_accept f_accept k_open total
 permutation s_long k_close s_request f_request k_open total
 permutation s_ever k_close s_debit f_other k_open total
-# And go on when it is cancelled.
+# If the slow session is then canceled, the fast one executes.
 permutation s_ever k_close s_debit f_debit(s_debit) k_cancel(f_debit) k_open total
 permutation s_ever k_close s_request f_request k_cancel k_open s_request total

@@ -1,6 +1,5 @@
-# idempotency.wait_timeout and the argument wait_timeout: not at all, a time, for ever; the winner
-# commits or rolls back. Our own wait gives 55P03 with the reason
-# idempotency_in_progress, and the winner is not disturbed.
+# The setting idempotency.wait_timeout and the argument wait_timeout select no wait, a limited wait or an unlimited one.
+# A timeout raises 55P03 with the reason idempotency_in_progress, and does not affect the winner.
 
 setup
 {
@@ -64,34 +63,35 @@ step l_find { SELECT count(*) FROM find_request('s', 'test:v1', 'k'); }
 step l_other { SELECT told($$SELECT state || replayed FROM run_sql_once('s', 'test:v1', 'other', '[]', 'SELECT 1')$$); }
 step l_commit { COMMIT; }
 step l_rollback { ROLLBACK; }
-# A step of the waiting session's, so that the next one of another's comes after the wait.
+# The waiting session runs this step after its call, so that the next step starts only when the wait has ended.
 step l_done { SELECT 'done' AS l; }
 
 session oracle
 step total { TABLE total; }
-# What the loser waits for while it waits: a transaction, in the server's own queue.
+# Shows that the loser waits on the winner's transaction lock, where pg_blocking_pids() can see it.
 step waits { SELECT wait_event_type, wait_event, cardinality(pg_blocking_pids(pid)) AS blocked_by
                FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'; }
 
-# Not at all: refused at once, by the setting and by the argument; the winner commits afterwards.
+# With a timeout of 0, as a setting or an argument, the loser fails immediately. Its retry succeeds
+# after the winner ends.
 permutation w_begin w_debit l_no l_debit l_debit_rows l_abandon_debit w_commit l_debit total
 permutation w_begin w_consume l_no l_consume w_rollback l_consume total
 permutation w_begin w_run l_no l_run l_reserve l_find l_other w_commit l_run total
 permutation w_begin w_run l_run_no l_reserve_no l_abandon_no w_rollback l_run_no total
 permutation w_begin w_reserve l_run_no l_reserve_no l_abandon_no w_complete l_run_no w_commit l_run_no l_reserve_no l_abandon_no total
-# A refused caller's transaction goes on where a subtransaction caught it.
+# If the loser catches the error in a subtransaction, its transaction can still commit.
 permutation w_begin w_debit l_no l_begin l_other l_debit l_commit w_commit total
 
-# What may not write is refused before any wait.
+# In a read-only transaction, the loser fails without waiting.
 permutation w_begin w_debit l_long l_read_only l_debit l_rollback w_commit total
 permutation w_begin w_consume l_ever l_read_only l_consume l_rollback w_commit total
 
-# A time that runs out.
+# The winner holds the key for longer than the timeout, so the loser fails with 55P03. A later retry succeeds.
 permutation w_begin w_debit l_time l_debit(*) l_done w_commit l_debit total
 permutation w_begin w_consume l_time l_consume(*) l_done w_commit l_consume total
 permutation w_begin w_run l_run_time(*) l_time l_run(*) l_done l_reserve(*) l_done w_rollback l_run total
 
-# A time that is long enough: replays if the winner commits, performs if it rolls back.
+# The winner ends within the timeout. The loser replays if the winner commits, and executes if it rolls back.
 permutation w_begin w_debit l_long l_debit w_commit total
 permutation w_begin w_debit l_long l_debit w_rollback total
 permutation w_begin w_consume l_long l_consume w_rollback total
@@ -99,7 +99,7 @@ permutation w_begin w_run l_run_long w_commit total
 permutation w_begin w_run l_run_long w_rollback total
 permutation w_begin w_reserve l_begin l_reserve_long w_rollback l_rollback total
 
-# For ever, which is the default; the argument goes before the setting, either way.
+# With -1, the default, the loser waits indefinitely. An argument overrides the setting in both directions.
 permutation w_begin w_debit l_ever l_debit waits w_commit total
 permutation w_begin w_run l_no l_run_long waits w_commit total
 permutation w_begin w_run l_ever l_run_no w_commit total

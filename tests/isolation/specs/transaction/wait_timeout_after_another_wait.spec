@@ -1,6 +1,5 @@
-# What is waited for beside the key, as an account or here a trigger's own lock, has no limit of ours.
-# When a call has waited for that, another may have taken its key: for that one the limit still holds,
-# and it is over.
+# The wait timeout does not limit waits for other locks, such as an account's or, here, a trigger's. If another session
+# takes the key during such a wait, the timeout applies to that key, and has already expired.
 
 setup
 {
@@ -42,7 +41,7 @@ session keeper
 step k_close { SELECT FROM pg_advisory_lock(1); }
 step k_open { SELECT FROM pg_advisory_unlock(1); }
 
-# Its statement_timeout only ends a wait that has no end, so that the test does.
+# The statement_timeout only keeps the test from hanging.
 session bounded
 setup { SET idempotency.wait_timeout = '100ms'; SET app.gate = 'closed'; SET statement_timeout = '8s'; }
 step b_no { SET idempotency.wait_timeout = 0; }
@@ -60,7 +59,7 @@ step u_commit { COMMIT; }
 step u_rollback { ROLLBACK; }
 
 session oracle
-# Longer than the limit, so that the first try is over.
+# Sleeps for longer than the wait timeout.
 step later { SELECT FROM pg_sleep(0.3); }
 step total { SELECT balance, (SELECT count(*) FROM request_result) AS requests, (SELECT count(*) FROM processed_message) AS messages,
                     (SELECT count(*) FROM idempotency_record) AS records FROM account; }
@@ -69,6 +68,6 @@ permutation k_close u_begin b_debit(*,k_open) later u_debit k_open b_done u_comm
 permutation k_close u_begin b_message(*,k_open) later u_message k_open b_done u_rollback total
 permutation k_close u_begin b_request(*,k_open) later u_request k_open b_done u_commit total
 permutation k_close u_begin b_no b_debit(*,k_open) later u_debit k_open b_done u_rollback b_debit total
-# Nobody has taken it: it waits for the other thing as long as that takes.
+# If nobody takes the key, the call waits for the trigger's lock as long as necessary, and succeeds.
 permutation k_close b_debit(*,k_open) later k_open b_done total
 permutation k_close b_no b_request(*,k_open) later k_open b_done total

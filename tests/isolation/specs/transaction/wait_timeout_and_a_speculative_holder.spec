@@ -1,6 +1,5 @@
-# A bound holds whoever holds the key and however: here a call that is still inserting speculatively,
-# because a unique index of the DBA's own makes it wait for a third transaction. The caller's answer
-# comes while that transaction is open.
+# The wait timeout also applies if the key's holder is still in a speculative insert. Here an added unique index makes
+# the holder wait for a third transaction, and the caller times out while that transaction is open.
 
 setup
 {
@@ -47,7 +46,8 @@ step h_debit { SELECT told($$SELECT debit_once(1, 'k', 100)$$); }
 step h_message { SELECT told($$SELECT consume_once('s', '00000000-0000-0000-0000-000000000001', 1, 50)$$); }
 step h_accept { SELECT told($$SELECT accept_message('s', 'm')$$); }
 
-# Its statement_timeout only ends a wait that has no end, so that the test does. A session lives on through all permutations.
+# The statement_timeout only keeps the test from hanging. RESET ALL is needed because sessions persist
+# across permutations.
 session caller
 setup { RESET ALL; SET statement_timeout = '60s'; }
 step c_no { SET idempotency.wait_timeout = 0; }
@@ -68,7 +68,7 @@ step c_abandon_debit { SELECT told($$SELECT state FROM abandon_request('1', 'deb
 step c_message { SELECT told($$SELECT consume_once('s', '00000000-0000-0000-0000-000000000001', 1, 50)$$); }
 step c_accept { SELECT told($$SELECT accept_message('s', 'm')$$); }
 step c_accept_many { SELECT told($$SELECT string_agg(verdict, ' ') FROM accept_messages('s', ARRAY['l', 'm'])$$); }
-# Another key, for which nobody waits.
+# Uses another key, which nobody holds.
 step c_other { SELECT told($$SELECT state || ' ' || replayed FROM run_sql_once('s', 'test:v1', 'other', '[]', 'SELECT 1', wait_timeout => '0')$$); }
 step c_done { SELECT 'done' AS c; }
 
@@ -77,20 +77,20 @@ step total { SELECT array_agg(balance ORDER BY account_id) AS balances, (SELECT 
                     (SELECT count(*) FROM processed_message) AS messages,
                     (SELECT string_agg(concat(scope, ' ', request_key, ' ', state), ', ' ORDER BY scope, request_key) FROM idempotency_record) AS records FROM account; }
 
-# Not at all.
+# With a timeout of 0, the caller fails immediately with 55P03.
 permutation d_begin d_request h_request c_request_no c_run_no c_reserve_no c_abandon_no c_find c_other d_rollback c_request_no total
 permutation d_begin d_request h_request c_no c_request d_commit c_request total
 permutation d_begin d_result h_debit c_no c_debit c_abandon_debit d_rollback c_debit total
 permutation d_begin d_message h_message c_no c_message d_rollback c_message total
 permutation d_begin d_accepted h_accept c_no c_accept c_accept_many d_rollback c_accept c_accept_many total
-# In a transaction, which goes on.
+# If the caller catches that error, its transaction can continue and commit.
 permutation d_begin d_request h_request c_begin c_request_no c_other c_commit d_rollback c_request_no total
-# A time that runs out.
+# The holder is blocked for longer than the timeout, so the caller fails with 55P03. A later retry replays.
 permutation d_begin d_request h_request c_request_time(*) c_done d_rollback c_request total
 permutation d_begin d_result h_debit c_time c_debit(*) c_done c_abandon_debit(*) c_done d_rollback c_debit total
 permutation d_begin d_message h_message c_time c_message(*) c_done d_rollback c_message total
-# The server's own limit, which is shorter.
+# A shorter lock_timeout ends the wait first.
 permutation d_begin d_request h_request c_lock c_request(*) c_done d_rollback c_request total
-# A time that is long enough, and for ever.
+# With a long timeout or none, the caller waits for the holder, and then replays.
 permutation d_begin d_request h_request c_long c_request d_rollback total
 permutation d_begin d_result h_debit c_debit d_rollback total

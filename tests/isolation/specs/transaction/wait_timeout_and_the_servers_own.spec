@@ -1,6 +1,5 @@
-# The user's own lock_timeout and statement_timeout stay themselves while the extension waits with a
-# limit of its own: whichever ends first tells its own name. Only waiting for the key counts: an
-# account that is locked under another key gives no idempotency_in_progress.
+# lock_timeout and statement_timeout still apply during a wait with idempotency.wait_timeout, and the first to expire
+# raises its own error. Waiting for an account that is locked under another key never raises idempotency_in_progress.
 
 setup
 {
@@ -56,7 +55,8 @@ permutation w_begin w_debit l_statement_first l_debit(*) l_settings w_commit l_d
 permutation w_begin w_debit l_ours_first l_debit(*) l_settings w_commit l_debit total
 permutation w_begin w_debit l_ours_first l_begin l_debit(*) l_settings w_rollback l_debit l_commit total
 
-# A hot account under another key: waited for, however short the limit for keys is.
+# A call waits for an account that another transaction has updated, however short its wait timeout.
+# lock_timeout still applies.
 permutation w_begin w_debit l_no l_other w_commit total
 permutation w_begin w_debit l_no l_consume w_rollback total
 permutation w_begin w_plain l_no l_debit w_commit total

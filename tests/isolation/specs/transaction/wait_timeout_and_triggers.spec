@@ -1,5 +1,5 @@
-# idempotency.wait_timeout bounds the wait for a key, and not what a trigger on the table waits for: that is
-# waited for as in plain SQL, and the trigger runs once.
+# idempotency.wait_timeout limits only the wait for a key. A trigger on the table waits for its locks as
+# in plain SQL, and runs once.
 
 setup
 {
