@@ -7,6 +7,7 @@ from contextlib import AbstractAsyncContextManager, AbstractContextManager, asyn
 from typing import Any, Self, cast
 
 from ._exclusive import depth, exclusive
+from ._round_trips.django import send as send_through_django
 from ._sql import Call, Placeholder, Row
 from .errors import ConfigurationError, InTransactionError, translated
 
@@ -73,7 +74,10 @@ class Driver(_Base):
 
     def call(self, call: Call) -> Row:
         with translated(call.schema, call.function):
-            return cast(Row, self.execute(*call.render(self.placeholder())))
+            return cast(Row, self.send(call))
+
+    def send(self, call: Call) -> Any:
+        return self.execute(*call.render(self.placeholder()))
 
     def accept(self, call: Call) -> bool:
         """Calls accept_message. If it returns True, call `accepted` after the callback."""
@@ -252,6 +256,9 @@ class Django(Driver):
         with self.connection.cursor() as cursor:
             cursor.execute(sql, values or None)
             return cursor.fetchone() if cursor.description else None
+
+    def send(self, call: Call) -> Any:
+        return send_through_django(self.connection, call, self.execute)
 
     @contextmanager
     def background(self) -> Iterator[Driver]:

@@ -9,11 +9,11 @@ from sqlalchemy.exc import SQLAlchemyError
 from sqlalchemy.orm import Session, SessionTransaction, SessionTransactionOrigin
 
 from ._after_commit import DEFERRED, Callback, has_callbacks, run_callbacks
-from ._drivers import SqlAlchemy
 from ._guard import ACTIVE, Work, unfit
 from ._guard.sqlalchemy import SqlAlchemyGuard
 from ._log import warn_once
 from ._reservation import AWAIT_DURABILITY, IN_FAILED_TRANSACTION, Reservation
+from ._round_trips.sqlalchemy import RequestConnection
 from ._route import Route
 from ._session_binding import Binding
 from ._sql import Key, literal
@@ -30,6 +30,7 @@ class SessionReservation(Reservation):
     """
 
     transaction: Transaction | SessionTransaction
+    database: RequestConnection
     guard: SqlAlchemyGuard
 
     def __init__(self, session: Session, route: Route, key: Key, name: str, *, joins_block: bool = True) -> None:
@@ -43,6 +44,8 @@ class SessionReservation(Reservation):
         self.owns_transaction = False
         """Otherwise, the application commits the transaction."""
         self.is_stored = False
+        self._has_only_reserved = False
+        """The handler has not run, and `close` is going to end the connection's whole transaction."""
         self._binding: Binding | None = None
         self.callbacks: list[Callback] = []
         self.guard = SqlAlchemyGuard(session, session.get_transaction)
@@ -76,12 +79,16 @@ class SessionReservation(Reservation):
                 "keep_committed_writes needs a session that is bound to an engine, "
                 "because the application closes a connection before the response to an exception is known"
             )
-        self.database = SqlAlchemy(self.connection)
+        has_engine = isinstance(self.bind, Engine)
+        self.database = RequestConnection(self.connection, self.guard, is_private=has_engine and self.owns_transaction)
+        self.cleanup.callback(self.database.detach)
+        self._has_only_reserved = self.owns_transaction or (has_engine and bool(self.block))
         self.guard.driver_connection = self.connection.connection.driver_connection
         if replay := self.reserve(request, accept_encoding):
             if self.route.durable_replays:
                 self._await_durability()
             return replay
+        self._has_only_reserved = False
         self.guard.emulates_commits = self.owns_transaction
         self.guard.attach(self.connection)
         if self._binding:
@@ -172,6 +179,8 @@ class SessionReservation(Reservation):
             self._detach()
             # The server rolls back the transaction of a lost connection.
             with suppress(SQLAlchemyError), self.cleanup:
+                if self._has_only_reserved:
+                    self.database.roll_back_reservation()
                 if not self.is_settled or not self.is_stored:
                     self.session.rollback()
 
