@@ -5,6 +5,7 @@ from pathlib import Path
 
 import django
 import pg_idempotency
+import proxy
 import psycopg
 import pytest
 from django.conf import settings
@@ -54,6 +55,14 @@ def database():
                 yield connection
         finally:
             server.execute(f"DROP DATABASE {NAME} WITH (FORCE)")
+
+
+@pytest.fixture
+def wire(database):
+    """A proxy that records the round trips of the connections to its port."""
+    database.execute("DELETE FROM entry")
+    with proxy.running() as running:
+        yield running
 
 
 @pytest.fixture

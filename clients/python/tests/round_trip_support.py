@@ -11,24 +11,17 @@ import pytest
 from comparison import add, new_key
 from django.db import connection
 from django.http import HttpResponse
-from fastapi import Response
+from fastapi import FastAPI, Response
 from fastapi.testclient import TestClient
 from pg_idempotency.django import idempotent
 from rules_support import flask_app, send_to
 from sqlalchemy import Engine, create_engine
-from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
+from sqlalchemy.ext.asyncio import AsyncEngine, AsyncSession, create_async_engine
 from sqlalchemy.orm import Session
 from test_fastapi_comparison import S, application
 
 Send = Callable[[dict[str, str]], Any]
 BODY = "confidential"
-
-
-@pytest.fixture
-def wire(database: Any) -> Iterator[proxy.Proxy]:
-    database.execute("DELETE FROM entry")
-    with proxy.running() as running:
-        yield running
 
 
 def insert(session: Session) -> None:
@@ -59,10 +52,9 @@ def flask(wire: proxy.Proxy, driver: str, handler: Any = insert_and_commit, **op
         yield send_to(flask_app(handler, bind=engine, **options))
 
 
-@contextmanager
-def fastapi(
+def fastapi_application(
     wire: proxy.Proxy, driver: str, handler: Any = insert_and_commit, *, block: bool = False, **options: Any
-) -> Iterator[Send]:
+) -> tuple[FastAPI, AsyncEngine]:
     engine = create_async_engine(url(wire, driver))
 
     async def get_session() -> AsyncIterator[AsyncSession]:
@@ -77,7 +69,12 @@ def fastapi(
         await session.run_sync(insert if block else handler)
         return Response(BODY, 201)
 
-    app = application(endpoint, get_session, mode="transaction", **options)
+    return application(endpoint, get_session, mode="transaction", **options), engine
+
+
+@contextmanager
+def fastapi(wire: proxy.Proxy, driver: str, **options: Any) -> Iterator[Send]:
+    app, engine = fastapi_application(wire, driver, **options)
     with TestClient(app, raise_server_exceptions=False) as client:
         yield lambda headers: client.post("/", headers=headers)
         client.portal.call(engine.dispose)

@@ -1,22 +1,21 @@
 """What a protected request sends to the server, and what happens when one of its round trips fails."""
 
+import asyncio
 from contextlib import suppress
 from functools import partial
 
 import django_support
 import pytest
 from comparison import add, new_key, reason, rows
-from django.db import connection, transaction
+from django.db import DataError, connection, transaction
 from django.test.utils import CaptureQueriesContext
 from fastapi.testclient import TestClient
 from pg_idempotency import once
-from round_trip_support import BODY, django, engine_of, fastapi, flask, insert_and_commit, outline, wire  # noqa: F401
-from rules_support import fastapi_app, flask_app, in_transaction, send_to, until
+from round_trip_support import BODY, django, engine_of, fastapi, fastapi_application, flask, insert_and_commit, outline
+from rules_support import call_asgi, fastapi_app, flask_app, in_transaction, send_to, until
 from sqlalchemy import event, text
 from sqlalchemy.exc import DBAPIError
 from sqlalchemy.orm import Session
-
-# ruff: noqa: F811
 
 APPS = {
     "django": partial(django, driver="psycopg"),
@@ -246,3 +245,29 @@ def test_hooks_of_django_see_and_can_change_the_statements(wire):
             key = new_key()["Idempotency-Key"]
             assert once(connection, "ada", "orders:v1", key, {}, lambda _: 1).response == 1
         assert str(wire.take()).count("-- traced") == 2
+
+
+def test_django_rejects_a_key_that_libpq_would_cut_off(wire):
+    with APPS["django"](wire), pytest.raises(DataError, match="NUL"):
+        once(connection, "ada", "orders:v1", "cut\0off", {}, lambda _: 1)
+
+
+@pytest.mark.parametrize("driver", ["psycopg", "asyncpg"])
+def test_request_that_is_canceled_while_reserving_leaves_the_pool_usable(database, wire, driver):
+    key = new_key()
+    waiting = "SELECT FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid))"
+
+    async def main():
+        app, engine = fastapi_application(wire, driver, wait_timeout=60)
+        with database.transaction():
+            database.execute("LOCK idempotency.idempotency_record")
+            request = asyncio.create_task(call_asgi(app, key))
+            await asyncio.to_thread(until, lambda: database.execute(waiting).rowcount)
+            request.cancel()
+            await asyncio.wait([request])
+        assert request.cancelled() and engine.pool.checkedout() == 0
+        assert await call_asgi(app, key) == 201
+        await engine.dispose()
+
+    asyncio.run(main())
+    assert len(rows(database)) == 1

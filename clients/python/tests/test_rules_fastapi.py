@@ -10,6 +10,7 @@ from comparison import Entry, add, compare, engine, events, new_key, reason, row
 from fastapi import APIRouter, BackgroundTasks, Depends, FastAPI, Header, HTTPException, Request, Response
 from fastapi.middleware.gzip import GZipMiddleware
 from fastapi.responses import StreamingResponse
+from fastapi.testclient import TestClient
 from pg_idempotency.fastapi import Idempotency
 from rules_support import Redirect, call_asgi, fastapi_app, in_transaction, until
 from sqlalchemy import func, select, text
@@ -256,3 +257,26 @@ def test_client_that_disconnects_during_a_stream(database):
     messages = [{"type": "http.disconnect"}, {"type": "http.request"}]
     assert asyncio.run(call_asgi(application(handler, mode="transaction"), new_key(), receive=receive)) is None
     assert (engine.pool.checkedout(), rows(database)) == (0, [])
+
+
+def test_each_route_of_a_shared_dependency_is_checked_for_a_second_session(database):
+    def second(_session=Depends(closing, use_cache=False)):  # noqa: B008
+        return "ada"
+
+    def user():
+        return "ada"
+
+    app, protection = FastAPI(), Idempotency(session=closing, scope=lambda: "ada", unused_transaction="ignore")
+    protection.init_app(app)
+    router = APIRouter(dependencies=[protection()])
+    router.post("/fit", dependencies=[Depends(user)])(lambda: None)
+    router.post("/unfit", dependencies=[Depends(second)])(lambda: None)
+    app.include_router(router)
+    client = TestClient(app, raise_server_exceptions=False)
+
+    def statuses():
+        return [client.post(path, headers=new_key()).status_code for path in ("/fit", "/unfit")]
+
+    assert statuses() == statuses() == [200, 500]
+    app.dependency_overrides.update({user: second, second: user})
+    assert statuses() == [500, 200]

@@ -4,7 +4,7 @@ from contextlib import ExitStack, suppress
 from contextvars import ContextVar
 from functools import partial
 
-from sqlalchemy import Connection, Engine, Transaction, event
+from sqlalchemy import Connection, Engine, Transaction
 from sqlalchemy.exc import SQLAlchemyError
 from sqlalchemy.orm import Session, SessionTransaction, SessionTransactionOrigin
 
@@ -16,6 +16,7 @@ from ._reservation import AWAIT_DURABILITY, IN_FAILED_TRANSACTION, Reservation
 from ._round_trips.sqlalchemy import RequestConnection
 from ._route import Route
 from ._session_binding import Binding
+from ._session_events import listen
 from ._sql import Key, literal
 from .errors import ConfigurationError, UnavailableError, sqlstate
 from .http import Response
@@ -49,7 +50,6 @@ class SessionReservation(Reservation):
         self._binding: Binding | None = None
         self.callbacks: list[Callback] = []
         self.guard = SqlAlchemyGuard(session, session.get_transaction)
-        self.guard.yield_to_application = self._yield_to_application
         self._committed, self._token = Work(), object()
         self._held: Response | None = None
         self._unsaved: SessionTransaction | None = None
@@ -90,15 +90,15 @@ class SessionReservation(Reservation):
             return replay
         self._has_only_reserved = False
         self.guard.emulates_commits = self.owns_transaction
+        self.guard.yield_to_application = self._yield_to_application
         self.guard.attach(self.connection)
         if self._binding:
             self._binding.join()
         self.guard.is_used = False
         self.session.info[DEFERRED] = self._due = list[Callback]()
         self.cleanup.callback(self.session.info.pop, DEFERRED)
-        for name, listener in (("after_commit", self._note_commit), ("after_transaction_end", self._note_end)):
-            event.listen(self.session, name, listener)
-            self._listeners.callback(event.remove, self.session, name, listener)
+        listen(self.session, "after_commit", self._note_commit, self._listeners)
+        listen(self.session, "after_transaction_end", self._note_end, self._listeners)
         return None
 
     def note_exception(self) -> None:

@@ -6,14 +6,16 @@ This module therefore uses two private names of SessionTransaction, and fails if
 
 from contextlib import ExitStack, suppress
 from typing import Any
+from weakref import WeakMethod
 
-from sqlalchemy import Connection, Engine, Transaction, event, table, update
+from sqlalchemy import Connection, Engine, Transaction, table, update
 from sqlalchemy.orm import Session, SessionTransaction
 
 from ._drivers import JOINED
 from ._guard import unfit
 from ._guard.callback import replaced
 from ._guard.sqlalchemy import SEVERAL_ENGINES, SqlAlchemyGuard
+from ._session_events import listen
 
 _ANY_WRITE = update(table("pg_idempotency"))
 
@@ -44,8 +46,7 @@ class Binding:
         self.cleanup.enter_context(replaced(session, "join_transaction_mode", "create_savepoint"))
         session.info[JOINED] = True
         self.cleanup.callback(session.info.pop, JOINED)
-        event.listen(session, "after_transaction_create", self._redirect)
-        self.cleanup.callback(event.remove, session, "after_transaction_create", self._redirect)
+        listen(session, "after_transaction_create", self._redirect, self.cleanup)
         if current := session.get_transaction():
             entry = self.connection, self.connection.begin_nested(), True, False
             current._connections[self.connection] = current._connections[self.connection.engine] = entry
@@ -63,10 +64,12 @@ class Binding:
 
     def _redirect(self, _session: Session, transaction: Any) -> None:
         if transaction.parent is None:
-            find = transaction._connection_for_bind
+            # A reference to the transaction or to this object would be a cycle.
+            find: Any = WeakMethod(transaction._connection_for_bind)
+            connection, own_bind = self.connection, self.bind
 
             def connection_for_bind(bind: Engine | Connection, *arguments: object) -> object:
-                return find(self.connection if bind is self.bind else bind, *arguments)
+                return find()(connection if bind is own_bind else bind, *arguments)
 
             transaction._connection_for_bind = connection_for_bind
 

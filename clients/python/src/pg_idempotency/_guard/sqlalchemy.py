@@ -36,7 +36,7 @@ class SqlAlchemyGuard(Guard):
         self.fences_pool = False
         """Extends `is_fenced` to the other connections of the pool."""
         self.may_commit = self.has_committed = False
-        self.yield_to_application: Callable[[bool], bool] = lambda _is_rollback: False
+        self.yield_to_application: Callable[[bool], bool] = _never
         """Is asked before the application's rollback or second connection is rejected. True permits it."""
 
     def attach(self, connection: Connection) -> None:
@@ -47,7 +47,8 @@ class SqlAlchemyGuard(Guard):
             _by_session.setdefault(self.session, self)
 
     def detach(self) -> None:
-        self.is_watching = False
+        # Without a reference cycle, the request's objects need no garbage collection.
+        self.is_watching, self.yield_to_application = False, _never
         if self.connection and (guards := _by_connection.pop(self.connection, None)):
             if others := tuple(guard for guard in guards if guard is not self):
                 _by_connection[self.connection] = others
@@ -71,6 +72,10 @@ class SqlAlchemyGuard(Guard):
 
     def shares_pool(self, connection: Connection) -> bool:
         return self.connection is not None and connection.engine.pool is self.connection.engine.pool
+
+
+def _never(_is_rollback: bool) -> bool:
+    return False
 
 
 def _running() -> SqlAlchemyGuard | None:

@@ -7,7 +7,8 @@ listeners and handles its errors. COMMIT keeps its own round trip, because a "co
 from contextlib import suppress
 from typing import Any
 
-from sqlalchemy import Connection, Engine, event
+from sqlalchemy import Connection, Engine, event, text
+from sqlalchemy.sql.expression import ReleaseSavepointClause, SavepointClause
 
 from .._drivers import SqlAlchemy
 from .._guard import IDLE, IN_TRANSACTION, Guard
@@ -15,8 +16,10 @@ from .._sql import Call, Row
 from . import pipeline
 
 # SQLAlchemy's first savepoint on a connection. If it chooses another name, both statements are sent as usual.
-_SAVEPOINT = "SAVEPOINT sa_savepoint_1"
+_NAME = "sa_savepoint_1"
+_SAVEPOINT = f"SAVEPOINT {_NAME}"
 _RELEASE = f"RELEASE {_SAVEPOINT}"
+_CACHEABLE = {SavepointClause: text(_SAVEPOINT), ReleaseSavepointClause: text(_RELEASE)}
 _requests: dict[Connection, "RequestConnection"] = {}
 
 
@@ -75,6 +78,14 @@ class RequestConnection(SqlAlchemy):
             row: Row | None = self.connection.connection.dbapi_connection.run_async(lambda _: batch.run_async())
             return row
         return batch.run()
+
+
+@event.listens_for(Engine, "before_execute", retval=True)
+def _avoid_compiling(connection: Connection, clause: Any, many: object, values: object, _options: object) -> object:
+    """SQLAlchemy does not cache its savepoint statements, and compiling them takes a twentieth of a request's time."""
+    if type(clause) in _CACHEABLE and connection in _requests and clause.ident == _NAME:
+        clause = _CACHEABLE[type(clause)]
+    return clause, many, values
 
 
 @event.listens_for(Engine, "do_execute")

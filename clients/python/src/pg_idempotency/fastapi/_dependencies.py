@@ -15,6 +15,10 @@ from fastapi.exceptions import RequestValidationError
 from .._guard import unfit
 from ..errors import ConfigurationError
 
+# By the id() of a route's dependencies, which are not hashable. The entry keeps them alive, so the id() is not reused.
+Inspected = dict[int, tuple[Dependant, bool]]
+_MAX_INSPECTED = 4096
+
 
 class Dependencies:
     """`own` is the function of the calling dependency."""
@@ -33,7 +37,18 @@ class Dependencies:
         if any(map(self._errors, order[:position])):
             raise RequestValidationError([error for each in order for error in self._errors(each)])
 
-    def check_single_session(self, session: object) -> None:
+    def inspect(self, session: object, known: Inspected) -> bool:
+        """Calls `_check_single_session` and returns `_have_exit_code`, once for each route without overrides."""
+        route = self._route_dependant()
+        if not self.overrides and id(route) in known:
+            return known[id(route)][1]
+        self._check_single_session(session)
+        have_exit_code = self._have_exit_code(session)
+        if not self.overrides and len(known) < _MAX_INSPECTED:
+            known[id(route)] = route, have_exit_code
+        return have_exit_code
+
+    def _check_single_session(self, session: object) -> None:
         """Rejects a second session for the handler or a later dependency, whose work would commit without the key."""
         own = next(each for each in self._walk(self._tree) if each.call is self.own)
         shared = {_cache_key(child) for child in own.dependencies if child.call == session}
@@ -49,7 +64,7 @@ class Dependencies:
                     )
             is_later = is_later or any(child.call is self.own for child in children)
 
-    def have_exit_code(self, session: object) -> bool:
+    def _have_exit_code(self, session: object) -> bool:
         """Whether a dependency may write to the session after its `yield`.
 
         If this misses a commit, the response still waits for it whenever the session has uncommitted writes.
@@ -67,13 +82,17 @@ class Dependencies:
 
     @cached_property
     def _tree(self) -> Dependant:
+        tree = self._route_dependant()
+        if not any(each.call is self.own for each in self._walk(tree)):
+            raise ConfigurationError("this version of FastAPI is not supported; upgrade pg-idempotency")
+        return tree
+
+    def _route_dependant(self) -> Dependant:
         """Includes the dependencies of enclosing routers. Older releases of FastAPI copy those into the route."""
         route = self.request.scope["route"]
         if hasattr(routing, "iter_route_contexts") or hasattr(routing, "_IncludedRouter"):
             included = routing._get_scope_effective_route_context(self.request.scope)
             route = included if included and included.original_route is route else route
-        if not any(each.call is self.own for each in self._walk(route.dependant)):
-            raise ConfigurationError("this version of FastAPI is not supported; upgrade pg-idempotency")
         return cast(Dependant, route.dependant)
 
     def _walk(self, dependant: Dependant) -> Iterator[Dependant]:

@@ -7,7 +7,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 import anyio
-from fastapi import HTTPException, Request
+from fastapi import BackgroundTasks, HTTPException, Request
 from fastapi.exceptions import RequestValidationError
 from starlette.exceptions import HTTPException as StarletteException
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
@@ -49,8 +49,9 @@ class Exchange:
         """A complete response that waits for the application's dependencies to exit."""
         self.timeout = anyio.CancelScope()
         self.is_canceled, self.lock = False, threading.Lock()
-        self.expects_work: Callable[[], bool] = lambda: False
-        """Whether the response should wait for the exit code of dependencies."""
+        self.tasks: BackgroundTasks | None = None
+        self.has_exit_code = False
+        """Whether a dependency may write after its `yield`, so that the response should wait for it."""
 
     @staticmethod
     def of(request: Request) -> "Exchange":
@@ -184,7 +185,9 @@ class Exchange:
         response = http.Response(self.head["status"], headers, bytes(self.body))
         # The session's dependency decides whether uncommitted writes would have survived without a key.
         keeps = reservation.route.keep_committed_writes and response.status >= 400
-        expects_work = not reservation.raised and (keeps or self.expects_work())
+        # Background tasks precede the exit code, and should not run before the commit unless they must.
+        tasks = self.tasks
+        expects_work = not reservation.raised and (keeps or (self.has_exit_code and not (tasks and tasks.tasks)))
         await self._finish(partial(reservation.finish, response, expects_work=expects_work))
         self.held = response
         if not reservation.is_open:

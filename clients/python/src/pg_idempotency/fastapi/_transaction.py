@@ -15,7 +15,7 @@ from .._guard import unfit
 from .._route import Route
 from .._session import SessionReservation
 from ..errors import ConfigurationError
-from ._dependencies import Dependencies
+from ._dependencies import Dependencies, Inspected
 from ._exchange import Exchange, HoldResponses, Replayed
 from ._request import fingerprint, header, sent_key
 
@@ -29,6 +29,7 @@ def init_app(app: FastAPI) -> None:
 def dependency(route: Route, get_session: Callable[..., object], scope: Callable[..., object]) -> params.Depends:
     # Threads that wait for a connection must not occupy those that the connections' handlers need.
     connecting = anyio.CapacityLimiter(40)
+    inspected: Inspected = {}
 
     async def idempotent(
         request: Request,
@@ -44,10 +45,8 @@ def dependency(route: Route, get_session: Callable[..., object], scope: Callable
         dependencies = Dependencies(request, idempotent)
         try:
             if reservation := _prepare(route, request, owner, sent, session):
-                dependencies.check_single_session(get_session)
-                if route.mode:
-                    # Background tasks precede the exit code, and should not run before the commit unless they must.
-                    exchange.expects_work = lambda: not tasks.tasks and dependencies.have_exit_code(get_session)
+                has_exit_code = dependencies.inspect(get_session, inspected)
+                exchange.tasks, exchange.has_exit_code = tasks, has_exit_code and bool(route.mode)
                 identity = await fingerprint(request, route.max_request_bytes)
                 begin = partial(reservation.begin, identity, header(request, "accept-encoding"))
                 if replay := await exchange.run(begin, connecting):
