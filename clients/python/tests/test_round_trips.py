@@ -193,11 +193,13 @@ def test_each_transaction_of_the_session_ends_as_without_a_key(database, wire, a
         with suppress(DBAPIError):
             add(session, "aborted")
         session.commit()
+        continued.append(True)
 
+    continued = []
     for each, status in (handler, 201), (read_only_first, 201), (aborted_first, 500):
         with APPS[app](wire, handler=each) as send:
             assert send(new_key()).status_code == status
-    assert rows(database) == ["kept", "second"]
+    assert rows(database) == ["kept", "second"] and not continued
 
 
 def test_begin_has_the_characteristics_of_the_engine(wire):
