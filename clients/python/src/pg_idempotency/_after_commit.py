@@ -21,8 +21,8 @@ _PENDING = "pg_idempotency.pending"
 def after_commit(session: object, callback: Callback) -> None:
     """Runs `callback()` once the session's next commit has reached the database, with or without a key.
 
-    Call this before `commit()`. A rollback discards the callback. Its exceptions are logged, because the work has
-    committed. With an AsyncSession, it may be asynchronous.
+    Call this before `commit()`. The callback never runs after a rollback or on a replay. Its exceptions are logged,
+    because the work has committed. With an AsyncSession, it may be asynchronous.
     """
     check_callback(callback)
     target = current_session(session)

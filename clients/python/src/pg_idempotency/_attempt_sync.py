@@ -48,13 +48,20 @@ def attempt(
 ) -> Outcome:
     """Commits an attempt, calls the provider through `fn`, and stores its result, a JSON value or a `Result`.
 
-    `record(connection, response)` runs in the transaction that completes the attempt, but not for a refusal.
-    The lease, in seconds, is renewed while `fn` runs. An exception from `fn` is raised again and leaves the
-    attempt unsettled, unless it is `NotPerformedError`.
+    `record(connection, response)` runs in the transaction that completes the attempt, but not for a refusal. An
+    exception from `fn` is raised again and leaves the attempt unsettled, unless it is `NotPerformedError`.
 
-    Raises `InTransactionError`, `InProgressError` or `OutcomeUnknownError` without calling `fn`.
-    If the connection is lost during the call, a SQLAlchemy or Django connection completes the attempt on a new one.
-    `ResponseNotStoredError` has the provider's `response` if that fails, or if the response is not JSON.
+    The lease, in seconds, is renewed while `fn` runs. If you pass a psycopg or asyncpg connection, the renewals use it,
+    so `fn` must not. `wait_timeout` is how many seconds to wait for a transaction that holds the key; None uses the
+    database's setting.
+
+    Commit immediately before the call; with SQLAlchemy, even reading an attribute of the current user can begin a
+    transaction. With Django's ATOMIC_REQUESTS, decorate the view with `transaction.non_atomic_requests`.
+
+    Raises `InTransactionError`, `InProgressError`, `OutcomeUnknownError` or `RequestMismatchError` without calling
+    `fn`. If a SQLAlchemy or Django connection is lost during the call, the attempt is completed on a new one, unless
+    `fn` has left a transaction open. `record` then runs without the old connection's session settings. If that fails,
+    or the response is not JSON, `ResponseNotStoredError` has the provider's `response`.
     """
     check_callback(fn)
     check_callback(record)

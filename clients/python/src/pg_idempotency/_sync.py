@@ -36,11 +36,23 @@ def once(
 ) -> Outcome:
     """Runs `fn(connection)` once per key and stores its result, a JSON value or a `Result`.
 
-    `commit=True` commits, together with earlier work in an open transaction, and `commit=False` leaves that to the
-    caller. By default, it commits unless a transaction is already open, as it may be after any query.
-    An exception rolls back the work and frees the key. `ConfigurationError` does so if `fn` ends the transaction, or
-    writes on a second connection of the same pool.
-    `wait_timeout` is in seconds; None uses the database's setting.
+    An exception rolls back the work and frees the key. `commit` chooses who commits:
+
+    - True commits, together with earlier work in an open transaction. Inside a block such as `with atomic()` or `with
+      session.begin()`, it raises `InTransactionError` instead of running `fn`.
+    - False uses a savepoint. Commit before you send the response.
+    - None is like False if a transaction is open, and otherwise like True. With psycopg and SQLAlchemy, any earlier
+      query opens one.
+
+    `wait_timeout` is how many seconds to wait for a concurrent call with the same key before `InProgressError`; None
+    uses the database's setting. Raises `RequestMismatchError` if the key was used for a different `request`.
+
+    In `fn`, `atomic()`, `connection.transaction()`, `begin_nested()` and `session.begin()` become savepoints, and
+    `session.commit()` only flushes. If `fn` ends the transaction, as with COMMIT or `session.rollback()`, writes on a
+    second connection of the same pool, or does anything else that transaction mode rejects in a route, its later
+    statements fail and the call raises an error. With a psycopg or asyncpg connection, these checks do not see a second
+    connection, psycopg's COPY, named cursors, cursors of an explicitly chosen class, or cursors and prepared statements
+    that were created before the call.
     """
     database, record = driver(connection).require_postgresql(), Key(schema, scope, operation, key)
     with database.transaction(commit):
@@ -65,7 +77,7 @@ def consume(
 ) -> bool:
     """Runs `fn(connection)` for the first delivery of a message. Returns False for a duplicate.
 
-    `commit` is as in `once`. Acknowledge the message only after the commit.
+    `commit`, `wait_timeout` and the rules for `fn` are as in `once`. Acknowledge the message only after the commit.
     """
     database = driver(connection).require_postgresql()
     with database.transaction(commit):
@@ -98,7 +110,11 @@ def set_retention(
     commit: bool | None = None,
     schema: str = DEFAULT_SCHEMA,
 ) -> None:
-    """Sets how long the operation's records are kept; None keeps them indefinitely. `commit` is as in `once`."""
+    """Sets how long the operation's records are kept; None keeps them indefinitely. `commit` is as in `once`.
+
+    Call it in a migration, as the owner of the tables. It also works with `alembic upgrade --sql`, and does nothing on
+    other databases.
+    """
     if is_offline(connection):
         _print(connection, retention(schema, operation, duration).inline())
     elif (database := driver(connection)).is_postgresql():
