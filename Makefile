@@ -27,7 +27,7 @@ BENCH = $(if $(SECONDS),--seconds '$(SECONDS)') $(if $(ROUNDS),--rounds '$(ROUND
 
 WHICH = $(if $(PG_CONFIG),--pg-config '$(PG_CONFIG)',$(if $(PG),--pg '$(PG)'))
 
-.PHONY: help demo generate test clients shell bench stress all package install uninstall installcheck deb image clean
+.PHONY: help demo docs generate test clients shell bench stress all package install uninstall installcheck deb image clean
 
 all: package
 
@@ -40,6 +40,7 @@ help:
 	@echo 'make image          build the container images with Docker, Podman or Buildah; PG=15|16|17|18|19'
 	@echo 'make installcheck   run regression tests on the running server at PGHOST and PGPORT'
 	@echo 'make demo           run a demonstration on a temporary server'
+	@echo 'make docs           build the manual as a site in target/site/html; needs no Rust or server'
 	@echo 'make generate       write the derived files: the SQL edition and the update script'
 	@echo 'make test           run the quick tests; TIER=long runs the rest; PG=15|16|17|18|19|all, ONLY=pattern'
 	@echo 'make clients        test drivers in ten languages, installing any missing languages'
@@ -50,6 +51,9 @@ help:
 
 demo:
 	@scripts/demo.sh $(WHICH)
+
+docs:
+	@scripts/docs.sh
 
 generate:
 	@python3 -B scripts/generate
