@@ -1,11 +1,14 @@
-# Builds the Debian packages, the images and the client packages of a tag, and attaches them to a draft release.
-# Nothing is published to a registry.
+# Tests a tag and builds its files. If all of that succeeds, attaches the files to a draft release, and publishes to each
+# destination that a maintainer has enabled. CONTRIBUTING.md describes the set-up.
+# The jobs that have credentials build nothing, so that no dependency's code runs in them.
 name: release
 on:
   push:
     tags: ["v*"]
 permissions:
   contents: read
+env:
+  REPOSITORY_URL: ${{ github.server_url }}/${{ github.repository }}
 defaults:
   run:
     # Naming the shell enables pipefail.
@@ -17,12 +20,25 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - name: Check that the tag matches the version
+        run: python3 scripts/release/metadata.py "$GITHUB_REF_NAME" "$REPOSITORY_URL"
+      - name: Report the destinations that are not enabled
+        env:
+          PUBLISH_PGXN: ${{ vars.PUBLISH_PGXN == 'true' }}
+          PUBLISH_PYPI: ${{ vars.PUBLISH_PYPI == 'true' }}
+          PUBLISH_NPM: ${{ vars.PUBLISH_NPM == 'true' }}
+          PUBLISH_CRATES: ${{ vars.PUBLISH_CRATES == 'true' }}
+          PUBLISH_IMAGES: ${{ vars.PUBLISH_IMAGES == 'true' }}
+          PUBLISH_SITE: ${{ vars.PUBLISH_SITE == 'true' }}
         run: |
-          version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)
-          if [ "$GITHUB_REF_NAME" != "v$version" ]; then
-            echo "::error::The tag is $GITHUB_REF_NAME, but Cargo.toml has version $version."
-            exit 1
-          fi
+          for name in "${!PUBLISH_@}"; do
+            if [ "${!name}" != true ]; then
+              echo "::notice::The job ${name,,} is skipped until the repository variable $name is true. See CONTRIBUTING.md."
+            fi
+          done
+  test:
+    needs: version
+    uses: ./.github/workflows/test.yml
+
   deb:
     needs: version
     strategy:
@@ -46,7 +62,7 @@ jobs:
       - run: make deb PG_CONFIG="/usr/lib/postgresql/$PG/bin/pg_config"
       - uses: actions/upload-artifact@v4
         with:
-          name: deb-${{ matrix.pg }}-${{ matrix.machine }}
+          name: release-deb-${{ matrix.pg }}-${{ matrix.machine }}
           path: target/deb/*.deb
           if-no-files-found: error
   images:
@@ -70,48 +86,65 @@ jobs:
           cat tests/image/{create,debit}.sql |
             docker exec --interactive server psql -U postgres -X -q -A -t -v ON_ERROR_STOP=1 |
             diff tests/image/debit.out -
-      - name: Save the images
+      - name: Label and save the images
         run: |
           mkdir dist
           tag=${GITHUB_REF_NAME#v}-pg$PG
           names=(idempotency)
           if [ "$PG" -ge 18 ]; then names+=(idempotency-extension); fi
           for name in "${names[@]}"; do
+            docker build --tag "$name:$tag" --label "org.opencontainers.image.source=$REPOSITORY_URL" \
+              --label "org.opencontainers.image.revision=$GITHUB_SHA" \
+              --label "org.opencontainers.image.version=${GITHUB_REF_NAME#v}" - <<<"FROM $name:$tag"
             docker save "$name:$tag" | gzip >"dist/$name-$tag-$(dpkg --print-architecture).image.tar.gz"
           done
       - uses: actions/upload-artifact@v4
         with:
-          name: images-${{ matrix.pg }}-${{ matrix.machine }}
+          name: release-images-${{ matrix.pg }}-${{ matrix.machine }}
           path: dist
           if-no-files-found: error
-  clients:
+  packages:
     needs: version
+    strategy:
+      matrix:
+        package: [python, typescript, rust, pgxn]
     runs-on: ubuntu-24.04
     timeout-minutes: 20
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-node@v4
+        if: matrix.package == 'typescript'
         with:
-          node-version: 20
-      - name: Python
-        run: pipx run --spec build==1.3.0 pyproject-build --outdir dist clients/python
-      - name: TypeScript
-        working-directory: clients/typescript
-        run: |
-          npm install --ignore-scripts --no-audit --no-fund
-          npm pack --pack-destination ../../dist
-      - name: Rust
+          node-version: 24
+      - name: Compile the crate as crates.io will receive it
+        if: matrix.package == 'rust'
         run: |
           rustup default 1.95
-          cargo package --manifest-path clients/rust/Cargo.toml --target-dir target
-          cp target/package/*.crate dist
+          cargo publish --dry-run --locked --all-features --manifest-path clients/rust/Cargo.toml
+      - run: scripts/release/package.sh ${{ matrix.package }} "$GITHUB_REF_NAME" "$REPOSITORY_URL"
       - uses: actions/upload-artifact@v4
         with:
-          name: clients
-          path: dist
+          name: release-${{ matrix.package }}
+          path: target/dist/${{ matrix.package }}
           if-no-files-found: error
+  site:
+    needs: version
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 24
+      - run: make docs
+      - uses: actions/upload-pages-artifact@v3
+        with:
+          path: target/site/html
+          retention-days: 30
+
+  # Every publishing job needs this one, and therefore the tests and all builds.
   release:
-    needs: [deb, images, clients]
+    needs: [test, deb, images, packages, site]
     runs-on: ubuntu-24.04
     timeout-minutes: 20
     permissions:
@@ -119,6 +152,7 @@ jobs:
     steps:
       - uses: actions/download-artifact@v4
         with:
+          pattern: release-*
           path: dist
           merge-multiple: true
       - name: Create the draft release
@@ -130,3 +164,127 @@ jobs:
           sha256sum -- * >../SHA256SUMS
           gh release create "$GITHUB_REF_NAME" --draft --verify-tag --title "$GITHUB_REF_NAME" \
             --notes 'See CHANGELOG.md for the changes.' ./* ../SHA256SUMS
+
+  publish_pgxn:
+    needs: release
+    if: vars.PUBLISH_PGXN == 'true'
+    runs-on: ubuntu-24.04
+    # PGXN's own tools. PGXN has no trusted publishing.
+    container: pgxn/pgxn-tools
+    timeout-minutes: 10
+    environment: pgxn
+    permissions: {}
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          name: release-pgxn
+      - name: Validate META.json
+        run: |
+          unzip -j "idempotency-${GITHUB_REF_NAME#v}.zip" "idempotency-${GITHUB_REF_NAME#v}/META.json"
+          pgxn validate-meta META.json
+      - run: pgxn-release "idempotency-${GITHUB_REF_NAME#v}.zip"
+        env:
+          PGXN_USERNAME: ${{ secrets.PGXN_USERNAME }}
+          PGXN_PASSWORD: ${{ secrets.PGXN_PASSWORD }}
+  publish_pypi:
+    needs: release
+    if: vars.PUBLISH_PYPI == 'true'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    environment: pypi
+    permissions:
+      id-token: write
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          name: release-python
+          path: dist
+      - uses: pypa/gh-action-pypi-publish@release/v1
+  publish_npm:
+    needs: release
+    if: vars.PUBLISH_NPM == 'true'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    environment: npm
+    permissions:
+      id-token: write
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          name: release-typescript
+      - uses: actions/setup-node@v4
+        with:
+          # Includes npm 11.5.1 or later, which trusted publishing needs. It adds the provenance statement by itself.
+          node-version: ">=24.5 <25"
+          registry-url: https://registry.npmjs.org
+      - run: npm publish --ignore-scripts ./*.tgz
+  publish_crates:
+    needs: release
+    if: vars.PUBLISH_CRATES == 'true'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    environment: crates-io
+    permissions:
+      contents: read
+      id-token: write
+    steps:
+      # Cargo cannot upload an existing archive, so it packs the same files again.
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: python3 scripts/release/metadata.py "$GITHUB_REF_NAME" "$REPOSITORY_URL"
+      - run: rustup default 1.95
+      - uses: rust-lang/crates-io-auth-action@v1
+        id: auth
+      - run: cargo publish --locked --no-verify --allow-dirty --manifest-path clients/rust/Cargo.toml
+        env:
+          CARGO_REGISTRY_TOKEN: ${{ steps.auth.outputs.token }}
+  publish_images:
+    needs: release
+    if: vars.PUBLISH_IMAGES == 'true'
+    strategy:
+      fail-fast: false
+      matrix:
+        pg: ["15", "16", "17", "18", "19"]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    environment: ghcr
+    permissions:
+      packages: write
+    env:
+      PG: ${{ matrix.pg }}
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          pattern: release-images-${{ matrix.pg }}-*
+          merge-multiple: true
+      - run: docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
+        env:
+          TOKEN: ${{ github.token }}
+      - name: Push both architectures under one tag
+        run: |
+          tag=${GITHUB_REF_NAME#v}-pg$PG
+          for file in *-amd64.image.tar.gz; do
+            name=${file%"-$tag"-*}
+            image=ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/$name:$tag
+            for architecture in amd64 arm64; do
+              docker load --input "$name-$tag-$architecture.image.tar.gz"
+              docker tag "$name:$tag" "$image-$architecture"
+              docker push "$image-$architecture"
+            done
+            docker buildx imagetools create --tag "$image" "$image-amd64" "$image-arm64"
+          done
+  publish_site:
+    needs: release
+    if: vars.PUBLISH_SITE == 'true'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    environment:
+      name: github-pages
+      url: ${{ steps.deploy.outputs.page_url }}
+    permissions:
+      pages: write
+      id-token: write
+    steps:
+      - uses: actions/deploy-pages@v4
+        id: deploy
