@@ -35,6 +35,9 @@ ERROR = re.compile(r"(?:ERROR|FATAL):  ([0-9A-Z]{5}):")
 # The front page and the others, the reference apart, which is looked up and not read.
 LONGEST_FRONT_PAGE = 250
 LONGEST_PAGE = 400
+# The words of docs/, code included, apart from the references.
+MOST_WORDS = 34_000
+REFERENCES = ("reference", "http-reference", "api-python", "api-typescript")
 # The arguments of a function that has more stand in a table, each under its name.
 MOST_ARGUMENTS = 12
 
@@ -209,7 +212,7 @@ def first_missing(shown: list[str], printed: list[str]) -> str:
 
 
 def check_links(root: Path) -> Iterator[str]:
-    others = [*sorted((root / ".github").glob("*.md")), root / "CHANGELOG.md"]
+    others = [*sorted((root / ".github").glob("*.md")), root / "CHANGELOG.md", root / "tests" / "README.md"]
     pages = {page.path.resolve(): page for page in [*manual(root), *(read(path) for path in others if path.exists())]}
     for path, page in pages.items():
         where = path.relative_to(root.resolve())
@@ -226,6 +229,10 @@ def check_links(root: Path) -> Iterator[str]:
         longest = {"readme": LONGEST_FRONT_PAGE, "reference": None}.get(page.name, LONGEST_PAGE)
         if longest and page.length > longest:
             yield f"{page.path.relative_to(root)}: {page.length} lines, and {longest} are the limit"
+    counted = [path for path in (root / "docs").glob("*.md") if path.stem not in REFERENCES]
+    words = sum(len(path.read_text(encoding="utf-8").split()) for path in counted)
+    if words > MOST_WORDS:
+        yield f"docs: {words} words outside the references, and {MOST_WORDS} are the limit"
 
 
 def reasons(root: Path) -> set[str]:

@@ -64,6 +64,29 @@ quick_start_tools() {
     python3 -c 'import ensurepip' 2>/dev/null || install_packages python3-venv
 }
 
+# ---- site: 'make docs', and its result in a browser ----------------------------------------------
+
+tier_site_files() { if [ "$MAJOR" = "${VERSIONS[0]}" ]; then say site; fi; }
+tier_site() {
+    if ! have_node; then
+        skipped site "Node.js 20 or later and npm are required"
+    elif run_test build "$ROOT/scripts/docs.sh"; then
+        run_test browser site_browser || true
+    fi
+}
+site_browser() (
+    have "${CHROMIUM:-chromium}" || install_packages chromium
+    # A copy, because Node looks for node_modules only in parent directories.
+    cp "$ROOT/tests/docs/site.test.js" "$TARGET/site" && cd "$TARGET/site" &&
+        CHROMIUM=$(command -v "${CHROMIUM:-chromium}") ROOT=$ROOT timeout -k 10 "${TEST_TIMEOUT:-900}" \
+            node --test --test-reporter spec site.test.js 3>&-
+)
+
+# ---- release: the files that the release workflow publishes --------------------------------------
+
+tier_release_files() { if [ "$MAJOR" = "${VERSIONS[0]}" ]; then say release; fi; }
+tier_release() { run_test release bash "$ROOT/tests/release/packages.sh" || true; }
+
 # ---- demo: the transcript of 'make demo' checks itself -------------------------------------------
 
 tier_demo_files() { say demo; }

@@ -1,0 +1,116 @@
+/* global document, innerWidth, location */
+// Checks the built site in headless Chromium. The tier 'site' runs it in target/site, and sets CHROMIUM and ROOT.
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import { readFile } from 'node:fs/promises';
+import { createServer } from 'node:http';
+import { extname, join } from 'node:path';
+import { after, test } from 'node:test';
+import { chromium } from 'playwright-core';
+
+const TYPES = { '.css': 'text/css', '.html': 'text/html', '.js': 'text/javascript', '.svg': 'image/svg+xml' };
+// Hosts serve a project's site below a path, where absolute links break.
+const PREFIX = '/project/';
+
+const server = createServer(async (request, response) => {
+  const path = decodeURIComponent(new URL(request.url, base).pathname);
+  const body = path.startsWith(PREFIX) && (await readFile(join('html', path.slice(PREFIX.length))).catch(() => false));
+  const headers = { 'content-type': TYPES[extname(path)] ?? 'text/plain', 'cache-control': 'max-age=3600' };
+  response.writeHead(body ? 200 : 404, headers).end(body || '');
+}).listen(0, '127.0.0.1');
+await once(server, 'listening');
+const base = `http://127.0.0.1:${server.address().port}${PREFIX}`;
+
+const browser = await chromium.launch({
+  executablePath: process.env.CHROMIUM,
+  // A request for another host is reported, but never leaves the machine.
+  args: ['--disable-gpu', '--no-proxy-server', '--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1'],
+});
+after(() => browser.close().finally(() => server.close()));
+
+/** Opens a tab. After the test, asserts that it had no error and requested nothing outside the site. */
+async function openTab(t, width) {
+  const page = await browser.newPage({ viewport: { width, height: 800 } });
+  const problems = [];
+  page.setDefaultTimeout(120_000);
+  page.on('request', (request) => request.url().startsWith(base) || problems.push(`${request.url()} is requested`));
+  page.on('response', (response) => response.ok() || problems.push(`${response.url()} is missing`));
+  page.on('pageerror', (error) => problems.push(`${page.url()}: ${error.message}`));
+  t.after(async () => {
+    await page.close();
+    assert.deepEqual(problems, []);
+  });
+  return page;
+}
+
+const read = (path) => readFileSync(join(process.env.ROOT, path), 'utf8');
+
+test('every page loads only files of the site, has no broken link, and fits a phone', async (t) => {
+  const page = await openTab(t, 360);
+  const names = readdirSync('html', { recursive: true }).filter((name) => /^[^_].*\.html$/.test(name));
+  assert.ok(names.includes('reference.html'));
+  const tooWide = [];
+  const links = new Set();
+  for (const name of names) {
+    await page.goto(base + name);
+    const { overflow, targets } = await page.evaluate(() => ({
+      // The theme clips what leaves the article, so the document's own width would not show it.
+      overflow: [...document.querySelectorAll('html, article')].some(
+        (element) => element.getBoundingClientRect().left + element.scrollWidth > innerWidth,
+      ),
+      targets: [...document.links].filter((link) => link.origin === location.origin).map((link) => link.pathname),
+    }));
+    if (overflow) tooWide.push(name);
+    for (const target of targets) links.add(decodeURIComponent(target));
+  }
+  assert.deepEqual(tooWide, []);
+  assert.deepEqual([...links].filter((path) => !existsSync(join('html', path.replace(PREFIX, '')))), []);
+});
+
+test('every mermaid block becomes a diagram', async (t) => {
+  const page = await openTab(t, 1280);
+  let total = 0;
+  for (const name of readdirSync(join(process.env.ROOT, 'docs')).filter((each) => each.endsWith('.md'))) {
+    const blocks = read(`docs/${name}`).match(/^```mermaid$/gm)?.length;
+    if (!blocks) continue;
+    await page.goto(base + name.replace(/md$/, 'html'));
+    await page.locator('.diagram > svg').nth(blocks - 1).waitFor();
+    total += blocks;
+  }
+  assert.ok(total > 0);
+});
+
+for (const [query, result] of [
+  ['debit_once', 'reference.html#debit-once'],
+  ['set_retention', 'python/pg_idempotency.html#pg_idempotency.set_retention'],
+  ['transactionalPool', 'typescript/index.html#ts-index-transactionalpool'],
+]) {
+  test(`the search finds ${query}`, async (t) => {
+    const page = await openTab(t, 1280);
+    await page.goto(`${base}index.html`);
+    await page.getByPlaceholder('Search').fill(query);
+    await page.keyboard.press('Enter');
+    await page.getByText('Search finished').waitFor();
+    const found = await page.locator('ul.search > li > a').evaluateAll((links) => links.map((link) => link.href));
+    assert.ok(found.slice(0, 5).includes(base + result), found.join('\n'));
+  });
+}
+
+test("a heading has GitHub's anchor", async (t) => {
+  const page = await openTab(t, 1280);
+  await page.goto(`${base}reference.html#debit_once`);
+  assert.equal(await page.locator(':target').count(), 1);
+});
+
+test('the references cover the public modules', () => {
+  for (const entry of Object.keys(JSON.parse(read('clients/typescript/package.json')).exports)) {
+    if (entry !== './package.json') assert.ok(existsSync(`html/typescript/${entry.slice(2) || 'index'}.html`), entry);
+  }
+  for (const file of readdirSync(join(process.env.ROOT, 'clients/python/src/pg_idempotency'))) {
+    const module = file.match(/^([a-z_]+)(\.py)?$/)?.[1];
+    // The main module exports the errors, and 'management' has a Django command.
+    if (!module || /^(_.*|errors|management)$/.test(module)) continue;
+    assert.ok(existsSync(`html/python/pg_idempotency.${module}.html`), module);
+  }
+});
