@@ -1,9 +1,9 @@
 // The driver interface, and its implementation for node-postgres.
-import type { ClientBase, Pool, QueryResult } from 'pg';
+import type { ClientBase, Pool } from 'pg';
 import { connect, guard, isInTransaction, isPool, type Query, type Row } from './connection.js';
 import { exclusive } from './exclusive.js';
 import type { Call } from './sql.js';
-import type { Step } from './transaction/batch.js';
+import type { Step, StepResult } from './transaction/batch.js';
 import { callbackTransaction, supervise } from './transaction/callback.js';
 import type { SharedTransaction } from './transaction/shared.js';
 
@@ -71,7 +71,7 @@ async function transact<T>(database: Pool | ClientBase, work: Work<T>, first?: C
 /** A replay does not wait for its COMMIT. The connection is free only when `transaction.queue` has resolved. */
 async function inTransaction<T>(transaction: SharedTransaction, work: Work<T>, first?: Call): Promise<T> {
   let isCommitted = false;
-  async function commitAfter(steps: Step[]): Promise<QueryResult[]> {
+  async function commitAfter(steps: Step[]): Promise<StepResult[]> {
     const results = await transaction.sendAll([...steps, { text: 'COMMIT' }]);
     isCommitted = true;
     return results;
@@ -96,7 +96,7 @@ async function inTransaction<T>(transaction: SharedTransaction, work: Work<T>, f
 async function begin(transaction: SharedTransaction, first?: Call): Promise<Row | undefined> {
   if (!first) return void (await transaction.send('BEGIN'));
   try {
-    return (await transaction.sendAll([{ text: 'BEGIN' }, first.step()]))[1].rows[0] as Row;
+    return (await transaction.sendAll([{ text: 'BEGIN' }, first.step()]))[1].rows[0];
   } catch (error) {
     throw first.translate(error);
   }

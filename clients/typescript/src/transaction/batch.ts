@@ -1,28 +1,26 @@
 // Sends several statements with bound values in one round trip, through node-postgres's Submittable interface.
 // They share one Sync message, so after an error the server skips the rest.
-import type { ClientBase, Connection, QueryResult } from 'pg';
+import type { ClientBase, Connection, FieldDef } from 'pg';
+import type { Row } from '../connection.js';
 
 export interface Step {
   text: string;
+  /** Only a statement with values, even none, gets the columns of its rows. */
   values?: (string | null)[];
 }
 
-/** `completed` is the number of statements that the server has confirmed. */
-export interface Progress {
-  completed: number;
+/** In a batch, every column is a string, a boolean or null. */
+export interface StepResult {
+  command: string;
+  rows: Row[];
 }
 
-type Callback = (error: unknown, results?: QueryResult | QueryResult[]) => void;
+type Callback = (error: unknown, result?: unknown) => void;
 
 /** The class `pg.Query`. */
-type Query = new (
-  text: string,
-  callback: Callback,
-) => {
-  text: string;
-  submit(connection: Connection): unknown;
-  handleCommandComplete(message: unknown, connection: Connection): void;
-};
+type Query = new (text: string, callback: Callback) => { text: string; submit(connection: Connection): unknown };
+
+const BOOLEAN_OID = 16;
 
 /** Marks a batch for every copy of the package in the process. */
 export const BATCH = Symbol.for('pg-idempotency.v1.batch');
@@ -31,37 +29,57 @@ export const BATCH = Symbol.for('pg-idempotency.v1.batch');
 const define = (Base: Query) =>
   class Batch extends Base {
     readonly [BATCH] = true;
+    /** The unnamed statement. OpenTelemetry replaces a query that has no name with a copy, to add its comment. */
+    readonly name = '';
     isSent = false;
     isCancelled = false;
     // Private, so that a wrapper that logs the query does not log the values.
     readonly #steps: Step[];
-    readonly #progress: Progress;
+    readonly #results: StepResult[];
+    #fields: FieldDef[] = [];
+    #rows: Row[] = [];
 
-    /** A wrapper of `query` sees the first statement's text. If it replaces that, only its replacement is sent. */
-    constructor(steps: Step[], progress: Progress, callback: Callback) {
+    /** A wrapper of `query` sees the first statement's text. */
+    constructor(steps: Step[], results: StepResult[], callback: Callback) {
       super(steps[0].text, callback);
       this.#steps = steps;
-      this.#progress = progress;
+      this.#results = results;
     }
 
     submit(connection: Connection): unknown {
       if (this.isCancelled) return new Error('the statements were sent separately');
-      if (!this.text.includes(this.#steps[0].text)) return super.submit(connection);
       this.isSent = true;
+      // A test library may have replaced BEGIN with SAVEPOINT. It must then see COMMIT too.
+      if (this.#steps[0].text === 'BEGIN' && !this.text.includes('BEGIN')) return super.submit(connection);
       connection.stream.cork?.();
       for (const { text, values } of this.#steps) {
         connection.parse({ name: '', text, types: [] }, true);
         connection.bind({ values }, true);
-        connection.describe({ type: 'P' }, true);
+        if (values) connection.describe({ type: 'P' }, true);
         connection.execute(null, true);
       }
       connection.sync();
       connection.stream.uncork?.();
     }
 
-    handleCommandComplete(message: unknown, connection: Connection): void {
-      if (this.isSent) this.#progress.completed++;
-      super.handleCommandComplete(message, connection);
+    // The driver's result objects would be the most expensive part of a batch.
+    handleRowDescription({ fields }: { fields: FieldDef[] }): void {
+      this.#fields = fields;
+    }
+
+    handleDataRow({ fields: values }: { fields: (string | null)[] }): void {
+      const row: Row = {};
+      this.#fields.forEach(({ name, dataTypeID }, index) => {
+        const value = values[index];
+        row[name] = dataTypeID === BOOLEAN_OID && value !== null ? value === 't' : value;
+      });
+      this.#rows.push(row);
+    }
+
+    handleCommandComplete({ text }: { text: string }): void {
+      this.#results.push({ command: text.split(' ', 1)[0], rows: this.#rows });
+      this.#fields = [];
+      this.#rows = [];
     }
   };
 
@@ -78,27 +96,28 @@ export const isText = ({ values = [] }: Step): boolean =>
   values.every((value) => value === null || typeof value === 'string');
 
 /**
- * Passes at least two statements to `query`, the method of a client that `acceptsBatches`, and returns the results of
- * those that ran. A wrapper of `query` may not pass the batch on; then at most the first statement has run.
+ * Passes the statements to `query`, the method of a client that `acceptsBatches`, and adds each result to `results` when
+ * the server confirms it. A wrapper of `query` may not pass the batch on; then at most the first statement has run.
  */
 export function sendBatch(
   client: ClientBase,
   query: (batch: never) => unknown,
   steps: Step[],
-  progress: Progress,
-): Promise<QueryResult[]> {
+  results: StepResult[],
+): Promise<void> {
   const base = queryClass(client)!;
   if (!classes.has(base)) classes.set(base, define(base));
   return new Promise((resolve, reject) => {
     const cancelUnlessSent = (result?: unknown) => {
-      if (batch.isSent) return;
+      if (batch.isSent || batch.isCancelled) return;
       batch.isCancelled = true;
-      resolve((result as QueryResult | undefined)?.command ? [result as QueryResult] : []);
+      if ((result as StepResult | undefined)?.command) results.push(result as StepResult);
+      resolve();
     };
-    const batch = new (classes.get(base)!)(steps, progress, (error, results) => {
-      if (!batch.isSent) cancelUnlessSent(results);
+    const batch = new (classes.get(base)!)(steps, results, (error, result) => {
+      if (!batch.isSent) cancelUnlessSent(result);
       else if (error) reject(error);
-      else resolve(results as QueryResult[]);
+      else resolve();
     });
     // The driver returns the batch. A wrapper that expects a promise instead may fail, although the batch is running.
     try {

@@ -1,7 +1,7 @@
 // Applies the rules of a shared transaction to the callbacks of `once`, `consume` and `attempt`.
-import type { ClientBase, Pool, QueryResult } from 'pg';
+import type { ClientBase, Pool } from 'pg';
 import { isPool, type Query, type Row } from '../connection.js';
-import type { Step } from './batch.js';
+import type { Step, StepResult } from './batch.js';
 import { prepareWatching, watched } from './bypass.js';
 import { sharedClient } from './client.js';
 import { tolerate } from './late.js';
@@ -21,7 +21,7 @@ export const callbackTransaction = (client: ClientBase, pool?: Pool): SharedTran
 export async function supervise<T>(
   transaction: SharedTransaction,
   work: (tx: ClientBase, query: Query, last: Query) => Promise<T>,
-  commitAfter?: (steps: Step[]) => Promise<QueryResult[]>,
+  commitAfter?: (steps: Step[]) => Promise<StepResult[]>,
 ): Promise<T> {
   const { client, blocks } = transaction;
   const tx = sharedClient(transaction, 'callback');
@@ -44,7 +44,7 @@ export async function supervise<T>(
   }
   const last: Query = async (text, values) => {
     if (!commitAfter) return query(text, values);
-    if (!transaction.isRunningQuery) return (await commitAfter(await seal({ text, values })))[0].rows as Row[];
+    if (!transaction.isRunningQuery) return (await commitAfter(await seal({ text, values })))[0].rows;
     // The statement's own round trip gives the code that awaits a running query the time to send its next one.
     const rows = await query(text, values);
     await commitAfter(await seal());

@@ -46,8 +46,10 @@ export const isInRequest = (database: object): boolean =>
 export function requestPool(pool: Pool, transaction?: RequestTransaction): Pool {
   // A library that is set up for one request must not close the application's pool or leave listeners on it.
   const skip = () => view;
+  const { query, connect } = poolMethods(pool, () => transaction);
   const view: Pool = override(pool, {
-    ...poolMethods(pool, () => transaction),
+    query,
+    connect,
     [TRANSACTION]: transaction,
     on: skip,
     once: skip,

@@ -1,10 +1,10 @@
 // The transaction of one HTTP request: how it begins, waits for the handler, and ends.
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import type { Pool, PoolClient, QueryResult } from 'pg';
+import type { Pool, PoolClient } from 'pg';
 import { IN_FAILED_TRANSACTION, isConnectionError, sqlstate } from '../classify.js';
 import { ignore, type Row } from '../connection.js';
 import type { Log } from '../warn.js';
-import type { Progress, Step } from './batch.js';
+import type { Step, StepResult } from './batch.js';
 import { SharedTransaction } from './shared.js';
 
 /** How long a failed request lets the handler finish its queries before it closes the connection. */
@@ -41,7 +41,7 @@ export class RequestTransaction extends SharedTransaction<PoolClient> {
   declare readonly pool: Pool;
   private readonly keepsWrites: boolean;
   /** Set once `commitAfter` has sent COMMIT. */
-  private commit?: Promise<QueryResult[]>;
+  private commit?: Promise<StepResult[]>;
 
   constructor(pool: Pool, client: PoolClient, { keepCommittedWrites, usesContext }: TransactionSettings, log: Log) {
     const options = { savepoint: 'pg_idempotency_handler', isolate: keepCommittedWrites, autocommits: usesContext };
@@ -60,7 +60,7 @@ export class RequestTransaction extends SharedTransaction<PoolClient> {
     // This savepoint is never released, so it keeps the transaction ID that the handler's first write assigns to it.
     if (this.keepsWrites) all.push({ text: 'SAVEPOINT pg_idempotency_writes' });
     if (this.sendsBatches) all.push({ text: this.blocks.firstSavepoint() });
-    return (await this.sendAll(all))[steps.length - 1].rows[0] as Row;
+    return (await this.sendAll(all))[steps.length - 1].rows[0];
   }
 
   /**
@@ -68,19 +68,19 @@ export class RequestTransaction extends SharedTransaction<PoolClient> {
    * server has rejected one of the statements, so that nothing was committed.
    */
   async commitAfter(steps: Step[]): Promise<void> {
-    const progress = { completed: 0 };
-    const commit = this.sendCommit(steps, progress);
+    const confirmed: StepResult[] = [];
+    const commit = this.sendCommit(steps, confirmed);
     try {
       await commit;
     } catch (error) {
       // After a timeout or a lost connection, which a pooler reports with a SQLSTATE, the COMMIT may have run.
-      if (progress.completed < steps.length && sqlstate(error) && !isConnectionError(error)) throw error;
+      if (confirmed.length < steps.length && sqlstate(error) && !isConnectionError(error)) throw error;
     }
     this.commit = commit;
   }
 
-  private sendCommit(steps: Step[], progress?: Progress): Promise<QueryResult[]> {
-    return this.sendAll([...steps, ...this.blocks.settings.beforeCommit(), { text: 'COMMIT' }], progress);
+  private sendCommit(steps: Step[], results?: StepResult[]): Promise<StepResult[]> {
+    return this.sendAll([...steps, ...this.blocks.settings.beforeCommit(), { text: 'COMMIT' }], results);
   }
 
   /**

@@ -5,7 +5,7 @@ import { IN_FAILED_TRANSACTION, sqlstate, translate } from '../classify.js';
 import { ignore, queryError } from '../connection.js';
 import { ResponseNotStoredError, UnfinishedError } from '../errors.js';
 import type { Log } from '../warn.js';
-import { acceptsBatches, isText, type Progress, sendBatch, type Step } from './batch.js';
+import { acceptsBatches, isText, sendBatch, type Step, type StepResult } from './batch.js';
 import { type BlockOptions, Blocks, type Connection } from './blocks.js';
 import { unwatched } from './bypass.js';
 import { ENDED, tolerate } from './late.js';
@@ -138,19 +138,19 @@ export class SharedTransaction<Client extends ClientBase = ClientBase> implement
 
   /**
    * Runs the package's statements until one fails, in one round trip if the client allows it. The first call must begin
-   * with BEGIN: it finds out whether the client does, and may then repeat that statement.
+   * with BEGIN: it finds out whether the client does, and may then repeat that statement. After an error, `results`
+   * has the statements that the server has confirmed.
    */
-  async sendAll(steps: Step[], progress: Progress = { completed: 0 }): Promise<QueryResult[]> {
-    let results: QueryResult[] = [];
+  async sendAll(steps: Step[], results: StepResult[] = []): Promise<StepResult[]> {
     if (steps.length > 1 && (this.sendsBatches &&= steps.every(isText))) {
       try {
-        results = await unwatched(() => sendBatch(this.client, this.clientQuery, steps, progress));
+        await unwatched(() => sendBatch(this.client, this.clientQuery, steps, results));
       } catch (error) {
         throw this.noteError(error);
       }
       this.sendsBatches = results.length === steps.length;
     }
-    while ((progress.completed = results.length) < steps.length) {
+    while (results.length < steps.length) {
       const { text, values } = steps[results.length];
       results.push(await this.send(text, values));
     }

@@ -28,7 +28,13 @@ const CLIENTS = {
     }),
     true,
   ],
-  'a wrapper that copies the query': [
+  'a wrapper that copies a query without a name, as OpenTelemetry does': [
+    wrapping((query, config, values) =>
+      query(config.text && config.name === undefined ? { ...config } : config, values),
+    ),
+    true,
+  ],
+  'a wrapper that copies every query': [
     wrapping((query, config, values) => query(config.text ? { ...config } : config, values)),
     false,
   ],

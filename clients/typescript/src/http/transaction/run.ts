@@ -131,6 +131,7 @@ export class Run {
     const { transaction, settings } = this;
     // A function that returns no promise may be waiting for a slow callback, which earlier releases let finish.
     if (this.settled || this.idleTimer || !(wasAsync || settings.isStrict)) return;
+    if (!transaction.isOpen) return; // It has responded and finished its queries.
     let { activity } = transaction;
     let ticks = 0;
     this.idleTimer = setInterval(() => {
