@@ -2,22 +2,27 @@
 //! rejected.
 //!
 //! The store has two access paths: `heap` calls the table access method where that is provably equivalent to SQL, and
-//! `spi` runs prepared statements everywhere else.
+//! `spi` runs prepared statements everywhere else. Neither uses the other: `records`, `accounts` and `attempts` try
+//! direct access, and fall back to SQL if it declines.
 
+pub mod access_path;
+mod accounts;
+mod attempts;
 pub mod contracts;
 pub mod counters;
 pub mod grants;
 #[allow(unsafe_code)]
 mod heap;
+mod holder;
 pub mod installation;
 pub mod late_commit;
 pub mod layout;
 mod plans;
+mod records;
+mod rows;
 mod shards;
 mod spi;
 mod statements;
-
-pub use heap::access_path;
 
 use crate::error::Result;
 use crate::identity::{Identity, RecordTable};
@@ -46,6 +51,10 @@ pub struct Store<'a> {
     xmins: RefCell<Vec<u32>>,
     /// False if the call only inspects records, and so need not wait for a shard move on Citus.
     may_write: bool,
+    /// The record table that the call uses.
+    table: Option<RecordTable>,
+    /// Whether the call's key had no index entry at the last lookup.
+    is_free: Cell<bool>,
     heap: HeapAccess<'a>,
 }
 
@@ -64,19 +73,22 @@ impl<'a> Store<'a> {
         let installation = Installation::of(function)?;
         installation.account()?;
         Ok(Store {
-            heap: HeapAccess::none(&installation),
+            heap: HeapAccess::disabled(&installation, memory),
             installation,
             memory,
             row_security: OnceCell::new(),
             has_waited: Cell::new(false),
             xmins: RefCell::default(),
             may_write: true,
+            table: None,
+            is_free: Cell::new(false),
         })
     }
 
     /// Enables direct access to a record table, if the table is eligible.
     pub fn on(mut self, table: RecordTable) -> Result<Self> {
-        self.heap = HeapAccess::to(&self.installation, table)?;
+        self.table = Some(table);
+        access_path::set_last(self.heap.enable(table)?);
         Ok(self)
     }
 
@@ -85,6 +97,12 @@ impl<'a> Store<'a> {
     pub fn for_inspection(mut self) -> Self {
         self.may_write = false;
         self
+    }
+
+    /// Closes the tables that this call has kept open. This releases the lock on the index of any table that was opened
+    /// only for reading.
+    pub fn close(&self) {
+        self.heap.close();
     }
 
     pub fn installation(&self) -> &Installation {

@@ -2,7 +2,6 @@
 //! access must match.
 
 mod attempts;
-mod holder;
 mod messages;
 mod positions;
 mod purge;
@@ -12,26 +11,15 @@ use crate::balance::Direction;
 use crate::error::{Error, Result};
 use crate::identity::{Identity, Operation, RecordTable};
 use crate::pg::errors::{self, RaisedError};
-use crate::pg::probe::Holder;
 use crate::pg::spi::{self, StatementRun};
-use crate::pg::{citus, locks, roles, transaction, waiting};
+use crate::pg::{citus, locks, roles, waiting};
 use crate::record::{self, Record, RecordResult, RecordState};
 use crate::store::installation::TableRef;
 use crate::store::layout::{self, Layout};
 use crate::store::plans::{self, RunAs};
 use crate::store::statements::Action;
-use crate::store::{late_commit, Deadline, NewRecord, Store};
+use crate::store::{late_commit, rows, Deadline, NewRecord, Store};
 use crate::value::{ColumnType, Row, Value};
-
-/// Decodes a row into a record.
-pub fn read<'a>(layout: &Layout, row: &[Value<'a>]) -> Result<Record<'a>> {
-    record::read(layout.table, row).ok_or(UNREADABLE)
-}
-
-const UNREADABLE: Error = Error::WrongState {
-    detail: "The record was modified outside the extension.",
-    hint: "Run verify_idempotency(), and restore the record.",
-};
 
 impl<'a> Store<'a> {
     /// Removes the last column of a lookup's row, which is `xmin`, and remembers it for the durability wait. Returns
@@ -178,23 +166,7 @@ impl<'a> Store<'a> {
         )
     }
 
-    /// Whether the primary key index proves that the key has no record, so that the SELECT can be skipped. Always false
-    /// above READ COMMITTED, where the transaction's snapshot may still see a deleted record.
-    fn is_free(&self, identity: Identity<'a>) -> Result<bool> {
-        Ok(!transaction::has_one_snapshot()
-            // An `ExecutorCheckPerms_hook` must see every read, so the statement cannot be skipped.
-            && !roles::has_permission_hook()
-            && self.heap.is_plain(&self.installation, identity.table())
-            && self.holder(identity)? == Holder::Nobody
-            // `holder` has locked the table, so its definition cannot change after this check.
-            && self.installation.is_current())
-    }
-
     pub(super) fn find_by_sql(&self, identity: Identity<'a>) -> Result<Option<Record<'a>>> {
-        self.heap.is_free.set(self.is_free(identity)?);
-        if self.heap.is_free.get() {
-            return Ok(None);
-        }
         let layout = layout::of(identity.table());
         let kinds = layout.read().map(|column| column.kind);
         let kinds: Vec<ColumnType> = kinds.chain([ColumnType::Bigint]).collect();
@@ -203,27 +175,8 @@ impl<'a> Store<'a> {
         let row = locks::without_index_locks(relation.oid, || {
             self.on_record(Action::Find(layout.table), layout, key.values(), &kinds)
         })?;
-        row.map(|row| read(layout, self.without_xmin(&row)))
+        row.map(|row| rows::read(layout.table, self.without_xmin(&row)))
             .transpose()
-    }
-
-    pub(super) fn wait_until_settled(
-        &self,
-        identity: Identity<'a>,
-        deadline: Deadline,
-    ) -> Result<bool> {
-        match self.settled(identity, deadline)? {
-            None => {
-                Self::too_long(identity.operation());
-                Ok(false)
-            }
-            // A record exists that the lookup did not see, so it was committed after the transaction's snapshot was
-            // taken.
-            Some(Holder::Settled) if transaction::has_one_snapshot() => {
-                Err(Error::SerializationFailure)
-            }
-            Some(_) => Ok(true),
-        }
     }
 
     pub(super) fn reserve_by_sql(&self, new: &NewRecord<'_, 'a>) -> Result<Option<i64>> {
@@ -243,7 +196,7 @@ impl<'a> Store<'a> {
             }
             None => insert(),
         };
-        if !new.deadline.is_bounded() && !self.heap.is_free.take() {
+        if !new.deadline.is_bounded() && !self.is_free.take() {
             self.count_wait_for(new.identity)?;
         }
         let operation = new.identity.operation();
@@ -296,7 +249,7 @@ impl<'a> Store<'a> {
     }
 
     pub(super) fn balance_by_sql(&self, account_id: i64) -> Result<Option<i64>> {
-        if let Some(table) = self.heap.table {
+        if let Some(table) = self.table {
             // Lock order: the record table, then `account`.
             locks::lock_for_reading(self.installation.record_table(table)?.oid);
         }

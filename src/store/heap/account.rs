@@ -2,11 +2,12 @@
 
 use crate::balance::Direction;
 use crate::error::Result;
-use crate::pg::{locks, roles, transaction};
+use crate::identity::RecordTable;
+use crate::pg::{roles, transaction};
 use crate::store::heap::eligibility::TableState;
 use crate::store::heap::relation::{Handle, OpenTable};
 use crate::store::heap::write::{self, UpdateResult};
-use crate::store::Store;
+use crate::store::heap::{Direct, HeapAccess};
 use crate::value::Value;
 use pgrx::pg_sys::{self, ItemPointerData, TupleTableSlot};
 
@@ -18,16 +19,17 @@ pub struct SeenAccount {
     balance: i64,
 }
 
-impl Store<'_> {
-    /// Reads an account. Returns `None` if the call must use SQL, and `Some(None)` if the account does not exist. Takes
-    /// only a read lock on `account`, because both access paths must lock the record table before they lock `account`
-    /// for writing.
-    fn read_account(&self, account_id: i64) -> Option<Option<SeenAccount>> {
-        let open = self.open_account(pg_sys::AccessShareLock)?;
+impl HeapAccess<'_> {
+    /// Reads an account, which is `None` if it does not exist. Takes only a read lock on `account`, because both access
+    /// paths must lock the record table before they lock `account` for writing.
+    fn read_account(&self, account_id: i64) -> Direct<Option<SeenAccount>> {
+        let Some(open) = self.open_account(pg_sys::AccessShareLock) else {
+            return Direct::Declined;
+        };
         let seen = self.fetch_account(&open, account_id);
-        self.heap.account.set(Some(open.handle));
-        self.heap.seen.set(seen);
-        Some(seen)
+        self.account.set(Some(open.handle));
+        self.seen.set(seen);
+        Direct::Done(seen)
     }
 
     fn fetch_account(&self, open: &OpenTable<'_>, account_id: i64) -> Option<SeenAccount> {
@@ -66,48 +68,31 @@ impl Store<'_> {
     pub(super) fn has_seen(&self, account_id: i64) -> bool {
         let is_it =
             |seen: Option<SeenAccount>| seen.is_some_and(|seen| seen.account_id == account_id);
-        is_it(self.heap.seen.get()) || is_it(self.read_account(account_id).flatten())
+        is_it(self.seen.get())
+            || matches!(self.read_account(account_id), Direct::Done(seen) if is_it(seen))
     }
 
-    /// Predicts the balance after a debit or credit from the visible row, without waiting for concurrent updates.
-    /// Returns `None` if no prediction is possible, as for a missing account or an insufficient balance.
-    pub fn predict(
-        &self,
-        account_id: i64,
-        amount: i64,
-        direction: Direction,
-    ) -> Result<Option<i64>> {
-        // Lock order: the record table, then `account`.
-        let table = self.heap.table;
-        let balance = match table.and_then(|t| self.open_record(t, pg_sys::RowExclusiveLock)) {
-            Some(open) => {
-                self.heap.record.set(Some(open.handle));
-                self.read_account(account_id)
-                    .flatten()
-                    .map(|seen| seen.balance)
-            }
-            None => self.balance_for_prediction(account_id)?,
-        };
-        balance.map_or(Ok(None), |balance| direction.apply(balance, amount))
-    }
-
-    /// Reads the balance for [`Store::predict`] when the call uses SQL. Returns `None` if the record table or `account`
-    /// was altered, because an added trigger, constraint or index would see the predicted response, which can be wrong.
-    /// The read itself can use direct access, because the final response comes from the balance that the UPDATE
-    /// returns.
-    fn balance_for_prediction(&self, account_id: i64) -> Result<Option<i64>> {
-        let Some(table) = self.heap.table else {
-            return Ok(None);
-        };
-        let installation = self.installation();
-        let account = installation.account()?.oid;
-        // Lock order: the record table, then `account`.
-        locks::lock_for_writing(installation.record_table(table)?.oid);
-        locks::lock_for_reading(account);
-        if !installation.is_current() || !self.heap.are_as_installed(installation, table)? {
-            return Ok(None);
+    /// The account's balance, or `None` if the account does not exist.
+    pub fn balance(&self, account_id: i64) -> Direct<Option<i64>> {
+        match self.read_account(account_id) {
+            Direct::Done(seen) => Direct::Done(seen.map(|seen| seen.balance)),
+            Direct::Declined => Direct::Declined,
         }
-        match self.heap.states.account(installation)? {
+    }
+
+    /// Locks a record table for writing, and keeps it open for the insert that follows.
+    pub fn lock_for_writing(&self, table: RecordTable) -> Direct<()> {
+        let Some(open) = self.open_record(table, pg_sys::RowExclusiveLock) else {
+            return Direct::Declined;
+        };
+        self.record.set(Some(open.handle));
+        Direct::Done(())
+    }
+
+    /// Like [`HeapAccess::balance`], but also for a call that writes with SQL. The caller must have locked `account`.
+    pub fn peek_balance(&self, account_id: i64) -> Result<Direct<Option<i64>>> {
+        let account = self.installation.account()?.oid;
+        Ok(match self.states.account(&self.installation)? {
             // Read directly only if no `ExecutorCheckPerms_hook` is installed, because such a hook must see every read.
             TableState::AsInstalled(columns) if !roles::has_permission_hook() => {
                 let handle = Handle::open(account, pg_sys::AccessShareLock, None)
@@ -115,18 +100,10 @@ impl Store<'_> {
                 let seen = handle.and_then(|handle| {
                     self.fetch_account(&OpenTable { handle, columns }, account_id)
                 });
-                Ok(seen.map(|seen| seen.balance))
+                Direct::Done(seen.map(|seen| seen.balance))
             }
-            _ => self.balance_by_sql(account_id),
-        }
-    }
-
-    /// The account's balance, if the account exists and the caller may see it.
-    pub fn balance(&self, account_id: i64) -> Result<Option<i64>> {
-        match self.read_account(account_id) {
-            Some(seen) => Ok(seen.map(|seen| seen.balance)),
-            None => self.balance_by_sql(account_id),
-        }
+            _ => Direct::Declined,
+        })
     }
 
     /// Debits or credits an account, waiting for its row lock. Returns the new balance, or `None` if no row was
@@ -136,28 +113,27 @@ impl Store<'_> {
         account_id: i64,
         amount: i64,
         direction: Direction,
-    ) -> Result<Option<i64>> {
-        // A direct update needs the TID of a visible row, so fall back to SQL if none was found.
+    ) -> Result<Direct<Option<i64>>> {
+        // A direct update needs the TID of a visible row.
         if !self.has_seen(account_id) {
-            return self.move_balance_by_sql(account_id, amount, direction);
+            return Ok(Direct::Declined);
         }
         transaction::prevent_if_read_only(c"UPDATE");
         let Some(open) = self.open_account(pg_sys::RowExclusiveLock) else {
-            return self.move_balance_by_sql(account_id, amount, direction);
+            return Ok(Direct::Declined);
         };
         let seen = self
-            .heap
             .seen
             .take()
             .or_else(|| self.fetch_account(&open, account_id));
         let Some(mut seen) = seen else {
-            self.heap.account.set(Some(open.handle));
-            return Ok(None);
+            self.account.set(Some(open.handle));
+            return Ok(Direct::Done(None));
         };
         let (key, balance) = (open.columns.key[0], open.columns.read[0].0);
         let result = loop {
             let Some(after) = direction.apply(seen.balance, amount)? else {
-                break Ok(None);
+                break None;
             };
             let new = [
                 (key, Value::Bigint(account_id)),
@@ -168,7 +144,7 @@ impl Store<'_> {
             let update =
                 unsafe { write::update(&open, &mut seen.tid, core::ptr::null_mut(), &new) };
             match update {
-                UpdateResult::Done => break Ok(Some(after)),
+                UpdateResult::Done => break Some(after),
                 UpdateResult::ConcurrentlyUpdated(lock) => {
                     let latest = write::lock_latest(&open, &seen.tid, lock, |slot| {
                         // SAFETY: the slot holds a row of this table.
@@ -179,24 +155,19 @@ impl Store<'_> {
                     });
                     match latest.flatten() {
                         Some(latest) => seen = latest,
-                        None => break Ok(None),
+                        None => break None,
                     }
                 }
-                UpdateResult::Deleted => break Ok(None),
-                UpdateResult::Unsupported => {
-                    drop(open);
-                    return self.move_balance_by_sql(account_id, amount, direction);
-                }
+                UpdateResult::Deleted => break None,
+                UpdateResult::Unsupported => return Ok(Direct::Declined),
             }
         };
-        self.heap.account.set(Some(open.handle));
-        result
+        self.account.set(Some(open.handle));
+        Ok(Direct::Done(result))
     }
 
-    /// Whether row security on `account` applies to the caller.
-    pub fn row_security_applies(&self) -> bool {
-        // Skip the check if this call accesses `account` directly, which is possible only if the table has no row
-        // security.
-        (self.heap.given_up.get() || !self.heap.is_over_account()) && self.has_row_security()
+    /// Whether this call accesses `account` directly.
+    pub fn has_account(&self) -> bool {
+        self.is_over_account && !self.given_up.get()
     }
 }

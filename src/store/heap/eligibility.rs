@@ -12,6 +12,7 @@ use crate::identity::RecordTable;
 use crate::pg::catalog::{CatalogTable, Part};
 use crate::pg::{locks, roles, setting, syscache};
 use crate::record;
+use crate::settings;
 use crate::store::installation::{Installation, TableRef};
 use crate::store::layout::{
     self, Layout, ACCOUNT_COLUMNS, HISTORY, LAYOUTS, SECRET, SECRET_COLUMN,
@@ -23,6 +24,25 @@ use core::ffi::CStr;
 use pgrx::pg_sys::{self, Oid};
 use std::ffi::CString;
 use std::rc::Rc;
+
+/// Returns the reason why this session cannot use direct access at all, or `None` if nothing in the session prevents
+/// it.
+pub fn obstacle() -> Option<&'static str> {
+    // SAFETY: reads a backend-local variable.
+    unsafe {
+        if settings::table_access_is_spi() {
+            Some("idempotency.table_access is spi")
+        } else if pg_sys::XactIsoLevel != pg_sys::XACT_READ_COMMITTED as i32 {
+            Some("the isolation level is not READ COMMITTED")
+        } else if roles::has_permission_hook() {
+            Some("another module checks the permissions of statements")
+        } else if settings::has_pg_readonly() {
+            Some("module pg_readonly is loaded, and checks only SQL statements")
+        } else {
+            None
+        }
+    }
+}
 
 /// The attribute numbers of a table's columns, grouped and ordered as in its [`Layout`].
 #[derive(Debug, Default, PartialEq, Eq)]

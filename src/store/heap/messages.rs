@@ -1,28 +1,25 @@
 //! Direct access for message batches. The table is opened once, and messages are processed in ID order.
 
-use crate::error::Result;
 use crate::identity::{Identity, RecordTable};
+use crate::pg::durability;
 use crate::pg::memory::allocator;
-use crate::pg::{durability, transaction};
-use crate::record::{Record, RecordResult};
+use crate::record::RecordResult;
 use crate::store::heap::relation::IndexLookup;
-use crate::store::heap::write;
-use crate::store::{layout, spi, NewMessages, NewRecord, Store};
-use crate::value::Text;
+use crate::store::heap::{write, Direct, HeapAccess};
+use crate::store::{late_commit, NewMessages, NewRecord};
+use crate::value::{Row, Text};
 use pgrx::pg_sys;
 
-impl<'a> Store<'a> {
-    /// Looks up the record of each message ID, in order; an element is `None` if there is no record. Uses the same kind
-    /// of snapshot as [`Store::find`].
+impl<'a> HeapAccess<'a> {
+    /// Reads the row and the `xmin` of each message ID's record, in order.
     pub fn find_many(
         &self,
         subscriber: Text<'a>,
         message_ids: &[Text<'a>],
-    ) -> Result<Vec<Option<Record<'a>>>> {
+    ) -> Direct<Vec<IndexLookup<(Row<'a>, u32)>>> {
         let Some(open) = self.open_record(RecordTable::Accepted, pg_sys::AccessShareLock) else {
-            return self.find_many_by_sql(subscriber, message_ids);
+            return Direct::Declined;
         };
-        let layout = layout::of(RecordTable::Accepted);
         let key = |&message_id: &Text<'a>| {
             let identity = Identity::Accepted {
                 subscriber,
@@ -33,36 +30,33 @@ impl<'a> Store<'a> {
         let keys = allocator::collect(message_ids.iter().map(key));
         // SAFETY: the slot holds a row of this table.
         let found = open.fetch_many(&keys, |slot| unsafe {
-            self.note_xmin(durability::xmin(slot));
-            open.read(self.memory, slot)
+            (open.read(self.memory, slot), durability::xmin(slot))
         });
-        let mut are_free = self.heap.are_free.borrow_mut();
+        let mut are_free = self.are_free.borrow_mut();
         *are_free = allocator::with_capacity(message_ids.len());
-        let mut results = allocator::with_capacity(message_ids.len());
-        for (message_id, found) in message_ids.iter().zip(found) {
+        for (message_id, found) in message_ids.iter().zip(&found) {
             if matches!(found, IndexLookup::NoEntry) {
                 are_free.push(message_id.bytes());
             }
-            let record = found.row().map(|row| spi::read(layout, &row));
-            results.push(record.transpose()?);
         }
         // Keep the table open only if some message has no record, so that an insert follows. Otherwise the
         // application's effect may run next, and DDL in the effect would fail on an open table.
-        if results.iter().any(Option::is_none) {
-            self.heap.record.set(Some(open.handle));
+        if found
+            .iter()
+            .any(|found| !matches!(found, IndexLookup::Row(_)))
+        {
+            self.record.set(Some(open.handle));
         }
-        Ok(results)
+        Direct::Done(found)
     }
 
-    /// Inserts the records of several messages, and returns whether each was inserted. If the deadline is bounded,
-    /// stops after the first conflict, so the result can have fewer elements than the batch.
-    pub fn reserve_many(&self, new: &NewMessages<'_, 'a>) -> Result<Vec<bool>> {
-        transaction::prevent_if_read_only(c"INSERT");
+    /// Inserts the records of several messages, and returns whether each was inserted.
+    pub fn reserve_many(&self, new: &NewMessages<'_, 'a>) -> Direct<Vec<bool>> {
         let Some(open) = self.open_record(RecordTable::Accepted, pg_sys::RowExclusiveLock) else {
-            return self.reserve_many_by_sql(new);
+            return Direct::Declined;
         };
         // `are_free` and `new.messages` are both sorted by message ID, so they can be merged in one pass.
-        let mut are_free = self.heap.are_free.take().into_iter().peekable();
+        let mut are_free = self.are_free.take().into_iter().peekable();
         let mut results = allocator::with_capacity(new.messages.len());
         for message in new.messages {
             let record = NewRecord {
@@ -75,7 +69,7 @@ impl<'a> Store<'a> {
                 moved_account: None,
                 deadline: new.deadline,
             };
-            let row = open.columns.of_new(&record, self.now());
+            let row = open.columns.of_new(&record, late_commit::now());
             let inserted = if new.deadline.is_bounded() {
                 write::insert_at_once(&open, &row)
             } else {
@@ -92,6 +86,6 @@ impl<'a> Store<'a> {
             }
         }
         self.release(RecordTable::Accepted, open);
-        Ok(results)
+        Direct::Done(results)
     }
 }

@@ -1,18 +1,17 @@
 //! The SQL access path for attempts. The functions ending in `_by_sql` are documented with their callers in
-//! `heap/attempts.rs`.
+//! `store/attempts.rs`.
 
 use crate::error::{Error, Result};
 use crate::identity::{Identity, RecordTable};
 use crate::pg::memory::allocator;
 use crate::pg::spi::{self, StatementRun};
-use crate::pg::{arrays, extension, locks, roles, setting, transaction, waiting};
-use crate::record::{self, AttemptDetails, AttemptRecord, HistoryEntry, RecordResult};
-use crate::store::heap::access_path;
+use crate::pg::{arrays, extension, locks, roles, transaction};
+use crate::record::{self, AttemptRecord, HistoryEntry, RecordResult};
 use crate::store::installation::TableRef;
 use crate::store::layout::{self, Layout};
 use crate::store::plans::{self, RunAs};
 use crate::store::statements::{Action, OnAttempts};
-use crate::store::{late_commit, Deadline, NewRecord, StaleAttemptQuery, Store};
+use crate::store::{access_path, late_commit, Deadline, NewRecord, StaleAttemptQuery, Store};
 use crate::value::{ColumnType, Row, Value};
 use pgrx::pg_sys::ACL_SELECT;
 use std::collections::HashSet;
@@ -82,22 +81,10 @@ impl<'a> Store<'a> {
         rows.first().map(|row| self.read_attempt(row)).transpose()
     }
 
-    /// Converts an attempt's details to the values of the record's attempt columns.
-    pub(in crate::store) fn attempt_values(&self, details: &AttemptDetails<'a>) -> Row<'a> {
-        let token = details.token.map(|token| self.memory().uuid(token));
-        record::attempt_columns(details, token)
-    }
-
     /// The types of the columns that [`AttemptRecord::read`] decodes.
     fn attempt_types() -> Vec<ColumnType> {
         let types = Self::layout().read_attempt().map(|column| column.kind);
         types.chain([ColumnType::Bigint]).collect()
-    }
-
-    pub(in crate::store) fn read_attempt(&self, row: &[Value<'a>]) -> Result<AttemptRecord<'a>> {
-        let found = AttemptRecord::read(row).ok_or(super::UNREADABLE)?;
-        self.note_xmin(found.xmin);
-        Ok(found)
     }
 
     pub(in crate::store) fn find_attempt_by_sql(
@@ -105,12 +92,6 @@ impl<'a> Store<'a> {
         identity: Identity<'a>,
     ) -> Result<Option<AttemptRecord<'a>>> {
         self.look_up(identity, Self::on_attempts)
-    }
-
-    /// Waits for a transaction that is inserting or changing the record. Returns false if the deadline passes; the
-    /// caller must then raise an error, unless the wait ran in a subtransaction.
-    pub fn wait_for_change(&self, identity: Identity<'a>, deadline: Deadline) -> Result<bool> {
-        Ok(self.settled(identity, deadline)?.is_some())
     }
 
     /// Fails with 40001 if the transaction's snapshot shows an outdated record, which is possible above READ
@@ -131,7 +112,7 @@ impl<'a> Store<'a> {
     pub(in crate::store) fn reserve_attempt_by_sql(
         &self,
         new: &NewRecord<'_, 'a>,
-        details: &AttemptDetails<'a>,
+        attempt: &[Value<'a>],
     ) -> Result<Option<i64>> {
         let layout = Self::layout();
         let relation = self.installation().record_table(layout.table)?;
@@ -139,7 +120,7 @@ impl<'a> Store<'a> {
             new.identity.key().values(),
             &record::request_columns(layout.table, new.request),
             &record::result_columns(layout.table, new.result),
-            &self.attempt_values(details),
+            attempt,
         ]
         .concat();
         let time = [ColumnType::Timestamp];
@@ -158,7 +139,7 @@ impl<'a> Store<'a> {
         identity: Identity<'a>,
         found: &AttemptRecord<'a>,
         result: &RecordResult<'a>,
-        details: &AttemptDetails<'a>,
+        attempt: &[Value<'a>],
     ) -> Result<bool> {
         late_commit::note_write();
         let layout = Self::layout();
@@ -171,7 +152,7 @@ impl<'a> Store<'a> {
             ],
             &self.attempt_values(&found.details),
             &record::result_columns(layout.table, result),
-            &self.attempt_values(details),
+            attempt,
         ]
         .concat();
         let time = [ColumnType::Timestamp];
@@ -270,24 +251,6 @@ impl<'a> Store<'a> {
         ))
     }
 
-    /// The non-key columns of a new history row, in the order of [`layout::HISTORY`].
-    pub(in crate::store) fn history_values(&self, entry: &HistoryEntry<'a>) -> [Value<'a>; 8] {
-        let text = |text: Vec<u8>| Value::Text(self.memory.text(&text));
-        let [role, login_role] = roles::names_of_callers();
-        [
-            Value::Text(entry.event.name()),
-            Value::Int(entry.number),
-            entry
-                .token
-                .map_or(Value::Null, |token| Value::Uuid(self.memory.uuid(token))),
-            entry.note.map_or(Value::Null, Value::Text),
-            Value::Timestamp(entry.happened_at),
-            text(role),
-            text(login_role),
-            setting::value(c"application_name").map_or(Value::Null, text),
-        ]
-    }
-
     pub(in crate::store) fn add_history_by_sql(
         &self,
         identity: Identity<'a>,
@@ -314,19 +277,6 @@ impl<'a> Store<'a> {
             Self::until(deadline, make, || Error::InProgress)?;
         }
         Err(Error::SerializationFailure)
-    }
-
-    /// Runs `statement`, and limits its waits for other transactions to the deadline. On a timeout, returns the error
-    /// from `too_long`. The caller must raise that error, because the statement has not been rolled back.
-    pub(in crate::store) fn until<T>(
-        deadline: Deadline,
-        statement: impl FnOnce() -> Result<T>,
-        too_long: impl Fn() -> Error,
-    ) -> Result<T> {
-        match deadline.left() {
-            None => statement(),
-            Some(limit) => waiting::limited(limit, statement, too_long),
-        }
     }
 }
 

@@ -5,9 +5,8 @@ use crate::identity::{Operation, RecordTable};
 use crate::pg::memory::allocator;
 use crate::pg::{arrays, locks};
 use crate::record::{self, Record};
-use crate::store::spi::read;
 use crate::store::statements::Action;
-use crate::store::{layout, NewMessages, Store};
+use crate::store::{layout, rows, NewMessages, Store};
 use crate::value::{ColumnType, Json, Text, Value};
 use std::collections::{HashMap, HashSet};
 
@@ -33,7 +32,7 @@ impl<'a> Store<'a> {
         allocator::reserve(|| found.try_reserve(rows.len()));
         for row in &rows {
             if let [Value::Text(message_id), record @ ..] = self.without_xmin(row) {
-                found.insert(message_id.bytes(), read(layout, record)?);
+                found.insert(message_id.bytes(), rows::read(layout.table, record)?);
             }
         }
         let of_each = message_ids.iter().map(|id| found.remove(id.bytes()));

@@ -3,10 +3,9 @@
 use crate::error::Result;
 use crate::identity::Operation;
 use crate::pg::{locks, probe, transaction};
-use crate::store::heap::access_path;
 use crate::store::layout::POSITIONS;
 use crate::store::statements::Action;
-use crate::store::{Deadline, Store, Stream, WaitResult};
+use crate::store::{access_path, Deadline, Store, Stream, WaitResult};
 use crate::value::{ColumnType, Value};
 use core::ops::RangeInclusive;
 

@@ -8,7 +8,7 @@ use crate::error::{Error, Result};
 use crate::pg::spi::{self, NamedTable, StatementRun};
 use crate::pg::{errors, extension, locks, roles, setting, transaction};
 use crate::store::plans::{self, RunAs};
-use crate::store::spi::UNREADABLE;
+use crate::store::rows::UNREADABLE;
 use crate::store::statements::purge::{self, Features, Purged, CLAIMED};
 use crate::store::statements::{quoted, Action, OnPurge, Statement};
 use crate::store::Store;

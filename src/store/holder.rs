@@ -11,7 +11,7 @@ use std::time::Duration;
 
 impl<'a> Store<'a> {
     /// Probes the primary key index for a transaction that is inserting or changing the key's record. Does not wait.
-    pub(in crate::store) fn holder(&self, identity: Identity<'a>) -> Result<Holder> {
+    pub(super) fn holder(&self, identity: Identity<'a>) -> Result<Holder> {
         let layout = layout::of(identity.table());
         let relation = self.installation.record_table(layout.table)?;
         let key = identity.key();
@@ -36,7 +36,7 @@ impl<'a> Store<'a> {
 
     /// Waits until no other transaction is inserting or changing the key's record, and returns the [`Holder`] state
     /// found then. Returns `None` if the deadline passes.
-    pub(in crate::store) fn settled(
+    pub(super) fn settled(
         &self,
         identity: Identity<'a>,
         deadline: Deadline,
@@ -53,7 +53,7 @@ impl<'a> Store<'a> {
 
     /// Waits for the transaction in `holder`, and counts the wait. Returns whether the wait ended before the deadline,
     /// or `None` if `holder` names no transaction.
-    pub(in crate::store) fn wait_for(
+    pub(super) fn wait_for(
         &self,
         holder: Holder,
         operation: Operation<'_>,
@@ -90,8 +90,21 @@ impl<'a> Store<'a> {
     }
 
     /// Counts a call that timed out waiting for a key, and returns the "in progress" error.
-    pub(in crate::store) fn too_long(operation: Operation<'_>) -> Error {
+    pub(super) fn too_long(operation: Operation<'_>) -> Error {
         counters::count(operation.name().bytes(), Count::InProgress);
         Error::InProgress
+    }
+
+    /// Runs `statement`, and limits its waits for other transactions to the deadline. On a timeout, returns the error
+    /// from `too_long`. The caller must raise that error, because the statement has not been rolled back.
+    pub(super) fn until<T>(
+        deadline: Deadline,
+        statement: impl FnOnce() -> Result<T>,
+        too_long: impl Fn() -> Error,
+    ) -> Result<T> {
+        match deadline.left() {
+            None => statement(),
+            Some(limit) => waiting::limited(limit, statement, too_long),
+        }
     }
 }

@@ -1,14 +1,11 @@
 //! Reports the access path that calls use for each table, and the reason.
 
 use crate::error::Result;
-use crate::pg::roles;
-use crate::settings;
 use crate::store::heap::eligibility::{self, TableState, TableStates};
 use crate::store::installation::TableRef;
 use crate::store::layout::{self, ACCOUNT, HISTORY, LAYOUTS, POSITIONS};
 use crate::store::Store;
 use core::cell::Cell;
-use pgrx::pg_sys;
 
 thread_local! {
     /// The result of `idempotency_last_table_access()`.
@@ -16,7 +13,7 @@ thread_local! {
 }
 
 /// Records the access path of the current call.
-pub fn set_last(is_direct: bool) {
+pub(super) fn set_last(is_direct: bool) {
     LAST.set(Some(if is_direct { "direct" } else { "spi" }));
 }
 
@@ -36,7 +33,7 @@ pub struct AccessPath {
 pub fn of_tables(store: &Store<'_>) -> Result<Vec<AccessPath>> {
     let installation = store.installation();
     let states = TableStates::of(installation);
-    let everywhere = obstacle();
+    let everywhere = eligibility::obstacle();
     let row_security = store
         .row_security_applies()
         .then_some("row security on account applies to the caller");
@@ -83,23 +80,4 @@ pub fn changes(store: &Store<'_>) -> Result<Vec<(&'static str, String)>> {
         changes.into_iter().map(move |what| (name, what))
     };
     Ok(tables.iter().flat_map(changes).collect())
-}
-
-/// Returns the reason why this session cannot use direct access at all, or `None` if nothing in the session prevents
-/// it.
-pub fn obstacle() -> Option<&'static str> {
-    // SAFETY: reads a backend-local variable.
-    unsafe {
-        if settings::table_access_is_spi() {
-            Some("idempotency.table_access is spi")
-        } else if pg_sys::XactIsoLevel != pg_sys::XACT_READ_COMMITTED as i32 {
-            Some("the isolation level is not READ COMMITTED")
-        } else if roles::has_permission_hook() {
-            Some("another module checks the permissions of statements")
-        } else if settings::has_pg_readonly() {
-            Some("module pg_readonly is loaded, and checks only SQL statements")
-        } else {
-            None
-        }
-    }
 }

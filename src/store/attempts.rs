@@ -1,0 +1,95 @@
+//! Chooses the access path for attempts: their records, their history and the provider secret.
+
+use crate::error::Result;
+use crate::identity::Identity;
+use crate::pg::transaction;
+use crate::record::{AttemptDetails, AttemptRecord, HistoryEntry, RecordResult};
+use crate::store::heap::{Direct, IndexLookup};
+use crate::store::{Deadline, NewRecord, Store};
+
+impl<'a> Store<'a> {
+    /// Reads a record including its attempt columns. Uses the same kind of snapshot as [`Store::find`].
+    pub fn find_attempt(&self, identity: Identity<'a>) -> Result<Option<AttemptRecord<'a>>> {
+        let Direct::Done(found) = self.heap.find_attempt(identity) else {
+            return self.find_attempt_by_sql(identity);
+        };
+        self.is_free.set(matches!(found, IndexLookup::NoEntry));
+        found.row().map(|row| self.read_attempt(&row)).transpose()
+    }
+
+    /// Whether another transaction is inserting or changing the record that [`Store::find_attempt`] has just looked up.
+    /// A concurrent change that starts later is detected when this call writes the record.
+    pub fn is_being_changed(&self, identity: Identity<'a>) -> Result<bool> {
+        Ok(!self.heap.take_uncontended() && self.holder(identity)?.transaction().is_some())
+    }
+
+    /// Waits for a transaction that is inserting or changing the record. Returns false if the deadline passes; the
+    /// caller must then raise an error, unless the wait ran in a subtransaction.
+    pub fn wait_for_change(&self, identity: Identity<'a>, deadline: Deadline) -> Result<bool> {
+        Ok(self.settled(identity, deadline)?.is_some())
+    }
+
+    /// Inserts the record of a first attempt and returns its `created_at`, or `None` if the key is taken.
+    pub fn reserve_attempt(
+        &self,
+        new: &NewRecord<'_, 'a>,
+        details: &AttemptDetails<'a>,
+    ) -> Result<Option<i64>> {
+        transaction::prevent_if_read_only(c"INSERT");
+        let attempt = self.attempt_values(details);
+        match self
+            .heap
+            .reserve_attempt(new, &attempt, self.is_free.take())
+        {
+            Direct::Done(created_at) => Ok(created_at),
+            Direct::Declined => self.reserve_attempt_by_sql(new, &attempt),
+        }
+    }
+
+    /// Updates the row version that `found` was read from, after waiting for a transaction that has locked it.
+    /// Returns false if that version has been updated or deleted.
+    pub fn change_attempt(
+        &self,
+        identity: Identity<'a>,
+        found: &AttemptRecord<'a>,
+        result: &RecordResult<'a>,
+        details: &AttemptDetails<'a>,
+        deadline: Deadline,
+    ) -> Result<bool> {
+        transaction::prevent_if_read_only(c"UPDATE");
+        let attempt = self.attempt_values(details);
+        let change = || match self.heap.change_attempt(found.xmin, result, &attempt) {
+            Direct::Done(is_changed) => Ok(is_changed),
+            Direct::Declined => self.change_attempt_by_sql(identity, found, result, &attempt),
+        };
+        Self::until(deadline, change, || Self::too_long(identity.operation()))
+    }
+
+    /// Returns the attempt history of a key, oldest entry first.
+    pub fn history(&self, identity: Identity<'a>) -> Result<Vec<HistoryEntry<'a>>> {
+        // A new key has no history, and one index probe confirms that without running a statement.
+        if self.heap.has_no_history(identity)? {
+            return Ok(Vec::new());
+        }
+        self.history_by_sql(identity)
+    }
+
+    /// Appends an entry to the history of a key.
+    pub fn add_history(&self, identity: Identity<'a>, entry: &HistoryEntry<'a>) -> Result<()> {
+        transaction::prevent_if_read_only(c"INSERT");
+        let values = self.history_values(entry);
+        match self.heap.add_history(identity, &values)? {
+            Direct::Done(()) => Ok(()),
+            Direct::Declined => self.add_history_by_sql(identity, &values),
+        }
+    }
+
+    /// Returns the secret from which provider keys are derived, and creates it at first use. The secret is not cached:
+    /// deleting its row sends no cache invalidation, yet must take effect immediately.
+    pub fn secret(&self, deadline: Deadline) -> Result<[u8; 16]> {
+        match self.heap.secret()? {
+            Direct::Done(secret) => Ok(secret),
+            Direct::Declined => self.secret_by_sql(deadline),
+        }
+    }
+}

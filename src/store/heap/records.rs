@@ -1,0 +1,159 @@
+//! Direct access to the record of one key.
+
+use crate::identity::{Identity, RecordTable};
+use crate::pg::{durability, transaction};
+use crate::record::{self, RecordResult, RecordState};
+use crate::store::heap::relation::{self, IndexLookup, OpenTable};
+use crate::store::heap::write::{self, UpdateResult};
+use crate::store::heap::{Direct, HeapAccess};
+use crate::store::{late_commit, NewRecord};
+use crate::value::{ColumnType, Row, Value};
+use pgrx::pg_sys::{self, ItemPointerData, TupleTableSlot};
+
+/// The result of inserting a record.
+pub struct Reservation {
+    /// The record's `created_at`, or `None` if the key is taken.
+    pub created_at: Option<i64>,
+    /// Whether the insert waited for another transaction.
+    pub waited: bool,
+}
+
+impl<'a> HeapAccess<'a> {
+    /// Reads the row of a record and its `xmin`.
+    pub fn find(&self, identity: Identity<'a>) -> Direct<IndexLookup<(Row<'a>, u32)>> {
+        let Some(open) = self.open_record(identity.table(), pg_sys::AccessShareLock) else {
+            return Direct::Declined;
+        };
+        // SAFETY: the slot holds a row of this table.
+        let found = open.fetch(identity.key().values(), |slot| unsafe {
+            (open.read(self.memory, slot), durability::xmin(slot))
+        });
+        self.record.set(Some(open.handle));
+        Direct::Done(found)
+    }
+
+    /// Must be called before a wait for the transaction that holds a key.
+    pub fn prepare_to_wait(&self) {
+        self.seen.set(None);
+        self.close_account();
+    }
+
+    /// Releases the lock on the index of `account` before a wait, to avoid a deadlock: the transaction that holds the
+    /// key may be queued behind a REINDEX that needs this lock.
+    fn close_account(&self) {
+        relation::close([None, self.account.take()]);
+    }
+
+    /// Locks and opens the table for [`HeapAccess::reserve`].
+    pub fn open_to_reserve(&self, new: &NewRecord<'_, 'a>) -> Direct<OpenTable<'_>> {
+        let Some(open) = self.open_record(new.identity.table(), pg_sys::RowExclusiveLock) else {
+            return Direct::Declined;
+        };
+        // A direct insert skips the foreign key check on `account`. That is safe only if the account exists and this
+        // call will lock its row by updating the balance.
+        if self.is_over_account && !new.moved_account.is_some_and(|id| self.has_seen(id)) {
+            drop(open);
+            // Close the tables to release their index locks. The SQL statement takes further table locks, and taking
+            // those while holding an index lock could deadlock with REINDEX.
+            self.close();
+            return Direct::Declined;
+        }
+        Direct::Done(open)
+    }
+
+    /// Inserts a record. Waits for a concurrent insert of its key only if the deadline is unbounded. `is_free` is
+    /// whether the key had no index entry at the last lookup.
+    pub fn reserve(
+        &self,
+        open: OpenTable<'_>,
+        new: &NewRecord<'_, 'a>,
+        is_free: bool,
+    ) -> Reservation {
+        let created_at = late_commit::now();
+        let row = open.columns.of_new(new, created_at);
+        let inserted = if new.deadline.is_bounded() {
+            write::insert_at_once(&open, &row)
+        } else {
+            if !is_free {
+                self.close_account();
+            }
+            write::insert(&open, &row, is_free)
+        };
+        if inserted.waited {
+            self.seen.set(None);
+        }
+        self.release(new.identity.table(), open);
+        self.inserted.set(inserted.place);
+        Reservation {
+            created_at: inserted.place.map(|_| created_at),
+            waited: inserted.waited,
+        }
+    }
+
+    /// Stores the result of the record that this call has reserved, and returns its `created_at`.
+    pub fn finish(&self, identity: Identity<'a>, result: &RecordResult<'a>) -> Direct<i64> {
+        // Discard the TID if the table may have changed: the effect can rewrite the table, which changes every TID.
+        let is_there = self.installation.is_current();
+        let place = self.inserted.take().filter(|_| is_there);
+        self.change(identity, place, None, result)
+    }
+
+    /// Stores the result of a record in state `expected`, and returns its `created_at`.
+    pub fn transition(
+        &self,
+        identity: Identity<'a>,
+        expected: RecordState,
+        result: &RecordResult<'a>,
+    ) -> Direct<i64> {
+        self.change(identity, None, Some(expected), result)
+    }
+
+    /// Stores `result` in the record at TID `place`, or in the record with the given key if `place` is `None`. Returns
+    /// the record's `created_at`, or declines if no row was updated.
+    fn change(
+        &self,
+        identity: Identity<'a>,
+        place: Option<ItemPointerData>,
+        expected: Option<RecordState>,
+        result: &RecordResult<'a>,
+    ) -> Direct<i64> {
+        transaction::prevent_if_read_only(c"UPDATE");
+        let table = identity.table();
+        let Some(open) = self.open_record(table, pg_sys::RowExclusiveLock) else {
+            return Direct::Declined;
+        };
+        let columns = open
+            .columns
+            .of_result(&record::result_columns(table, result));
+        let update = |slot: *mut TupleTableSlot| {
+            // SAFETY: the slot holds a row of this table, and outlives the update.
+            unsafe {
+                let is_expected = expected.is_none_or(|expected| {
+                    // Only `idempotency_record` has a state column, which is its first result column.
+                    table == RecordTable::Requests
+                        && relation::read(
+                            self.memory,
+                            slot,
+                            &[(open.columns.result[0], ColumnType::Text)],
+                        ) == [Value::Text(expected.name())]
+                });
+                let created_at = open.created_at(slot);
+                let update = if is_expected {
+                    write::update(&open, &mut (*slot).tts_tid, slot, &columns)
+                } else {
+                    UpdateResult::Unsupported
+                };
+                (update, created_at)
+            }
+        };
+        let done = match place {
+            Some(place) => write::fetch_version(&open, &place, update),
+            None => open.fetch(identity.key().values(), update).row(),
+        };
+        self.release(table, open);
+        match done {
+            Some((UpdateResult::Done, created_at)) => Direct::Done(created_at),
+            _ => Direct::Declined,
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! Chooses the access path for reading and writing the records of requests, debits and messages.
+
+use crate::error::{Error, Result};
+use crate::identity::{Identity, RecordTable};
+use crate::pg::memory::allocator;
+use crate::pg::probe::Holder;
+use crate::pg::{roles, transaction};
+use crate::record::{Record, RecordResult, RecordState};
+use crate::store::heap::{Direct, IndexLookup};
+use crate::store::{rows, Deadline, NewMessages, NewRecord, Store};
+use crate::value::{Row, Text};
+
+impl<'a> Store<'a> {
+    /// Reads a record. Uses a new snapshot at READ COMMITTED, and the transaction's snapshot at higher isolation
+    /// levels. Writes nothing, and does not wait for a transaction that is inserting or changing the record.
+    pub fn find(&self, identity: Identity<'a>) -> Result<Option<Record<'a>>> {
+        match self.heap.find(identity) {
+            Direct::Done(found) => {
+                self.is_free.set(matches!(found, IndexLookup::NoEntry));
+                self.decode(identity.table(), found)
+            }
+            Direct::Declined => {
+                self.is_free.set(self.has_no_entry(identity)?);
+                if self.is_free.get() {
+                    return Ok(None);
+                }
+                self.find_by_sql(identity)
+            }
+        }
+    }
+
+    /// Decodes the result of a direct lookup, and remembers its `xmin` for the durability wait.
+    fn decode(
+        &self,
+        table: RecordTable,
+        found: IndexLookup<(Row<'a>, u32)>,
+    ) -> Result<Option<Record<'a>>> {
+        let Some((row, xmin)) = found.row() else {
+            return Ok(None);
+        };
+        self.note_xmin(xmin);
+        rows::read(table, &row).map(Some)
+    }
+
+    /// Whether the primary key index proves that the key has no record, so that the SELECT can be skipped. Always false
+    /// above READ COMMITTED, where the transaction's snapshot may still see a deleted record.
+    fn has_no_entry(&self, identity: Identity<'a>) -> Result<bool> {
+        Ok(!transaction::has_one_snapshot()
+            // An `ExecutorCheckPerms_hook` must see every read, so the statement cannot be skipped.
+            && !roles::has_permission_hook()
+            && self.heap.is_plain(identity.table())
+            && self.holder(identity)? == Holder::Nobody
+            // `holder` has locked the table, so its definition cannot change after this check.
+            && self.installation.is_current())
+    }
+
+    /// After a lookup that found no record, waits for a transaction that is inserting or deleting the key. Returns
+    /// false if the deadline passes; the caller must then raise an error.
+    pub fn wait_for_holder(&self, identity: Identity<'a>, deadline: Deadline) -> Result<bool> {
+        // If the key had no index entry at the lookup, there is no transaction to wait for. If one has inserted the key
+        // since then, this call's insert detects the conflict.
+        if self.is_free.get() {
+            return Ok(true);
+        }
+        self.heap.prepare_to_wait();
+        match self.settled(identity, deadline)? {
+            None => {
+                Self::too_long(identity.operation());
+                Ok(false)
+            }
+            // A record exists that the lookup did not see, so it was committed after the transaction's snapshot was
+            // taken.
+            Some(Holder::Settled) if transaction::has_one_snapshot() => {
+                Err(Error::SerializationFailure)
+            }
+            Some(_) => Ok(true),
+        }
+    }
+
+    /// Inserts a record, waiting for concurrent inserts of its key no longer than the deadline. Returns its
+    /// `created_at`, or `None` if the key is taken.
+    pub fn reserve(&self, new: &NewRecord<'_, 'a>) -> Result<Option<i64>> {
+        transaction::prevent_if_read_only(c"INSERT");
+        let Direct::Done(open) = self.heap.open_to_reserve(new) else {
+            return self.reserve_by_sql(new);
+        };
+        let is_free = self.is_free.take();
+        if !is_free && !new.deadline.is_bounded() {
+            self.count_wait_for(new.identity)?;
+        }
+        let reservation = self.heap.reserve(open, new, is_free);
+        if reservation.waited && is_free {
+            self.count_wait(new.identity.operation());
+        }
+        Ok(reservation.created_at)
+    }
+
+    /// Stores the result of the record that this call has reserved. Fails if no row is updated.
+    pub fn finish(&self, identity: Identity<'a>, result: &RecordResult<'a>) -> Result<()> {
+        match self.heap.finish(identity, result) {
+            Direct::Done(_) => Ok(()),
+            Direct::Declined => self.finish_by_sql(identity, result),
+        }
+    }
+
+    /// Stores the result of a record and returns its `created_at`. Fails unless the record is in state `expected`.
+    pub fn transition(
+        &self,
+        identity: Identity<'a>,
+        expected: RecordState,
+        result: &RecordResult<'a>,
+    ) -> Result<i64> {
+        debug_assert!(expected.may_become(result.state));
+        match self.heap.transition(identity, expected, result) {
+            Direct::Done(created_at) => Ok(created_at),
+            Direct::Declined => self.transition_by_sql(identity, expected, result),
+        }
+    }
+
+    /// Looks up the record of each message ID, in order; an element is `None` if there is no record. Uses the same kind
+    /// of snapshot as [`Store::find`].
+    pub fn find_many(
+        &self,
+        subscriber: Text<'a>,
+        message_ids: &[Text<'a>],
+    ) -> Result<Vec<Option<Record<'a>>>> {
+        let Direct::Done(found) = self.heap.find_many(subscriber, message_ids) else {
+            return self.find_many_by_sql(subscriber, message_ids);
+        };
+        let mut records = allocator::with_capacity(found.len());
+        for found in found {
+            records.push(self.decode(RecordTable::Accepted, found)?);
+        }
+        Ok(records)
+    }
+
+    /// Inserts the records of several messages, and returns whether each was inserted. If the deadline is bounded,
+    /// stops after the first conflict, so the result can have fewer elements than the batch.
+    pub fn reserve_many(&self, new: &NewMessages<'_, 'a>) -> Result<Vec<bool>> {
+        transaction::prevent_if_read_only(c"INSERT");
+        match self.heap.reserve_many(new) {
+            Direct::Done(inserted) => Ok(inserted),
+            Direct::Declined => self.reserve_many_by_sql(new),
+        }
+    }
+}

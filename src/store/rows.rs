@@ -1,0 +1,52 @@
+//! Converts between records and the rows that both access paths read and write.
+
+use crate::error::{Error, Result};
+use crate::identity::RecordTable;
+use crate::pg::{roles, setting};
+use crate::record::{self, AttemptDetails, AttemptRecord, HistoryEntry, Record};
+use crate::store::Store;
+use crate::value::{Row, Value};
+
+/// The error for a row that no call of the extension can have written.
+pub const UNREADABLE: Error = Error::WrongState {
+    detail: "The record was modified outside the extension.",
+    hint: "Run verify_idempotency(), and restore the record.",
+};
+
+/// Decodes a row into a record.
+pub fn read<'a>(table: RecordTable, row: &[Value<'a>]) -> Result<Record<'a>> {
+    record::read(table, row).ok_or(UNREADABLE)
+}
+
+impl<'a> Store<'a> {
+    /// Decodes the row of an attempt, and remembers its `xmin` for the durability wait.
+    pub(super) fn read_attempt(&self, row: &[Value<'a>]) -> Result<AttemptRecord<'a>> {
+        let found = AttemptRecord::read(row).ok_or(UNREADABLE)?;
+        self.note_xmin(found.xmin);
+        Ok(found)
+    }
+
+    /// Converts an attempt's details to the values of the record's attempt columns.
+    pub(super) fn attempt_values(&self, details: &AttemptDetails<'a>) -> Row<'a> {
+        let token = details.token.map(|token| self.memory().uuid(token));
+        record::attempt_columns(details, token)
+    }
+
+    /// The non-key columns of a new history row, in the order of `layout::HISTORY`.
+    pub(super) fn history_values(&self, entry: &HistoryEntry<'a>) -> [Value<'a>; 8] {
+        let text = |text: Vec<u8>| Value::Text(self.memory.text(&text));
+        let [role, login_role] = roles::names_of_callers();
+        [
+            Value::Text(entry.event.name()),
+            Value::Int(entry.number),
+            entry
+                .token
+                .map_or(Value::Null, |token| Value::Uuid(self.memory.uuid(token))),
+            entry.note.map_or(Value::Null, Value::Text),
+            Value::Timestamp(entry.happened_at),
+            text(role),
+            text(login_role),
+            setting::value(c"application_name").map_or(Value::Null, text),
+        ]
+    }
+}
