@@ -8,9 +8,8 @@ boundary   A function of pg::unguarded is called only inside pg_guard_ffi_bounda
            documentation says 'Called inside `pg_guard_ffi_boundary`'; one whose own says 'Raises no error', anywhere.
 length     No file of src/ has more than 400 lines.
 imports    No room imports one that is above it. Tests may.
-
-What offends today is allowed by name in allowed.txt beside this file, one offence a line; it only becomes
-shorter: a line that is no longer needed is an offence too.
+paths      The access paths store/heap and store/spi do not name each other. store/heap does not name Store either,
+           through which it could call the methods of store/spi without an import.
 """
 import pathlib
 import re
@@ -18,6 +17,7 @@ import sys
 
 MOST_LINES = 400
 UNSAFE_ROOMS = ("src/pg/", "src/store/heap/")
+FOREIGN_NAMES = {"src/store/heap": {"spi", "Store"}, "src/store/spi": {"heap"}}
 # Lowest first. src/lib.rs, which names them all, the list of SQL files, and tests stand outside.
 ROOMS = (
     "limits value pg json error identity contract balance body record settings grant store once attempt request account message maintenance"
@@ -154,7 +154,15 @@ def without_tests(code):
     return code
 
 
-CHECKS = {"unsafe": unsafe, "boundary": boundary, "length": length, "imports": imports}
+def paths(sources):
+    for source in sources:
+        for module, names in FOREIGN_NAMES.items():
+            if source.name.startswith((f"{module}/", f"{module}.rs")) and not source.is_test:
+                for name in set(re.findall(r"\w+", without_tests(source.code))) & names:
+                    yield f"paths {source.name} {name}"
+
+
+CHECKS = {"unsafe": unsafe, "boundary": boundary, "length": length, "imports": imports, "paths": paths}
 
 
 def main(root, *wanted):
@@ -162,19 +170,10 @@ def main(root, *wanted):
     sources = [Source(root, path) for path in sorted((root / "src").rglob("*.rs"))]
     if not sources:
         sys.exit(f"no sources in {root}/src")
-    listed = root / "tests/harness/lint/allowed.txt"
-    lines = listed.read_text(encoding="utf-8").splitlines() if listed.exists() else []
-    allowed = {line.strip() for line in lines if line.strip() and not line.startswith("#")}
-    wrong = 0
-    for name in wanted or CHECKS:
-        found = set(CHECKS[name](sources))
-        mine = {line for line in allowed if line.split()[0] == name}
-        for line in sorted(found - mine):
-            print(line)
-        for line in sorted(mine - found):
-            print(f"no longer so, take it off the list of what is allowed: {line}")
-        wrong += len(found ^ mine)
-    sys.exit(1 if wrong else 0)
+    found = [line for name in wanted or CHECKS for line in sorted(set(CHECKS[name](sources)))]
+    for line in found:
+        print(line)
+    sys.exit(1 if found else 0)
 
 
 main(*sys.argv[1:])
