@@ -179,6 +179,36 @@ CREATE INDEX idempotency_late_transaction_period_idx ON @extschema@.idempotency_
     tstzrange(LEAST(started_at, seen_at), seen_at))
  WHERE started_at IS NOT NULL;
 
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_limit(name text) RETURNS int4
+LANGUAGE sql IMMUTABLE PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT CASE name
+        -- Stored limits. Never lower them.
+        WHEN 'stored_lease_days' THEN 30
+        WHEN 'max_name_bytes' THEN 255
+        WHEN 'max_key_bytes' THEN 1024
+        WHEN 'max_body_bytes' THEN 209715200
+        WHEN 'max_body_levels' THEN 5000
+        WHEN 'max_default_values_bytes' THEN 1048576
+        WHEN 'max_default_values_levels' THEN 64
+        -- Input limits and defaults. They must not exceed the stored limits.
+        WHEN 'max_lease_days' THEN 30
+        WHEN 'default_lease_seconds' THEN 60
+        WHEN 'default_key_bytes' THEN 255
+        WHEN 'default_body_bytes' THEN 16777216
+        WHEN 'max_batch' THEN 10000
+        WHEN 'max_claimed' THEN 10000
+        WHEN 'max_note_bytes' THEN 8192
+        WHEN 'min_refusal_bytes' THEN 8192
+        WHEN 'max_refusal_bytes' THEN 16777216
+        WHEN 'max_differences' THEN 8
+        WHEN 'max_path_bytes' THEN 120
+        -- The cast raises an error for an unknown name. NULL would disable the caller's check.
+        ELSE name::int4
+    END;
+END;
+
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_require_owner() RETURNS void
 LANGUAGE sql STABLE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -222,8 +252,8 @@ BEGIN ATOMIC
             OR contract.retry_window <= '0'::interval
             OR contract.lease <= '0'::interval,
             'retention, tombstone_retention, retry_window and lease must be greater than zero', NULL),
-        (3, contract.lease > make_interval(days => @extschema@.idempotency_limit('max_lease_days'::text)),
-            format('lease must be at most %s days', @extschema@.idempotency_limit('max_lease_days'::text)),
+        (3, contract.lease > make_interval(days => @extschema@.idempotency_limit('stored_lease_days'::text)),
+            format('lease must be at most %s days', @extschema@.idempotency_limit('stored_lease_days'::text)),
             'Use renew_attempt() to extend a lease.'),
         -- Compare in seconds, as a purge does. Comparing intervals would count a year as 360 days.
         (3, EXTRACT(epoch FROM contract.retention) < EXTRACT(epoch FROM contract.retry_window),
@@ -2250,9 +2280,9 @@ BEGIN ATOMIC
                -- No call grants such a long lease, and it would prevent any takeover of the attempt until it expires.
                ('@extschema@.idempotency_record'::regclass, 8,
                 format('the lease of an attempt ends in more than %s days',
-                       @extschema@.idempotency_limit('max_lease_days'::text)),
+                       @extschema@.idempotency_limit('stored_lease_days'::text)),
                 format('r.lease_until > clock_timestamp() + make_interval(days => %s)',
-                       @extschema@.idempotency_limit('max_lease_days'::text) + 1)),
+                       @extschema@.idempotency_limit('stored_lease_days'::text) + 1)),
                ('@extschema@.idempotency_attempt_history'::regclass, 1, 'a required column is NULL',
                 'r.scope IS NULL OR r.operation IS NULL OR r.request_key IS NULL OR r.event IS NULL OR '
                 'r.attempt IS NULL'),

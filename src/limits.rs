@@ -40,8 +40,11 @@ pub const MAX_NOTE_BYTES: usize = 8192;
 /// form.
 pub const DEFAULT_BODY_BYTES: usize = 16 * 1024 * 1024;
 
-/// The longest lease that a call may request, in microseconds. An owner that needs more time must renew its lease.
-pub const MAX_LEASE: i64 = stored::LEASE;
+/// The longest lease that a call may request, in days. An owner that needs more time must renew its lease.
+pub const MAX_LEASE_DAYS: i64 = stored::LEASE_DAYS;
+
+/// [`MAX_LEASE_DAYS`] in microseconds.
+pub const MAX_LEASE: i64 = MAX_LEASE_DAYS * 86_400_000_000;
 
 /// The default lease of an attempt, in microseconds: one minute.
 pub const DEFAULT_LEASE: i64 = 60_000_000;

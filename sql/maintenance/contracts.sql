@@ -148,8 +148,8 @@ BEGIN ATOMIC
             OR contract.retry_window <= '0'::interval
             OR contract.lease <= '0'::interval,
             'retention, tombstone_retention, retry_window and lease must be greater than zero', NULL),
-        (3, contract.lease > make_interval(days => @extschema@.idempotency_limit('max_lease_days'::text)),
-            format('lease must be at most %s days', @extschema@.idempotency_limit('max_lease_days'::text)),
+        (3, contract.lease > make_interval(days => @extschema@.idempotency_limit('stored_lease_days'::text)),
+            format('lease must be at most %s days', @extschema@.idempotency_limit('stored_lease_days'::text)),
             'Use renew_attempt() to extend a lease.'),
         -- Compare in seconds, as a purge does. Comparing intervals would count a year as 360 days.
         (3, EXTRACT(epoch FROM contract.retention) < EXTRACT(epoch FROM contract.retry_window),

@@ -231,9 +231,9 @@ BEGIN ATOMIC
                -- No call grants such a long lease, and it would prevent any takeover of the attempt until it expires.
                ('@extschema@.idempotency_record'::regclass, 8,
                 format('the lease of an attempt ends in more than %s days',
-                       @extschema@.idempotency_limit('max_lease_days'::text)),
+                       @extschema@.idempotency_limit('stored_lease_days'::text)),
                 format('r.lease_until > clock_timestamp() + make_interval(days => %s)',
-                       @extschema@.idempotency_limit('max_lease_days'::text) + 1)),
+                       @extschema@.idempotency_limit('stored_lease_days'::text) + 1)),
                ('@extschema@.idempotency_attempt_history'::regclass, 1, 'a required column is NULL',
                 'r.scope IS NULL OR r.operation IS NULL OR r.request_key IS NULL OR r.event IS NULL OR '
                 'r.attempt IS NULL'),

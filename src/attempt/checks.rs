@@ -4,8 +4,7 @@ use crate::contract::Contract;
 use crate::error::{Error, Result};
 use crate::grant::Access;
 use crate::identity;
-use crate::limits::stored::LEASE_DAYS;
-use crate::limits::{MAX_LEASE, MAX_NOTE_BYTES};
+use crate::limits::{MAX_LEASE, MAX_LEASE_DAYS, MAX_NOTE_BYTES};
 use crate::once::arguments::{request_by, CheckedRequest};
 use crate::pg::call::FunctionCall;
 use crate::value::Text;
@@ -34,7 +33,7 @@ pub(super) fn explicit_lease(lease: i128) -> Result<i64> {
     match i64::try_from(lease) {
         Ok(lease @ 1..=MAX_LEASE) => Ok(lease),
         _ => Err(Error::argument(
-            format!("lease must be greater than zero and at most {LEASE_DAYS} days"),
+            format!("lease must be greater than zero and at most {MAX_LEASE_DAYS} days"),
             "Specify how long other callers must wait before taking over the attempt. Use renew_attempt() to extend a lease.",
         )),
     }

@@ -10,14 +10,15 @@ RETURN ROW(state, replayed, response, http_status, code, message, detail, hint, 
            CASE WHEN state = ANY ('{completed,refused}') THEN @extschema@.idempotency_after(completed_at, retention) END
        )::@extschema@.idempotency_outcome;
 
--- The state of a record as reported to other transactions. A lease longer than the limit counts as expired, because no
--- call grants one.
+-- The state of a record as reported to other transactions. A lease longer than the stored limit counts as expired,
+-- because no release grants one.
 CREATE FUNCTION @extschema@.idempotency_reported_state(state text, lease_until timestamptz) RETURNS text
 LANGUAGE sql
 RETURN CASE WHEN state <> 'pending' THEN state
             WHEN lease_until = '-infinity' THEN 'released'
             WHEN lease_until > clock_timestamp()
-                AND lease_until <= clock_timestamp() + make_interval(hours => 24 * @max_lease_days@) THEN 'in_progress'
+                AND lease_until <= clock_timestamp() + make_interval(hours => 24 * @stored_lease_days@)
+            THEN 'in_progress'
             ELSE 'expired' END;
 
 CREATE FUNCTION @extschema@.idempotency_outcome_of(r @extschema@.idempotency_record, retention interval)
