@@ -76,8 +76,9 @@ BEGIN
 END $$;
 
 -- The session's current role. It substitutes for the caller's role, which a SECURITY DEFINER function cannot determine.
+-- The SET clause prevents inlining, which would slow down every commit through idempotency_check_trigger().
 CREATE FUNCTION @extschema@.idempotency_session_role() RETURNS text
-LANGUAGE sql STABLE
+LANGUAGE sql STABLE SET search_path FROM CURRENT
 RETURN COALESCE(NULLIF(current_setting('role'), 'none'), session_user);
 
 -- The session's login role. session_user fails if that role was dropped, which a session survives under SET ROLE.

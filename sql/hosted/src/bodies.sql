@@ -9,7 +9,7 @@ RETURN pg_column_size(body #> '{}');
 -- A path that matches numbers beyond 1e99 in magnitude. It also matches NaN, which compares as greater than any number.
 CREATE FUNCTION @extschema@.idempotency_large_numbers() RETURNS jsonpath
 LANGUAGE sql IMMUTABLE
-RETURN 'strict $.** ? (@ > 1e99 || @ < -1e99)'::jsonpath;
+RETURN 'strict $.** ? (@.abs() > 1e99)'::jsonpath;
 
 -- Whether a value contains neither NaN nor an infinity. JSON_QUERY can put these into jsonb, whose text then cannot be
 -- restored.

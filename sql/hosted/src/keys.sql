@@ -25,10 +25,11 @@ BEGIN
 END $$;
 
 -- The longest wait for a key in milliseconds, or NULL for no limit. It is taken from the call's argument, or else the
--- contract, or else idempotency.wait_timeout.
+-- contract, or else idempotency.wait_timeout. Routes pass 0, which needs no PL/pgSQL call.
 CREATE FUNCTION @extschema@.idempotency_bound(argument interval, configured interval) RETURNS int4
 LANGUAGE sql
-RETURN CASE WHEN COALESCE(argument, configured) IS NOT NULL OR current_setting('idempotency.wait_timeout', true) <> ''
+RETURN CASE WHEN date_part('epoch', argument) = 0 THEN 1
+            WHEN COALESCE(argument, configured) IS NOT NULL OR current_setting('idempotency.wait_timeout', true) <> ''
             THEN @extschema@.idempotency_parse_bound(COALESCE(argument, configured)) END;
 
 -- Sets lock_timeout to bound milliseconds, unless the caller's lock_timeout is shorter. Returns whether bound applies.

@@ -1,4 +1,4 @@
--- Reserving, finishing, finding and abandoning requests.
+-- Reserving, finishing, finding and abandoning requests. The most frequent calls are in fast_paths.sql.
 
 CREATE FUNCTION @extschema@.idempotency_result(
     state text, replayed bool, created_at timestamptz, completed_at timestamptz DEFAULT NULL,
@@ -111,18 +111,6 @@ BEGIN
     PERFORM idempotency_error('serialization');
 END $$;
 
-CREATE FUNCTION @extschema@.reserve_request(
-    scope text, operation text, request_key text, request jsonb, wait_timeout interval DEFAULT NULL
-) RETURNS @extschema@.idempotency_outcome
-LANGUAGE plpgsql @as_owner@ AS $$
-#variable_conflict use_variable
-DECLARE
-    contract @extschema@.operation_contract;
-BEGIN
-    SELECT * INTO contract FROM operation_contract AS c WHERE c.operation = operation;
-    RETURN idempotency_reserve(scope, operation, request_key, request, wait_timeout, contract, false);
-END $$;
-
 CREATE FUNCTION @extschema@.idempotency_finish(
     scope text, operation text, request_key text, state text, response jsonb, http_status int4
 ) RETURNS @extschema@.idempotency_outcome
@@ -181,14 +169,6 @@ BEGIN
     END IF;
     unused := idempotency_set_local('reservations', GREATEST(idempotency_reservations() - 1, 0)::text);
     RETURN idempotency_result(state, false, created_at, completed_at, contract.retention, response, http_status);
-END $$;
-
-CREATE FUNCTION @extschema@.complete_request(
-    scope text, operation text, request_key text, response jsonb, http_status int4 DEFAULT 200
-) RETURNS @extschema@.idempotency_outcome
-LANGUAGE plpgsql @as_owner@ AS $$
-BEGIN
-    RETURN idempotency_finish(scope, operation, request_key, 'completed', response, http_status);
 END $$;
 
 CREATE FUNCTION @extschema@.refuse_request(

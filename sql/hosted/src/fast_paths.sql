@@ -1,0 +1,92 @@
+-- The two calls that every protected route makes.
+--
+-- PL/pgSQL initializes each expression that it reaches once per transaction, and each selected column once per
+-- statement. These functions therefore handle the common case themselves, with few expressions and columns. Every other
+-- case goes to a general function in requests.sql, which must give the same result for the common case too.
+
+-- The common case is a transaction's first reservation, for a new key and a small request.
+CREATE FUNCTION @extschema@.reserve_request(
+    scope text, operation text, request_key text, request jsonb, wait_timeout interval DEFAULT NULL
+) RETURNS @extschema@.idempotency_outcome
+LANGUAGE plpgsql @as_owner@ AS $$
+#variable_conflict use_variable
+DECLARE
+    contract @extschema@.operation_contract;
+    configured interval;
+    max_key_bytes integer;
+    max_bytes integer;
+    created_at pg_catalog.timestamptz;
+    caller_timeout pg_catalog.text;
+    unused pg_catalog.text;
+BEGIN
+    PERFORM FROM idempotency_record AS i
+     WHERE i.scope = scope AND i.operation = operation AND i.request_key = request_key;
+    IF NOT FOUND THEN
+        SELECT c.wait_timeout, c.max_key_bytes, c.max_request_bytes INTO configured, max_key_bytes, max_bytes
+          FROM operation_contract AS c WHERE c.operation = operation;
+        IF idempotency_local('reservations') = '' AND idempotency_is_scope(scope) AND request_key <> ''
+           AND idempotency_is_operation(operation) AND NOT idempotency_is_built_in(operation)
+           AND request IS NOT NULL AND idempotency_is_plain_call(request_key, request, max_key_bytes, max_bytes) THEN
+            unused := idempotency_set_local('reservations', '1');
+            IF date_part('epoch', wait_timeout) = 0 THEN
+                BEGIN
+                    caller_timeout := current_setting('lock_timeout');
+                    unused := set_config('lock_timeout', '1', true);
+                    INSERT INTO idempotency_record AS i (scope, operation, request_key, request)
+                    VALUES (scope, operation, request_key, request)
+                        ON CONFLICT ON CONSTRAINT idempotency_record_pkey DO NOTHING
+                    RETURNING i.created_at INTO created_at;
+                    unused := set_config('lock_timeout', caller_timeout, true);
+                EXCEPTION WHEN lock_not_available THEN
+                    -- The general function tries again, and finds out which lock is busy.
+                    NULL;
+                END;
+            ELSE
+                created_at := idempotency_insert(idempotency_bound(wait_timeout, configured), scope, operation,
+                                                 request_key, request);
+            END IF;
+            IF created_at IS NOT NULL THEN
+                unused := idempotency_set_local('reservation',
+                                                idempotency_entry(scope, operation, request_key, created_at));
+                RETURN idempotency_result('acquired', false, created_at);
+            END IF;
+            unused := idempotency_set_local('reservations', '0');
+        END IF;
+    END IF;
+    SELECT * INTO contract FROM operation_contract AS c WHERE c.operation = operation;
+    RETURN idempotency_reserve(scope, operation, request_key, request, wait_timeout, contract, false);
+END $$;
+
+-- The common case is a small response for the transaction's only open reservation.
+CREATE FUNCTION @extschema@.complete_request(
+    scope text, operation text, request_key text, response jsonb, http_status int4 DEFAULT 200
+) RETURNS @extschema@.idempotency_outcome
+LANGUAGE plpgsql @as_owner@ AS $$
+#variable_conflict use_variable
+DECLARE
+    retention interval;
+    max_bytes integer;
+    transient_statuses integer[];
+    created_at pg_catalog.timestamptz;
+    completed_at pg_catalog.timestamptz;
+    unused pg_catalog.text;
+BEGIN
+    SELECT c.retention, c.max_response_bytes, c.transient_statuses INTO retention, max_bytes, transient_statuses
+      FROM operation_contract AS c WHERE c.operation = operation;
+    IF idempotency_local('reservations') = '1'
+       AND idempotency_has_entry(idempotency_local('reservation'), scope, operation, request_key)
+       AND response IS NOT NULL AND idempotency_is_small(response, max_bytes)
+       AND idempotency_is_status(http_status) AND (http_status = ANY (transient_statuses)) IS NOT TRUE THEN
+        UPDATE idempotency_record AS i
+           SET state = 'completed', response = response, http_status = http_status, completed_at = clock_timestamp()
+         WHERE i.scope = scope AND i.operation = operation AND i.request_key = request_key AND i.state = 'pending'
+           AND i.attempt IS NULL
+        RETURNING i.created_at, i.completed_at INTO created_at, completed_at;
+        IF FOUND THEN
+            unused := idempotency_set_local('reservation', '');
+            unused := idempotency_set_local('reservations', '0');
+            RETURN idempotency_result('completed', false, created_at, completed_at, retention, response, http_status);
+        END IF;
+    END IF;
+    RETURN idempotency_finish(scope, operation, request_key, 'completed', response, http_status);
+END $$;
