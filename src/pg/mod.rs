@@ -1,4 +1,5 @@
-//! Safe wrappers around PostgreSQL's C interface.
+//! The interface to PostgreSQL: safe wrappers around its C functions, and the mechanisms that depend on its internals,
+//! such as hooks, timers, shared memory and the binary form of `jsonb`.
 
 pub mod arrays;
 pub mod call;
