@@ -41,6 +41,9 @@ is 'both results describe the stored record' "$(transaction \
     "SELECT f.replayed, l.replayed, l.response, l.http_status, l.expires_at - l.completed_at,
             (f.created_at, l.created_at, l.completed_at) = (r.created_at, r.created_at, r.completed_at)
        FROM first AS f, last AS l, find_request('s', 'kept:v1', 'k') AS r")" 'f|f|7|201|02:00:00|t'
+is 'without a retention, the response does not expire' "$(transaction "$(reserve forever)" \
+    "SELECT replayed, response, http_status, expires_at, completed_at >= created_at
+       FROM complete_request('s', 'a:v1', 'forever', '7', 201)")" 'acquired f|7|201||t'
 is "the caller's lock_timeout is restored" \
     "$(transaction "SET LOCAL lock_timeout = '7s'" "$(reserve timeout)" 'SHOW lock_timeout' "$(complete timeout)")" 'acquired 7s completed'
 
@@ -51,8 +54,10 @@ is 'a later reservation is counted from zero' "$(transaction "$(reserve one)" "$
     "SELECT state FROM complete_request('7')")" 'acquired completed acquired completed'
 is 'two open reservations are both counted' "$(transaction "$(reserve outer)" "$(reserve inner)" "$(complete outer)" \
     'SELECT request_key FROM current_request()' "SELECT state FROM complete_request('7')")" 'acquired acquired completed inner completed'
-is 'an effect cannot complete its own key beside an open reservation' "$(transaction "$(reserve beside)" \
-    "SELECT state FROM run_sql_once('s', 'a:v1', 'effect', '1', \$\$$(complete effect)\$\$)")" 'acquired 55000'
+# The effect divides by zero if its completion succeeds.
+is 'with a reservation open, an effect still cannot complete its own key' "$(transaction "$(reserve beside)" \
+    "SELECT state FROM run_sql_once('s', 'a:v1', 'effect', '1',
+                                    \$\$SELECT 1 / replayed::int FROM complete_request('s', 'a:v1', 'effect', '7')\$\$)")" 'acquired 55000'
 is 'a deleted reservation cannot be completed' \
     "$(transaction "$(reserve deleted)" "DELETE FROM idempotency_record WHERE request_key = 'deleted'" "$(complete deleted)")" 'acquired 55000'
 

@@ -76,9 +76,8 @@ BEGIN
 END $$;
 
 -- The session's current role. It substitutes for the caller's role, which a SECURITY DEFINER function cannot determine.
--- The SET clause prevents inlining, which would slow down every commit through idempotency_check_trigger().
 CREATE FUNCTION @extschema@.idempotency_session_role() RETURNS text
-LANGUAGE sql STABLE SET search_path FROM CURRENT
+LANGUAGE sql STABLE
 RETURN COALESCE(NULLIF(current_setting('role'), 'none'), session_user);
 
 -- The session's login role. session_user fails if that role was dropped, which a session survives under SET ROLE.
@@ -143,11 +142,18 @@ RETURN CASE WHEN has_function_privilege('public', routine, 'EXECUTE')
                       ELSE @extschema@.idempotency_is_suspect_session(routine, marker, witness) END
             THEN @extschema@.idempotency_require_grant(routine, levels) END;
 
--- The same for a trigger function, which a role with a stray privilege could attach to a table of its own.
+CREATE FUNCTION @extschema@.idempotency_require_partition(relation oid, records oid) RETURNS boolean
+LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN CASE WHEN pg_partition_root(relation) IS DISTINCT FROM records
+                THEN idempotency_deny(idempotency_session_role()::name) END;
+END $$;
+
+-- Checks the table of a trigger function, which a role with a stray privilege could attach to a table of its own. It is
+-- inlined, and runs at every commit of a reservation.
 CREATE FUNCTION @extschema@.idempotency_check_trigger(relation oid, records oid) RETURNS boolean
 LANGUAGE sql STABLE
-RETURN CASE WHEN relation <> records AND pg_partition_root(relation) IS DISTINCT FROM records
-            THEN @extschema@.idempotency_deny(@extschema@.idempotency_session_role()::name) END;
+RETURN CASE WHEN relation <> records THEN @extschema@.idempotency_require_partition(relation, records) END;
 
 CREATE FUNCTION @extschema@.idempotency_has_level(marker regproc, level text) RETURNS bool
 LANGUAGE sql STABLE

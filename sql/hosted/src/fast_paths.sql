@@ -85,6 +85,10 @@ BEGIN
         IF FOUND THEN
             unused := idempotency_set_local('reservation', '');
             unused := idempotency_set_local('reservations', '0');
+            IF retention IS NULL THEN
+                -- With a constant, the planner removes the computation of expires_at.
+                RETURN idempotency_result('completed', false, created_at, completed_at, NULL, response, http_status);
+            END IF;
             RETURN idempotency_result('completed', false, created_at, completed_at, retention, response, http_status);
         END IF;
     END IF;
