@@ -42,11 +42,12 @@ build() {
     rm -rf "$SITE"/{package,source,doctrees,html}
     typescript_reference
     python3 -B site/stage.py
+    mkdir -p "$SITE/html/_static"
+    cp "$SITE/node_modules/@mermaid-js/tiny/dist/mermaid.tiny.js" "$SITE/html/_static"
+    cp "$SITE/node_modules/@mermaid-js/tiny/LICENSE" "$SITE/html/_static/mermaid.LICENSE.txt"
     PYTHONDONTWRITEBYTECODE='' PYTHONPYCACHEPREFIX=$SITE/pycache PYTHONPATH=$SITE/python:$ROOT/clients/python/src \
         python3 -m sphinx --quiet --fail-on-warning --conf-dir site --doctree-dir "$SITE/doctrees" \
         "$SITE/source" "$SITE/html"
-    cp "$SITE/node_modules/@mermaid-js/tiny/dist/mermaid.tiny.js" "$SITE/html/_static"
-    cp "$SITE/node_modules/@mermaid-js/tiny/LICENSE" "$SITE/html/_static/mermaid.LICENSE.txt"
 }
 
 have_pip || install_packages python3-pip
