@@ -4,8 +4,6 @@ set -euo pipefail
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
 TREE=$WORK/tree
-mkdir -p "$TREE/tests/harness/lint" "$TREE/src"
-ALLOWED=$TREE/tests/harness/lint/allowed.txt
 found() { python3 "$ROOT/tests/harness/lint/sources.py" "$TREE" "$@" | paste -sd'|' || true; }
 is_clean() { succeeds python3 "$ROOT/tests/harness/lint/sources.py" "$TREE" "$@"; }
 file() { # PATH: writes standard input to this file of the stub tree.
@@ -13,7 +11,7 @@ file() { # PATH: writes standard input to this file of the stub tree.
     cat >"$TREE/$1"
 }
 fresh() {
-    rm -rf "$TREE/src" "$ALLOWED"
+    rm -rf "$TREE/src"
     echo 'mod value;' | file src/lib.rs
 }
 
@@ -33,10 +31,6 @@ echo 'fn f() { unsafe { g() } }' | file src/pg/a.rs
 echo 'fn f() { unsafe { g() } }' | file src/store/heap/a.rs
 echo 'fn f() { unsafe { g() } }' | file src/store/spi.rs
 check 'unsafe outside of its rooms' 'unsafe src/store/spi.rs|unsafe src/value.rs' "$(found unsafe)"
-printf '%s\n' '# comment' 'unsafe src/store/spi.rs' 'unsafe src/value.rs' >"$ALLOWED"
-check 'allowed by name' yes "$(is_clean unsafe)"
-echo 'fn f() {}' | file src/value.rs
-check 'allowed in vain' 'no longer so, take it off the list of what is allowed: unsafe src/value.rs' "$(found unsafe)"
 check '  fails' no "$(is_clean unsafe)"
 
 fresh
@@ -101,3 +95,15 @@ echo 'fn f() { super::message::call(); }' | file src/once.rs
 echo 'fn f() { super::super::attempt::x(); }' | file src/store/heap.rs
 echo 'fn f() {}' | file src/elsewhere.rs
 check 'imports upwards' 'imports src/elsewhere.rs is in no room|imports src/once.rs message|imports src/pg/a.rs error|imports src/store/heap.rs attempt|imports src/store/spi.rs attempt|imports src/store/spi.rs once' "$(found imports)"
+
+fresh
+echo 'use crate::store::{heap::Direct, spi, Store};' | file src/store/records.rs
+echo 'use crate::store::NewRecord; // Store falls back to spi.' | file src/store/heap/a.rs
+echo 'use crate::{pg::spi, store::Store}; fn cheap() {}' | file src/store/spi.rs
+check 'store uses both access paths' '' "$(found paths)"
+echo 'use crate::store::{layout, spi};' | file src/store/heap/a.rs
+echo 'impl super::Store { fn f(&self) { self.find_by_sql() } }' | file src/store/heap/mod.rs
+echo 'fn f(&self) { self.heap.close() }' | file src/store/spi.rs
+echo 'use crate::store::heap::Direct;' | file src/store/spi/a.rs
+check 'one access path uses the other' \
+    'paths src/store/heap/a.rs spi|paths src/store/heap/mod.rs Store|paths src/store/spi.rs heap|paths src/store/spi/a.rs heap' "$(found paths)"
