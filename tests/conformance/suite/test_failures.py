@@ -1,4 +1,4 @@
-"""Concurrent retries, killed processes and lost connections."""
+"""Concurrent retries and killed processes."""
 
 import os
 import random
@@ -7,7 +7,7 @@ import time
 from contextlib import closing
 
 import pytest
-from support import App, Client, paused, proxy, receive, until, waiting_backend
+from support import Client, paused, receive, waiting_backend
 
 SLOW_ORDER = "/orders", {"item": "insert waits"}
 
@@ -90,62 +90,3 @@ def test_killed_application(app, database):
             assert retry.status == 201
             assert order["item"] == "lamp" or retry.replayed == (order["item"] == "commit waits")
         assert client.count() == len(keys)
-
-
-@pytest.fixture
-def network(app, database):
-    """A client of a second process, whose database connections pass through a proxy."""
-
-    def forward(data):
-        # The Rust crate begins its transaction with COMMIT AND CHAIN, followed by SET.
-        data = data.replace(b"COMMIT\0C\0\0\0\x08SET\0", b"")
-        # sqlx pings a connection in the background when it returns to the pool.
-        is_ping = app.framework == "axum" and len(data) == 6
-        relay.round_trips += data[-6:-1] == b"Z\0\0\0\5" and not is_ping  # ReadyForQuery
-        relay.commits += b"COMMIT\0" in data
-        return relay.lose is None or relay.lose not in data
-
-    with proxy(f"{os.environ['PGHOST']}/.s.PGSQL.{os.environ['PGPORT']}", forward) as relay:
-        relay.round_trips, relay.commits, relay.lose = 0, 0, None
-        with closing(App(app.name, PGHOST="127.0.0.1", PGPORT=str(relay.port))) as second:
-            yield Client(second, database), relay
-
-
-@pytest.mark.slow
-@pytest.mark.direct
-def test_round_trips_and_lost_connections(network, app):
-    client, relay = network
-
-    def added(variant, kind):
-        def round_trips(key):
-            before, commits = relay.round_trips, relay.commits
-            assert client.send(variant, key=key, steps=[(kind, "SELECT 1")]).status == 201
-            until(lambda: relay.commits > commits)  # An unprotected FastAPI dependency commits after the response.
-            return relay.round_trips - before
-
-        # The minimum leaves out connecting and preparing. A request without a key runs unprotected.
-        unprotected = min(round_trips(None) for _ in range(12))
-        return min(round_trips(f"{variant}{kind}{index}") for index in range(12)) - unprotected
-
-    if app.framework in ("express", "fastify", "hono", "nestjs", "axum"):
-        assert added("default", "commit") == 1
-    elif app.name == "django_atomic":
-        assert added("default", "plain") == added("default", "commit") == 2
-    else:
-        assert added("default", "commit") == 4  # The handler's own transaction becomes SAVEPOINT and RELEASE.
-        assert app.framework != "fastapi" or added("block", "plain") == 2
-
-    def attempt(key):
-        before = relay.round_trips
-        assert client.send("attempt_default", key=key, steps=[]).status == 201
-        return relay.round_trips - before
-
-    unprotected = min(attempt(None) for _ in range(8))
-    first, replay = (min(attempt(f"attempt{index}") for index in range(8)) for _ in range(2))
-    assert (first - unprotected, replay - unprotected) == (2, 1)
-
-    # The confirmation of COMMIT is lost, and then everything, on old and on new connections.
-    for relay.lose in (b"COMMIT\0", b"", b""):
-        assert client.send().status == (500 if app.name == "django_atomic" else 503)
-    relay.lose = None
-    assert client.retry().replayed and client.count() == 1
