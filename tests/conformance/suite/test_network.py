@@ -15,9 +15,8 @@ DELAY = 0.005
 # The handler inserts one row, which takes three round trips in an ordinary transaction.
 ROUND_TRIPS = {
     **dict.fromkeys(["express", "fastify", "hono", "nestjs"], (3, 1)),
-    **dict.fromkeys(["django", "django_atomic", "ninja"], (4, 2)),
-    **dict.fromkeys(["flask", "fastapi_sync"], (5, 2)),
-    "fastapi": (7, 3),
+    **dict.fromkeys(["django", "django_atomic", "ninja", "flask", "fastapi_sync"], (4, 2)),
+    "fastapi": (6, 3),  # asyncpg
     "axum": (5, 3),
 }
 
@@ -62,7 +61,7 @@ def test_round_trips_and_lost_connections(network, app):
     # The examples' /orders uses asyncpg in both FastAPI applications, and reloads its row in Flask.
     order = ["default"] if app.name in ("fastapi_sync", "flask") else ["/orders", {"item": "lamp"}]
     assert round_trips(network, *order) == ROUND_TRIPS[app.name]
-    if app.framework == "fastapi":
+    if app.name == "fastapi":
         # A session.begin() block in the dependency needs no savepoint.
         assert round_trips(network, "block", steps=[("plain", "SELECT 1")])[0] == 5
     # ATOMIC_REQUESTS adds BEGIN and COMMIT with or without a key.

@@ -1,4 +1,4 @@
-"""The request fingerprint. docs/http.md defines it; a change would turn retries of stored keys into mismatches."""
+"""The request fingerprint. docs/http-reference.md defines it; a change would make retries mismatch."""
 
 from collections.abc import Iterable
 from contextlib import suppress

@@ -1,4 +1,4 @@
-// The digest of a request body. docs/http.md defines it; a change would turn retries of stored keys into mismatches.
+// The digest of a request body. docs/http-reference.md defines it; a change would make retries mismatch.
 import { createHash, type Hash } from 'node:crypto';
 import { partition } from '../text.js';
 import { Bytes } from './bytes.js';
