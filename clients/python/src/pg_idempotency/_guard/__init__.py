@@ -101,7 +101,9 @@ class Guard:
         connection = self.driver_connection
         if hasattr(connection, "is_in_transaction"):  # asyncpg
             return None if connection.is_closed() else IN_TRANSACTION if connection.is_in_transaction() else IDLE
-        return getattr(getattr(connection, "info", None), "transaction_status", None)
+        # psycopg's `info` creates two objects for each call. psycopg2 has no `pgconn`.
+        source = getattr(connection, "pgconn", None) or getattr(connection, "info", None)
+        return getattr(source, "transaction_status", None)
 
     def check(self) -> None:
         if self.is_watching and not self.failure and self.status() == IDLE:
