@@ -11,7 +11,7 @@ from fastapi import APIRouter, BackgroundTasks, Depends, FastAPI, Header, HTTPEx
 from fastapi.middleware.gzip import GZipMiddleware
 from fastapi.responses import StreamingResponse
 from fastapi.testclient import TestClient
-from pg_idempotency.fastapi import Idempotency
+from pg_idempotency.fastapi import Idempotency, after_commit
 from rules_support import Redirect, call_asgi, fastapi_app, in_transaction, until
 from sqlalchemy import func, select, text
 from sqlalchemy.orm import Session
@@ -280,3 +280,26 @@ def test_each_route_of_a_shared_dependency_is_checked_for_a_second_session(datab
     assert statuses() == statuses() == [200, 500]
     app.dependency_overrides.update({user: second, second: user})
     assert statuses() == [500, 200]
+
+
+@pytest.mark.parametrize("registers_early", [False, True])
+def test_callback_waits_for_the_applications_transaction_when_a_dependency_commits(database, registers_early):
+    def register(session):
+        after_commit(session, lambda: seen.append(rows(database)))
+
+    def get_session():
+        with engine.begin() as connection, Session(connection) as session:
+            if registers_early:
+                register(session)
+            yield session
+            session.commit()
+
+    def handler(session: S):
+        session.add(Entry(item="a"))
+        if not registers_early:
+            register(session)
+
+    seen = []
+    database.execute("DELETE FROM entry")
+    assert sender(application(handler, get_session, mode="transaction"))(new_key()).status_code == 200
+    assert seen == [["a"]]

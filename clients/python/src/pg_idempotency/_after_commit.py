@@ -37,6 +37,12 @@ def has_callbacks(session: Session) -> bool:
     return _PENDING in session.info and bool(session.info[_PENDING].callbacks)
 
 
+def defer_callbacks(session: Session, ended: SessionTransaction) -> None:
+    """Collects the callbacks of a root transaction now, for a listener that may run before the session's own."""
+    if _PENDING in session.info:
+        session.info[_PENDING].end(session, ended)
+
+
 def run_callbacks(callbacks: list[Callback]) -> None:
     while callbacks:
         try:

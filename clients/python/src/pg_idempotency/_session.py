@@ -8,7 +8,7 @@ from sqlalchemy import Connection, Engine, Transaction
 from sqlalchemy.exc import SQLAlchemyError
 from sqlalchemy.orm import Session, SessionTransaction, SessionTransactionOrigin
 
-from ._after_commit import DEFERRED, Callback, has_callbacks, run_callbacks
+from ._after_commit import DEFERRED, Callback, defer_callbacks, has_callbacks, run_callbacks
 from ._guard import ACTIVE, Work, unfit
 from ._guard.sqlalchemy import SqlAlchemyGuard
 from ._log import warn_once
@@ -282,6 +282,7 @@ class SessionReservation(Reservation):
         if self._held and isinstance(self.bind, Connection):
             # The application's own connection is about to be closed, so the response cannot wait any longer.
             response, self._held = self._held, None
+            defer_callbacks(self.session, transaction)
             try:
                 self._check_unsaved(response, True)
                 self._commit(response, commits_session=False)
