@@ -64,8 +64,7 @@ def test_round_trips_and_lost_connections(network, app):
     if app.name == "fastapi":
         # A session.begin() block in the dependency needs no savepoint.
         assert round_trips(network, "block", steps=[("plain", "SELECT 1")])[0] == 5
-    # ATOMIC_REQUESTS adds BEGIN and COMMIT with or without a key.
-    assert round_trips(network, "attempt_default", steps=[]) == ((4, 3) if app.name == "django_atomic" else (2, 1))
+    assert round_trips(network, "attempt_default", steps=[]) == (2, 1)
 
     # The confirmation of COMMIT is lost, and then everything, on old and on new connections.
     orders = client.count()
