@@ -5,7 +5,11 @@ async function drawDiagrams() {
   mermaid.initialize({ startOnLoad: false, theme: 'neutral', suppressErrorRendering: true });
   for (const [index, block] of document.querySelectorAll('.highlight-mermaid').entries()) {
     const { svg } = await mermaid.render(`diagram-${index}`, block.textContent);
-    block.outerHTML = `<div class="diagram">${svg}</div>`;
+    block.className = 'diagram';
+    block.innerHTML = svg;
+    // A wide diagram scrolls instead of shrinking until its text is illegible.
+    const drawing = /** @type {SVGSVGElement} */ (block.firstElementChild);
+    drawing.style.minWidth = `${drawing.viewBox.baseVal.width * 0.55}px`;
   }
 }
 drawDiagrams();
