@@ -4,6 +4,8 @@
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/lib/checks.sh"
 
+# Compatibility packages define such a function. The edition's calls must not resolve to it.
+as tenant -c "CREATE FUNCTION idempotency.concat(text, anyelement) RETURNS text LANGUAGE sql AS 'SELECT \$1'"
 is 'it installs' "$(install)" ''
 export PGOPTIONS='-c search_path=idempotency -c statement_timeout=60s'
 as postgres -c 'ALTER ROLE tenant SET track_functions = pl'

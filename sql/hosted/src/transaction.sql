@@ -29,7 +29,7 @@ RETURN ('0' || @extschema@.idempotency_local('reservations'))::int4;
 CREATE FUNCTION @extschema@.idempotency_entry(scope text, operation text, request_key text, started_at timestamptz)
 RETURNS text
 LANGUAGE sql STABLE
-RETURN concat(E'\n', json_build_array(ARRAY[scope, operation, request_key], started_at));
+RETURN pg_catalog.concat(E'\n', json_build_array(ARRAY[scope, operation, request_key], started_at));
 
 CREATE FUNCTION @extschema@.idempotency_has_entry(entries text, scope text, operation text, request_key text)
 RETURNS bool
