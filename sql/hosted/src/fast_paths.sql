@@ -38,8 +38,9 @@ BEGIN
                     RETURNING i.created_at INTO created_at;
                     unused := set_config('lock_timeout', caller_timeout, true);
                 EXCEPTION WHEN lock_not_available THEN
-                    -- The general function tries again, and finds out which lock is busy.
-                    NULL;
+                    -- The insert is rolled back even if the timeout is reported after it has set the variable. The
+                    -- general function tries again, and finds out which lock is busy.
+                    created_at := NULL;
                 END;
             ELSE
                 created_at := idempotency_insert(idempotency_bound(wait_timeout, configured), scope, operation,
