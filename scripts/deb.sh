@@ -20,7 +20,7 @@ VERSION=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)-1
 ARCHITECTURE=$(dpkg --print-architecture)
 MAINTAINER="${DEBFULLNAME:-The idempotency authors} <${DEBEMAIL:-idempotency@localhost}>"
 # The package's timestamps are taken from the sources, so that builds are reproducible.
-SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || stat -c %Y CHANGELOG.md)}
+SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git -c safe.directory="$ROOT" log -1 --format=%ct 2>/dev/null || stat -c %Y CHANGELOG.md)}
 export SOURCE_DATE_EPOCH
 OUT=$TARGET/deb
 STAGE=$OUT/$NAME

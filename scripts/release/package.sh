@@ -34,7 +34,8 @@ DIST=$TARGET/dist/$1
 SOURCE=$DIST.source/idempotency-${2#v}
 rm -rf "$DIST" "$DIST.source"
 mkdir -p "$DIST" "$SOURCE"
-git archive HEAD | tar -x -C "$SOURCE"
+# In a container, another user may own the tree, which Git rejects by default.
+git -c safe.directory="$ROOT" archive HEAD | tar -x -C "$SOURCE"
 cd "$SOURCE"
 python3 "$ROOT/scripts/release/metadata.py" "$2" "$3"
 "package_$1"

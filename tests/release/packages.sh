@@ -15,7 +15,8 @@ check_match 'the tag of another version is rejected' "the tag is v0.0.1, but Car
     "$(package pgxn v0.0.1 $url)"
 check_match 'a missing URL is rejected' "not a repository's URL" "$(package pgxn "v$version" '')"
 
-for name in python rust pgxn; do package $name "v$version" $url; done
+# In the test workflow's container, another user owns the checkout.
+for name in python rust pgxn; do GIT_TEST_ASSUME_DIFFERENT_OWNER=1 package $name "v$version" $url; done
 cd target/dist
 check 'PyPI receives a wheel and a source distribution' \
     "pg_idempotency-$version-py3-none-any.whl pg_idempotency-$version.tar.gz" "$(cd python && echo *)"
