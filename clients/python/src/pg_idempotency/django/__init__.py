@@ -115,7 +115,7 @@ def migration(
 ) -> migrations.RunPython:
     """Returns a migration operation that installs or updates the SQL edition.
 
-    `retention` maps operations, such as "http:v1", to a duration as in `set_retention`.
+    `retention` maps operations, such as `http:v1`, to a duration as in `set_retention`.
     As with `install`, a schema that contains the extension or a newer edition stays as it is, apart from `retention`.
     The migration does nothing on other databases. Reversing it keeps the keys and the retentions.
     """
