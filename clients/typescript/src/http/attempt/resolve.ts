@@ -33,7 +33,7 @@ export interface ResolveOptions {
 /**
  * Resolves a key whose outcome is unknown. The role needs `operate` access. Commits, unless a transaction is already open.
  * Throws `InvalidArgumentError` for a response that could not be replayed, and `WrongStateError` if the attempt is
- * running or has ended.
+ * running or has ended, or if no attempt has this scope, operation and key.
  */
 export async function resolveAttempt<Tx = ClientBase>(
   database: Database<Tx>,
