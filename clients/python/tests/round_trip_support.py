@@ -33,8 +33,8 @@ def insert_and_commit(session: Session) -> None:
     session.commit()
 
 
-def url(wire: proxy.Proxy, driver: str) -> str:
-    return f"postgresql+{driver}://shop@127.0.0.1:{wire.port}"
+def url(wire: proxy.Proxy | None, driver: str) -> str:
+    return f"postgresql+{driver}://shop@" + (f"127.0.0.1:{wire.port}" if wire else "")
 
 
 @contextmanager
@@ -53,7 +53,7 @@ def flask(wire: proxy.Proxy, driver: str, handler: Any = insert_and_commit, **op
 
 
 def fastapi_application(
-    wire: proxy.Proxy, driver: str, handler: Any = insert_and_commit, *, block: bool = False, **options: Any
+    wire: proxy.Proxy | None, driver: str, handler: Any = insert_and_commit, *, block: bool = False, **options: Any
 ) -> tuple[FastAPI, AsyncEngine]:
     engine = create_async_engine(url(wire, driver))
 

@@ -1,13 +1,18 @@
 """What a protected request sends to the server, and what happens when one of its round trips fails."""
 
 import asyncio
+import logging
+import signal
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 
 import django_support
+import psycopg
 import pytest
 from comparison import add, new_key, reason, rows
-from django.db import DataError, connection, transaction
+from django.db import DatabaseError, DataError, connection, transaction
 from django.test.utils import CaptureQueriesContext
 from fastapi.testclient import TestClient
 from pg_idempotency import once
@@ -28,6 +33,7 @@ APPS = {
 }
 PIPELINED = "django", "django_atomic", "flask", "fastapi", "fastapi_block"
 SESSIONS = "flask", "flask_psycopg2", "fastapi", "fastapi_asyncpg"
+WAITING = "SELECT FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid))"
 
 
 def is_replay(response):
@@ -183,6 +189,7 @@ def test_each_transaction_of_the_session_ends_as_without_a_key(database, wire, a
         session.rollback()
 
     def read_only_first(session):
+        add(session, "first")
         session.execute(text("SET TRANSACTION READ ONLY"))
         session.commit()
         add(session, "second")
@@ -199,7 +206,31 @@ def test_each_transaction_of_the_session_ends_as_without_a_key(database, wire, a
     for each, status in (handler, 201), (read_only_first, 201), (aborted_first, 500):
         with APPS[app](wire, handler=each) as send:
             assert send(new_key()).status_code == status
-    assert rows(database) == ["kept", "second"] and not continued
+    assert rows(database) == ["first", "kept", "second"] and not continued
+
+
+@pytest.mark.parametrize("statement", ["BEGIN READ ONLY", "DO 'BEGIN SET TRANSACTION READ ONLY; END'"])
+def test_commit_ends_a_read_only_mode_that_no_set_command_shows(database, wire, statement):
+    def handler(session):
+        session.execute(text(statement))
+        session.commit()
+        insert_and_commit(session)
+
+    with APPS["flask"](wire, handler=handler) as send:
+        assert send(new_key()).status_code == 201
+    assert len(rows(database)) == 1
+
+
+def test_session_that_copies_the_info_keeps_its_own_transaction(database, wire):
+    def handler(session):
+        with Session(session.bind, info=session.info) as other:
+            other.execute(text("SELECT 1"))
+            insert_and_commit(session)
+            other.rollback()
+
+    with APPS["flask"](wire, handler=handler) as send:
+        assert send(new_key()).status_code == 201
+    assert len(rows(database)) == 1
 
 
 def test_begin_has_the_characteristics_of_the_engine(wire):
@@ -249,6 +280,60 @@ def test_hooks_of_django_see_and_can_change_the_statements(wire):
         assert str(wire.take()).count("-- traced") == 2
 
 
+@pytest.mark.parametrize("hook", ["do_execute", "cursor_factory"])
+def test_hook_that_replaces_execute_also_runs_the_reservation(wire, hook):
+    """Such a hook may set the role or the tenant."""
+    seen = []
+
+    class Cursor(psycopg.Cursor):
+        def execute(self, query, *arguments, **options):
+            seen.append(query)
+            return super().execute(query, *arguments, **options)
+
+    with engine_of(wire, connect_args={"cursor_factory": Cursor} if hook == "cursor_factory" else {}) as engine:
+        if hook == "do_execute":
+            event.listen(engine, hook, lambda _cursor, statement, *_: seen.append(statement))
+        assert send_to(flask_app(insert_and_commit, bind=engine))(new_key()).status_code == 201
+    assert "reserve_request" in str(seen)
+
+
+def test_django_reports_the_text_of_a_bound_statement(wire, caplog):
+    """The SQL panel of django-debug-toolbar has the same source as this logger, and fails on None."""
+    with APPS["django"](wire) as send, caplog.at_level(logging.DEBUG, "django.db"), CaptureQueriesContext(connection):
+        send(new_key())
+    logged = [[str(record.sql)] for record in caplog.records if hasattr(record, "sql")]
+    assert outline(logged) == "BEGIN reserve INSERT complete COMMIT"
+
+
+def test_django_reports_why_the_server_closed_the_connection(database, wire):
+    def terminate(_connection):
+        database.execute("SELECT pg_terminate_backend(%s)", [connection.connection.info.backend_pid])
+        until(lambda: not in_transaction(database))
+
+    with pytest.raises(DatabaseError) as raised:
+        once(connection, "ada", "orders:v1", new_key()["Idempotency-Key"], {}, terminate)
+    assert isinstance(raised.value.__cause__, psycopg.errors.AdminShutdown)
+
+
+def test_interrupt_ends_the_servers_wait_for_a_key(database, wire):
+    def interrupt():
+        until(lambda: database.execute(WAITING).rowcount)
+        signal.pthread_kill(threading.main_thread().ident, signal.SIGUSR1)
+
+    call = partial(once, connection, "ada", "orders:v1", new_key()["Idempotency-Key"], {}, lambda _: 1)
+    previous = signal.signal(signal.SIGUSR1, signal.default_int_handler)  # A background job ignores SIGINT.
+    try:
+        with database.transaction(), ThreadPoolExecutor() as pool:
+            database.execute("LOCK idempotency.idempotency_record")
+            pool.submit(interrupt)
+            with pytest.raises(KeyboardInterrupt):
+                call(wait_timeout=600)
+            until(lambda: not database.execute(WAITING).rowcount)
+    finally:
+        signal.signal(signal.SIGUSR1, previous)
+    assert call().response == 1
+
+
 def test_django_rejects_a_key_that_libpq_would_cut_off(wire):
     with APPS["django"](wire), pytest.raises(DataError, match="NUL"):
         once(connection, "ada", "orders:v1", "cut\0off", {}, lambda _: 1)
@@ -257,16 +342,18 @@ def test_django_rejects_a_key_that_libpq_would_cut_off(wire):
 @pytest.mark.parametrize("driver", ["psycopg", "asyncpg"])
 def test_request_that_is_canceled_while_reserving_leaves_the_pool_usable(database, wire, driver):
     key = new_key()
-    waiting = "SELECT FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid))"
 
     async def main():
-        app, engine = fastapi_application(wire, driver, wait_timeout=60)
+        # psycopg 3.1 holds the GIL while it cancels, so a proxy in this process could not forward the request.
+        app, engine = fastapi_application(None, driver, wait_timeout=600)
         with database.transaction():
             database.execute("LOCK idempotency.idempotency_record")
             request = asyncio.create_task(call_asgi(app, key))
-            await asyncio.to_thread(until, lambda: database.execute(waiting).rowcount)
+            await asyncio.to_thread(until, lambda: database.execute(WAITING).rowcount)
             request.cancel()
             await asyncio.wait([request])
+            if driver == "psycopg":  # Old releases of SQLAlchemy close a connection of asyncpg without canceling.
+                await asyncio.to_thread(until, lambda: not database.execute(WAITING).rowcount)
         assert request.cancelled() and engine.pool.checkedout() == 0
         assert await call_asgi(app, key) == 201
         await engine.dispose()

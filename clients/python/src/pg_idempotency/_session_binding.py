@@ -13,8 +13,8 @@ from sqlalchemy.orm import Session, SessionTransaction
 
 from ._drivers import JOINED
 from ._guard import unfit
-from ._guard.callback import replaced
 from ._guard.sqlalchemy import SEVERAL_ENGINES, SqlAlchemyGuard
+from ._replaced import replaced
 from ._session_events import listen
 
 _ANY_WRITE = update(table("pg_idempotency"))

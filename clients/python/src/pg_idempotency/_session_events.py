@@ -4,22 +4,24 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
 from typing import Literal, get_args
+from weakref import WeakKeyDictionary
 
 from sqlalchemy import event
 from sqlalchemy.orm import Session
 
 Name = Literal["after_commit", "after_transaction_create", "after_transaction_end"]
-_LISTENERS = "pg_idempotency.listeners"
+# Not in Session.info, which an application may copy to another session.
+_listeners: WeakKeyDictionary[Session, list[tuple[Name, Callable[..., None]]]] = WeakKeyDictionary()
 
 
 def listen(session: Session, name: Name, listener: Callable[..., None], until: ExitStack) -> None:
-    listeners = session.info.setdefault(_LISTENERS, [])
+    listeners = _listeners.setdefault(session, [])
     listeners.append((name, listener))
     until.callback(listeners.remove, (name, listener))
 
 
 def _dispatch(name: Name, session: Session, *arguments: object) -> None:
-    for wanted, listener in tuple(session.info.get(_LISTENERS, ())):
+    for wanted, listener in tuple(_listeners.get(session, ())):
         if wanted == name:
             listener(session, *arguments)
 

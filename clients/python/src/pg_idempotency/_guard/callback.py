@@ -7,6 +7,7 @@ from functools import cache, wraps
 from typing import Any
 
 from .. import _drivers
+from .._replaced import replaced
 from . import AFTER_THE_END, Guard, current, unfit
 
 _WATCHES = "_pg_idempotency_watches"
@@ -36,20 +37,6 @@ def guarded(database: _drivers.Driver | _drivers.AsyncDriver) -> Iterator[None]:
         except BaseException:
             guard.is_fenced = True
             raise
-
-
-@contextmanager
-def replaced(target: object, name: str, value: object) -> Iterator[None]:
-    """Overrides an attribute or a method of one object."""
-    getattr(target, name)  # Fails if the library has renamed it.
-    attributes = vars(target)
-    previous = {name: attributes[name]} if name in attributes else {}
-    attributes[name] = value
-    try:
-        yield
-    finally:
-        del attributes[name]
-        attributes.update(previous)
 
 
 def _sqlalchemy(database: _drivers.SqlAlchemy | _drivers.AsyncSqlAlchemy, cleanup: ExitStack) -> Guard:

@@ -7,6 +7,7 @@ own connection, so rolling back that block would also undo such writes that came
 from collections.abc import Callable
 from typing import Any
 
+from .._replaced import replaced
 from .._sql import Call, Row
 from . import pipeline
 
@@ -19,17 +20,18 @@ def send(connection: Any, call: Call, execute: Callable[..., Any]) -> Any:
     def send_bound(proceed: Callable[..., object], sql: str, values: Any, *arguments: object) -> object:
         # A wrapper may have added statements, and Django must report a transaction that is marked for rollback.
         is_unchanged = (sql, values) == statement and not connection.needs_rollback
-        if not is_unchanged or not pipeline.is_available(connection.connection, values):
+        if not is_unchanged or not pipeline.can_replace_cursor(connection.connection, values):
             return proceed(sql, values, *arguments)
         with connection.wrap_database_errors:
             rows.append(pipeline.Batch(connection.connection, call.render("$n")).run())
         return None
 
-    try:
-        with connection.execute_wrapper(send_bound):
-            row = execute(*statement)
-    finally:
-        # The log takes the text from the cursor, which has sent nothing.
-        if connection.queries_logged and (log := connection.queries) and log[-1]["sql"] is None:
-            log[-1]["sql"] = statement[0]
+    # Logs and django-debug-toolbar would take the text from the cursor, which has sent nothing.
+    from_cursor = connection.ops.last_executed_query
+
+    def describe(cursor: object, sql: str, params: object) -> object:
+        return from_cursor(cursor, sql, params) or sql
+
+    with replaced(connection.ops, "last_executed_query", describe), connection.execute_wrapper(send_bound):
+        row = execute(*statement)
     return rows[-1] if rows else row

@@ -9,20 +9,21 @@ import asyncio
 import selectors
 import sys
 from collections.abc import Generator, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any
 
 from .._guard import IDLE
 from .._sql import Row
+from ..errors import sqlstate
 
 Statement = tuple[str, Sequence[str | None]]
 """The text has the placeholders $1, $2 and so on."""
 # Each step waits until the socket is readable or, if it yields True, writable.
 _Steps = Generator[bool, None, None]
+_CANCEL_SECONDS = 5
 
 
-def is_available(connection: Any, values: Sequence[object] = ()) -> bool:
-    """If not, use a cursor, which also reports a closed connection or an unacceptable value."""
+def is_available(connection: Any) -> bool:
     psycopg = sys.modules.get("psycopg")
     return bool(
         psycopg
@@ -31,9 +32,24 @@ def is_available(connection: Any, values: Sequence[object] = ()) -> bool:
         and not connection.closed
         and not connection.pgconn.pipeline_status
         and connection.info.encoding == "utf-8"
+    )
+
+
+def can_replace_cursor(connection: Any, values: Sequence[object]) -> bool:
+    """If not, use a cursor, which also reports a closed connection or an unacceptable value."""
+    return (
+        is_available(connection)
+        # A custom execute() may trace the statement, or set the role or the tenant.
+        and getattr(connection.cursor_factory, "execute", None) in _plain_executes()
         # libpq would cut a value off at NUL.
         and all(value is None or (isinstance(value, str) and "\0" not in value) for value in values)
     )
+
+
+def _plain_executes() -> tuple[object, ...]:
+    from psycopg import AsyncCursor, Cursor
+
+    return Cursor.execute, AsyncCursor.execute
 
 
 class Batch:
@@ -47,18 +63,35 @@ class Batch:
         """Returns the first row of the first query that has one, or raises psycopg's exception for the first error."""
         with self.connection.lock, selectors.DefaultSelector() as selector, self._exchange() as steps:
             socket = self.connection.fileno()
-            for is_writing in steps:
-                selector.register(socket, selectors.EVENT_READ | (selectors.EVENT_WRITE if is_writing else 0))
-                selector.select()
-                selector.unregister(socket)
+            try:
+                for is_writing in steps:
+                    selector.register(socket, selectors.EVENT_READ | (selectors.EVENT_WRITE if is_writing else 0))
+                    selector.select()
+                    selector.unregister(socket)
+            except (KeyboardInterrupt, SystemExit):
+                with suppress(Exception):
+                    self._cancel()
+                raise
         return self._row()
 
     async def run_async(self) -> Row | None:
         async with self.connection.lock:
             with self._exchange() as steps:
-                for is_writing in steps:
-                    await _ready(self.connection.fileno(), is_writing)
+                try:
+                    for is_writing in steps:
+                        await _ready(self.connection.fileno(), is_writing)
+                except asyncio.CancelledError:
+                    with suppress(Exception):
+                        if canceling := self._cancel():
+                            await canceling
+                    raise
         return self._row()
+
+    def _cancel(self) -> Any:
+        """A server that waits for a lock does not notice that the client has gone. The result may be awaitable."""
+        if hasattr(self.connection, "cancel_safe"):  # Since psycopg 3.2.
+            return self.connection.cancel_safe(timeout=_CANCEL_SECONDS)
+        return self.connection.cancel()
 
     @contextmanager
     def _exchange(self) -> Iterator[_Steps]:
@@ -70,9 +103,12 @@ class Batch:
         ]
         try:
             yield self._steps(encoded)
-        except BaseException:
+        except BaseException as error:
+            is_lost = connection.closed and isinstance(error, Exception)
             if not connection.closed:  # Its next user would receive these results.
                 connection.pgconn.finish()
+            if is_lost and (reported := self._error()) and sqlstate(reported):
+                raise reported from error  # The server has said why it closed the connection.
             raise
 
     def _steps(self, statements: list[tuple[bytes, list[bytes | None]]]) -> _Steps:
@@ -96,12 +132,17 @@ class Batch:
                 raise OperationalError("the connection is lost")
         libpq.exit_pipeline_mode()
 
-    def _row(self) -> Row | None:
-        from psycopg import adapt, errors, pq
+    def _error(self) -> Exception | None:
+        from psycopg import errors, pq
 
-        for result in self._results:
-            if result.status == pq.ExecStatus.FATAL_ERROR:
-                raise errors.error_from_result(result)
+        failed = (result for result in self._results if result.status == pq.ExecStatus.FATAL_ERROR)
+        return next(map(errors.error_from_result, failed), None)
+
+    def _row(self) -> Row | None:
+        from psycopg import adapt
+
+        if error := self._error():
+            raise error
         for result in self._results:
             if result.ntuples:
                 loader = adapt.Transformer(self.connection)

@@ -63,10 +63,13 @@ class RequestConnection(SqlAlchemy):
             # COMMIT releases it. Later savepoints are released, because each open one holds a lock.
             guard = self.guard
             is_intact = not guard.is_aborted and guard.status() == IN_TRANSACTION
-            return self.is_private and is_intact and not guard.may_be_read_only
+            # Only RELEASE ends read-only mode, which a function can also set. A write shows that it was not set.
+            return self.is_private and is_intact and bool(guard.work.writes) and not guard.may_be_read_only
         call = self._reserving
-        # A listener may have changed the statement.
-        if call and (sql, values) == call.render("%s") and pipeline.is_available(self.guard.driver_connection, values):
+        # A listener may have changed the statement, and a second do_execute listener would be skipped.
+        if not call or (sql, values) != call.render("%s") or len(self.connection.dialect.dispatch.do_execute) > 1:
+            return False
+        if pipeline.can_replace_cursor(self.guard.driver_connection, values):
             self._row = self._run(call.render("$n"), *[(_SAVEPOINT, ())] * self.is_private)
             self._has_savepoint = self.is_private
             return True

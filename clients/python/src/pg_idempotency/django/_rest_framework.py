@@ -7,7 +7,7 @@ from inspect import unwrap
 from types import CodeType
 from typing import Any
 
-from .._guard.callback import replaced
+from .._replaced import replaced
 from . import _boundary
 from ._exchange import Exchange
 
