@@ -4,7 +4,16 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { ClientBase } from 'pg';
 import { rejectGenerator } from './callback.js';
 import { classify, isConnectionError, sqlstate } from './classify.js';
-import { type Database, type Driver, ignore, isPool, probeTransaction, type Query, toDriver } from './driver.js';
+import {
+  type Database,
+  type Driver,
+  ignore,
+  isPool,
+  isTrue,
+  probeTransaction,
+  type Query,
+  toDriver,
+} from './driver.js';
 import {
   IdempotencyError,
   InTransactionError,
@@ -84,7 +93,7 @@ export async function attempt<R, T, Tx = ClientBase>(
   const driver = toDriver(database);
   const commit: Query = (statement, values) => driver.transaction((_, query) => query(statement, values));
   const open = isInRequest(database) || (!isPool(database) && (await probeTransaction(commit)));
-  if (open && !(await commit(TESTING, []))[0].testing) {
+  if (open && !isTrue((await commit(TESTING, []))[0].testing)) {
     throw new InTransactionError(
       'attempt() cannot run inside a transaction or an idempotent() route, ' +
         'because its record must commit before the provider is called',

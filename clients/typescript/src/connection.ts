@@ -8,6 +8,8 @@ export type Query = (text: string, values: (string | null)[]) => Promise<Row[]>;
 
 export const isPool = (database: object): database is Pool => 'totalCount' in database;
 export const ignore = (): void => {};
+/** Reads a boolean that was cast to text, or that the application's type parsers may have left as text. */
+export const isTrue = (value: unknown): boolean => value === true || value === 't' || value === 'true';
 
 const guarded = new WeakSet<object>();
 const lost = new WeakSet<object>();
@@ -49,9 +51,12 @@ export const queryOf =
     }
   };
 
+/** Older releases of node-postgres do not report the status. */
+export const transactionStatus = (client: ClientBase): unknown =>
+  (client as { getTransactionStatus?: () => unknown }).getTransactionStatus?.();
+
 export async function isInTransaction(client: ClientBase): Promise<boolean> {
-  // Older releases of node-postgres do not report the status.
-  const status = (client as { getTransactionStatus?: () => unknown }).getTransactionStatus?.();
+  const status = transactionStatus(client);
   return status ? status !== 'I' : probeTransaction(queryOf(client));
 }
 

@@ -36,15 +36,15 @@ export function toDriver<Tx>(database: Database<Tx>): Driver<Tx> {
 
 /**
  * Like `Driver.transaction`, but sends `first` with BEGIN, and the statement that `work` passes to `last` with COMMIT,
- * where the driver allows it. `work` gets the row of `first`. If it does not call `last`, it must have written nothing.
+ * where the driver allows it. `work` gets the row of `first`. On a pool, it must call `last` if it has written.
  */
 export function keyedTransaction<Tx, T>(
   database: Database<Tx>,
   first: Call,
-  work: (tx: Tx, last: Query, row: Row) => Promise<T>,
+  work: (tx: Tx, last: Query, row: Row, query: Query) => Promise<T>,
 ): Promise<T> {
   const run = async (tx: unknown, query: Query, last: Query, row?: Row) =>
-    work(tx as Tx, last, row ?? (await first.run(query)));
+    work(tx as Tx, last, row ?? (await first.run(query)), query);
   if ('transaction' in database) return toDriver(database).transaction((tx, query) => run(tx, query, query));
   return transact(database, run, first);
 }
@@ -55,7 +55,7 @@ async function transact<T>(database: Pool | ClientBase, work: Work<T>, first?: C
       const isOpen = await isInTransaction(database);
       const transaction = callbackTransaction(database);
       if (isOpen) return inSavepoint(transaction, work);
-      return inTransaction(transaction, work, first).finally(() => transaction.queue);
+      return inTransaction(transaction, work, first);
     });
   }
   guard(database);
@@ -68,7 +68,7 @@ async function transact<T>(database: Pool | ClientBase, work: Work<T>, first?: C
   }
 }
 
-/** A replay does not wait for its COMMIT. The connection is free only when `transaction.queue` has resolved. */
+/** On a pool, a replay does not wait for its COMMIT; the connection is free when `transaction.queue` has resolved. */
 async function inTransaction<T>(transaction: SharedTransaction, work: Work<T>, first?: Call): Promise<T> {
   let isCommitted = false;
   async function commitAfter(steps: Step[]): Promise<StepResult[]> {
@@ -80,7 +80,7 @@ async function inTransaction<T>(transaction: SharedTransaction, work: Work<T>, f
     const row = await begin(transaction, first);
     const result = await supervise(transaction, (tx, query, last) => work(tx, query, last, row), commitAfter);
     // A client that sends no batches may be part of an enclosing transaction, whose next query would overlap this one.
-    if (!isCommitted && first && transaction.sendsBatches) {
+    if (!isCommitted && first && transaction.sendsBatches && isPool(transaction.pool)) {
       transaction.queue = commitAfter([]).catch(() => (transaction.mustClose = true));
     } else if (!isCommitted) {
       await commitAfter([]);

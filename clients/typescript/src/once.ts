@@ -1,6 +1,7 @@
 // Work inside the database: requests and messages.
 import type { ClientBase } from 'pg';
 import { rejectGenerator } from './callback.js';
+import { isPool, isTrue } from './connection.js';
 import { type Database, keyedTransaction } from './driver.js';
 import {
   type Argument,
@@ -83,16 +84,17 @@ export async function consume<Tx = ClientBase>(
 ): Promise<boolean> {
   const content: Argument = message == null ? ['jsonb', null] : jsonb(message);
   const args = [text(subscriber), text(messageId), content, interval(options.waitTimeoutMs)];
-  const accept = new Call(options.schema, 'accept_message', `accept_message AS first, ${BEGAN}`, args);
-  return keyedTransaction(database, accept, async (tx, last, { first, began }) => {
-    if (!first) {
+  const accept = new Call(options.schema, 'accept_message', `accept_message::text AS first, ${BEGAN}`, args);
+  return keyedTransaction(database, accept, async (tx, last, { first, began }, query) => {
+    if (!isTrue(first)) {
       if (options.durableReplays) await last(AWAIT_DURABILITY, []);
       return false;
     }
     await call(database, fn, tx);
-    // The query fails if fn caught a database error; COMMIT would roll back silently. A custom driver lets fn end the
-    // transaction.
-    if ((await last(`SELECT ${BEGAN}`, []))[0].began !== began) throw endedTransaction();
+    // The query fails if fn caught a database error; COMMIT would roll back silently. A custom driver, or a reference
+    // to the client's own method, lets fn end the transaction, so COMMIT must then wait for the comparison.
+    const check = isPool(database) ? last : query;
+    if ((await check(`SELECT ${BEGAN}`, []))[0].began !== began) throw endedTransaction();
     return true;
   });
 }

@@ -1,12 +1,13 @@
 // The statements that the package sends, and their results.
 import { translateCall } from './classify.js';
-import type { Query, Row } from './driver.js';
+import { isTrue, type Query, type Row } from './connection.js';
 import { InProgressError, OutcomeUnknownError } from './errors.js';
 import type { Step } from './transaction/batch.js';
 import { warn } from './warn.js';
 
 export const DEFAULT_SCHEMA = 'idempotency';
-export const OUTCOME = 'state, replayed, response::text AS response, http_status AS status';
+/** All columns are text, because node-postgres misreads integers and booleans with `binary: true`. */
+export const OUTCOME = 'state, replayed::text AS replayed, response::text AS response, http_status::text AS status';
 /** Makes COMMIT wait until all earlier commits are durable. A standby cannot write the message. */
 export const AWAIT_DURABILITY =
   "SELECT pg_catalog.pg_logical_emit_message(true, 'idempotency', '') WHERE NOT pg_catalog.pg_is_in_recovery()";
@@ -40,7 +41,7 @@ export function toResult<T>(value: T | Result<T>): Result<T> {
 export function toOutcome<T>(row: Row): Outcome<T> {
   return {
     state: row.state as Outcome<T>['state'],
-    replayed: row.replayed as boolean,
+    replayed: isTrue(row.replayed),
     response: JSON.parse((row.response as string | null) ?? 'null') as T,
     httpStatus: Number(row.status),
   };

@@ -1,7 +1,8 @@
 // Sends several statements with bound values in one round trip, through node-postgres's Submittable interface.
 // They share one Sync message, so after an error the server skips the rest.
 import type { ClientBase, Connection, FieldDef } from 'pg';
-import type { Row } from '../connection.js';
+import { type Row, transactionStatus } from '../connection.js';
+import { tokenize } from './tokens.js';
 
 export interface Step {
   text: string;
@@ -9,7 +10,7 @@ export interface Step {
   values?: (string | null)[];
 }
 
-/** In a batch, every column is a string, a boolean or null. */
+/** In a batch, every column is text or null. */
 export interface StepResult {
   command: string;
   rows: Row[];
@@ -20,10 +21,10 @@ type Callback = (error: unknown, result?: unknown) => void;
 /** The class `pg.Query`. */
 type Query = new (text: string, callback: Callback) => { text: string; submit(connection: Connection): unknown };
 
-const BOOLEAN_OID = 16;
-
 /** Marks a batch for every copy of the package in the process. */
 export const BATCH = Symbol.for('pg-idempotency.v1.batch');
+
+const differsOnlyInComments = (a: string, b: string) => a === b || tokenize(a).join() === tokenize(b).join();
 
 // A client with "pipeline: true" accepts only subclasses of its own Query.
 const define = (Base: Query) =>
@@ -38,6 +39,7 @@ const define = (Base: Query) =>
     readonly #results: StepResult[];
     #fields: FieldDef[] = [];
     #rows: Row[] = [];
+    #isRewritten = false;
 
     /** A wrapper of `query` sees the first statement's text. */
     constructor(steps: Step[], results: StepResult[], callback: Callback) {
@@ -49,8 +51,10 @@ const define = (Base: Query) =>
     submit(connection: Connection): unknown {
       if (this.isCancelled) return new Error('the statements were sent separately');
       this.isSent = true;
-      // A test library may have replaced BEGIN with SAVEPOINT. It must then see COMMIT too.
-      if (this.#steps[0].text === 'BEGIN' && !this.text.includes('BEGIN')) return super.submit(connection);
+      // A wrapper may have added statements to BEGIN, or replaced it with SAVEPOINT. It must then see COMMIT too.
+      const [{ text: first }] = this.#steps;
+      this.#isRewritten = first.startsWith('BEGIN') && !differsOnlyInComments(first, this.text);
+      if (this.#isRewritten) return super.submit(connection);
       connection.stream.cork?.();
       for (const { text, values } of this.#steps) {
         connection.parse({ name: '', text, types: [] }, true);
@@ -69,14 +73,13 @@ const define = (Base: Query) =>
 
     handleDataRow({ fields: values }: { fields: (string | null)[] }): void {
       const row: Row = {};
-      this.#fields.forEach(({ name, dataTypeID }, index) => {
-        const value = values[index];
-        row[name] = dataTypeID === BOOLEAN_OID && value !== null ? value === 't' : value;
-      });
+      this.#fields.forEach(({ name }, index) => (row[name] = values[index]));
       this.#rows.push(row);
     }
 
     handleCommandComplete({ text }: { text: string }): void {
+      // All statements of a rewritten BEGIN count as one step.
+      if (this.#isRewritten) this.#results.length = 0;
       this.#results.push({ command: text.split(' ', 1)[0], rows: this.#rows });
       this.#fields = [];
       this.#rows = [];
@@ -87,9 +90,12 @@ const classes = new WeakMap<Query, ReturnType<typeof define>>();
 
 const queryClass = (client: ClientBase) => (client.constructor as { Query?: Query } | undefined)?.Query;
 
-/** False for pg-native, which leaves the protocol to libpq. */
+/**
+ * False for pg-native, which leaves the protocol to libpq, and inside a test's transaction, whose wrapper of `query`
+ * must see BEGIN and COMMIT as strings.
+ */
 export const acceptsBatches = (client: ClientBase): boolean =>
-  typeof queryClass(client)?.prototype?.handleCommandComplete === 'function';
+  typeof queryClass(client)?.prototype?.handleCommandComplete === 'function' && transactionStatus(client) !== 'T';
 
 /** A JavaScript caller may pass a number or bytes as a key, and only the driver's own queries convert those. */
 export const isText = ({ values = [] }: Step): boolean =>

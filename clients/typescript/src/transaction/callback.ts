@@ -9,6 +9,9 @@ import { isInRequest, originalPool } from './pool.js';
 import { leftOpen, wroteOnPool } from './rejections.js';
 import { SharedTransaction } from './shared.js';
 
+// A test's fake timers may replace the method later.
+const nextTick = process.nextTick.bind(process);
+
 /** `pool` is the one to which the client will return. It runs the queries that follow the COMMIT. */
 export const callbackTransaction = (client: ClientBase, pool?: Pool): SharedTransaction =>
   new SharedTransaction(pool ?? client, client, { savepoint: 'pg_idempotency_callback' });
@@ -44,6 +47,8 @@ export async function supervise<T>(
   }
   const last: Query = async (text, values) => {
     if (!commitAfter) return query(text, values);
+    // An ORM sends a query that was not awaited only after some promises of its own.
+    await new Promise((resolve) => nextTick(resolve));
     if (!transaction.isRunningQuery) return (await commitAfter(await seal({ text, values })))[0].rows;
     // The statement's own round trip gives the code that awaits a running query the time to send its next one.
     const rows = await query(text, values);

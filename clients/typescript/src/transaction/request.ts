@@ -2,7 +2,7 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { Pool, PoolClient } from 'pg';
 import { IN_FAILED_TRANSACTION, isConnectionError, sqlstate } from '../classify.js';
-import { ignore, type Row } from '../connection.js';
+import { ignore, isTrue, type Row } from '../connection.js';
 import type { Log } from '../warn.js';
 import type { Step, StepResult } from './batch.js';
 import { SharedTransaction } from './shared.js';
@@ -131,7 +131,7 @@ export class RequestTransaction extends SharedTransaction<PoolClient> {
     if (blocks.wrote || !isInDoubt || this.failure || this.pending || blocks.open.size) return blocks.wrote;
     try {
       const { changed, locked } = (await this.send(LOCKS)).rows[0] as Row;
-      return locked === true && (changed === true || !this.keepsWrites);
+      return isTrue(locked) && (isTrue(changed) || !this.keepsWrites);
     } catch (error) {
       if (sqlstate(error) === IN_FAILED_TRANSACTION) return false;
       throw error;

@@ -2,9 +2,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import pg from 'pg';
-import { once } from 'pg-idempotency';
+import { consume, once } from 'pg-idempotency';
 import { route } from '../rules/support.js';
-import { insert } from '../support/database.js';
+import { count, insert } from '../support/database.js';
 import { startProxy } from './proxy.js';
 
 const wrapping = (wrapper) => ({
@@ -97,3 +97,45 @@ test('a key that is a number is converted as the driver converts it', async () =
   await once(pool, 7, 'work:v1', 42, {}, () => 1);
   assert.equal((await once(pool, '7', 'work:v1', '42', {}, () => 2)).response, 1);
 });
+
+const needsStatus = { skip: process.env.OLDEST && 'this release of node-postgres does not report the status' };
+
+test("once does not commit a test's transaction if its wrapper replaces only strings", needsStatus, async () => {
+  const replacements = { BEGIN: 'SAVEPOINT test', COMMIT: 'RELEASE test' };
+  const { pool } = await startProxy(wrapping((query, text, ...rest) => query(replacements[text] ?? text, ...rest)));
+  await pool.query('START TRANSACTION');
+  await once(pool, 'strings', 'work:v1', 'k', {}, (tx) => tx.query(insert('strings')).then(() => 1));
+  await pool.query('ROLLBACK');
+  assert.equal(await count('strings'), 0);
+});
+
+test('a statement that a wrapper adds to BEGIN is sent', async () => {
+  const { pool } = await startProxy(
+    wrapping((query, config, values) => {
+      if (config.text?.startsWith('BEGIN')) config.text += "; SET LOCAL app.tenant = 'a'";
+      return query(config, values);
+    }),
+  );
+  const tenant = async (db) => (await db.query("SELECT current_setting('app.tenant', true) AS tenant")).rows[0];
+  assert.deepEqual((await once(pool, 'added', 'work:v1', 'k', {}, tenant)).response, { tenant: 'a' });
+  const handler = async ({ db, respond }) => respond(201, await tenant(db));
+  const { send } = await route('express', handler, { pool, isolationLevel: 'serializable' });
+  assert.equal((await send({ key: 'k' })).body, '{"tenant":"a"}');
+});
+
+for (const [kind, options] of Object.entries({
+  'binary results': { binary: true },
+  'no type parsers': { types: { getTypeParser: () => (value) => value } },
+})) {
+  test(`statements that are sent separately are read correctly with ${kind}`, async () => {
+    const client = await (await startProxy(options)).pool.connect();
+    await client.query('BEGIN');
+    const work = () => once(client, kind, 'work:v1', 'k', {}, () => 1);
+    const deliver = () => consume(client, kind, 'm', null, () => {});
+    const outcome = { state: 'completed', response: 1, httpStatus: 200 };
+    assert.deepEqual(await work(), { ...outcome, replayed: false });
+    assert.deepEqual(await work(), { ...outcome, replayed: true });
+    assert.deepEqual([await deliver(), await deliver()], [true, false]);
+    client.release(true);
+  });
+}

@@ -89,10 +89,11 @@ const CALLS = {
   consume: {
     call: (db, scope, fn, options) => consume(db, scope, 'm', {}, fn, options),
     trips: ['BEGIN accept_message', 'INSERT', 'SELECT COMMIT'],
+    clientTrips: ['BEGIN accept_message', 'INSERT', 'SELECT', 'COMMIT'],
   },
 };
 
-for (const [name, { call, trips }] of Object.entries(CALLS)) {
+for (const [name, { call, trips, clientTrips = trips }] of Object.entries(CALLS)) {
   test(`${name} on a pool takes three round trips, and a replay waits for one`, async () => {
     const [proxy, scope] = [await startProxy(), randomUUID()];
     assert.equal(await call(proxy.pool, scope, async (tx) => void (await tx.query(insert(scope)))), true);
@@ -105,14 +106,14 @@ for (const [name, { call, trips }] of Object.entries(CALLS)) {
   });
 
   const onClient = { skip: process.env.OLDEST && 'this release of node-postgres needs a probe for the status' };
-  test(`${name} on a client takes three round trips, and a replay leaves the client idle`, onClient, async () => {
+  test(`${name} on a client shares round trips, and a replay leaves the client idle`, onClient, async () => {
     const [proxy, scope] = [await startProxy(), randomUUID()];
     const client = await proxy.pool.connect();
     assert.equal(await call(client, scope, async (tx) => void (await tx.query(insert(scope)))), true);
     assert.equal(await call(client, scope, never), false);
     assert.equal(client.getTransactionStatus(), 'I');
     client.release();
-    assert.deepEqual(await proxy.take(), [...trips, trips[0], 'COMMIT']);
+    assert.deepEqual(await proxy.take(), [...clientTrips, trips[0], 'COMMIT']);
   });
 }
 

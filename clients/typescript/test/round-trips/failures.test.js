@@ -110,3 +110,35 @@ test('once and consume commit nothing if the last round trip fails', async () =>
   assert.equal(await count(scope), 0);
   assert.deepEqual([(await work('a', 1)).replayed, await deliver(insert(scope)), await count(scope)], [false, true, 2]);
 });
+
+test("consume does not commit a transaction that has replaced its own on the application's client", async () => {
+  const [client, scope] = [await (await startProxy()).pool.connect(), randomUUID()];
+  const query = client.query.bind(client);
+  await assert.rejects(
+    consume(client, scope, 'm', null, () => query(`ROLLBACK; BEGIN; ${insert(scope)}`)),
+    { name: 'ConfigurationError' },
+  );
+  assert.equal(await count(scope), 0);
+  client.release();
+});
+
+test('a query that an ORM sends a few promises after the callback has returned is part of the transaction', async () => {
+  const scope = randomUUID();
+  async function write(tx) {
+    for (let step = 0; step < 100; step++) await undefined;
+    await tx.query('SELECT 1 / 0').catch(() => {});
+  }
+  const fn = (tx) => void write(tx);
+  await assert.rejects(once(pool, scope, 'work:v1', 'k', {}, fn), { code: '25P02' });
+  await assert.rejects(consume(pool, scope, 'm', null, fn), { code: '25P02' });
+});
+
+test("a replay on the application's client reports that its COMMIT has failed", async () => {
+  const [proxy, scope] = [await startProxy(), randomUUID()];
+  const client = await proxy.pool.connect();
+  const work = () => once(client, scope, 'work:v1', 'k', {}, () => 1);
+  await work();
+  proxy.intercept = (trip, socket) => trip === 'COMMIT' && socket.destroy();
+  await assert.rejects(work(), /terminated/);
+  client.release(true);
+});
