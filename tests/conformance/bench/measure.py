@@ -7,6 +7,7 @@ import subprocess
 import tempfile
 import uuid
 from contextlib import ExitStack, closing, contextmanager
+from itertools import product
 from pathlib import Path
 from statistics import median
 
@@ -24,9 +25,8 @@ APPLICATIONS = {
     "fastify": ("node_bench", [*MODES, "hand", "peer"]),
     "axum": ("axum_bench", [*MODES, "hand"]),
 }
-BASELINE = "plain", "new"
 COLUMNS = {
-    "Unprotected": BASELINE,
+    "Unprotected": ("plain", "new"),
     "Transaction": ("transaction", "new"),
     "Replay": ("transaction", "same"),
     "Attempt": ("attempt", "new"),
@@ -42,13 +42,13 @@ def cpu_seconds(app):
     return sum(int(each[11]) + int(each[12]) for each in fields) / os.sysconf("SC_CLK_TCK")
 
 
-def load(app, mode, keys, seconds):
+def load(app, mode, keys, seconds, connections):
     """Returns the requests per second and the microseconds of CPU time per request."""
     key, client = uuid.uuid4().hex, Client(app, None)
     client.name = "ada"
     first, retry = (client.send("/bench", {"item": "lamp"}, key=key) for _ in range(2))
     assert (first.status, first.body == retry.body) == (201, mode != "plain"), (first, retry)
-    arguments = ["-t1", f"-c{options.connections}", f"-d{seconds}s", "-s", HERE / "requests.lua"]
+    arguments = ["-t1", f"-c{connections}", f"-d{seconds}s", "-s", HERE / "requests.lua"]
     before = cpu_seconds(app)
     output = subprocess.check_output(["wrk", *arguments, f"http://127.0.0.1:{app.port}/bench", key, keys], text=True)
     assert "Non-2xx" not in output, output
@@ -57,17 +57,18 @@ def load(app, mode, keys, seconds):
 
 
 def measure(name, environment):
-    """Returns the results of each round, by column."""
+    """Returns the results of each round, by number of connections and column."""
     module, modes = APPLICATIONS[name]
     with ExitStack() as running:
-        apps, results = {}, {column: [] for column in COLUMNS.values()}
+        apps, results = {}, {count: {column: [] for column in COLUMNS.values()} for count in options.connections}
         for mode in modes:
             apps[mode] = running.enter_context(closing(App(name, module, HERE, MODE=mode, **environment)))
-            load(apps[mode], mode, "new", 4 if module == "node_bench" else 1)  # Warm-up; V8 compiles for a while.
-        for _ in range(options.rounds):
-            for (mode, keys), rounds in results.items():
+            # Warm-up. V8 optimizes a function only after thousands of calls.
+            load(apps[mode], mode, "new", 8 if module == "node_bench" else 1, 8)
+        for connections, _ in product(options.connections, range(options.rounds)):
+            for (mode, keys), rounds in results[connections].items():
                 if mode in apps:
-                    rounds.append(load(apps[mode], mode, keys, options.seconds))
+                    rounds.append(load(apps[mode], mode, keys, options.seconds, connections))
     return results
 
 
@@ -97,9 +98,10 @@ def print_table(title, measured, metric):
 
 
 parser = argparse.ArgumentParser(description=__doc__)
-for option, default in {"--seconds": 2, "--rounds": 3, "--connections": 8}.items():
+for option, default in {"--seconds": 2, "--rounds": 3}.items():
     parser.add_argument(option, type=int, default=default)
 parser.add_argument("--frameworks", nargs="+", type=str.lower, choices=APPLICATIONS, default=list(APPLICATIONS))
+parser.add_argument("--connections", nargs="+", type=int, default=[1, 8])
 parser.add_argument("--latency", nargs="+", type=float, default=[0, 1], help="milliseconds per round trip")
 options = parser.parse_args()
 
@@ -113,7 +115,9 @@ with tempfile.TemporaryDirectory() as folder:
             for latency in options.latency:
                 with network(socket, latency) as environment:
                     measured = {name: measure(name, environment) for name in options.frameworks}
-                print_table(f"Requests per second with {latency:g} ms of latency", measured, 0)
-                print_table("Microseconds of the application's CPU time per request", measured, 1)
+                for count in options.connections:
+                    table = {name: results[count] for name, results in measured.items()}
+                    print_table(f"Requests per second; latency: {latency:g} ms, connections: {count}", table, 0)
+                    print_table("Microseconds of the application's CPU time per request", table, 1)
         finally:
             server.terminate()
