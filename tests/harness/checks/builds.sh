@@ -7,6 +7,8 @@ set -euo pipefail
 # shellcheck source=/dev/null
 . "$ROOT/scripts/lib/common.sh"
 # shellcheck source=/dev/null
+. "$ROOT/scripts/lib/setup.sh"
+# shellcheck source=/dev/null
 . "$ROOT/scripts/lib/build.sh"
 on_exit rm -rf "$WORK"
 
