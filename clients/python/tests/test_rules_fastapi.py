@@ -11,6 +11,7 @@ from fastapi import APIRouter, BackgroundTasks, Depends, FastAPI, Header, HTTPEx
 from fastapi.middleware.gzip import GZipMiddleware
 from fastapi.responses import StreamingResponse
 from fastapi.testclient import TestClient
+from pg_idempotency._guard import ACTIVE, IN_TRANSACTION, Guard
 from pg_idempotency.fastapi import Idempotency, after_commit
 from rules_support import Redirect, call_asgi, fastapi_app, in_transaction, until
 from sqlalchemy import func, select, text
@@ -209,8 +210,12 @@ def test_thread_that_outlives_a_timeout_in_the_handler(database):
     assert (asyncio.run(main()), rows(database)) == (504, [])
 
 
-@pytest.mark.parametrize("blocked", ["handler", "reservation"])
-def test_timeout_does_not_wait_for_a_statement(database, blocked):
+@pytest.mark.parametrize(("blocked", "is_sending"), [("handler", False), ("handler", True), ("reservation", False)])
+def test_timeout_does_not_wait_for_a_statement(database, monkeypatch, blocked, is_sending):
+    if is_sending:  # A thread that was preempted in libpq has sent its statement, but has not updated the status.
+        status = Guard.status
+        monkeypatch.setattr(Guard, "status", lambda guard: IN_TRANSACTION if status(guard) == ACTIVE else status(guard))
+
     def waiting():
         return database.execute("SELECT FROM pg_locks WHERE NOT granted").rowcount
 

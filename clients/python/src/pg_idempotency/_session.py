@@ -186,7 +186,9 @@ class SessionReservation(Reservation):
 
     def interrupt(self) -> None:
         """Cancels a statement of another thread, for which the rollback would otherwise wait."""
-        if self.is_open and self.guard.status() == ACTIVE:
+        # libpq reports ACTIVE only some time after it has sent the statement. psycopg 3 holds its lock throughout.
+        lock = getattr(self.guard.driver_connection, "lock", None)
+        if self.is_open and (self.guard.status() == ACTIVE or (lock and lock.locked())):
             with suppress(Exception):
                 self.guard.driver_connection.cancel()
 
