@@ -241,7 +241,7 @@ pub fn texts(row: &tokio_postgres::Row) -> Row {
     (0..row.len()).map(|column| row.get(column)).collect()
 }
 
-/// Classifies an error by its SQLSTATE and reason code. Only the multixact error is recognized by its message.
+/// Classifies an error by its SQLSTATE and reason code. Only two errors are recognized by their message.
 fn classify(error: &Error) -> Failure {
     let Some(rejection) = Rejection::of(error) else {
         return if error.is_closed() || std::error::Error::source(error).is_some() {
@@ -257,11 +257,14 @@ fn classify(error: &Error) -> Failure {
     // A PostgreSQL error, seen on 18.6 even with plain PL/pgSQL. An update can find that the row's previous updater,
     // which is rolling back, is both aborted in the commit log and still listed as running.
     let multixact = "new multixact has more than one updating member";
+    // Shares its SQLSTATE with a full lock table, which only a fault may cause.
+    let prepared = "maximum number of prepared transactions reached";
     match rejection.sqlstate.as_str() {
         "40001" => Failure::Again("40001"),
         "40P01" => Failure::Again("40P01"),
-        // max_prepared_transactions was reached.
-        "53400" => Failure::Again("53400"),
+        "53200" if rejection.message.starts_with(prepared) => {
+            Failure::Again("53200 max_prepared_transactions")
+        }
         "XX000" if rejection.message.starts_with(multixact) => {
             Failure::Again("XX000 multixact of an update that is just being rolled back")
         }

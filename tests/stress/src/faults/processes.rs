@@ -7,7 +7,7 @@ use rand::Rng;
 use tokio_postgres::Client;
 
 use super::Scene;
-use crate::call::Call;
+use crate::call::{Call, CallResult};
 use crate::session::{Failure, Session};
 
 const SIGNALS: usize = 10;
@@ -56,13 +56,12 @@ pub async fn prepared(scene: &mut Scene) -> Result<u64> {
     let key = format!("prepared-{}", scene.number);
     let call = Call::debit(1, key.clone(), 1);
     let session = Session::open(&scene.target).await?;
-    session.batch("BEGIN").await?;
-    let first = session.call(&call).await?;
-    match session.batch(&format!("PREPARE TRANSACTION '{key}'")).await {
-        // The clients have reached max_prepared_transactions.
+    let first = match prepare(&session, &call, &key).await {
+        // The debit competes with the clients. It can be the victim of their deadlocks, or find that they have reached
+        // max_prepared_transactions.
         Err(Failure::Again(_)) => return Ok(0),
-        prepared => prepared?,
-    }
+        first => first?,
+    };
     scene.server.restart("immediate").await?;
     let session = Session::open(&scene.target).await?;
     session.batch(&format!("COMMIT PREPARED '{key}'")).await?;
@@ -73,4 +72,13 @@ pub async fn prepared(scene: &mut Scene) -> Result<u64> {
         ));
     }
     Ok(1)
+}
+
+async fn prepare(session: &Session, call: &Call, name: &str) -> Result<CallResult, Failure> {
+    session.batch("BEGIN").await?;
+    let result = session.call(call).await?;
+    session
+        .batch(&format!("PREPARE TRANSACTION '{name}'"))
+        .await?;
+    Ok(result)
 }
