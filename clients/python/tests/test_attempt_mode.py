@@ -197,6 +197,9 @@ def test_operator_resolves_a_key(case, database):
     assert (retry.replayed, retry.body, case.notes()[1::2]) == (True, response.body, ["not charged", "charged"])
     with pytest.raises(package.WrongStateError):
         resolve_attempt(database, case.scope, "k", RUN_AGAIN, note="too late")
+    explained = r"call\. The key has no attempt\. Check scope, operation and request_key\.$"
+    with pytest.raises(package.WrongStateError, match=explained):
+        resolve_attempt(database, case.scope, "mistyped", RUN_AGAIN, note="not charged")
 
 
 @pytest.mark.parametrize(

@@ -239,6 +239,13 @@ fn server_reason(error: &sqlx::Error) -> Option<&str> {
     error.as_database_error()?.constraint().or_else(in_detail)
 }
 
+/// The server has one message for all wrong states. DETAIL names the state, and HINT the remedy.
+fn explained_wrong_state(error: &sqlx::Error) -> Option<String> {
+    let reported = error.as_database_error()?.try_downcast_ref::<PgDatabaseError>()?;
+    let state = reported.detail()?.strip_prefix("Reason: idempotency_wrong_state.")?;
+    Some(format!("{}.{state} {}", reported.message(), reported.hint()?))
+}
+
 impl fmt::Display for Error {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.detail() {
@@ -265,7 +272,8 @@ impl From<sqlx::Error> for Error {
         if let Some(reported) = reported
             && let Some(variant) = server_reason(&error).and_then(Self::variant)
         {
-            return variant(Detail::caused(reported.message().to_owned(), error));
+            let message = explained_wrong_state(&error).unwrap_or_else(|| reported.message().to_owned());
+            return variant(Detail::caused(message, error));
         }
         let sqlstate = reported.and_then(|reported| reported.code()).unwrap_or_default();
         if INVALID_VALUE.contains(&&*sqlstate) {

@@ -7,11 +7,12 @@ const TEMPORARY = /^(08|57P|25P03|40001|40P01|55P03|53300|25006)/;
 // The data exceptions that describe an unacceptable value. Others, such as an exhausted sequence, are server faults.
 const INVALID_VALUE = /^22(001|003|007|008|009|015|021|023|032|P02|P03|P05)$/;
 const UNDEFINED_SCHEMA_OR_FUNCTION = /^(3F000|42883)$/;
+const REASON = /^Reason: (idempotency_\w+)\. ?/;
 const connectionErrors = new WeakSet<object>();
 
 export const IN_FAILED_TRANSACTION = '25P02';
 
-type Field = 'severity' | 'code' | 'constraint' | 'constraint_name' | 'detail' | 'position';
+type Field = 'severity' | 'code' | 'constraint' | 'constraint_name' | 'detail' | 'hint' | 'position';
 type DriverError = Error & Partial<Record<Field, string>>;
 
 /** Unwraps the errors of Drizzle and Sequelize, but not an application's own: it has already chosen a response. */
@@ -42,10 +43,15 @@ export function isConnectionError(error: unknown): boolean {
 export function translate(error: unknown): unknown {
   const cause = driverError(error);
   // Citus drops the constraint name of a worker's error.
-  const inDetail = cause?.severity && /^Reason: (idempotency_\w+)\./.exec(cause.detail ?? '')?.[1];
+  const inDetail = cause?.severity && REASON.exec(cause.detail ?? '')?.[1];
   const type = BY_REASON.get(cause?.constraint ?? cause?.constraint_name ?? inDetail ?? '');
-  return type ? new type(cause?.message, { cause }) : error;
+  if (!cause || !type) return error;
+  return new type(type === errors.WrongStateError ? explained(cause) : cause.message, { cause });
 }
+
+/** The server has one message for all wrong states. DETAIL names the state, and HINT the remedy. */
+const explained = ({ message, detail, hint }: DriverError): string =>
+  [`${message}.`, detail?.replace(REASON, ''), hint].filter(Boolean).join(' ');
 
 /** Like `translate`, and reports a missing installation. Only for the package's own call of the function `name`. */
 export function translateCall(error: unknown, schema: string, name: string): unknown {

@@ -179,7 +179,12 @@ def _by_reason(error: BaseException) -> IdempotencyError | None:
         detail = str(getattr(fields, "message_detail", None) or getattr(fields, "detail", ""))
         reason = _REASON.match(detail)
         if kind := _BY_REASON.get(getattr(fields, "constraint_name", None) or (reason[1] if reason else "")):
-            known = kind(getattr(fields, "message_primary", None) or getattr(fields, "message", ""))
+            message = getattr(fields, "message_primary", None) or getattr(fields, "message", "")
+            if kind is WrongStateError:
+                # The server has one message for all wrong states. DETAIL names the state, and HINT the remedy.
+                hint = getattr(fields, "message_hint", None) or getattr(fields, "hint", None) or ""
+                message = f"{message}.{_REASON.sub('', detail)} {hint}".rstrip()
+            known = kind(message)
             if isinstance(known, RequestMismatchError):
                 known.detail = detail
             return known

@@ -128,7 +128,8 @@ def resolve_attempt(
     `note` gives the reason, for the attempt's history. The connection is synchronous, and its role needs `operate`
     access. Commits unless a transaction is open.
 
-    Raises `InvalidArgumentError` if the response could not be replayed, and `WrongStateError` if the key is resolved.
+    Raises `InvalidArgumentError` if the response could not be replayed, and `WrongStateError` if the attempt is
+    running or has ended, or if no attempt has this scope, operation and key.
     """
     result = None if response is RUN_AGAIN else _replayable(response)
     driver(connection).require_postgresql().commit(Key(schema, scope, operation, key).reconcile(result, note))

@@ -278,6 +278,8 @@ async fn operator_resolves_an_unknown_key() {
     assert!(matches!(resolve("paid", Resolution::respond(StatusCode::CONTINUE)).await, Err(Error::InvalidArgument(_))));
     resolve("paid", Resolution::respond((StatusCode::CREATED, [("location", "/7")], "ch_1"))).await.unwrap();
     assert!(matches!(resolve("paid", Resolution::RunAgain).await, Err(Error::WrongState(_))));
+    let message = resolve("mistyped", Resolution::RunAgain).await.unwrap_err().to_string();
+    assert!(message.ends_with("call. The key has no attempt. Check scope, operation and request_key."), "{message}");
     let retry = send(&app, keyed("paid")).await;
     assert_eq!((retry.status, &retry.body[..], retry.headers["location"].as_bytes()), (201, &b"ch_1"[..], &b"/7"[..]));
 

@@ -266,6 +266,10 @@ test('an operator resolves an unknown key', async () => {
   const { status, headers, body } = await send();
   assert.deepEqual([status, headers.get('location'), body, attempts.length], [201, '/payments/7', 'é', 2]);
   await assert.rejects(resolve(RUN_AGAIN), { name: 'WrongStateError' });
+  await assert.rejects(resolveAttempt(pool, scope, 'mistyped', RUN_AGAIN, { note: 'asked the provider' }), {
+    name: 'WrongStateError',
+    message: /call\. The key has no attempt\. Check scope, operation and request_key\.$/,
+  });
 });
 
 test('invalid options are rejected when the route is created', () => {

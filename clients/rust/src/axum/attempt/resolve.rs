@@ -33,8 +33,8 @@ impl Resolution {
 /// # Errors
 ///
 /// [`Error::InvalidArgument`] if the status is not 200 to 599 or the body exceeds the contract's limit,
-/// [`Error::ResponseNotStored`] if the body fails or exceeds 8 MiB, and [`Error::WrongState`] if the key has already
-/// been resolved. Nothing is changed then.
+/// [`Error::ResponseNotStored`] if the body fails or exceeds 8 MiB, and [`Error::WrongState`] if the attempt is
+/// running or has ended, or if no attempt has this key. Nothing is changed then.
 ///
 /// ```
 /// use axum::{Json, http::StatusCode};
