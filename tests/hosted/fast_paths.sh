@@ -98,3 +98,19 @@ await_lock "waitstart < clock_timestamp() - interval '20 ms'"
 as tenant -c "COMMIT PREPARED 'table'"
 wait
 is 'a locked table is not a key in progress' "$(cat "$WORK/locked")" 'acquired completed 0'
+
+# A lock timeout that fires as the lock is granted is reported later. This set_config() reports it after the insert.
+as postgres <<'SQL'
+CREATE SCHEMA late;
+CREATE SEQUENCE late.calls;
+CREATE FUNCTION late.set_config(text, text, bool) RETURNS text LANGUAGE plpgsql AS $$
+BEGIN
+    IF $1 = 'lock_timeout' AND nextval('late.calls') = 2 THEN RAISE lock_not_available; END IF;
+    RETURN pg_catalog.set_config($1, $2, $3);
+END $$;
+GRANT USAGE ON SCHEMA late TO tenant;
+GRANT USAGE, SELECT ON SEQUENCE late.calls TO tenant;
+ALTER FUNCTION reserve_request SET search_path = late, pg_catalog, idempotency;
+SQL
+is 'an insert that a late timeout rolls back is repeated' \
+    "$(transaction "$(reserve late)" "$(complete late)" 'SELECT last_value >= 2 FROM late.calls')" 'acquired completed t'
