@@ -36,7 +36,8 @@ export function toDriver<Tx>(database: Database<Tx>): Driver<Tx> {
 
 /**
  * Like `Driver.transaction`, but sends `first` with BEGIN, and the statement that `work` passes to `last` with COMMIT,
- * where the driver allows it. `work` gets the row of `first`. On a pool, it must call `last` if it has written.
+ * where the driver allows it. `work` gets the row of `first`. If it has written, it must call `last` or `query`;
+ * otherwise it counts as a replay.
  */
 export function keyedTransaction<Tx, T>(
   database: Database<Tx>,
@@ -70,17 +71,23 @@ async function transact<T>(database: Pool | ClientBase, work: Work<T>, first?: C
 
 /** On a pool, a replay does not wait for its COMMIT; the connection is free when `transaction.queue` has resolved. */
 async function inTransaction<T>(transaction: SharedTransaction, work: Work<T>, first?: Call): Promise<T> {
-  let isCommitted = false;
+  let [isCommitted, isReplay] = [false, first !== undefined];
   async function commitAfter(steps: Step[]): Promise<StepResult[]> {
     const results = await transaction.sendAll([...steps, { text: 'COMMIT' }]);
     isCommitted = true;
     return results;
   }
+  function noted(query: Query): Query {
+    return (...statement) => {
+      isReplay = false;
+      return query(...statement);
+    };
+  }
   try {
     const row = await begin(transaction, first);
-    const result = await supervise(transaction, (tx, query, last) => work(tx, query, last, row), commitAfter);
+    const result = await supervise(transaction, (tx, query, last) => work(tx, noted(query), last, row), commitAfter);
     // A client that sends no batches may be part of an enclosing transaction, whose next query would overlap this one.
-    if (!isCommitted && first && transaction.sendsBatches && isPool(transaction.pool)) {
+    if (!isCommitted && isReplay && transaction.sendsBatches && isPool(transaction.pool)) {
       transaction.queue = commitAfter([]).catch(() => (transaction.mustClose = true));
     } else if (!isCommitted) {
       await commitAfter([]);

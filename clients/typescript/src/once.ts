@@ -1,7 +1,7 @@
 // Work inside the database: requests and messages.
 import type { ClientBase } from 'pg';
 import { rejectGenerator } from './callback.js';
-import { isPool, isTrue } from './connection.js';
+import { isTrue } from './connection.js';
 import { type Database, keyedTransaction } from './driver.js';
 import {
   type Argument,
@@ -93,8 +93,7 @@ export async function consume<Tx = ClientBase>(
     await call(database, fn, tx);
     // The query fails if fn caught a database error; COMMIT would roll back silently. A custom driver, or a reference
     // to the client's own method, lets fn end the transaction, so COMMIT must then wait for the comparison.
-    const check = isPool(database) ? last : query;
-    if ((await check(`SELECT ${BEGAN}`, []))[0].began !== began) throw endedTransaction();
+    if ((await query(`SELECT ${BEGAN}`, []))[0].began !== began) throw endedTransaction();
     return true;
   });
 }

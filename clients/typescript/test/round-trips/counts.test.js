@@ -88,13 +88,12 @@ const CALLS = {
   },
   consume: {
     call: (db, scope, fn, options) => consume(db, scope, 'm', {}, fn, options),
-    trips: ['BEGIN accept_message', 'INSERT', 'SELECT COMMIT'],
-    clientTrips: ['BEGIN accept_message', 'INSERT', 'SELECT', 'COMMIT'],
+    trips: ['BEGIN accept_message', 'INSERT', 'SELECT', 'COMMIT'],
   },
 };
 
-for (const [name, { call, trips, clientTrips = trips }] of Object.entries(CALLS)) {
-  test(`${name} on a pool takes three round trips, and a replay waits for one`, async () => {
+for (const [name, { call, trips }] of Object.entries(CALLS)) {
+  test(`${name} on a pool takes ${trips.length} round trips, and a replay waits for one`, async () => {
     const [proxy, scope] = [await startProxy(), randomUUID()];
     assert.equal(await call(proxy.pool, scope, async (tx) => void (await tx.query(insert(scope)))), true);
     assert.deepEqual(await proxy.take(), trips);
@@ -113,7 +112,7 @@ for (const [name, { call, trips, clientTrips = trips }] of Object.entries(CALLS)
     assert.equal(await call(client, scope, never), false);
     assert.equal(client.getTransactionStatus(), 'I');
     client.release();
-    assert.deepEqual(await proxy.take(), [...clientTrips, trips[0], 'COMMIT']);
+    assert.deepEqual(await proxy.take(), [...trips, trips[0], 'COMMIT']);
   });
 }
 

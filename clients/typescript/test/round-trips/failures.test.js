@@ -111,16 +111,20 @@ test('once and consume commit nothing if the last round trip fails', async () =>
   assert.deepEqual([(await work('a', 1)).replayed, await deliver(insert(scope)), await count(scope)], [false, true, 2]);
 });
 
-test("consume does not commit a transaction that has replaced its own on the application's client", async () => {
-  const [client, scope] = [await (await startProxy()).pool.connect(), randomUUID()];
-  const query = client.query.bind(client);
-  await assert.rejects(
-    consume(client, scope, 'm', null, () => query(`ROLLBACK; BEGIN; ${insert(scope)}`)),
-    { name: 'ConfigurationError' },
-  );
-  assert.equal(await count(scope), 0);
-  client.release();
-});
+for (const kind of ['client', 'pool']) {
+  test(`consume on a ${kind} does not commit a transaction that has replaced its own`, async () => {
+    const [{ pool }, scope] = [await startProxy(), randomUUID()];
+    let query;
+    pool.on('connect', (client) => (query = client.query.bind(client)));
+    const database = kind === 'pool' ? pool : await pool.connect();
+    await assert.rejects(
+      consume(database, scope, 'm', null, () => query(`ROLLBACK; BEGIN; ${insert(scope)}`)),
+      { name: 'ConfigurationError' },
+    );
+    assert.equal(await count(scope), 0);
+    database.release?.();
+  });
+}
 
 test('a query that an ORM sends a few promises after the callback has returned is part of the transaction', async () => {
   const scope = randomUUID();
