@@ -1,9 +1,9 @@
 """What a protected request sends to the server, and what happens when one of its round trips fails."""
 
+import _thread
 import asyncio
 import logging
 import signal
-import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
@@ -210,15 +210,18 @@ def test_each_transaction_of_the_session_ends_as_without_a_key(database, wire, a
 
 
 @pytest.mark.parametrize("statement", ["BEGIN READ ONLY", "DO 'BEGIN SET TRANSACTION READ ONLY; END'"])
-def test_commit_ends_a_read_only_mode_that_no_set_command_shows(database, wire, statement):
+@pytest.mark.parametrize("writes_first", [False, True])
+def test_commit_ends_a_read_only_mode_that_no_set_command_shows(database, wire, statement, writes_first):
     def handler(session):
+        if writes_first:
+            add(session, "first")
         session.execute(text(statement))
         session.commit()
         insert_and_commit(session)
 
     with APPS["flask"](wire, handler=handler) as send:
         assert send(new_key()).status_code == 201
-    assert len(rows(database)) == 1
+    assert len(rows(database)) == 1 + writes_first
 
 
 def test_session_that_copies_the_info_keeps_its_own_transaction(database, wire):
@@ -318,7 +321,7 @@ def test_django_reports_why_the_server_closed_the_connection(database, wire):
 def test_interrupt_ends_the_servers_wait_for_a_key(database, wire):
     def interrupt():
         until(lambda: database.execute(WAITING).rowcount)
-        signal.pthread_kill(threading.main_thread().ident, signal.SIGUSR1)
+        _thread.interrupt_main(signal.SIGUSR1)  # Like a signal to another thread, this interrupts no system call.
 
     call = partial(once, connection, "ada", "orders:v1", new_key()["Idempotency-Key"], {}, lambda _: 1)
     previous = signal.signal(signal.SIGUSR1, signal.default_int_handler)  # A background job ignores SIGINT.

@@ -14,7 +14,7 @@ from fastapi.testclient import TestClient
 from pg_idempotency._guard import ACTIVE, IN_TRANSACTION, Guard
 from pg_idempotency.fastapi import Idempotency, after_commit
 from rules_support import Redirect, call_asgi, fastapi_app, in_transaction, until
-from sqlalchemy import func, select, text
+from sqlalchemy import create_engine, func, select, text
 from sqlalchemy.orm import Session
 from test_fastapi import create
 from test_fastapi_comparison import (
@@ -235,6 +235,41 @@ def test_timeout_does_not_wait_for_a_statement(database, monkeypatch, blocked, i
         assert asyncio.run(main())
     until(lambda: not engine.pool.checkedout())
     assert (in_transaction(database), rows(database)) == (0, [])
+
+
+def test_timeout_leaves_the_next_user_of_the_connection_alone(database):
+    single, is_exiting = create_engine(engine.url, pool_size=1, max_overflow=0), asyncio.Event()
+
+    async def slow_exit():
+        yield
+        is_exiting.set()
+        await asyncio.Future()
+
+    def dependency(_: Annotated[None, Depends(slow_exit)]):
+        with Session(single) as session, session.begin():
+            yield session
+
+    def handler(session: S):
+        add(session, "a")
+
+    def next_user():
+        with single.connect() as connection:
+            connection.execute(text("SELECT pg_advisory_xact_lock(1)"))
+
+    async def main():
+        task = asyncio.create_task(call_asgi(application(handler, dependency, mode="transaction"), new_key()))
+        await asyncio.wait_for(is_exiting.wait(), 30)
+        with database.transaction():
+            database.execute("SELECT pg_advisory_xact_lock(1)")
+            other = asyncio.create_task(asyncio.to_thread(next_user))
+            await asyncio.to_thread(until, lambda: database.execute("SELECT FROM pg_locks WHERE NOT granted").rowcount)
+            task.cancel()
+            await asyncio.wait([task])
+        await other
+
+    asyncio.run(main())
+    single.dispose()
+    assert rows(database) == ["a"]
 
 
 def test_slow_upload_holds_no_connection():

@@ -186,11 +186,15 @@ class SessionReservation(Reservation):
 
     def interrupt(self) -> None:
         """Cancels a statement of another thread, for which the rollback would otherwise wait."""
+        driver = self.guard.driver_connection
+        # Once the application has closed the connection, the pool may have given it to another request.
+        if not self.is_open or driver is None or self.connection.closed:
+            return
         # libpq reports ACTIVE only some time after it has sent the statement. psycopg 3 holds its lock throughout.
-        lock = getattr(self.guard.driver_connection, "lock", None)
-        if self.is_open and (self.guard.status() == ACTIVE or (lock and lock.locked())):
+        lock = getattr(driver, "lock", None)
+        if self.guard.status() == ACTIVE or (lock and lock.locked()):
             with suppress(Exception):
-                self.guard.driver_connection.cancel()
+                driver.cancel()
 
     def committed_work(self) -> Work:
         return self.guard.work if self.block else self._committed

@@ -21,6 +21,8 @@ Statement = tuple[str, Sequence[str | None]]
 # Each step waits until the socket is readable or, if it yields True, writable.
 _Steps = Generator[bool, None, None]
 _CANCEL_SECONDS = 5
+# A signal that does not interrupt the wait, such as one that another thread receives, is handled after this time.
+_SIGNAL_SECONDS = 0.1
 
 
 def is_available(connection: Any) -> bool:
@@ -66,7 +68,7 @@ class Batch:
             try:
                 for is_writing in steps:
                     selector.register(socket, selectors.EVENT_READ | (selectors.EVENT_WRITE if is_writing else 0))
-                    selector.select()
+                    selector.select(_SIGNAL_SECONDS)
                     selector.unregister(socket)
             except (KeyboardInterrupt, SystemExit):
                 with suppress(Exception):
