@@ -95,8 +95,6 @@ pub async fn columns(scene: &mut Scene, client: &Client) -> Result<u64> {
 
 /// Purges deposits that completed over a second ago. Their tombstones must keep the effects from running again.
 pub async fn purge(client: &Client) -> Result<u64> {
-    client
-        .batch_execute("CALL purge_idempotency(batch_size => 100)")
-        .await?;
-    Ok(1)
+    let is_done = run(client, "CALL purge_idempotency(batch_size => 100)").await?;
+    Ok(u64::from(is_done))
 }

@@ -46,9 +46,7 @@ pub async fn update(edition: Edition, client: &Client) -> Result<u64> {
     fs::copy(&library, &new)?;
     fs::rename(&new, &library)?;
     insist(client, "ALTER EXTENSION idempotency UPDATE").await?;
-    client
-        .batch_execute("SELECT idempotency_sync_grants()")
-        .await?;
+    insist(client, "SELECT idempotency_sync_grants()").await?;
     Ok(1)
 }
 
