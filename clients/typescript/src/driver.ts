@@ -5,6 +5,7 @@ import { exclusive } from './exclusive.js';
 import type { Call } from './sql.js';
 import type { Step, StepResult } from './transaction/batch.js';
 import { callbackTransaction, supervise } from './transaction/callback.js';
+import { abortedLate } from './transaction/rejections.js';
 import type { SharedTransaction } from './transaction/shared.js';
 
 export * from './connection.js';
@@ -74,6 +75,8 @@ async function inTransaction<T>(transaction: SharedTransaction, work: Work<T>, f
   let [isCommitted, isReplay] = [false, first !== undefined];
   async function commitAfter(steps: Step[]): Promise<StepResult[]> {
     const results = await transaction.sendAll([...steps, { text: 'COMMIT' }]);
+    // In an aborted transaction, COMMIT rolls back without an error.
+    if (results[steps.length].command === 'ROLLBACK') throw abortedLate();
     isCommitted = true;
     return results;
   }

@@ -18,6 +18,9 @@ export const nestedBegin = (): Error =>
 export const leftOpen = (): Error =>
   unfit('the callback returned while its own transaction was still open; await its COMMIT or ROLLBACK');
 
+export const abortedLate = (): Error =>
+  unfit('a query failed after the callback had returned, so the transaction was rolled back; await every query');
+
 export const wroteOnPool = (): Error =>
   unfit(
     'the callback wrote on another connection of the pool, so that write and the key can commit separately; ' +

@@ -124,6 +124,20 @@ for (const kind of ['client', 'pool']) {
     assert.equal(await count(scope), 0);
     database.release?.();
   });
+
+  test(`consume on a ${kind} reports a COMMIT that has rolled back`, async () => {
+    const [{ pool }, scope] = [await startProxy(), randomUUID()];
+    let query;
+    pool.on('connect', (client) => (query = client.query.bind(client)));
+    const database = kind === 'pool' ? pool : await pool.connect();
+    // The second query is sent while the comparison is waiting, and therefore runs between it and COMMIT.
+    const fn = () => void query('SELECT 1', () => query('SELECT 1 / 0', () => {}));
+    await assert.rejects(consume(database, scope, 'm', null, fn), {
+      name: 'ConfigurationError',
+      message: /rolled back/,
+    });
+    database.release?.();
+  });
 }
 
 test('a query that an ORM sends a few promises after the callback has returned is part of the transaction', async () => {
