@@ -224,6 +224,19 @@ def test_commit_ends_a_read_only_mode_that_no_set_command_shows(database, wire, 
     assert len(rows(database)) == 1 + writes_first
 
 
+@pytest.mark.parametrize("statement", ["SET TRANSACTION READ ONLY", "BEGIN READ ONLY"])
+def test_commit_ends_a_read_only_mode_that_allowed_a_temporary_write(database, wire, statement):
+    def handler(session):
+        for each in "CREATE TEMP TABLE scratch (n int)", statement, "INSERT INTO scratch VALUES (1)":
+            session.execute(text(each))
+        session.commit()
+        insert_and_commit(session)
+
+    with APPS["flask"](wire, handler=handler) as send:
+        assert send(new_key()).status_code == 201
+    assert len(rows(database)) == 1
+
+
 def test_session_that_copies_the_info_keeps_its_own_transaction(database, wire):
     def handler(session):
         with Session(session.bind, info=session.info) as other:

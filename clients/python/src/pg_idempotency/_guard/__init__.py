@@ -58,8 +58,10 @@ class Guard:
         """After the rollback, the threads and tasks that the handler has left running cannot use its connection."""
         self.emulates_commits = False
         """Some commits of the handler only release a savepoint, so its local settings need checking."""
-        self.may_be_read_only = True
-        """Any statement but a plain read can set read-only mode. Only a later write shows that it has not."""
+        self.may_be_read_only = False
+        """The handler has used SET TRANSACTION, whose effect lasts until its savepoint is released."""
+        self.has_just_written = False
+        """The latest statement, apart from plain reads, is a write."""
         self.work = Work()
         self.called: set[str | None] = set()
         """The functions in the statements that `work.calls` counts, and None for a statement that is not a query."""
@@ -140,9 +142,9 @@ class Guard:
         if not self.is_watching:
             return
         statements, self.is_aborted = self.parse(sql), False
-        for kind, savepoint, settings, functions in statements:
-            if kind is not Kind.READ or settings:
-                self.may_be_read_only = kind is not Kind.WRITE or bool(settings)
+        for kind, savepoint, _, functions in statements:
+            if kind is not Kind.READ:
+                self.has_just_written = kind is Kind.WRITE
             if kind is Kind.SAVEPOINT:
                 self._savepoints.append((savepoint, self.work))
             elif kind is Kind.RELEASE:
@@ -199,6 +201,7 @@ class Guard:
 
     def _note_settings(self, statement: Statement, parameters: object) -> None:
         for name, is_local in statement.changed_settings(parameters) if self.emulates_commits else ():
+            self.may_be_read_only |= name in (None, "transaction", "transaction_read_only")
             if not is_local:
                 if name:
                     self._outliving.discard(name)

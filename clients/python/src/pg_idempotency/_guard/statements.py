@@ -122,7 +122,7 @@ def _classify(tokens: list[Operand]) -> Statement:
     if first in ("set", "reset"):
         return Statement(Kind.SET, settings=(_set_command(tokens),))
     if first in ("begin", "start") and "only" in tokens:  # In a transaction, this acts as SET TRANSACTION READ ONLY.
-        return Statement(Kind.SET)
+        return _classify(["set", "transaction"])
     settings = tuple(_set_config_calls(tokens))
     kind = _kind(tokens)
     if kind is Kind.CALL and first in _QUERIES:

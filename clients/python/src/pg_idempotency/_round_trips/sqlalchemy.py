@@ -63,8 +63,8 @@ class RequestConnection(SqlAlchemy):
             # COMMIT releases it. Later savepoints are released, because each open one holds a lock.
             guard = self.guard
             is_intact = not guard.is_aborted and guard.status() == IN_TRANSACTION
-            # Only RELEASE ends read-only mode.
-            return self.is_private and is_intact and not guard.may_be_read_only
+            # Only RELEASE ends read-only mode, which a function can also set. A later write shows that none has.
+            return self.is_private and is_intact and guard.has_just_written and not guard.may_be_read_only
         call = self._reserving
         # A listener may have changed the statement, and a second do_execute listener would be skipped.
         if not call or (sql, values) != call.render("%s") or len(self.connection.dialect.dispatch.do_execute) > 1:
