@@ -6,8 +6,8 @@ set -euo pipefail
 HERE=$(dirname "${BASH_SOURCE[0]}")
 join_nodes "${WORKERS[@]}"
 SCRIPTS=$(run -c "SELECT setting FROM pg_config WHERE name = 'SHAREDIR'")/extension
-COPIED=()
-trap 'rm -rf "$WORK" "${COPIED[@]}"' EXIT
+cp "$SCRIPTS"/idempotency--0.?.0.sql "$WORK"
+trap 'rm "$SCRIPTS"/idempotency--0.?.0.sql; cp "$WORK"/idempotency--*.sql "$SCRIPTS"; rm -rf "$WORK"' EXIT
 
 works() { # WHEN
     for node in "${NODES[@]}"; do
@@ -18,11 +18,7 @@ works() { # WHEN
     check '  and so does explain_request' Completed "$(as_keeper -c "SELECT explain_request('s', 'op:v1', '$1')" | sed 's/ at .*//')"
 }
 create_release() {
-    local script=idempotency--$release.sql
-    if [ ! -e "$SCRIPTS/$script" ]; then
-        COPIED+=("$SCRIPTS/$script")
-        install -m 644 "$HERE/../upgrade/$release/$script" "$SCRIPTS"
-    fi
+    install -m 644 "$HERE/../upgrade/$release/idempotency--$release.sql" "$SCRIPTS"
     PGUSER=keeper setup -c "CREATE EXTENSION idempotency SCHEMA idempotency VERSION '$release'"
 }
 for release in 0.2.0 0.1.0; do
@@ -42,7 +38,7 @@ for release in 0.2.0 0.1.0; do
     setup -c 'DROP EXTENSION idempotency CASCADE'
 done
 
-for release in 0.3.0 0.4.0; do
+for release in 0.3.0 0.4.0 0.5.0; do
     create_release
     distribute
     PGUSER=keeper setup -c 'INSERT INTO account VALUES (1, 1000)' -c "SELECT define_operation('op:v1', retention => '30 days'),

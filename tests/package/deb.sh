@@ -21,8 +21,8 @@ check 'needs the server and the C library' "postgresql-$MAJOR libc6" \
 files=$WORK/files
 dpkg-deb --extract "$deb" "$files"
 extension=$files/usr/share/postgresql/$MAJOR/extension
-check 'the scripts of this version, and from each earlier one' \
-    "$( (cd "$SOURCE/sql" && ls idempotency--*--*.sql && echo "idempotency--$VERSION.sql") | sort)" \
+check 'the scripts of this version, from each earlier one, and those that replace the unsafe ones' \
+    "$( (cd "$SOURCE/sql" && ls idempotency--*--*.sql && printf 'idempotency--%s.sql\n' "$VERSION" 0.{1..4}.0) | sort)" \
     "$(cd "$extension" && printf '%s\n' idempotency--*.sql | sort)"
 copyright=$files/usr/share/doc/postgresql-$MAJOR-idempotency/copyright
 for crate in pgrx sha2 foldhash std; do

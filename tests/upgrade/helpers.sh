@@ -47,11 +47,10 @@ install_earlier() {
     replace "$RELEASE/idempotency--$EARLIER.sql" "$SCRIPTS/idempotency--$EARLIER.sql"
     replace "${1:-$TODAYS_LIBRARY}" "$LIBRARY"
 }
-# install_today: installs the current version. Like a package update, it removes the release's install script.
+# install_today: installs the current version. Like 'make install', it removes no file.
 install_today() {
     local file
     replace "$TODAYS_LIBRARY" "$LIBRARY"
-    rm -f "$SCRIPTS"/idempotency--*.sql
     for file in "$TODAYS"/idempotency*; do replace "$file" "$SCRIPTS/${file##*/}"; done
 }
 

@@ -17,15 +17,15 @@ cp -r "$ROOT/scripts" "$WORK/tree"
 # Stubs for the source tree, the server and cargo. The stub cargo "builds" the library by copying src/lib.rs.
 # shellcheck disable=SC2034
 ROOT=$WORK/tree TARGET=$WORK/tree/target LOGS=$WORK/tree/target/log
-mkdir -p "$ROOT/src" "$ROOT/sql" "$WORK/bin" "$WORK/lib" "$WORK/share/extension"
-touch "$ROOT"/{Cargo.lock,src/lib.rs}
-echo 'version = "0.1.0"' >"$ROOT/Cargo.toml"
+mkdir -p "$ROOT/src" "$ROOT/sql/update" "$WORK/bin" "$WORK/lib" "$WORK/share/extension"
+touch "$ROOT"/{Cargo.lock,src/lib.rs,sql/update/withdrawn.sql}
+echo 'version = "1.0.0"' >"$ROOT/Cargo.toml"
 echo "default_version = '@CARGO_VERSION@'" >"$ROOT/idempotency.control"
 for name in views tables; do
     echo "extension_sql_file!(\"../sql/$name.sql\");" >>"$ROOT/src/sql.rs"
     echo "-- $name" >"$ROOT/sql/$name.sql"
 done
-echo '-- an update' >"$ROOT/sql/idempotency--0.0.1--0.1.0.sql"
+echo '-- an update' >"$ROOT/sql/idempotency--0.0.1--1.0.0.sql"
 cat >"$WORK/bin/pg_config" <<STUB
 #!/bin/bash
 case \$1 in
@@ -49,18 +49,18 @@ extension=$WORK/share/extension
 
 build() { (install_extension "$WORK/bin/pg_config" "$@") >/dev/null 2>&1; }
 check 'the first time' yes "$(succeeds build)"
-check '  with the files of sql/ in their order' '-- views -- tables' "$(xargs <"$extension/idempotency--0.1.0.sql")"
-check '  and the version' "default_version = '0.1.0'" "$(cat "$extension/idempotency.control")"
-check '  and the updates' '-- an update' "$(cat "$extension/idempotency--0.0.1--0.1.0.sql")"
+check '  with the files of sql/ in their order' '-- views -- tables' "$(xargs <"$extension/idempotency--1.0.0.sql")"
+check '  and the version' "default_version = '1.0.0'" "$(cat "$extension/idempotency.control")"
+check '  and the updates' '-- an update' "$(cat "$extension/idempotency--0.0.1--1.0.0.sql")"
 
 before=$(stat -c %i "$library")
 check 'the same again' yes "$(succeeds build)"
 check '  leaves the library where it is' "$before" "$(stat -c %i "$library")"
 echo 'another build' >"$library"
-rm "$extension/idempotency--0.1.0.sql"
+rm "$extension/idempotency--1.0.0.sql"
 check 'another build in the same place, and no script' yes "$(succeeds build)"
 check '  the library is ours again' '' "$(cat "$library")"
-check '  and the script is there' yes "$(succeeds test -s "$extension/idempotency--0.1.0.sql")"
+check '  and the script is there' yes "$(succeeds test -s "$extension/idempotency--1.0.0.sql")"
 echo broken >"$ROOT/src/lib.rs"
 check 'a build that fails' no "$(succeeds build)"
 check '  changes nothing' '' "$(cat "$library")"
