@@ -72,46 +72,57 @@ END
 $do$;
 
 -- The statements below run as superuser, and must not meet another role's code. Such code could be in a function that
--- the role owns, in the casts and constraints of a column's type, or in a partition key. The locks keep the tables as
--- they were checked. Catalog functions see that state even if the transaction's snapshot is older.
+-- the role owns, in the casts, constraints and overloads for a column's changed type, or in a partition key. The locks
+-- keep the tables as they were checked. Catalog functions see that state even if the transaction's snapshot is older.
 DO $do$
 DECLARE
     relation text;
     is_altered bool;
     columns text[];
     name text;
+    released_type regtype;
     type regtype;
     problem text;
 BEGIN
     FOR relation, is_altered, columns IN VALUES
-        ('@extschema@.idempotency_record', false, '{scope, operation, request_key, state, request, response,
-            http_status, sqlstate, message, detail, hint, comparison, created_at, completed_at, attempt, token,
-            lease_until, recovery_point, recovery_data, provider_key}'),
-        ('@extschema@.operation_contract', false, '{operation, retention, tombstone_retention, retry_window,
-            save_refusals, refusal_sqlstates, transient_statuses, key_required, max_key_bytes, max_request_bytes,
-            max_response_bytes, lease, repeatable, ignored_paths, default_values, keep_request, redacted_request_paths,
-            keep_response, redacted_response_paths, repeatable_for, wait_timeout}'),
-        ('@extschema@.request_result', false, '{account_id, operation, request_key, request, response, created_at}'),
-        ('@extschema@.processed_message', false, '{subscriber, message_id, account_id, amount, message, processed_at}'),
-        ('@extschema@.accepted_message', false, '{subscriber, message_id, message, comparison, accepted_at}'),
-        ('@extschema@.idempotency_attempt_history', false, '{scope, operation, request_key, entry_id, happened_at,
-            event, attempt, token, note, role, login_role, application_name}'),
-        ('@extschema@.idempotency_provider_secret', true, '{only_one, secret, made_at}'),
-        ('@extschema@.idempotency_late_transaction', false, '{transaction_id, seen_at, last_transaction_id}'),
-        ('@extschema@.idempotency_grant', false, '{role, access, scopes, scope_setting}')
+        ('@extschema@.idempotency_record', false, '{{scope,text}, {operation,text}, {request_key,text}, {state,text},
+            {request,jsonb}, {response,jsonb}, {http_status,int4}, {sqlstate,text}, {message,text}, {detail,text},
+            {hint,text}, {comparison,jsonb}, {created_at,timestamptz}, {completed_at,timestamptz}, {attempt,int4},
+            {token,uuid}, {lease_until,timestamptz}, {recovery_point,text}, {recovery_data,jsonb},
+            {provider_key,text}}'),
+        ('@extschema@.operation_contract', false, '{{operation,text}, {retention,interval},
+            {tombstone_retention,interval}, {retry_window,interval}, {save_refusals,bool}, {refusal_sqlstates,text[]},
+            {transient_statuses,int4[]}, {key_required,bool}, {max_key_bytes,int4}, {max_request_bytes,int4},
+            {max_response_bytes,int4}, {lease,interval}, {repeatable,bool}, {ignored_paths,text[]},
+            {default_values,jsonb}, {keep_request,text}, {redacted_request_paths,text[]}, {keep_response,text},
+            {redacted_response_paths,text[]}, {repeatable_for,interval}, {wait_timeout,interval}}'),
+        ('@extschema@.request_result', false, '{{account_id,int8}, {operation,text}, {request_key,text},
+            {request,jsonb}, {response,jsonb}, {created_at,timestamptz}}'),
+        ('@extschema@.processed_message', false, '{{subscriber,text}, {message_id,uuid}, {account_id,int8},
+            {amount,int8}, {message,jsonb}, {processed_at,timestamptz}}'),
+        ('@extschema@.accepted_message', false, '{{subscriber,text}, {message_id,text}, {message,jsonb},
+            {comparison,jsonb}, {accepted_at,timestamptz}}'),
+        ('@extschema@.idempotency_attempt_history', false, '{{scope,text}, {operation,text}, {request_key,text},
+            {entry_id,uuid}, {happened_at,timestamptz}, {event,text}, {attempt,int4}, {token,uuid}, {note,text},
+            {role,text}, {login_role,text}, {application_name,text}}'),
+        ('@extschema@.idempotency_provider_secret', true, '{{only_one,bool}, {secret,uuid}, {made_at,timestamptz}}'),
+        ('@extschema@.idempotency_late_transaction', false, '{{transaction_id,xid}, {seen_at,timestamptz},
+            {last_transaction_id,xid}}'),
+        ('@extschema@.idempotency_grant', false, '{{role,regrole}, {access,text}, {scopes,text[]},
+            {scope_setting,text}}')
     LOOP
         EXECUTE format('LOCK TABLE ONLY %s IN ACCESS SHARE MODE', relation);
         IF is_altered AND pg_get_partkeydef(relation::regclass) IS NOT NULL THEN
             problem := format('table %s is partitioned', relation);
         END IF;
-        FOREACH name IN ARRAY columns LOOP
+        FOR name, released_type IN SELECT columns[n][1], columns[n][2] FROM generate_subscripts(columns, 1) AS n LOOP
             BEGIN
                 -- Fails if the column is missing. The next statement would then call a function of that name.
                 PERFORM has_column_privilege(relation, name, 'SELECT');
                 EXECUTE format('SELECT pg_typeof((NULL::%s).%I)', relation, name) INTO type;
-                -- Types that are not built in have OIDs from 16384.
-                IF type::oid >= 16384 THEN
-                    problem := format('column "%s" of table %s has type %s', name, relation, type);
+                IF type <> released_type THEN
+                    problem := format('column "%s" of table %s has type %s instead of %s', name, relation, type,
+                                      released_type);
                 END IF;
             EXCEPTION WHEN undefined_column THEN
                 problem := format('column "%s" of table %s is missing', name, relation);

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 import calls
-from statements import SourceError, Statement, current_version, install_script, parse, split, tokens
+from statements import SourceError, Statement, current_version, install_script, parse, split, tokens, without_comments
 
 FRAME = "sql/update/frame.sql"
 STEPS = "sql/update/steps.sql"
@@ -102,12 +102,13 @@ def used_tables(frozen: str, script: str) -> list[Statement]:
 
 
 def table_rows(tables: list[Statement], script: str) -> str:
-    """Return a row of VALUES for each table: its name, whether the script alters it, and its column names."""
+    """Return a row of VALUES for each table: its name, whether the script alters it, and its columns with types."""
     altered = {s.subject for s in contents(script) if s.identity.startswith(("TABLE ", "INDEX ", "TRIGGER "))}
     rows = []
     for table in tables:
-        parts = [tokens(table.text[start:end])[0] for start, end in calls.items(table.text, table.text.index("(") + 1)]
-        columns = ", ".join(name.strip('"') for name in parts if name != "CONSTRAINT")
+        items = calls.items(table.text, table.text.index("(") + 1)
+        parts = [without_comments(table.text[start:end]).replace('"', "").split()[:2] for start, end in items]
+        columns = ", ".join(f"{{{name},{type_name}}}" for name, type_name in parts if name != "CONSTRAINT")
         row = f"('@extschema@.{table.subject}', {str(table.subject in altered).lower()}, '{{{columns}}}')"
         rows.append(textwrap.fill(row, 119, initial_indent=" " * 8, subsequent_indent=" " * 12))
     return ",\n".join(rows)

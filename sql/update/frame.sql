@@ -65,14 +65,15 @@ END
 $do$;
 
 -- The statements below run as superuser, and must not meet another role's code. Such code could be in a function that
--- the role owns, in the casts and constraints of a column's type, or in a partition key. The locks keep the tables as
--- they were checked. Catalog functions see that state even if the transaction's snapshot is older.
+-- the role owns, in the casts, constraints and overloads for a column's changed type, or in a partition key. The locks
+-- keep the tables as they were checked. Catalog functions see that state even if the transaction's snapshot is older.
 DO $do$
 DECLARE
     relation text;
     is_altered bool;
     columns text[];
     name text;
+    released_type regtype;
     type regtype;
     problem text;
 BEGIN
@@ -83,14 +84,14 @@ BEGIN
         IF is_altered AND pg_get_partkeydef(relation::regclass) IS NOT NULL THEN
             problem := format('table %s is partitioned', relation);
         END IF;
-        FOREACH name IN ARRAY columns LOOP
+        FOR name, released_type IN SELECT columns[n][1], columns[n][2] FROM generate_subscripts(columns, 1) AS n LOOP
             BEGIN
                 -- Fails if the column is missing. The next statement would then call a function of that name.
                 PERFORM has_column_privilege(relation, name, 'SELECT');
                 EXECUTE format('SELECT pg_typeof((NULL::%s).%I)', relation, name) INTO type;
-                -- Types that are not built in have OIDs from 16384.
-                IF type::oid >= 16384 THEN
-                    problem := format('column "%s" of table %s has type %s', name, relation, type);
+                IF type <> released_type THEN
+                    problem := format('column "%s" of table %s has type %s instead of %s', name, relation, type,
+                                      released_type);
                 END IF;
             EXCEPTION WHEN undefined_column THEN
                 problem := format('column "%s" of table %s is missing', name, relation);

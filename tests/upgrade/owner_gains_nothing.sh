@@ -17,6 +17,11 @@ make_data earlier bank
 sql -d postgres -c 'CREATE DATABASE captured TEMPLATE template0 OWNER bank'
 as_owner captured -1 -f "$WORK/only_text" -c 'CREATE EXTENSION idempotency'
 install_today
+# The directory still held the release's install script. Those before 0.5.0 ran the owner's code as a superuser.
+wanted='can no longer be installed'
+if [[ $EARLIER != 0.[1-4].0 ]]; then wanted='^installed$'; fi
+check_match "the owner creates $EARLIER only if its script is safe" "$wanted" "$(as_owner fresh -c BEGIN \
+    -c 'DROP EXTENSION idempotency' -c "CREATE EXTENSION idempotency VERSION '$EARLIER'" -c "SELECT 'installed'" 2>&1)"
 as_owner captured -c 'ALTER EXTENSION idempotency UPDATE'
 check "the update rebinds what the release's install script has bound" '' "$(bound captured)"
 
@@ -65,13 +70,21 @@ after_change() {
         sed -n 's/^.*ERROR: *//p'
 }
 REJECTED='cannot update extension "idempotency":'
-check 'a column of a custom type' "$REJECTED column \"access\" of table public.idempotency_grant has type public.level" \
+check 'a column of a custom type' "$REJECTED column \"access\" of table public.idempotency_grant has type public.level instead of text" \
     "$(after_change <<'SQL'
 CREATE TYPE level AS ENUM ('use');
 CREATE FUNCTION level_text(level) RETURNS text RETURN probe()::text;
 CREATE CAST (level AS text) WITH FUNCTION level_text AS IMPLICIT;
 ALTER TABLE idempotency_grant RENAME access TO original;
 ALTER TABLE idempotency_grant ADD access level DEFAULT 'use';
+SQL
+)"
+# The views would call the overload.
+check 'a column of another built-in type' \
+    "$REJECTED column \"amount\" of table public.processed_message has type integer instead of bigint" "$(after_change <<'SQL'
+ALTER TABLE processed_message RENAME amount TO original;
+ALTER TABLE processed_message ADD amount int4;
+CREATE FUNCTION idempotency_credit_state(int4) RETURNS text RETURN probe()::text;
 SQL
 )"
 # In the update from 0.1.0, the column "round" has the name of a built-in function.

@@ -76,7 +76,7 @@ check 'a statement that defines nothing' '-- Covers: GRANT SELECT' "$(after '$ a
 steps '-- Covers: TABLE t' '-- Locks: t' 'ALTER TABLE @extschema@.t ADD b int4;'
 check 'a covered change' 'guarded LOCK TABLE t' "$(after 's/t (a int4)/t (a int4, b int4)/')"
 check '  runs its step' 1 "$(grep -c 'ADD b int4' "$SCRIPT")"
-check '  after checking the table' 1 "$(grep -cF "('@extschema@.t', true, '{a}')" "$SCRIPT")"
+check '  after checking the table' 1 "$(grep -cF "('@extschema@.t', true, '{{a,int4}}')" "$SCRIPT")"
 check_match 'a step without a change' 'remove TABLE t$' "$(after '')"
 steps 'DROP FUNCTION @extschema@.f(int4, text[]);'
 check 'a dropped function is created again' 'CREATE FUNCTION f|COMMENT ON FUNCTION f' "$(after 's/abs(1)/2/')"
