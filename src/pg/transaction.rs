@@ -52,15 +52,15 @@ pub fn force_synchronous_commit() {
     }
     IS_COMMIT_FORCED.set(true);
     if citus::is_installed() {
-        // With Citus, `force_flush` is postponed until commit. It assigns a transaction ID, which
+        // With Citus, `ensure_wal_record` is postponed until commit. It assigns a transaction ID, which
         // `require_atomic_commit` would mistake for evidence of a local write.
         citus::force_synchronous_commit();
     } else {
-        force_flush();
+        ensure_wal_record();
     }
 }
 
-fn force_flush() {
+fn ensure_wal_record() {
     // SAFETY: the server is not in recovery, so even a read-only transaction can get an ID and write a WAL record. Both
     // are needed, because a commit without them neither flushes WAL nor waits for standbys.
     unsafe {
@@ -68,18 +68,17 @@ fn force_flush() {
         if pg_sys::XactLastRecEnd == 0 {
             versions::log_nothing();
         }
-        pg_sys::ForceSyncCommit();
     }
 }
 
-/// Runs before commit if [`force_synchronous_commit`] was called. Raises `synchronous_commit` from `off` or `local` to
-/// `on`, because `ForceSyncCommit` forces only the local flush, not the wait for synchronous standbys.
+/// Runs before COMMIT or PREPARE if [`force_synchronous_commit`] was called, and raises `synchronous_commit` to at least
+/// `on`. `ForceSyncCommit` would not wait for standbys, and makes each of them fsync `pg_control` for the commit.
 fn finish_forced_commit() {
     const NAME: &CStr = c"synchronous_commit";
     if citus::is_installed() {
-        force_flush();
+        ensure_wal_record();
     }
-    if setting::value(NAME).is_some_and(|set| set == b"off" || set == b"local") {
+    if setting::value(NAME).is_some_and(|set| set != b"on" && set != b"remote_apply") {
         setting::set_local(NAME, c"on");
     }
 }

@@ -29,4 +29,22 @@ check 'an abandoned key' abandoned "$(after_crash e -c "SELECT abandon_request('
 request="SELECT run_sql_once('s', 'op:v1', 'f', '1', 'SELECT 1')"
 setup -c 'ALTER ROLE keeper SET synchronous_commit = on'
 check 'a record that a delegated call has replayed' completed "$(after_crash f -c "$request" -c '\connect - keeper' -c "$request")"
+
+# With a synchronous standby that is missing, the worker's commit waits, also in a two-phase commit.
+setup -c 'CREATE TABLE local_row (n int)'
+on "$worker" -c "ALTER SYSTEM SET synchronous_standby_names = 'absent'" -c 'SELECT FROM pg_reload_conf()' -c CHECKPOINT
+start_lsn=$(on "$worker" -c 'SELECT pg_current_wal_insert_lsn()')
+waiting="FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
+for level in off local remote_write on remote_apply; do
+    for other in 'SELECT' 'INSERT INTO local_row VALUES (1)'; do
+        run -c "SET synchronous_commit = $level" -c BEGIN -c "$other" -c "$(begin "$level ${other%% *}")" -c COMMIT >"$WORK/waited" &
+        await "$worker" "SELECT count(*) > 0 $waiting"
+        while kill -0 $! 2>/dev/null; do on "$worker" -c "SELECT pg_cancel_backend(pid) $waiting" >/dev/null; done
+        wait $!
+        check_match "$level: an attempt waits for the worker's standby, after $other" \
+            'canceling wait for synchronous replication' "$(cat "$WORK/waited")"
+    done
+done
+check "no commit makes the worker's standbys fsync" 0 "$("$BIN/pg_waldump" --path "$worker/data/pg_wal" --rmgr Transaction \
+    --start "$start_lsn" --end "$(on "$worker" -c 'SELECT pg_current_wal_flush_lsn()')" | grep -c '; sync')"
 echo ok
