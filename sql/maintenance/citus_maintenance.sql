@@ -71,7 +71,11 @@ CREATE FUNCTION @extschema@.idempotency_visible_at(writer xid, stored_at timesta
 LANGUAGE sql STABLE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    SELECT GREATEST(stored_at, (
+    SELECT GREATEST(stored_at, COALESCE((
+               -- Stop at the first period without an end, because each of a backlog covers all later records.
+               SELECT 'infinity'::timestamptz FROM @extschema@.idempotency_late_transaction AS l
+                WHERE l.started_at IS NOT NULL AND stored_at IS NOT NULL
+                  AND tstzrange(LEAST(l.started_at, l.seen_at), l.seen_at) @> tstzrange(stored_at, NULL) LIMIT 1), (
                SELECT max(COALESCE(l.seen_at, 'infinity'))
                  FROM (SELECT transaction_id, last_transaction_id, started_at, seen_at, ignores_range
                          FROM @extschema@.idempotency_late_transaction) AS l
@@ -79,7 +83,7 @@ BEGIN ATOMIC
                    OR l.transaction_id = writer
                    OR l.ignores_range IS NOT TRUE AND l.last_transaction_id IS NOT NULL
                       AND int8range(l.transaction_id::text::int8, l.last_transaction_id::text::int8, '[]')
-                          @> writer::text::int8),
+                          @> writer::text::int8)),
            CASE WHEN current_setting('track_commit_timestamp')::bool AND NOT pg_is_in_recovery()
                 THEN pg_xact_commit_timestamp(writer) END);
 END;

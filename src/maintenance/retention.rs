@@ -47,41 +47,30 @@ fn purge(
     let began = transaction::clock();
     let is_late =
         || time_limit.is_some_and(|limit| i128::from(transaction::clock() - began) >= limit);
-    let (mut purged, mut round, mut noticed) = (0, None, began);
-    loop {
+    // The merge of the late transactions has its own transaction, so that a failing batch does not undo it.
+    transaction::commit_and_begin();
+    let round = call.part(|call| operate(call, None)?.begin_purge())?;
+    let (mut purged, mut noticed) = (0, began);
+    let rest = loop {
         let left = max_rows.map_or(i64::MAX, |most| most - purged);
         let wanted = i32::try_from(left).unwrap_or(i32::MAX).min(batch_size);
         transaction::commit_and_begin();
-        let (batch, next) = call.part(|call| purge_once(call, wanted, round))?;
+        let Some(batch) = call.part(|call| operate(call, None)?.purge(wanted, round))? else {
+            break "";
+        };
         purged += batch;
-        round = next;
-        if round.is_none() || max_rows.is_some_and(|most| purged >= most) || is_late() {
-            break;
+        if max_rows.is_some_and(|most| purged >= most) || is_late() {
+            break ", more may be left";
         }
         if transaction::clock() - noticed >= PROGRESS_INTERVAL {
             errors::notice(&format!("{purged} records purged so far"));
             noticed = transaction::clock();
         }
-    }
+    };
     // Commit the last batch here, so that a later error in the caller cannot roll it back.
     transaction::commit();
-    let rest = if round.is_some() {
-        ", more may be left"
-    } else {
-        ""
-    };
     errors::notice(&format!("{purged} records purged{rest}"));
     Ok(call.nothing())
-}
-
-fn purge_once(
-    call: &FunctionCall<'_>,
-    max_rows: i32,
-    round: Option<i64>,
-) -> Result<(i64, Option<i64>)> {
-    let store = operate(call, None)?;
-    transaction::prevent_if_read_only(c"DELETE");
-    store.purge(max_rows, round)
 }
 
 /// Yields the CPU to other sessions. The purge statements call this for each record.
@@ -93,15 +82,15 @@ fn offer_processor(call: &FunctionCall<'_>) -> Result<Datum> {
 /// Purges at most `max_rows` expired records in the caller's transaction.
 fn purge_batch(call: &FunctionCall<'_>, max_rows: Option<i32>) -> Result<Datum> {
     let max_rows = require_rows("max_rows", max_rows)?;
-    let (mut left, mut round) = (max_rows, None);
-    loop {
-        let (purged, next) = call.part(|call| purge_once(call, left, round))?;
+    let round = call.part(|call| operate(call, None)?.begin_purge())?;
+    let mut left = max_rows;
+    while left > 0 {
+        let Some(purged) = call.part(|call| operate(call, None)?.purge(left, round))? else {
+            break;
+        };
         left = left.saturating_sub(i32::try_from(purged).unwrap_or(i32::MAX));
-        round = next;
-        if left <= 0 || round.is_none() {
-            return Ok(call.value(Value::Bigint(i64::from(max_rows - left))));
-        }
     }
+    Ok(call.value(Value::Bigint(i64::from(max_rows - left))))
 }
 
 fn reset_summaries(call: &FunctionCall<'_>) -> Result<Datum> {

@@ -8,7 +8,8 @@ use crate::pg::spi::{self, StatementRun};
 use crate::pg::{roles, transaction};
 use crate::store::installation::Installation;
 use crate::store::plans::{self, RunAs};
-use crate::store::statements::{purge, Action};
+use crate::store::statements::late::{self, LateColumns};
+use crate::store::statements::Action;
 use crate::value::Value;
 use core::cell::Cell;
 
@@ -80,8 +81,8 @@ fn note_in(installation: &Installation, is_prepared: bool, first_time: i64) {
         } else {
             Value::Timestamp(transaction::clock())
         };
-        let statement = purge::has_ranges(table.oid)
-            .then(|| purge::note_late(&installation.schema, purge::has_periods(table.oid)));
+        let LateColumns { ranges, periods } = LateColumns::of(table.oid);
+        let statement = ranges.then(|| late::note(&installation.schema, periods));
         let arguments = [
             Value::Text(memory.text(&ids)),
             seen_at,

@@ -7,6 +7,7 @@
 //! [`Layout::read`]: crate::store::layout::Layout::read
 
 mod attempts;
+pub mod late;
 pub mod purge;
 
 pub use attempts::OnAttempts;

@@ -9,6 +9,7 @@ use crate::pg::spi::{self, NamedTable, StatementRun};
 use crate::pg::{errors, extension, locks, roles, setting, transaction};
 use crate::store::plans::{self, RunAs};
 use crate::store::rows::UNREADABLE;
+use crate::store::statements::late::LateColumns;
 use crate::store::statements::purge::{self, Features, Purged, CLAIMED};
 use crate::store::statements::{quoted, Action, OnPurge, Statement};
 use crate::store::Store;
@@ -60,10 +61,18 @@ impl Claimed {
 }
 
 impl<'a> Store<'a> {
-    /// Purges one batch from one table. `round` identifies the pass over the tables to continue; `None` starts a new
-    /// pass. Returns the number of records purged and the `round` for the next call, which is `None` if the pass has
-    /// ended.
-    pub fn purge(&self, max_rows: i32, round: Option<i64>) -> Result<(i64, Option<i64>)> {
+    /// Begins a pass over the tables, merges the late transactions, and returns the `round` to pass to [`Self::purge`].
+    pub fn begin_purge(&self) -> Result<i64> {
+        self.purging(|| Ok(self.numbers::<1>(OnPurge::BeginRound, &[])?[0]))
+    }
+
+    /// Purges one batch from one table. Returns the number of records purged, or `None` if `round` has ended.
+    pub fn purge(&self, max_rows: i32, round: i64) -> Result<Option<i64>> {
+        self.purging(|| self.purge_as_owner(max_rows, round))
+    }
+
+    fn purging<T>(&self, step: impl FnOnce() -> Result<T>) -> Result<T> {
+        transaction::prevent_if_read_only(c"DELETE");
         let contracts = self.installation.contracts()?;
         locks::while_unchanged(contracts.oid, || {
             // If the extension was dropped concurrently, fail with 40001. The purge's SQL functions would otherwise
@@ -71,9 +80,7 @@ impl<'a> Store<'a> {
             if !self.installation.is_still(contracts) {
                 return Err(Error::SerializationFailure);
             }
-            roles::as_owner(contracts.owner, || {
-                setting::with_own(&SETTINGS, || self.purge_as_owner(max_rows, round))
-            })
+            roles::as_owner(contracts.owner, || setting::with_own(&SETTINGS, step))
         })
     }
 
@@ -84,18 +91,14 @@ impl<'a> Store<'a> {
             .map(drop)
     }
 
-    fn purge_as_owner(&self, max_rows: i32, round: Option<i64>) -> Result<(i64, Option<i64>)> {
-        let round = match round {
-            Some(round) => round,
-            None => self.numbers::<1>(OnPurge::BeginRound, &[])?[0],
-        };
+    fn purge_as_owner(&self, max_rows: i32, round: i64) -> Result<Option<i64>> {
         let Some(mut claimed) = self.claim(round)? else {
             let busy =
                 self.on_progress(OnPurge::Busy, &[Value::Bigint(round)], &[ColumnType::Text])?;
             if let [Value::Text(tables)] = busy[..] {
                 errors::notice(&format!("another purge is running on {}", string(tables)));
             }
-            return Ok((0, None));
+            return Ok(None);
         };
         let started_at = claimed.started_at.unwrap_or_else(transaction::clock);
         let purged = self.purge_claimed(&mut claimed, max_rows)?;
@@ -110,7 +113,7 @@ impl<'a> Store<'a> {
             Value::Timestamp(started_at),
         ];
         self.on_progress(OnPurge::Advance, &progress, &[])?;
-        Ok((purged, Some(round)))
+        Ok(Some(purged))
     }
 
     /// Purges the next range of blocks, advances the progress, and returns the number of records purged.
@@ -231,21 +234,18 @@ impl<'a> Store<'a> {
         let features = Features {
             commit_timestamps: setting::value(c"track_commit_timestamp")
                 .is_some_and(|on| on == b"on"),
-            late_ranges: purge::has_ranges(late),
-            late_periods: purge::has_periods(late),
+            late: LateColumns::of(late),
             summaries,
         };
         let step = purge::step(&claimed.table, &self.installation.schema, features);
-        let row = self.on_claimed(claimed, &step, &arguments, &[ColumnType::Bigint; 5])?;
-        let [Value::Bigint(purged), Value::Bigint(found), block, item, Value::Bigint(retentions)] =
-            row[..]
-        else {
+        let row = self.on_claimed(claimed, &step, &arguments, &[ColumnType::Bigint; 4])?;
+        let [Value::Bigint(purged), block, item, Value::Bigint(retentions)] = row[..] else {
             return Err(UNREADABLE);
         };
-        // If the batch is full, the next one starts after the last record found, even if that record was skipped
+        // If the batch is full, the next one starts after the last record examined, even if that record was skipped
         // because another transaction had locked it. This guarantees that the round ends.
         let (next_block, next_item) = match (block, item) {
-            (Value::Bigint(block), Value::Bigint(item)) if found == i64::from(max_rows) => {
+            (Value::Bigint(block), Value::Bigint(item)) => {
                 (block, i32::try_from(item + 1).unwrap_or(i32::MAX))
             }
             _ => (end, 0),

@@ -1,11 +1,10 @@
 //! The statements of a purge. `idempotency_fate()` decides whether a record is kept, deleted or turned into a
 //! tombstone.
 
-use crate::pg::extension;
 use crate::store::layout::{CONTRACT, HISTORY, LATE, PROGRESS};
+use crate::store::statements::late::LateColumns;
 use crate::store::statements::{quoted, Statement};
 use crate::value::ColumnType::{self, Bigint, Int, Text, Timestamp};
-use pgrx::pg_sys::Oid;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum OnPurge {
@@ -146,10 +145,7 @@ pub fn of(action: OnPurge, schema: &str) -> Statement {
 #[derive(Clone, Copy)]
 pub struct Features {
     pub commit_timestamps: bool,
-    /// Whether `idempotency_late_transaction` can store ranges of transaction IDs; see [`has_ranges`].
-    pub late_ranges: bool,
-    /// Whether that table stores the start of each transaction; see [`has_periods`].
-    pub late_periods: bool,
+    pub late: LateColumns,
     pub summaries: bool,
 }
 
@@ -159,18 +155,22 @@ const ARE_POSITIVE: &str = "LEAST(pg_catalog.date_part('epoch', c.retention), \
     pg_catalog.date_part('epoch', c.tombstone_retention), pg_catalog.date_part('epoch', c.retry_window), \
     pg_catalog.date_part('epoch', c.lease)) OPERATOR(pg_catalog.>) 0";
 
+/// The least number of candidates that a batch lists, so that a small batch passes quickly over records that are
+/// retained by their transaction ID.
+const MIN_CANDIDATES: i32 = 100;
+
 /// The statement that purges up to `$3` due records with a ctid from `$1` up to, but not including, `$2`. A record is
 /// due when its retention, or its tombstone's retention, has expired. The statement returns the number of records
-/// purged, the number found, the block and item of the last record found, and the number of operations that have a
-/// retention period.
+/// purged, the block and item of the last record examined if it stopped before `$2`, and the number of operations that
+/// have a retention period.
 ///
 /// The contracts are locked until the batch commits, so that a retention cannot be extended meanwhile. An operation
 /// whose contract is being changed is skipped. Due records are found, locked without waiting, and purged if they are
 /// unchanged. The scan must follow ctid order and stop at the limit, so `OFFSET 0` keeps the planner from using an
 /// index that a DBA has added.
 ///
-/// If a late transaction may have written a record, that transaction's commit time is stored in the tombstone, so that
-/// it need not be looked up again.
+/// The scan lists candidates, whose late transactions are then looked up together. Their commit time is stored in the
+/// tombstone, so that it need not be looked up again.
 pub fn step(table: &Purged, schema: &str, features: Features) -> Statement {
     let schema = quoted(schema);
     let relation = relation(table);
@@ -189,13 +189,14 @@ pub fn step(table: &Purged, schema: &str, features: Features) -> Statement {
         ),
     };
     // `idempotency_record` holds records of many operations, each with its own retention. The CTE `lookup` has their
-    // cutoff times in the arrays `expired_before` and `forgotten_before`. Its jsonb object `positions` maps an
+    // times in the arrays `cutoff`, `expired_before` and `forgotten_before`. Its jsonb object `positions` maps an
     // operation to its array index, because PostgreSQL finds a jsonb key by binary search. The arrays store NULL as
     // 'infinity', because subscripting takes constant time only in an array without NULLs.
     let terms_of_record = match built_in {
         Some(_) => "terms",
         None => {
             "(SELECT r.operation, (SELECT l.expired_before FROM lookup AS l)[p.position] AS expired_before, \
+                     (SELECT l.cutoff FROM lookup AS l)[p.position] AS cutoff, \
                      NULLIF((SELECT l.forgotten_before FROM lookup AS l)[p.position], 'infinity') AS forgotten_before \
                 FROM (SELECT ((SELECT l.positions FROM lookup AS l) \
                               OPERATOR(pg_catalog.->>) r.operation)::pg_catalog.int4 OFFSET 0) AS p (position))"
@@ -204,9 +205,11 @@ pub fn step(table: &Purged, schema: &str, features: Features) -> Statement {
     let committed_at = if features.commit_timestamps {
         "pg_catalog.pg_xact_commit_timestamp(r.xmin)"
     } else {
-        "NULL"
+        "NULL::pg_catalog.timestamptz"
     };
-    let may_have_written = may_have_written(completed_at, features);
+    let cutoff = features.late.cutoff(&schema, "c.expired_before");
+    let (late_transactions, late_commit) = features.late.commits(&schema);
+    let most_candidates = format!("GREATEST($3, {MIN_CANDIDATES})");
     let fate = format!(
         "{schema}.idempotency_fate(c.state, c.completed_at, c.expired_before, c.forgotten_before)"
     );
@@ -233,27 +236,26 @@ pub fn step(table: &Purged, schema: &str, features: Features) -> Statement {
         ),
     };
     let text = format!(
-        "WITH terms AS MATERIALIZED (\
+        "WITH contracts AS MATERIALIZED (\
            SELECT c.operation, {schema}.idempotency_before(c.retention, '0'::pg_catalog.interval) AS expired_before, \
                   {schema}.idempotency_before(c.retention, c.tombstone_retention) AS forgotten_before \
              FROM {schema}.{CONTRACT} AS c WHERE c.retention IS NOT NULL AND {operations} AND {ARE_POSITIVE} \
               FOR SHARE SKIP LOCKED\
+         ), terms AS MATERIALIZED (\
+           SELECT c.*, {cutoff} AS cutoff FROM contracts AS c\
          ), lookup AS MATERIALIZED (\
            SELECT pg_catalog.jsonb_object(pg_catalog.array_agg(t.operation), \
                                           pg_catalog.array_agg(t.position::pg_catalog.text)) AS positions, \
-                  pg_catalog.array_agg(t.expired_before) AS expired_before, \
+                  pg_catalog.array_agg(t.expired_before) AS expired_before, pg_catalog.array_agg(t.cutoff) AS cutoff, \
                   pg_catalog.array_agg(COALESCE(t.forgotten_before, 'infinity')) AS forgotten_before \
              FROM (SELECT t.*, pg_catalog.row_number() OVER () AS position FROM terms AS t) AS t\
-         ), due AS MATERIALIZED (\
-           SELECT c.place, c.completed_at, {fate} AS fate \
-             FROM (SELECT r.ctid AS place, s.state, t.expired_before, t.forgotten_before, \
-                          CASE WHEN s.state OPERATOR(pg_catalog.=) 'gone' THEN r.{completed_at} \
-                               ELSE GREATEST(r.{completed_at}, {committed_at}, CASE \
-                                 WHEN EXISTS (SELECT FROM {schema}.{LATE}) \
-                                 THEN (SELECT pg_catalog.max(COALESCE(l.seen_at, 'infinity')) \
-                                         FROM {schema}.{LATE} AS l \
-                                        WHERE {may_have_written}) END) \
-                          END AS completed_at \
+         ), candidate AS MATERIALIZED (\
+           SELECT c.*, CASE WHEN c.stored_at IS NOT NULL AND EXISTS (SELECT FROM {schema}.{LATE}) \
+                            THEN c.writer::pg_catalog.text::pg_catalog.int8 END AS id \
+             FROM (SELECT r.ctid AS place, r.xmin AS writer, s.state, t.cutoff, t.expired_before, t.forgotten_before, \
+                          CASE WHEN s.state OPERATOR(pg_catalog.<>) 'gone' THEN r.{completed_at} END AS stored_at, \
+                          GREATEST(r.{completed_at}, CASE WHEN s.state OPERATOR(pg_catalog.<>) 'gone' \
+                                                          THEN {committed_at} END) AS completed_at \
                      FROM (SELECT r.*, r.ctid, r.xmin FROM ONLY {relation} AS r \
                             WHERE r.ctid OPERATOR(pg_catalog.>=) $1::pg_catalog.tid \
                               AND r.ctid OPERATOR(pg_catalog.<) $2::pg_catalog.tid \
@@ -265,6 +267,13 @@ pub fn step(table: &Purged, schema: &str, features: Features) -> Statement {
                           OFFSET 0) AS t \
                     CROSS JOIN LATERAL (SELECT {state}) AS s (state) \
                     WHERE EXISTS (SELECT FROM terms) OFFSET 0) AS c \
+            WHERE (c.stored_at OPERATOR(pg_catalog.>=) c.cutoff) IS NOT TRUE AND {fate} IS NOT NULL \
+            LIMIT {most_candidates}\
+         ), {late_transactions}, due AS MATERIALIZED (\
+           SELECT c.place, c.completed_at, {fate} AS fate \
+             FROM (SELECT c.place, c.state, c.expired_before, c.forgotten_before, \
+                          GREATEST(c.completed_at, CASE WHEN c.id IS NOT NULL THEN {late_commit} END) AS completed_at \
+                     FROM candidate AS c OFFSET 0) AS c \
             WHERE {fate} IS NOT NULL LIMIT $3\
          ), locked AS MATERIALIZED (\
            SELECT d.*, r.ctid AS locked_place FROM due AS d \
@@ -282,70 +291,17 @@ pub fn step(table: &Purged, schema: &str, features: Features) -> Statement {
            RETURNING r.tableoid, r.ctid, {schema}.idempotency_offer_processor()\
          ){history} \
          SELECT (SELECT pg_catalog.count(*) FROM deleted) OPERATOR(pg_catalog.+) \
-                (SELECT pg_catalog.count(*) FROM marked), d.found, d.place[1], d.place[2], \
+                (SELECT pg_catalog.count(*) FROM marked), d.place[1], d.place[2], \
                 (SELECT pg_catalog.count(*) FROM terms) \
-           FROM (SELECT pg_catalog.count(*), pg_catalog.string_to_array(pg_catalog.btrim(\
-                        pg_catalog.max(d.place)::pg_catalog.text, '()'), ',')::pg_catalog.int8[] \
-                   FROM due AS d) AS d (found, place){drop_summaries}"
+           FROM pg_catalog.btrim(COALESCE(\
+                  (SELECT pg_catalog.max(d.place) FROM due AS d HAVING pg_catalog.count(*) OPERATOR(pg_catalog.=) $3), \
+                  (SELECT pg_catalog.max(c.place) FROM candidate AS c \
+                   HAVING pg_catalog.count(*) OPERATOR(pg_catalog.=) {most_candidates}))::pg_catalog.text, '()') AS last, \
+                CAST(pg_catalog.string_to_array(last, ',') AS pg_catalog.int8[]) AS d (place){drop_summaries}"
     );
     Statement {
         text,
         parameters: vec![Text, Text, Int],
-    }
-}
-
-/// The SQL condition that row `l` of `idempotency_late_transaction` applies to record `r`. It repeats the rule of
-/// `idempotency_visible_at()`, so that no function is called for each record. The range expressions must match those of
-/// the table's GiST indexes, or the indexes are not used.
-fn may_have_written(completed_at: &str, features: Features) -> String {
-    let by_id = "l.transaction_id OPERATOR(pg_catalog.=) r.xmin";
-    let by_range = "l.last_transaction_id IS NOT NULL \
-        AND pg_catalog.int8range(l.transaction_id::pg_catalog.text::pg_catalog.int8, \
-                                 l.last_transaction_id::pg_catalog.text::pg_catalog.int8, '[]') \
-            OPERATOR(pg_catalog.@>) r.xmin::pg_catalog.text::pg_catalog.int8";
-    if features.late_periods {
-        format!(
-            "{by_id} OR l.ignores_range IS NOT TRUE AND {by_range} OR l.started_at IS NOT NULL \
-             AND pg_catalog.tstzrange(LEAST(l.started_at, l.seen_at), l.seen_at) OPERATOR(pg_catalog.@>) r.{completed_at}"
-        )
-    } else if features.late_ranges {
-        format!("{by_id} OR {by_range}")
-    } else {
-        by_id.to_owned()
-    }
-}
-
-/// Whether `idempotency_late_transaction` stores the start of each transaction; before 0.5.0 it does not.
-pub fn has_periods(late_transactions: Oid) -> bool {
-    extension::has_column(late_transactions, c"started_at")
-}
-
-/// Whether `idempotency_late_transaction` can store ranges of transaction IDs; in 0.1.0 it cannot.
-pub fn has_ranges(late_transactions: Oid) -> bool {
-    extension::has_column(late_transactions, c"last_transaction_id")
-}
-
-/// The statement that adds a transaction to `idempotency_late_transaction`: the range of its transaction and
-/// subtransaction IDs, and the time when its records became visible. The range is split into separate rows at multiples
-/// of 2^31, so that no row spans a transaction ID wraparound. With `periods`, the start is at the latest `$3`, the earliest
-/// timestamp of a record, because the clock may have stepped back.
-pub fn note_late(schema: &str, periods: bool) -> Statement {
-    let schema = quoted(schema);
-    let (start_column, start) = if periods {
-        (", started_at", ", LEAST(pg_catalog.now(), $3)")
-    } else {
-        ("", "")
-    };
-    Statement {
-        text: format!(
-            "INSERT INTO {schema}.{LATE} (transaction_id, last_transaction_id, seen_at{start_column}) \
-             SELECT pg_catalog.min(n.number)::pg_catalog.text::pg_catalog.xid, \
-                    CASE WHEN pg_catalog.max(n.number) OPERATOR(pg_catalog.>) pg_catalog.min(n.number) \
-                         THEN pg_catalog.max(n.number)::pg_catalog.text::pg_catalog.xid END, $2{start} \
-               FROM pg_catalog.unnest(pg_catalog.string_to_array($1, ',')::pg_catalog.int8[]) AS n (number) \
-              GROUP BY n.number OPERATOR(pg_catalog.>>) 31"
-        ),
-        parameters: vec![Text, Timestamp, Timestamp],
     }
 }
 
