@@ -277,8 +277,9 @@ AS 'MODULE_PATHNAME', 'idempotency_reconcile_attempt_0_1';
 
 COMMENT ON FUNCTION @extschema@.reconcile_attempt(text, text, text, text, text, jsonb, int4, uuid, bool) IS
     'Records a verdict on an unknown, expired or released attempt: completed, refused, or retry, which permits one '
-    'more acquisition. Errors: 22023 invalid argument, or not the expected attempt, 42501 scope not granted, 55000 '
-    'the attempt''s lease has not expired, or it was reconciled with a different result';
+    'more acquisition. To replace the verdict retry, pass its entry_id as expected_token. Errors: 22023 invalid '
+    'argument, or not the expected attempt, 42501 scope not granted, 55000 the attempt''s lease has not expired, or '
+    'it was reconciled with a different result';
 
 CREATE FUNCTION @extschema@.claim_stale_attempts(
     max_rows int4,

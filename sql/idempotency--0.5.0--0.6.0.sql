@@ -33,7 +33,17 @@ DECLARE
     caller_timeout CONSTANT text := current_setting('lock_timeout');
     command text;
     commands text[] := ARRAY[
-        $command$LOCK TABLE ONLY @extschema@.operation_contract IN ACCESS SHARE MODE$command$
+        $command$ALTER VIEW @extschema@.idempotency_metrics RESET (check_option)$command$,
+        $command$ALTER VIEW @extschema@.idempotency_attention RESET (check_option)$command$,
+        $command$ALTER VIEW @extschema@.idempotency_unfinished_attempt RESET (check_option)$command$,
+        $command$ALTER VIEW @extschema@.idempotency_estimate RESET (check_option)$command$,
+        $command$LOCK TABLE ONLY @extschema@.idempotency_record IN ACCESS SHARE MODE$command$,
+        $command$LOCK TABLE ONLY @extschema@.operation_contract IN ACCESS SHARE MODE$command$,
+        $command$LOCK TABLE ONLY @extschema@.request_result IN ACCESS SHARE MODE$command$,
+        $command$LOCK TABLE ONLY @extschema@.processed_message IN ACCESS SHARE MODE$command$,
+        $command$LOCK TABLE ONLY @extschema@.accepted_message IN ACCESS SHARE MODE$command$,
+        $command$LOCK TABLE ONLY @extschema@.idempotency_attempt_history IN ACCESS SHARE MODE$command$,
+        $command$LOCK TABLE ONLY @extschema@.idempotency_late_transaction IN ACCESS SHARE MODE$command$
     ];
 BEGIN
     FOR try IN 1..100 LOOP
@@ -55,35 +65,54 @@ END
 $do$;
 
 -- The statements below run as superuser, and must not meet another role's code. Such code could be in a function that
--- the role owns, in the casts and constraints of a column's type, or in a partition key. The locks keep the tables as
--- they were checked. Catalog functions see that state even if the transaction's snapshot is older.
+-- the role owns, in the casts, constraints and overloads for a column's changed type, or in a partition key. The locks
+-- keep the tables as they were checked. Catalog functions see that state even if the transaction's snapshot is older.
 DO $do$
 DECLARE
     relation text;
     is_altered bool;
     columns text[];
     name text;
+    released_type regtype;
     type regtype;
     problem text;
 BEGIN
     FOR relation, is_altered, columns IN VALUES
-        ('@extschema@.operation_contract', false, '{operation, retention, tombstone_retention, retry_window,
-            save_refusals, refusal_sqlstates, transient_statuses, key_required, max_key_bytes, max_request_bytes,
-            max_response_bytes, lease, repeatable, ignored_paths, default_values, keep_request, redacted_request_paths,
-            keep_response, redacted_response_paths, repeatable_for, wait_timeout}')
+        ('@extschema@.idempotency_record', false, '{{scope,text}, {operation,text}, {request_key,text}, {state,text},
+            {request,jsonb}, {response,jsonb}, {http_status,int4}, {sqlstate,text}, {message,text}, {detail,text},
+            {hint,text}, {comparison,jsonb}, {created_at,timestamptz}, {completed_at,timestamptz}, {attempt,int4},
+            {token,uuid}, {lease_until,timestamptz}, {recovery_point,text}, {recovery_data,jsonb},
+            {provider_key,text}}'),
+        ('@extschema@.operation_contract', false, '{{operation,text}, {retention,interval},
+            {tombstone_retention,interval}, {retry_window,interval}, {save_refusals,bool}, {refusal_sqlstates,text[]},
+            {transient_statuses,int4[]}, {key_required,bool}, {max_key_bytes,int4}, {max_request_bytes,int4},
+            {max_response_bytes,int4}, {lease,interval}, {repeatable,bool}, {ignored_paths,text[]},
+            {default_values,jsonb}, {keep_request,text}, {redacted_request_paths,text[]}, {keep_response,text},
+            {redacted_response_paths,text[]}, {repeatable_for,interval}, {wait_timeout,interval}}'),
+        ('@extschema@.request_result', false, '{{account_id,int8}, {operation,text}, {request_key,text},
+            {request,jsonb}, {response,jsonb}, {created_at,timestamptz}}'),
+        ('@extschema@.processed_message', false, '{{subscriber,text}, {message_id,uuid}, {account_id,int8},
+            {amount,int8}, {message,jsonb}, {processed_at,timestamptz}}'),
+        ('@extschema@.accepted_message', false, '{{subscriber,text}, {message_id,text}, {message,jsonb},
+            {comparison,jsonb}, {accepted_at,timestamptz}}'),
+        ('@extschema@.idempotency_attempt_history', false, '{{scope,text}, {operation,text}, {request_key,text},
+            {entry_id,uuid}, {happened_at,timestamptz}, {event,text}, {attempt,int4}, {token,uuid}, {note,text},
+            {role,text}, {login_role,text}, {application_name,text}}'),
+        ('@extschema@.idempotency_late_transaction', false, '{{transaction_id,xid}, {seen_at,timestamptz},
+            {last_transaction_id,xid}, {started_at,timestamptz}, {ignores_range,bool}}')
     LOOP
         EXECUTE format('LOCK TABLE ONLY %s IN ACCESS SHARE MODE', relation);
         IF is_altered AND pg_get_partkeydef(relation::regclass) IS NOT NULL THEN
             problem := format('table %s is partitioned', relation);
         END IF;
-        FOREACH name IN ARRAY columns LOOP
+        FOR name, released_type IN SELECT columns[n][1], columns[n][2] FROM generate_subscripts(columns, 1) AS n LOOP
             BEGIN
                 -- Fails if the column is missing. The next statement would then call a function of that name.
                 PERFORM has_column_privilege(relation, name, 'SELECT');
                 EXECUTE format('SELECT pg_typeof((NULL::%s).%I)', relation, name) INTO type;
-                -- Types that are not built in have OIDs from 16384.
-                IF type::oid >= 16384 THEN
-                    problem := format('column "%s" of table %s has type %s', name, relation, type);
+                IF type <> released_type THEN
+                    problem := format('column "%s" of table %s has type %s instead of %s', name, relation, type,
+                                      released_type);
                 END IF;
             EXCEPTION WHEN undefined_column THEN
                 problem := format('column "%s" of table %s is missing', name, relation);
@@ -111,6 +140,534 @@ SELECT set_config('idempotency_update.members', array_agg(concat(d.classid, '/',
  WHERE e.extname = 'idempotency';
 
 -- Steps of the update from 0.5.0 that cannot be derived. See "Changing the SQL interface" in CONTRIBUTING.md.
+
+COMMENT ON FUNCTION @extschema@.reconcile_attempt(text, text, text, text, text, jsonb, int4, uuid, bool) IS
+    'Records a verdict on an unknown, expired or released attempt: completed, refused, or retry, which permits one '
+    'more acquisition. To replace the verdict retry, pass its entry_id as expected_token. Errors: 22023 invalid '
+    'argument, or not the expected attempt, 42501 scope not granted, 55000 the attempt''s lease has not expired, or '
+    'it was reconciled with a different result';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_privilege(
+    OUT access text,
+    OUT privilege text
+) RETURNS SETOF record
+LANGUAGE sql STABLE PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT a.access, o.privilege
+      FROM (VALUES
+        (ARRAY['use'], ARRAY[
+            'debit_once', 'debit_request', 'consume_once',
+            'accept_message', 'accept_messages', 'accept_position', 'accept_positions', 'find_position',
+            'consume_batch', 'run_once', 'run_sql_once', 'reserve_request', 'complete_request', 'refuse_request',
+            'abandon_request', 'current_request', 'begin_attempt', 'renew_attempt', 'checkpoint_attempt',
+            'complete_attempt', 'refuse_attempt', 'mark_attempt_unknown', 'release_attempt', 'retry_attempt',
+            'idempotency_last_table_access', 'idempotency_latest_access', 'idempotency_node_group',
+            'idempotency_with_wait_timeout']),
+        (ARRAY['use', 'support', 'operate'], ARRAY['find_request']),
+        (ARRAY['use', 'read', 'support', 'operate'], ARRAY['find_attempt']),
+        (ARRAY['read', 'support', 'operate'], ARRAY[
+            'idempotency_operations', 'idempotency_keys', 'idempotency_attention', 'idempotency_metrics',
+            'idempotency_estimate', 'idempotency_purge_progress', 'explain_request',
+            -- The functions that the views above and explain_request() call as the current user.
+            'idempotency_built_in_operations', 'idempotency_contract_defaults', 'idempotency_contract_settings',
+            'idempotency_has_access', 'idempotency_before', 'idempotency_fate', 'idempotency_debit_state',
+            'idempotency_credit_state', 'idempotency_acceptance_state', 'idempotency_sees_account',
+            'idempotency_counters', 'idempotency_call_counts', 'idempotency_next_statement',
+            'idempotency_look', 'idempotency_read_distributed']),
+        (ARRAY['operate'], ARRAY[
+            'reconcile_attempt', 'claim_stale_attempts', 'forget_scope', 'forget_request',
+            'purge_idempotency', 'purge_idempotency_batch', 'reset_purge_summaries', 'idempotency_attempt_events'])
+           ) AS l (levels, names)
+      JOIN @extschema@.idempotency_object() AS o ON o.name = ANY (l.names)
+     CROSS JOIN LATERAL unnest(l.levels) AS a (access);
+END;
+
+CREATE VIEW @extschema@.idempotency_attempt_events WITH (security_barrier) AS
+    SELECT h.scope, h.operation, h.request_key, h.happened_at, h.event, h.attempt, h.token, h.note, h.role,
+           h.login_role, h.application_name, h.entry_id
+      FROM @extschema@.idempotency_attempt_history AS h
+     WHERE (SELECT @extschema@.idempotency_has_access('operate'::text, NULL::text))
+        OR @extschema@.idempotency_has_access('operate'::text, h.scope);
+
+COMMENT ON VIEW @extschema@.idempotency_attempt_events IS
+    'Rows of idempotency_attempt_history, for the scopes to which the current user has access operate';
+
+CREATE OR REPLACE VIEW @extschema@.idempotency_estimate WITH (security_barrier) AS
+    WITH sample (relation, operation, state, completed_at, writer, size, attempts) AS (
+        (SELECT '@extschema@.idempotency_record'::regclass, s.operation, s.state, s.completed_at, s.xmin,
+                100 + COALESCE(pg_column_size(s.request), 0) + COALESCE(pg_column_size(s.response), 0), s.attempt
+           FROM @extschema@.idempotency_record AS s TABLESAMPLE system
+                (LEAST(100, 838860800.0 / GREATEST(1, pg_relation_size('@extschema@.idempotency_record'))))
+                REPEATABLE (1) LIMIT 200000)
+        UNION ALL
+        (SELECT '@extschema@.request_result'::regclass, s.operation,
+                @extschema@.idempotency_debit_state(s.request, s.response), s.created_at, s.xmin, 1, NULL
+           FROM @extschema@.request_result AS s TABLESAMPLE system
+                (LEAST(100, 838860800.0 / GREATEST(1, pg_relation_size('@extschema@.request_result'))))
+                REPEATABLE (1) LIMIT 200000)
+        UNION ALL
+        (SELECT '@extschema@.processed_message'::regclass, 'consume:v1'::text COLLATE "C",
+                @extschema@.idempotency_credit_state(s.amount), s.processed_at, s.xmin, 1, NULL
+           FROM @extschema@.processed_message AS s TABLESAMPLE system
+                (LEAST(100, 838860800.0 / GREATEST(1, pg_relation_size('@extschema@.processed_message'))))
+                REPEATABLE (1) LIMIT 200000)
+        UNION ALL
+        (SELECT '@extschema@.accepted_message'::regclass, 'accept:v1'::text COLLATE "C",
+                @extschema@.idempotency_acceptance_state(s.message, s.comparison), s.accepted_at, s.xmin, 1, NULL
+           FROM @extschema@.accepted_message AS s TABLESAMPLE system
+                (LEAST(100, 838860800.0 / GREATEST(1, pg_relation_size('@extschema@.accepted_message'))))
+                REPEATABLE (1) LIMIT 200000)
+    ), expiry AS MATERIALIZED (
+        SELECT c.operation, @extschema@.idempotency_before(c.retention, '0'::interval) AS expired_before,
+               @extschema@.idempotency_before(c.retention, c.tombstone_retention) AS forgotten_before
+          FROM @extschema@.operation_contract AS c
+         WHERE c.retention IS NOT NULL
+    ), late AS NOT MATERIALIZED (
+        -- The SQL edition's table lacks the last two columns, so there the names refer to the NULLs.
+        SELECT l.*
+          FROM (SELECT NULL::timestamptz, NULL::bool) AS absent (started_at, ignores_range),
+               LATERAL (SELECT transaction_id, last_transaction_id, seen_at, started_at, ignores_range
+                          FROM @extschema@.idempotency_late_transaction) AS l
+    )
+    SELECT g.operation,
+           round(g.records * w.weight)::int8 AS records,
+           round(d.records * w.weight)::int8 AS expired_records,
+           clock_timestamp() - make_interval(secs => date_part('epoch', d.overdue)) AS expired_since,
+           -- The late transactions are divided among the tables in proportion to their heaps.
+           ((pg_total_relation_size(g.relation)
+             + (SELECT pg_total_relation_size('@extschema@.idempotency_late_transaction'))::numeric
+               * pg_relation_size(g.relation)
+               / (SELECT GREATEST(1, sum(pg_relation_size(t.relation)))
+                    FROM (SELECT DISTINCT s.relation FROM sample AS s) AS t))
+            * g.size / sum(g.size) OVER (PARTITION BY g.relation)
+            + COALESCE((SELECT pg_total_relation_size('@extschema@.idempotency_attempt_history'))::numeric
+                       * g.attempts / NULLIF(sum(g.attempts) OVER (), 0), 0))::int8 AS size_bytes
+      FROM unnest(ARRAY(
+               SELECT ROW(s.relation, s.operation, count(*), sum(s.size), sum(s.attempts),
+                          array_agg(s.state) FILTER (WHERE s.completed_at < e.expired_before),
+                          array_agg(s.completed_at) FILTER (WHERE s.completed_at < e.expired_before),
+                          array_agg(s.writer) FILTER (WHERE s.completed_at < e.expired_before))
+                 FROM sample AS s LEFT JOIN expiry AS e ON e.operation = s.operation
+                GROUP BY s.relation, s.operation))
+           AS g (relation regclass, operation text COLLATE "C", records int8, size int8, attempts int8,
+                 states text[], times timestamptz[], writers xid[])
+      LEFT JOIN expiry AS e ON e.operation = g.operation
+     CROSS JOIN GREATEST(1, pg_relation_size(g.relation) / 8388608.0) AS w (weight)
+     CROSS JOIN LATERAL (
+           SELECT count(*), max(CASE WHEN NOT isfinite(f.completed_at) THEN clock_timestamp() - e.expired_before
+                                     WHEN f.state = 'gone' THEN e.forgotten_before - f.completed_at
+                                     ELSE e.expired_before - f.completed_at END)
+             -- As in a purge, retention counts from a late transaction's commit, by the rule of
+             -- idempotency_visible_at(), which readers may not call. A tombstone already has that time.
+             FROM (SELECT r.state, CASE WHEN r.state = 'gone' THEN r.completed_at ELSE GREATEST(r.completed_at,
+                              -- Skip commit timestamps on a standby, where they depend on the primary's setting.
+                              CASE WHEN (SELECT current_setting('track_commit_timestamp')::bool
+                                            AND NOT pg_is_in_recovery())
+                                   THEN pg_xact_commit_timestamp(r.writer) END,
+                              -- A committed prepared transaction covers all later records until a purge has seen it.
+                              -- Those count from their stored time here, or a stopped purge would never be reported.
+                              CASE WHEN r.completed_at < (
+                                       SELECT COALESCE(min(l.started_at) FILTER (WHERE l.seen_at IS NULL), 'infinity')
+                                         FROM late AS l HAVING count(*) > 0)
+                                   THEN (SELECT max(l.seen_at)
+                                           FROM late AS l
+                                          WHERE l.started_at IS NOT NULL
+                                                AND tstzrange(LEAST(l.started_at, l.seen_at), l.seen_at)
+                                                    @> r.completed_at
+                                             OR l.transaction_id = r.writer
+                                             OR l.ignores_range IS NOT TRUE AND l.last_transaction_id IS NOT NULL
+                                                AND int8range(l.transaction_id::text::int8,
+                                                              l.last_transaction_id::text::int8, '[]')
+                                                    @> r.writer::text::int8) END) END
+                     FROM unnest(g.states, g.times, g.writers) AS r (state, completed_at, writer)
+                   OFFSET 0) AS f (state, completed_at)
+            WHERE @extschema@.idempotency_fate(f.state, f.completed_at, e.expired_before,
+                                               e.forgotten_before) IS NOT NULL
+           ) AS d (records, overdue)
+     WHERE (SELECT @extschema@.idempotency_has_access('read'::text, NULL::text));
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_next_statement(
+    kind text,
+    scope text,
+    operation text,
+    request_key text
+) RETURNS text
+LANGUAGE sql STABLE PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT CASE
+               -- This statement deliberately fails if it is run unchanged, because an operator has to find out the
+               -- outcome first.
+               WHEN kind = ANY (ARRAY['unknown', 'stale', 'retrying', 'released']) THEN format(
+                   'SELECT state FROM %s.reconcile_attempt(%L, %L, %L, verdict => %L, '
+                   'response => ''the response as JSON, or NULL'', note => ''the evidence'', expected_token => %L);',
+                   c.relnamespace::regnamespace, scope, operation, request_key,
+                   CASE WHEN kind = ANY (ARRAY['unknown', 'stale']) THEN 'completed, refused or retry'
+                        ELSE 'completed or refused' END,
+                   CASE WHEN kind = 'released'
+                        THEN 'the entry_id of its last reconciled_retry in idempotency_attempt_events'
+                        ELSE 'the token in idempotency_keys' END || ', or NULL if it has none')
+               WHEN kind = 'purge' THEN format(
+                   'CALL %s.purge_idempotency();', c.relnamespace::regnamespace)
+           END
+      FROM pg_class AS c
+     WHERE c.oid = '@extschema@.idempotency_record'::regclass;
+END;
+
+CREATE OR REPLACE VIEW @extschema@.idempotency_unfinished_attempt AS
+    SELECT a.scope, a.operation, a.request_key, a.state, a.attempt, a.recovery_point, a.released, a.unsettled_from,
+           a.owner, a.released_at,
+           CASE WHEN a.state = 'unknown' THEN 'unknown'
+                WHEN a.unsettled_from <= clock_timestamp() THEN 'stale'
+                WHEN NOT a.released AND a.attempt > 2 AND a.failing_since IS NOT NULL THEN 'retrying'
+                -- Retries count as continuing until they have paused for longer than they have lasted. That covers
+                -- a doubling delay, and soon ends for a client that gives up.
+                WHEN date_part('epoch', clock_timestamp()) - date_part('epoch', a.released_at)
+                     < date_part('epoch', a.released_at) - date_part('epoch', a.failing_since) THEN 'retrying'
+           END AS kind,
+           LEAST(a.unsettled_from, a.failing_since) AS since
+      FROM (
+    SELECT r.scope, r.operation, r.request_key, r.state, r.attempt, r.recovery_point,
+           r.lease_until = '-infinity' AS released,
+           CASE WHEN r.lease_until <> '-infinity' THEN r.lease_until
+                -- A released attempt's outcome is in doubt unless every owner since the last reconciliation called
+                -- release_attempt(). The attempt number also counts the owners, in case the history was truncated.
+                ELSE (SELECT COALESCE(max(h.happened_at), r.created_at)
+                        FROM (SELECT h.event, h.attempt, h.happened_at,
+                                     COALESCE(max(h.attempt)
+                                              FILTER (WHERE h.event = 'reconciled_retry' AND h.attempt <= r.attempt)
+                                              OVER (PARTITION BY h.scope), 0) AS reconciled
+                                FROM @extschema@.idempotency_attempt_history AS h
+                               WHERE h.scope = r.scope AND h.operation = r.operation
+                                 AND h.request_key = r.request_key) AS h
+                      HAVING r.state = 'unknown'
+                          OR count(*) FILTER (WHERE h.event = 'released' AND h.attempt > h.reconciled)
+                             < GREATEST(r.attempt - COALESCE(max(h.reconciled), 0),
+                                        count(*) FILTER (WHERE h.event = ANY (ARRAY['begun', 'taken_over'])
+                                                         AND h.attempt > h.reconciled)))
+           END AS unsettled_from,
+           (SELECT concat('role ', h.role, ', application ' || NULLIF(h.application_name, ''))
+              FROM @extschema@.idempotency_attempt_history AS h
+             WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
+               AND h.attempt = r.attempt AND h.event = ANY (ARRAY['begun', 'taken_over'])
+             ORDER BY h.happened_at DESC LIMIT 1) AS owner,
+           CASE WHEN r.lease_until = '-infinity'
+                THEN (SELECT COALESCE(max(h.happened_at), r.created_at)
+                        FROM @extschema@.idempotency_attempt_history AS h
+                       WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key)
+           END AS released_at,
+           -- The end of the first attempt since the last reconciliation. A takeover ends the attempt before it.
+           CASE WHEN r.attempt > 1
+                THEN (SELECT min(h.happened_at)
+                        FROM (SELECT h.event, h.attempt, h.happened_at,
+                                     COALESCE(max(h.attempt)
+                                              FILTER (WHERE h.event = 'reconciled_retry' AND h.attempt <= r.attempt)
+                                              OVER (PARTITION BY h.scope), 0) AS reconciled
+                                FROM @extschema@.idempotency_attempt_history AS h
+                               WHERE h.scope = r.scope AND h.operation = r.operation
+                                 AND h.request_key = r.request_key) AS h
+                       WHERE h.event <> 'begun' AND h.attempt - (h.event = 'taken_over')::int4 > h.reconciled)
+           END AS failing_since
+      FROM @extschema@.idempotency_record AS r
+     -- Finished records have no lease. The range makes the planner choose the partial index even without statistics.
+     WHERE r.lease_until IS NOT NULL AND r.lease_until >= '-infinity' AND r.lease_until <= 'infinity'
+       AND r.state = ANY (ARRAY['pending', 'unknown'])
+           ) AS a;
+
+COMMENT ON VIEW @extschema@.idempotency_unfinished_attempt IS
+    'Internal: pending and unknown attempts of all scopes; unsettled_from is the end of the lease or the time of the '
+    'release, NULL if it was safely released; kind and since are those of idempotency_attention';
+
+CREATE OR REPLACE VIEW @extschema@.idempotency_attention WITH (security_barrier) AS
+    SELECT r.kind, r.scope, r.operation, r.request_key, r.since,
+           concat(
+               format(
+                   CASE WHEN r.kind = 'unknown' THEN 'The outcome of attempt %s is unknown, and retries are rejected.'
+                        WHEN r.kind = 'retrying' THEN 'The request keeps being retried without an outcome, and has '
+                                                      'reached attempt %s.'
+                        WHEN r.released THEN 'Attempt %s was released for a retry, and the provider may already '
+                                             'have been called.'
+                        ELSE 'The lease of attempt %s has expired: its owner may have failed before or after '
+                             'it called the provider.' END,
+                   r.attempt),
+               ' Its last checkpoint was ' || quote_literal(r.recovery_point) || '.',
+               ' Its owner was ' || r.owner || '.',
+               CASE r.kind WHEN 'unknown' THEN ' Ask'
+                           WHEN 'stale' THEN ' Unless a retry finishes it, ask'
+                           ELSE ' Fix the cause, or stop the retries and wait for the lease to end. Then ask' END,
+               ' the provider for the outcome, with the provider_key that idempotency_keys shows, and record it.'
+           ) AS situation,
+           @extschema@.idempotency_next_statement(r.kind, r.scope, r.operation, r.request_key) AS next_statement
+      FROM @extschema@.idempotency_unfinished_attempt AS r
+     WHERE r.kind IS NOT NULL
+       AND ((SELECT @extschema@.idempotency_has_access('read'::text, NULL::text))
+            OR @extschema@.idempotency_has_access('read'::text, r.scope))
+    UNION ALL
+    -- A purge never deletes released attempts, because their work may still have to be done.
+    SELECT 'released', r.scope, r.operation, r.request_key,
+           r.released_at + make_interval(secs => date_part('epoch', c.retention)),
+           format('Attempt %s was released and has not been resumed within the retention. Send the request again, or '
+                  'record its outcome, which is refused if it was not performed.', r.attempt),
+           @extschema@.idempotency_next_statement('released'::text, r.scope, r.operation, r.request_key)
+      FROM @extschema@.idempotency_unfinished_attempt AS r
+      JOIN @extschema@.operation_contract AS c ON c.operation = r.operation
+     WHERE r.released AND r.kind IS NULL AND r.unsettled_from IS NULL
+       AND r.released_at < @extschema@.idempotency_before(c.retention, '0'::interval)
+       AND ((SELECT @extschema@.idempotency_has_access('read'::text, NULL::text))
+            OR @extschema@.idempotency_has_access('read'::text, r.scope))
+    UNION ALL
+    SELECT 'prepared', NULL, NULL, NULL, p.since, p.situation, p.next_statement
+      FROM @extschema@.idempotency_prepared_transaction AS p
+     WHERE (SELECT @extschema@.idempotency_has_access('read'::text, NULL::text))
+    UNION ALL
+    SELECT 'purge', NULL, e.operation, NULL, e.expired_since,
+           format('About %s records have expired and are not purged.', e.expired_records),
+           @extschema@.idempotency_next_statement('purge'::text, NULL::text, NULL::text, NULL::text)
+      FROM @extschema@.idempotency_estimate AS e
+     WHERE e.expired_records > 0
+       AND (SELECT @extschema@.idempotency_has_access('read'::text, NULL::text));
+
+COMMENT ON VIEW @extschema@.idempotency_attention IS
+    'What needs attention: attempts that are stale, keep failing, have an unknown outcome, or were released longer ago '
+    'than the retention, for the scopes that the current user may read; with access to all scopes also prepared '
+    'transactions that hold keys, and expired records that are not purged';
+
+COMMENT ON COLUMN @extschema@.idempotency_attention.kind IS 'stale, retrying, unknown, released, prepared or purge';
+
+CREATE OR REPLACE VIEW @extschema@.idempotency_metrics WITH (security_barrier) AS
+    WITH counter AS (
+        SELECT * FROM @extschema@.idempotency_call_counts()
+    ), absence AS (
+        SELECT (SELECT c.not_counted_because FROM counter AS c WHERE c.operation IS NULL) AS reason
+    ), estimate AS (
+        SELECT * FROM @extschema@.idempotency_estimate
+    ), attempt AS (
+        SELECT r.operation,
+               count(*) FILTER (WHERE r.state = 'pending' AND r.unsettled_from > clock_timestamp()) AS running,
+               count(*) FILTER (WHERE r.state = 'pending' AND r.unsettled_from <= clock_timestamp()) AS stale,
+               count(*) FILTER (WHERE r.state = 'unknown') AS unknown,
+               min(r.since) FILTER (WHERE r.kind IS NOT NULL) AS unsettled_since
+          FROM (SELECT u.operation, u.state, u.unsettled_from, u.kind, u.since
+                  FROM @extschema@.idempotency_unfinished_attempt AS u OFFSET 0) AS r
+         GROUP BY r.operation
+    )
+    SELECT o.operation,
+           CASE WHEN b.reason IS NULL THEN COALESCE(c.executed, 0) END AS executed_total,
+           CASE WHEN b.reason IS NULL THEN COALESCE(c.replayed, 0) END AS replayed_total,
+           CASE WHEN b.reason IS NULL THEN COALESCE(c.refused, 0) END AS refused_total,
+           CASE WHEN b.reason IS NULL THEN COALESCE(c.mismatched, 0) END AS mismatched_total,
+           CASE WHEN b.reason IS NULL THEN COALESCE(c.gone, 0) END AS gone_total,
+           CASE WHEN b.reason IS NULL THEN COALESCE(c.waited, 0) END AS waited_total,
+           CASE WHEN b.reason IS NULL THEN COALESCE(c.in_progress, 0) END AS in_progress_total,
+           CASE WHEN b.reason IS NULL THEN COALESCE(c.oldest_replay, 0) / 1e6::float8 END AS replay_age_seconds,
+           date_part('epoch', k.retention) AS retention_seconds,
+           COALESCE(a.running, 0) AS running_attempts,
+           COALESCE(a.stale, 0) AS stale_attempts,
+           COALESCE(a.unknown, 0) AS unknown_attempts,
+           COALESCE(date_part('epoch', clock_timestamp() - a.unsettled_since), 0) AS unsettled_age_seconds,
+           COALESCE(e.records, 0) AS records,
+           COALESCE(e.expired_records, 0) AS expired_records,
+           COALESCE(date_part('epoch', clock_timestamp() - e.expired_since), 0) AS expired_age_seconds,
+           COALESCE(e.size_bytes, 0) AS size_bytes,
+           c.counted_since,
+           b.reason AS not_counted_because,
+           clock_timestamp() AS scraped_at,
+           CASE WHEN b.reason IS NULL THEN COALESCE(c.without_key, 0) END AS without_key
+      FROM (SELECT c.operation COLLATE "C" FROM counter AS c WHERE c.operation IS NOT NULL
+            UNION SELECT k.operation FROM @extschema@.operation_contract AS k
+            -- Include operations with open attempts, because the estimate's sample can miss an operation that has few
+            -- records.
+            UNION SELECT a.operation FROM attempt AS a
+            UNION SELECT e.operation FROM estimate AS e) AS o (operation)
+     CROSS JOIN absence AS b
+      LEFT JOIN counter AS c ON c.operation = o.operation
+      LEFT JOIN attempt AS a ON a.operation = o.operation
+      LEFT JOIN estimate AS e ON e.operation = o.operation
+      LEFT JOIN @extschema@.operation_contract AS k ON k.operation = o.operation
+     WHERE (SELECT @extschema@.idempotency_has_access('read'::text, NULL::text));
+
+COMMENT ON COLUMN @extschema@.idempotency_metrics.unsettled_age_seconds IS
+    'Time for which the oldest stale, retrying or unknown attempt has had no outcome';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_visible_at(writer xid, stored_at timestamptz) RETURNS timestamptz
+LANGUAGE sql STABLE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT GREATEST(stored_at, COALESCE((
+               -- Stop at the first period without an end, because each of a backlog covers all later records.
+               SELECT 'infinity'::timestamptz FROM @extschema@.idempotency_late_transaction AS l
+                WHERE l.started_at IS NOT NULL AND stored_at IS NOT NULL
+                  AND tstzrange(LEAST(l.started_at, l.seen_at), l.seen_at) @> tstzrange(stored_at, NULL) LIMIT 1), (
+               SELECT max(COALESCE(l.seen_at, 'infinity'))
+                 FROM (SELECT transaction_id, last_transaction_id, started_at, seen_at, ignores_range
+                         FROM @extschema@.idempotency_late_transaction) AS l
+                WHERE l.started_at IS NOT NULL AND tstzrange(LEAST(l.started_at, l.seen_at), l.seen_at) @> stored_at
+                   OR l.transaction_id = writer
+                   OR l.ignores_range IS NOT TRUE AND l.last_transaction_id IS NOT NULL
+                      AND int8range(l.transaction_id::text::int8, l.last_transaction_id::text::int8, '[]')
+                          @> writer::text::int8)),
+           CASE WHEN current_setting('track_commit_timestamp')::bool AND NOT pg_is_in_recovery()
+                THEN pg_xact_commit_timestamp(writer) END);
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_distributed_queries(
+    source text,
+    read_scopes text[],
+    support_scopes text[],
+    operate_scopes text[],
+    shows_accounts bool
+) RETURNS SETOF text
+LANGUAGE sql VOLATILE PARALLEL UNSAFE ROWS 4
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    WITH caller (schema, reads, supports, operates) AS (
+        SELECT e.extnamespace::regnamespace,
+               COALESCE('k.scope = ANY (' || quote_literal(array_remove(read_scopes, '')) || ')', 'true'),
+               COALESCE('k.scope = ANY (' || quote_literal(array_remove(support_scopes, '')) || ')', 'true'),
+               COALESCE('k.scope = ANY (' || quote_literal(array_remove(operate_scopes, '')) || ')', 'true')
+          FROM pg_extension AS e WHERE e.extname = 'idempotency'
+    )
+    SELECT format('TABLE %s.operation_contract', c.schema) FROM caller AS c WHERE source = 'operation_contract'
+    UNION ALL
+    SELECT format('SELECT * FROM %s.idempotency_unfinished_attempt AS k WHERE %s', c.schema, c.reads)
+      FROM caller AS c WHERE source = 'idempotency_unfinished_attempt'
+    UNION ALL
+    SELECT format('SELECT scope, operation, request_key, happened_at, event, attempt, token, note, role, login_role, '
+                  'application_name, entry_id FROM %s.idempotency_attempt_history AS k WHERE %s', c.schema, c.operates)
+      FROM caller AS c WHERE source = 'idempotency_attempt_events'
+    UNION ALL
+    SELECT format(CASE WHEN to_regclass('pg_catalog.pg_dist_node') IS NULL THEN 'TABLE %2$s' ELSE $$
+               SELECT p.since, format('On Citus node %%s: %%s', r.nodeid, p.situation), p.next_statement
+                 FROM run_command_on_all_nodes(%1$L) AS r
+                CROSS JOIN LATERAL jsonb_populate_recordset(NULL::%2$s, CASE WHEN r.success THEN r.result::jsonb
+                          ELSE jsonb_build_array(jsonb_build_object(
+                                   'since', clock_timestamp(),
+                                   'situation', 'Could not list the prepared transactions.',
+                                   'next_statement', 'SELECT * FROM citus_check_cluster_node_health();')) END) AS p
+               $$ END, format($$SELECT COALESCE(pg_catalog.jsonb_agg(p), '[]') FROM %s AS p$$, prepared), prepared)
+      FROM caller AS c, format('%s.idempotency_prepared_transaction', c.schema) AS prepared
+     WHERE source = 'idempotency_prepared_transaction' AND read_scopes IS NULL
+    UNION ALL
+    -- One query per table, because Citus would copy a union of tables that are not colocated into a file of limited
+    -- size.
+    SELECT format($$
+               SELECT k.scope, k.operation, k.request_key, k.state, k.created_at, k.completed_at,
+                      CASE WHEN k.state IN ('completed', 'refused') AND date_part('epoch', c.retention) < 9.2e12
+                           THEN k.completed_at + make_interval(secs => date_part('epoch', c.retention)) END,
+                      k.http_status, k.sqlstate, k.attempt, k.lease_until, k.recovery_point,
+                      CASE WHEN %3$s THEN k.request END, CASE WHEN %3$s THEN k.response END,
+                      CASE WHEN %3$s THEN k.message END,
+                      CASE WHEN %3$s THEN k.detail END, CASE WHEN %3$s THEN k.hint END, CASE WHEN %4$s THEN k.token END,
+                      CASE WHEN %3$s THEN k.recovery_data END, CASE WHEN %3$s THEN k.provider_key END
+                 FROM (SELECT %5$s, %6$s FROM %1$s.%7$I AS r)
+                      AS k (scope, operation, request_key, state, created_at, completed_at, http_status,
+                            request, response,
+                            sqlstate, attempt, lease_until, recovery_point, message, detail, hint,
+                            token, recovery_data, provider_key)
+                 LEFT JOIN %1$s.operation_contract AS c ON c.operation = k.operation
+                WHERE %2$s
+               $$, c.schema, c.reads, c.supports, c.operates,
+               format(v.columns, replace(t.state, '{schema}', c.schema::text)),
+               CASE WHEN t.built_in IS NULL
+                    THEN 'sqlstate, attempt, lease_until, recovery_point, message, detail, hint, token, '
+                         'recovery_data, provider_key'
+                    ELSE 'NULL, NULL::int4, NULL::timestamptz, NULL, NULL, NULL, NULL, NULL::uuid, NULL::jsonb, NULL'
+               END, t.table_name)
+      FROM caller AS c, @extschema@.idempotency_record_tables() AS t
+      JOIN (VALUES
+            ('idempotency_record', true,
+             'scope, operation, request_key, state, created_at, completed_at, http_status, request, response'),
+            ('request_result', shows_accounts,
+             $$account_id::text, 'debit:v1', request_key, %1$s, created_at,
+               CASE WHEN %1$s <> 'pending' THEN created_at END,
+               CASE WHEN %1$s = 'completed' THEN 200 END, CASE WHEN %1$s IN ('pending', 'completed') THEN request END,
+               CASE WHEN %1$s = 'completed' THEN response END$$),
+            ('processed_message', shows_accounts,
+             $$subscriber, 'consume:v1', message_id::text, %1$s, processed_at, processed_at, NULL::int4,
+               jsonb_build_object('account_id', account_id, 'amount', amount, 'message', message), NULL::jsonb$$),
+            ('accepted_message', true,
+             $$subscriber, 'accept:v1', message_id, %1$s, accepted_at, accepted_at, NULL::int4,
+               CASE WHEN %1$s = 'completed' THEN message END, NULL::jsonb$$)
+           ) AS v (table_name, is_shown, columns) ON v.table_name = t.table_name
+     WHERE source = 'idempotency_keys' AND v.is_shown
+    UNION ALL
+    SELECT format($$
+               WITH sample (operation, records, expired, overdue, size, attempts) AS MATERIALIZED (
+                   SELECT %2$s::text, count(*), count(%3$s),
+                          max(CASE WHEN %3$s IS NULL THEN NULL
+                                   WHEN isfinite(%5$s) THEN date_part('epoch', %4$s - %5$s) ELSE 0 END),
+                          sum(%6$s), sum(%10$s)
+                     FROM %1$s AS r TABLESAMPLE system (%9$s) REPEATABLE (1) GROUP BY 1)
+               SELECT operation, (records * %7$s)::int8, (expired * %7$s)::int8,
+                      clock_timestamp() - make_interval(secs => overdue),
+                      (%8$s::numeric * size / sum(size) OVER ()
+                       + COALESCE(%11$s::numeric * attempts / NULLIF(sum(attempts) OVER (), 0), 0))::int8
+                 FROM sample
+               $$, records, COALESCE(quote_literal(t.built_in), 'r.operation'),
+               format('CASE WHEN %s < %s THEN %s END', v.retained_from, e.cutoff, e.stored_fate), e.cutoff,
+               v.retained_from,
+               CASE WHEN t.built_in IS NULL
+                    THEN '100 + COALESCE(pg_column_size(r.request), 0) + COALESCE(pg_column_size(r.response), 0)'
+                    ELSE '1' END,
+               weight,
+               -- The late transactions are divided among the tables in proportion to their heaps.
+               s.total_bytes + COALESCE(s.heap_bytes / NULLIF(sum(s.heap_bytes) OVER (), 0) * (
+                   SELECT @extschema@.idempotency_size_on_all_nodes(
+                              '@extschema@.idempotency_late_transaction'::regclass)), 0),
+               100 / weight,
+               CASE WHEN t.built_in IS NULL THEN 'r.attempt' ELSE '0' END, history.total_bytes)
+      FROM caller AS c, @extschema@.idempotency_record_tables() AS t,
+           to_regclass(format('%s.%I', c.schema, t.table_name)) AS records,
+           @extschema@.idempotency_table_sizes(
+               to_regclass(format('%s.idempotency_attempt_history', c.schema))) AS history,
+           @extschema@.idempotency_shard_expressions(records, NULL::text[]) AS e,
+           -- As in idempotency_estimate, a prepared transaction that no purge has seen does not hide a record.
+           format('COALESCE(NULLIF(%s, ''infinity''), r.%I)', e.retained_from, e.time_column) AS v (retained_from),
+           @extschema@.idempotency_table_sizes(records) AS s, GREATEST(1, s.heap_bytes / 8388608.0) AS weight
+     WHERE source = 'idempotency_estimate' AND read_scopes IS NULL;
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_distribute_views() RETURNS void
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+SET quote_all_identifiers = off
+AS $function$
+DECLARE
+    schema CONSTANT text := (
+        SELECT e.extnamespace::regnamespace FROM pg_extension AS e WHERE e.extname = 'idempotency');
+    target text;
+    source text;
+    query text;
+BEGIN
+    FOR target, source IN VALUES
+        ('idempotency_keys', 'idempotency_keys'), ('idempotency_estimate', 'idempotency_estimate'),
+        ('idempotency_attempt_events', 'idempotency_attempt_events'),
+        ('idempotency_attention', 'idempotency_unfinished_attempt'),
+        ('idempotency_metrics', 'idempotency_unfinished_attempt'),
+        ('idempotency_attention', 'idempotency_prepared_transaction'), ('idempotency_attention', 'operation_contract'),
+        ('idempotency_metrics', 'operation_contract'), ('idempotency_operations', 'operation_contract')
+    LOOP
+        SELECT format('SELECT * FROM %s.idempotency_read_distributed(%L::text) AS distributed (%s)', schema, source,
+                      string_agg(format('%I %s%s', a.attname, a.atttypid::regtype,
+                                        ' COLLATE ' || NULLIF(a.attcollation, 0)::regcollation),
+                                 ', ' ORDER BY a.attnum))
+          INTO query
+          FROM pg_attribute AS a
+         WHERE a.attrelid = format('%s.%I', schema, source)::regclass AND a.attnum > 0 AND NOT a.attisdropped;
+        IF target <> source THEN
+            -- The view keeps its definition, and only the relation in its FROM clauses is replaced. Quoted text is
+            -- skipped, because it can contain names that the tables' owner has chosen.
+            SELECT string_agg(CASE w.word[1] WHEN format('%s.%I', schema, source) THEN format('(%s)', query)
+                                             ELSE w.word[1] END, '' ORDER BY w.n)
+              INTO query
+              FROM regexp_matches(pg_get_viewdef(format('%s.%I', schema, target)::regclass, true),
+                                  $$(?:"[^"]*"|'[^']*'|[^"' ])+| +$$, 'g') WITH ORDINALITY AS w (word, n);
+        END IF;
+        EXECUTE format('CREATE OR REPLACE VIEW %s.%I WITH (security_barrier) AS %s', schema, target, query);
+    END LOOP;
+END
+$function$;
 
 -- On a Citus cluster, replaced views must read the shards as the table owner again.
 SELECT @extschema@.idempotency_distribute_views()

@@ -46,7 +46,8 @@ BEGIN
                'idempotency_grant', 'idempotency_outcome', 'idempotency_attempt', 'idempotency_acceptance',
                'idempotency_consumption', 'idempotency_operations', 'idempotency_purge_progress', 'idempotency_keys',
                'idempotency_estimate', 'idempotency_attention', 'idempotency_metrics', 'idempotency_purge_summary',
-               'idempotency_unfinished_attempt', 'idempotency_grant_change', 'idempotency_prepared_transaction']);
+               'idempotency_unfinished_attempt', 'idempotency_grant_change', 'idempotency_prepared_transaction',
+               'idempotency_attempt_events']);
     IF taken IS NOT NULL THEN
         RAISE duplicate_table USING MESSAGE = format('relation "%s" already exists', taken),
             HINT = 'Install into a dedicated schema: CREATE SCHEMA idempotency; CREATE EXTENSION idempotency SCHEMA '

@@ -108,9 +108,14 @@ pgrx::extension_sql_file!(
     requires = ["grants"]
 );
 pgrx::extension_sql_file!(
+    "../sql/maintenance/attention.sql",
+    name = "attention",
+    requires = ["views"]
+);
+pgrx::extension_sql_file!(
     "../sql/maintenance/metrics.sql",
     name = "metrics",
-    requires = ["views"]
+    requires = ["attention"]
 );
 pgrx::extension_sql_file!(
     "../sql/maintenance/explain.sql",

@@ -33,6 +33,10 @@ BEGIN ATOMIC
     SELECT format('SELECT * FROM %s.idempotency_unfinished_attempt AS k WHERE %s', c.schema, c.reads)
       FROM caller AS c WHERE source = 'idempotency_unfinished_attempt'
     UNION ALL
+    SELECT format('SELECT scope, operation, request_key, happened_at, event, attempt, token, note, role, login_role, '
+                  'application_name, entry_id FROM %s.idempotency_attempt_history AS k WHERE %s', c.schema, c.operates)
+      FROM caller AS c WHERE source = 'idempotency_attempt_events'
+    UNION ALL
     SELECT format(CASE WHEN to_regclass('pg_catalog.pg_dist_node') IS NULL THEN 'TABLE %2$s' ELSE $$
                SELECT p.since, format('On Citus node %%s: %%s', r.nodeid, p.situation), p.next_statement
                  FROM run_command_on_all_nodes(%1$L) AS r
@@ -100,7 +104,9 @@ BEGIN ATOMIC
                       (%8$s::numeric * size / sum(size) OVER ()
                        + COALESCE(%11$s::numeric * attempts / NULLIF(sum(attempts) OVER (), 0), 0))::int8
                  FROM sample
-               $$, records, COALESCE(quote_literal(t.built_in), 'r.operation'), e.fate, e.cutoff, e.retained_from,
+               $$, records, COALESCE(quote_literal(t.built_in), 'r.operation'),
+               format('CASE WHEN %s < %s THEN %s END', v.retained_from, e.cutoff, e.stored_fate), e.cutoff,
+               v.retained_from,
                CASE WHEN t.built_in IS NULL
                     THEN '100 + COALESCE(pg_column_size(r.request), 0) + COALESCE(pg_column_size(r.response), 0)'
                     ELSE '1' END,
@@ -116,6 +122,8 @@ BEGIN ATOMIC
            @extschema@.idempotency_table_sizes(
                to_regclass(format('%s.idempotency_attempt_history', c.schema))) AS history,
            @extschema@.idempotency_shard_expressions(records, NULL::text[]) AS e,
+           -- As in idempotency_estimate, a prepared transaction that no purge has seen does not hide a record.
+           format('COALESCE(NULLIF(%s, ''infinity''), r.%I)', e.retained_from, e.time_column) AS v (retained_from),
            @extschema@.idempotency_table_sizes(records) AS s, GREATEST(1, s.heap_bytes / 8388608.0) AS weight
      WHERE source = 'idempotency_estimate' AND read_scopes IS NULL;
 END;
@@ -137,6 +145,7 @@ DECLARE
 BEGIN
     FOR target, source IN VALUES
         ('idempotency_keys', 'idempotency_keys'), ('idempotency_estimate', 'idempotency_estimate'),
+        ('idempotency_attempt_events', 'idempotency_attempt_events'),
         ('idempotency_attention', 'idempotency_unfinished_attempt'),
         ('idempotency_metrics', 'idempotency_unfinished_attempt'),
         ('idempotency_attention', 'idempotency_prepared_transaction'), ('idempotency_attention', 'operation_contract'),

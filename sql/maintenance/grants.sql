@@ -112,7 +112,7 @@ BEGIN ATOMIC
             'idempotency_look', 'idempotency_read_distributed']),
         (ARRAY['operate'], ARRAY[
             'reconcile_attempt', 'claim_stale_attempts', 'forget_scope', 'forget_request',
-            'purge_idempotency', 'purge_idempotency_batch', 'reset_purge_summaries'])
+            'purge_idempotency', 'purge_idempotency_batch', 'reset_purge_summaries', 'idempotency_attempt_events'])
            ) AS l (levels, names)
       JOIN @extschema@.idempotency_object() AS o ON o.name = ANY (l.names)
      CROSS JOIN LATERAL unnest(l.levels) AS a (access);

@@ -49,9 +49,8 @@ CREATE VIEW @extschema@.idempotency_metrics WITH (security_barrier) AS
                count(*) FILTER (WHERE r.state = 'pending' AND r.unsettled_from > clock_timestamp()) AS running,
                count(*) FILTER (WHERE r.state = 'pending' AND r.unsettled_from <= clock_timestamp()) AS stale,
                count(*) FILTER (WHERE r.state = 'unknown') AS unknown,
-               min(r.unsettled_from) FILTER (WHERE r.state = 'unknown' OR r.unsettled_from <= clock_timestamp())
-                   AS unsettled_since
-          FROM (SELECT u.operation, u.state, u.unsettled_from
+               min(r.since) FILTER (WHERE r.kind IS NOT NULL) AS unsettled_since
+          FROM (SELECT u.operation, u.state, u.unsettled_from, u.kind, u.since
                   FROM @extschema@.idempotency_unfinished_attempt AS u OFFSET 0) AS r
          GROUP BY r.operation
     )
@@ -115,7 +114,7 @@ COMMENT ON COLUMN @extschema@.idempotency_metrics.stale_attempts IS
     'Attempts whose lease has expired, or that were released although the provider may have been called';
 COMMENT ON COLUMN @extschema@.idempotency_metrics.unknown_attempts IS 'Attempts whose outcome is unknown';
 COMMENT ON COLUMN @extschema@.idempotency_metrics.unsettled_age_seconds IS
-    'Time for which the oldest stale or unknown attempt has been unsettled';
+    'Time for which the oldest stale, retrying or unknown attempt has had no outcome';
 COMMENT ON COLUMN @extschema@.idempotency_metrics.records IS 'Estimated number of records';
 COMMENT ON COLUMN @extschema@.idempotency_metrics.expired_records IS
     'Estimated number of expired records that are not purged';

@@ -1,4 +1,4 @@
--- Views for monitoring: all keys, estimated sizes, and records that need attention.
+-- Views for monitoring: all keys, the history of attempts, and estimated sizes.
 --
 -- A view reads the tables with its owner's privileges, but calls functions as the current user, so those functions
 -- decide which rows the user sees. On Citus, idempotency_distribute_views() redefines the views.
@@ -21,36 +21,6 @@ BEGIN ATOMIC
 END;
 COMMENT ON FUNCTION @extschema@.idempotency_sees_account(int8) IS
     'Internal: whether row security lets the current user see an account, for the views';
-
-CREATE FUNCTION @extschema@.idempotency_next_statement(
-    kind text,
-    scope text,
-    operation text,
-    request_key text
-) RETURNS text
-LANGUAGE sql STABLE PARALLEL SAFE
-SET search_path = pg_catalog, pg_temp
-BEGIN ATOMIC
-    SELECT CASE
-               -- This statement deliberately fails if it is run unchanged, because an operator has to find out the
-               -- outcome first.
-               WHEN kind = 'unknown' THEN format(
-                   'SELECT state FROM %s.reconcile_attempt(%L, %L, %L, verdict => ''completed, refused or retry'', '
-                   'response => ''the response as JSON, or NULL'', note => ''the evidence'', expected_token => ''the '
-                   'token in idempotency_keys, or NULL if it has none'');',
-                   c.relnamespace::regnamespace, scope, operation, request_key)
-               -- Suggest only a lookup, because only the worker that will perform the attempt should take it over.
-               WHEN kind = 'stale' OR kind = 'released' THEN format(
-                   'SELECT * FROM %s.find_attempt(%L, %L, %L);',
-                   c.relnamespace::regnamespace, scope, operation, request_key)
-               WHEN kind = 'purge' THEN format(
-                   'CALL %s.purge_idempotency();', c.relnamespace::regnamespace)
-           END
-      FROM pg_class AS c
-     WHERE c.oid = '@extschema@.idempotency_record'::regclass;
-END;
-COMMENT ON FUNCTION @extschema@.idempotency_next_statement(text, text, text, text) IS
-    'Internal: statement that idempotency_attention and explain_request() suggest';
 
 CREATE VIEW @extschema@.idempotency_keys WITH (security_barrier) AS
     SELECT k.scope, k.operation, k.request_key, k.state, k.created_at, k.completed_at,
@@ -118,6 +88,15 @@ CREATE VIEW @extschema@.idempotency_keys WITH (security_barrier) AS
 COMMENT ON VIEW @extschema@.idempotency_keys IS
     'Keys of all tables, for the scopes that the current user may read. Requests and responses are NULL without '
     'access support or operate, tokens without operate. For a single key use explain_request(), which needs no scan';
+
+CREATE VIEW @extschema@.idempotency_attempt_events WITH (security_barrier) AS
+    SELECT h.scope, h.operation, h.request_key, h.happened_at, h.event, h.attempt, h.token, h.note, h.role,
+           h.login_role, h.application_name, h.entry_id
+      FROM @extschema@.idempotency_attempt_history AS h
+     WHERE (SELECT @extschema@.idempotency_has_access('operate'::text, NULL::text))
+        OR @extschema@.idempotency_has_access('operate'::text, h.scope);
+COMMENT ON VIEW @extschema@.idempotency_attempt_events IS
+    'Rows of idempotency_attempt_history, for the scopes to which the current user has access operate';
 
 -- Reads a repeatable sample of at most 8 MiB per table, so that the cost does not grow with the tables. The planner
 -- would assume a tenth of each table and thousands of operations, and JIT compilation would then take longer than the
@@ -194,8 +173,12 @@ CREATE VIEW @extschema@.idempotency_estimate WITH (security_barrier) AS
                               CASE WHEN (SELECT current_setting('track_commit_timestamp')::bool
                                             AND NOT pg_is_in_recovery())
                                    THEN pg_xact_commit_timestamp(r.writer) END,
-                              CASE WHEN EXISTS (SELECT FROM @extschema@.idempotency_late_transaction)
-                                   THEN (SELECT max(COALESCE(l.seen_at, 'infinity'))
+                              -- A committed prepared transaction covers all later records until a purge has seen it.
+                              -- Those count from their stored time here, or a stopped purge would never be reported.
+                              CASE WHEN r.completed_at < (
+                                       SELECT COALESCE(min(l.started_at) FILTER (WHERE l.seen_at IS NULL), 'infinity')
+                                         FROM late AS l HAVING count(*) > 0)
+                                   THEN (SELECT max(l.seen_at)
                                            FROM late AS l
                                           WHERE l.started_at IS NOT NULL
                                                 AND tstzrange(LEAST(l.started_at, l.seen_at), l.seen_at)
@@ -214,99 +197,3 @@ CREATE VIEW @extschema@.idempotency_estimate WITH (security_barrier) AS
 COMMENT ON VIEW @extschema@.idempotency_estimate IS
     'Estimated number, size and expired records of each operation, from a sample; used by idempotency_attention and '
     'idempotency_metrics';
-
-CREATE VIEW @extschema@.idempotency_unfinished_attempt AS
-    SELECT r.scope, r.operation, r.request_key, r.state, r.attempt, r.recovery_point,
-           r.lease_until = '-infinity' AS released,
-           CASE WHEN r.lease_until <> '-infinity' THEN r.lease_until
-                -- A released attempt's outcome is in doubt unless every owner since the last reconciliation called
-                -- release_attempt(). The attempt number also counts the owners, in case the history was truncated.
-                ELSE (SELECT COALESCE(max(h.happened_at), r.created_at)
-                        FROM (SELECT h.event, h.attempt, h.happened_at,
-                                     COALESCE(max(h.attempt)
-                                              FILTER (WHERE h.event = 'reconciled_retry' AND h.attempt <= r.attempt)
-                                              OVER (PARTITION BY h.scope), 0) AS reconciled
-                                FROM @extschema@.idempotency_attempt_history AS h
-                               WHERE h.scope = r.scope AND h.operation = r.operation
-                                 AND h.request_key = r.request_key) AS h
-                      HAVING r.state = 'unknown'
-                          OR count(*) FILTER (WHERE h.event = 'released' AND h.attempt > h.reconciled)
-                             < GREATEST(r.attempt - COALESCE(max(h.reconciled), 0),
-                                        count(*) FILTER (WHERE h.event = ANY (ARRAY['begun', 'taken_over'])
-                                                         AND h.attempt > h.reconciled)))
-           END AS unsettled_from,
-           (SELECT concat('role ', h.role, ', application ' || NULLIF(h.application_name, ''))
-              FROM @extschema@.idempotency_attempt_history AS h
-             WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
-               AND h.attempt = r.attempt AND h.event = ANY (ARRAY['begun', 'taken_over'])
-             ORDER BY h.happened_at DESC LIMIT 1) AS owner,
-           CASE WHEN r.lease_until = '-infinity'
-                THEN (SELECT COALESCE(max(h.happened_at), r.created_at)
-                        FROM @extschema@.idempotency_attempt_history AS h
-                       WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key)
-           END AS released_at
-      FROM @extschema@.idempotency_record AS r
-     -- Finished records have no lease. The range makes the planner choose the partial index even without statistics.
-     WHERE r.lease_until IS NOT NULL AND r.lease_until >= '-infinity' AND r.lease_until <= 'infinity'
-       AND r.state = ANY (ARRAY['pending', 'unknown']);
-COMMENT ON VIEW @extschema@.idempotency_unfinished_attempt IS
-    'Internal: pending and unknown attempts of all scopes; unsettled_from is the time from which an attempt needs '
-    'attention, NULL if it was safely released';
-
-CREATE VIEW @extschema@.idempotency_attention WITH (security_barrier) AS
-    SELECT a.kind, r.scope, r.operation, r.request_key, r.unsettled_from AS since,
-           concat(
-               format(
-                   CASE WHEN a.kind = 'unknown' THEN 'The outcome of attempt %s is unknown, and retries are rejected.'
-                        WHEN r.released THEN 'Attempt %s was released for a retry, and the provider may already '
-                                             'have been called.'
-                        ELSE 'The lease of attempt %s has expired: its owner may have failed before or after '
-                             'it called the provider.' END,
-                   r.attempt),
-               ' Its last checkpoint was ' || quote_literal(r.recovery_point) || '.',
-               ' Its owner was ' || r.owner || '.',
-               CASE WHEN a.kind = 'unknown'
-                    THEN ' Ask the provider for the outcome, with the provider_key that idempotency_keys shows, '
-                         'and record it.'
-                    ELSE ' Check that a worker is calling claim_stale_attempts().' END
-           ) AS situation,
-           @extschema@.idempotency_next_statement(a.kind, r.scope, r.operation, r.request_key) AS next_statement
-      FROM @extschema@.idempotency_unfinished_attempt AS r
-     CROSS JOIN LATERAL (SELECT CASE WHEN r.state = 'unknown' THEN 'unknown' ELSE 'stale' END) AS a (kind)
-     WHERE (r.state = 'unknown' OR r.unsettled_from <= clock_timestamp())
-       AND ((SELECT @extschema@.idempotency_has_access('read'::text, NULL::text))
-            OR @extschema@.idempotency_has_access('read'::text, r.scope))
-    UNION ALL
-    -- A purge never deletes released attempts, because their work may still have to be done.
-    SELECT 'released', r.scope, r.operation, r.request_key,
-           r.released_at + make_interval(secs => date_part('epoch', c.retention)),
-           format('Attempt %s was released and has not been resumed within the retention. Resume it with '
-                  'begin_attempt() or claim_stale_attempts(), or end it with abandon_request() or '
-                  'reconcile_attempt().', r.attempt),
-           @extschema@.idempotency_next_statement('released'::text, r.scope, r.operation, r.request_key)
-      FROM @extschema@.idempotency_unfinished_attempt AS r
-      JOIN @extschema@.operation_contract AS c ON c.operation = r.operation
-     WHERE r.released AND r.state = 'pending' AND r.unsettled_from IS NULL
-       AND r.released_at < @extschema@.idempotency_before(c.retention, '0'::interval)
-       AND ((SELECT @extschema@.idempotency_has_access('read'::text, NULL::text))
-            OR @extschema@.idempotency_has_access('read'::text, r.scope))
-    UNION ALL
-    SELECT 'prepared', NULL, NULL, NULL, p.since, p.situation, p.next_statement
-      FROM @extschema@.idempotency_prepared_transaction AS p
-     WHERE (SELECT @extschema@.idempotency_has_access('read'::text, NULL::text))
-    UNION ALL
-    SELECT 'purge', NULL, e.operation, NULL, e.expired_since,
-           format('About %s records have expired and are not purged.', e.expired_records),
-           @extschema@.idempotency_next_statement('purge'::text, NULL::text, NULL::text, NULL::text)
-      FROM @extschema@.idempotency_estimate AS e
-     WHERE e.expired_records > 0
-       AND (SELECT @extschema@.idempotency_has_access('read'::text, NULL::text));
-COMMENT ON VIEW @extschema@.idempotency_attention IS
-    'What needs attention: attempts that are stale, whose outcome is unknown, or that were released longer ago than '
-    'the retention, for the scopes that the current user may read; with access to all scopes also prepared '
-    'transactions that hold keys, and expired records that are not purged';
-COMMENT ON COLUMN @extschema@.idempotency_attention.kind IS 'stale, unknown, released, prepared or purge';
-COMMENT ON COLUMN @extschema@.idempotency_attention.since IS
-    'Time since which it needs attention; a recent entry may resolve itself';
-COMMENT ON COLUMN @extschema@.idempotency_attention.situation IS 'What has happened, and what to find out first';
-COMMENT ON COLUMN @extschema@.idempotency_attention.next_statement IS 'Statement to run next';

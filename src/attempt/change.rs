@@ -229,6 +229,7 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
     ) -> Result<()> {
         transaction::force_synchronous_commit();
         let entry = HistoryEntry {
+            id: None,
             event,
             number,
             token,

@@ -18,13 +18,11 @@ impl<'a> History<'a> {
             .filter(move |entry| acquires.contains(&entry.event))
     }
 
-    /// Returns the number of the latest attempt that `reconcile_attempt` settled with the verdict `retry`. Attempts
-    /// after `number` are ignored.
-    pub fn last_reconciled(&self, number: i32) -> Option<i32> {
-        let numbers = self
-            .events(AttemptEvent::ReconciledRetry)
-            .map(|entry| entry.number);
-        numbers.filter(|&reconciled| reconciled <= number).max()
+    /// Returns the entry of the latest verdict `retry`. Attempts after `number` are ignored.
+    pub fn last_verdict(&self, number: i32) -> Option<&HistoryEntry<'a>> {
+        self.events(AttemptEvent::ReconciledRetry)
+            .filter(|entry| entry.number <= number)
+            .max_by_key(|entry| entry.number)
     }
 
     /// Whether every owner of the attempts numbered `after + 1` to `number` called `release_attempt`, which declares
@@ -42,7 +40,8 @@ impl<'a> History<'a> {
     /// Whether the provider may have been called since the last `reconcile_attempt`, or at any time if there was none.
     /// `number` is the current attempt number. The view `idempotency_unfinished_attempt` applies the same rule in SQL.
     pub fn is_unsettled(&self, number: i32) -> bool {
-        !self.all_released(self.last_reconciled(number).unwrap_or(0), number)
+        let reconciled = self.last_verdict(number).map_or(0, |entry| entry.number);
+        !self.all_released(reconciled, number)
     }
 
     pub fn last_owner(&self) -> Option<FencingToken> {
@@ -70,6 +69,7 @@ mod tests {
     /// Gives the nth event the token `[n; 16]` and the time `10 * n`, counting from 1.
     fn history(events: &[AttemptEvent]) -> History<'static> {
         let entries = events.iter().zip(1u8..).map(|(&event, n)| HistoryEntry {
+            id: None,
             event,
             number: 1,
             token: Some([n; 16]),

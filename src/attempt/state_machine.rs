@@ -65,6 +65,12 @@ const RELEASED: Error = Error::WrongState {
     hint: "Acquire the attempt with begin_attempt(), then call complete_attempt() or refuse_attempt().",
 };
 
+const HAS_VERDICT: Error = Error::WrongState {
+    detail: "The attempt already has the verdict retry.",
+    hint: "To replace that verdict with completed or refused, pass its entry_id in idempotency_attempt_events as \
+           expected_token.",
+};
+
 const ENDED: Error = Error::WrongState {
     detail: "The attempt has ended.",
     hint: "Get the stored response with find_attempt() or find_request().",
@@ -233,9 +239,9 @@ impl AttemptState {
         }
     }
 
-    /// Applies an operator's verdict. `expected` is the fencing token of the attempt that the operator examined; if it
-    /// is given and does not match, this fails with `StaleAttempt`. `history` is needed only for an attempt without a
-    /// token, such as a released one.
+    /// Applies an operator's verdict. `expected` identifies what the operator examined: the attempt's fencing token, or
+    /// after the verdict `retry`, the ID of that history entry. If it is given and does not match, this fails with
+    /// `StaleAttempt`. `history` is needed only for an attempt without a token, such as a released one.
     pub fn reconcile(
         self,
         verdict: ReconcileVerdict,
@@ -244,7 +250,12 @@ impl AttemptState {
         now: i64,
     ) -> Result<Transition> {
         let is_unsettled = history.is_unsettled(self.number);
-        let token = self.token.or(history.last_owner().filter(|_| is_unsettled));
+        let last_verdict = history.last_verdict(self.number);
+        let token = self.token.or(if is_unsettled {
+            history.last_owner()
+        } else {
+            last_verdict.and_then(|entry| entry.id)
+        });
         if expected.is_some() && expected != token {
             return Err(Error::StaleAttempt);
         }
@@ -257,9 +268,13 @@ impl AttemptState {
                 })
             }
             (RecordState::Pending, Lease::GivenBack) => {
-                // If two operators reconcile the same attempt, only the first verdict is accepted.
-                let has_verdict = history.last_reconciled(self.number) == Some(self.number);
-                if has_verdict || verdict == ReconcileVerdict::Retry && !is_unsettled {
+                // If two operators reconcile the same attempt, the second must have seen the first one's verdict.
+                let ends = matches!(verdict, ReconcileVerdict::Completed | ReconcileVerdict::Refused);
+                let has_verdict = last_verdict.is_some_and(|entry| entry.number == self.number);
+                if has_verdict && !(ends && expected.is_some()) {
+                    return Err(HAS_VERDICT);
+                }
+                if verdict == ReconcileVerdict::Retry && !is_unsettled {
                     return Err(RELEASED);
                 }
             }

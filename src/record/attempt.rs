@@ -202,6 +202,8 @@ impl AttemptEvent {
 /// One event in the history of a key's attempts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HistoryEntry<'a> {
+    /// `None` until the entry is stored.
+    pub id: Option<[u8; 16]>,
     pub event: AttemptEvent,
     pub number: i32,
     /// The owner's fencing token. For a release, this is the token that the release invalidated.
@@ -214,12 +216,13 @@ impl<'a> HistoryEntry<'a> {
     /// Decodes a history row. Returns `None` for an unknown event, which a later version of the extension may have
     /// written.
     pub fn read(row: &[Value<'a>]) -> Option<Self> {
-        let &[Value::Text(event), Value::Int(number), token, note, Value::Timestamp(happened_at)] =
+        let &[Value::Text(event), Value::Int(number), token, note, Value::Timestamp(happened_at), id] =
             row
         else {
             return None;
         };
         Some(HistoryEntry {
+            id: uuid(id),
             event: AttemptEvent::named(event.bytes())?,
             number,
             happened_at,
@@ -292,6 +295,7 @@ mod tests {
     fn every_event_round_trips() {
         for event in AttemptEvent::ALL {
             let entry = HistoryEntry {
+                id: Some([9; 16]),
                 event,
                 number: 2,
                 token: Some(TOKEN),
@@ -305,6 +309,7 @@ mod tests {
                 Value::Uuid(&TOKEN),
                 note,
                 Value::Timestamp(7),
+                Value::Uuid(&[9; 16]),
             ];
             assert_eq!(HistoryEntry::read(&row), Some(entry));
         }

@@ -39,11 +39,8 @@ update() { # DATABASE UPDATING_ROLE OWNER
     sql -d "$1" -c 'ALTER DEFAULT PRIVILEGES REVOKE ALL ON FUNCTIONS FROM viewer' -c 'ALTER DEFAULT PRIVILEGES REVOKE ALL ON TABLES FROM viewer'
     if [ "$1" != elsewhere ]; then
         check "$1: each role can do what it could" "$(cat "$WORK/roles")" "$(as_roles "$1")"
-        # No function that roles need is new since 0.4.0.
-        if [ "$EARLIER" != 0.4.0 ]; then
-            check "$1: the owner is asked to give them the rest" 'SELECT public.idempotency_sync_grants();' \
-                "$(PGUSER=$3 sql -d "$1" -c 'SELECT next_statement FROM verify_idempotency()')"
-        fi
+        check "$1: the owner is asked to give them the rest" 'SELECT public.idempotency_sync_grants();' \
+            "$(PGUSER=$3 sql -d "$1" -c 'SELECT next_statement FROM verify_idempotency()')"
     fi
     PGUSER=$3 sql -d "$1" <<<"SELECT format('SELECT %s.idempotency_sync_grants()', extnamespace::regnamespace) FROM pg_extension WHERE extname = 'idempotency' \\gexec" >/dev/null
 }

@@ -253,6 +253,7 @@ DECLARE
     state pg_catalog.text;
     is_settled boolean;
     is_reconciled boolean;
+    verdict_id pg_catalog.uuid;
     last_token pg_catalog.uuid;
 BEGIN
     SELECT * INTO contract FROM operation_contract AS c WHERE c.operation = operation;
@@ -279,17 +280,25 @@ BEGIN
     state := idempotency_reported_state(r.state, r.lease_until);
     is_settled := state = 'released' AND idempotency_unsettled_from(r) IS NULL;
     SELECT (array_agg(h.token ORDER BY h.happened_at DESC) FILTER (WHERE h.event IN ('begun', 'taken_over')))[1],
-           bool_or(h.event = 'reconciled_retry' AND h.attempt = r.attempt AND h.attempt > 0)
-      INTO last_token, is_reconciled FROM idempotency_history(scope, operation, request_key) AS h;
+           bool_or(h.event = 'reconciled_retry' AND h.attempt = r.attempt AND h.attempt > 0),
+           (array_agg(h.entry_id ORDER BY h.attempt DESC, h.happened_at DESC)
+                FILTER (WHERE h.event = 'reconciled_retry' AND h.attempt <= r.attempt))[1]
+      INTO last_token, is_reconciled, verdict_id FROM idempotency_history(scope, operation, request_key) AS h;
     IF r.state IS NULL THEN
         PERFORM idempotency_wrong_state('The key has no attempt.', 'Check scope, operation and request_key.');
-    ELSIF expected_token IS NOT NULL AND (is_settled OR expected_token IS DISTINCT FROM COALESCE(r.token, last_token))
-    THEN
+    -- After the verdict retry, the ID of its history entry takes the place of the token.
+    ELSIF expected_token IS NOT NULL AND expected_token IS DISTINCT FROM
+          COALESCE(r.token, CASE WHEN idempotency_unsettled_from(r) IS NULL THEN verdict_id ELSE last_token END) THEN
         PERFORM idempotency_error('stale_token');
     ELSIF state = 'in_progress' THEN
         PERFORM idempotency_wrong_state('The attempt''s lease has not expired.',
             'Wait until the lease has expired, or have the owner call mark_attempt_unknown().');
-    ELSIF is_settled AND (is_reconciled OR verdict = 'retry' AND new_provider_key IS NOT TRUE) THEN
+    -- If two operators reconcile the same attempt, the second must have seen the first one's verdict.
+    ELSIF is_settled AND is_reconciled AND (verdict = 'retry' OR expected_token IS NULL) THEN
+        PERFORM idempotency_wrong_state('The attempt already has the verdict retry.',
+            'To replace that verdict with completed or refused, pass its entry_id in idempotency_attempt_events as '
+            'expected_token.');
+    ELSIF is_settled AND verdict = 'retry' AND new_provider_key IS NOT TRUE THEN
         PERFORM idempotency_wrong_state('The attempt was released: the next caller can begin it.',
             'Acquire the attempt with begin_attempt(), then call complete_attempt() or refuse_attempt().');
     ELSIF verdict <> 'retry' OR r.state NOT IN ('pending', 'unknown') THEN

@@ -23,7 +23,7 @@ LANGUAGE sql STABLE AS $$
         ('{support}', '{idempotency_access_support, find_request, idempotency_attempt_for_support}'),
         ('{operate}', '{idempotency_access_operate, find_request, idempotency_attempt_for_operate, reconcile_attempt,
             claim_stale_attempts, forget_scope, forget_request, purge_idempotency, purge_idempotency_batch,
-            idempotency_purge_step, idempotency_check_purge}'),
+            idempotency_purge_step, idempotency_check_purge, idempotency_attempt_events}'),
         ('{use, read, support, operate}', '{find_attempt, idempotency_sql_version,
             idempotency_has_access, idempotency_has_level, idempotency_is_granted, idempotency_is_wholesale,
             idempotency_is_stray, idempotency_sentinel, idempotency_deny}'),

@@ -9,6 +9,9 @@ const OWN: FencingToken = [1; 16];
 
 const OTHER: FencingToken = [2; 16];
 
+/// The ID of the history entry of a verdict `retry`.
+const VERDICT: FencingToken = [9; 16];
+
 /// Builds an attempt that is held by the token `OWN`. In these tests the current time is 100.
 fn lease(state: RecordState, lease_until: Option<i64>) -> AttemptState {
     AttemptState {
@@ -169,6 +172,7 @@ fn history(events: &[AttemptEvent]) -> History<'static> {
     let entry = |&event| {
         number += i32::from(event == Begun || event == TakenOver);
         HistoryEntry {
+            id: (event == ReconciledRetry).then_some(VERDICT),
             event,
             number,
             token: Some([number as u8; 16]),
@@ -237,6 +241,18 @@ fn a_released_attempt_without_a_provider_call_can_be_settled_but_not_retried() {
     let reconcile = |verdict| released.reconcile(verdict, None, &history, 100);
     assert!(reconcile(ReconcileVerdict::Completed).is_ok());
     assert!(reconcile(ReconcileVerdict::Retry).is_err());
+}
+
+#[test]
+fn the_verdict_retry_is_replaced_only_by_an_outcome_that_names_it() {
+    let (released, history) = (live().released(), history(&[Begun, ReconciledRetry]));
+    let accepts = |verdict, expected| released.reconcile(verdict, expected, &history, 100).is_ok();
+    for verdict in [ReconcileVerdict::Completed, ReconcileVerdict::Refused] {
+        assert!(accepts(verdict, Some(VERDICT)));
+        assert!(!accepts(verdict, None) && !accepts(verdict, Some(OWN)));
+    }
+    assert!(!accepts(ReconcileVerdict::Retry, Some(VERDICT)));
+    assert!(!accepts(ReconcileVerdict::RetryWithNewKey, Some(VERDICT)));
 }
 
 /// A pseudorandom number generator (xorshift), seeded so that a run can be repeated.

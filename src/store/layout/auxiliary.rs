@@ -56,9 +56,9 @@ pub static HISTORY: AuxiliaryTable = AuxiliaryTable {
     )],
 };
 
-/// The history columns that make up a `HistoryEntry`: all except the key, the roles and the application name.
-pub fn entry() -> &'static [Column] {
-    &HISTORY.rest[..5]
+/// The history columns that make up a `HistoryEntry`.
+pub fn entry() -> impl Iterator<Item = &'static Column> {
+    HISTORY.rest[..5].iter().chain(HISTORY.key.last())
 }
 
 /// The installed columns, index and triggers of a table.

@@ -241,7 +241,7 @@ impl<'a> Store<'a> {
         identity: Identity<'a>,
     ) -> Result<Vec<HistoryEntry<'a>>> {
         let history = self.installation().history()?;
-        let kinds: Vec<ColumnType> = layout::entry().iter().map(|column| column.kind).collect();
+        let kinds: Vec<ColumnType> = layout::entry().map(|column| column.kind).collect();
         let key = identity.key();
         let rows = locks::without_index_locks(history.oid, || {
             self.on_attempts(history, OnAttempts::History, key.values(), &kinds)

@@ -90,7 +90,7 @@ pub fn of(action: OnAttempts) -> Constant {
             &[Text, Text, Text, Timestamp],
         ),
         OnAttempts::History => (
-            "SELECT event, attempt, token, note, happened_at FROM {schema}.idempotency_attempt_history
+            "SELECT event, attempt, token, note, happened_at, entry_id FROM {schema}.idempotency_attempt_history
               WHERE scope OPERATOR(pg_catalog.=) $1 AND operation OPERATOR(pg_catalog.=) $2
                 AND request_key OPERATOR(pg_catalog.=) $3 ORDER BY happened_at",
             &[Text, Text, Text],

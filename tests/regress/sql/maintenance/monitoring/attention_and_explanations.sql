@@ -97,7 +97,7 @@ SELECT t.attention();
 -- Running the suggested statements unedited changes nothing. Those that need an operator's decision fail.
 SELECT a.kind, a.operation, r.code, r.message FROM idempotency_attention AS a, t.attempt(rtrim(a.next_statement, ';')) AS r
  WHERE a.kind <> 'purge' ORDER BY a.kind COLLATE "C", a.operation;
--- After claim_stale_attempts(), which the view recommends, each stale attempt is either in progress or unknown.
+-- After claim_stale_attempts(), each stale attempt is either unknown, or in progress and listed if it has failed twice.
 SELECT operation, request_key, state, attempt FROM claim_stale_attempts(100) ORDER BY 1, 2;
 SELECT t.told('shop', 'charge:v1', 'stale');
 SELECT t.told('shop', 'mail:v1', 'stale');

@@ -15,8 +15,10 @@ VALUES ('s', 'test:v1', 'older', 'completed', now() - interval '41 days');
 ALTER TABLE idempotency_record ADD extra float8 DEFAULT random();
 SELECT count(*) AS found_by_id FROM idempotency_record AS r JOIN idempotency_late_transaction AS l ON l.transaction_id = r.xmin;
 
+-- The metrics count the late record until a purge has seen its commit.
 SELECT expired_records FROM idempotency_metrics WHERE operation = 'test:v1';
 SELECT purge_idempotency_batch(10);
+SELECT expired_records FROM idempotency_metrics WHERE operation = 'test:v1';
 SELECT replayed FROM run_sql_once('s', 'test:v1', 'late', '1', 'SELECT 1');
 
 -- 31 days after the commit, the record becomes a tombstone with the time of the commit.
