@@ -20,6 +20,7 @@ mod silence;
 mod steady;
 mod throughput;
 mod views;
+mod wal;
 
 use anyhow::Result;
 
@@ -83,6 +84,7 @@ pub const MEASURES: &[Measure] = &[
     measure("pooler", "10,000 clients behind a pooler", pooler::run),
     measure("cluster", "three Citus nodes", cluster::run),
     measure("footprint", "WAL and space of a debit", footprint::run),
+    measure("wal", "WAL of requests, purging and vacuum", wal::run),
     measure("growth", "rate as records grow", growth::run),
     measure(
         "purge",
