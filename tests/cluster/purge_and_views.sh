@@ -38,6 +38,10 @@ check 'idempotency_metrics' '123|80|40|2|t' "$(as_operator -c 'SELECT sum(record
 attention="SELECT string_agg(COALESCE(request_key, kind), ' ' ORDER BY kind, request_key) FROM idempotency_attention"
 check 'idempotency_attention' 'purge purge purge purge expired retried' "$(as_operator -c "$attention")"
 check '  applies grants' retried "$(PGUSER=reader run -c "$attention")"
+check 'idempotency_attempt_events' 'begun retried' "$(PGUSER=operator on "${WORKERS[0]}" \
+    -c "SELECT event FROM idempotency_attempt_events WHERE request_key = 'retried' ORDER BY happened_at" | xargs)"
+as_keeper -c "SELECT FROM grant_idempotency('app', 'read', '{*}'), grant_idempotency('app', 'operate', '{2}')"
+check '  applies grants' 2 "$(PGUSER=app run -c 'SELECT DISTINCT scope FROM idempotency_attempt_events')"
 check 'a released attempt is explained' 'Attempt 1 was released' \
     "$(PGUSER=reader run -c "SELECT split_part(line, '.', 1) FROM explain_request('1', 'pay:v1', 'retried') AS line LIMIT 1")"
 
@@ -63,7 +67,11 @@ worker=$(worker_of accepted_message late)
 on "$worker" -c "INSERT INTO accepted_message VALUES ('late', 'rewritten', '1', NULL, now() - interval '35 days');
     INSERT INTO idempotency_late_transaction (transaction_id, started_at, seen_at)
     SELECT n::text::xid, now() - interval '40 days', now() - interval '1 day' FROM generate_series(10, 11) AS n"
-check 'a record that was written during a late transaction is retained' 0 "$(as_operator -c 'SELECT purge_idempotency_batch(10)')"
+expired="SELECT expired_records FROM idempotency_metrics WHERE operation = 'accept:v1'"
+check 'a record that was written during a late transaction has not expired' 0 "$(as_operator -c "$expired")"
+on "$worker" -c "INSERT INTO idempotency_late_transaction (transaction_id, started_at) VALUES ('20', now() - interval '36 days')"
+check '  but a prepared transaction that no purge has seen hides no record' 1 "$(as_operator -c "$expired")"
+check '  and the record is retained' 0 "$(as_operator -c 'SELECT purge_idempotency_batch(10)')"
 check '  and the worker has merged the transactions' '10|11' \
     "$(on "$worker" -c "SELECT transaction_id, last_transaction_id FROM idempotency_late_transaction WHERE transaction_id::text::int8 < 12")"
 run -c "DELETE FROM accepted_message WHERE message_id = 'rewritten'"
@@ -99,4 +107,17 @@ as_keeper -c 'ANALYZE accepted_message'
 check_match "the manual's query for index bloat finds shards on a worker" 'accepted_message_pkey_[0-9]+\|' "$(PGUSER=keeper on "$worker" \
     -c "SET citus.show_shards_for_app_name_prefixes = '*'" -c "$(sed -n '/^-- Index bloat/,/;$/p' "$(dirname "${BASH_SOURCE[0]}")/../../docs/retention.md")")"
 check '  and REINDEX runs on the coordinator' '' "$(as_keeper -c 'REINDEX INDEX CONCURRENTLY accepted_message_pkey' -c "$problems WHERE table_name = 'accepted_message'")"
+
+PGUSER=keeper setup <<'SQL'
+SELECT token FROM begin_attempt('3', 'pay:v1', 'failing', '1') \gset
+SELECT retry_attempt('3', 'pay:v1', 'failing', :'token');
+SELECT token FROM begin_attempt('3', 'pay:v1', 'failing', '1') \gset
+SELECT retry_attempt('3', 'pay:v1', 'failing', :'token');
+SELECT begin_attempt('3', 'pay:v1', 'failing', '1', '1 hour');
+SELECT reconcile_attempt('1', 'pay:v1', 'retried', 'retry', 'not charged');
+SQL
+check 'an attempt that keeps failing is listed' retrying "$(as_operator -c "SELECT kind FROM idempotency_attention WHERE scope = '3'")"
+verdict=$(as_operator -c "SELECT entry_id FROM idempotency_attempt_events WHERE event = 'reconciled_retry'")
+check 'the verdict retry can be replaced' refused "$(as_operator -c "SELECT state
+    FROM reconcile_attempt('1', 'pay:v1', 'retried', 'refused', 'never returned', expected_token => '$verdict')")"
 echo ok

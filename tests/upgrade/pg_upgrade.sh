@@ -4,7 +4,9 @@
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
 make_roles
+make_owner
 install_earlier
+make_data owned bank
 make_data earlier
 install_today
 make_data current
@@ -39,6 +41,8 @@ grep -E '^(unix_socket|listen|timezone|max_prepared)' "$CLUSTER/earlier/postgres
 CLUSTER_BIN=$later cluster_ctl start -w -t 60 --log "$CLUSTER/server.log"
 
 check 'what was not updated stays so' "$EARLIER" "$(version earlier)"
+check_match "  and the database's owner can no longer update it" 'must be owner of extension' \
+    "$(PGUSER=bank sql -d owned -c 'ALTER EXTENSION idempotency UPDATE' 2>&1)"
 copy earlier later
 replays earlier
 sql -d later -c 'ALTER EXTENSION idempotency UPDATE' -c 'SELECT idempotency_sync_grants()' >/dev/null

@@ -14,6 +14,7 @@ mod pooler;
 mod positions;
 mod profile;
 mod purge;
+mod purge_late;
 mod purge_scale;
 mod replication;
 mod silence;
@@ -91,6 +92,7 @@ pub const MEASURES: &[Measure] = &[
         "purging, alone and under eight writers",
         purge::run,
     ),
+    measure("late", "purging after late transactions", purge_late::run),
     measure("purge_scale", "blocks that a purge reads", purge_scale::run),
     measure(
         "views",

@@ -37,13 +37,15 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
     let mut rates = Vec::new();
     for _ in 0..rounds {
         fill(bench, expired, PAST_RETENTION)?;
-        let (from, to) = purge(server, expired)?;
+        let (from, to) = purge(server, DATABASE, expired)?;
         rates.push(expired as f64 / (to - from));
     }
 
     if profile::is_available(report) {
         fill(bench, expired, PAST_RETENTION)?;
-        profile::during(bench, report, "purge", || purge(server, expired).map(drop))?;
+        profile::during(bench, report, "purge", || {
+            purge(server, DATABASE, expired).map(drop)
+        })?;
     }
 
     let rate = rates.iter().copied().fold(f64::INFINITY, f64::min);
@@ -70,7 +72,7 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
         let before = load.latencies(server, DEBIT)?.p99(0.0, f64::INFINITY)?;
         let (latencies, purged) = std::thread::scope(|scope| {
             let writers = scope.spawn(|| load.latencies(server, DEBIT));
-            let purged = purge(server, expired);
+            let purged = purge(server, DATABASE, expired);
             (writers.join(), purged)
         });
         let latencies = latencies
@@ -115,12 +117,12 @@ fn fill(bench: &Bench, records: u64, created_at: &str) -> Result<()> {
 }
 
 /// Purges all expired records, and returns the start and end times in seconds since the Unix epoch.
-fn purge(server: &Server, expired: u64) -> Result<(f64, f64)> {
+pub fn purge(server: &Server, database: &str, expired: u64) -> Result<(f64, f64)> {
     let from = now()?;
-    server.run(DATABASE, "CALL purge_idempotency()")?;
+    server.run(database, "CALL purge_idempotency()")?;
     let to = now()?;
     let purged = server.number(
-        DATABASE,
+        database,
         "SELECT sum(records_purged)::bigint FROM idempotency_purge_progress",
     )?;
     if purged != expired as i64 {
