@@ -14,13 +14,11 @@ BEGIN ATOMIC
                -- outcome first.
                WHEN kind = ANY (ARRAY['unknown', 'stale', 'retrying', 'released']) THEN format(
                    'SELECT state FROM %s.reconcile_attempt(%L, %L, %L, verdict => %L, '
-                   'response => ''the response as JSON, or NULL'', note => ''the evidence'', expected_token => %L);',
+                   'response => ''the response as JSON, or NULL'', note => ''the evidence'', expected_token => ''the '
+                   'token in idempotency_keys, or NULL if it has none'');',
                    c.relnamespace::regnamespace, scope, operation, request_key,
                    CASE WHEN kind = ANY (ARRAY['unknown', 'stale']) THEN 'completed, refused or retry'
-                        ELSE 'completed or refused' END,
-                   CASE WHEN kind = 'released'
-                        THEN 'the entry_id of its last reconciled_retry in idempotency_attempt_events'
-                        ELSE 'the token in idempotency_keys' END || ', or NULL if it has none')
+                        ELSE 'completed or refused' END)
                WHEN kind = 'purge' THEN format(
                    'CALL %s.purge_idempotency();', c.relnamespace::regnamespace)
            END
@@ -31,75 +29,68 @@ COMMENT ON FUNCTION @extschema@.idempotency_next_statement(text, text, text, tex
     'Internal: statement that idempotency_attention and explain_request() suggest';
 
 CREATE VIEW @extschema@.idempotency_unfinished_attempt AS
-    SELECT a.scope, a.operation, a.request_key, a.state, a.attempt, a.recovery_point, a.released, a.unsettled_from,
-           a.owner, a.released_at,
-           CASE WHEN a.state = 'unknown' THEN 'unknown'
-                WHEN a.unsettled_from <= clock_timestamp() THEN 'stale'
-                WHEN NOT a.released AND a.attempt > 2 AND a.failing_since IS NOT NULL THEN 'retrying'
-                -- Retries count as continuing until they have paused for longer than they have lasted. That covers
-                -- a doubling delay, and soon ends for a client that gives up.
-                WHEN date_part('epoch', clock_timestamp()) - date_part('epoch', a.released_at)
-                     < date_part('epoch', a.released_at) - date_part('epoch', a.failing_since) THEN 'retrying'
-           END AS kind,
-           LEAST(a.unsettled_from, a.failing_since) AS since
-      FROM (
-    SELECT r.scope, r.operation, r.request_key, r.state, r.attempt, r.recovery_point,
-           r.lease_until = '-infinity' AS released,
-           CASE WHEN r.lease_until <> '-infinity' THEN r.lease_until
-                -- A released attempt's outcome is in doubt unless every owner since the last reconciliation called
-                -- release_attempt(). The attempt number also counts the owners, in case the history was truncated.
-                ELSE (SELECT COALESCE(max(h.happened_at), r.created_at)
-                        FROM (SELECT h.event, h.attempt, h.happened_at,
-                                     COALESCE(max(h.attempt)
-                                              FILTER (WHERE h.event = 'reconciled_retry' AND h.attempt <= r.attempt)
-                                              OVER (PARTITION BY h.scope), 0) AS reconciled
-                                FROM @extschema@.idempotency_attempt_history AS h
-                               WHERE h.scope = r.scope AND h.operation = r.operation
-                                 AND h.request_key = r.request_key) AS h
-                      HAVING r.state = 'unknown'
-                          OR count(*) FILTER (WHERE h.event = 'released' AND h.attempt > h.reconciled)
-                             < GREATEST(r.attempt - COALESCE(max(h.reconciled), 0),
-                                        count(*) FILTER (WHERE h.event = ANY (ARRAY['begun', 'taken_over'])
-                                                         AND h.attempt > h.reconciled)))
-           END AS unsettled_from,
+    SELECT r.scope, r.operation, r.request_key, r.state, r.attempt, r.recovery_point, a.released, a.unsettled_from,
            (SELECT concat('role ', h.role, ', application ' || NULLIF(h.application_name, ''))
               FROM @extschema@.idempotency_attempt_history AS h
              WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
                AND h.attempt = r.attempt AND h.event = ANY (ARRAY['begun', 'taken_over'])
              ORDER BY h.happened_at DESC LIMIT 1) AS owner,
-           CASE WHEN r.lease_until = '-infinity'
-                THEN (SELECT COALESCE(max(h.happened_at), r.created_at)
-                        FROM @extschema@.idempotency_attempt_history AS h
-                       WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key)
-           END AS released_at,
-           -- The end of the first attempt since the last reconciliation. A takeover ends the attempt before it.
-           CASE WHEN r.attempt > 1
-                THEN (SELECT min(h.happened_at)
-                        FROM (SELECT h.event, h.attempt, h.happened_at,
-                                     COALESCE(max(h.attempt)
-                                              FILTER (WHERE h.event = 'reconciled_retry' AND h.attempt <= r.attempt)
-                                              OVER (PARTITION BY h.scope), 0) AS reconciled
-                                FROM @extschema@.idempotency_attempt_history AS h
-                               WHERE h.scope = r.scope AND h.operation = r.operation
-                                 AND h.request_key = r.request_key) AS h
-                       WHERE h.event <> 'begun' AND h.attempt - (h.event = 'taken_over')::int4 > h.reconciled)
-           END AS failing_since
+           a.released_at, k.kind,
+           LEAST(a.unsettled_from, CASE WHEN h.runs > 1 THEN h.first_at END) AS since,
+           (SELECT h.entry_id
+              FROM @extschema@.idempotency_attempt_history AS h
+             WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
+               AND h.attempt = r.attempt
+             ORDER BY h.event = 'reconciled_retry' DESC, h.happened_at DESC LIMIT 1) AS entry_id
       FROM @extschema@.idempotency_record AS r
+     -- The runs since the last reconciliation. The attempt number also counts them, in case the history was truncated.
+     CROSS JOIN LATERAL (
+           SELECT GREATEST(r.attempt - COALESCE(max(h.reconciled), 0),
+                           count(*) FILTER (WHERE h.event = ANY (ARRAY['begun', 'taken_over'])
+                                              AND h.attempt > h.reconciled)) AS runs,
+                  count(*) FILTER (WHERE h.event = 'released' AND h.attempt > h.reconciled) AS releases,
+                  min(h.happened_at) FILTER (WHERE h.attempt > h.reconciled) AS first_at,
+                  max(h.happened_at) AS last_at
+             FROM (SELECT h.event, h.attempt, h.happened_at,
+                          COALESCE(max(h.attempt) FILTER (WHERE h.event = 'reconciled_retry' AND h.attempt <= r.attempt)
+                                   OVER (PARTITION BY h.scope), 0) AS reconciled
+                     FROM @extschema@.idempotency_attempt_history AS h
+                    WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key) AS h) AS h
+     CROSS JOIN LATERAL (
+           SELECT r.lease_until = '-infinity' AS released,
+                  CASE WHEN r.lease_until = '-infinity' THEN COALESCE(h.last_at, r.created_at) END AS released_at,
+                  CASE WHEN r.lease_until <> '-infinity' THEN r.lease_until
+                       -- A released attempt's outcome is in doubt unless every run ended with release_attempt().
+                       WHEN r.state = 'unknown' OR h.releases < h.runs THEN COALESCE(h.last_at, r.created_at)
+                  END AS unsettled_from) AS a
+     CROSS JOIN LATERAL (
+           SELECT CASE WHEN r.state = 'unknown' THEN 'unknown'
+                       WHEN a.unsettled_from <= clock_timestamp() THEN 'stale'
+                       -- Retries count as continuing until they have paused for longer than they have lasted. That
+                       -- covers a doubling delay, and soon ends for a client that gives up.
+                       WHEN h.runs > 2 AND h.first_at IS NOT NULL
+                            AND (NOT a.released OR date_part('epoch', clock_timestamp()) - date_part('epoch', h.last_at)
+                                                   < date_part('epoch', h.last_at) - date_part('epoch', h.first_at))
+                       THEN 'retrying'
+                  END AS kind) AS k
      -- Finished records have no lease. The range makes the planner choose the partial index even without statistics.
      WHERE r.lease_until IS NOT NULL AND r.lease_until >= '-infinity' AND r.lease_until <= 'infinity'
-       AND r.state = ANY (ARRAY['pending', 'unknown'])
-           ) AS a;
+       AND r.state = ANY (ARRAY['pending', 'unknown']);
 COMMENT ON VIEW @extschema@.idempotency_unfinished_attempt IS
     'Internal: pending and unknown attempts of all scopes; unsettled_from is the end of the lease or the time of the '
     'release, NULL if it was safely released; kind and since are those of idempotency_attention';
 
 CREATE VIEW @extschema@.idempotency_attention WITH (security_barrier) AS
-    SELECT r.kind, r.scope, r.operation, r.request_key, r.since,
+    SELECT a.kind, r.scope, r.operation, r.request_key,
+           CASE WHEN r.kind IS NULL THEN r.released_at + make_interval(secs => date_part('epoch', c.retention))
+                ELSE r.since END AS since,
            concat(
                format(
-                   CASE WHEN r.kind = 'unknown' THEN 'The outcome of attempt %s is unknown, and retries are rejected.'
-                        WHEN r.kind = 'retrying' THEN 'The request keeps being retried without an outcome, and has '
+                   CASE WHEN a.kind = 'unknown' THEN 'The outcome of attempt %s is unknown, and retries are rejected.'
+                        WHEN a.kind = 'retrying' THEN 'The request keeps being retried without an outcome, and has '
                                                       'reached attempt %s.'
+                        WHEN a.kind = 'released' THEN 'Attempt %s was released and has not been resumed within the '
+                                                      'retention.'
                         WHEN r.released THEN 'Attempt %s was released for a retry, and the provider may already '
                                              'have been called.'
                         ELSE 'The lease of attempt %s has expired: its owner may have failed before or after '
@@ -107,27 +98,19 @@ CREATE VIEW @extschema@.idempotency_attention WITH (security_barrier) AS
                    r.attempt),
                ' Its last checkpoint was ' || quote_literal(r.recovery_point) || '.',
                ' Its owner was ' || r.owner || '.',
-               CASE r.kind WHEN 'unknown' THEN ' Ask'
-                           WHEN 'stale' THEN ' Unless a retry finishes it, ask'
-                           ELSE ' Fix the cause, or stop the retries and wait for the lease to end. Then ask' END,
+               CASE a.kind WHEN 'unknown' THEN ' Ask'
+                           WHEN 'retrying' THEN ' Fix the cause, or stop the retries, let the lease end, and ask'
+                           ELSE ' Unless a retry finishes it, ask' END,
                ' the provider for the outcome, with the provider_key that idempotency_keys shows, and record it.'
            ) AS situation,
-           @extschema@.idempotency_next_statement(r.kind, r.scope, r.operation, r.request_key) AS next_statement
+           -- The last argument identifies the state that this row shows, so the verdict fails after any later run.
+           regexp_replace(@extschema@.idempotency_next_statement(a.kind, r.scope, r.operation, r.request_key),
+                          '''[^'']*''[)];$', quote_nullable(r.entry_id) || ');') AS next_statement
       FROM @extschema@.idempotency_unfinished_attempt AS r
-     WHERE r.kind IS NOT NULL
-       AND ((SELECT @extschema@.idempotency_has_access('read'::text, NULL::text))
-            OR @extschema@.idempotency_has_access('read'::text, r.scope))
-    UNION ALL
-    -- A purge never deletes released attempts, because their work may still have to be done.
-    SELECT 'released', r.scope, r.operation, r.request_key,
-           r.released_at + make_interval(secs => date_part('epoch', c.retention)),
-           format('Attempt %s was released and has not been resumed within the retention. Send the request again, or '
-                  'record its outcome, which is refused if it was not performed.', r.attempt),
-           @extschema@.idempotency_next_statement('released'::text, r.scope, r.operation, r.request_key)
-      FROM @extschema@.idempotency_unfinished_attempt AS r
-      JOIN @extschema@.operation_contract AS c ON c.operation = r.operation
-     WHERE r.released AND r.kind IS NULL AND r.unsettled_from IS NULL
-       AND r.released_at < @extschema@.idempotency_before(c.retention, '0'::interval)
+      LEFT JOIN @extschema@.operation_contract AS c ON c.operation = r.operation
+     CROSS JOIN LATERAL (SELECT COALESCE(r.kind, 'released')) AS a (kind)
+     -- A purge never deletes released attempts, because their work may still have to be done.
+     WHERE (r.kind IS NOT NULL OR r.released_at < @extschema@.idempotency_before(c.retention, '0'::interval))
        AND ((SELECT @extschema@.idempotency_has_access('read'::text, NULL::text))
             OR @extschema@.idempotency_has_access('read'::text, r.scope))
     UNION ALL

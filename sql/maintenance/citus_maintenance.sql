@@ -73,7 +73,8 @@ SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT GREATEST(stored_at, COALESCE((
                -- Stop at the first period without an end, because each of a backlog covers all later records.
-               SELECT 'infinity'::timestamptz FROM @extschema@.idempotency_late_transaction AS l
+               SELECT 'infinity'::timestamptz
+                 FROM (SELECT started_at, seen_at FROM @extschema@.idempotency_late_transaction) AS l
                 WHERE l.started_at IS NOT NULL AND stored_at IS NOT NULL
                   AND tstzrange(LEAST(l.started_at, l.seen_at), l.seen_at) @> tstzrange(stored_at, NULL) LIMIT 1), (
                SELECT max(COALESCE(l.seen_at, 'infinity'))

@@ -18,11 +18,23 @@ impl<'a> History<'a> {
             .filter(move |entry| acquires.contains(&entry.event))
     }
 
-    /// Returns the entry of the latest verdict `retry`. Attempts after `number` are ignored.
-    pub fn last_verdict(&self, number: i32) -> Option<&HistoryEntry<'a>> {
-        self.events(AttemptEvent::ReconciledRetry)
-            .filter(|entry| entry.number <= number)
-            .max_by_key(|entry| entry.number)
+    /// Returns the number of the latest attempt that `reconcile_attempt` settled with the verdict `retry`. Attempts
+    /// after `number` are ignored.
+    pub fn last_reconciled(&self, number: i32) -> Option<i32> {
+        let numbers = self
+            .events(AttemptEvent::ReconciledRetry)
+            .map(|entry| entry.number);
+        numbers.filter(|&reconciled| reconciled <= number).max()
+    }
+
+    /// Whether `id` is that of an entry of attempt `number`. If that attempt has the verdict `retry`, only the verdict's
+    /// entry counts, because an operator who names another one may not have seen it.
+    pub fn is_current_entry(&self, id: [u8; 16], number: i32) -> bool {
+        let has_verdict = self.last_reconciled(number) == Some(number);
+        self.0.iter().any(|entry| {
+            (entry.id, entry.number) == (Some(id), number)
+                && (!has_verdict || entry.event == AttemptEvent::ReconciledRetry)
+        })
     }
 
     /// Whether every owner of the attempts numbered `after + 1` to `number` called `release_attempt`, which declares
@@ -40,8 +52,7 @@ impl<'a> History<'a> {
     /// Whether the provider may have been called since the last `reconcile_attempt`, or at any time if there was none.
     /// `number` is the current attempt number. The view `idempotency_unfinished_attempt` applies the same rule in SQL.
     pub fn is_unsettled(&self, number: i32) -> bool {
-        let reconciled = self.last_verdict(number).map_or(0, |entry| entry.number);
-        !self.all_released(reconciled, number)
+        !self.all_released(self.last_reconciled(number).unwrap_or(0), number)
     }
 
     pub fn last_owner(&self) -> Option<FencingToken> {

@@ -85,7 +85,7 @@ struct Reconciliation<'a> {
     note: Text<'a>,
     response: Option<Json<'a>>,
     http_status: i32,
-    /// The token of the attempt that the operator examined. If given, it prevents settling a later attempt by mistake.
+    /// The token or a history entry of the attempt that the operator examined, which prevents settling a later one.
     expected: Option<FencingToken>,
     deadline: Deadline,
 }
@@ -113,10 +113,12 @@ fn reconcile_attempt<'a>(
     };
     let replaces_key = reconciliation.verdict == ReconcileVerdict::RetryWithNewKey;
     let report = attempts.decide(None, |found| {
+        let token = found.details.token;
+        let needs_history = token.is_none() || reconciliation.expected.or(token) != token;
         let transition = AttemptState::of(found).reconcile(
             reconciliation.verdict,
             reconciliation.expected,
-            &attempts.history_if(found.details.token.is_none())?,
+            &attempts.history_if(needs_history)?,
             now(),
         )?;
         let Transition::Becomes(next, event) = transition else {
@@ -128,7 +130,7 @@ fn reconcile_attempt<'a>(
             change.details.provider_key = Some(key);
             return Ok(Decision::Change(change, released(found)));
         }
-        if let Some(token) = found.details.token {
+        if let Some(token) = token {
             attempts.require_durable(token)?;
         }
         if let Some(response) = reconciliation.response {

@@ -239,9 +239,9 @@ impl AttemptState {
         }
     }
 
-    /// Applies an operator's verdict. `expected` identifies what the operator examined: the attempt's fencing token, or
-    /// after the verdict `retry`, the ID of that history entry. If it is given and does not match, this fails with
-    /// `StaleAttempt`. `history` is needed only for an attempt without a token, such as a released one.
+    /// Applies an operator's verdict. `expected` identifies the attempt that the operator examined, by its fencing token
+    /// or the ID of a history entry. If it is given and does not match, this fails with `StaleAttempt`. `history` is
+    /// needed unless the attempt has a token, and `expected` is that token or `None`.
     pub fn reconcile(
         self,
         verdict: ReconcileVerdict,
@@ -250,13 +250,10 @@ impl AttemptState {
         now: i64,
     ) -> Result<Transition> {
         let is_unsettled = history.is_unsettled(self.number);
-        let last_verdict = history.last_verdict(self.number);
-        let token = self.token.or(if is_unsettled {
-            history.last_owner()
-        } else {
-            last_verdict.and_then(|entry| entry.id)
-        });
-        if expected.is_some() && expected != token {
+        let token = self.token.or(history.last_owner().filter(|_| is_unsettled));
+        if expected
+            .is_some_and(|id| Some(id) != token && !history.is_current_entry(id, self.number))
+        {
             return Err(Error::StaleAttempt);
         }
         match (self.state, Lease::at(self.lease_until, now)) {
@@ -270,7 +267,7 @@ impl AttemptState {
             (RecordState::Pending, Lease::GivenBack) => {
                 // If two operators reconcile the same attempt, the second must have seen the first one's verdict.
                 let ends = matches!(verdict, ReconcileVerdict::Completed | ReconcileVerdict::Refused);
-                let has_verdict = last_verdict.is_some_and(|entry| entry.number == self.number);
+                let has_verdict = history.last_reconciled(self.number) == Some(self.number);
                 if has_verdict && !(ends && expected.is_some()) {
                     return Err(HAS_VERDICT);
                 }

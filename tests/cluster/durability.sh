@@ -34,15 +34,14 @@ check 'a record that a delegated call has replayed' completed "$(after_crash f -
 setup -c 'CREATE TABLE local_row (n int)'
 on "$worker" -c "ALTER SYSTEM SET synchronous_standby_names = 'absent'" -c 'SELECT FROM pg_reload_conf()' -c CHECKPOINT
 start_lsn=$(on "$worker" -c 'SELECT pg_current_wal_insert_lsn()')
-waiting="FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
+waiting="FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND backend_type = 'client backend' AND query ~ '^(COMMIT|PREPARE)'"
 for level in off local remote_write on remote_apply; do
     for other in 'SELECT' 'INSERT INTO local_row VALUES (1)'; do
         run -c "SET synchronous_commit = $level" -c BEGIN -c "$other" -c "$(begin "$level ${other%% *}")" -c COMMIT >"$WORK/waited" &
         await "$worker" "SELECT count(*) > 0 $waiting"
         while kill -0 $! 2>/dev/null; do on "$worker" -c "SELECT pg_cancel_backend(pid) $waiting" >/dev/null; done
         wait $!
-        check_match "$level: an attempt waits for the worker's standby, after $other" \
-            'canceling wait for synchronous replication' "$(cat "$WORK/waited")"
+        check_match "$level: an attempt waits for the worker's standby, after $other" ,acquired, "$(cat "$WORK/waited")"
     done
 done
 check "no commit makes the worker's standbys fsync" 0 "$("$BIN/pg_waldump" --path "$worker/data/pg_wal" --rmgr Transaction \

@@ -40,7 +40,7 @@ check 'idempotency_attention' 'purge purge purge purge expired retried' "$(as_op
 check '  applies grants' retried "$(PGUSER=reader run -c "$attention")"
 check 'idempotency_attempt_events' 'begun retried' "$(PGUSER=operator on "${WORKERS[0]}" \
     -c "SELECT event FROM idempotency_attempt_events WHERE request_key = 'retried' ORDER BY happened_at" | xargs)"
-as_keeper -c "SELECT FROM grant_idempotency('app', 'read', '{*}'), grant_idempotency('app', 'operate', '{2}')"
+as_keeper -c "SELECT grant_idempotency('app', 'read', '{*}'), grant_idempotency('app', 'operate', '{2}')"
 check '  applies grants' 2 "$(PGUSER=app run -c 'SELECT DISTINCT scope FROM idempotency_attempt_events')"
 check 'a released attempt is explained' 'Attempt 1 was released' \
     "$(PGUSER=reader run -c "SELECT split_part(line, '.', 1) FROM explain_request('1', 'pay:v1', 'retried') AS line LIMIT 1")"

@@ -42,6 +42,20 @@ for version in $(sql -d before -c "SELECT unnest((string_to_array(path, '--'))[2
 done
 check 'an added member keeps its owner' "$CURRENT bank" "$(version before) $(member_runs_as before)"
 
+# In the body of a function, a column hides a parameter of the same name. An added column's type can bring casts.
+copy earlier columns bank
+sql -d fresh <<'SQL' | as_owner columns 2>/dev/null
+SELECT 'CREATE TYPE added AS ENUM ();';
+SELECT format('ALTER TABLE IF EXISTS %I %s;', c.relname, string_agg(format('ADD %I added', p.name), ', '))
+  FROM pg_class AS c, (SELECT DISTINCT unnest(proargnames) FROM pg_proc WHERE pronamespace = 'public'::regnamespace) AS p (name)
+ WHERE c.relnamespace = 'public'::regnamespace AND c.relkind = 'r' AND c.relname <> 'operation_contract'
+   AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attname = p.name) GROUP BY c.relname;
+SQL
+as_owner columns -c 'ALTER EXTENSION idempotency UPDATE'
+check 'the update uses no added column' '' "$(sql -d columns -c "SELECT pg_describe_object(d.classid, d.objid, 0), a.attname
+    FROM pg_depend AS d JOIN pg_attribute AS a ON (a.attrelid, a.attnum) = (d.refobjid, d.refobjsubid)
+    WHERE a.atttypid = 'added'::regtype")"
+
 copy earlier during bank
 meanwhile() {
     as_owner during -1 -f "$WORK/built_in"

@@ -253,7 +253,7 @@ DECLARE
     state pg_catalog.text;
     is_settled boolean;
     is_reconciled boolean;
-    verdict_id pg_catalog.uuid;
+    expected_event pg_catalog.text;
     last_token pg_catalog.uuid;
 BEGIN
     SELECT * INTO contract FROM operation_contract AS c WHERE c.operation = operation;
@@ -281,14 +281,13 @@ BEGIN
     is_settled := state = 'released' AND idempotency_unsettled_from(r) IS NULL;
     SELECT (array_agg(h.token ORDER BY h.happened_at DESC) FILTER (WHERE h.event IN ('begun', 'taken_over')))[1],
            bool_or(h.event = 'reconciled_retry' AND h.attempt = r.attempt AND h.attempt > 0),
-           (array_agg(h.entry_id ORDER BY h.attempt DESC, h.happened_at DESC)
-                FILTER (WHERE h.event = 'reconciled_retry' AND h.attempt <= r.attempt))[1]
-      INTO last_token, is_reconciled, verdict_id FROM idempotency_history(scope, operation, request_key) AS h;
+           min(h.event) FILTER (WHERE h.entry_id = expected_token AND h.attempt = r.attempt)
+      INTO last_token, is_reconciled, expected_event FROM idempotency_history(scope, operation, request_key) AS h;
     IF r.state IS NULL THEN
         PERFORM idempotency_wrong_state('The key has no attempt.', 'Check scope, operation and request_key.');
-    -- After the verdict retry, the ID of its history entry takes the place of the token.
-    ELSIF expected_token IS NOT NULL AND expected_token IS DISTINCT FROM
-          COALESCE(r.token, CASE WHEN idempotency_unsettled_from(r) IS NULL THEN verdict_id ELSE last_token END) THEN
+    -- A history entry of the attempt can take the place of its token. After the verdict retry, it must be that verdict.
+    ELSIF expected_token IS NOT NULL AND (is_settled OR expected_token IS DISTINCT FROM COALESCE(r.token, last_token))
+          AND (expected_event = 'reconciled_retry' OR expected_event IS NOT NULL AND NOT is_reconciled) IS NOT TRUE THEN
         PERFORM idempotency_error('stale_token');
     ELSIF state = 'in_progress' THEN
         PERFORM idempotency_wrong_state('The attempt''s lease has not expired.',

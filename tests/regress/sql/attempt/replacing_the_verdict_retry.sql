@@ -13,6 +13,8 @@ $$;
 
 -- A second operator, who examined the attempt before the first verdict, is rejected. So is abandon_request.
 SELECT t.verdict('reconcile', 'refused', 'nothing'), t.verdict('reconcile', 'completed', 'token');
+SELECT t.short(format('SELECT * FROM reconcile_attempt(''s'', ''pay:v1'', ''reconcile'', ''refused'', ''checked'', expected_token => %L)', entry_id))
+  FROM idempotency_attempt_events WHERE request_key = 'reconcile' AND event = 'marked_unknown';
 SELECT state FROM abandon_request('s', 'pay:v1', 'reconcile');
 SELECT hint FROM t.attempt($$SELECT reconcile_attempt('s', 'pay:v1', 'reconcile', 'refused', 'checked')$$);
 -- The verdict retry is not given twice.

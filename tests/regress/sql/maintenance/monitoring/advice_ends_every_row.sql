@@ -7,7 +7,7 @@ SELECT FROM configure_operation('pay:v1', '{"repeatable": true, "retention": "2 
 SELECT ARRAY(
     SELECT concat_ws(' ', steps, verdict)
       FROM unnest(ARRAY['expire', 'unknown', 'retry', 'checkpoint retry', 'retry release', 'retry expire',
-                        'release hour release', 'retry retry run', 'release old', 'checkpoint release old',
+                        'release release hour release', 'retry retry run', 'release old', 'checkpoint release old',
                         'reconcile old', 'rekey old', 'reconcile release old', 'reconcile retry',
                         'reconcile reconcile old', 'retry forget']) AS steps,
            unnest('{completed,refused}'::text[]) AS verdict) AS keys \gset
@@ -28,22 +28,14 @@ SELECT kind, string_agg(replace(request_key, ' refused', ''), ', ' ORDER BY requ
 SELECT count(*) AS names_a_worker FROM idempotency_attention WHERE situation ~ 'claim_stale_attempts';
 SELECT DISTINCT r.code AS unedited FROM idempotency_attention AS a, t.attempt(a.next_statement) AS r WHERE a.kind <> 'purge' ORDER BY 1;
 
--- The operator looks up what each placeholder names.
 CREATE TEMP VIEW edited AS
-    SELECT a.kind, a.request_key, regexp_replace(regexp_replace(replace(a.next_statement,
-               'the response as JSON, or NULL', '{}'),
-               'completed(, refused or retry| or refused)', substring(a.request_key FROM '\w+$')),
-               '''the (token|entry_id) [^'']*''', quote_nullable(CASE
-                   WHEN a.next_statement ~ 'the token in idempotency_keys'
-                   THEN (SELECT k.token FROM idempotency_keys AS k WHERE k.request_key = a.request_key)
-                   ELSE (SELECT e.entry_id FROM idempotency_attempt_events AS e
-                          WHERE e.request_key = a.request_key AND e.event = 'reconciled_retry'
-                          ORDER BY e.attempt DESC LIMIT 1) END)) AS statement
-      FROM idempotency_attention AS a WHERE a.request_key IS NOT NULL;
+    SELECT kind, request_key, regexp_replace(replace(next_statement, 'the response as JSON, or NULL', '{}'),
+               'completed(, refused or retry| or refused)', substring(request_key FROM '\w+$')) AS statement
+      FROM idempotency_attention WHERE request_key IS NOT NULL;
 CREATE TEMP TABLE done AS TABLE edited;
 SELECT d.kind, COALESCE(r.result, r.code) AS result, count(*) FROM done AS d, t.attempt(d.statement) AS r GROUP BY 1, 2 ORDER BY 1, 2;
 -- A running attempt is ended after its lease, as its row says.
-SELECT DISTINCT situation ~ 'wait for the lease to end' AS says_so FROM idempotency_attention WHERE kind = 'retrying';
+SELECT DISTINCT situation ~ 'let the lease end' AS says_so FROM idempotency_attention WHERE kind = 'retrying';
 RESET ROLE;
 UPDATE idempotency_record SET lease_until = now() WHERE lease_until > now();
 SET ROLE idempotency_test_operator;
@@ -51,6 +43,17 @@ SELECT e.kind, r.result FROM edited AS e, t.attempt(e.statement) AS r ORDER BY 2
 -- An operator who has lost the result can run the same statement again.
 SELECT count(*) FILTER (WHERE r.result = substring(d.request_key FROM '\w+$')) = count(*) AS repeatable
   FROM done AS d, t.attempt(d.statement) AS r;
+
+-- If the client returns while the operator asks the provider, the statement is rejected.
+RESET ROLE;
+CALL t.play('{expire then refused, retry then refused, release old then refused, reconcile old then refused}');
+SET ROLE idempotency_test_operator;
+CREATE TEMP TABLE outdated AS TABLE edited;
+RESET ROLE;
+SELECT FROM outdated AS o, begin_attempt('s', 'pay:v1', o.request_key, '1', '1 microsecond');
+SELECT o.request_key, r.code FROM outdated AS o, t.attempt(o.statement) AS r ORDER BY 1;
+SET ROLE idempotency_test_operator;
+SELECT r.result, count(*) FROM edited AS e, t.attempt(e.statement) AS r GROUP BY 1;
 
 SELECT next_statement FROM idempotency_attention WHERE kind = 'purge' \gexec
 RESET ROLE;

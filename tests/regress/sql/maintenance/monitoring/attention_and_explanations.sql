@@ -11,7 +11,8 @@ CREATE FUNCTION t.told(scope text, operation text, request_key text) RETURNS SET
 $$;
 CREATE FUNCTION t.attention() RETURNS SETOF text LANGUAGE sql AS $$
     SELECT concat_ws(E'\n  ', concat_ws(' ', a.kind || ':', a.scope, a.operation, a.request_key,
-                     CASE WHEN a.since <= clock_timestamp() THEN 'since (time)' ELSE 'since when?' END), a.situation, a.next_statement)
+                     CASE WHEN a.since <= clock_timestamp() THEN 'since (time)' ELSE 'since when?' END), a.situation,
+                     regexp_replace(a.next_statement, '[-0-9a-f]{36}', '(entry)'))
       FROM public.idempotency_attention AS a ORDER BY a.kind COLLATE "C", a.operation, a.request_key
 $$;
 INSERT INTO account VALUES (1, 1000);

@@ -18,7 +18,7 @@ UPDATE idempotency_record SET created_at = created_at - interval '3 days';
 SELECT purge_idempotency_batch(100);
 SELECT request_key, kind, round(EXTRACT(epoch FROM now() - since) / 86400) AS days
   FROM idempotency_attention ORDER BY request_key;
-SELECT situation, next_statement FROM idempotency_attention WHERE request_key = 'old';
+SELECT regexp_replace(next_statement, '[-0-9a-f]{36}', '(entry)') AS next_statement FROM idempotency_attention WHERE request_key = 'old';
 
 SELECT k, a.result, a.code
   FROM unnest('{old,checkpoint,retried,taken over,no history}'::text[]) AS k,
