@@ -84,13 +84,13 @@ after_change() {
         sed -n 's/^.*ERROR: *//p'
 }
 REJECTED='cannot update extension "idempotency":'
-check 'a column of a custom type' "$REJECTED column \"access\" of table public.idempotency_grant has type public.level instead of text" \
+check 'a column of a custom type' "$REJECTED column \"subscriber\" of table public.processed_message has type public.level instead of text" \
     "$(after_change <<'SQL'
 CREATE TYPE level AS ENUM ('use');
 CREATE FUNCTION level_text(level) RETURNS text RETURN probe()::text;
 CREATE CAST (level AS text) WITH FUNCTION level_text AS IMPLICIT;
-ALTER TABLE idempotency_grant RENAME access TO original;
-ALTER TABLE idempotency_grant ADD access level DEFAULT 'use';
+ALTER TABLE processed_message RENAME subscriber TO original;
+ALTER TABLE processed_message ADD subscriber level DEFAULT 'use';
 SQL
 )"
 # The views would call the overload.
@@ -102,7 +102,7 @@ CREATE FUNCTION idempotency_credit_state(int4) RETURNS text RETURN probe()::text
 SQL
 )"
 # In the update from 0.1.0, the column "round" has the name of a built-in function.
-table=idempotency_grant column=role
+table=processed_message column=account_id
 if [ "$EARLIER" = 0.1.0 ]; then table=idempotency_purge_state column=round; fi
 check 'a missing column' "$REJECTED column \"$column\" of table public.$table is missing" "$(after_change <<SQL
 CREATE FUNCTION as_number($table) RETURNS float8 RETURN probe();
