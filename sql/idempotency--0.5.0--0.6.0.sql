@@ -335,7 +335,12 @@ CREATE OR REPLACE VIEW @extschema@.idempotency_unfinished_attempt AS
                                               AND h.attempt > h.reconciled)) AS runs,
                   count(*) FILTER (WHERE h.event = 'released' AND h.attempt > h.reconciled) AS releases,
                   min(h.happened_at) FILTER (WHERE h.attempt > h.reconciled) AS first_at,
-                  max(h.happened_at) AS last_at
+                  max(h.happened_at) AS last_at,
+                  -- Citus allows only immutable functions in the two subqueries below.
+                  clock_timestamp() AS now,
+                  date_part('epoch', clock_timestamp()) - date_part('epoch', max(h.happened_at)) AS paused_for,
+                  date_part('epoch', max(h.happened_at))
+                  - date_part('epoch', min(h.happened_at) FILTER (WHERE h.attempt > h.reconciled)) AS lasted_for
              FROM (SELECT h.event, h.attempt, h.happened_at,
                           COALESCE(max(h.attempt) FILTER (WHERE h.event = 'reconciled_retry' AND h.attempt <= r.attempt)
                                    OVER (PARTITION BY h.scope), 0) AS reconciled
@@ -350,12 +355,10 @@ CREATE OR REPLACE VIEW @extschema@.idempotency_unfinished_attempt AS
                   END AS unsettled_from) AS a
      CROSS JOIN LATERAL (
            SELECT CASE WHEN r.state = 'unknown' THEN 'unknown'
-                       WHEN a.unsettled_from <= clock_timestamp() THEN 'stale'
+                       WHEN a.unsettled_from <= h.now THEN 'stale'
                        -- Retries count as continuing until they have paused for longer than they have lasted. That
                        -- covers a doubling delay, and soon ends for a client that gives up.
-                       WHEN h.runs > 2 AND h.first_at IS NOT NULL
-                            AND (NOT a.released OR date_part('epoch', clock_timestamp()) - date_part('epoch', h.last_at)
-                                                   < date_part('epoch', h.last_at) - date_part('epoch', h.first_at))
+                       WHEN h.runs > 2 AND h.first_at IS NOT NULL AND (NOT a.released OR h.paused_for < h.lasted_for)
                        THEN 'retrying'
                   END AS kind) AS k
      -- Finished records have no lease. The range makes the planner choose the partial index even without statistics.

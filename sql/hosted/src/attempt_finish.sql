@@ -286,7 +286,8 @@ BEGIN
     IF r.state IS NULL THEN
         PERFORM idempotency_wrong_state('The key has no attempt.', 'Check scope, operation and request_key.');
     -- A history entry of the attempt can take the place of its token. After the verdict retry, it must be that verdict.
-    ELSIF expected_token IS NOT NULL AND (is_settled OR expected_token IS DISTINCT FROM COALESCE(r.token, last_token))
+    ELSIF expected_token IS NOT NULL AND expected_token IS DISTINCT FROM
+              COALESCE(r.token, CASE WHEN idempotency_unsettled_from(r) IS NOT NULL THEN last_token END)
           AND (expected_event = 'reconciled_retry' OR expected_event IS NOT NULL AND NOT is_reconciled) IS NOT TRUE THEN
         PERFORM idempotency_error('stale_token');
     ELSIF state = 'in_progress' THEN

@@ -24,6 +24,6 @@ SELECT key, t.verdict(key, 'refused', 'entry') FROM unnest('{reconcile run, reco
 
 -- Of two operators who name the verdict, the first one decides.
 SELECT t.verdict('reconcile', 'refused', 'entry');
-SELECT t.verdict('reconcile', 'completed', 'entry'), t.verdict('reconcile', 'refused', 'entry');
+SELECT t.verdict('reconcile', 'completed', 'entry'), t.verdict('reconcile', 'refused', 'entry'), t.verdict('reconcile', 'refused', 'token');
 SELECT state, replayed FROM begin_attempt('s', 'pay:v1', 'reconcile', '1');
 SELECT event FROM idempotency_attempt_events WHERE request_key = 'reconcile' ORDER BY happened_at;
