@@ -15,9 +15,12 @@ use super::encoding;
 use super::response::{PROBLEM_JSON, REPLAYED, problem, status_code};
 use crate::{Completion, Detail, Error, Key, sql};
 
-const NOT_STORED: [&str; 13] = [
+/// Headers of one transmission, and those with a cookie or credential.
+const NOT_STORED: [&str; 17] = [
+    "authorization",
     "connection",
     "content-length",
+    "cookie",
     "date",
     "idempotent-replayed",
     "keep-alive",
@@ -25,11 +28,21 @@ const NOT_STORED: [&str; 13] = [
     "proxy-authorization",
     "proxy-connection",
     "set-cookie",
+    "set-cookie2",
     "te",
     "trailer",
     "transfer-encoding",
     "upgrade",
+    "x-middleware-set-cookie",
 ];
+
+/// Next.js copies the request's headers to names with this prefix.
+const FORWARDED: &str = "x-middleware-request-";
+
+/// Also applies to replays, because a record may have been imported, or stored by a release that omitted less.
+fn is_omitted(name: &HeaderName) -> bool {
+    NOT_STORED.contains(&name.as_str()) || name.as_str().starts_with(FORWARDED)
+}
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct StoredResponse {
@@ -41,11 +54,11 @@ pub(super) struct StoredResponse {
 
 pub(super) fn completion(response: &response::Parts, body: &[u8]) -> Completion<StoredResponse> {
     let hop_by_hop: Vec<_> = encoding::list(&response.headers, &CONNECTION).collect();
-    let is_stored = |name: &str| !NOT_STORED.contains(&name) && !hop_by_hop.iter().any(|listed| listed == name);
+    let is_stored = |name: &HeaderName| !is_omitted(name) && !hop_by_hop.iter().any(|listed| listed == name.as_str());
     let line = |(name, value): (&HeaderName, &HeaderValue)| {
         [name.as_ref(), b": ".as_slice(), value.as_bytes()].into_iter().flatten().copied().map(char::from).collect()
     };
-    let headers = response.headers.iter().filter(|(name, _)| is_stored(name.as_str())).map(line).collect();
+    let headers = response.headers.iter().filter(|(name, _)| is_stored(name)).map(line).collect();
     Completion::new(StoredResponse { version: 1, headers, body: BASE64_STANDARD.encode(body) })
         .http_status(response.status.as_u16())
 }
@@ -112,7 +125,10 @@ fn restore(stored: StoredResponse) -> Option<(HeaderMap, Vec<u8>)> {
     for line in &stored.headers {
         let (name, value) = line.split_once(": ")?;
         let value: Vec<u8> = value.chars().map(u8::try_from).collect::<Result<_, _>>().ok()?;
-        headers.try_append(HeaderName::try_from(name).ok()?, HeaderValue::try_from(value).ok()?).ok()?;
+        let (name, value) = (HeaderName::try_from(name).ok()?, HeaderValue::try_from(value).ok()?);
+        if !is_omitted(&name) {
+            headers.try_append(name, value).ok()?;
+        }
     }
     // PostgreSQL's encode() breaks lines.
     let mut base64 = stored.body.into_bytes();
