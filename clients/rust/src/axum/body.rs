@@ -32,6 +32,7 @@ async fn read(body: Body, limit: usize) -> Result<Option<Bytes>, axum::Error> {
 }
 
 /// Runs a computation whose time grows with a body, without stalling the executor.
+/// Never call this in a transaction: requests that wait for its locks can hold all of these threads.
 pub(super) async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {
     let interrupted = |error| Error::Unavailable(Detail::caused("a background computation was interrupted", error));
     tokio::task::spawn_blocking(work).await.map_err(interrupted)

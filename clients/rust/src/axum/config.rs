@@ -13,6 +13,7 @@ use axum::http::{Response, response};
 use sqlx::PgPool;
 
 use super::attempt::AttemptPool;
+use super::fingerprint::Secret;
 use super::identity::KeySource;
 use super::{Scope, encoding};
 use crate::key::Options;
@@ -32,6 +33,7 @@ pub(super) struct Config {
     pub required: bool,
     pub failure_test: Option<Arc<FailureTest>>,
     pub store_body: bool,
+    pub fingerprint_secret: Option<Secret>,
     pub max_request_bytes: usize,
     pub max_response_bytes: usize,
     pub scope_setting: Option<String>,
@@ -61,7 +63,7 @@ impl Config {
         let mut response = Response::from_parts(head.clone(), body.clone());
         let codings = encoding::codings(&head.headers);
         if !codings.is_empty()
-            && let Ok(Some(decoded)) = encoding::decode_all(codings, body.to_vec(), self.max_response_bytes).await
+            && let Some(decoded) = encoding::decode_all(&codings, body.to_vec(), self.max_response_bytes).await
         {
             *response.body_mut() = decoded.into();
             response.headers_mut().remove(CONTENT_ENCODING);
@@ -77,11 +79,12 @@ impl Config {
 /// How a route is protected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// For a handler whose effects are all writes on [`Tx`](super::Tx). They happen exactly once, and a failed request
-    /// can be retried.
+    /// For a short handler whose effects are all writes on [`Tx`](super::Tx). They happen exactly once, and a failed
+    /// request can be retried. Its locks are held until the response is complete.
     Transaction,
-    /// For a handler that calls another system or manages its own transactions. It runs unchanged and at most once,
-    /// but after a crash or a 5xx response an operator must decide. Requires [`CaptureLayer`](super::CaptureLayer).
+    /// For an existing handler, or one that calls another system or manages its own transactions. It runs unchanged and
+    /// at most once, but after a crash or a 5xx response an operator must decide. Requires
+    /// [`CaptureLayer`](super::CaptureLayer).
     Attempt,
 }
 

@@ -6,8 +6,10 @@ use axum::http::header::{ACCEPT_ENCODING, CONTENT_ENCODING};
 use axum::http::{HeaderMap, HeaderName};
 use flate2::read::{MultiGzDecoder, ZlibDecoder};
 
-use super::body;
 use crate::{Detail, Error};
+
+/// Decoding this much takes well under a millisecond.
+const STEP_BYTES: u64 = 64 << 10;
 
 /// Returns the elements of a comma-separated header, in lower case.
 pub(super) fn list(headers: &HeaderMap, name: &HeaderName) -> impl Iterator<Item = String> {
@@ -31,12 +33,18 @@ pub(super) async fn make_acceptable(
     }
     let message = format!("the stored response is encoded with {0}; send Accept-Encoding: {0}", codings.join(", "));
     response.remove(CONTENT_ENCODING);
-    decode_all(codings, body, limit).await?.ok_or_else(|| Error::NotAcceptable(Detail::new(message)))
+    decode_all(&codings, body, limit).await.ok_or_else(|| Error::NotAcceptable(Detail::new(message)))
 }
 
 /// Returns `None` if a coding is unknown, or the body is damaged or exceeds `limit` when decoded.
-pub(super) async fn decode_all(codings: Vec<String>, body: Vec<u8>, limit: usize) -> Result<Option<Vec<u8>>, Error> {
-    body::compute(move || codings.iter().rev().try_fold(body, |body, name| decode(name, &body, limit))).await
+///
+/// This yields instead of using Tokio's blocking pool. A transaction can be waiting for the result, while requests that
+/// wait for its locks hold every thread of that pool.
+pub(super) async fn decode_all(codings: &[String], mut body: Vec<u8>, limit: usize) -> Option<Vec<u8>> {
+    for coding in codings.iter().rev() {
+        body = decode(coding, &body, limit).await?;
+    }
+    Some(body)
 }
 
 /// A request without `Accept-Encoding` accepts no coding, because such clients rarely decode one.
@@ -51,13 +59,18 @@ fn accepts(request: &HeaderMap, coding: &str) -> bool {
     weight_of(coding).or_else(|| weight_of("*")).is_some_and(|weight| weight > 0.0)
 }
 
-fn decode(coding: &str, body: &[u8], limit: usize) -> Option<Vec<u8>> {
-    let decoder: Box<dyn Read> = match coding {
+async fn decode(coding: &str, body: &[u8], limit: usize) -> Option<Vec<u8>> {
+    let mut decoder: Box<dyn Read + Send> = match coding {
         "gzip" | "x-gzip" => Box::new(MultiGzDecoder::new(body)),
         "deflate" => Box::new(ZlibDecoder::new(body)),
         _ => return None,
     };
     let mut decoded = Vec::new();
-    decoder.take((limit as u64).saturating_add(1)).read_to_end(&mut decoded).ok()?;
-    (decoded.len() <= limit).then_some(decoded)
+    while decoder.by_ref().take(STEP_BYTES).read_to_end(&mut decoded).ok()? > 0 {
+        if decoded.len() > limit {
+            return None;
+        }
+        tokio::task::yield_now().await;
+    }
+    Some(decoded)
 }

@@ -82,7 +82,7 @@ pub(super) async fn identify(config: &Config, request: &Parts, upload: &Upload) 
         return Ok(Identity::NoKey);
     }
     let Some(key) = key(config, request).map_err(Error::into_response)? else { return Ok(Identity::Ignored) };
-    let fingerprint = Fingerprint::of(request, upload.read().await?).await;
+    let fingerprint = Fingerprint::of(request, upload.read().await?, config.fingerprint_secret.as_ref()).await;
     let encoded = fingerprint.and_then(|fingerprint| sql::encode_request(&fingerprint));
     Ok(Identity::Keyed(key, encoded.map_err(Error::into_response)?))
 }

@@ -14,8 +14,8 @@ use crate::Error;
 /// Extracts the key and the fingerprint of a request, along with another extractor for its body.
 ///
 /// Use it instead of [`Tx`](super::Tx) in a route that calls [`attempt`](crate::attempt). It needs no layer, but
-/// follows a layer's `key_header`, `key_from` and `max_request_bytes`. A missing or malformed key gets status 400, and a
-/// body over 16 MiB gets 413. If the handler ignores the body, use `Keyed<Body>`.
+/// follows a layer's `key_header`, `key_from`, `max_request_bytes` and `fingerprint_secret`. A missing or malformed key
+/// gets status 400, and a body over 16 MiB gets 413. If the handler ignores the body, use `Keyed<Body>`.
 ///
 /// Add [`CaptureLayer`](super::CaptureLayer) to the router. Otherwise a disconnect cancels the provider call, and leaves
 /// the attempt unsettled.
@@ -48,14 +48,15 @@ impl<S: Send + Sync, T: FromRequest<S>> FromRequest<S> for Keyed<T> {
 
     async fn from_request(request: Request, state: &S) -> Result<Self, Response> {
         let (parts, body) = request.into_parts();
-        let (mut source, mut limit) = (&KeySource::default(), DEFAULT_MAX_REQUEST_BYTES);
+        let (mut source, mut limit, mut secret) = (&KeySource::default(), DEFAULT_MAX_REQUEST_BYTES, None);
         if let Some(slot) = parts.extensions.get::<Slot>() {
             slot.delegate().map_err(Error::into_response)?;
             (source, limit) = (&slot.config.key_source, slot.config.max_request_bytes);
+            secret = slot.config.fingerprint_secret.as_ref();
         }
         let key = source.read(&parts).map_err(Error::into_response)?;
         let bytes = Upload::new(body, limit, true).read().await?;
-        let fingerprint = Fingerprint::of(&parts, bytes.clone()).await.map_err(Error::into_response)?;
+        let fingerprint = Fingerprint::of(&parts, bytes.clone(), secret).await.map_err(Error::into_response)?;
         if let Some(captured) = parts.extensions.get::<Captured>() {
             captured.persist();
         }

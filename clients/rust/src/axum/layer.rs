@@ -11,10 +11,15 @@ use sqlx::PgPool;
 
 use super::attempt::AttemptPool;
 use super::config::{Config, DEFAULT_OPERATION};
+use super::fingerprint::Secret;
 use super::identity::KeySource;
 use super::upload::DEFAULT_MAX_REQUEST_BYTES;
 use super::{Idempotency, IsolationLevel, Mode, Scope, UnusedTransaction};
+use crate::Error;
 use crate::key::Options;
+
+const NO_MODE: &str = "an IdempotencyLayer has no mode, so it uses older defaults that can commit half of a \
+    handler's work; set Mode::Attempt, or Mode::Transaction for a short handler that only works on Tx";
 
 /// Protects routes against retries, in one of two [modes](Mode). The [module](super) describes their rules.
 ///
@@ -73,6 +78,7 @@ impl IdempotencyLayer {
             unused_transaction: UnusedTransaction::Warn,
             failure_test: None,
             store_body: true,
+            fingerprint_secret: None,
             lease: Duration::from_secs(30),
             attempt_timeout: Duration::from_secs(15 * 60),
             attempt_pool: AttemptPool::default(),
@@ -82,6 +88,7 @@ impl IdempotencyLayer {
 
     /// Sets the mode. Without one, the layer uses a transaction, but also commits it after most 4xx responses, and waits
     /// for a spawned task that holds `Tx`. Either can commit half of the work, and logs a warning once per route.
+    /// Such a layer also logs a warning when it or a clone first wraps a route.
     #[must_use]
     pub fn mode(self, mode: Mode) -> Self {
         self.with(|config| config.mode = Some(mode))
@@ -111,6 +118,28 @@ impl IdempotencyLayer {
     #[must_use]
     pub fn store_body(self, store: bool) -> Self {
         self.with(|config| config.store_body = store)
+    }
+
+    /// Keys the [fingerprint's](super::Fingerprint) digests of the query and the body with HMAC-SHA256, so that a copy of
+    /// the database does not allow guessing a password in them. Pass at least 32 random bytes that are kept outside the
+    /// database and are the same in every process. Default: plain SHA-256.
+    ///
+    /// **Setting, changing or removing the secret strands the keys in use.** Their retries get status 422 and do not run
+    /// the handler. A client must not take a new key after that error, because its first request may have succeeded.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Configuration`] if the secret is empty.
+    ///
+    /// ```
+    /// # use pg_idempotency::axum::IdempotencyLayer;
+    /// fn for_sign_up(layer: IdempotencyLayer) -> Result<IdempotencyLayer, Box<dyn std::error::Error>> {
+    ///     Ok(layer.store_body(false).fingerprint_secret(std::env::var("FINGERPRINT_SECRET")?)?)
+    /// }
+    /// ```
+    pub fn fingerprint_secret(self, secret: impl AsRef<[u8]>) -> Result<Self, Error> {
+        let secret = Secret::new(secret.as_ref())?;
+        Ok(self.with(|config| config.fingerprint_secret = Some(secret)))
     }
 
     /// Sets the operation whose contract applies: a name and a version. Default: `http:v1`.
@@ -220,6 +249,9 @@ impl<S> tower_layer::Layer<S> for IdempotencyLayer {
     type Service = Idempotency<S>;
 
     fn layer(&self, inner: S) -> Idempotency<S> {
+        if self.0.mode.is_none() {
+            self.0.warn(None, NO_MODE);
+        }
         Idempotency { inner, config: Arc::clone(&self.0) }
     }
 }

@@ -1,12 +1,12 @@
 //! The cases that the packages of all languages share.
 
 use axum::body::Body;
-use axum::http::{Request, StatusCode};
+use axum::http::{Request, StatusCode, request::Builder};
 use axum::response::IntoResponse;
 use axum::{Json, Router};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use pg_idempotency::Error;
-use pg_idempotency::axum::{Keyed, Tx};
+use pg_idempotency::axum::{CaptureLayer, Keyed, Mode, Tx};
 use serde_json::Value;
 use sqlx::Executor;
 
@@ -14,7 +14,7 @@ use crate::support::{Database, app, insert, keyed, send, send_body};
 
 fn cases(section: &str) -> Vec<Value> {
     let file: Value = serde_json::from_str(include_str!("../../../cases.json")).unwrap();
-    assert_eq!(file.as_object().unwrap().len(), 8, "each section needs a test");
+    assert_eq!(file.as_object().unwrap().len(), 10, "each section needs a test");
     file[section]["cases"].as_array().unwrap().clone()
 }
 
@@ -24,6 +24,11 @@ fn text(value: &Value) -> &str {
 
 fn body(case: &Value) -> Vec<u8> {
     BASE64_STANDARD.decode(text(&case["body_base64"])).unwrap()
+}
+
+fn request(case: &Value, key: &str) -> Builder {
+    let request = keyed(key).method(text(&case["method"])).uri(text(&case["target"]));
+    case["content_type"].as_str().into_iter().fold(request, |it, media| it.header("content-type", media))
 }
 
 #[tokio::test]
@@ -42,11 +47,54 @@ async fn keys_and_fingerprints() {
         }
     }
     for case in cases("fingerprints") {
-        let request = keyed("k").method(text(&case["method"])).uri(text(&case["target"]));
-        let request =
-            case["content_type"].as_str().into_iter().fold(request, |it, media| it.header("content-type", media));
-        let response = send_body(&app, request, body(&case)).await;
+        let response = send_body(&app, request(&case, "k"), body(&case)).await;
         assert_eq!(serde_json::from_slice::<Value>(&response.body).unwrap()[1], case["fingerprint"], "{case}");
+    }
+}
+
+#[tokio::test]
+async fn secret_fingerprints() {
+    let database = Database::new(1).await;
+    for (index, case) in cases("secret_fingerprints").iter().enumerate() {
+        let secret = match case["secret"].as_str() {
+            Some(secret) => secret.into(),
+            None => BASE64_STANDARD.decode(text(&case["secret_base64"])).unwrap(),
+        };
+        let layer = |mode| database.layer().mode(mode).fingerprint_secret(&secret).unwrap();
+        for mode in [Mode::Transaction, Mode::Attempt] {
+            let app = Router::new().fallback(async |_: Tx| {}).layer(layer(mode)).layer(CaptureLayer);
+            let key = format!("{mode:?} {index}");
+            assert_eq!(send_body(&app, request(case, &key), body(case)).await.status, 200);
+            let query = format!("SELECT request FROM idempotency.idempotency_keys WHERE request_key = '{key}'");
+            assert_eq!(serde_json::from_str::<Value>(&database.text(&query).await).unwrap(), case["fingerprint"]);
+        }
+        let app = Router::new().fallback(async |request: Keyed<Body>| Json(request.fingerprint));
+        let response = send_body(&app.layer(layer(Mode::Transaction)), request(case, "k"), body(case)).await;
+        assert_eq!(serde_json::from_slice::<Value>(&response.body).unwrap(), case["fingerprint"], "{case}");
+    }
+}
+
+#[tokio::test]
+async fn credential_headers() {
+    let database = Database::new(1).await;
+    for case in cases("credential_headers") {
+        for mode in [Mode::Transaction, Mode::Attempt] {
+            let name = text(&case["name"]);
+            let headers = [(name.to_owned(), "SECRET"), ("location".into(), "/7")];
+            let (app, key) = (app(async move |_: Tx| headers, database.layer().mode(mode)), format!("{mode:?} {name}"));
+            assert_eq!(send(&app, keyed(&key)).await.headers[name], "SECRET");
+            let query =
+                format!("SELECT response->'headers' FROM idempotency.idempotency_keys WHERE request_key = '{key}'");
+            assert_eq!(database.text(&query).await, r#"["location: /7"]"#);
+
+            let older = [format!("{name}: a"), format!("{}: b", name.to_uppercase()), "location: /7".into()];
+            let update = "UPDATE idempotency.idempotency_record \
+                SET response = jsonb_set(response, '{headers}', to_jsonb($1::text[])) WHERE request_key = $2";
+            sqlx::query(update).bind(older).bind(&key).execute(&database.observer).await.unwrap();
+            let replay = send(&app, keyed(&key)).await;
+            assert!(replay.replayed && replay.headers["location"] == "/7", "{replay:?}");
+            assert!(!replay.headers.contains_key(name), "{replay:?}");
+        }
     }
 }
 

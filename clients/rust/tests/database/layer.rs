@@ -9,7 +9,7 @@ use axum::routing::{any, get, post};
 use axum::{Router, handler::Handler};
 use futures_util::{future, stream};
 use pg_idempotency::Error;
-use pg_idempotency::axum::{IdempotencyLayer, IsolationLevel, Keyed, Scope, Tx, UnusedTransaction};
+use pg_idempotency::axum::{IdempotencyLayer, IsolationLevel, Keyed, Mode, Scope, Tx, UnusedTransaction};
 use sqlx::{Executor, PgPool};
 use tower_service::Service;
 
@@ -81,7 +81,7 @@ async fn unused_transaction_is_reported() {
     for (action, status, warnings) in
         [(UnusedTransaction::Ignore, 200, 0), (UnusedTransaction::Warn, 200, 2), (UnusedTransaction::Error, 500, 2)]
     {
-        let app = routes(database.layer().unused_transaction(action));
+        let app = routes(database.layer().mode(Mode::Transaction).unused_transaction(action));
         for (route, status) in [("unused", status), ("untaken", status), ("used", 200), ("attempt", 200)] {
             for id in 0..2 {
                 let path = format!("/{route}/{id}");

@@ -2,7 +2,7 @@
 
 use pg_idempotency::axum::{Mode, Tx};
 use pg_idempotency::{Error, Message, consume, once};
-use sqlx::{Executor, PgConnection};
+use sqlx::{AssertSqlSafe, Executor, PgConnection};
 
 use crate::support::{Database, app, insert, key, keyed, send};
 
@@ -54,4 +54,25 @@ async fn transaction_that_sqlx_did_not_begin_is_not_committed() {
     database.assert_no_open_transaction().await;
     assert_eq!(database.take_orders().await, [""; 0]);
     assert!(matches!(result, Err(Error::Configuration(_))), "{result:?}");
+}
+
+/// The completion runs in the handler's last role. Checks both remedies in the module's documentation.
+#[tokio::test]
+async fn local_role_needs_a_reset_or_access() {
+    let database = Database::new(1).await;
+    let role = database.text("SELECT current_database()").await;
+    let run = async |sql: String| database.observer.execute(AssertSqlSafe(sql)).await.unwrap();
+    run(format!("CREATE ROLE {role}; GRANT ALL ON orders, orders_id_seq TO {role}")).await;
+    let post = async |key: &str, last: &'static str| {
+        let statements = format!("SET LOCAL ROLE {role}; INSERT INTO orders (item) VALUES (current_user); {last}");
+        let handler = async move |mut tx: Tx| Ok::<_, Error>(tx.execute(AssertSqlSafe(statements)).await.map(drop)?);
+        let status = send(&app(handler, database.layer().mode(Mode::Transaction)), keyed(key)).await.status;
+        (status, database.take_orders().await)
+    };
+    assert_eq!(post("a", "").await, (500, vec![]));
+    assert_eq!(post("a", "SET LOCAL ROLE NONE").await, (200, vec![role.clone()]));
+    run(format!("GRANT USAGE ON SCHEMA idempotency TO {role}")).await;
+    let grant = format!("SELECT idempotency.grant_idempotency('{role}', 'use', scopes => '{{*}}')");
+    run(grant).await;
+    assert_eq!(post("b", "").await, (200, vec![role.clone()]));
 }

@@ -186,3 +186,17 @@ async fn tx_is_an_executor_and_can_be_acquired() {
     assert_eq!(send(&app, keyed("k")).await.status, 200);
     assert_eq!(database.take_orders().await, ["executor", "acquire"]);
 }
+
+#[tokio::test]
+async fn missing_mode_is_reported_before_any_request() {
+    let (database, (log, _guard)) = (Database::new(1).await, Log::capture());
+    let routes = || Router::new().route("/a", post(async |_: Tx| {})).route("/b", post(async |_: Tx| {}));
+    for mode in [Mode::Transaction, Mode::Attempt] {
+        let _: Router = routes().route_layer(database.layer().mode(mode));
+    }
+    assert_eq!(log.count("WARN"), 0);
+    let app = routes().route_layer(database.layer());
+    assert_eq!(log.count("has no mode"), 1);
+    assert_eq!(send(&app, Request::post("/a")).await.status, 200);
+    assert_eq!(log.count("WARN"), 1);
+}

@@ -9,6 +9,7 @@ use axum::extract::OriginalUri;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue};
+use hmac::{Hmac, KeyInit, Mac};
 use percent_encoding::percent_decode;
 use serde::Serialize;
 use sha2::{Digest, Sha256};
@@ -38,8 +39,25 @@ pub struct Fingerprint {
     body: String,
 }
 
+/// The option `fingerprint_secret`. It does not implement `Debug`, so that no log can show it.
+#[derive(Clone)]
+pub(super) struct Secret(Hmac<Sha256>);
+
+impl Secret {
+    pub fn new(secret: &[u8]) -> Result<Self, Error> {
+        let keyed = Hmac::new_from_slice(secret).ok().filter(|_| !secret.is_empty());
+        keyed.map(Self).ok_or_else(|| {
+            Error::configuration("fingerprint_secret is empty; pass at least 32 random bytes, or omit the option")
+        })
+    }
+
+    fn sign(&self, digest: &str) -> String {
+        format!("hmac:{}", hex_bytes(self.0.clone().chain_update(digest).finalize().into_bytes()))
+    }
+}
+
 impl Fingerprint {
-    pub(super) async fn of(request: &Parts, bytes: Bytes) -> Result<Self, Error> {
+    pub(super) async fn of(request: &Parts, bytes: Bytes, secret: Option<&Secret>) -> Result<Self, Error> {
         // A compressed body is compared as it was sent.
         let content_type = content_type(&request.headers).filter(|_| encoding::codings(&request.headers).is_empty());
         let body = if bytes.len() <= MAX_INLINE_BYTES {
@@ -50,12 +68,17 @@ impl Fingerprint {
         };
         // A nested router sees only the rest of the path.
         let uri = request.extensions.get().map_or(&request.uri, |OriginalUri(uri)| uri);
-        Ok(Self {
+        let mut fingerprint = Self {
             method: request.method.to_string(),
             path: form::escape(percent_decode(uri.path().as_bytes())).map(char::from).collect(),
             query: label("form", form::digest(uri.query().unwrap_or_default().as_bytes())),
             body: body?,
-        })
+        };
+        if let Some(secret) = secret {
+            fingerprint.query = secret.sign(&fingerprint.query);
+            fingerprint.body = secret.sign(&fingerprint.body);
+        }
+        Ok(fingerprint)
     }
 }
 
@@ -89,6 +112,10 @@ fn label(kind: &str, hash: Sha256) -> String {
 }
 
 fn hex(hash: Sha256) -> String {
-    let digits = hash.finalize().into_iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    hex_bytes(hash.finalize())
+}
+
+fn hex_bytes(bytes: impl IntoIterator<Item = u8>) -> String {
+    let digits = bytes.into_iter().flat_map(|byte| [byte >> 4, byte & 15]);
     digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
 }
