@@ -43,9 +43,13 @@ _KEY = re.compile(r'"((?:[^"\\]|\\["\\])+)"|([^"]+)')
 _HEADER = re.compile(r"[^\s:]+: [^\r\n]*")
 _HEADER_VALUE = re.compile(r"([!-~\x80-\xff]([\t -~\x80-\xff]*[!-~\x80-\xff])?)?")
 _DIFFERING = re.compile(r"Differing paths: (.*?)\.(?: |$)")
+# clients/cases.json lists the headers that carry a cookie or credential.
+_NOT_STORED_PREFIX = "x-middleware-request-"
 _NOT_STORED = {
+    "authorization",
     "connection",
     "content-length",
+    "cookie",
     "date",
     "idempotent-replayed",
     "keep-alive",
@@ -53,11 +57,23 @@ _NOT_STORED = {
     "proxy-authorization",
     "proxy-connection",
     "set-cookie",
+    "set-cookie2",
     "te",
     "trailer",
     "transfer-encoding",
     "upgrade",
+    "x-middleware-set-cookie",
 }
+
+
+def _storable(headers: Sequence[tuple[str, str]]) -> list[tuple[str, str]]:
+    connection = ",".join(value for name, value in headers if name.lower() == "connection")
+    omitted = _NOT_STORED | {name.strip() for name in connection.lower().split(",")}
+    return [
+        (name, value)
+        for name, value in headers
+        if name.lower() not in omitted and not name.lower().startswith(_NOT_STORED_PREFIX)
+    ]
 
 
 class Response(NamedTuple):
@@ -71,11 +87,8 @@ class Response(NamedTuple):
     """The exact bytes of the body."""
 
     def stored(self) -> dict[str, object]:
-        """Returns the stored form. The status is stored separately."""
-        headers = [(name.lower(), value) for name, value in self.headers]
-        connection = ",".join(value for name, value in headers if name == "connection")
-        omitted = _NOT_STORED | {name.strip() for name in connection.lower().split(",")}
-        lines = [f"{name}: {value}" for name, value in headers if name not in omitted]
+        """Returns the stored form, without cookies and credential headers. The status is stored separately."""
+        lines = [f"{name.lower()}: {value}" for name, value in _storable(list(self.headers))]
         return {"version": 1, "headers": lines, "body": base64.b64encode(self.body).decode()}
 
     @staticmethod
@@ -87,7 +100,9 @@ class Response(NamedTuple):
         with suppress(TypeError, ValueError):
             match stored:
                 case {"version": 1, "headers": [*lines], "body": body} if all(map(_HEADER.fullmatch, lines)):
-                    headers = [*(line.partition(": ")[::2] for line in lines), ("idempotent-replayed", "true")]
+                    # Earlier releases stored more headers.
+                    headers = _storable([line.partition(": ")[::2] for line in lines])
+                    headers.append(("idempotent-replayed", "true"))
                     # PostgreSQL's encode() breaks lines.
                     return Response(status, headers, base64.b64decode(re.sub("[\r\n]", "", body), validate=True))
         members = set(stored) if isinstance(stored, dict) else set()
