@@ -14,7 +14,7 @@ from attempt_support import UNKNOWN
 from pg_idempotency._route import Route
 from pg_idempotency.errors import classify
 from pg_idempotency.flask import fingerprint
-from pg_idempotency.http import parse_key, problem
+from pg_idempotency.http import Response, parse_key, problem
 from psycopg import sql
 
 SECTIONS = json.loads((Path(__file__).parents[2] / "cases.json").read_text(encoding="utf-8"))
@@ -63,13 +63,32 @@ def test_key(item):
         assert parse_key(item["header"]) == item["key"]
 
 
-@each("fingerprints")
-def test_fingerprint(item):
+def fingerprint_of(item):
     path, _, query = item["target"].partition("?")
     environment = {"PATH_INFO": unquote(path, "latin-1"), "QUERY_STRING": query}
     request = {"method": item["method"], "content_type": item["content_type"], "data": b64decode(item["body_base64"])}
     with flask.Flask(__name__).test_request_context(environ_overrides=environment, **request):
-        assert fingerprint() == item["fingerprint"]
+        return fingerprint()
+
+
+@each("fingerprints")
+def test_fingerprint(item):
+    assert fingerprint_of(item) == item["fingerprint"]
+
+
+@each("secret_fingerprints")
+def test_secret_fingerprint(item):
+    route = Route(fingerprint_secret=item.get("secret") or b64decode(item["secret_base64"]))
+    assert route.stored_fingerprint(fingerprint_of(item)) == item["fingerprint"]
+
+
+@each("credential_headers")
+@pytest.mark.parametrize("spell", [str.lower, str.title])
+def test_credential_header(item, spell):
+    name = spell(item["name"])
+    assert Response(201, [(name, "secret"), ("a", "b")], b"").stored()["headers"] == ["a: b"]
+    stored = {"version": 1, "headers": [f"{name}: secret", "a: b"], "body": ""}
+    assert Response.replay(201, stored).headers == [("a", "b"), ("idempotent-replayed", "true")]
 
 
 @each("stored_responses")

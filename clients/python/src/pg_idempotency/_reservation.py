@@ -59,10 +59,11 @@ class Reservation(ABC):
     def drop_uncommitted_work(self) -> None:  # noqa: B027
         """Rolls back a transaction that the handler has left open."""
 
-    def reserve(self, request: object, accept_encoding: str | None) -> Response | None:
+    def reserve(self, request: dict[str, str], accept_encoding: str | None) -> Response | None:
         """Returns the stored response, or None if this transaction has reserved the key."""
+        self.guard.route_name = self.name
         with self.guard.paused():
-            row = self.database.call(self.key.reserve(request, self.route.wait_timeout))
+            row = self.database.call(self.key.reserve(self.route.stored_fingerprint(request), self.route.wait_timeout))
         return None if row[0] == "acquired" else self.route.replay(row, accept_encoding)
 
     def close_unless_written(self, status: int | None) -> None:

@@ -1,10 +1,11 @@
 """The rules for a protected route, shared by all adapters."""
 
+import hmac
 import json
 import math
 import re
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum
 from inspect import iscoroutinefunction
 from typing import Any, Final, Literal, Protocol, TypedDict, get_args
@@ -48,8 +49,8 @@ Owner = str | int | UUID | Unprotected | None
 class Options(TypedDict, total=False):
     """Keyword arguments of the adapters. Times are in seconds. A mode ignores the options of the other mode.
 
-    An invalid mode, header name, callback, operation, `unused_transaction`, `lease` or `attempt_timeout` raises
-    `ConfigurationError` when the route is defined.
+    An invalid mode, header name, callback, operation, `fingerprint_secret`, `unused_transaction`, `lease` or
+    `attempt_timeout` raises `ConfigurationError` when the route is defined.
     """
 
     mode: Mode
@@ -70,6 +71,13 @@ class Options(TypedDict, total=False):
     """
     store_body: bool
     """If false, only the status is recorded, and a retry gets 410. Default: true."""
+    fingerprint_secret: str | bytes | None
+    """Keys the stored digests of the query and the body with HMAC-SHA256, so that a reader of the database cannot test
+    guesses of a password in them. It must not be empty; use at least 32 random bytes, the same in every process.
+
+    After it is set, changed or removed, the retry of an earlier request gets 422, and the handler does not run. The
+    client must not send that request with a new key. Default: None, which stores plain SHA-256 digests.
+    """
     operation: str
     """The operation whose contract applies: a name and a version, such as `orders:v1`. Routes with the same operation
     share their keys. Default: `http:v1`.
@@ -161,6 +169,7 @@ class Route:
     lease: float = DEFAULT_LEASE
     attempt_timeout: float = 15 * 60
     attempt_pool: Any = None
+    fingerprint_secret: str | bytes | None = field(default=None, repr=False)
 
     def __post_init__(self) -> None:
         # The database's error for an invalid operation or scope would reach the client as 400.
@@ -181,6 +190,14 @@ class Route:
             seconds = getattr(self, name)
             if not isinstance(seconds, int | float) or not 0.001 <= seconds < math.inf:
                 raise ConfigurationError(f"{name} must be a finite number of seconds, at least 0.001, not {seconds!r}")
+        if self.fingerprint_secret is not None and not _is_secret(self.fingerprint_secret):
+            raise ConfigurationError("fingerprint_secret must be bytes or a string of valid Unicode, and not be empty")
+
+    def stored_fingerprint(self, fingerprint: dict[str, str]) -> dict[str, str]:
+        """Applies `fingerprint_secret`."""
+        if self.fingerprint_secret is None:
+            return fingerprint
+        return fingerprint | {name: _keyed(self.fingerprint_secret, fingerprint[name]) for name in ("query", "body")}
 
     def sent_key(self, method: str | None, header: Callable[[str], str | None], *request: object) -> str | None:
         """Returns the key as the client has sent it. `request` is the argument of `key_from`, if it takes one."""
@@ -258,6 +275,18 @@ class Route:
 
     def timeout_error(self) -> ResponseNotStoredError:
         return ResponseNotStoredError(f"the response did not end within response_timeout ({self.response_timeout} s)")
+
+
+def _is_secret(value: object) -> bool:
+    if isinstance(value, str):  # For a surrogate, encode() would raise an error that contains the secret.
+        return bool(value) and not re.search("[\ud800-\udfff]", value)
+    return isinstance(value, bytes) and bool(value)
+
+
+def _keyed(secret: str | bytes, digest: str) -> str:
+    return (
+        "hmac:" + hmac.digest(secret.encode() if isinstance(secret, str) else secret, digest.encode(), "sha256").hex()
+    )
 
 
 def not_stored(status: int) -> Result:

@@ -18,6 +18,7 @@ from ._route import Route
 from ._session_binding import Binding
 from ._session_events import listen
 from ._sql import Key, literal
+from ._stalls import check_gevent
 from .errors import ConfigurationError, UnavailableError, sqlstate
 from .http import Response
 
@@ -61,7 +62,7 @@ class SessionReservation(Reservation):
     def holds_response(self) -> bool:
         return self._held is not None
 
-    def begin(self, request: object, accept_encoding: str | None) -> Response | None:
+    def begin(self, request: dict[str, str], accept_encoding: str | None) -> Response | None:
         """Returns the stored response, or None if the key is now reserved."""
         self.guard.check()  # The request may have been canceled while this call waited for a thread.
         self.is_open = True
@@ -92,6 +93,7 @@ class SessionReservation(Reservation):
         self.guard.emulates_commits = self.owns_transaction
         self.guard.yield_to_application = self._yield_to_application
         self.guard.attach(self.connection)
+        check_gevent(self.name, self.guard.driver_connection)
         if self._binding:
             self._binding.join()
         self.guard.is_used = False

@@ -92,10 +92,12 @@ class Exchange:
         self._has_started = self._has_ended = self._is_settled = False
         self._fault: str | None = None
 
-    async def claim(self, store: Store, route: Route, key: Key, request: object, accept_encoding: str | None) -> None:
+    async def claim(
+        self, store: Store, route: Route, key: Key, request: dict[str, str], accept_encoding: str | None
+    ) -> None:
         """Raises `Skipped` or one of the package's errors, unless this request now owns the key."""
         self.route, lease = route, Lease(key, route.lease)
-        row = await self._begin(store, lease, request, route.wait_timeout or 0)
+        row = await self._begin(store, lease, route.stored_fingerprint(request), route.wait_timeout or 0)
         if row[0] != "acquired":
             if row[2] is None:
                 raise GoneError("the response for this idempotency key is no longer stored")

@@ -51,6 +51,8 @@ class Guard:
 
     def __init__(self) -> None:
         self.failure: Exception | None = None
+        self.route_name: str | None = None
+        """Identifies the route in warnings. None for the callback of a core function."""
         self.is_watching = self.is_used = False
         self.is_aborted = False
         """A statement has failed, and no savepoint has been rolled back since."""

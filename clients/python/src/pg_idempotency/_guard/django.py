@@ -6,6 +6,7 @@ from typing import Any, Self
 from django.db.backends.signals import connection_created
 
 from .._drivers import Django
+from .._stalls import report_shared_pool
 from . import SECOND_CONNECTION, Guard, current
 
 
@@ -50,8 +51,11 @@ class DjangoGuard(Guard):
 
 def _check_second_connection(execute: Callable[..., object], sql: object, *arguments: Any) -> object:
     guard, connection = current.get(), arguments[-1]["connection"]
-    if _is_second(guard, connection) and guard and guard.writes_or_locks(sql):
-        guard.reject(SECOND_CONNECTION)
+    if guard and _is_second(guard, connection):
+        if guard.writes_or_locks(sql):
+            guard.reject(SECOND_CONNECTION)
+        if guard.route_name and connection.settings_dict["OPTIONS"].get("pool"):
+            report_shared_pool(guard.route_name)
     return execute(sql, *arguments)
 
 

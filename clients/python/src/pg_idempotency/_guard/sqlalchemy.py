@@ -4,10 +4,11 @@ from collections.abc import Callable
 from typing import Any
 from weakref import WeakKeyDictionary, WeakSet
 
-from sqlalchemy import Connection, Engine, event
+from sqlalchemy import Connection, Engine, Pool, QueuePool, event
 from sqlalchemy.orm import Session
 
 from .._drivers import is_postgresql_dialect
+from .._stalls import report_shared_pool
 from ..errors import UnavailableError
 from . import AFTER_THE_END, ENDS_TRANSACTION, SECOND_CONNECTION, Guard, current, unfit
 from .statements import Kind
@@ -74,6 +75,12 @@ class SqlAlchemyGuard(Guard):
         return self.connection is not None and connection.engine.pool is self.connection.engine.pool
 
 
+def pool_capacity(pool: Pool) -> int | None:
+    """Returns the number of connections above which a caller waits, or None if there is no limit."""
+    overflow: int = getattr(pool, "_max_overflow", -1)  # SQLAlchemy has no public name for it.
+    return pool.size() + overflow if isinstance(pool, QueuePool) and overflow >= 0 else None
+
+
 def _never(_is_rollback: bool) -> bool:
     return False
 
@@ -125,6 +132,9 @@ def _before(connection: Connection, _cursor: object, sql: str, parameters: objec
             _reject_write(guard, connection)
         elif any(statement.kind is Kind.CALL for statement in guard.parse(sql)):
             _has_called.add(connection)
+        if guard.route_name and guard.is_watching and guard.shares_pool(connection):
+            if pool_capacity(connection.engine.pool):
+                report_shared_pool(guard.route_name)
 
 
 @event.listens_for(Engine, "after_cursor_execute")

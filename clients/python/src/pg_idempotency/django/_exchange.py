@@ -17,6 +17,7 @@ from .._guard.django import DjangoGuard
 from .._reservation import AWAIT_DURABILITY, Reservation
 from .._route import Route
 from .._sql import Key
+from .._stalls import check_gevent
 from ..errors import InProgressError
 from ._request import fingerprint
 
@@ -46,7 +47,7 @@ class Exchange(Reservation):
         self.replacement: HttpResponse | None = None
         self.cleanup, self.watching = ExitStack(), ExitStack()
         self.runs = 0
-        self._identity: object = None
+        self._identity: dict[str, str] = {}
 
     def run(self, view: Callable[[], Any]) -> Any:
         """Returns the view's result, or else `replacement`. A retry decorator may call this again."""
@@ -113,7 +114,7 @@ class Exchange(Reservation):
     def _begin(self) -> http.Response | None:
         if self.is_open and not self.guard.is_undone and not self.is_forfeited:
             return None
-        if self._identity is None:  # The body is read before a transaction begins.
+        if not self._identity:  # The body is read before a transaction begins.
             self._identity = fingerprint(self.request, self.route.max_request_bytes)
         self.watching.close()
         self.is_forfeited = self.lost_writes = False
@@ -130,6 +131,7 @@ class Exchange(Reservation):
             self.guard.failure, self.guard.emulates_commits = None, not self.in_request_transaction
             self.watching.enter_context(self.guard).enter()
             self.watching.callback(self.guard.leave)
+            check_gevent(self.name, self.guard.driver_connection)
         return replay
 
     def _note_commit(self) -> None:

@@ -1,0 +1,66 @@
+"""Neither a credential in a header nor a guessable digest of the request reaches the database."""
+
+import json
+from hashlib import sha256
+
+import pytest
+from pg_idempotency import ConfigurationError
+from pg_idempotency._route import Route
+
+SECRET, BODY = "a secret of the server", b"password=hunter2"
+modes = pytest.mark.parametrize("mode", ["transaction", "attempt"])
+
+
+@modes
+def test_credentials_are_sent_but_not_stored(case, framework, mode):
+    case.respond = lambda _: (201, {"Authorization": "Bearer t0ken", "X-Middleware-Set-Cookie": "t0ken", "A": "b"}, b"")
+    send = case.serve(framework, mode=mode)
+    first, replay = send(), send()
+    assert (first.headers["authorization"], first.headers["x-middleware-set-cookie"]) == ("Bearer t0ken", "t0ken")
+    assert (replay.replayed, replay.headers["a"]) == (True, "b")
+    assert "t0ken" not in case.find("response::text") + str(list(replay.headers.items()))
+
+
+@modes
+def test_credentials_of_an_earlier_record_are_not_replayed(case, framework, mode):
+    send = case.serve(framework, mode=mode)
+    send()
+    stored = {"version": 1, "headers": ["Set-Cookie: t0ken", "x-middleware-set-cookie: t0ken", "a: b"], "body": "eA=="}
+    query = "SELECT idempotency.reserve_request(%(scope)s, 'http:v1', 'old', %(request)s::jsonb), "
+    query += "idempotency.complete_request(%(scope)s, 'http:v1', 'old', %(stored)s::jsonb, 201)"
+    case.database.execute(
+        query, {"scope": case.scope, "request": case.find("request::text"), "stored": json.dumps(stored)}
+    )
+    replay = send("old")
+    assert (replay.status, replay.headers["a"], replay.body) == (201, "b", b"x")
+    assert "t0ken" not in str(list(replay.headers.items())) and "set-cookie" not in replay.headers
+
+
+@modes
+def test_secret_keys_the_stored_digests(case, framework, mode):
+    send = case.serve(framework, mode=mode, fingerprint_secret=SECRET)
+    assert [send(body=BODY).replayed for _ in range(2)] == [False, True]
+    assert send(body=BODY + b"3").problem == send(body=BODY, query="?a").problem == (422, "request_mismatch")
+    request = case.find("request")
+    assert request["body"].startswith("hmac:") and request["query"].startswith("hmac:")
+    assert sha256(BODY).hexdigest() not in case.find("idempotency_record::text")
+
+
+@modes
+@pytest.mark.parametrize(("before", "after"), [(None, SECRET), (SECRET, "another"), (SECRET, None)])
+def test_changed_secret_does_not_run_the_handler_again(case, framework, mode, before, after):
+    assert case.serve(framework, mode=mode, fingerprint_secret=before)().status == 201
+    assert case.serve(framework, mode=mode, fingerprint_secret=after)().problem == (422, "request_mismatch")
+    assert case.serve(framework, mode=mode, fingerprint_secret=before)().replayed
+    assert len(case.runs) == 1
+
+
+@pytest.mark.parametrize("secret", ["", b"", 12345, False, ["hunter2"], "hunter2\udc80"], ids=ascii)
+def test_invalid_secret(case, framework, secret):
+    with pytest.raises(ConfigurationError, match="fingerprint_secret") as raised:
+        case.serve(framework, fingerprint_secret=secret)
+    assert raised.value.__context__ is None and "hunter2" not in repr(raised.value) and "12345" not in str(raised.value)
+
+
+def test_secret_is_not_in_the_representation():
+    assert SECRET not in repr(Route(fingerprint_secret=SECRET))
