@@ -16,6 +16,7 @@ from .._attempt_mode.store import start_task
 from .._route import Route, check_request_size
 from ..errors import ConfigurationError
 from ._attempt_middleware import AsgiExchange, SkippedHandler, starlette_response
+from ._dependencies import is_async
 from ._request import header, identify, sent_key
 
 Endpoint = TypeVar("Endpoint", bound=Callable[..., Any])
@@ -114,7 +115,7 @@ class Protection(params.Depends):
             return await call(_run_async, args, values)
 
         # FastAPI serializes the result of a synchronous handler in a thread, where an ORM may load attributes.
-        wrapper = wraps(endpoint)(async_wrapper if _is_async(endpoint) else sync_wrapper)
+        wrapper = wraps(endpoint)(async_wrapper if is_async(endpoint) else sync_wrapper)
         extra = inspect.Parameter(name, inspect.Parameter.KEYWORD_ONLY, default=Depends(self._context))
         parameters = sorted([*signature.parameters.values(), extra], key=lambda parameter: parameter.kind)
         cast(Any, wrapper).__signature__ = signature.replace(parameters=parameters)
@@ -123,11 +124,6 @@ class Protection(params.Depends):
 
 async def _nothing() -> None:
     return None
-
-
-def _is_async(endpoint: Callable[..., Any]) -> bool:
-    inner = inspect.unwrap(endpoint)
-    return any(map(inspect.iscoroutinefunction, (endpoint, inner, type(inner).__call__)))
 
 
 async def _prepare(route: Route, request: Request, owner: object, sent: str | None, session: object) -> _Claim | None:

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterator
 from functools import cached_property
-from inspect import isasyncgenfunction, isgeneratorfunction, unwrap
+from inspect import isasyncgenfunction, iscoroutinefunction, isgeneratorfunction, unwrap
 from types import CodeType
 from typing import Any, cast
 
@@ -115,6 +115,11 @@ class Dependencies:
             (effective.cookie_params, request.cookies),
         )
         return [error for fields, received in sources for error in request_params_to_args(fields, received)[1]]
+
+
+def is_async(endpoint: Callable[..., Any]) -> bool:
+    inner = unwrap(endpoint)
+    return any(map(iscoroutinefunction, (endpoint, inner, type(inner).__call__)))
 
 
 def _generator_code(call: Any) -> CodeType | None:

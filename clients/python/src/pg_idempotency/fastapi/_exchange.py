@@ -3,6 +3,7 @@
 import math
 import threading
 from collections.abc import Callable
+from contextlib import AsyncExitStack
 from functools import partial
 from typing import Any, TypeVar
 
@@ -16,6 +17,8 @@ from .. import http
 from .._route import check_request_size
 from .._session import SessionReservation
 from ..errors import ConfigurationError, UnavailableError, classify
+from . import _scheduling
+from ._scheduling import BlockedLoop, Schedule
 
 T = TypeVar("T")
 _SCOPE_KEY = "pg_idempotency"
@@ -36,8 +39,8 @@ class Replayed(HTTPException):
 class Exchange:
     """One request and its response. Messages pass through unchanged unless a reservation is open."""
 
-    def __init__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        self.scope, self.server_receive, self.server_send = scope, receive, send
+    def __init__(self, scope: Scope, receive: Receive, send: Send, schedule: Schedule) -> None:
+        self.scope, self.server_receive, self.server_send, self.schedule = scope, receive, send, schedule
         self.app, self.task = scope.get("app"), anyio.get_current_task()
         self.received, self.max_request_bytes = 0, math.inf
         self.maps_errors = self.started = False
@@ -52,6 +55,8 @@ class Exchange:
         self.tasks: BackgroundTasks | None = None
         self.has_exit_code = False
         """Whether a dependency may write after its `yield`, so that the response should wait for it."""
+        self.turn = AsyncExitStack()
+        """Is closed when the request no longer needs its connection."""
 
     @staticmethod
     def of(request: Request) -> "Exchange":
@@ -66,7 +71,7 @@ class Exchange:
         # @app.middleware runs the route in another task, which can end before its response arrives here.
         if request.scope.get("app") is not self.app and anyio.get_current_task() != self.task:
             raise ConfigurationError(_MOUNTED)
-        self.session, self.reservation = session, reservation
+        self.session, self.reservation, self.schedule.reservation = session, reservation, reservation
         # A file that the server sends by path could not be stored.
         extensions = self.scope.get("extensions") or {}
         self.scope["extensions"] = {name: extensions[name] for name in extensions if name != "http.response.pathsend"}
@@ -76,6 +81,9 @@ class Exchange:
         with anyio.CancelScope(shield=not limiter):
             if hasattr(self.session, "run_sync"):
                 result: T = await self.session.run_sync(lambda _: work())
+            elif self.schedule.has_blocked_loop and self.schedule.in_transaction:
+                # Any await would let the next request block the loop on this transaction's locks.
+                result = self._locked(work)
             else:
                 limiter = limiter or anyio.CapacityLimiter(1)
                 result = await anyio.to_thread.run_sync(self._locked, work, limiter=limiter, abandon_on_cancel=True)
@@ -93,6 +101,7 @@ class Exchange:
                 await self.run(self.reservation.close)
             elif not self.is_canceled:
                 self.reservation.close()  # This only removes listeners.
+            await self.turn.aclose()
 
     async def cancel(self) -> None:
         """Rolls back without waiting for the handler, whose thread cannot be stopped."""
@@ -173,6 +182,7 @@ class Exchange:
         if self.reservation.is_open:
             await self._finish(self.reservation.conclude)
         self.reservation.guard.leave()
+        await self.turn.aclose()
         response, self.held, self.started = self.held, None, True
         if self.reservation.callbacks:
             await self.run(self.reservation.confirm)
@@ -214,12 +224,15 @@ def _interrupt_and_close(reservation: SessionReservation) -> None:
 
 class HoldResponses:
     def __init__(self, app: ASGIApp) -> None:
-        self.app = app
+        self.app, self.loop = app, BlockedLoop()
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] != "http":
             return await self.app(scope, receive, send)
-        exchange = scope[_SCOPE_KEY] = Exchange(scope, receive, send)
+        outer = _scheduling.current.get()  # Mounted applications share the event loop.
+        schedule = Schedule(scope, outer.loop if outer else self.loop)
+        exchange, token = Exchange(scope, receive, send, schedule), _scheduling.current.set(schedule)
+        scope[_SCOPE_KEY] = exchange
         try:
             with exchange.timeout:
                 await self.app(scope, exchange.receive, exchange.send)
@@ -238,6 +251,7 @@ class HoldResponses:
         finally:
             scope.pop(_SCOPE_KEY, None)
             await exchange.close()
+            _scheduling.current.reset(token)
         if response := exchange.replacement:
             headers = [(name.encode("latin-1"), value.encode("latin-1")) for name, value in response.headers]
             if response.status not in (204, 304):

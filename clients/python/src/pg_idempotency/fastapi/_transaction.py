@@ -7,6 +7,7 @@ from typing import Annotated, Any
 import anyio
 from fastapi import BackgroundTasks, Depends, FastAPI, Request, Response, params
 from fastapi.exceptions import RequestValidationError
+from sqlalchemy import Engine
 from sqlalchemy.util import ThreadLocalRegistry
 from starlette.middleware import Middleware
 
@@ -15,7 +16,8 @@ from .._guard import unfit
 from .._route import Route
 from .._session import SessionReservation
 from ..errors import ConfigurationError
-from ._dependencies import Dependencies, Inspected
+from . import _scheduling
+from ._dependencies import Dependencies, Inspected, is_async
 from ._exchange import Exchange, HoldResponses, Replayed
 from ._request import fingerprint, header, sent_key
 
@@ -27,6 +29,7 @@ def init_app(app: FastAPI) -> None:
 
 
 def dependency(route: Route, get_session: Callable[..., object], scope: Callable[..., object]) -> params.Depends:
+    _scheduling.install()
     # Threads that wait for a connection must not occupy those that the connections' handlers need.
     connecting = anyio.CapacityLimiter(40)
     inspected: Inspected = {}
@@ -48,6 +51,7 @@ def dependency(route: Route, get_session: Callable[..., object], scope: Callable
                 has_exit_code = dependencies.inspect(get_session, inspected)
                 exchange.tasks, exchange.has_exit_code = tasks, has_exit_code and bool(route.mode)
                 identity = await fingerprint(request, route.max_request_bytes)
+                await _await_turn(request, exchange, reservation)
                 begin = partial(reservation.begin, identity, header(request, "accept-encoding"))
                 if replay := await exchange.run(begin, connecting):
                     # FastAPI calls this dependency even if it has skipped a permission check before it.
@@ -91,10 +95,19 @@ def _prepare(
         raise unfit("the session must be bound to a single engine, and must not override get_bind()")
     if not route.supports(SqlAlchemy(inner)):
         return None
-    endpoint = request.scope["route"]
-    reservation = SessionReservation(inner, route, key, f"{endpoint.path} ({endpoint.name})")
+    reservation = SessionReservation(inner, route, key, _scheduling.route_name(request.scope))
     Exchange.of(request).hold(request, session, reservation)
     return reservation
+
+
+async def _await_turn(request: Request, exchange: Exchange, reservation: SessionReservation) -> None:
+    bind = reservation.bind
+    if bind.dialect.is_async:
+        return
+    exchange.schedule.loop.note_protected(reservation.name)
+    needs_connection = isinstance(bind, Engine) and not reservation.session.in_transaction()
+    if needs_connection and is_async(request.scope["route"].endpoint):
+        await exchange.turn.enter_async_context(_scheduling.leaving_a_connection(bind.engine.pool))
 
 
 async def _discarded_response(_request: Request, _error: Exception) -> Response:
