@@ -7,7 +7,7 @@ from ._drivers import Driver
 from ._guard import Guard, Work, unfit
 from ._log import has_warned, warn_once
 from ._route import Route
-from ._sql import Key, Result
+from ._sql import Call, Key, Result, text
 from .errors import (
     ConfigurationError,
     InvalidArgumentError,
@@ -160,7 +160,7 @@ class Reservation(ABC):
     def _store(self, response: Response) -> bool:
         try:
             result = self.route.to_store(response)
-            with self.guard.paused():
+            with self.guard.paused(), self.guard.in_reserving_role(self._set_role):
                 if result.http_status != response.status and response.status >= 400:
                     # The contract's transient statuses apply to the real status, which will not be stored.
                     self.database.execute("SAVEPOINT pg_idempotency_status")
@@ -172,6 +172,9 @@ class Reservation(ABC):
         except InvalidArgumentError as error:
             raise ResponseNotStoredError(str(error)) from error
         return True
+
+    def _set_role(self, role: str) -> None:
+        self.database.call(Call("pg_catalog", "set_config", "1", (("'role'",), text(role), ("true",))))
 
     def _has_writes(self) -> bool:
         with self.guard.paused():

@@ -75,9 +75,10 @@ class Guard:
         self._originals: dict[str | None, object] = {}
         self._local: set[str | None] = set()
         self._outliving: set[str | None] = set()
+        self._reserving_role: object = None
 
     def watch(self, driver_connection: object, execute: Callable[[str], Any] | None = None) -> None:
-        """`execute` returns the first row of a query on that connection. Only `emulates_commits` needs it."""
+        """`execute` returns the first row of a query on that connection. Only a route's guard needs it."""
         self.driver_connection, self._execute, self.is_watching = driver_connection, execute, True
         self.is_aborted, self.work, self._savepoints = False, Work(), []
 
@@ -176,6 +177,16 @@ class Guard:
                 execute(f'SAVEPOINT "{name}"')
         return base
 
+    @contextmanager
+    def in_reserving_role(self, set_role: Callable[[str], object]) -> Iterator[None]:
+        """Suspends a role that the handler has set. COMMIT needs that role again, for deferred triggers."""
+        if self._reserving_role is None or (role := self._setting("role")) == self._reserving_role:
+            yield
+            return
+        set_role(str(self._reserving_role))
+        yield
+        set_role(str(role))
+
     def reservation_undone(self) -> None:
         """The application has rolled back to a savepoint that precedes the reservation."""
         self.failure = self.failure or unfit(ENDS_TRANSACTION)
@@ -202,7 +213,11 @@ class Guard:
         return next((index for index in indexes if self._savepoints[index][0] == savepoint), -1)
 
     def _note_settings(self, statement: Statement, parameters: object) -> None:
-        for name, is_local in statement.changed_settings(parameters) if self.emulates_commits else ():
+        for name, is_local in statement.changed_settings(parameters):
+            if name == "role" and self.route_name and self._reserving_role is None:
+                self._reserving_role = self._originals[name] = self._setting(name)
+            if not self.emulates_commits:
+                continue
             self.may_be_read_only |= name in (None, "transaction", "transaction_read_only")
             if not is_local:
                 if name:
