@@ -124,3 +124,13 @@ def test_checked_versions_are_the_declared_ones(logged):
     assert {f"{name}>={oldest}" for name, oldest in _versions.TESTED.values()} == declared - {"python-multipart"}
     _versions.check_versions(*_versions.TESTED)
     assert all(_versions._installed(name) for name, _ in _versions.TESTED.values()) and not logged("too old")
+
+
+def test_route_without_a_mode_is_reported_when_it_is_declared(case, framework, logged):
+    for mode in "transaction", "attempt":
+        case.serve(framework, mode=mode)
+    assert not logged("has no mode")
+    send = case.serve(framework, mode=None)
+    (warning,) = logged("has no mode")
+    assert "attempt_support.py:" in warning and 'mode="attempt"' in warning
+    assert (send().status, logged("has no mode")) == (201, [warning])

@@ -4,6 +4,7 @@ import hmac
 import json
 import math
 import re
+import sys
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from enum import Enum
@@ -13,7 +14,7 @@ from uuid import UUID
 
 from ._attempt import DEFAULT_LEASE, require_finished
 from ._encoding import acceptable
-from ._log import logger
+from ._log import logger, warn_once
 from ._sql import DEFAULT_SCHEMA, Key, Result, Row
 from .errors import (
     ConfigurationError,
@@ -56,7 +57,7 @@ class Options(TypedDict, total=False):
     mode: Mode
     """`transaction` runs the handler exactly once, in the transaction that stores the key. `attempt` runs it unchanged
     and at most once. Without a mode, the route uses transaction mode, but a 2xx or 3xx response also commits the
-    uncommitted writes of a SQLAlchemy session.
+    uncommitted writes of a SQLAlchemy session, and a warning is logged when the route is defined.
     """
     key_header: str
     """The name of the header that contains the key. Default: `Idempotency-Key`."""
@@ -275,6 +276,19 @@ class Route:
 
     def timeout_error(self) -> ResponseNotStoredError:
         return ResponseNotStoredError(f"the response did not end within response_timeout ({self.response_timeout} s)")
+
+
+def declared(options: Options) -> Route:
+    """Call this directly from the function that the application calls, so that a warning names the right line."""
+    route = Route(**options)
+    if route.mode is None:
+        caller = sys._getframe(2)
+        warn_once(
+            f"{caller.f_code.co_filename}:{caller.f_lineno}: the route has no mode, so it gets older defaults, which "
+            'can commit writes that the handler has left uncommitted; choose mode="attempt" for an existing handler, or '
+            'mode="transaction" for a short one that only works in the database and commits last'
+        )
+    return route
 
 
 def _is_secret(value: object) -> bool:

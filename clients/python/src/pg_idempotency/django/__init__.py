@@ -9,7 +9,7 @@ from django.db import DEFAULT_DB_ALIAS, migrations
 from django.http import HttpResponseBase
 
 from .. import http
-from .._route import Options, Owner, Route
+from .._route import Options, Owner, declared
 from .._sql import DEFAULT_SCHEMA
 from .._sync import install, set_retention
 from .._versions import check_versions
@@ -62,7 +62,7 @@ def idempotent(
     under WSGI and ASGI.
     """
     check_versions("django")
-    route = Route(**options)
+    route = declared(options)
 
     def decorate(view: View) -> View:
         is_outer = hasattr(view, "cls") or hasattr(view, "_ninja_operation")

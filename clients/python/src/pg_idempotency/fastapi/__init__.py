@@ -7,7 +7,7 @@ from fastapi import FastAPI
 
 from .. import _openapi
 from .._after_commit import after_commit
-from .._route import SAFE_METHODS, Options, Route
+from .._route import SAFE_METHODS, Options, declared
 from .._versions import check_versions
 from ..errors import ConfigurationError
 from . import _attempt_middleware, _transaction
@@ -57,6 +57,10 @@ class Idempotency:
         - If it yields inside `with session.begin()`, or on a connection whose transaction it has begun, the key is
           stored in that transaction, and the response waits until the dependency has exited.
         - Background tasks do not run on a replay.
+        - Until it commits, a keyed request does not share AnyIO's thread limit with other requests, which may be
+          waiting for its locks. For that, the package wraps `anyio.to_thread.run_sync`.
+        - With an `async def` handler and a synchronous session, keyed requests leave one connection of the pool free.
+          If the handler has used the session on the event loop, the adapter also commits there.
         - For a multipart request that is chunked or larger than 16 MiB, the handler can use `request.form()` but not
           `request.stream()`.
         - If a custom `APIRoute` catches an exception, its response counts as returned by the handler.
@@ -74,7 +78,7 @@ class Idempotency:
 
         Raises `ConfigurationError` if there is no `session`, except in attempt mode with `attempt_pool`.
         """
-        route = Route(**(self._options | options))
+        route = declared(self._options | options)
         if route.mode == "attempt":
             return Protection(route, self._session, self._scope)
         if self._session is None:

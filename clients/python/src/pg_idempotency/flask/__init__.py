@@ -8,7 +8,7 @@ from flask import Flask, current_app
 from sqlalchemy.orm import Session
 
 from .._after_commit import after_commit
-from .._route import Options, Owner, Route
+from .._route import Options, Owner, declared
 from .._versions import check_versions
 from ..errors import ConfigurationError
 from . import _attempt, _transaction
@@ -48,7 +48,7 @@ class Idempotency:
         `with session.begin()` decorator above this one runs inside it. The decorator raises `ConfigurationError` if
         there is no `session`, except in attempt mode with `attempt_pool`.
         """
-        route = Route(**(self._options | options))
+        route = declared(self._options | options)
 
         def decorate(view: View) -> View:
             if route.mode == "attempt":
