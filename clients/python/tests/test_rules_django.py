@@ -199,3 +199,22 @@ def test_custom_dispatch_that_never_delegates(database):
     database.execute("DELETE FROM entry")
     assert ([send(key).content for _ in range(2)], rows(database)) == ([b"a", b"a"], ["a"])
     assert reason(send({"Idempotency-Key": "a,b"})) == (400, "invalid_key")
+
+
+@pytest.mark.parametrize(("resets", "later"), [(False, "system"), (True, "")])
+def test_setting_of_an_execute_wrapper_lasts_until_it_is_reset(serve, resets, later):
+    """django-pghistory sets its context only for writes, so rejecting a later statement would fail most views."""
+
+    def as_system(execute, sql, *arguments):
+        return execute(f"SELECT set_config('app.actor', 'system', true); {sql}", *arguments)
+
+    def view(request):
+        with connection.cursor() as cursor:
+            with connection.execute_wrapper(as_system):
+                cursor.execute("INSERT INTO entry (item) VALUES ('a')")
+            if resets:
+                cursor.execute("SELECT set_config('app.actor', '', true)")
+            cursor.execute("SELECT current_setting('app.actor')")
+            return HttpResponse(cursor.fetchone()[0])
+
+    assert serve(view)(new_key()).content.decode() == later
