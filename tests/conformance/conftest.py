@@ -78,3 +78,9 @@ def app(request, apps):
 @pytest.fixture
 def client(app, database):
     return Client(app, database)
+
+
+@pytest.fixture(params=["", "attempt_"], ids=["transaction", "attempt"])
+def mode(request):
+    """The prefix of a variant's name."""
+    return request.param

@@ -3,6 +3,9 @@ GRANT USAGE ON SCHEMA idempotency TO shop;
 SELECT idempotency.grant_idempotency('shop', 'use', scopes => '{*}');
 GRANT SELECT, INSERT ON orders, payments TO shop;
 
+CREATE TABLE stock (customer text PRIMARY KEY, sold integer NOT NULL);
+GRANT SELECT, UPDATE ON stock TO shop;
+
 SELECT idempotency.configure_operation('strict:v1', '{"transient_statuses": [423], "max_response_bytes": 2000}');
 SELECT idempotency.configure_operation('repeat:v1', '{"repeatable": true}');
 

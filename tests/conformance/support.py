@@ -34,7 +34,9 @@ def until(condition):
 
 
 class App:
-    def __init__(self, name, module=None, folder=HERE / "apps", **environment):
+    def __init__(self, name, module=None, folder=HERE / "apps", log=None, **environment):
+        """`log` is a file for the output. The variable WORKER replaces Gunicorn's default worker."""
+        self.log = log
         self.name, self.framework, self.folder = name, name.partition("_")[0], folder
         self.module, self.suffix = module or f"{self.framework}_probe", PROBES[self.framework].suffix
         self.environment = os.environ | {"APP": name, "PGUSER": "shop"} | environment
@@ -46,10 +48,13 @@ class App:
         command = ["node" if self.suffix == ".js" else "bash", self.module + self.suffix]
         if self.suffix == ".py":
             worker = ASGI_WORKER if self.framework == "fastapi" or self.name == "django_async" else "--threads 10"
+            worker = self.environment.get("WORKER", worker)
             server = f"gunicorn {worker} --preload --no-control-socket --log-level warning --bind 127.0.0.1:{self.port}"
             command = [sys.executable, "-m", *server.split(), f"{self.module}:app"]
         environment = self.environment | {"PORT": str(self.port)}
-        self.process = subprocess.Popen(command, cwd=self.folder, env=environment, process_group=0)
+        self.process = subprocess.Popen(
+            command, cwd=self.folder, env=environment, stdout=self.log, stderr=self.log, process_group=0
+        )
         try:
             until(self.is_listening)
         except BaseException:
@@ -138,6 +143,14 @@ class Client:
 
     def count(self, table="orders"):
         return self.database.execute(f"SELECT count(*) FROM {table} WHERE customer = %s", [self.name]).fetchone()[0]
+
+    def move(self, variant):
+        """Gives the customer's records to another variant's route, as if a deployment had changed the options."""
+        self.database.execute(
+            "UPDATE idempotency.idempotency_record SET request = request || jsonb_build_object('path', %s::text)"
+            " WHERE scope = %s",
+            [f"/probe/{variant}/1", self.name],
+        )
 
     def assert_rolled_back(self, *arguments):
         assert self.count() == 0

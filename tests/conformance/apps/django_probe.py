@@ -1,8 +1,12 @@
 import json
 import logging
 import os
+import sys
 import uuid
 from contextlib import suppress
+
+if os.environ.get("DRIVER") == "psycopg2":
+    sys.modules["psycopg"] = None  # Django prefers psycopg 3 if it can import it.
 
 from django_app import BearerName, Order, app, urlpatterns
 

@@ -19,8 +19,8 @@ async function transaction(pool, sql, end) {
   }
 }
 
-async function handle(req, res, pool) {
-  const { status, headers, body } = await follow(req, { pool, transaction, readBody: () => buffer(req) });
+async function handle(req, res, mode) {
+  const { status, headers, body } = await follow(req, { appPool: pool, mode, transaction, readBody: () => buffer(req) });
   res.status(status).set(headers);
   if (Buffer.isBuffer(body)) res.send(body);
   else await pipeline(body, res);
@@ -31,7 +31,7 @@ app.use((req, res, next) => {
   next();
 });
 for (const [name, options] of Object.entries(VARIANTS)) {
-  app.all(`/probe/${name}/:name`, idempotent((req, res) => handle(req, res, options.mode && pool), options));
+  app.all(`/probe/${name}/:name`, idempotent((req, res) => handle(req, res, options.mode), options));
 }
 app.post('/upload', multer().single('file'), idempotent((req, res) => res.send(req.file.buffer)));
 app.post('/v1/customers', express.urlencoded(), idempotent(async (req, res) => res.json(await createCustomer(req))));

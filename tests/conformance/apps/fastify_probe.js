@@ -4,8 +4,9 @@ import multipart from '@fastify/multipart';
 import { app, idempotent, pool } from '../../../examples/http/dist/fastify_app.js';
 import { createCustomer, follow, VARIANTS } from './probe.js';
 
-async function handle(request, reply, pool) {
-  const { status, headers, body } = await follow(request, { pool, readBody: () => request.body });
+async function handle(request, reply, mode) {
+  const readBody = async () => (request.isMultipart() ? (await request.file()).toBuffer() : request.body);
+  const { status, headers, body } = await follow(request, { appPool: pool, mode, readBody });
   reply.code(status).headers(headers);
   return body;
 }
@@ -15,7 +16,7 @@ app.addContentTypeParser('*', { parseAs: 'buffer' }, (request, body, done) => do
 app.addHook('onRequest', async (request, reply) => void reply.header('X-Request-Id', randomUUID()));
 for (const [name, options] of Object.entries(VARIANTS)) {
   const route = idempotent({ bodyLimit: 20_000_000 }, options);
-  app.all(`/probe/${name}/:name`, route, (request, reply) => handle(request, reply, options.mode && pool));
+  app.all(`/probe/${name}/:name`, route, (request, reply) => handle(request, reply, options.mode));
 }
 app.post('/upload', idempotent(), async (request) => (await request.file()).toBuffer());
 app.post('/v1/customers', idempotent(), (request) => createCustomer(request));

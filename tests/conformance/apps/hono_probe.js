@@ -5,9 +5,9 @@ import { HTTPException } from 'hono/http-exception';
 import { app, idempotent, pool } from '../../../examples/http/dist/hono_app.js';
 import { createCustomer, follow, VARIANTS } from './probe.js';
 
-async function handle(c, pool) {
+async function handle(c, mode) {
   const readBody = async () => Buffer.from(await c.req.arrayBuffer());
-  const { status, headers, body } = await follow(c, { pool, header: c.req.header('X-Plan'), readBody }).catch((error) => {
+  const { status, headers, body } = await follow(c, { appPool: pool, mode, header: c.req.header('X-Plan'), readBody }).catch((error) => {
     throw error.statusCode ? new HTTPException(error.statusCode) : error;
   });
   if (body instanceof Readable) return c.body(ReadableStream.from(body), status, headers);
@@ -19,7 +19,7 @@ app.use((c, next) => {
   return next();
 });
 for (const [name, options] of Object.entries(VARIANTS)) {
-  app.all(`/probe/${name}/:name`, idempotent(options), (c) => handle(c, options.mode && pool));
+  app.all(`/probe/${name}/:name`, idempotent(options), (c) => handle(c, options.mode));
 }
 app.post('/upload', idempotent(), async (c) => c.body((await c.req.parseBody()).file.stream()));
 app.post('/v1/customers', idempotent(), async (c) =>

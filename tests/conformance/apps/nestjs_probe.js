@@ -23,18 +23,18 @@ function add(path, handler, options, ...innerInterceptors) {
   UseInterceptors(idempotent, ...innerInterceptors)(...method);
 }
 
-async function handle(req, res, pool) {
-  const { status, headers, body } = await follow(req, { pool, readBody: () => buffer(req) }).catch((error) => {
+async function handle(req, res, mode) {
+  const { status, headers, body } = await follow(req, { appPool: pool, mode, readBody: () => buffer(req) }).catch((error) => {
     throw error.statusCode ? new HttpException(error.message, error.statusCode) : error;
   });
   res.status(status).set(headers);
-  if (!pool) return new StreamableFile(body);
+  if (!mode) return new StreamableFile(body);
   // NestJS discards a StreamableFile when its client disconnects, so attempt mode could not store it.
   return Buffer.isBuffer(body) ? res.send(body) : pipeline(body, res);
 }
 
 for (const [name, options] of Object.entries(VARIANTS)) {
-  add(`/probe/${name}/:name`, (req, res) => handle(req, res, options.mode && pool), options);
+  add(`/probe/${name}/:name`, (req, res) => handle(req, res, options.mode), options);
 }
 add('/upload', (req) => new StreamableFile(req.file.buffer), {}, FileInterceptor('file'));
 add('/v1/customers', (req) => createCustomer(req));

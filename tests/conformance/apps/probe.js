@@ -11,6 +11,7 @@ const SHARED = {
   rollback: { rollbackClientErrors: true },
   small: { maxRequestBytes: 1000, maxResponseBytes: 1000 },
   impatient: { responseTimeoutMs: 200 },
+  patient: { responseTimeoutMs: 600_000 },
   strict: { operation: 'strict:v1' },
   partial: { operation: 'partial:v1' },
   tenant: { scopeSetting: 'app.tenant' },
@@ -21,10 +22,12 @@ const SHARED = {
   query: { keyFrom: (request) => query(request, 'key') },
   failure: { isFailure: ({ headers }) => headers.some(([name]) => name === 'x-failed') },
   secret: { storeBody: false },
+  hmac: { fingerprintSecret: 'first' },
+  rotated: { fingerprintSecret: 'second' },
   repeatable: { operation: 'repeat:v1' },
 };
 const ATTEMPTS = Object.entries(SHARED)
-  .filter(([name]) => name !== 'rollback' && name !== 'impatient')
+  .filter(([name]) => !['rollback', 'impatient', 'patient'].includes(name))
   .map(([name, options]) => [`attempt_${name}`, { ...options, mode: 'attempt' }]);
 export const VARIANTS = { ...SHARED, ...Object.fromEntries(ATTEMPTS) };
 
@@ -61,12 +64,14 @@ async function plainTransaction(pool, sql, end) {
   }
 }
 
-/** In attempt mode, the handler gets the application's own `pool`. */
-export async function follow(request, { pool = transactionOf(request), header, transaction = plainTransaction, readBody }) {
+/** In attempt mode, the handler uses the application's own pool. */
+export async function follow(request, { appPool, mode, header, transaction = plainTransaction, readBody }) {
+  const pool = mode === 'attempt' ? appPool : transactionOf(request);
   const plan = JSON.parse(header ?? request.headers['x-plan']);
   for (const [kind, sql] of plan.steps) {
     if (kind === 'attempt') await attempt(pool, 's', 'charge:v1', 'k', {}, () => process.abort());
     else if (kind === 'not_performed') attemptOf(request).notPerformed();
+    else if (kind === 'pool') await appPool.query(sql);
     else if (kind === 'plain') await (request.transaction ?? pool).query(sql);
     else if (kind.startsWith('caught')) await pool.query(sql).catch(() => {});
     else await transaction(pool, sql, kind);

@@ -4,7 +4,7 @@ The handler follows the JSON plan in the header X-Plan. Headers are not fingerpr
 
     steps   [kind, SQL] pairs. "commit" and "rollback" run the SQL in the handler's own transaction, "plain" runs it
             without one, and "caught" also swallows its error. "attempt" calls attempt(), and "not_performed"
-            frees the key of a route in attempt mode.
+            frees the key of a route in attempt mode. In Node, "pool" runs the SQL on the application's pool.
     raise   an HTTP status to raise after the steps
     status  the status to return
     headers further response headers
@@ -22,6 +22,7 @@ VARIANTS = {
     "rollback": {"rollback_client_errors": True},
     "small": {"max_request_bytes": 1000, "max_response_bytes": 1000},
     "impatient": {"response_timeout": 0.2},
+    "patient": {"mode": "transaction", "response_timeout": 600},
     "strict": {"operation": "strict:v1"},
     "partial": {"operation": "partial:v1"},
     "tenant": {"scope_setting": "app.tenant"},
@@ -30,6 +31,8 @@ VARIANTS = {
     "header": {"key_header": "X-Idempotency-Key"},
     "failure": {"is_failure": lambda response: any(name.lower() == "x-failed" for name, _ in response.headers)},
     "secret": {"store_body": False},
+    "hmac": {"fingerprint_secret": "first"},
+    "rotated": {"fingerprint_secret": "second"},
     "repeatable": {"operation": "repeat:v1"},
 }
 HEADERS = {"Location": "/a: b", "Set-Cookie": "session=secret", "Content-Type": "application/octet-stream"}
@@ -39,7 +42,7 @@ def variants(key_in_query):
     """Yields the name and the options of each variant, in both modes. The argument is the framework's key_from."""
     for name, options in (VARIANTS | {"query": {"key_from": key_in_query}}).items():
         yield name, options
-        if name not in ("rollback", "impatient"):
+        if name not in ("rollback", "impatient", "patient"):
             yield f"attempt_{name}", options | {"mode": "attempt"}
 
 

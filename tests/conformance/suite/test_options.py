@@ -9,12 +9,6 @@ import urllib3
 from support import paused, waiting_backend
 
 
-@pytest.fixture(params=["", "attempt_"], ids=["transaction", "attempt"])
-def mode(request):
-    """The prefix of a variant's name."""
-    return request.param
-
-
 def test_key_in_another_header(client, mode):
     responses = [client.send(f"{mode}header", key_header="X-Idempotency-Key") for _ in range(2)]
     assert [response.replayed for response in responses] == [False, True]
@@ -84,7 +78,7 @@ def test_urllib3_retries_409_only_if_told_to(client, database):
 
 @pytest.mark.only("fastify")
 def test_server_frees_the_key_of_a_frozen_process(client, apps, database):
-    """Checks the advice on idle_in_transaction_session_timeout in docs/http.md."""
+    """Checks the advice on idle_in_transaction_session_timeout in docs/production.md."""
     steps = [("plain", "SET LOCAL idle_in_transaction_session_timeout = 100; " + client.insert("insert waits"))]
     frozen = client.app.process
     with ExitStack() as cleanup:

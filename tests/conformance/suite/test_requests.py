@@ -1,13 +1,15 @@
 """Keys, scopes and fingerprints."""
 
 import json
+import os
 import random
+from contextlib import closing
 from hashlib import sha256
 
 import pg_idempotency
 import psycopg
 import pytest
-from support import FRAMEWORKS, Client, multipart
+from support import FRAMEWORKS, Client, multipart, paused, waiting_backend
 
 FORM, BINARY = "application/x-www-form-urlencoded", "application/octet-stream"
 NOTE, FILE = ("noté", None, "a é".encode()), ("file", "é.png", b"\0\xff\r\n--x")
@@ -150,6 +152,31 @@ def test_handler_can_still_read_the_body(client):
         assert (response.status, response.body == content, response.replayed) == (200, True, boundary == "retry")
     changed = multipart("first", NOTE, ("file", "a.png", content + b"x"))
     assert client.send("/upload", **changed).problem == (422, "request_mismatch")
+
+
+def check_body_after_a_disconnect(client, route, content, **request):
+    with paused(client.database):
+        steps = [("commit", client.insert("insert waits"))]
+        with closing(client.start(route, steps=steps, body="echo", **request)):
+            waiting_backend(client.database)
+        # This round trip gives the server time to notice the disconnect.
+        assert client.send(route, **request).problem == (409, "in_progress")
+    # Transaction mode may roll back instead, and the retry then runs the handler.
+    retry = client.retry(route, body="echo", **request)
+    assert (retry.status, retry.body == content, client.count()) == (201, True, 1)
+
+
+@pytest.mark.parametrize("route", ["patient", "attempt_default"])
+@pytest.mark.parametrize("size", [10, 300_000])
+def test_handler_reads_the_body_after_a_disconnect(client, route, size):
+    content = os.urandom(size)
+    check_body_after_a_disconnect(client, route, content, data=content, media=BINARY)
+
+
+@pytest.mark.only("fastify")
+@pytest.mark.parametrize("route", ["patient", "attempt_default"])
+def test_handler_parses_an_upload_after_a_disconnect(client, route):
+    check_body_after_a_disconnect(client, route, b"image", **multipart("b", ("file", "a.png", b"image")))
 
 
 def test_parsed_form_is_replayed_by_every_framework(client, apps):

@@ -1,0 +1,82 @@
+"""Credentials in response headers, and the option fingerprint_secret."""
+
+import hmac
+import json
+
+import pytest
+from support import FRAMEWORKS, HERE, paused, receive, until, waiting_backend
+
+CASES = json.loads((HERE.parents[1] / "clients/cases.json").read_text())
+CREDENTIALS = {case["name"].title(): "token=hunter2" for case in CASES["credential_headers"]["cases"]}
+PASSWORD = {"password": "hunter2"}
+# Setting, rotating and removing the secret.
+CHANGES = [("default", "hmac"), ("hmac", "rotated"), ("hmac", "default")]
+
+
+def record(client, column, key="k"):
+    query = f"SELECT {column} FROM idempotency.idempotency_record AS r WHERE (scope, request_key) = (%s, %s)"
+    return client.database.execute(query, [client.name, key]).fetchone()[0]
+
+
+def credentials(response):
+    return [name for name in CREDENTIALS if name in response.headers]
+
+
+def test_credentials_are_sent_but_not_stored(client, mode):
+    first, replay = (client.send(f"{mode}default", headers=CREDENTIALS) for _ in range(2))
+    assert (credentials(first), credentials(replay)) == (list(CREDENTIALS), [])
+    assert (replay.replayed, replay.headers["Location"]) == (True, "/a: b")
+    assert "hunter2" not in record(client, "r::text")
+
+
+def test_credentials_of_an_existing_record_are_not_replayed(client, mode):
+    """Release 0.5.0 stored them as further lines of `headers`. An import can have any letter case."""
+    first = client.send(f"{mode}default")
+    lines = [f"{case(name)}: {value}" for name, value in CREDENTIALS.items() for case in (str.lower, str.upper)]
+    client.database.execute(
+        "UPDATE idempotency.idempotency_record"
+        " SET response = jsonb_set(response, '{headers}', %s::jsonb || (response->'headers')) WHERE scope = %s",
+        [json.dumps(lines), client.name],
+    )
+    replay = client.send(f"{mode}default")
+    assert (replay.replayed, replay.body, replay.headers["Location"]) == (True, first.body, "/a: b")
+    assert credentials(replay) == []
+
+
+def test_secret_keys_the_digests_equally_in_every_framework(client, apps, mode):
+    def send(variant, data=PASSWORD):
+        return client.send(f"/probe/{mode}{variant}/1?pin=1234", data, key=variant)
+
+    send("default")
+    first, plain = send("hmac"), record(client, "request", "default")
+    keyed = {name: "hmac:" + hmac.digest(b"first", plain[name].encode(), "sha256").hex() for name in ("query", "body")}
+    assert record(client, "request", "hmac") == {"method": "POST", "path": f"/probe/{mode}hmac/1"} | keyed
+    assert send("hmac", {"password": "other"}).problem == (422, "request_mismatch")
+    for name in FRAMEWORKS:
+        client.app = apps(name)
+        assert send("hmac").body == first.body, name
+    assert client.count() == 2
+
+
+@pytest.mark.parametrize(("old", "new"), CHANGES)
+def test_change_of_the_secret_runs_no_handler_again(client, database, mode, old, new):
+    old, new = mode + old, mode + new
+    with paused(database):
+        first = client.start(old, steps=[("commit", client.insert("insert waits"))])
+        waiting_backend(database)
+        client.move(new)
+        assert client.send(new).status in (409, 422)
+    body = receive(first).body
+    client.move(new)
+    assert client.retry(new).problem == (422, "request_mismatch")
+    # Restoring the old secret ends the stranding.
+    client.move(old)
+    assert (client.retry(old).body, client.count()) == (body, 1)
+
+
+@pytest.mark.parametrize("state", ["unknown", "released"])
+def test_change_of_the_secret_does_not_restart_an_attempt(client, state):
+    client.send("attempt_default", status=500, then=[("not_performed", "")] * (state == "released"))
+    until(lambda: record(client, "state::text") == state)
+    client.move("attempt_hmac")
+    assert (client.send("attempt_hmac").problem, client.count()) == ((422, "request_mismatch"), 1)
