@@ -16,8 +16,10 @@ export interface HttpResponse {
 export const HEADER_NAME = /^[\w!#$%&'*+.^`|~-]+$/;
 
 const NOT_STORED = new Set([
+  'authorization',
   'connection',
   'content-length',
+  'cookie',
   'date',
   'idempotent-replayed',
   'keep-alive',
@@ -25,18 +27,23 @@ const NOT_STORED = new Set([
   'proxy-authorization',
   'proxy-connection',
   'set-cookie',
+  'set-cookie2',
   'te',
   'trailer',
   'transfer-encoding',
   'upgrade',
+  'x-middleware-set-cookie',
 ]);
+
+/** Next.js can copy any request header to the response under this prefix, including an API key. */
+const isStorable = ([name]: [string, string]) => !NOT_STORED.has(name) && !name.startsWith('x-middleware-request-');
 
 /** Returns the stored form. The status is stored separately. */
 export function toStored({ headers, body }: HttpResponse): unknown {
   const hopByHop = headers.flatMap(([name, value]) =>
     name === 'connection' ? value.toLowerCase().split(/[\s,]+/) : [],
   );
-  const kept = headers.filter(([name]) => !NOT_STORED.has(name) && !hopByHop.includes(name));
+  const kept = headers.filter(isStorable).filter(([name]) => !hopByHop.includes(name));
   return { version: 1, headers: kept.map((header) => header.join(': ')), body: body.toString('base64') };
 }
 
@@ -83,7 +90,8 @@ export function toReplay(status: number, stored: unknown, json?: string | null):
     );
   }
   const body = hasBody(status) ? response.body : Buffer.alloc(0);
-  return { status, headers: [...response.headers, ['idempotent-replayed', 'true']], body };
+  // Earlier releases stored some credentials, and an imported record can have any header.
+  return { status, headers: [...response.headers.filter(isStorable), ['idempotent-replayed', 'true']], body };
 }
 
 export const hasBody = (status: number): boolean => status !== 204 && status !== 205 && status !== 304;
