@@ -17,7 +17,25 @@ const toProblem = (error) => {
 };
 
 const post = () => new Request('http://127.0.0.1/', { method: 'POST', headers: { 'idempotency-key': 'k' } });
-const route = (scope, mode, handler) => idempotency({ pool, scope: () => scope, mode, log: ignore })(handler);
+const route = (scope, mode, handler, options) =>
+  idempotency({ pool, scope: () => scope, mode, log: ignore })(handler, options);
+const MODES = ['transaction', 'attempt'];
+const recorded = (column, scope) =>
+  select(`SELECT ${column} FROM idempotency.idempotency_keys WHERE scope = $1`, scope);
+
+function toRequest({ method, target, content_type, body_base64 }) {
+  const headers = { 'idempotency-key': 'k', ...(content_type && { 'content-type': content_type }) };
+  return new Request(`http://127.0.0.1${target}`, { method, headers, body: Buffer.from(body_base64, 'base64') });
+}
+
+/** Stores a response for `post()` in a new scope, and returns the scope. */
+async function store(response) {
+  const scope = randomUUID();
+  const text = `SELECT idempotency.complete_request($1, 'http:v1', 'k', $3, 201)
+                  FROM idempotency.reserve_request($1, 'http:v1', 'k', $2)`;
+  await select(text, scope, await fingerprint(post()), response);
+  return scope;
+}
 
 /** Returns the error that the server raises with these fields. */
 function raise({ sqlstate, constraint, detail, message = 'failed' }) {
@@ -66,22 +84,35 @@ const RUNNERS = {
     else assert.equal(parseKey(header), key);
   },
 
-  async fingerprints({ method, target, content_type, body_base64, fingerprint: expected }) {
-    const headers = content_type ? { 'content-type': content_type } : {};
-    const request = new Request(`http://127.0.0.1${target}`, {
-      method,
-      headers,
-      body: Buffer.from(body_base64, 'base64'),
-    });
-    assert.deepEqual(await fingerprint(request), expected);
+  async fingerprints({ fingerprint: expected, ...request }) {
+    assert.deepEqual(await fingerprint(toRequest(request)), expected);
+  },
+
+  async secret_fingerprints({ secret, secret_base64, fingerprint: expected, ...request }) {
+    const options = { fingerprintSecret: secret ?? Buffer.from(secret_base64, 'base64') };
+    assert.deepEqual(await fingerprint(toRequest(request), undefined, options), expected);
+    for (const mode of MODES) {
+      const scope = randomUUID();
+      await route(scope, mode, () => new Response(), options)(toRequest(request));
+      assert.deepEqual(await recorded('request', scope), expected);
+    }
+  },
+
+  async credential_headers({ name }) {
+    const older = await store({ version: 1, headers: [`${name.toUpperCase()}: token`, 'x-kept: yes'], body: '' });
+    const seen = ({ headers }) => [headers.get(name), headers.get('x-kept')];
+    for (const mode of MODES) {
+      const scope = randomUUID();
+      const send = route(scope, mode, () => new Response(null, { headers: { [name]: 'token', 'x-kept': 'yes' } }));
+      assert.deepEqual(seen(await send(post())), ['token', 'yes']);
+      assert.deepEqual((await recorded('response', scope)).headers, ['x-kept: yes']);
+      assert.deepEqual(seen(await route(older, mode, assert.fail)(post())), [null, 'yes']);
+    }
   },
 
   async stored_responses({ stored, headers, body_base64, reason }) {
-    const scope = randomUUID();
-    const store = `SELECT idempotency.complete_request($1, 'http:v1', 'k', $3, 201)
-                     FROM idempotency.reserve_request($1, 'http:v1', 'k', $2)`;
-    await select(store, scope, await fingerprint(post()), stored);
-    for (const mode of ['transaction', 'attempt']) {
+    const scope = await store(stored);
+    for (const mode of MODES) {
       const response = await route(scope, mode, assert.fail)(post());
       if (reason) {
         assert.equal((await response.json()).error.code, reason);

@@ -1,6 +1,8 @@
 // Helpers for operators, and for routes that call attempt() or once() themselves.
 import type { IncomingMessage } from 'node:http';
+import type { RouteOptions } from './options.js';
 import { type Fingerprint, fingerprint as nodeFingerprint } from './request.js';
+import { secretOf, withSecret } from './secret.js';
 import { webFingerprint } from './web.js';
 
 export { type Resolution, resolveAttempt, type ResolveOptions, RUN_AGAIN } from './attempt/resolve.js';
@@ -11,11 +13,16 @@ export { type HttpResponse, problem } from './response.js';
 /**
  * Returns the fingerprint of a Node request (on Fastify, `request.raw`) or a Fetch API request. An unread body is
  * buffered and remains readable. Throws `RequestTooLargeError` above `maxRequestBytes` (default: 16 MiB), or
- * `ConfigurationError` if the body was read earlier without `captureBody`.
+ * `ConfigurationError` if the body was read earlier without `captureBody`. `fingerprintSecret` is as in a route's
+ * options.
  */
-export function fingerprint(
+export async function fingerprint(
   request: (IncomingMessage & { originalUrl?: string }) | Request,
   maxRequestBytes?: number,
+  options: Pick<RouteOptions<never>, 'fingerprintSecret'> = {},
 ): Promise<Fingerprint> {
-  return 'bodyUsed' in request ? webFingerprint(request, maxRequestBytes) : nodeFingerprint(request, maxRequestBytes);
+  const secret = secretOf(options);
+  const plain =
+    'bodyUsed' in request ? webFingerprint(request, maxRequestBytes) : nodeFingerprint(request, maxRequestBytes);
+  return withSecret(await plain, secret);
 }

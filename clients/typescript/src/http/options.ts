@@ -49,6 +49,14 @@ export interface RouteOptions<Request> {
   /** If false, the response is not stored, and a retry gets 410. Default: true. */
   storeBody?: boolean;
   /**
+   * Keys the stored digests of the query and the body with HMAC-SHA256, so that a copy of the database does not allow
+   * guessing a password in them. Use at least 32 random bytes, and the same value in every process. A string is read as
+   * UTF-8. An empty value or an explicit `undefined`, as from an unset environment variable, is a `ConfigurationError`.
+   *
+   * After the secret is set, changed or removed, the retry of an earlier request gets 422. Default: plain SHA-256.
+   */
+  fingerprintSecret?: string | Uint8Array;
+  /**
    * Attempt mode: how long a key stays in progress after a crash, from 1 to 2,147,483,647 ms. The lease is renewed
    * every third of its length. Default: 30 seconds.
    */
@@ -89,8 +97,9 @@ export interface RouteOptions<Request> {
    * Transaction mode: what to do if a handler succeeds without using the request's transaction. `warn`, the default,
    * logs once per route, and `error` rolls back with 500.
    *
-   * `ignore` also turns off the check for writes on other connections. That check wraps the pool's `connect` method and
-   * its clients' `query` method, and follows the handler with `AsyncLocalStorage`.
+   * `ignore` also turns off the checks for other connections of the pool: for writes on them, and for waits that can
+   * deadlock. Those checks wrap the pool's `connect` method and its clients' `query` method, and follow the handler with
+   * `AsyncLocalStorage`.
    */
   unusedTransaction?: (typeof UNUSED_TRANSACTION)[number];
   /**

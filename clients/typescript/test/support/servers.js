@@ -1,6 +1,6 @@
 // One route in each framework. Without options, the route does not use the package at all.
 //
-// The handler gets { request, respond(status, body) }, and the framework's own objects. `hook` is called by a response
+// The handler gets { request, respond(status, body, headers) }, and the framework's own objects. `hook` is called by a response
 // hook of the framework, whose result must reach the client.
 import { once } from 'node:events';
 import { request as httpRequest } from 'node:http';
@@ -13,7 +13,10 @@ const describe = (error) => [error.mappedStatus ?? error.status ?? 500, { error:
 /** For frameworks whose handlers return the response. The handler continues after it has responded. */
 const returning = (handler, context, toResult) =>
   new Promise((resolve, reject) => {
-    handler({ ...context, respond: (status, body = {}) => resolve(toResult(status, body)) }).then(resolve, reject);
+    handler({
+      ...context,
+      respond: (status, body = {}, headers = {}) => resolve(toResult(status, body, headers)),
+    }).then(resolve, reject);
   });
 
 async function express(handler, options, { before = [], hook }) {
@@ -26,9 +29,13 @@ async function express(handler, options, { before = [], hook }) {
   });
   // Express 4 does not catch rejections.
   const route = (req, res, next) =>
-    handler({ request: req, req, res, next, respond: (status, body = {}) => res.status(status).json(body) }).catch(
+    handler({
+      request: req,
+      req,
+      res,
       next,
-    );
+      respond: (status, body = {}, headers = {}) => res.status(status).set(headers).json(body),
+    }).catch(next);
   app.all(PATH, before, options ? idempotency(options)(route) : route);
   app.use((error, req, res, next) => {
     if (res.headersSent) return next(error);
@@ -40,8 +47,9 @@ async function express(handler, options, { before = [], hook }) {
 
 async function fastify(handler, options, { plugins = [], route = {}, onRoute, hook }) {
   const { default: Fastify } = await import('fastify');
-  const { idempotency } = await import('pg-idempotency/fastify');
+  const { idempotency, wrapHandler } = await import('pg-idempotency/fastify');
   const app = Fastify();
+  if (options?.mode === 'attempt') app.addHook('onRoute', wrapHandler);
   for (const plugin of plugins) await app.register(plugin);
   if (onRoute) app.addHook('onRoute', onRoute);
   app.addHook('onRequest', async (request, reply) => void reply.header('X-Outer', 'yes'));
@@ -51,7 +59,11 @@ async function fastify(handler, options, { plugins = [], route = {}, onRoute, ho
     reply.code(reply.statusCode > 200 ? reply.statusCode : status).send(body);
   });
   app.all(PATH, options ? idempotency(options)(route) : route, (request, reply) =>
-    handler({ request, reply, respond: (status, body = {}) => void reply.code(status).send(body) }),
+    handler({
+      request,
+      reply,
+      respond: (status, body = {}, headers = {}) => void reply.code(status).headers(headers).send(body),
+    }),
   );
   await app.listen({ port: 0, host: '127.0.0.1' });
   return app.server;
@@ -64,24 +76,25 @@ async function serveFetch(fetch) {
 
 async function hono(handler, options, { before = [], onError, hook }) {
   const { Hono } = await import('hono');
-  const { idempotency } = await import('pg-idempotency/hono');
+  const { captureResponse, idempotency } = await import('pg-idempotency/hono');
   const app = new Hono().onError(async (error, c) => {
     await onError?.(c);
     return c.json(describe(error)[1], describe(error)[0]);
   });
+  if (options?.mode === 'attempt') app.use(captureResponse);
   app.use(async (c, next) => {
     c.header('X-Outer', 'yes');
     await next();
     hook();
   });
-  const route = (c) => returning(handler, { request: c, c }, (status, body) => c.json(body, status));
+  const route = (c) => returning(handler, { request: c, c }, (status, body, headers) => c.json(body, status, headers));
   app.all(PATH, ...before, ...(options ? [idempotency(options)()] : []), route);
   return serveFetch(app.fetch);
 }
 
 async function fetch(handler, options, { hook }) {
   const { idempotency } = await import('pg-idempotency/fetch');
-  const json = (status, body) => Response.json(body, { status });
+  const json = (status, body, headers) => Response.json(body, { status, headers });
   const route = (request) => returning(handler, { request }, json);
   const served = options ? idempotency(options)(route) : route;
   return serveFetch((request) =>
@@ -102,7 +115,11 @@ const nest =
     const { captureBody, idempotency, IdempotencyInterceptor } = await import('pg-idempotency/nestjs');
     class Orders {
       create(request, reply) {
-        return returning(handler, { request }, (status, body) => (reply.status(status), body));
+        return returning(handler, { request }, (status, body, headers) => {
+          for (const [name, value] of Object.entries(headers)) reply.header(name, value);
+          reply.status(status);
+          return body;
+        });
       }
     }
     class Application {}

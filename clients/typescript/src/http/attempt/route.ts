@@ -1,4 +1,5 @@
 // Decides whether the handler of a route in attempt mode runs. All adapters share it.
+import type { KeyObject } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Row } from '../../driver.js';
 import { ConfigurationError, GoneError, InProgressError } from '../../errors.js';
@@ -9,6 +10,7 @@ import { checkOptions, DEFAULT_OPERATION, type RouteOptions, scopeName } from '.
 import type { Fingerprint } from '../request.js';
 import { type HttpResponse, problem } from '../response.js';
 import { type Incoming, mayNeedKey, replay, sentKey } from '../rules.js';
+import { secretOf, withSecret } from '../secret.js';
 import { Binding } from '../transaction/binding.js';
 import { attemptOf, Claim } from './claim.js';
 import type { Headers } from './headers.js';
@@ -36,25 +38,30 @@ const REPEATABLE_DEFAULT =
   'remove repeatable from its contract, and give each route that may run again its own operation option';
 
 export class AttemptRoute<Request extends object> {
-  private readonly connections: Connections;
+  // Fastify's request refers to this object. Logging it must not show the options, which can include a secret.
+  readonly #options: RouteOptions<Request>;
+  readonly #connections: Connections;
+  private readonly secret?: KeyObject;
 
-  constructor(private readonly options: RouteOptions<Request>) {
+  constructor(options: RouteOptions<Request>) {
     checkOptions(options);
-    this.connections = new Connections(options);
+    this.secret = secretOf(options);
+    this.#options = options;
+    this.#connections = new Connections(options);
   }
 
   /** If this returns true, the adapter calls the handler directly instead of `admit`. */
   bypasses(incoming: Incoming<Request> & { log?: Log }): boolean {
     // A handler that was written for transaction mode keeps working, on the pool.
-    const { pool } = this.options;
+    const { pool } = this.#options;
     new Binding(incoming.request, originalPool(pool) ?? pool, this.logOf(incoming));
     // If a request passes two protected routes, the first one's claim covers both.
-    return !mayNeedKey(this.options, incoming) || attemptOf(incoming.request) !== undefined;
+    return !mayNeedKey(this.#options, incoming) || attemptOf(incoming.request) !== undefined;
   }
 
   /** Rejects with any error that the framework should handle, such as one of `scope`. */
   async admit(exchange: Exchange<Request>): Promise<Admission> {
-    const { options } = this;
+    const options = this.#options;
     const log = this.logOf(exchange);
     try {
       const readKey = await sentKey(options, exchange);
@@ -62,7 +69,8 @@ export class AttemptRoute<Request extends object> {
       if (!readKey || scope === undefined) return 'unprotected';
       const key = new Key(options.schema, scope, options.operation ?? DEFAULT_OPERATION, readKey());
       if (exchange.missing) throw new ConfigurationError(`mode 'attempt' cannot see the response; ${exchange.missing}`);
-      const [claim, row] = await this.poll(exchange, key, await exchange.fingerprint(options.maxRequestBytes));
+      const fingerprint = withSecret(await exchange.fingerprint(options.maxRequestBytes), this.secret);
+      const [claim, row] = await this.poll(exchange, key, fingerprint);
       if (row.state !== 'acquired') return await this.replay(exchange, row);
       await this.rejectRepeatableDefault(claim, row);
       if (exchange.hasResponded()) return await claim.cancel().then(() => 'responded');
@@ -76,15 +84,15 @@ export class AttemptRoute<Request extends object> {
   }
 
   private logOf({ log }: { log?: Log }): Log {
-    return this.options.log ?? log ?? console.error;
+    return this.#options.log ?? log ?? console.error;
   }
 
   /** `begin_attempt` does not wait for a lease, and waiting for a transaction would occupy a connection. */
   private async poll(exchange: Exchange<Request>, key: Key, request: Fingerprint): Promise<[Claim, Row]> {
-    const end = performance.now() + (this.options.waitTimeoutMs ?? 0);
+    const end = performance.now() + (this.#options.waitTimeoutMs ?? 0);
     for (let delayMs = 10; ; delayMs = Math.min(2 * delayMs, MAX_POLL_MS)) {
       const isLast = performance.now() >= end || exchange.hasResponded();
-      const claim = new Claim(this.options, this.connections, key, this.logOf(exchange));
+      const claim = new Claim(this.#options, this.#connections, key, this.logOf(exchange));
       try {
         const row = await claim.begin(request);
         if (row.state !== 'in_progress' || isLast) return [claim, row];
@@ -98,14 +106,14 @@ export class AttemptRoute<Request extends object> {
   private async replay(exchange: Exchange<Request>, row: Row): Promise<HttpResponse> {
     if (row.state === 'completed' || row.state === 'refused') {
       if (row.response === null) throw new GoneError('the request has ended, and its response is not stored');
-      if (this.options.durableReplays) await this.connections.run((query) => query(AWAIT_DURABILITY, []));
+      if (this.#options.durableReplays) await this.#connections.run((query) => query(AWAIT_DURABILITY, []));
     }
-    return replay(this.options, exchange, row);
+    return replay(this.#options, exchange, row);
   }
 
   /** A key is also acquired again after `notPerformed` or an operator's verdict. Only `retry_attempt` tells them apart. */
   private async rejectRepeatableDefault(claim: Claim, row: Row): Promise<void> {
-    if ((this.options.operation ?? DEFAULT_OPERATION) !== DEFAULT_OPERATION || Number(row.attempt) === 1) return;
+    if ((this.#options.operation ?? DEFAULT_OPERATION) !== DEFAULT_OPERATION || Number(row.attempt) === 1) return;
     const isRepeatable = await claim.retry('the default operation is repeatable').catch((error: unknown) => {
       void claim.cancel();
       throw error;

@@ -1,4 +1,5 @@
 // A route in transaction mode, for all adapters: begins the transaction, reserves the key, and replays.
+import type { KeyObject } from 'node:crypto';
 import type { Pool } from 'pg';
 import { connect, guard } from '../../connection.js';
 import { AWAIT_DURABILITY, type Call, Key } from '../../sql.js';
@@ -11,6 +12,7 @@ import { checkOptions, DEFAULT_OPERATION, type RouteOptions, scopeName } from '.
 import { MAX_REQUEST_BYTES } from '../request.js';
 import { type HttpResponse, problem } from '../response.js';
 import { MAX_RESPONSE_BYTES, mayNeedKey, replay, SAFE_METHODS, sentKey } from '../rules.js';
+import { secretOf, withSecret } from '../secret.js';
 import { Binding } from './binding.js';
 import type { Exchange } from './exchange.js';
 import { Handling, type Policy, TRANSIENT_STATUSES } from './handling.js';
@@ -25,10 +27,12 @@ const warnedPools = new WeakSet<Pool>();
 export class Route<Request extends object> implements Policy<Request> {
   readonly settings: RunSettings;
   private readonly pool: Pool;
+  private readonly secret?: KeyObject;
   private readonly warned = new Set<string>();
 
   constructor(readonly options: RouteOptions<Request>) {
     checkOptions(options);
+    this.secret = secretOf(options);
     this.pool = originalPool(options.pool) ?? options.pool;
     guard(this.pool);
     if (options.unusedTransaction !== 'ignore') prepareWatching(this.pool);
@@ -83,7 +87,7 @@ export class Route<Request extends object> implements Policy<Request> {
 
       const { schema, operation = DEFAULT_OPERATION, maxRequestBytes, waitTimeoutMs = 0 } = options;
       const key = new Key(schema, scope, operation, readKey());
-      const reserve = key.reserve(await exchange.fingerprint(maxRequestBytes), waitTimeoutMs);
+      const reserve = key.reserve(withSecret(await exchange.fingerprint(maxRequestBytes), this.secret), waitTimeoutMs);
       return await this.transact(exchange, [...statements, reserve.step()], scope, key, reserve);
     } catch (error) {
       const response = problem(error, this.logOf(exchange));

@@ -1,0 +1,88 @@
+// Cookies, credentials and guessable digests stay out of the table of keys, in every framework and both modes.
+import assert from 'node:assert/strict';
+import { randomUUID } from 'node:crypto';
+import { describe, test } from 'node:test';
+import { inspect } from 'node:util';
+import { idempotency } from 'pg-idempotency/fetch';
+import { fingerprint } from 'pg-idempotency/http';
+import { IdempotencyInterceptor } from 'pg-idempotency/nestjs';
+import { newPool, select } from './support/database.js';
+import { FRAMEWORKS, serve } from './support/servers.js';
+
+const pool = newPool();
+const key = 'k';
+const MODES = ['transaction', 'attempt'];
+const defaults = { pool, unusedTransaction: 'ignore' };
+const recorded = (column, scope) =>
+  select(`SELECT ${column} FROM idempotency.idempotency_keys WHERE scope = $1`, scope);
+const post = () => new Request('http://127.0.0.1/', { method: 'POST', headers: { 'idempotency-key': key } });
+const dump = (...values) => inspect(values, { depth: Infinity, maxStringLength: Infinity, maxArrayLength: Infinity });
+
+for (const framework of FRAMEWORKS) {
+  for (const mode of MODES) {
+    describe(`${framework}, ${mode} mode`, () => {
+      test('only the first response has its credentials', async () => {
+        const scope = randomUUID();
+        const names = ['X-Middleware-Set-Cookie', 'X-Middleware-Request-X-Api-Key', 'Authorization'];
+        const headers = { 'X-Kept': 'yes', ...Object.fromEntries(names.map((name) => [name, 'token'])) };
+        const send = await serve(framework, ({ respond }) => respond(201, {}, headers), {
+          ...defaults,
+          mode,
+          scope: () => scope,
+        });
+        const tokens = ({ headers }) => Object.values(headers).filter((value) => value === 'token').length;
+        const [first, retry] = [await send({ key }), await send({ key })];
+        assert.deepEqual([tokens(first), tokens(retry), retry.replayed, retry.headers['x-kept']], [3, 0, true, 'yes']);
+        assert.doesNotMatch(await recorded('response::text', scope), /token/);
+      });
+
+      test('a retry across a change of fingerprintSecret does not run the handler', async () => {
+        const [one, other] = [{ fingerprintSecret: randomUUID() }, { fingerprintSecret: randomUUID() }];
+        const seen = [];
+        const handler = (context) => (seen.push(dump(context)), context.respond(201));
+        const options = { ...defaults, mode, scope: () => scope, log: (error) => seen.push(dump(error)) };
+        const scope = randomUUID();
+        const routes = await Promise.all(
+          [{}, one, other].map((each) => serve(framework, handler, { ...options, ...each })),
+        );
+        for (const [index, first] of routes.entries()) {
+          const request = { key: `k${index}`, body: '{"password": "guessable"}' };
+          assert.equal((await first(request)).status, 201);
+          for (const retry of routes) {
+            const { replayed, reason } = await retry(request);
+            assert.deepEqual([replayed, reason], retry === first ? [true, undefined] : [false, 'request_mismatch']);
+          }
+          assert.equal((await first({ ...request, body: '{"password": "other"}' })).status, 422);
+        }
+        assert.equal(seen.length, routes.length);
+        assert(!seen.some((text) => text.includes(one.fingerprintSecret)), 'logging the request shows the secret');
+      });
+    });
+  }
+}
+
+test('an unusable fingerprintSecret is rejected when the route is declared', async () => {
+  const rejection = (error) => /^ConfigurationError: fingerprintSecret/.test(error) && !/31337/.test(dump(error));
+  for (const fingerprintSecret of [undefined, null, '', Buffer.alloc(0), 31337, ['31337'], () => '31337']) {
+    for (const mode of MODES) {
+      const options = { pool, mode, scope: () => 's' };
+      assert.throws(() => idempotency({ ...options, fingerprintSecret })(assert.fail), rejection);
+      assert.throws(
+        () => idempotency({ ...options, fingerprintSecret: 'a' })(assert.fail, { fingerprintSecret }),
+        rejection,
+      );
+      assert.throws(() => new IdempotencyInterceptor({ ...options, fingerprintSecret }), rejection);
+    }
+    await assert.rejects(fingerprint(post(), undefined, { fingerprintSecret }), rejection);
+  }
+});
+
+test('the application can erase its copy of fingerprintSecret', async () => {
+  for (const mode of MODES) {
+    const [scope, fingerprintSecret] = [randomUUID(), new Uint8Array([1, 2, 3])];
+    const send = idempotency({ ...defaults, mode, scope: () => scope, fingerprintSecret })(() => new Response());
+    await send(post());
+    fingerprintSecret.fill(0);
+    assert((await send(post())).headers.has('idempotent-replayed'));
+  }
+});
