@@ -218,12 +218,21 @@ describe('other connections', () => {
   rejects('a write on the pool', OTHER, (db, write) => write('x', pool));
   rejects('a write in a WITH query', OTHER, () => pool.query('WITH d AS (DELETE FROM wallets) SELECT 1'));
   rejects('a write on a second client', OTHER, (db, write) => withClient(pool, (client) => write('x', client)));
-  accepts('a read', () => pool.query("SELECT 'insert into' FROM wallets WHERE false FOR UPDATE").then(ignore));
+  test('a read is only reported', async () => {
+    const read = () => pool.query("SELECT 'insert into' FROM wallets WHERE false FOR UPDATE").then(ignore);
+    const { status, rows, logged } = await post(read);
+    assert.deepEqual([status, rows, logged.length], [201, ['first'], 1]);
+    assert.match(logged[0].message, /second connection/);
+  });
   accepts('a separate pool', (db, write) => write('x', separate).then(ignore), { rows: ['first', 'x'] });
-  for (const options of [{ unusedTransaction: 'ignore' }, { scope: () => UNPROTECTED }]) {
-    const rows = ['first', 'x'];
-    accepts(`a write with ${Object.keys(options)}`, (db, write) => write('x', pool).then(ignore), { ...options, rows });
-  }
+  const onPool = (db, write) => write('x', pool).then(ignore);
+  accepts('a write with unusedTransaction', onPool, { unusedTransaction: 'ignore', rows: ['first', 'x'] });
+
+  test('with UNPROTECTED, a write on the pool is only reported', async () => {
+    const { status, rows, logged } = await post(onPool, { scope: () => UNPROTECTED });
+    assert.deepEqual([status, rows, logged.length], [201, ['first', 'x'], 1]);
+    assert.match(logged[0].message, /second connection/);
+  });
 
   test('without a mode, a write on the pool is only reported', async () => {
     const { status, rows, logged } = await post((db, write) => write('x', pool).then(ignore), { mode: undefined });

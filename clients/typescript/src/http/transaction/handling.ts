@@ -3,6 +3,7 @@ import { classify, IN_FAILED_TRANSACTION, sqlstate } from '../../classify.js';
 import { InvalidArgumentError, ResponseNotStoredError, TransientStatusError } from '../../errors.js';
 import { type Key, Result } from '../../sql.js';
 import type { Step } from '../../transaction/batch.js';
+import { unwatched, watched } from '../../transaction/bypass.js';
 import { ALTERNATIVE, unfit } from '../../transaction/rejections.js';
 import { type RequestTransaction, within } from '../../transaction/request.js';
 import type { Log } from '../../warn.js';
@@ -24,6 +25,10 @@ const UNUSED =
 const BYPASSED =
   "the handler wrote on another connection of the route's pool, so that write and the key can commit separately; " +
   'run it on transactionOf(request), or on a separate pool if it must survive a rollback';
+const SECOND_CONNECTION =
+  "the handler or a response hook used a second connection of the route's pool while the request held one, " +
+  'which deadlocks once concurrent requests hold them all; ' +
+  `run that query on transactionOf(request) or on a separate pool; ${ALTERNATIVE}`;
 const DISCARDED =
   'writes that the handler had committed were rolled back with its error; ' +
   'set keepCommittedWrites to true to keep them with a 4xx response, or to false to silence this warning';
@@ -47,6 +52,7 @@ export class Handling<Request extends object> {
   private readonly log: Log;
   private binding?: Binding;
   private hasBypassed = false;
+  private hasUsedPool = false;
 
   constructor(
     private readonly route: Policy<Request>,
@@ -56,13 +62,26 @@ export class Handling<Request extends object> {
   ) {
     this.log = route.logOf(exchange);
     this.run = new Run(transaction, route.settings, this.log, () => exchange.hasClientLeft());
-    if (key && route.options.unusedTransaction !== 'ignore') {
-      this.run.watcher = { pool: transaction.pool, onWrite: (isOlder) => this.onBypass(isOlder) };
+    if (route.options.unusedTransaction !== 'ignore') {
+      this.run.watcher = {
+        pool: transaction.pool,
+        onWrite: key && ((isOlder) => this.onBypass(isOlder)),
+        onUse: (mustWait) => this.run.isAwaited && this.onPoolUse(mustWait),
+      };
     }
   }
 
   /** Runs the handler and ends the transaction. A status below 400 implies a COMMIT, unless nothing was written. */
   async respond(): Promise<HttpResponse> {
+    try {
+      return await this.runToEnd();
+    } finally {
+      // Only now is it known that the connection was not for a write, which has a more exact message.
+      if (this.hasUsedPool && !this.hasBypassed) this.route.warnOnce(this.exchange, SECOND_CONNECTION);
+    }
+  }
+
+  private async runToEnd(): Promise<HttpResponse> {
     const { exchange, transaction, run } = this;
     let response: HttpResponse;
     let commit: boolean;
@@ -123,7 +142,7 @@ export class Handling<Request extends object> {
     const rejection = this.rejection();
     if (rejection) throw rejection;
     if (run.cancelled && status < 400) throw unfit(CANCELLED);
-    if (status < 200 || run.grace || (await hasFailed(options, response, this.log))) return false;
+    if (status < 200 || run.grace || (await this.hasFailed(response))) return false;
     if (status < 400) {
       if (transaction.failure) throw transaction.failure;
       if (run.retracted) throw new ResponseNotStoredError(RETRACTED);
@@ -135,6 +154,12 @@ export class Handling<Request extends object> {
       if (!isFinal && !(options.keepCommittedWrites && (await transaction.hasWritten()))) return false;
     }
     return !key || this.store(key, response);
+  }
+
+  /** The transaction waits for `isFailure` too. */
+  private hasFailed(response: HttpResponse): Promise<boolean> {
+    const watcher = this.run.watcher && { pool: this.transaction.pool, onUse: this.onPoolUse };
+    return watched(watcher, () => hasFailed(this.route.options, response, this.log));
   }
 
   private async store(key: Key, response: HttpResponse): Promise<boolean> {
@@ -165,13 +190,19 @@ export class Handling<Request extends object> {
     return failure instanceof ResponseNotStoredError ? undefined : failure;
   }
 
+  /** A request that must wait may never end, so it is reported at once. */
+  private readonly onPoolUse = (mustWait: boolean): void => {
+    this.hasUsedPool = true;
+    if (mustWait) unwatched(() => this.route.warnOnce(this.exchange, SECOND_CONNECTION));
+  };
+
   private onBypass(isOlder: boolean): Error | undefined {
     const { options, settings } = this.route;
     if (!this.run.isUndecided) return undefined; // An error handler may use the pool.
+    this.hasBypassed = true;
     if (isOlder || settings.isStrict || options.unusedTransaction === 'error') {
       return this.transaction.fail(unfit(BYPASSED));
     }
-    this.hasBypassed = true;
     this.route.warnOnce(this.exchange, BYPASSED);
   }
 

@@ -2,7 +2,6 @@
 import type { IncomingMessage } from 'node:http';
 import { Observable, type Subscriber } from 'rxjs';
 import { ResponseNotStoredError } from '../../errors.js';
-import { unwatched } from '../../transaction/bypass.js';
 import { type Context, type Next, rawResponse, type Reply } from '../nestjs.js';
 import type { RouteOptions } from '../options.js';
 import { problem } from '../response.js';
@@ -30,12 +29,12 @@ export function inTransaction<Request extends object>(options: RouteOptions<Requ
           next.handle().subscribe({
             next(value) {
               hasResult = true;
-              unwatched(() => subscriber.next(value)); // Outer interceptors are not part of the handler.
+              run.enterHooks(() => subscriber.next(value)); // Outer interceptors are not part of the handler.
             },
             complete() {
               hasResult = true;
               run.returned(true);
-              unwatched(() => subscriber.complete());
+              run.enterHooks(() => subscriber.complete());
             },
             error(error: unknown) {
               if (run.cancelled || !raise(error, () => subscriber.error(error))) route.logOf(exchange)(error);

@@ -1,6 +1,5 @@
 // Serves a route on Node's request and response objects, for the Express, Fastify and NestJS adapters.
 import type { IncomingMessage, ServerResponse } from 'node:http';
-import { unwatched } from '../../transaction/bypass.js';
 import type { Log } from '../../warn.js';
 import { type Headers, HeldResponse } from './hold.js';
 import { type Fingerprint, fingerprint } from '../request.js';
@@ -97,15 +96,15 @@ export class NodeExchange<Request extends object> implements Exchange<Request> {
         event === 'close' ? emit(event) : run.enter(() => emit(event, ...args));
     }
     held.hold(run);
-    if (run.watcher) respondUnwatched(this.handler.reply);
+    if (run.watcher) markHooks(this.handler.reply, run);
     run.enter(() => this.handler.start((error, render) => run.raise(error, held.started ? undefined : render), run));
   }
 }
 
 /** The hooks and middleware that these methods call, such as a session store's, are not part of the handler. */
-function respondUnwatched(reply: Partial<Record<'send' | 'json', (...args: unknown[]) => unknown>>): void {
+function markHooks(reply: Partial<Record<'send' | 'json', (...args: unknown[]) => unknown>>, run: Run): void {
   for (const name of ['send', 'json'] as const) {
     const method = reply[name];
-    if (method) reply[name] = (...args) => unwatched(() => method.apply(reply, args));
+    if (method) reply[name] = (...args) => run.enterHooks(() => method.apply(reply, args));
   }
 }

@@ -67,10 +67,20 @@ export class Run {
     return !this.settled && !this.responded && !this.raised;
   }
 
+  /** Whether the transaction stays open until the application's code makes progress. */
+  get isAwaited(): boolean {
+    return !this.settled && !this.grace && (!this.responded || this.transaction.isBusy);
+  }
+
   /** Calls application code. */
   enter<T>(work: () => T): T {
     const { settings, transaction, watcher } = this;
     return watched(watcher, settings.usesContext ? () => currentTransaction.run(transaction, work) : work);
+  }
+
+  /** Calls hooks or middleware that prepare the response. Their writes are not the handler's, but COMMIT waits for them. */
+  enterHooks<T>(work: () => T): T {
+    return watched(this.watcher && { ...this.watcher, onWrite: undefined }, work);
   }
 
   /** Reports the complete response. `onWait` is called while the handler keeps the transaction from ending. */

@@ -1,0 +1,154 @@
+// Until its COMMIT, a request waits for no connection that a request blocked on its locks can hold, or it is reported.
+import assert from 'node:assert/strict';
+import { describe, test } from 'node:test';
+import { afterCommit, transactionalPool } from 'pg-idempotency';
+import { mergeMap } from 'rxjs';
+import { insert, newPool, select, until } from '../support/database.js';
+import { FRAMEWORKS } from '../support/servers.js';
+import { gate, NAMES_ATTEMPT, pool, route, wrapper } from './support.js';
+
+const key = 'k';
+const read = (client = pool) => client.query('SELECT 1');
+const create = ({ write, respond }) => write('a').then(() => void respond(201));
+const plugin = (register) => Object.assign(async (app) => void register(app), { [Symbol.for('skip-override')]: true });
+
+/** The first request is reported, with or without a key, and no request is rejected. */
+async function assertReported(framework, handler, options, extras) {
+  for (const first of [{}, { key: 'first' }]) {
+    const { send, logged, rows } = await route(framework, handler, options, extras);
+    assert.deepEqual([(await send(first)).status, logged.length], [201, 1]);
+    assert.deepEqual([(await send({ key })).status, logged.length, await rows()], [201, 1, ['a', 'a']]);
+    assert.match(logged[0].message, /^POST .*second connection/);
+    assert.match(logged[0].message, NAMES_ATTEMPT);
+  }
+}
+
+for (const framework of FRAMEWORKS) {
+  describe(framework, () => {
+    for (const wrap of [(pool) => pool, transactionalPool]) {
+      test(`more requests than connections update one row, on ${wrap.name || 'a plain pool'}`, async () => {
+        const small = newPool({ max: 3 });
+        async function pay({ request, db, customer, respond }) {
+          const client = await db.connect();
+          await client.query('BEGIN');
+          await client.query('UPDATE wallets SET balance = balance + 1 WHERE customer = $1', [customer]);
+          await client.query('COMMIT');
+          client.release();
+          afterCommit(request, () => read(small));
+          respond(201);
+        }
+        const { send, customer, logged } = await route(framework, pay, { pool: wrap(small) });
+        await pool.query('INSERT INTO wallets VALUES ($1, 0)', [customer]);
+        const responses = await Promise.all(Array.from({ length: 20 }, (_, n) => send(n % 2 ? { key: `k${n}` } : {})));
+        assert.deepEqual(new Set(responses.map(({ status }) => status)), new Set([201]));
+        assert.deepEqual([await select('SELECT balance FROM wallets WHERE customer = $1', customer), logged], [20, []]);
+      });
+    }
+
+    test('a read on the pool is reported', () =>
+      assertReported(framework, (context) => read().then(() => create(context))));
+
+    test('a separate pool, a GET request and attempt mode are not reported', async () => {
+      const separate = newPool();
+      for (const [each, options, request] of [
+        [separate, {}, { key }],
+        [pool, {}, { method: 'GET' }],
+        [pool, { mode: 'attempt' }, { key }],
+        [pool, { unusedTransaction: 'ignore' }, { key }],
+        [wrapper, { pool: wrapper }, { key }],
+      ]) {
+        const { send, logged } = await route(framework, (context) => read(each).then(() => create(context)), options);
+        assert.deepEqual([(await send(request)).status, logged], [201, []]);
+      }
+    });
+  });
+}
+
+describe('code that delays the COMMIT and uses the pool is reported', () => {
+  test('isFailure', () => assertReported('express', create, { isFailure: () => read().then(() => false) }));
+
+  test('a write in a request without a key', async () => {
+    const { send, logged } = await route('express', (context) => pool.query(insert('')).then(() => create(context)));
+    assert.equal((await send()).status, 201);
+    assert.match(logged.join(), /second connection/);
+  });
+
+  test("Fastify's onSend hook", () => {
+    const plugins = [plugin((app) => app.addHook('onSend', async () => void (await read())))];
+    return assertReported(
+      'fastify',
+      ({ write, reply }) => write('a').then(() => (reply.code(201), {})),
+      {},
+      { plugins },
+    );
+  });
+
+  test('Express middleware that wraps res.json', () => {
+    function note(req, res, next) {
+      const json = res.json.bind(res);
+      res.json = (body) => read().then(() => json(body));
+      next();
+    }
+    return assertReported('express', create, {}, { before: [note] });
+  });
+
+  test("a read on middleware's client", () => {
+    async function connect(req, res, next) {
+      req.db = await pool.connect();
+      res.on('finish', () => req.db.release());
+      next();
+    }
+    return assertReported(
+      'express',
+      (context) => read(context.req.db).then(() => create(context)),
+      {},
+      { before: [connect] },
+    );
+  });
+
+  test('a handler that has responded and still holds a client', () =>
+    assertReported('express', async (context) => {
+      const client = await context.db.connect();
+      await create(context);
+      await read();
+      client.release();
+    }));
+
+  for (const framework of FRAMEWORKS.filter((name) => name.startsWith('nestjs'))) {
+    test(`an outer interceptor of ${framework}`, () => {
+      const note = (value) => read().then(() => value);
+      return assertReported(
+        framework,
+        create,
+        {},
+        { before: [{ intercept: (_, next) => next.handle().pipe(mergeMap(note)) }] },
+      );
+    });
+  }
+});
+
+test('a query that follows the response is not reported', async () => {
+  const done = gate();
+  const { send, logged } = await route('express', (context) =>
+    create(context)
+      .then(() => read())
+      .then(done.open),
+  );
+  assert.equal((await send({ key })).status, 201);
+  await done;
+  assert.deepEqual(logged, []);
+});
+
+test('a request is reported while it waits for the second connection', async () => {
+  const small = newPool({ max: 2 });
+  const occupied = await small.connect();
+  const { send, logged } = await route('express', (context) => read(small).then(() => create(context)), {
+    pool: small,
+  });
+  const response = send({ key });
+  await until(() => small.waitingCount);
+  const messages = logged.join();
+  occupied.release();
+  assert.deepEqual([(await response).status, logged.length], [201, 1]);
+  assert.match(messages, /second connection/);
+});
