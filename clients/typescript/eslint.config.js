@@ -7,4 +7,8 @@ export default [
   js.configs.recommended,
   { languageOptions: { globals: globals.node } },
   ...typescript.configs.recommended.map((config) => ({ ...config, files: ['**/*.ts'] })),
+  {
+    files: ['src/**'],
+    rules: { 'no-restricted-syntax': ['error', { selector: '[name="setImmediate"]', message: 'Use src/turn.ts.' }] },
+  },
 ];

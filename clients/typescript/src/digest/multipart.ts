@@ -1,8 +1,8 @@
 // The digest of a multipart form. File contents are hashed as they arrive.
 import { createHash } from 'node:crypto';
-import { setImmediate as nextTurn } from 'node:timers/promises';
 import { Busboy, type BusboyInstance } from '@fastify/busboy';
 import { InvalidArgumentError, RequestTooLargeError } from '../errors.js';
+import { nextTurn } from '../turn.js';
 import type { BodyDigest } from './body.js';
 import { Bytes } from './bytes.js';
 import { quote } from './form.js';

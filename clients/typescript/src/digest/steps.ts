@@ -1,6 +1,6 @@
 // Long computations are generators that yield after each step, so that they can share the event loop.
 import { createHash } from 'node:crypto';
-import { setImmediate as nextTurn } from 'node:timers/promises';
+import { nextTurn } from '../turn.js';
 
 export type Steps<T> = Generator<void, T, void>;
 

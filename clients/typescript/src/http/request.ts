@@ -6,6 +6,7 @@ import { Bytes } from '../digest/bytes.js';
 import { queryDigest, requote } from '../digest/form.js';
 import { ConfigurationError, InvalidArgumentError, RequestTooLargeError } from '../errors.js';
 import { partition } from '../text.js';
+import { inNextTurn } from '../turn.js';
 import { mayHaveKey } from './key.js';
 
 /** Identifies a request. `path` is normalized, and `query` and `body` are digests of the form `KIND:HASH`. */
@@ -95,7 +96,7 @@ function readAhead(request: IncomingMessage, isRead: () => boolean): Promise<voi
       request.off('readable', read);
       stopWatching();
       if (error) reject(new InvalidArgumentError('the request body is incomplete', { cause: error }));
-      else setImmediate(resolve); // The stream leaves 'readable' mode asynchronously.
+      else inNextTurn(resolve); // The stream leaves 'readable' mode asynchronously.
     };
     const read = () => {
       while (request.readableLength) body.append(toBuffer(request, request.read() as Buffer | string));

@@ -1,6 +1,7 @@
 // Notices a handler that uses another connection of its route's pool.
 import { AsyncLocalStorage } from 'node:async_hooks';
 import type { Pool, PoolClient } from 'pg';
+import { inNextTurn } from '../turn.js';
 import { accessOf } from './access.js';
 import { textOf } from './statement.js';
 
@@ -60,6 +61,6 @@ function prepareClient(pool: Pool, client: PoolClient): void {
     const callback = args.at(-1);
     if (typeof (args[0] as { submit?: unknown }).submit === 'function') throw error;
     if (typeof callback !== 'function') return Promise.reject(error);
-    setImmediate(() => callback(error));
+    inNextTurn(() => callback(error));
   } as PoolClient['query'];
 }

@@ -1,8 +1,8 @@
 // The transaction of one HTTP request: how it begins, waits for the handler, and ends.
-import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { Pool, PoolClient } from 'pg';
 import { IN_FAILED_TRANSACTION, isConnectionError, sqlstate } from '../classify.js';
 import { ignore, isTrue, type Row } from '../connection.js';
+import { inNextTurn, nextTurn } from '../turn.js';
 import type { Log } from '../warn.js';
 import type { Step, StepResult } from './batch.js';
 import { SharedTransaction } from './shared.js';
@@ -91,13 +91,13 @@ export class RequestTransaction extends SharedTransaction<PoolClient> {
     const isHeld = () => this.isOpen && !this.failure && !this.pending && this.isBusy;
     return new Promise((resolve) => {
       const check = () => {
-        if (isHeld()) return void setImmediate(() => isHeld() && onWait());
+        if (isHeld()) return inNextTurn(() => isHeld() && onWait());
         if (this.pending && !this.failure) return;
         this.isOpen = false;
         resolve();
       };
       // The code that awaited a query may send the next one in the same turn.
-      this.onChange = () => void setImmediate(check);
+      this.onChange = () => inNextTurn(check);
       check();
     });
   }

@@ -1,9 +1,9 @@
 // A transaction that holds a key, and that all the queries of a handler or callback share.
-import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { ClientBase, QueryResult, Submittable } from 'pg';
 import { IN_FAILED_TRANSACTION, sqlstate, translate } from '../classify.js';
 import { ignore, queryError } from '../connection.js';
 import { ResponseNotStoredError, UnfinishedError } from '../errors.js';
+import { inNextTurn, nextTurn } from '../turn.js';
 import type { Log } from '../warn.js';
 import { acceptsBatches, isText, sendBatch, type Step, type StepResult } from './batch.js';
 import { type BlockOptions, Blocks, type Connection } from './blocks.js';
@@ -102,7 +102,7 @@ export class SharedTransaction<Client extends ClientBase = ClientBase> implement
     if (this.pending || this.blocks.open.has(owner)) this.enqueue(discard).catch(ignore);
     else this.blocks.release(owner, destroy);
     // The handler may take another client as soon as its current function has returned.
-    if (this.onChange) setImmediate(this.onChange);
+    if (this.onChange) inNextTurn(this.onChange);
   }
 
   /** Call it when the transaction has ended. */

@@ -106,7 +106,7 @@ async function fetch(handler, options, { hook }) {
 
 const nest =
   (platform) =>
-  async (handler, options, { before = [], hook }) => {
+  async (handler, options, { before = [], plugins = [], hook }) => {
     await import('reflect-metadata');
     const { All, Controller, Module, Req, Res, UseInterceptors } = await import('@nestjs/common');
     const { NestFactory } = await import('@nestjs/core');
@@ -136,6 +136,7 @@ const nest =
     Controller()(Orders);
     Module({ controllers: [Orders], providers: [{ provide: 'POOL', useValue: pool ?? null }] })(Application);
     const app = await NestFactory.create(Application, new (ExpressAdapter ?? FastifyAdapter)(), { logger: false });
+    if (platform === 'fastify') for (const plugin of plugins) await app.register(plugin);
     app.use(captureBody);
     app.useGlobalInterceptors({ intercept: (context, next) => next.handle().pipe(finalize(hook)) });
     app.useGlobalFilters({

@@ -1,5 +1,6 @@
 // Runs an Express handler in an attempt.
 import type { NextFunction, Request, RequestHandler } from 'express';
+import { inNextTurn } from '../../turn.js';
 import type { RouteOptions } from '../options.js';
 import { missingCapture, NodeExchange } from './node.js';
 import { AttemptRoute } from './route.js';
@@ -27,7 +28,7 @@ export function inAttempt<Params, ResBody, ReqBody, Query>(
           const onNext: NextFunction = (error?: unknown) => {
             const isError = error && error !== 'route' && error !== 'router';
             // Express closes the connection for an error after the head, which would lose the bytes that are held back.
-            if (isError && run.raise()) void run.released.then(() => setImmediate(() => next(error)));
+            if (isError && run.raise()) void run.released.then(() => inNextTurn(() => next(error)));
             else next(error);
           };
           void run.enter(() => call(onNext)).finally(() => run.return());

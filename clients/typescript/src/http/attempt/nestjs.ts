@@ -1,5 +1,6 @@
 // Runs a NestJS route in an attempt.
 import { Observable, type Subscriber } from 'rxjs';
+import { inNextTurn } from '../../turn.js';
 import type { Context, Next } from '../nestjs.js';
 import type { RouteOptions } from '../options.js';
 import { missingCapture, NodeExchange, type Reply } from './node.js';
@@ -30,7 +31,7 @@ export function inAttempt<Request extends object>(options: RouteOptions<Request>
           sendPlaceholder() {
             complete();
             // NestJS does not respond for a handler that takes @Res().
-            setImmediate(() => hasResponded.call(exchange) || reply.send());
+            inNextTurn(() => hasResponded.call(exchange) || reply.send());
           },
           // A slow interceptor may let NestJS respond after the line above has. Express would throw for that.
           onReplaced() {

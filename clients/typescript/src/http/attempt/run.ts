@@ -1,8 +1,8 @@
 // One run of a handler on a Node response: finds out when the handler has ended, and whether the response is its own.
 import { AsyncLocalStorage, AsyncResource, executionAsyncId, executionAsyncResource } from 'node:async_hooks';
 import type { ServerResponse } from 'node:http';
-import { setImmediate as nextTurn } from 'node:timers/promises';
 import { ignore } from '../../driver.js';
+import { nextTurn } from '../../turn.js';
 import { atMost, type Captured, type Claim, FOREIGN_RESPONSE, GRACE_MS } from './claim.js';
 import type { EndEvents } from './events.js';
 import { type Tap, wrap } from './tap.js';
@@ -118,7 +118,10 @@ export class Run {
   /** Resolves when the response may be sent. If the handler is still running then, the outcome is recorded later. */
   private async recordResponse(response: Captured): Promise<void> {
     if (!this.hasReturned) await nextTurn();
-    if (!this.hasReturned) await nextTurn(process.nextTick(() => this.events.finishForHandler()));
+    if (!this.hasReturned) {
+      process.nextTick(() => this.events.finishForHandler());
+      await nextTurn();
+    }
     const hasOutlived = !this.hasReturned;
     const isCertain = this.origin === 'handler';
     // A handler that has not sent the response continues, or fails when it tries to send its own.

@@ -2,6 +2,7 @@
 import { errorMonitor } from 'node:events';
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { ignore } from '../../driver.js';
+import { inNextTurn } from '../../turn.js';
 import { mayHaveKey } from '../key.js';
 import { hasBody } from '../response.js';
 import { type Captured, NO_RESPONSE } from './claim.js';
@@ -178,6 +179,6 @@ function toBuffer([data, encoding]: unknown[]): Buffer | undefined {
 
 function skipWrite(args: unknown[]): true {
   const callback = args.find(isCallback);
-  if (callback) setImmediate(callback);
+  if (callback) inNextTurn(callback);
   return true;
 }

@@ -2,6 +2,7 @@
 import { errorMonitor } from 'node:events';
 import type { OutgoingHttpHeader, OutgoingHttpHeaders, ServerResponse } from 'node:http';
 import { ResponseNotStoredError } from '../../errors.js';
+import { inNextTurn } from '../../turn.js';
 import type { HttpResponse } from '../response.js';
 import type { Run } from './run.js';
 
@@ -93,7 +94,7 @@ export class HeldResponse {
       write: (...args: unknown[]) => {
         const accepted = !this.ended && append(args);
         const callback = args.find(isCallback);
-        if (callback && accepted) setImmediate(callback);
+        if (callback && accepted) inNextTurn(callback);
         return accepted;
       },
       end: (...args: unknown[]) => {
@@ -191,7 +192,7 @@ export class HeldResponse {
     }
   };
 
-  private readonly finishSoon = (): void => void setImmediate(this.finishForHandler);
+  private readonly finishSoon = (): void => inNextTurn(this.finishForHandler);
 
   private install({ writeHead, write, end, flushHeaders, destroy }: Methods): void {
     const response: Methods = this.response;

@@ -4,6 +4,7 @@ import { watched, type Watcher } from '../../transaction/bypass.js';
 import { currentTransaction } from '../../transaction/pool.js';
 import { ALTERNATIVE, unfit } from '../../transaction/rejections.js';
 import type { RequestTransaction, TransactionSettings } from '../../transaction/request.js';
+import { inNextTurn } from '../../turn.js';
 import type { Log } from '../../warn.js';
 import { type HttpResponse, problem } from '../response.js';
 import { isRaisedSuccess } from './raised.js';
@@ -100,7 +101,7 @@ export class Run {
     // Queries that directly follow the response are included, and an error that does so still causes a rollback.
     void Promise.resolve()
       .then(drain)
-      .then(() => setImmediate(finish));
+      .then(() => inNextTurn(finish));
   }
 
   /** Whether the commit depends on the status that the framework chooses for this error. */

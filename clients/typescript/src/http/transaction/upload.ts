@@ -1,6 +1,7 @@
 // Waits for the body of a request without a key, so that a slow upload does not hold a connection.
 import type { IncomingMessage } from 'node:http';
 import { InvalidArgumentError } from '../../errors.js';
+import { inNextTurn } from '../../turn.js';
 import { read } from '../web.js';
 
 /** The most that a stream's buffer can be asked to hold. */
@@ -20,7 +21,7 @@ export async function receiveNodeBody(request: IncomingMessage, maxBytes: number
       if (!isReceived() && !request.destroyed) return void request.read(limit + 1);
       request.off('readable', check).off('close', check);
       if (isReceived())
-        setImmediate(resolve); // The stream leaves 'readable' mode asynchronously.
+        inNextTurn(resolve); // The stream leaves 'readable' mode asynchronously.
       else reject(incomplete());
     };
     check();
