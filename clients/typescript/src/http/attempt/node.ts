@@ -2,6 +2,7 @@
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { ignore } from '../../driver.js';
 import type { Log } from '../../warn.js';
+import { keepBody } from '../disconnect.js';
 import { type Fingerprint, fingerprint } from '../request.js';
 import { Claim } from './claim.js';
 import { EndEvents } from './events.js';
@@ -73,18 +74,27 @@ export class NodeExchange<Request extends object> implements Exchange<Request> {
   async serve(route: AttemptRoute<Request>, handler: Handler): Promise<void> {
     const { reply, response } = this;
     const events = new EndEvents(response); // The client may also leave while the key is being claimed.
-    const admission = await route.admit(this).catch((error: unknown) => {
+    const releaseBody = keepBody(this.raw);
+    const reveal = () => {
       events.reveal();
+      releaseBody();
+    };
+    const admission = await route.admit(this).catch((error: unknown) => {
+      reveal();
       throw error;
     });
-    if (!(admission instanceof Claim) || this.hasResponded()) events.reveal();
+    if (!(admission instanceof Claim) || this.hasResponded()) reveal();
     if (admission === 'unprotected') return handler.bypass();
     if (admission === 'responded' || this.hasResponded()) {
       if (admission instanceof Claim) await admission.cancel();
       return handler.onSkipped?.();
     }
     const tap = tapOf(response) ?? new Tap(response);
-    if (admission instanceof Claim) return handler.start(new Run(admission, tap, events, response, reply.raw && reply));
+    if (admission instanceof Claim) {
+      const run = new Run(admission, tap, events, response, reply.raw && reply);
+      void run.ended().then(releaseBody);
+      return handler.start(run);
+    }
 
     const replacement = new Replacement(admission, this.outerHeaders());
     for (const [name, value] of toGroups(replacement.placeholder)) {

@@ -64,6 +64,12 @@ export class Run {
     return this.events.isGone && !this.origin;
   }
 
+  /** Resolves when the response has failed, or it is complete and the handler has returned. */
+  async ended(): Promise<void> {
+    await this.released;
+    if (this.hasEndedResponse) await this.returned;
+  }
+
   /** Calls the handler. */
   enter<T>(handler: () => T): T {
     return context.run(this.startId, handler);

@@ -1,6 +1,7 @@
 // Serves a route on Node's request and response objects, for the Express, Fastify and NestJS adapters.
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Log } from '../../warn.js';
+import { keepBody } from '../disconnect.js';
 import { type Headers, HeldResponse } from './hold.js';
 import { type Fingerprint, fingerprint } from '../request.js';
 import type { Exchange } from './exchange.js';
@@ -49,6 +50,7 @@ export class NodeExchange<Request extends object> implements Exchange<Request> {
   async serve(route: Route<Request>, outerHeaders: Headers, handler: Handler): Promise<void> {
     const held = (this.held = new HeldResponse(this.response, outerHeaders));
     this.handler = handler;
+    const releaseBody = keepBody(this.raw);
     try {
       const response = await route.serve(this);
       if (!response) return handler.bypass();
@@ -61,6 +63,8 @@ export class NodeExchange<Request extends object> implements Exchange<Request> {
       else held.reset();
       if (this.reviewErrorStatus) held.review(this.reviewErrorStatus);
       handler.fail(error, held);
+    } finally {
+      releaseBody();
     }
   }
 

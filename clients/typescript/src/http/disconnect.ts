@@ -1,0 +1,24 @@
+// Keeps a body that has arrived readable after its client has left.
+import type { IncomingMessage } from 'node:http';
+
+/**
+ * Node destroys the request when the socket closes, which discards an unread body, and a parser that starts later then
+ * waits indefinitely. This postpones that until the body has been read, or the returned function is called.
+ */
+export function keepBody(request: IncomingMessage): () => void {
+  if (request.readableEnded) return () => {};
+  const { destroy } = request;
+  let isKeeping = true;
+  let postponed: Error | undefined;
+  request.destroy = (error?: NodeJS.ErrnoException) => {
+    const isDisconnect = error?.code === 'ECONNRESET' && request.socket?.destroyed && !postponed;
+    if (!isKeeping || !isDisconnect || !request.complete || !request.readableLength)
+      return destroy.call(request, error);
+    postponed = error;
+    return request;
+  };
+  return () => {
+    isKeeping = false;
+    if (postponed) request.destroy(postponed);
+  };
+}
