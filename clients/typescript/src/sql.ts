@@ -125,8 +125,8 @@ export class Key {
     return new Call(this.schema, name, columns, [text(this.scope), text(this.operation), text(this.key), ...args]);
   }
 
-  reserve(request: unknown, waitTimeoutMs?: number | null): Call {
-    return this.call('reserve_request', OUTCOME, jsonb(request), interval(waitTimeoutMs));
+  reserve(request: unknown, waitTimeoutMs?: number | null, columns = OUTCOME): Call {
+    return this.call('reserve_request', columns, jsonb(request), interval(waitTimeoutMs));
   }
 
   finish(result: Result<unknown>, { token, columns = OUTCOME }: { token?: Argument; columns?: string } = {}): Call {

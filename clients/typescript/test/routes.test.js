@@ -278,3 +278,14 @@ test('NestJS on Fastify: mapErrors passes other errors to the exception filters'
   assert.equal((await send({ key: '402' })).status, 402);
   await until(() => ended === 2);
 });
+
+test('a route without a mode is reported when it is declared', (t) => {
+  const { mock } = t.mock.method(process, 'emitWarning', () => {});
+  const idempotent = idempotency({ pool, scope: randomUUID });
+  for (const mode of ['transaction', 'attempt']) idempotent(assert.fail, { mode });
+  assert.equal(mock.callCount(), 0);
+  idempotent(assert.fail);
+  new nestjs.IdempotencyInterceptor({ pool, scope: randomUUID });
+  assert.equal(mock.callCount(), 2);
+  assert.match(String(mock.calls[0].arguments[0]), /^IdempotencyWarning: .*without a mode.*mode: 'attempt'/);
+});

@@ -34,7 +34,7 @@ export interface RouteOptions<Request> {
   /**
    * `transaction` runs the handler exactly once, in the transaction that stores the key. `attempt` runs it unchanged
    * and at most once, for example to call a provider. Without a mode, the route uses transaction mode with the less
-   * strict checks of earlier releases.
+   * strict checks of earlier releases, and emits a process warning when it is declared.
    */
   mode?: (typeof MODES)[number];
   /** The name of the header that contains the key. Default: `Idempotency-Key`. */

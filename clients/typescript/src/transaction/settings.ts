@@ -26,6 +26,9 @@ const decidesAccess = (name: string): boolean =>
   name === COMPUTED || DECIDE_ACCESS.has(name) || (name.includes('.') && !TUNING.test(name));
 
 export class Settings {
+  /** The value of `role` when the key was reserved. */
+  ownRole?: string;
+
   private readonly changes = new Map<string, Change[]>();
 
   /** `position` is the number of the statement. Without `holder`, the value is meant to last. */
@@ -55,6 +58,16 @@ export class Settings {
       if (!actual || isOwn(actual) || !decidesAccess(name)) continue;
       if (actual.value === undefined || actual.value !== (changes.findLast(isOwn) ?? { value: '' }).value) return name;
     }
+  }
+
+  /** Runs the package's statements in `ownRole`. The handler's role returns afterward, for its deferred triggers. */
+  inOwnRole(steps: Step[]): Step[] {
+    if (!this.ownRole || !(this.changes.has('role') || this.changes.has(COMPUTED))) return steps;
+    const copy = (from: string, to: string) => ({
+      text: `SELECT pg_catalog.set_config('${to}', pg_catalog.current_setting('${from}'), true)`,
+    });
+    const enter = { text: "SELECT pg_catalog.set_config('role', $1, true)", values: [this.ownRole] };
+    return [copy('role', 'pg_idempotency.role'), enter, ...steps, copy('pg_idempotency.role', 'role')];
   }
 
   /** The statements that keep one of the handler's transactions from making the COMMIT of all others less durable. */

@@ -172,7 +172,7 @@ export class Handling<Request extends object> {
       steps.unshift({ text: 'SAVEPOINT pg_idempotency_trial' }, trial, { text: 'ROLLBACK TO pg_idempotency_trial' });
     }
     try {
-      await this.transaction.commitAfter(steps);
+      await this.transaction.commitAfter(this.transaction.blocks.settings.inOwnRole(steps));
       return true;
     } catch (error) {
       const cause = finish.translate(error);

@@ -2,7 +2,7 @@
 import type { KeyObject } from 'node:crypto';
 import type { Pool } from 'pg';
 import { connect, guard } from '../../connection.js';
-import { AWAIT_DURABILITY, type Call, Key } from '../../sql.js';
+import { AWAIT_DURABILITY, type Call, Key, OUTCOME } from '../../sql.js';
 import type { Step } from '../../transaction/batch.js';
 import { prepareWatching } from '../../transaction/bypass.js';
 import { originalPool } from '../../transaction/pool.js';
@@ -22,6 +22,11 @@ const SHARED_QUEUES =
   "with transactionalPool(), a queue that requests share can run one request's queries in another's transaction, " +
   'and scopeSetting would then expose its rows; use a plain pool and transactionOf(), or AsyncResource.bind each job';
 
+const NO_MODE =
+  'a route was declared without a mode, so it uses transaction mode with the less strict checks of earlier releases, ' +
+  "which can commit a write without its key; set mode: 'attempt' for an existing handler, " +
+  "or mode: 'transaction' for a short one that only works in the database";
+
 const warnedPools = new WeakSet<Pool>();
 
 export class Route<Request extends object> implements Policy<Request> {
@@ -33,6 +38,8 @@ export class Route<Request extends object> implements Policy<Request> {
   constructor(readonly options: RouteOptions<Request>) {
     checkOptions(options);
     this.secret = secretOf(options);
+    // Like a deprecation, it is a process warning: `log` may use a logger that does not exist yet.
+    if (!options.mode) warn(NO_MODE);
     this.pool = originalPool(options.pool) ?? options.pool;
     guard(this.pool);
     if (options.unusedTransaction !== 'ignore') prepareWatching(this.pool);
@@ -87,7 +94,8 @@ export class Route<Request extends object> implements Policy<Request> {
 
       const { schema, operation = DEFAULT_OPERATION, maxRequestBytes, waitTimeoutMs = 0 } = options;
       const key = new Key(schema, scope, operation, readKey());
-      const reserve = key.reserve(withSecret(await exchange.fingerprint(maxRequestBytes), this.secret), waitTimeoutMs);
+      const fingerprint = withSecret(await exchange.fingerprint(maxRequestBytes), this.secret);
+      const reserve = key.reserve(fingerprint, waitTimeoutMs, `${OUTCOME}, pg_catalog.current_setting('role') AS role`);
       return await this.transact(exchange, [...statements, reserve.step()], scope, key, reserve);
     } catch (error) {
       const response = problem(error, this.logOf(exchange));
@@ -130,6 +138,7 @@ export class Route<Request extends object> implements Policy<Request> {
       await transaction.end(false);
       throw reserve ? reserve.translate(error) : error;
     }
+    if (key) transaction.blocks.settings.ownRole = row.role as string;
     if (!key || row.state === 'acquired') return new Handling(this, exchange, transaction, key).respond();
     if (this.options.durableReplays) {
       try {
