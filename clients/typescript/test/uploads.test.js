@@ -2,13 +2,20 @@
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { subscribe } from 'node:diagnostics_channel';
+import { once } from 'node:events';
+import { connect } from 'node:http2';
 import { PassThrough } from 'node:stream';
 import { buffer } from 'node:stream/consumers';
 import { describe, test } from 'node:test';
 import { promisify } from 'node:util';
+import { setFlagsFromString } from 'node:v8';
+import { runInNewContext } from 'node:vm';
 import multipart from '@fastify/multipart';
+import Fastify from 'fastify';
 import multer from 'multer';
 import { transactionOf } from 'pg-idempotency';
+import * as fastify from 'pg-idempotency/fastify';
+import { idempotency } from 'pg-idempotency/fetch';
 import { count, insert, newPool, until } from './support/database.js';
 import { FRAMEWORKS, serve } from './support/servers.js';
 
@@ -83,6 +90,19 @@ for (const mode of ['transaction', 'attempt']) {
     await assert.rejects(send({ ...upload(), key: 'k', signal: client.signal }));
     await until(() => isClosed);
   });
+
+  test(`${mode} mode: an HTTP/2 upload without a Content-Length stays readable`, async (t) => {
+    const app = Fastify({ http2: true }).addHook('onRoute', fastify.wrapHandler);
+    await app.register(multipart);
+    const idempotent = fastify.idempotency({ pool, mode, scope: randomUUID, unusedTransaction: 'ignore' });
+    app.post('/', idempotent(), async (request) => (await request.file()).toBuffer());
+    const session = connect(await app.listen({ host: '127.0.0.1', port: 0 }));
+    t.after(() => (session.destroy(), app.close()));
+    const { headers, body } = upload();
+    const stream = session.request({ ':method': 'POST', 'idempotency-key': 'k', ...headers }).end(body);
+    const [response] = await once(stream, 'response');
+    assert.deepEqual([response[':status'], String(await buffer(stream)) === FILE], [200, true]);
+  });
 }
 
 test('an upload that was discarded before the adapter could keep it holds no connection', async () => {
@@ -94,4 +114,22 @@ test('an upload that was discarded before the adapter could keep it holds no con
   await assert.rejects(send({ ...upload('x'), signal: client.signal }));
   await until(() => reply?.statusCode === 400);
   assert.equal(pool.idleCount, pool.totalCount);
+});
+
+test("a Request's clone is not collected, which would cancel the body in some releases of Node.js", async () => {
+  setFlagsFromString('--expose-gc');
+  const collect = runInNewContext('gc');
+  for (const [mode, key] of [['transaction'], ['transaction', 'k'], ['attempt', 'k']]) {
+    const headers = key ? { 'idempotency-key': key } : {};
+    const request = new Request('http://127.0.0.1/', { method: 'POST', headers, body: 'text' });
+    let clone;
+    request.clone = () => (clone = new WeakRef(Request.prototype.clone.call(request))).deref();
+    async function handler() {
+      await transactionOf(request).query('SELECT 1');
+      collect();
+      return Response.json([Boolean(clone.deref()), await request.text()]);
+    }
+    const response = await idempotency({ pool, mode, scope: randomUUID })(handler)(request);
+    assert.deepEqual(await response.json(), [true, 'text']);
+  }
 });

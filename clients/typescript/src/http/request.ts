@@ -74,7 +74,7 @@ export async function fingerprint(
     throw new ConfigurationError('the request body was already read; add captureBody before the parser');
   const declared = Number(request.headers['content-length']);
   const tooLarge = () => declared > maxRequestBytes || observation.size > maxRequestBytes;
-  const isRead = () => observation.size === declared || (request.complete && !request.readableLength) || tooLarge();
+  const isRead = () => observation.size === declared || (hasArrived(request) && !request.readableLength) || tooLarge();
   if (!observation.result && !request.readableEnded && !isRead()) await readAhead(request, isRead);
   if (tooLarge()) {
     request.resume();
@@ -83,6 +83,10 @@ export async function fingerprint(
   observation.result ??= observation.digest.finish();
   return toFingerprint(request.method ?? '', request.originalUrl ?? request.url ?? '', await observation.result);
 }
+
+/** With HTTP/2, `complete` stays false until the body has been consumed. */
+const hasArrived = (request: IncomingMessage & { stream?: { readableEnded?: boolean } }): boolean =>
+  request.complete || (request.httpVersionMajor === 2 && request.stream?.readableEnded === true);
 
 const toBuffer = (request: IncomingMessage, data: Buffer | string): Buffer =>
   typeof data === 'string' ? Buffer.from(data, request.readableEncoding ?? undefined) : data;

@@ -4,6 +4,15 @@ import { ConfigurationError, InvalidArgumentError } from '../errors.js';
 import { type Fingerprint, MAX_REQUEST_BYTES, toFingerprint, tooLargeError } from './request.js';
 import type { HttpResponse } from './response.js';
 
+const clones = new WeakMap<Request, Request[]>();
+
+/** Returns a copy of the body. With undici 6.20, which Node.js bundles, collecting a clone cancels the original's body. */
+export function cloneBody(request: Request): ReadableStream<Uint8Array> | null {
+  const clone = request.clone();
+  clones.set(request, [...(clones.get(request) ?? []), clone]);
+  return clone.body;
+}
+
 /** Reads a clone of the request, so that the handler can still read the body. */
 export async function webFingerprint(request: Request, maxRequestBytes = MAX_REQUEST_BYTES): Promise<Fingerprint> {
   if (request.bodyUsed) {
@@ -14,7 +23,7 @@ export async function webFingerprint(request: Request, maxRequestBytes = MAX_REQ
   const header = (name: string) => request.headers.get(name) ?? undefined;
   if (Number(header('content-length')) > maxRequestBytes) throw tooLargeError(maxRequestBytes);
   const digest = bodyDigest(header('content-type'), header('content-encoding'));
-  const isWhole = await read(request.clone().body, maxRequestBytes, (chunk) => digest.update(chunk)).catch((cause) => {
+  const isWhole = await read(cloneBody(request), maxRequestBytes, (chunk) => digest.update(chunk)).catch((cause) => {
     throw new InvalidArgumentError('the request body is incomplete', { cause });
   });
   if (!isWhole) throw tooLargeError(maxRequestBytes);

@@ -2,7 +2,7 @@
 import type { IncomingMessage } from 'node:http';
 import { InvalidArgumentError } from '../../errors.js';
 import { inNextTurn } from '../../turn.js';
-import { read } from '../web.js';
+import { cloneBody, read } from '../web.js';
 
 /** The most that a stream's buffer can be asked to hold. */
 const MAX_BUFFER = 2 ** 30 - 1;
@@ -35,5 +35,5 @@ export async function receiveNodeBody(request: IncomingMessage, maxBytes: number
 export async function receiveWebBody(request: Request, maxBytes: number): Promise<void> {
   if (request.bodyUsed || Number(request.headers.get('content-length')) > maxBytes) return;
   if (!request.body || request.body.locked) return;
-  await read(request.clone().body, maxBytes, () => {}).catch((cause) => Promise.reject(incomplete(cause)));
+  await read(cloneBody(request), maxBytes, () => {}).catch((cause) => Promise.reject(incomplete(cause)));
 }
