@@ -44,7 +44,7 @@ export interface Options {
  *
  * `fn` must run its queries on `tx`, and must not be a generator. Its own transactions become savepoints, a COMMIT
  * without BEGIN does nothing, and queries on `tx` fail after a rollback. Give a logger or job queue that writes during
- * `fn` a separate pool.
+ * `fn` a separate pool. If `fn` sets a role, it must restore the previous one before it returns.
  *
  * Throws `RequestMismatchError` if the key was used for a different request. Throws `ConfigurationError` and commits
  * nothing if `fn` leaves a transaction open, or does what transaction mode rejects in a route, such as writing on the

@@ -32,9 +32,10 @@ export interface RouteOptions<Request> {
    */
   scope: (request: Request) => Scope | Promise<Scope>;
   /**
-   * `transaction` runs the handler exactly once, in the transaction that stores the key. `attempt` runs it unchanged
-   * and at most once, for example to call a provider. Without a mode, the route uses transaction mode with the less
-   * strict checks of earlier releases, and emits a process warning when it is declared.
+   * `attempt` runs the handler unchanged and at most once; use it for an existing handler, or to call a provider.
+   * `transaction` runs it exactly once, in the transaction that stores the key; use it for a short handler that only
+   * works in the database and commits last. Without a mode, the route uses transaction mode with the less strict checks
+   * of earlier releases, and emits a process warning when it is declared.
    */
   mode?: (typeof MODES)[number];
   /** The name of the header that contains the key. Default: `Idempotency-Key`. */

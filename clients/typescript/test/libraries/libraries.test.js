@@ -119,6 +119,37 @@ test('Prisma does not batch the findUnique calls of different requests', async (
   assert.deepEqual(await Promise.all(responses), [200, 200]);
 });
 
+test("Prisma's own transactions must run one after the other, except in attempt mode", async () => {
+  const { rows } = await pool.query("INSERT INTO orders (customer, item) VALUES ('own', ''), ('own', '') RETURNING id");
+  const upsert = (db, id) =>
+    db.orders.upsert({ where: { id }, create: { customer: 'own', item: '' }, update: { item: randomUUID() } });
+  const together = (db) => Promise.all(rows.map(({ id }) => upsert(db, id)));
+  const inTurn = (db) => upsert(db, rows[0].id).then(() => upsert(db, rows[1].id));
+  for (const [mode, work, status, message] of [
+    ['transaction', together, 500, /parallel transactions/],
+    ['transaction', inTurn, 201, /^$/],
+    ['attempt', together, 201, /^$/],
+  ]) {
+    const logged = [];
+    const handler = ({ req, respond }) => work(openPrisma(req)).then(() => void respond(201));
+    const send = await serve('express', handler, { pool, mode, scope: randomUUID, log: (error) => logged.push(error) });
+    assert.equal((await send({ key: 'k' })).status, status);
+    assert.match(logged.join(), message);
+  }
+});
+
+test('a read of a shared Prisma client on the same pool is reported', async () => {
+  const [logged, sharedClient] = [[], new PrismaClient({ adapter: new PrismaPg(pool) })];
+  async function handler({ req, respond }) {
+    await openPrisma(req).orders.create({ data: { customer: 'shared', item: '' } });
+    respond(201, await sharedClient.orders.findUnique({ where: { id: 0 } }));
+  }
+  const options = { pool, mode: 'transaction', scope: randomUUID, log: (error) => logged.push(error) };
+  const send = await serve('express', handler, options);
+  assert.equal((await send({ key: 'k' })).status, 201);
+  assert.match(logged.join(), /second connection/);
+});
+
 async function checkDriver(driver, insert) {
   const customer = randomUUID();
   const run = (fn) => once(driver, customer, 'order:v1', 'k', { item: 'lamp' }, fn);
