@@ -1,7 +1,7 @@
 // Serves a route on Node's request and response objects, for the Express, Fastify and NestJS adapters.
 import type { IncomingMessage, ServerResponse } from 'node:http';
-import { unwatched } from '../../transaction/bypass.js';
 import type { Log } from '../../warn.js';
+import { keepBody } from '../disconnect.js';
 import { type Headers, HeldResponse } from './hold.js';
 import { type Fingerprint, fingerprint } from '../request.js';
 import type { Exchange } from './exchange.js';
@@ -50,6 +50,7 @@ export class NodeExchange<Request extends object> implements Exchange<Request> {
   async serve(route: Route<Request>, outerHeaders: Headers, handler: Handler): Promise<void> {
     const held = (this.held = new HeldResponse(this.response, outerHeaders));
     this.handler = handler;
+    const releaseBody = keepBody(this.raw);
     try {
       const response = await route.serve(this);
       if (!response) return handler.bypass();
@@ -62,6 +63,8 @@ export class NodeExchange<Request extends object> implements Exchange<Request> {
       else held.reset();
       if (this.reviewErrorStatus) held.review(this.reviewErrorStatus);
       handler.fail(error, held);
+    } finally {
+      releaseBody();
     }
   }
 
@@ -97,15 +100,15 @@ export class NodeExchange<Request extends object> implements Exchange<Request> {
         event === 'close' ? emit(event) : run.enter(() => emit(event, ...args));
     }
     held.hold(run);
-    if (run.watcher) respondUnwatched(this.handler.reply);
+    if (run.watcher) markHooks(this.handler.reply, run);
     run.enter(() => this.handler.start((error, render) => run.raise(error, held.started ? undefined : render), run));
   }
 }
 
 /** The hooks and middleware that these methods call, such as a session store's, are not part of the handler. */
-function respondUnwatched(reply: Partial<Record<'send' | 'json', (...args: unknown[]) => unknown>>): void {
+function markHooks(reply: Partial<Record<'send' | 'json', (...args: unknown[]) => unknown>>, run: Run): void {
   for (const name of ['send', 'json'] as const) {
     const method = reply[name];
-    if (method) reply[name] = (...args) => unwatched(() => method.apply(reply, args));
+    if (method) reply[name] = (...args) => run.enterHooks(() => method.apply(reply, args));
   }
 }

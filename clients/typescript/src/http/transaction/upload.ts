@@ -1,7 +1,8 @@
 // Waits for the body of a request without a key, so that a slow upload does not hold a connection.
 import type { IncomingMessage } from 'node:http';
 import { InvalidArgumentError } from '../../errors.js';
-import { read } from '../web.js';
+import { inNextTurn } from '../../turn.js';
+import { cloneBody, read } from '../web.js';
 
 /** The most that a stream's buffer can be asked to hold. */
 const MAX_BUFFER = 2 ** 30 - 1;
@@ -11,6 +12,8 @@ const incomplete = (cause?: unknown) => new InvalidArgumentError('the request bo
 /** Lets up to `maxBytes` arrive in the stream's own buffer, and consumes nothing. */
 export async function receiveNodeBody(request: IncomingMessage, maxBytes: number): Promise<void> {
   const { 'content-length': length, 'transfer-encoding': isChunked } = request.headers;
+  // The client left before the route was reached. A multipart parser would wait for the discarded body indefinitely.
+  if (request.readableAborted && /^multipart\//i.test(request.headers['content-type'] ?? '')) throw incomplete();
   const limit = Math.min(isChunked ? maxBytes : Number(length ?? 0), MAX_BUFFER);
   const isReceived = () => request.complete !== false || request.readableLength >= limit;
   if (limit > maxBytes || isReceived() || request.readableFlowing !== null) return;
@@ -20,7 +23,7 @@ export async function receiveNodeBody(request: IncomingMessage, maxBytes: number
       if (!isReceived() && !request.destroyed) return void request.read(limit + 1);
       request.off('readable', check).off('close', check);
       if (isReceived())
-        setImmediate(resolve); // The stream leaves 'readable' mode asynchronously.
+        inNextTurn(resolve); // The stream leaves 'readable' mode asynchronously.
       else reject(incomplete());
     };
     check();
@@ -32,5 +35,5 @@ export async function receiveNodeBody(request: IncomingMessage, maxBytes: number
 export async function receiveWebBody(request: Request, maxBytes: number): Promise<void> {
   if (request.bodyUsed || Number(request.headers.get('content-length')) > maxBytes) return;
   if (!request.body || request.body.locked) return;
-  await read(request.clone().body, maxBytes, () => {}).catch((cause) => Promise.reject(incomplete(cause)));
+  await read(cloneBody(request), maxBytes, () => {}).catch((cause) => Promise.reject(incomplete(cause)));
 }
