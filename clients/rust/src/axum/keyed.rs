@@ -16,6 +16,7 @@ use crate::Error;
 /// Use it instead of [`Tx`](super::Tx) in a route that calls [`attempt`](crate::attempt). It needs no layer, but
 /// follows a layer's `key_header`, `key_from`, `max_request_bytes` and `fingerprint_secret`. A missing or malformed key
 /// gets status 400, and a body over 16 MiB gets 413. If the handler ignores the body, use `Keyed<Body>`.
+/// Without such a layer, the fingerprint has plain digests, so add one if the request contains a password.
 ///
 /// Add [`CaptureLayer`](super::CaptureLayer) to the router. Otherwise a disconnect cancels the provider call, and leaves
 /// the attempt unsettled.
