@@ -25,6 +25,7 @@ const SHARED = {
   hmac: { fingerprintSecret: 'first' },
   rotated: { fingerprintSecret: 'second' },
   repeatable: { operation: 'repeat:v1' },
+  repeatable_hmac: { operation: 'repeat:v1', fingerprintSecret: 'first' },
 };
 const ATTEMPTS = Object.entries(SHARED)
   .filter(([name]) => !['rollback', 'impatient', 'patient'].includes(name))

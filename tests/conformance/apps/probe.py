@@ -34,6 +34,7 @@ VARIANTS = {
     "hmac": {"fingerprint_secret": "first"},
     "rotated": {"fingerprint_secret": "second"},
     "repeatable": {"operation": "repeat:v1"},
+    "repeatable_hmac": {"operation": "repeat:v1", "fingerprint_secret": "first"},
 }
 HEADERS = {"Location": "/a: b", "Set-Cookie": "session=secret", "Content-Type": "application/octet-stream"}
 

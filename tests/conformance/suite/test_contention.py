@@ -10,7 +10,7 @@ from support import FRAMEWORKS, HERE, App, Client, receive, until
 # The edition does not affect what an adapter waits for, so one run is enough.
 pytestmark = [pytest.mark.slow, pytest.mark.direct, pytest.mark.extension]
 
-CLIENTS, ROUNDS = 60, 2  # FastAPI has 40 threads. The other limits are 5 to 10.
+ROUNDS = 2
 TRANSACTION, ATTEMPT = "patient", "attempt_default"
 GEVENT = "--worker-class gevent"
 NODE = ("express", "fastify", "hono", "hono_fetch", "nestjs")
@@ -41,6 +41,7 @@ SET_UPS = {
             ("def", ["psycopg", "psycopg2"], (0,)),
             ("blocking", ["psycopg", "psycopg2"], (0, 1)),
             ("awaiting", ["psycopg"], (1,)),
+            ("executor", ["psycopg"], (1,)),
         ]
         for driver in drivers
     },
@@ -54,7 +55,7 @@ def start(set_up, log):
     return App(set_up.app, MODULES.get(set_up.app), folder, log, **set_up.environment)
 
 
-def burst(database, customer, sell, share):
+def burst(database, customer, sell, clients, share):
     """Holds the row until every client has sent a request. One client in `share` sends keys. Returns the statuses."""
 
     def run(number, first):
@@ -66,11 +67,11 @@ def burst(database, customer, sell, share):
 
     with database.transaction():
         database.execute("SELECT FROM stock WHERE customer = %s FOR UPDATE", [customer])
-        firsts = [sell(key(number, 0)) for number in range(CLIENTS)]
+        firsts = [sell(key(number, 0)) for number in range(clients)]
         waiting = "SELECT 1 FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid))"
         until(lambda: database.execute(waiting).fetchone())
-    with ThreadPoolExecutor(CLIENTS) as clients:
-        return sum(clients.map(run, range(CLIENTS), firsts), [])
+    with ThreadPoolExecutor(clients) as threads:
+        return sum(threads.map(run, range(clients), firsts), [])
 
 
 @pytest.mark.parametrize("name", [name for name in SET_UPS if SET_UPS[name].app.partition("_")[0] in FRAMEWORKS])
@@ -96,8 +97,9 @@ def test_all_finish_or_the_first_request_warns(name, database, tmp_path):
             route = ATTEMPT  # The warning's advice must work.
         assert reported in set_up.warnings, log.read_text()
 
+        clients = 60 if set_up.app == "fastapi" else 24  # FastAPI has 40 threads. The other limits are 5 to 10.
         # With few keys, requests without one take the threads. With many, requests with one take the connections.
         for share in (10, 2):
-            assert set(burst(database, client.name, sell, share)) == {201}, log.read_text()[-4000:]
+            assert set(burst(database, client.name, sell, clients, share)) == {201}, log.read_text()[-4000:]
         sold = database.execute("SELECT sold FROM stock WHERE customer = %s", [client.name]).fetchone()[0]
-        assert (sold, warnings()) == (2 + 2 * CLIENTS * ROUNDS, reported)
+        assert (sold, warnings()) == (2 + 2 * clients * ROUNDS, reported)

@@ -168,6 +168,7 @@ async fn main() -> io::Result<()> {
         ("hmac", layer().fingerprint_secret("first").unwrap()),
         ("rotated", layer().fingerprint_secret("second").unwrap()),
         ("repeatable", layer().operation("repeat:v1")),
+        ("repeatable_hmac", layer().operation("repeat:v1").fingerprint_secret("first").unwrap()),
         ("unscoped", IdempotencyLayer::new(pool.clone(), |request| in_query(request, "scope"))),
         ("guest", IdempotencyLayer::new(pool.clone(), |_| Scope::UNPROTECTED)),
     ];

@@ -61,7 +61,13 @@ async def awaiting(session: Session, customer: Customer) -> dict[str, int]:
     return result
 
 
-handler = {"async": asynchronous, "def": threaded, "blocking": blocking, "awaiting": awaiting}[HANDLER]
+async def executor(session: Session, customer: Customer) -> dict[str, int]:
+    result = await asyncio.to_thread(threaded, session, customer)
+    return await asyncio.to_thread(dict, result)
+
+
+HANDLERS = {"async": asynchronous, "def": threaded, "blocking": blocking, "awaiting": awaiting, "executor": executor}
+handler = HANDLERS[HANDLER]
 app = FastAPI()
 idempotent = Idempotency(session=get_session, scope=current_customer)
 idempotent.init_app(app)
