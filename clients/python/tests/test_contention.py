@@ -5,17 +5,19 @@ The timeouts of the engine only end a test that would otherwise hang.
 
 import asyncio
 import threading
+from contextlib import asynccontextmanager, nullcontext
 from typing import Annotated
 
 import pytest
 from anyio import to_thread
-from comparison import new_key, rows
+from comparison import Entry, new_key, rows
 from fastapi import BackgroundTasks, Depends, FastAPI, Request, Response
+from fastapi.concurrency import run_in_threadpool
 from fastapi.responses import FileResponse, StreamingResponse
 from fastapi.testclient import TestClient
 from pg_idempotency.fastapi import Idempotency, after_commit
 from rules_support import Redirect, call_asgi, until
-from sqlalchemy import create_engine, text
+from sqlalchemy import create_engine, event, select, text
 from sqlalchemy.orm import Session
 from starlette.background import BackgroundTask
 from test_fastapi_comparison import S, application, sender
@@ -202,16 +204,62 @@ def test_other_route_that_blocks_the_event_loop_is_reported(engine, logged, path
 
     if is_mounted:
         app.mount("", inner)
-    client = TestClient(app)
-    assert client.post(paths[0], headers=new_key()).status_code == 200 and not logged(ON_THE_LOOP)
-    assert client.post(paths[1], headers=new_key()).status_code == 200
+    with TestClient(app) as client:
+        assert client.post(paths[0], headers=new_key()).status_code == 200 and not logged(ON_THE_LOOP)
+        assert client.post(paths[1], headers=new_key()).status_code == 200
     (warning,) = logged(ON_THE_LOOP)
     assert warning.startswith("/protected (protected): ") and "/blocking (blocking)" in warning
 
 
-def test_asynchronous_handler_that_uses_a_thread_is_not_reported(engine, logged):
-    async def handler(session: S):
-        await to_thread.run_sync(sell, session)
+@pytest.mark.parametrize("in_middleware", [False, True])
+def test_middleware_is_reported_but_not_the_lifespan(engine, logged, in_middleware):
+    def block():
+        with Session(engine) as session:
+            sell(session)
 
-    assert sender(application(handler, sessions(engine), mode="transaction"))(new_key()).status_code == 200
-    assert not logged(ON_THE_LOOP)
+    @asynccontextmanager
+    async def lifespan(_app):
+        block()
+        yield
+        block()
+
+    def handler(session: S):
+        sell(session)
+
+    app = application(handler, sessions(engine), mode="transaction")
+    app.router.lifespan_context = lifespan
+    if in_middleware:
+        app.middleware("http")(lambda request, call_next: block() or call_next(request))
+    with TestClient(app) as client:
+        assert client.post("/", headers=new_key()).status_code == 200
+    assert len(logged(ON_THE_LOOP)) == in_middleware
+
+
+@pytest.mark.parametrize(("run", "warnings"), [(run_in_threadpool, 0), (asyncio.to_thread, 1)])
+def test_threads_that_requests_share_are_reported(engine, logged, run, warnings):
+    async def handler(session: S):
+        await run(sell, session)
+
+    send = sender(application(handler, sessions(engine), mode="transaction"))
+    assert [send(new_key()).status_code for _ in range(2)] == [200, 200]
+    assert (len(logged("run_in_threadpool")), logged(ON_THE_LOOP)) == (warnings, [])
+
+
+@pytest.mark.parametrize(("in_block", "commits_first"), [(True, False), (False, False), (False, True)])
+def test_adapter_takes_no_row_lock_on_the_event_loop(database, engine, in_block, commits_first):
+    threads = []
+
+    def dependency():
+        with Session(engine) as session, session.begin() if in_block else nullcontext():
+            event.listen(session, "before_flush", lambda *_: threads.append(threading.get_ident()))
+            yield session
+
+    async def handler(session: S):
+        threads.append(threading.get_ident())
+        if commits_first:
+            sell(session)
+        session.scalars(select(Entry)).one().item = "flushed"
+
+    assert (sender(application(handler, dependency))(new_key()).status_code, rows(database)) == (200, ["flushed"])
+    loop, flushing = threads
+    assert loop != flushing

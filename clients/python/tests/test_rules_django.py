@@ -213,7 +213,7 @@ def test_setting_of_an_execute_wrapper_lasts_until_it_is_reset(serve, resets, la
             with connection.execute_wrapper(as_system):
                 cursor.execute("INSERT INTO entry (item) VALUES ('a')")
             if resets:
-                cursor.execute("SELECT set_config('app.actor', '', true)")
+                cursor.execute("RESET app.actor")
             cursor.execute("SELECT current_setting('app.actor')")
             return HttpResponse(cursor.fetchone()[0])
 

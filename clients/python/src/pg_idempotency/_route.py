@@ -285,8 +285,8 @@ def declared(options: Options) -> Route:
         caller = sys._getframe(2)
         warn_once(
             f"{caller.f_code.co_filename}:{caller.f_lineno}: the route has no mode, so it gets older defaults, which "
-            'can commit writes that the handler has left uncommitted; choose mode="attempt" for an existing handler, or '
-            'mode="transaction" for a short one that only works in the database and commits last'
+            'can commit writes that the handler has left uncommitted; choose mode="attempt" for an existing handler, '
+            'or mode="transaction" for a short one that only works in the database and commits last'
         )
     return route
 

@@ -3,6 +3,7 @@
 from contextlib import ExitStack, suppress
 from contextvars import ContextVar
 from functools import partial
+from threading import Thread, current_thread
 
 from sqlalchemy import Connection, Engine, Transaction
 from sqlalchemy.exc import SQLAlchemyError
@@ -46,6 +47,8 @@ class SessionReservation(Reservation):
         self.owns_transaction = False
         """Otherwise, the application commits the transaction."""
         self.is_stored = False
+        self.committing_thread: Thread | None = None
+        """The thread of the application's latest commit that only released a savepoint."""
         self._has_only_reserved = False
         """The handler has not run, and `close` is going to end the connection's whole transaction."""
         self._binding: Binding | None = None
@@ -61,6 +64,10 @@ class SessionReservation(Reservation):
     @property
     def holds_response(self) -> bool:
         return self._held is not None
+
+    def can_end_in_this_thread(self) -> bool:
+        """Whether ending the transaction waits for no lock that the application's commit here would not have needed."""
+        return self.is_open and self.committing_thread is current_thread() and not self._has_pending()
 
     def begin(self, request: dict[str, str], accept_encoding: str | None) -> Response | None:
         """Returns the stored response, or None if the key is now reserved."""
@@ -224,6 +231,7 @@ class SessionReservation(Reservation):
     def _note_commit(self, session: Session) -> None:
         if not session.get_nested_transaction():
             self._committed = self.guard.work
+            self.committing_thread = current_thread() if self.owns_transaction else None
             self.guard.called.clear()
             if session.get_transaction() is self._unsaved:
                 self._unsaved = None

@@ -14,6 +14,13 @@ def report_event_loop(route: str, blocker: str) -> None:
     )
 
 
+def report_shared_threads(route: str) -> None:
+    warn_once(
+        f"{route}: the handler committed in a thread pool that requests share, as that of asyncio.to_thread; "
+        f'{_LOCKS_LAST} hold every thread while it needs another; use run_in_threadpool or mode="attempt"'
+    )
+
+
 def report_shared_pool(route: str) -> None:
     warn_once(
         f"{route}: the request took another connection from the pool that holds its transaction, so concurrent "

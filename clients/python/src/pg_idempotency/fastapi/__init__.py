@@ -58,9 +58,10 @@ class Idempotency:
           stored in that transaction, and the response waits until the dependency has exited.
         - Background tasks do not run on a replay.
         - Until it commits, a keyed request does not share AnyIO's thread limit with other requests, which may be
-          waiting for its locks. For that, the package wraps `anyio.to_thread.run_sync`.
+          waiting for its locks. For that, the package wraps `anyio.to_thread.run_sync`, which does not affect code
+          that has already imported that function by name.
         - With an `async def` handler and a synchronous session, keyed requests leave one connection of the pool free.
-          If the handler has used the session on the event loop, the adapter also commits there.
+          If the handler has committed on the event loop and left no changes, the adapter also commits there.
         - For a multipart request that is chunked or larger than 16 MiB, the handler can use `request.form()` but not
           `request.stream()`.
         - If a custom `APIRoute` catches an exception, its response counts as returned by the handler.

@@ -18,7 +18,7 @@ from .._route import check_request_size
 from .._session import SessionReservation
 from ..errors import ConfigurationError, UnavailableError, classify
 from . import _scheduling
-from ._scheduling import BlockedLoop, Schedule
+from ._scheduling import Schedule
 
 T = TypeVar("T")
 _SCOPE_KEY = "pg_idempotency"
@@ -81,7 +81,7 @@ class Exchange:
         with anyio.CancelScope(shield=not limiter):
             if hasattr(self.session, "run_sync"):
                 result: T = await self.session.run_sync(lambda _: work())
-            elif self.schedule.has_blocked_loop and self.schedule.in_transaction:
+            elif self.reservation and self.reservation.can_end_in_this_thread():
                 # Any await would let the next request block the loop on this transaction's locks.
                 result = self._locked(work)
             else:
@@ -191,6 +191,7 @@ class Exchange:
 
     async def _complete(self, reservation: SessionReservation) -> None:
         self.timeout.deadline = math.inf
+        self.schedule.check_committing_thread()
         headers = [(name.decode("latin-1"), value.decode("latin-1")) for name, value in self.head.get("headers", ())]
         response = http.Response(self.head["status"], headers, bytes(self.body))
         # The session's dependency decides whether uncommitted writes would have survived without a key.
@@ -224,13 +225,13 @@ def _interrupt_and_close(reservation: SessionReservation) -> None:
 
 class HoldResponses:
     def __init__(self, app: ASGIApp) -> None:
-        self.app, self.loop = app, BlockedLoop()
+        self.app = app
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        loop = _scheduling.watch_loop(scope)
         if scope["type"] != "http":
             return await self.app(scope, receive, send)
-        outer = _scheduling.current.get()  # Mounted applications share the event loop.
-        schedule = Schedule(scope, outer.loop if outer else self.loop)
+        schedule = Schedule(scope, loop)
         exchange, token = Exchange(scope, receive, send, schedule), _scheduling.current.set(schedule)
         scope[_SCOPE_KEY] = exchange
         try:

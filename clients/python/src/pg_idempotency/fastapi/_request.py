@@ -49,6 +49,8 @@ def request_key(request: Request) -> str:
 async def fingerprint(request: Request, max_request_bytes: int = MAX_REQUEST_BYTES) -> dict[str, str]:
     """Returns the request's fingerprint. Call it before reading `request.stream()`.
 
+    Its digests are plain SHA-256; only a route applies `fingerprint_secret`.
+
     Raises `ConfigurationError` if the stream was already read, and `RequestTooLargeError` for a body above
     `max_request_bytes`.
     """

@@ -4,13 +4,14 @@ FastAPI runs handlers, response models, error handlers and iterators on AnyIO's 
 choose others. This module therefore wraps anyio.to_thread.run_sync, which changes nothing for other requests.
 """
 
+import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from contextvars import ContextVar
 from functools import cache, wraps
-from threading import get_ident
+from threading import current_thread
 from typing import Any
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, WeakSet
 
 import anyio
 from anyio import to_thread
@@ -21,25 +22,28 @@ from starlette.types import Scope
 from .._drivers import is_postgresql_dialect
 from .._guard.sqlalchemy import pool_capacity
 from .._session import SessionReservation
-from .._stalls import report_event_loop
+from .._stalls import report_event_loop, report_shared_threads
 
+_OUTSIDE = "code outside a route, such as middleware"
 _turns: RunVar[WeakKeyDictionary[QueuePool, anyio.Semaphore]] = RunVar("pg_idempotency_turns")
 
 
 def route_name(scope: Scope) -> str:
     route = scope.get("route")
-    return f"{route.path} ({route.name})" if route and hasattr(route, "path") else "a request"
+    return f"{route.path} ({route.name})" if route and hasattr(route, "path") else _OUTSIDE
 
 
 class BlockedLoop:
-    """Reports the routes of one application whose COMMIT can wait for an event loop that any of its routes blocks."""
+    """Reports the routes whose COMMIT can wait for an event loop that any code on it blocks."""
 
     def __init__(self) -> None:
+        self.lifespans: WeakSet[object] = WeakSet()
+        """The tasks that run an application's start-up and shutdown, when it has no requests."""
         self._blocker: str | None = None
         self._protected: set[str] = set()
 
     def note_blocker(self, name: str) -> None:
-        if not self._blocker:
+        if not self._blocker and asyncio.current_task() not in self.lifespans:
             self._blocker = name
             for protected in sorted(self._protected):
                 report_event_loop(protected, name)
@@ -50,15 +54,39 @@ class BlockedLoop:
         self._protected.add(name)
 
 
+_loops: WeakKeyDictionary[asyncio.AbstractEventLoop, BlockedLoop] = WeakKeyDictionary()
+
+
+def _running_loop() -> asyncio.AbstractEventLoop | None:
+    try:
+        return asyncio.get_running_loop()
+    except RuntimeError:
+        return None
+
+
+def watch_loop(scope: Scope) -> BlockedLoop | None:
+    """Call this for each ASGI scope. Earlier statements, as during the import, do not count. Returns None in Trio."""
+    if not (loop := _running_loop()):
+        return None
+    watched = _loops.get(loop) or _loops.setdefault(loop, BlockedLoop())
+    if scope["type"] == "lifespan":
+        watched.lifespans.add(asyncio.current_task())
+    return watched
+
+
 class Schedule:
     """The state of one request, with or without a key."""
 
-    def __init__(self, scope: Scope, loop: BlockedLoop) -> None:
-        self.scope, self.loop, self.loop_thread = scope, loop, get_ident()
+    def __init__(self, scope: Scope, loop: BlockedLoop | None) -> None:
+        self.scope, self.loop = scope, loop
         self.reservation: SessionReservation | None = None
-        self.has_blocked_loop = False
-        """The application has used the reservation's connection on the event loop."""
         self._threads: anyio.CapacityLimiter | None = None
+
+    def check_committing_thread(self) -> None:
+        """Call this on the loop. The handler's next call of another thread pool could wait for blocked requests."""
+        if self.loop and self.reservation and (thread := self.reservation.committing_thread):
+            if thread is not current_thread() and not type(thread).__module__.startswith("anyio."):
+                report_shared_threads(self.reservation.name)
 
     @property
     def in_transaction(self) -> bool:
@@ -89,11 +117,9 @@ def install() -> None:
 
 @event.listens_for(Engine, "before_cursor_execute")
 def _note_blocking(connection: Connection, *_: object) -> None:
-    schedule, dialect = current.get(), connection.dialect
-    if schedule and schedule.loop_thread == get_ident() and not dialect.is_async and is_postgresql_dialect(dialect):
-        schedule.loop.note_blocker(route_name(schedule.scope))
-        if schedule.reservation and schedule.reservation.guard.connection is connection:
-            schedule.has_blocked_loop = True
+    if not connection.dialect.is_async and (loop := _running_loop()) and (watched := _loops.get(loop)):
+        if is_postgresql_dialect(connection.dialect):
+            watched.note_blocker(route_name(schedule.scope) if (schedule := current.get()) else _OUTSIDE)
 
 
 @asynccontextmanager

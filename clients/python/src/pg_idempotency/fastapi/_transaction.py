@@ -104,7 +104,8 @@ async def _await_turn(request: Request, exchange: Exchange, reservation: Session
     bind = reservation.bind
     if bind.dialect.is_async:
         return
-    exchange.schedule.loop.note_protected(reservation.name)
+    if loop := exchange.schedule.loop:
+        loop.note_protected(reservation.name)
     needs_connection = isinstance(bind, Engine) and not reservation.session.in_transaction()
     if needs_connection and is_async(request.scope["route"].endpoint):
         await exchange.turn.enter_async_context(_scheduling.leaving_a_connection(bind.engine.pool))

@@ -22,6 +22,8 @@ def request_key() -> str:
 def fingerprint(max_request_bytes: int = MAX_REQUEST_BYTES) -> dict[str, str]:
     """Returns the current request's fingerprint. Call it before reading `request.stream`.
 
+    Its digests are plain SHA-256; only a route applies `fingerprint_secret`.
+
     Raises `ConfigurationError` if the stream was already read, `RequestTooLargeError` for a body above
     `max_request_bytes`, and `InvalidArgumentError` for a chunked body that the server cannot read or a multipart form
     without a boundary.
