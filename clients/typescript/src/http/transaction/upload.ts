@@ -13,7 +13,8 @@ const incomplete = (cause?: unknown) => new InvalidArgumentError('the request bo
 export async function receiveNodeBody(request: IncomingMessage, maxBytes: number): Promise<void> {
   const { 'content-length': length, 'transfer-encoding': isChunked } = request.headers;
   // The client left before the route was reached. A multipart parser would wait for the discarded body indefinitely.
-  if (request.readableAborted && /^multipart\//i.test(request.headers['content-type'] ?? '')) throw incomplete();
+  const isDiscarded = request.readableAborted && !request.readableDidRead;
+  if (isDiscarded && /^multipart\//i.test(request.headers['content-type'] ?? '')) throw incomplete();
   const limit = Math.min(isChunked ? maxBytes : Number(length ?? 0), MAX_BUFFER);
   const isReceived = () => request.complete !== false || request.readableLength >= limit;
   if (limit > maxBytes || isReceived() || request.readableFlowing !== null) return;
