@@ -7,6 +7,7 @@ import { connect } from 'node:http2';
 import { PassThrough } from 'node:stream';
 import { buffer } from 'node:stream/consumers';
 import { describe, test } from 'node:test';
+import { setImmediate as nextTurn } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
@@ -132,4 +133,56 @@ test("a Request's clone is not collected, which would cancel the body in some re
     const response = await idempotency({ pool, mode, scope: randomUUID })(handler)(request);
     assert.deepEqual(await response.json(), [true, 'text']);
   }
+});
+
+for (const [mode, key] of [['transaction'], ['transaction', 'k'], ['attempt', 'k']]) {
+  test(`${mode} mode, ${key ? 'with' : 'without'} a key: an empty body can be read after a disconnect`, async () => {
+    const client = new AbortController();
+    let body;
+    async function handler({ req, respond }) {
+      await leave(client);
+      body = await buffer(req).catch((error) => error);
+      respond(201);
+    }
+    const send = await serve('express', handler, { pool, mode, scope: randomUUID, unusedTransaction: 'ignore' });
+    await assert.rejects(send({ key, body: '', signal: client.signal }));
+    await until(() => body);
+    assert.equal(body.length, 0);
+  });
+}
+
+test('without a body, a listener learns of the disconnect at once', async () => {
+  const client = new AbortController();
+  let isClosed;
+  async function handler({ req, respond }) {
+    req.on('close', () => (isClosed = true));
+    await leave(client);
+    await nextTurn();
+    isClosed ??= false;
+    respond(201);
+  }
+  const send = await serve('express', handler, { pool, mode: 'transaction', scope: randomUUID });
+  await assert.rejects(send({ body: '', signal: client.signal }));
+  await until(() => isClosed !== undefined);
+  assert(isClosed);
+});
+
+test('without a key, an HTTP/2 upload of unknown length arrives before the transaction begins', async (t) => {
+  const own = newPool();
+  const app = Fastify({ http2: true });
+  await app.register(multipart);
+  let isReached = false;
+  const idempotent = fastify.idempotency({ pool: own, mode: 'transaction', scope: randomUUID });
+  app.post('/', idempotent({ preHandler: async () => void (isReached = true) }), async (request) =>
+    request.isMultipart() ? (await request.file()).toBuffer() : 'empty',
+  );
+  const session = connect(await app.listen({ host: '127.0.0.1', port: 0 }));
+  t.after(() => (session.destroy(), app.close()));
+  const { headers, body } = upload();
+  const stream = session.request({ ':method': 'POST', ...headers });
+  stream.write(body.slice(0, 100));
+  await until(() => isReached);
+  const connections = own.totalCount;
+  assert.deepEqual([String(await buffer(stream.end(body.slice(100)))) === FILE, connections], [true, 0]);
+  assert.equal(String(await buffer(session.request({ ':method': 'POST' }).end())), 'empty');
 });

@@ -12,8 +12,9 @@ export function keepBody(request: IncomingMessage): () => void {
   let postponed: Error | undefined;
   request.destroy = (error?: NodeJS.ErrnoException) => {
     const isDisconnect = error?.code === 'ECONNRESET' && request.socket?.destroyed && !postponed;
-    if (!isKeeping || !isDisconnect || !request.complete || !request.readableLength)
-      return destroy.call(request, error);
+    // Without a body, an application can use `close` to learn of the disconnect.
+    const mayBeRead = request.complete && (request.readableLength > 0 || !request.listenerCount('close'));
+    if (!isKeeping || !isDisconnect || !mayBeRead) return destroy.call(request, error);
     postponed = error;
     return request;
   };

@@ -85,7 +85,7 @@ export async function fingerprint(
 }
 
 /** With HTTP/2, `complete` stays false until the body has been consumed. */
-const hasArrived = (request: IncomingMessage & { stream?: { readableEnded?: boolean } }): boolean =>
+export const hasArrived = (request: IncomingMessage & { stream?: { readableEnded?: boolean } }): boolean =>
   request.complete || (request.httpVersionMajor === 2 && request.stream?.readableEnded === true);
 
 const toBuffer = (request: IncomingMessage, data: Buffer | string): Buffer =>

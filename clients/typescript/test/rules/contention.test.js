@@ -152,3 +152,17 @@ test('a request is reported while it waits for the second connection', async () 
   assert.deepEqual([(await response).status, logged.length], [201, 1]);
   assert.match(messages, /second connection/);
 });
+
+test('a timeout names a wait for the pool that the check could not follow', async (t) => {
+  const [small, started] = [newPool({ max: 1 }), gate()];
+  const outside = started.then(() => read(small));
+  const { send, logged } = await route('express', () => (started.open(), outside), { pool: small });
+  t.mock.timers.enable({ apis: ['setTimeout'] });
+  const response = send({ key });
+  await started;
+  t.mock.timers.tick(60_000);
+  t.mock.timers.reset();
+  assert.equal((await response).status, 500);
+  assert.match(logged[0].message, /waiting for a connection/);
+  assert.match(logged[0].message, NAMES_ATTEMPT);
+});

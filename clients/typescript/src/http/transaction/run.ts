@@ -24,6 +24,9 @@ const TICK_MS = 250;
 const IDLE_TICKS_WITHOUT_CLIENT = 4;
 const IDLE_TICKS = 20;
 
+const POOL_EXHAUSTED =
+  "queries were waiting for a connection of the route's pool, which is a deadlock if this request needs their result";
+
 export class Run {
   /** The handler's response, or with `raised`, the framework's response to its error. */
   readonly response: Promise<HttpResponse>;
@@ -170,7 +173,8 @@ export class Run {
   }
 
   private giveUp(reason: string): void {
-    const unfinished = this.transaction.unfinished();
+    const { transaction } = this;
+    const unfinished = transaction.unfinished() ?? (transaction.pool.waitingCount ? POOL_EXHAUSTED : undefined);
     this.abort(new ResponseNotStoredError(unfinished ? `${reason}: ${unfinished}; ${ALTERNATIVE}` : reason));
   }
 

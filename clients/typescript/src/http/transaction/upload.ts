@@ -2,6 +2,7 @@
 import type { IncomingMessage } from 'node:http';
 import { InvalidArgumentError } from '../../errors.js';
 import { inNextTurn } from '../../turn.js';
+import { hasArrived } from '../request.js';
 import { cloneBody, read } from '../web.js';
 
 /** The most that a stream's buffer can be asked to hold. */
@@ -11,12 +12,13 @@ const incomplete = (cause?: unknown) => new InvalidArgumentError('the request bo
 
 /** Lets up to `maxBytes` arrive in the stream's own buffer, and consumes nothing. */
 export async function receiveNodeBody(request: IncomingMessage, maxBytes: number): Promise<void> {
-  const { 'content-length': length, 'transfer-encoding': isChunked } = request.headers;
+  const { 'content-length': length, 'transfer-encoding': coding } = request.headers;
+  const isStreamed = coding !== undefined || (request.httpVersionMajor === 2 && length === undefined);
   // The client left before the route was reached. A multipart parser would wait for the discarded body indefinitely.
   const isDiscarded = request.readableAborted && !request.readableDidRead;
   if (isDiscarded && /^multipart\//i.test(request.headers['content-type'] ?? '')) throw incomplete();
-  const limit = Math.min(isChunked ? maxBytes : Number(length ?? 0), MAX_BUFFER);
-  const isReceived = () => request.complete !== false || request.readableLength >= limit;
+  const limit = Math.min(isStreamed ? maxBytes : Number(length ?? 0), MAX_BUFFER);
+  const isReceived = () => request.complete !== false || hasArrived(request) || request.readableLength >= limit;
   if (limit > maxBytes || isReceived() || request.readableFlowing !== null) return;
   await new Promise<void>((resolve, reject) => {
     const check = () => {
