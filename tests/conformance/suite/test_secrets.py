@@ -76,9 +76,10 @@ def test_change_of_the_secret_runs_no_handler_again(client, database, mode, old,
 
 
 @pytest.mark.parametrize("state", ["unknown", "released"])
-def test_change_of_the_secret_does_not_restart_an_attempt(client, state):
+def test_change_of_the_secret_does_not_restart_an_attempt(client, database, state):
     client.send("attempt_default", status=500, then=[("not_performed", "")] * (state == "released"))
-    until(lambda: record(client, "state") == state)
+    query = "SELECT state FROM idempotency.find_attempt(%s, 'http:v1', 'k')"
+    until(lambda: database.execute(query, [client.name]).fetchone() == (state,))
     client.move("attempt_hmac")
     assert (client.send("attempt_hmac").problem, client.count()) == ((422, "request_mismatch"), 1)
 
