@@ -7,7 +7,7 @@ from ._drivers import Driver
 from ._guard import Guard, Work, unfit
 from ._log import has_warned, warn_once
 from ._route import Route
-from ._sql import Key, Result
+from ._sql import Call, Key, Result, text
 from .errors import (
     ConfigurationError,
     InvalidArgumentError,
@@ -59,10 +59,11 @@ class Reservation(ABC):
     def drop_uncommitted_work(self) -> None:  # noqa: B027
         """Rolls back a transaction that the handler has left open."""
 
-    def reserve(self, request: object, accept_encoding: str | None) -> Response | None:
+    def reserve(self, request: dict[str, str], accept_encoding: str | None) -> Response | None:
         """Returns the stored response, or None if this transaction has reserved the key."""
+        self.guard.route_name = self.name
         with self.guard.paused():
-            row = self.database.call(self.key.reserve(request, self.route.wait_timeout))
+            row = self.database.call(self.key.reserve(self.route.stored_fingerprint(request), self.route.wait_timeout))
         return None if row[0] == "acquired" else self.route.replay(row, accept_encoding)
 
     def close_unless_written(self, status: int | None) -> None:
@@ -159,7 +160,7 @@ class Reservation(ABC):
     def _store(self, response: Response) -> bool:
         try:
             result = self.route.to_store(response)
-            with self.guard.paused():
+            with self.guard.paused(), self.guard.in_reserving_role(self._set_role):
                 if result.http_status != response.status and response.status >= 400:
                     # The contract's transient statuses apply to the real status, which will not be stored.
                     self.database.execute("SAVEPOINT pg_idempotency_status")
@@ -171,6 +172,9 @@ class Reservation(ABC):
         except InvalidArgumentError as error:
             raise ResponseNotStoredError(str(error)) from error
         return True
+
+    def _set_role(self, role: str) -> None:
+        self.database.call(Call("pg_catalog", "set_config", "1", (("'role'",), text(role), ("true",))))
 
     def _has_writes(self) -> bool:
         with self.guard.paused():

@@ -6,6 +6,7 @@ import { Bytes } from '../digest/bytes.js';
 import { queryDigest, requote } from '../digest/form.js';
 import { ConfigurationError, InvalidArgumentError, RequestTooLargeError } from '../errors.js';
 import { partition } from '../text.js';
+import { inNextTurn } from '../turn.js';
 import { mayHaveKey } from './key.js';
 
 /** Identifies a request. `path` is normalized, and `query` and `body` are digests of the form `KIND:HASH`. */
@@ -73,7 +74,7 @@ export async function fingerprint(
     throw new ConfigurationError('the request body was already read; add captureBody before the parser');
   const declared = Number(request.headers['content-length']);
   const tooLarge = () => declared > maxRequestBytes || observation.size > maxRequestBytes;
-  const isRead = () => observation.size === declared || (request.complete && !request.readableLength) || tooLarge();
+  const isRead = () => observation.size === declared || (hasArrived(request) && !request.readableLength) || tooLarge();
   if (!observation.result && !request.readableEnded && !isRead()) await readAhead(request, isRead);
   if (tooLarge()) {
     request.resume();
@@ -82,6 +83,10 @@ export async function fingerprint(
   observation.result ??= observation.digest.finish();
   return toFingerprint(request.method ?? '', request.originalUrl ?? request.url ?? '', await observation.result);
 }
+
+/** With HTTP/2, `complete` stays false until the body has been consumed. */
+export const hasArrived = (request: IncomingMessage & { stream?: { readableEnded?: boolean } }): boolean =>
+  request.complete || (request.httpVersionMajor === 2 && request.stream?.readableEnded === true);
 
 const toBuffer = (request: IncomingMessage, data: Buffer | string): Buffer =>
   typeof data === 'string' ? Buffer.from(data, request.readableEncoding ?? undefined) : data;
@@ -95,7 +100,7 @@ function readAhead(request: IncomingMessage, isRead: () => boolean): Promise<voi
       request.off('readable', read);
       stopWatching();
       if (error) reject(new InvalidArgumentError('the request body is incomplete', { cause: error }));
-      else setImmediate(resolve); // The stream leaves 'readable' mode asynchronously.
+      else inNextTurn(resolve); // The stream leaves 'readable' mode asynchronously.
     };
     const read = () => {
       while (request.readableLength) body.append(toBuffer(request, request.read() as Buffer | string));

@@ -154,6 +154,7 @@ async fn main() -> io::Result<()> {
         ("rollback", layer().rollback_client_errors(true)),
         ("small", layer().max_request_bytes(1000).max_response_bytes(1000)),
         ("impatient", layer().response_timeout(Duration::from_millis(200))),
+        ("patient", layer().response_timeout(Duration::from_secs(600))),
         ("strict", layer().operation("strict:v1")),
         ("partial", layer().operation("partial:v1")),
         ("tenant", layer().scope_setting("app.tenant")),
@@ -164,7 +165,10 @@ async fn main() -> io::Result<()> {
         ("query", layer().key_from(|request| in_query(request, "key"))),
         ("failure", layer().is_failure(|response| response.headers().contains_key("x-failed"))),
         ("secret", layer().store_body(false)),
+        ("hmac", layer().fingerprint_secret("first").unwrap()),
+        ("rotated", layer().fingerprint_secret("second").unwrap()),
         ("repeatable", layer().operation("repeat:v1")),
+        ("repeatable_hmac", layer().operation("repeat:v1").fingerprint_secret("first").unwrap()),
         ("unscoped", IdempotencyLayer::new(pool.clone(), |request| in_query(request, "scope"))),
         ("guest", IdempotencyLayer::new(pool.clone(), |_| Scope::UNPROTECTED)),
     ];

@@ -4,6 +4,7 @@ import { watched, type Watcher } from '../../transaction/bypass.js';
 import { currentTransaction } from '../../transaction/pool.js';
 import { ALTERNATIVE, unfit } from '../../transaction/rejections.js';
 import type { RequestTransaction, TransactionSettings } from '../../transaction/request.js';
+import { inNextTurn } from '../../turn.js';
 import type { Log } from '../../warn.js';
 import { type HttpResponse, problem } from '../response.js';
 import { isRaisedSuccess } from './raised.js';
@@ -22,6 +23,9 @@ export interface RunSettings extends TransactionSettings {
 const TICK_MS = 250;
 const IDLE_TICKS_WITHOUT_CLIENT = 4;
 const IDLE_TICKS = 20;
+
+const POOL_EXHAUSTED =
+  "queries were waiting for a connection of the route's pool, which is a deadlock if this request needs their result";
 
 export class Run {
   /** The handler's response, or with `raised`, the framework's response to its error. */
@@ -67,10 +71,20 @@ export class Run {
     return !this.settled && !this.responded && !this.raised;
   }
 
+  /** Whether the transaction stays open until the application's code makes progress. */
+  get isAwaited(): boolean {
+    return !this.settled && !this.grace && (!this.responded || this.transaction.isBusy);
+  }
+
   /** Calls application code. */
   enter<T>(work: () => T): T {
     const { settings, transaction, watcher } = this;
     return watched(watcher, settings.usesContext ? () => currentTransaction.run(transaction, work) : work);
+  }
+
+  /** Calls hooks or middleware that prepare the response. Their writes are not the handler's, but COMMIT waits for them. */
+  enterHooks<T>(work: () => T): T {
+    return watched(this.watcher && { ...this.watcher, onWrite: undefined }, work);
   }
 
   /** Reports the complete response. `onWait` is called while the handler keeps the transaction from ending. */
@@ -90,7 +104,7 @@ export class Run {
     // Queries that directly follow the response are included, and an error that does so still causes a rollback.
     void Promise.resolve()
       .then(drain)
-      .then(() => setImmediate(finish));
+      .then(() => inNextTurn(finish));
   }
 
   /** Whether the commit depends on the status that the framework chooses for this error. */
@@ -159,7 +173,8 @@ export class Run {
   }
 
   private giveUp(reason: string): void {
-    const unfinished = this.transaction.unfinished();
+    const { transaction } = this;
+    const unfinished = transaction.unfinished() ?? (transaction.pool.waitingCount ? POOL_EXHAUSTED : undefined);
     this.abort(new ResponseNotStoredError(unfinished ? `${reason}: ${unfinished}; ${ALTERNATIVE}` : reason));
   }
 
