@@ -48,9 +48,10 @@ class Provider:
             raise NoAnswer(f"no answer to {path}: {type(error).__name__}") from error
         finally:
             connection.close()
-        if status in (429, 503):
+        if status == 429:
             raise NothingDone(f"{path} was answered with {status}")
-        if status >= 500:
+        # A gateway can send a 5xx after the provider has acted, and these 4xx say nothing about an earlier request.
+        if status >= 500 or status in (401, 403, 408, 409):
             raise NoAnswer(f"{path} was answered with {status}")
         return status, answer
 

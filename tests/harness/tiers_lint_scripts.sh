@@ -19,7 +19,11 @@ script_files() {
 script_sources() { script_files "$1" | grep -v '^tests/'; }
 
 check_ruff() (cd "$ROOT" && script_files py | xargs ruff check --no-cache --config tests/harness/lint/ruff.toml)
-check_mypy() (cd "$ROOT" && script_sources py | xargs mypy --strict --cache-dir "$WEB/mypy")
+# The examples also import packages that are pinned in tests/recipes.
+check_mypy() (
+    recipes_packages && cd "$ROOT" &&
+        script_sources py | PYTHONPATH=$PYTHONPATH:$WEB/recipes xargs mypy --strict --cache-dir "$WEB/mypy"
+)
 check_eslint() (
     # The configuration imports from node_modules.
     cp "$ROOT/tests/harness/lint/eslint.config.js" "$WEB/node" && cd "$ROOT" &&

@@ -33,12 +33,30 @@ docs_chapter() {
     pages session "$1" "$OUT/$1" >"$script" || return 1
     if grep -q '^\\! python3' "$script"; then locked psycopg docs_python || return 1; fi
     if ! grep -qiE 'create extension .*idempotency' "$script"; then docs_extension || return 1; fi
-    PYTHONDONTWRITEBYTECODE=1 PYTHONPATH=$TOOLS/psycopg:$ROOT/clients/python/src "$PSQL" -X -e -v VERBOSITY=verbose -P pager=off -f "$script" >"$output" 2>&1 || status=$?
+    FINGERPRINT_SECRET=example PYTHONDONTWRITEBYTECODE=1 PYTHONPATH=$TOOLS/psycopg:$ROOT/clients/python/src \
+        "$PSQL" -X -e -v VERBOSITY=verbose -P pager=off -f "$script" >"$output" 2>&1 || status=$?
     cat "$output"
     pages judge "$1" <"$output" || status=1
     return "$status"
 }
 docs_python() { [ -e "$TOOLS/psycopg" ] || pip_folder "$TOOLS/psycopg" 'psycopg[binary]==3.3.10'; }
+
+# ---- recipes: the manual's recipes under faults --------------------------------------------------
+#
+# Runs pytest in tests/recipes, on the first PostgreSQL version. To select tests, set PYTEST_ADDOPTS='-k NAME'.
+
+tier_recipes_files() { if [ "$MAJOR" = "${VERSIONS[0]}" ]; then say recipes; fi; }
+tier_recipes() { if run_test dependencies recipes_dependencies; then serve_tier each_file recipes_one; fi; }
+
+recipes_dependencies() { recipes_packages && (need_chromium); }
+recipes_packages() { mkdir -p "$WEB" && locked recipes when_changed recipes_pip tests/recipes/requirements.txt; }
+recipes_pip() { web_pip "$WEB/recipes" -r "$ROOT/tests/recipes/requirements.txt"; }
+recipes_one() (
+    cd "$ROOT/tests/recipes" &&
+        PYTHONPATH=$WEB/recipes PYTHONPYCACHEPREFIX=$WEB/pycache PYTHONDONTWRITEBYTECODE='' \
+            timeout -k 10 "${TEST_TIMEOUT:-900}" python3 -S -m pytest 3>&-
+)
+need_chromium() { have "${CHROMIUM:-chromium}" || install_packages chromium; }
 
 # ---- quick_start: docs/quick-start.md ------------------------------------------------------------
 #
@@ -75,7 +93,7 @@ tier_site() {
     fi
 }
 site_browser() (
-    have "${CHROMIUM:-chromium}" || install_packages chromium
+    need_chromium
     # A copy, because Node looks for node_modules only in parent directories.
     cp "$ROOT/tests/docs/site.test.js" "$TARGET/site" && cd "$TARGET/site" &&
         CHROMIUM=$(command -v "${CHROMIUM:-chromium}") ROOT=$ROOT timeout -k 10 "${TEST_TIMEOUT:-900}" \

@@ -21,7 +21,7 @@ import time
 # What befalls a request, and how often.
 TROUBLE = {
     "none": 62,
-    "busy": 8,  # 503, and nothing was done
+    "busy": 8,  # 429, and nothing was done
     "unheard": 6,  # it never arrived
     "silent": 8,  # done, and the reply was lost
     "confused": 5,  # done, and answered with 500
@@ -77,7 +77,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
         if trouble == "unheard":
             return
         if trouble == "busy":
-            self.reply(503, {"error": "busy, and nothing was done"})
+            self.reply(429, {"error": "busy, and nothing was done"})
             return
         if trouble == "late":
             time.sleep(pause)

@@ -1,0 +1,70 @@
+"""A Kafka consumer that keeps its offsets in PostgreSQL, and applies each record once: readings.py SERVERS TOPIC"""
+
+import logging
+import sys
+import time
+from collections import defaultdict
+
+import psycopg
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaException, Message, TopicPartition
+
+SUBSCRIBER = "climate"
+APPLY = """
+    INSERT INTO reading (stream, "position", body)
+    SELECT %(stream)s, "position", (%(bodies)s::bytea[])[ordinality]
+      FROM idempotency.accept_positions(%(subscriber)s, %(stream)s, %(offsets)s::bigint[])
+     WHERE verdict = 'accepted'
+"""
+
+
+def apply(database: psycopg.Connection, records: list[Message]) -> None:
+    """Commits the new records of a batch together with their positions."""
+    streams = defaultdict(list)
+    for record in records:
+        if record.error():
+            raise KafkaException(record.error())
+        streams[f"{record.topic()}/{record.partition()}"].append(record)
+    with database.transaction():
+        for stream, batch in sorted(streams.items()):  # A fixed lock order prevents deadlocks during a rebalance.
+            columns = {"offsets": [each.offset() for each in batch], "bodies": [each.value() for each in batch]}
+            database.execute(APPLY, {"subscriber": SUBSCRIBER, "stream": stream, **columns})
+
+
+def next_offset(database: psycopg.Connection, partition: TopicPartition) -> TopicPartition:
+    """Returns the partition with the offset of its first record that has not been applied."""
+    query = "SELECT COALESCE(idempotency.find_position(%s, %s) + 1, %s)"
+    [(offset,)] = database.execute(query, [SUBSCRIBER, f"{partition.topic}/{partition.partition}", OFFSET_BEGINNING])
+    return TopicPartition(partition.topic, partition.partition, offset)
+
+
+def run(settings: dict[str, str], topic: str) -> None:
+    """Consumes until an error other than a temporary database failure occurs, and raises it."""
+    database = psycopg.connect(autocommit=True)
+    # If a stored position is no longer in the log, fail instead of skipping records.
+    consumer = Consumer({**settings, "group.id": SUBSCRIBER, "enable.auto.commit": False, "auto.offset.reset": "error"})
+
+    def on_assign(_: Consumer, partitions: list[TopicPartition]) -> None:
+        consumer.assign([next_offset(database, partition) for partition in partitions])
+
+    consumer.subscribe([topic], on_assign=on_assign)
+    try:
+        while True:
+            if not (records := consumer.consume(500, timeout=0.5)):
+                continue
+            try:
+                apply(database, records)
+            except psycopg.OperationalError:
+                logging.exception("the batch may have rolled back")
+                database.close()
+                time.sleep(1)
+                database = psycopg.connect(autocommit=True)
+                # The consumer has moved past the batch, and accepting the next one would skip it permanently.
+                for partition in consumer.assignment():
+                    consumer.seek(next_offset(database, partition))
+    finally:
+        consumer.close()
+        database.close()
+
+
+if __name__ == "__main__":
+    run({"bootstrap.servers": sys.argv[1]}, sys.argv[2])

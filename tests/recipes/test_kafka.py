@@ -1,0 +1,87 @@
+"""examples/kafka, against librdkafka's mock cluster on loopback."""
+
+import os
+import subprocess
+import sys
+import time
+from contextlib import ExitStack
+
+import pytest
+from confluent_kafka import Producer
+from faults import PATIENCE, count, failing_once, lost_commit_reply, until, value
+from manual import ROOT, Recipe
+
+EXAMPLE = ROOT / "examples/kafka"
+PARTITIONS = 4  # The mock cluster's default.
+pytestmark = pytest.mark.extension
+
+
+class Topic:
+    def __init__(self, database, stack):
+        self.database, self.stack, self.sent = database, stack, 0
+        self.producer = Producer({"test.mock.num.brokers": 1, "log_level": 0})
+        [broker] = self.producer.list_topics(timeout=PATIENCE).brokers.values()
+        self.settings = {"bootstrap.servers": f"{broker.host}:{broker.port}", "session.timeout.ms": "6000"}
+        self.settings |= {"heartbeat.interval.ms": "200", "fetch.wait.max.ms": "50"}
+
+    def produce(self):
+        for _ in range(10 * PARTITIONS):
+            self.producer.produce("readings", str(self.sent), partition=self.sent % PARTITIONS)
+            self.sent += 1
+        assert self.producer.flush(PATIENCE) == 0
+        time.sleep(0.1)  # The mock cluster discards the oldest records of a large log.
+
+    def start_consumer(self, name="consumer"):
+        command = [sys.executable, "-c", f"import readings; readings.run({self.settings}, 'readings')"]
+        process = self.stack.enter_context(subprocess.Popen(command, cwd=EXAMPLE, env=os.environ | {"PGAPPNAME": name}))
+        self.stack.callback(process.kill)
+        return process
+
+    def is_consumed(self):
+        end = self.sent // PARTITIONS - 1
+        return count(self.database, f'idempotency.accepted_position WHERE "position" >= {end}') == PARTITIONS
+
+    def check(self):
+        until(self.is_consumed)
+        bodies = value(self.database, "SELECT array_agg(body) FROM reading")
+        assert sorted(map(int, bodies)) == list(range(self.sent))
+
+
+@pytest.fixture
+def topic(database):
+    Recipe(EXAMPLE / "README.md", "A Kafka consumer").define(database)
+    database.execute("ALTER TABLE reading ADD consumer text DEFAULT current_setting('application_name')")
+    with ExitStack() as stack:
+        yield Topic(database, stack)
+
+
+def test_rebalance(database, topic):
+    def applies_everything(name):
+        topic.produce()
+        return count(database, f"(SELECT DISTINCT stream FROM reading WHERE consumer = '{name}') AS s") == PARTITIONS
+
+    topic.produce()
+    topic.start_consumer("a")
+    leaver = topic.start_consumer("b")
+    until(lambda: topic.produce() or value(database, "SELECT count(DISTINCT consumer) = 2 FROM reading"))
+    database.execute("UPDATE reading SET consumer = NULL")
+    leaver.kill()
+    until(lambda: applies_everything("a"))  # Records keep arriving during the rebalance.
+    topic.check()
+
+
+def test_rollback_and_lost_reply(database, topic):
+    topic.produce()
+    with failing_once(database, "reading"), lost_commit_reply():
+        topic.start_consumer()
+        until(lambda: value(database, "SELECT is_called FROM writes"))
+        topic.produce()
+        until(topic.is_consumed)
+        topic.produce()
+        topic.check()
+
+
+def test_position_that_is_not_in_the_log(database, topic):
+    topic.produce()
+    database.execute("SELECT idempotency.accept_position('climate', 'readings/0', 1000)")
+    assert topic.start_consumer().wait(PATIENCE) != 0

@@ -1,0 +1,60 @@
+"""docs/messages.md and docs/jobs.md. See also test_transactions.py."""
+
+import itertools
+
+import psycopg
+import pytest
+from faults import failing, overlap, value
+from manual import Recipe, run
+from pg_idempotency import consume
+
+BATCHES = [("A batch", "jsonb", edition) for edition in ("extension", "sql_edition")]
+BATCHES += [("A batch with a poison message", "bytea", "extension")]
+
+
+@pytest.mark.parametrize(("heading", "kind", "edition"), BATCHES)
+def test_batch_applies_or_dead_letters_each_message(database, heading, kind):
+    Recipe("messages.md", heading).define(database)
+
+    def take(*messages):
+        ids, bodies = [name for name, _ in messages], [f'{{"grams": {grams}}}' for _, grams in messages]
+        database.execute(f"CALL take_batch(%s, %s::text[]::{kind}[])", [ids, bodies])
+
+    take(("twice", 1), ("changed", 2), ("twice", 1), ("changed", 3), ("", 4))
+    take(("twice", 1), ("changed", 5), ("new", 6))
+    assert value(database, "SELECT array_agg(grams ORDER BY grams) FROM parcel") == [1, 2, 6]
+    assert value(database, "SELECT array_agg(message_id ORDER BY message_id) FROM dead_letter") == ["", *["changed"] * 2]
+
+
+def test_import_continues_after_an_error(database):
+    next_line = Recipe("messages.md", "A restartable import").define(database).find("next_line")
+
+    def send_two_lines():
+        line = value(database, next_line)
+        lines = [line, line + 1, line + 1]
+        database.execute("CALL import_lines('january.csv', %s::bigint[], %s)", [lines, list(map(str, lines))])
+
+    send_two_lines()
+    with failing(database, "movement"), pytest.raises(psycopg.errors.DiskFull):
+        send_two_lines()
+    send_two_lines()
+    assert value(database, "SELECT array_agg(sku ORDER BY sku) FROM movement") == ["1", "2", "3", "4"]
+
+
+@pytest.mark.extension
+def test_move_from_consume_once_includes_a_running_call(database):
+    recipe, message = Recipe("messages.md", "Starting with a history"), "0f9d1a52-6c1e-4b7a-9e0d-3a5b8c7d6e4f"
+    database.execute("INSERT INTO idempotency.account VALUES (1, 0)")
+    credit, move = f"SELECT idempotency.consume_once('billing', '{message}', 1, 50)", recipe.between("BEGIN", "COMMIT")
+    overlap(database, lambda one: one.execute(credit), lambda other: run(other, move)).result()
+    assert not value(database, "SELECT idempotency.accept_message('billing', %s)", message)
+
+
+def test_webhooks_in_any_order(database):
+    upsert = Recipe("jobs.md", "Webhooks").define(database).find("INSERT")
+    events = [upsert.replace("'active', 2", state) for state in ("'new', 1", "'active', 2", "'canceled', 3")]
+    for subscriber, order in enumerate(itertools.permutations(events)):
+        database.execute("TRUNCATE subscription")
+        for event in order * 2:
+            consume(database, str(subscriber), event, None, lambda one, event=event: one.execute(event), commit=True)
+        assert value(database, "SELECT status FROM subscription") == "canceled"

@@ -1,0 +1,92 @@
+"""docs/requests.md and docs/moving-in.md. See also test_transactions.py."""
+
+import psycopg
+import pytest
+from faults import count, failing, overlap, value
+from manual import Recipe, run
+
+PAYMENT = Recipe("requests.md", "Run a function once", "Run several statements", "Did it commit?")
+MOVE = Recipe(
+    "moving-in.md", "The old version", "Step 2: use both", "Step 3: copy the old keys", "Step 4: use the extension alone"
+)
+
+
+def pay(connection):
+    """Runs 'Run several statements' as its comment says, without BEGIN and COMMIT."""
+    reserve, *work = PAYMENT.between("reserve_request", "complete_request")
+    if connection.execute(reserve).fetchone().state == "acquired":
+        run(connection, work)
+
+
+def pay_and_commit(connection):
+    with connection.transaction():
+        pay(connection)
+
+
+@pytest.mark.parametrize("end", ["COMMIT", "ROLLBACK"])
+def test_several_statements(database, end):
+    PAYMENT.define(database)
+    with failing(database, "payment"), pytest.raises(psycopg.errors.DiskFull):
+        pay_and_commit(database)
+    overlap(database, pay, pay_and_commit, end).result()
+    pay_and_commit(database)
+    assert count(database, "payment") == 1
+
+
+@pytest.mark.parametrize(("end", "state", "payments"), [("COMMIT", "completed", 1), ("ROLLBACK", "abandoned", 0)])
+def test_cancel_a_running_request(database, end, state, payments):
+    abandon = PAYMENT.define(database).find("abandon_request").replace("order-4", "order-3")
+    assert overlap(database, pay, lambda other: value(other, abandon), end).result() == state
+    assert count(database, "payment") == payments
+
+
+def test_refusal_discards_the_work_and_is_replayed(database):
+    PAYMENT.define(database)
+    statements = Recipe("requests.md", "Refusals").between("BEGIN;", "COMMIT")
+    run(database, [*statements[:3], "INSERT INTO payment (cents) VALUES (1)", *statements[3:]])
+    assert (value(database, statements[1]), count(database, "payment")) == ("refused", 0)
+
+
+def test_transient_status_discards_the_work(database):
+    PAYMENT.define(database)
+    outage = Recipe("requests.md", "Transient statuses").define(database).find("$http_status")
+    outage = outage.replace("$$SELECT", "$$INSERT INTO payment (cents) VALUES (1) RETURNING")
+    assert (value(database, outage), count(database, "payment")) == ("released", 0)
+    assert (value(database, outage.replace("503", "200")), count(database, "payment")) == ("completed", 1)
+
+
+@pytest.mark.extension
+def test_expected_version(database):
+    recipe = Recipe("requests.md", "A command with an expected version").define(database)
+    database.execute(recipe.find("INSERT INTO delivery"))
+    change = recipe.find("run_once")
+    overlap(database, lambda one: one.execute(change), lambda other: other.execute(change)).result()
+    with pytest.raises(psycopg.errors.InvalidParameterValue):
+        database.execute(change.replace("Oak", "Ash"))
+    assert database.execute("SELECT address, version FROM delivery").fetchall() == [("Oak Street", 5)]
+
+
+@pytest.mark.extension
+@pytest.mark.parametrize("end", ["COMMIT", "ROLLBACK"])
+@pytest.mark.parametrize("order", [1, -1])
+def test_retry_reaches_each_version_of_a_migration(database, order, end):
+    MOVE.define(database)
+    old, new = MOVE.find("SELECT old_order('ada'"), MOVE.find("'place_order(jsonb)'")
+    both = new.replace("place_order", "order_in_both")
+    first, second = [old, both][::order]
+    overlap(database, lambda one: one.execute(first), lambda other: other.execute(second), end).result()
+    for _ in range(2):
+        database.execute(MOVE.find("import_all_requests"))
+    assert database.execute(new).fetchone().replayed
+    assert count(database, "customer_order") == 1
+
+
+def test_copy_of_accounts_includes_a_concurrent_debit(database):
+    recipe = Recipe("moving-in.md", "Existing account tables").define(database)
+    database.execute(recipe.find("INSERT INTO public.account"))
+    debit, copy = recipe.find("INSERT INTO public.request_result"), recipe.between("BEGIN", "COMMIT")
+    overlap(database, lambda one: one.execute(debit), lambda other: run(other, copy)).result()
+    database.execute(recipe.find("debit_once"))
+    assert value(database, "SELECT balance FROM idempotency.account") == 950
+    with pytest.raises(psycopg.errors.UndefinedTable):
+        database.execute(debit)

@@ -1,0 +1,63 @@
+"""docs/reference.md, "What is stored": who can read each item, and what erasure leaves."""
+
+import uuid
+
+import psycopg
+import pytest
+from faults import value
+from manual import run
+
+KEY = "'7', 'call:v1', 'key-1'"
+CALLS = [
+    "INSERT INTO idempotency.account VALUES (7, 900000000)",
+    "SELECT idempotency.debit_once(7, 'key-2', 123456789)",
+    """SELECT idempotency.accept_message('7', 'key-3', '"secret message"')""",
+    "SELECT idempotency.accept_position('7', 'stream-1', 5)",
+    f"""SELECT token FROM idempotency.begin_attempt({KEY}, '"secret request"') \\gset""",
+    f"""SELECT idempotency.checkpoint_attempt({KEY}, :'token', 'step', '"secret checkpoint"')""",
+    f"SELECT idempotency.mark_attempt_unknown({KEY}, :'token', 'secret note')",
+    f"""SELECT idempotency.complete_attempt({KEY}, :'token', '"secret response"')""",
+]
+BODIES = {"secret message", "secret request", "secret response", "123456789"}
+KEYS = {"key-1", "key-2", "key-3"}
+
+
+@pytest.fixture
+def readable(database):
+    """Stores each item. Returns a function that tells which of them some relations contain."""
+    database.execute("SELECT idempotency.create_provider_secret()")
+    variables = run(database, CALLS)
+    variables["provider_key"] = value(database, f"SELECT provider_key FROM idempotency.find_attempt({KEY})")
+    items = {text: text for text in [*BODIES, *KEYS, "secret checkpoint", "secret note", "stream-1"]} | variables
+
+    def readable(*relations):
+        text = "".join(str(value(database, f"SELECT array_agg(r::text) FROM idempotency.{r} AS r")) for r in relations)
+        return {name for name, item in items.items() if str(item) in text}
+
+    return readable
+
+
+def test_erasure(database, readable):
+    query = "SELECT array_agg(tablename::text) FROM pg_tables WHERE schemaname = 'idempotency'"
+    tables = value(database, query)
+    assert readable(*tables) == BODIES | KEYS | {"secret note", "stream-1", "token", "provider_key"}
+    database.execute("SELECT idempotency.forget_scope('7')")
+    assert readable(*tables) == KEYS | {"stream-1"}
+
+
+@pytest.mark.parametrize(
+    ("access", "relation", "items"),
+    [
+        ("use", f"find_attempt({KEY})", {"key-1", "secret response", "provider_key", "token"}),
+        ("read", "idempotency_keys", KEYS),
+        ("support", "idempotency_keys", KEYS | BODIES | {"provider_key"}),
+        ("operate", "idempotency_keys", KEYS | BODIES | {"provider_key", "token"}),
+    ],
+)
+def test_access(database, readable, access, relation, items):
+    role = f"reader_{uuid.uuid4().hex}"
+    database.execute(f"""CREATE ROLE {role}; GRANT USAGE ON SCHEMA idempotency TO {role};
+                         SELECT idempotency.grant_idempotency('{role}', '{access}', '{{*}}'); SET ROLE {role}""")
+    assert readable(relation) == items
+    with pytest.raises(psycopg.errors.InsufficientPrivilege):
+        readable("idempotency_provider_secret")

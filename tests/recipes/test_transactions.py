@@ -1,0 +1,122 @@
+"""The faults that apply to every recipe whose key and work share a transaction."""
+
+from contextlib import suppress
+from dataclasses import dataclass
+
+import psycopg
+import pytest
+from faults import failing, lost_commit_reply, overlap, value
+from manual import Recipe
+
+ACCOUNTS = "INSERT INTO idempotency.account VALUES (1, 1000), (2, 1000)"
+BALANCE = "SELECT sum(balance) FROM idempotency.account"
+
+
+@dataclass
+class Case:
+    recipe: Recipe
+    call: str  # Identifies the statement that is retried.
+    table: str  # The table that the work writes.
+    done: object  # The value of `measure` after the work has been done once.
+    key: tuple | None = None
+    change: tuple | None = None  # A replacement that changes the request.
+    measure: str = ""
+    rows: str = ""
+
+    def start(self, database):
+        self.recipe.define(database)
+        database.execute(self.rows or "SELECT")
+        self.statement = self.recipe.find(self.call)
+        self.before = self.result(database)
+
+    def send(self, connection):
+        connection.execute(self.statement)
+
+    def result(self, database):
+        return value(database, self.measure or f"SELECT count(*) FROM {self.table}")
+
+
+def account(heading, call, done, key=None, change=None):
+    return Case(Recipe("accounts.md", heading), call, "idempotency.account", done, key, change, BALANCE, ACCOUNTS)
+
+
+REQUESTS = Recipe("requests.md", "Run a function once", "Run one statement")
+CASES = {
+    "debit": account("Debit an account once", "debit_once", 1900, ("1", "debit:v1", "checkout-1"), ("100", "101")),
+    "credit": account("Credit an account from a message", "consume_once", 2050, None, ("50)", "51)")),
+    "refund": account("Credit an account from a message", "md5", 2030, None, ("30)", "31)")),
+    "batch_credit": account("Credit a batch with one statement", "WITH batch", 2055),
+    "transfer": Case(
+        Recipe("accounts.md", "A transfer between two accounts"), "run_once", "ledger", [700, 300],
+        ("ada", "transfer:v1", "t-1"), ("300", "301"), "SELECT array_agg(cents ORDER BY wallet_id) FROM wallet",
+        "INSERT INTO wallet VALUES ('ada', 1000), ('bob', 0)",
+    ),
+    "function": Case(REQUESTS, "run_once", "payment", 1, ("shop-7", "take-payment:v1", "order-1"), ("500", "501")),
+    "statement": Case(REQUESTS, "run_sql_once", "payment", 1, ("shop-7", "take-payment:v1", "order-2"), ("300", "301")),
+    "where": Case(Recipe("messages.md", "One message"), "INSERT INTO line", "line", 2, ("warehouse", "accept:v1", "m-2")),
+    "batch": Case(Recipe("messages.md", "A batch"), "CALL", "parcel", 1, ("warehouse", "accept:v1", "m-1")),
+    "poison": Case(
+        Recipe("messages.md", "A batch with a poison message"), "CALL", "parcel", 1, ("warehouse", "accept:v1", "m-3")
+    ),
+    "import": Case(Recipe("messages.md", "A restartable import"), "CALL", "movement", 2),
+    "outbox": Case(
+        Recipe("external-calls.md", "An outbox"), "run_sql_once", "outbox", 1, ("shop-7", "place-order:v1", "k-1"),
+        ("500", "501"),
+    ),
+    "both_key_tables": Case(
+        Recipe("moving-in.md", "The old version", "Step 2: use both"), "run_once", "customer_order", 1,
+        ("ada", "place-order:v1", "k-2"), ("desk", "sofa"),
+    ),
+}  # fmt: skip
+EXTENSION_ONLY = {"poison"}
+
+
+def cases(having="call"):
+    names = [name for name, case in CASES.items() if getattr(case, having)]
+    editions = [(name, "extension") for name in names]
+    editions += [(name, "sql_edition") for name in names if name not in EXTENSION_ONLY]
+    return pytest.mark.parametrize(("case", "edition"), editions, indirect=["case"])
+
+
+@pytest.fixture
+def case(request, database):
+    CASES[request.param].start(database)
+    return CASES[request.param]
+
+
+@cases()
+def test_failed_work_then_lost_reply(database, case):
+    with failing(database, case.table), pytest.raises(psycopg.errors.DiskFull):
+        case.send(database)
+    assert case.result(database) == case.before
+    with lost_commit_reply(), pytest.raises(psycopg.OperationalError), psycopg.connect() as connection:
+        case.send(connection)
+    assert case.result(database) == case.done
+    case.send(database)
+    assert case.result(database) == case.done
+
+
+@cases()
+@pytest.mark.parametrize("end", ["COMMIT", "ROLLBACK"])
+def test_concurrent_duplicate(database, case, end):
+    overlap(database, case.send, case.send, end).result()
+    assert case.result(database) == case.done
+
+
+@cases("change")
+def test_changed_request(database, case):
+    case.send(database)
+    with pytest.raises(psycopg.errors.InvalidParameterValue, match="different"):
+        database.execute(case.statement.replace(*case.change))
+    assert case.result(database) == case.done
+
+
+@cases("key")
+@pytest.mark.parametrize("function", ["abandon_request", "forget_request"])
+def test_abandoned_or_erased_key(database, case, function):
+    if function == "forget_request":
+        case.send(database)
+    database.execute(f"SELECT idempotency.{function}(%s, %s, %s)", case.key)
+    with suppress(psycopg.errors.InvalidParameterValue):  # A request is rejected, and a message is skipped.
+        case.send(database)
+    assert case.result(database) == (case.done if function == "forget_request" else case.before)
