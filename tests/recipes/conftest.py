@@ -11,7 +11,8 @@ from manual import ROOT
 
 EDITIONS = {
     "extension": "CREATE SCHEMA idempotency; CREATE EXTENSION idempotency SCHEMA idempotency",
-    "sql_edition": "SET idempotency_sql.install_schema = idempotency;" + (ROOT / "sql/hosted/idempotency.sql").read_text(),
+    "sql_edition": "SET idempotency_sql.install_schema = idempotency;"
+    + (ROOT / "sql/hosted/idempotency.sql").read_text(),
 }
 os.environ.update(FINGERPRINT_SECRET="test", no_proxy="127.0.0.1", AWS_EC2_METADATA_DISABLED="true")
 

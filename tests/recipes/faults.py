@@ -40,7 +40,7 @@ def waiting(database):
 
 
 def overlap(database, first, second, end="COMMIT"):
-    """Runs `second` until it waits for the open transaction of `first`, which then ends. Returns the future of `second`."""
+    """Ends the transaction of `first` once `second` has finished or waits for it. Returns the future of `second`."""
     with connect() as other, ThreadPoolExecutor() as threads, connect() as one:
         one.execute("BEGIN")
         first(one)

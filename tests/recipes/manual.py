@@ -57,11 +57,13 @@ def run(database, statements, variables=None):
     variables = dict(variables or {})
 
     def literal(match):
+        if match[2]:
+            return str(variables[match[2]])
         value = variables[match[1]]
         return sql.quote(value if value is None else str(value).replace("'", '"'))
 
     for statement in statements:
-        cursor = database.execute(re.sub(r":'(\w+)'", literal, statement.removesuffix("\\gset")))
+        cursor = database.execute(re.sub(r":'(\w+)'|(?<= ):(\w+)", literal, statement.removesuffix("\\gset")))
         if statement.endswith("\\gset"):
             variables.update(cursor.fetchone()._asdict())
     return variables

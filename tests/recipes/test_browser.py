@@ -18,7 +18,8 @@ PAGE = f"""<button>Order</button><script type="module">
     import {{ sendOnce }} from '/send-once.mjs';
     Math.random = () => 0;  // No pause between tries.
     window.send = (options, user = 'ada', quantity = 2) =>
-        sendOnce(user, 'checkout', '/orders', {{ quantity }}, {{ timeoutMs: {PATIENCE}_000, headers: {{ user }}, ...options }});
+        sendOnce(user, 'checkout', '/orders', {{ quantity }},
+                 {{ timeoutMs: {PATIENCE}_000, headers: {{ user }}, ...options }});
     window.results = [];
     document.querySelector('button').onclick = async () => {{
         const userId = 'ada';
@@ -88,7 +89,10 @@ def test_three_clicks_a_reload_and_another_tab(database, site):
 
     site.tab.click("button")
     site.tab.wait_for_function("results.length")
-    assert (site.tab.evaluate("[results, localStorage.length]"), count(database, "customer_order")) == ([["done"], 0], 2)
+    assert (site.tab.evaluate("[results, localStorage.length]"), count(database, "customer_order")) == (
+        [["done"], 0],
+        2,
+    )
 
 
 def test_retried_failures(database, site):
@@ -132,7 +136,10 @@ def test_unfinished_request_belongs_to_its_user_and_keeps_its_body(database, sit
     site.script.append((True, (502, {}, "")))
     assert (site.send("{ tries: 1 }"), site.send("{}, 'bob', 3")) == ("pending", "done")
     assert site.tab.evaluate("send({}, 'ada', 4)")["sent"] == {"quantity": 2}
-    assert value(database, "SELECT array_agg(customer || quantity ORDER BY customer) FROM customer_order") == ["ada2", "bob3"]
+    assert value(database, "SELECT array_agg(customer || quantity ORDER BY customer) FROM customer_order") == [
+        "ada2",
+        "bob3",
+    ]
 
 
 def test_old_request_is_not_sent_again(site):

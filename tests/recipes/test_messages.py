@@ -23,7 +23,10 @@ def test_batch_applies_or_dead_letters_each_message(database, heading, kind):
     take(("twice", 1), ("changed", 2), ("twice", 1), ("changed", 3), ("", 4))
     take(("twice", 1), ("changed", 5), ("new", 6))
     assert value(database, "SELECT array_agg(grams ORDER BY grams) FROM parcel") == [1, 2, 6]
-    assert value(database, "SELECT array_agg(message_id ORDER BY message_id) FROM dead_letter") == ["", *["changed"] * 2]
+    assert value(database, "SELECT array_agg(message_id ORDER BY message_id) FROM dead_letter") == [
+        "",
+        *["changed"] * 2,
+    ]
 
 
 def test_import_continues_after_an_error(database):

@@ -15,6 +15,7 @@ UNKNOWN = f"SELECT idempotency.mark_attempt_unknown({KEY}, :'token')"
 REFUSE = f"SELECT idempotency.refuse_attempt({KEY}, :'token', '{{}}', 402)"
 COMPLETE = f"""SELECT idempotency.complete_attempt({KEY}, :'token', '{{"charge": "ch_1"}}')"""
 BEGIN = f"""SELECT token FROM idempotency.begin_attempt({KEY}, '{{"card": "a"}}') \\gset"""
+VERDICT = f"SELECT idempotency.reconcile_attempt({KEY}, 'retry', 'not found')"
 EXPIRE = "UPDATE idempotency.idempotency_record SET lease_until = now()"
 ONCE_ONLY = """SELECT idempotency.configure_operation('charge:v1', '{"repeatable": null, "repeatable_for": null}')"""
 # The statements that put the first try into each state.
@@ -27,7 +28,10 @@ STATES = {
     "retried": [BEGIN, RETRY],
     "retried_then_released": [BEGIN, RETRY, BEGIN, RELEASE],
     "retried_then_unknown": [BEGIN, RETRY, ONCE_ONLY, BEGIN],
-    "retry_verdict": [BEGIN, UNKNOWN, f"SELECT idempotency.reconcile_attempt({KEY}, 'retry', 'not found')"],
+    "retry_verdict": [BEGIN, UNKNOWN, VERDICT],
+    "retry_verdict_with_new_key": [BEGIN, UNKNOWN, VERDICT.replace(")", ", new_provider_key => true)")],
+    "retry_verdict_then_released": [BEGIN, UNKNOWN, VERDICT, BEGIN, RELEASE],
+    "retry_verdict_then_retried": [BEGIN, UNKNOWN, VERDICT, BEGIN, RETRY],
     "abandoned": [BEGIN, RELEASE, f"SELECT idempotency.abandon_request({KEY})"],
     "refused": [BEGIN, REFUSE],
     "completed": [BEGIN, COMPLETE],
@@ -152,6 +156,21 @@ def test_two_workers_claim_an_attempt_once(database):
 
     overlap(database, work, work).result()
     assert [(each.state, each.provider_key) for each in claimed] == [("acquired", first["provider_key"])]
+
+
+def test_worker_backs_off_and_stops(database):
+    recipe = Recipe(PAGE, "Claiming stale attempts").define(database)
+    first = run(database, [BEGIN.replace("token", "provider_key")])
+    claim, back_off = recipe.find("claim_stale_attempts"), recipe.find("renew_attempt").replace("1 second", "1 hour")
+    for number in range(2, 11):
+        expire_leases(database)
+        claimed = run(database, [claim, back_off])
+        assert (claimed["attempt"], claimed["provider_key"]) == (number, first["provider_key"])
+        assert count(database, "idempotency.claim_stale_attempts(10)") == 0
+        assert count(database, f"idempotency.find_attempt({KEY}) WHERE lease_until > now() + '3 hours'") == (
+            number < 10
+        )
+    assert state_of_first_try(database) == "unknown"
 
 
 def test_two_operators_decide_once(database):

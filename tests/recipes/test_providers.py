@@ -20,7 +20,7 @@ pytestmark = pytest.mark.extension
 
 @pytest.fixture
 def provider():
-    """`script` has a (performs, status) pair for each request; status None loses the response. Later requests succeed."""
+    """`script` has a (performs, status) pair for each request; None loses the response. Later requests succeed."""
 
     def respond(request, body):
         performs, status = state.script.pop(0) if state.script else (True, 201)

@@ -7,7 +7,11 @@ from manual import Recipe, run
 
 PAYMENT = Recipe("requests.md", "Run a function once", "Run several statements", "Did it commit?")
 MOVE = Recipe(
-    "moving-in.md", "The old version", "Step 2: use both", "Step 3: copy the old keys", "Step 4: use the extension alone"
+    "moving-in.md",
+    "The old version",
+    "Step 2: use both",
+    "Step 3: copy the old keys",
+    "Step 4: use the extension alone",
 )
 
 

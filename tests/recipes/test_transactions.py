@@ -53,7 +53,7 @@ CASES = {
     ),
     "function": Case(REQUESTS, "run_once", "payment", 1, ("shop-7", "take-payment:v1", "order-1"), ("500", "501")),
     "statement": Case(REQUESTS, "run_sql_once", "payment", 1, ("shop-7", "take-payment:v1", "order-2"), ("300", "301")),
-    "where": Case(Recipe("messages.md", "One message"), "INSERT INTO line", "line", 2, ("warehouse", "accept:v1", "m-2")),
+    "where": Case(Recipe("messages.md", "One message"), "INTO line", "line", 2, ("warehouse", "accept:v1", "m-2")),
     "batch": Case(Recipe("messages.md", "A batch"), "CALL", "parcel", 1, ("warehouse", "accept:v1", "m-1")),
     "poison": Case(
         Recipe("messages.md", "A batch with a poison message"), "CALL", "parcel", 1, ("warehouse", "accept:v1", "m-3")
