@@ -42,6 +42,20 @@ for version in $(sql -d before -c "SELECT unnest((string_to_array(path, '--'))[2
 done
 check 'an added member keeps its owner' "$CURRENT bank" "$(version before) $(member_runs_as before)"
 
+# In the body of a function, a column hides a parameter of the same name. An added column's type can bring casts.
+copy earlier columns bank
+sql -d fresh <<'SQL' | as_owner columns 2>/dev/null
+SELECT 'CREATE TYPE added AS ENUM ();';
+SELECT format('ALTER TABLE IF EXISTS %I %s;', c.relname, string_agg(format('ADD %I added', p.name), ', '))
+  FROM pg_class AS c, (SELECT DISTINCT unnest(proargnames) FROM pg_proc WHERE pronamespace = 'public'::regnamespace) AS p (name)
+ WHERE c.relnamespace = 'public'::regnamespace AND c.relkind = 'r' AND c.relname <> 'operation_contract'
+   AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attname = p.name) GROUP BY c.relname;
+SQL
+as_owner columns -c 'ALTER EXTENSION idempotency UPDATE'
+check 'the update uses no added column' '' "$(sql -d columns -c "SELECT pg_describe_object(d.classid, d.objid, 0), a.attname
+    FROM pg_depend AS d JOIN pg_attribute AS a ON (a.attrelid, a.attnum) = (d.refobjid, d.refobjsubid)
+    WHERE a.atttypid = 'added'::regtype")"
+
 copy earlier during bank
 meanwhile() {
     as_owner during -1 -f "$WORK/built_in"
@@ -70,13 +84,13 @@ after_change() {
         sed -n 's/^.*ERROR: *//p'
 }
 REJECTED='cannot update extension "idempotency":'
-check 'a column of a custom type' "$REJECTED column \"access\" of table public.idempotency_grant has type public.level instead of text" \
+check 'a column of a custom type' "$REJECTED column \"subscriber\" of table public.processed_message has type public.level instead of text" \
     "$(after_change <<'SQL'
 CREATE TYPE level AS ENUM ('use');
 CREATE FUNCTION level_text(level) RETURNS text RETURN probe()::text;
 CREATE CAST (level AS text) WITH FUNCTION level_text AS IMPLICIT;
-ALTER TABLE idempotency_grant RENAME access TO original;
-ALTER TABLE idempotency_grant ADD access level DEFAULT 'use';
+ALTER TABLE processed_message RENAME subscriber TO original;
+ALTER TABLE processed_message ADD subscriber level DEFAULT 'use';
 SQL
 )"
 # The views would call the overload.
@@ -88,7 +102,7 @@ CREATE FUNCTION idempotency_credit_state(int4) RETURNS text RETURN probe()::text
 SQL
 )"
 # In the update from 0.1.0, the column "round" has the name of a built-in function.
-table=idempotency_grant column=role
+table=processed_message column=account_id
 if [ "$EARLIER" = 0.1.0 ]; then table=idempotency_purge_state column=round; fi
 check 'a missing column' "$REJECTED column \"$column\" of table public.$table is missing" "$(after_change <<SQL
 CREATE FUNCTION as_number($table) RETURNS float8 RETURN probe();
