@@ -21,10 +21,11 @@ export function sendOnce(user, intent, url, body, options = {}) {
 /** @type {(name: string, url: string, body: unknown, options: Options) => Promise<Result>} */
 async function send(name, url, body, { headers, tries = 5, timeoutMs = 10_000, maxAgeMs = 12 * 3_600_000 }) {
   const stored = localStorage.getItem(name);
-  const record = stored ?? JSON.stringify({ key: crypto.randomUUID(), url, sent: body, since: Date.now() });
+  const pending = stored ? { ...JSON.parse(stored), resent: true } : { key: crypto.randomUUID(), url, sent: body, since: Date.now() };
+  const record = JSON.stringify(pending);
   localStorage.setItem(name, record); // Before the first byte is sent.
   const { key, url: target, sent, since } = JSON.parse(record);
-  const forget = () => localStorage.getItem(name) === record && localStorage.removeItem(name);
+  const forget = () => localStorage.getItem(name)?.includes(key) && localStorage.removeItem(name);
   let mayHaveRun = stored !== null;
   for (let n = 0; n < tries; n++) {
     if (n) await new Promise((resume) => setTimeout(resume, Math.random() * 500 * 2 ** n));
@@ -42,6 +43,7 @@ async function send(name, url, body, { headers, tries = 5, timeoutMs = 10_000, m
       mayHaveRun ||= status !== 429;
       continue;
     }
+    mayHaveRun ||= localStorage.getItem(name) !== record; // Another tab has sent it too.
     // A 4xx that is not a replay, such as that of an expired session, says nothing about earlier requests.
     const isFinal = !code && status >= 200 && (status < 300 || (status < 500 && (replayed || !mayHaveRun)));
     if (isFinal) forget();

@@ -8,7 +8,7 @@ import pytest
 from faults import count, overlap, value
 from manual import Recipe, run
 
-A, B = uuid.uuid4(), uuid.uuid4()
+A, B = uuid.UUID(int=1), uuid.UUID(int=2)
 
 
 @pytest.fixture
@@ -55,6 +55,19 @@ def test_batch_concurrently_with_consume_once(database, credit, order):
     ]
     overlap(database, *calls[::order]).result()
     assert balances(database) == [55, 0]
+
+
+def test_account_is_created_while_the_batch_runs(database, credit):
+    def open_account(connection):
+        connection.execute("INSERT INTO idempotency.account VALUES (3, 0)")
+        connection.execute("SELECT idempotency.consume_once('billing', %s, 3, 50)", [A])
+
+    def batch(connection):
+        credit((A, 3, 50), (B, 3, 5), connection=connection)
+
+    overlap(database, open_account, batch)
+    batch(database)
+    assert balances(database) == [0, 0, 55]
 
 
 def test_batch_with_an_erased_message(database, credit):

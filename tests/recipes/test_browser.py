@@ -126,6 +126,16 @@ def test_client_error_after_a_lost_response(database, site):
         assert count(database, "customer_order") == orders
 
 
+def test_client_error_after_another_tab_has_sent_the_request(database, site):
+    site.script += [(False, (429, {}, "")), (True, (504, {}, "")), (False, (401, {}, ""))]
+    site.tab.evaluate("window.setTimeout = (resume) => (window.resume = resume), window.result = send(), null")
+    until(lambda: site.tab.evaluate("'resume' in window"))
+    other = site.open_tab()
+    assert other.evaluate("send({ tries: 1 })")["state"] == "pending"
+    assert site.tab.evaluate("resume(), result")["state"] == "unknown"
+    assert (other.evaluate("send()")["state"], count(database, "customer_order")) == ("done", 1)
+
+
 def test_final_client_error_lets_the_user_correct_the_form(site):
     for earlier, headers in ([], {}), ([429], {}), ([504], REPLAYED):
         site.script += [*((False, (status, {}, "")) for status in earlier), (False, (402, headers, ""))]

@@ -13,6 +13,13 @@ from manual import ROOT, Recipe
 
 EXAMPLE = ROOT / "examples/kafka"
 PARTITIONS = 4  # The mock cluster's default.
+# The mock cluster has no controller to answer describe_topics, so its own ID stands in for the topic's.
+CONSUMER = """
+import readings, unittest.mock
+readings.AdminClient = admin = unittest.mock.MagicMock()
+admin().describe_topics()["readings"].result().topic_id = {topic_id!r}
+readings.run({settings}, "readings")
+"""
 pytestmark = pytest.mark.extension
 
 
@@ -20,7 +27,8 @@ class Topic:
     def __init__(self, database, stack):
         self.database, self.stack, self.sent = database, stack, 0
         self.producer = Producer({"test.mock.num.brokers": 1, "log_level": 0})
-        [broker] = self.producer.list_topics(timeout=PATIENCE).brokers.values()
+        self.cluster = self.producer.list_topics(timeout=PATIENCE)
+        [broker] = self.cluster.brokers.values()
         self.settings = {"bootstrap.servers": f"{broker.host}:{broker.port}", "session.timeout.ms": "6000"}
         self.settings |= {"heartbeat.interval.ms": "200", "fetch.wait.max.ms": "50"}
 
@@ -31,9 +39,10 @@ class Topic:
         assert self.producer.flush(PATIENCE) == 0
         time.sleep(0.1)  # The mock cluster discards the oldest records of a large log.
 
-    def start_consumer(self, name="consumer"):
-        command = [sys.executable, "-c", f"import readings; readings.run({self.settings}, 'readings')"]
-        process = self.stack.enter_context(subprocess.Popen(command, cwd=EXAMPLE, env=os.environ | {"PGAPPNAME": name}))
+    def start_consumer(self, name="consumer", **options):
+        command = [sys.executable, "-c", CONSUMER.format(topic_id=self.cluster.cluster_id, settings=self.settings)]
+        environment = os.environ | {"PGAPPNAME": name}
+        process = self.stack.enter_context(subprocess.Popen(command, cwd=EXAMPLE, env=environment, **options))
         self.stack.callback(process.kill)
         return process
 
@@ -81,7 +90,20 @@ def test_rollback_and_lost_reply(database, topic):
         topic.check()
 
 
-def test_position_that_is_not_in_the_log(database, topic):
+def test_recreated_topic_then_a_position_that_is_not_in_the_log(database, topic):
     topic.produce()
-    database.execute("SELECT idempotency.accept_position('climate', 'readings/0', 1000)")
-    assert topic.start_consumer().wait(PATIENCE) != 0
+    first = topic.start_consumer()
+    topic.check()
+    first.kill()
+
+    recreated = Topic(database, topic.stack)
+    recreated.produce()
+    recreated.produce()
+    second = recreated.start_consumer()
+    until(lambda: count(database, 'idempotency.accepted_position WHERE "position" = 19') == PARTITIONS)
+    assert count(database, "reading") == topic.sent + recreated.sent
+    second.kill()
+
+    database.execute('UPDATE idempotency.accepted_position SET "position" = 1000')
+    third = recreated.start_consumer(stderr=subprocess.PIPE)
+    assert b"AUTO_OFFSET_RESET" in third.communicate(timeout=PATIENCE)[1]

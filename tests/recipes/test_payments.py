@@ -4,6 +4,7 @@ import psycopg
 import pytest
 from faults import count, expire_leases, failing, lost_commit_reply, overlap, value
 from manual import Recipe, run
+from pg_idempotency import attempt
 from psycopg.types.json import Jsonb
 
 PAGE = "external-calls.md"
@@ -99,7 +100,7 @@ def test_webhook(shop, state):
     run(shop, STATES[state])
     for _ in range(2):
         webhook(shop)
-    assert shop.execute("TABLE payment").fetchall() == [("order-1", "ch_1")]
+    assert shop.execute("TABLE payment").fetchall() == [("order-1", "ch_1")] and count(shop, "receipt") == 1
     assert state_of_first_try(shop) == ENDED.get(state, "completed")
     assert (begin(shop, 1, "a"), begin(shop, 2)) == (None if state in ENDED else "completed", None)
 
@@ -118,7 +119,7 @@ def test_webhook_concurrently(shop, pair, end):
     variables = run(shop, [BEGIN])
     parties = {"webhook": webhook, "worker": lambda connection: record(connection, variables)}
     overlap(shop, *map(parties.get, pair.split()), end).result()
-    assert (count(shop, "payment"), state_of_first_try(shop)) == (1, "completed")
+    assert (count(shop, "payment"), count(shop, "receipt"), state_of_first_try(shop)) == (1, 1, "completed")
 
 
 @pytest.mark.parametrize("party", ["webhook", "worker"])
@@ -135,7 +136,26 @@ def test_failed_write_then_lost_reply(shop, party):
     with lost_commit_reply(), pytest.raises(psycopg.OperationalError):
         finish()
     finish()
-    assert (count(shop, "payment"), state_of_first_try(shop)) == (1, "completed")
+    assert (count(shop, "payment"), count(shop, "receipt"), state_of_first_try(shop)) == (1, 1, "completed")
+
+
+def test_webhook_arrives_before_the_packages_record(shop):
+    def charge(current):
+        webhook(shop)
+        return {"charge": "ch_1"}
+
+    def write(connection, response):
+        connection.execute(WORKER.find("INSERT INTO payment"))
+
+    with psycopg.connect() as connection:
+        outcome = attempt(connection, "shop-7", "charge:v1", "order-1/1", {}, charge, record=write)
+    assert (outcome.response, count(shop, "receipt")) == ({"charge": "ch_1"}, 1)
+
+
+def test_second_card_after_a_worker_has_released_the_try(shop):
+    claim = Recipe(PAGE, "Claiming stale attempts").find("claim_stale_attempts")
+    run(shop, [BEGIN, RELEASE, claim, RELEASE, claim, RELEASE])
+    assert begin(shop, 2) == "acquired"
 
 
 def test_replaced_worker_writes_nothing(shop):
