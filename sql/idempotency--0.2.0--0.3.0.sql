@@ -2356,7 +2356,7 @@ SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT GREATEST(max(COALESCE(l.seen_at, 'infinity')),
                     CASE WHEN current_setting('track_commit_timestamp')::bool AND NOT pg_is_in_recovery() THEN pg_xact_commit_timestamp(writer) END)
-      FROM @extschema@.idempotency_late_transaction AS l
+      FROM (SELECT transaction_id, last_transaction_id, seen_at FROM @extschema@.idempotency_late_transaction) AS l
      WHERE l.transaction_id = writer
         OR l.last_transaction_id IS NOT NULL
            AND int8range(l.transaction_id::text::int8, l.last_transaction_id::text::int8, '[]') @> writer::text::int8;

@@ -43,12 +43,15 @@ done
 check 'an added member keeps its owner' "$CURRENT bank" "$(version before) $(member_runs_as before)"
 
 # In the body of a function, a column hides a parameter of the same name. An added column's type can bring casts.
+# The update to 0.3.0 rejects added contract columns, and its upsert of a grant depends on every column of that table.
+skipped='{}'
+if [[ $EARLIER = 0.[12].0 ]]; then skipped='{operation_contract,idempotency_grant}'; fi
 copy earlier columns bank
-sql -d fresh <<'SQL' | as_owner columns 2>/dev/null
+sql -d fresh -v skipped="$skipped" <<'SQL' | as_owner columns 2>/dev/null
 SELECT 'CREATE TYPE added AS ENUM ();';
 SELECT format('ALTER TABLE IF EXISTS %I %s;', c.relname, string_agg(format('ADD %I added', p.name), ', '))
   FROM pg_class AS c, (SELECT DISTINCT unnest(proargnames) FROM pg_proc WHERE pronamespace = 'public'::regnamespace) AS p (name)
- WHERE c.relnamespace = 'public'::regnamespace AND c.relkind = 'r' AND c.relname <> 'operation_contract'
+ WHERE c.relnamespace = 'public'::regnamespace AND c.relkind = 'r' AND c.relname <> ALL (:'skipped')
    AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attname = p.name) GROUP BY c.relname;
 SQL
 as_owner columns -c 'ALTER EXTENSION idempotency UPDATE'
