@@ -27,22 +27,28 @@ skipped() {
 
 # choose_files TIER: sets FILES to the selected tests. Fails if there are none, so that the caller can skip the build.
 choose_files() {
-    mapfile -t FILES < <("tier_$1_files" | select_names | grep -E "$(intermediate_tests "$1")" | sort)
+    mapfile -t FILES < <("tier_$1_files" | select_names | grep -E "$(reduced_tests "$1")" | sort)
     if [ ${#FILES[@]} -eq 0 ]; then
         say "PostgreSQL $MAJOR, $1: nothing there"
         return 1
     fi
 }
 
-# intermediate_tests TIER: prints a pattern of the tests to run. To fit CI's time limit, PG=all runs the slowest tiers in
-# full only on the newest and the oldest version. A single version, a selection by ONLY, and LONG=1 run everything.
-intermediate_tests() {
-    if [[ $MAJOR = "${VERSIONS[0]}" || $MAJOR = "${VERSIONS[-1]}" || $ONLY != . || ${LONG:-} = 1 ]]; then set -- all; fi
+# reduced_tests TIER: prints a pattern of the tests to run. To fit CI's time limit, PG=all runs the slowest tiers in full
+# only on the newest version. The oldest adds those that need its packages or settings, or a different major version. A
+# single version, a selection by ONLY, and LONG=1 run everything.
+reduced_tests() {
+    local life='counters_in_shared_memory|crash_under_load|hot_standby|replay_durability|attempts_commit'
+    if [[ $MAJOR = "${VERSIONS[0]}" || $ONLY != . || ${LONG:-} = 1 ]]; then set -- all; fi
+    if [ "$MAJOR" = "${VERSIONS[-1]}" ]; then set -- "oldest $1"; fi
     case $1 in
-    regress_spi | docs | clients) say '^$' ;;
-    life) say 'counters_in_shared_memory|crash_under_load|hot_standby|replay_durability' ;;
-    stress) say '^stress$' ;;
-    upgrade) say '/(update|restore_dump)$' ;;
+    *regress_spi | *docs | clients) say '^$' ;;
+    life) say "$life" ;;
+    'oldest life') say "$life|purge_on_schedule|rows_that_move|logical_replication" ;;
+    *stress) say '^stress$' ;;
+    # The update from 0.1.0 runs every script, and that from 0.3.0 has a case for PostgreSQL 17.
+    upgrade) say '^0\.[13]\.0/update$|restore_dump$' ;;
+    'oldest upgrade') say '^0\.1\.0/(update|pg_upgrade|owner_gains_nothing)$|restore_dump$' ;;
     *) say . ;;
     esac
 }
