@@ -93,7 +93,7 @@ for role in app operator; do
     is "  or read the history" "$(output $role -c 'TABLE idempotency_attempt_events')" 42501
 done
 grant operate
-is 'access operate reads the history' "$(output operator -c 'SELECT event FROM idempotency_attempt_events')" begun
+is 'access operate reads the history' "$(output operator -c 'SELECT DISTINCT event FROM idempotency_attempt_events')" begun
 is 'access operate can' "$(output operator "${VIEWS[@]}" "${OPERATE[@]}")" 'stale 1|t 4 unknown refused t 0 0'
 as tenant -c "SELECT revoke_idempotency('operator', 'operate')"
 is 'revoking one level keeps the others' "$(output operator -c "SELECT state FROM find_request('s', 'who:v1', 'k')" -c "SELECT forget_scope('s')")" 'completed 42501'

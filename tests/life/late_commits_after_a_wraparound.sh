@@ -47,7 +47,8 @@ check 'a merged range covers the xmin of the old record' old "$(run -c 'SELECT m
     WHERE r.xmin::text::int8 BETWEEN l.transaction_id::text::int8 AND l.last_transaction_id::text::int8')"
 check 'only that record is due, by the rule for shards' old \
     "$(run -c "SELECT message_id FROM accepted_message WHERE idempotency_visible_at(xmin, accepted_at) < now() - interval '30 days'")"
-check '  and in the metrics' 1 "$(run -c 'SELECT sum(expired_records) FROM idempotency_metrics')"
+check '  and in the metrics, once a purge has seen the prepared commit' 1 "$(run -c BEGIN \
+    -c 'SELECT FROM idempotency_compact_late_transactions()' -c 'SELECT sum(expired_records) FROM idempotency_metrics')"
 check 'a purge deletes only that record' $'1\nlate\nreleased' \
     "$(run -c 'SELECT purge_idempotency_batch(10)' -c 'SELECT message_id FROM accepted_message ORDER BY 1')"
 echo ok
