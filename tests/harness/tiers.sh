@@ -35,14 +35,14 @@ choose_files() {
 }
 
 # reduced_tests TIER: prints a pattern of the tests to run. To fit CI's time limit, PG=all runs the slowest tiers in full
-# only on the newest version. The oldest adds those that need its packages or settings, or a different major version. A
+# only on the newest version. The oldest adds the SQL edition, and tests that need its packages or a later server. A
 # single version, a selection by ONLY, and LONG=1 run everything.
 reduced_tests() {
     local life='counters_in_shared_memory|crash_under_load|hot_standby|replay_durability|attempts_commit'
     if [[ $MAJOR = "${VERSIONS[0]}" || $ONLY != . || ${LONG:-} = 1 ]]; then set -- all; fi
     if [ "$MAJOR" = "${VERSIONS[-1]}" ]; then set -- "oldest $1"; fi
     case $1 in
-    *regress_spi | *docs | clients) say '^$' ;;
+    *regress_spi | *docs | clients | hosted | isolation_spi) say '^$' ;;
     life) say "$life" ;;
     'oldest life') say "$life|purge_on_schedule|rows_that_move|logical_replication" ;;
     *stress) say '^stress$' ;;
