@@ -9,13 +9,33 @@ use crate::Bench;
 
 const DATABASE: &str = "purge_late";
 
+/// The name, operation and table of a kind of record, and the values that precede its time and key.
+type Kind = [&'static str; 4];
+const REQUESTS: Kind = [
+    "requests",
+    "http:v1",
+    "idempotency_record (scope, operation, state, request, response, completed_at, request_key)",
+    "'s', 'http:v1', 'completed', '1', '2'",
+];
+/// The cheapest records to purge.
+const MESSAGES: Kind = [
+    "messages",
+    "accept:v1",
+    "accepted_message (subscriber, accepted_at, message_id)",
+    "'s'",
+];
+
 pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
     database::create(&bench.server, DATABASE, 1)?;
-    for (fate, tombstones) in [("deleted", "null"), ("made tombstones", "\"30 days\"")] {
+    for (kind @ [name, operation, ..], fate, tombstones) in [
+        (REQUESTS, "deleted", "null"),
+        (MESSAGES, "deleted", "null"),
+        (MESSAGES, "made tombstones", "\"30 days\""),
+    ] {
         bench.server.run(
             DATABASE,
             &format!(
-                r#"SELECT configure_operation('accept:v1',
+                r#"SELECT configure_operation('{operation}',
                               '{{"retention": "7 days", "tombstone_retention": {tombstones}}}')"#
             ),
         )?;
@@ -23,12 +43,12 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
         for round in 0..bench.rounds {
             let mut times = [0.0; 2];
             for has_late in [round % 2, 1 - round % 2] {
-                times[has_late] = seconds(bench, 30 * has_late)?;
+                times[has_late] = seconds(bench, kind, 30 * has_late)?;
             }
             ratios.push(times[1] / times[0]);
         }
         report.figure(
-            format!("time until expired records are {fate}, with late transactions / without"),
+            format!("time until expired {name} are {fate}, with late transactions / without"),
             Reach::AtMost(1.3),
             ratios,
         );
@@ -36,17 +56,16 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
     database::drop(&bench.server, DATABASE)
 }
 
-/// Purges a day's messages, which are the cheapest records to purge, after `days` with a slow request every 15 minutes.
-/// Each record has its own transaction ID.
-fn seconds(bench: &Bench, days: usize) -> Result<f64> {
+/// Purges a day's records after `days` with a slow request every 15 minutes. Each record has its own transaction ID.
+fn seconds(bench: &Bench, [.., table, values]: Kind, days: usize) -> Result<f64> {
     let (server, records) = (&bench.server, bench.rows / 4);
     for command in [
-        "TRUNCATE accepted_message, idempotency_late_transaction",
+        "TRUNCATE idempotency_record, accepted_message, idempotency_late_transaction",
         &format!(
             "DO $$ BEGIN FOR n IN 1..{records} LOOP
                  SET LOCAL synchronous_commit = off;
-                 INSERT INTO accepted_message (subscriber, message_id, accepted_at)
-                 VALUES ('s', n, now() - interval '194 hours' + interval '24 hours' * n / {records});
+                 INSERT INTO {table}
+                 VALUES ({values}, now() - interval '194 hours' + interval '24 hours' * n / {records}, n);
                  COMMIT;
              END LOOP; END $$"
         ),
