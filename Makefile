@@ -26,6 +26,7 @@ BENCH = $(if $(SECONDS),--seconds '$(SECONDS)') $(if $(ROUNDS),--rounds '$(ROUND
 #   SECONDS=60 SEED=number FAULTS=all|none|kill,cancel,... EDITION=sql
 
 WHICH = $(if $(PG_CONFIG),--pg-config '$(PG_CONFIG)',$(if $(PG),--pg '$(PG)'))
+PYTEST = scripts/pytest.sh $(WHICH) $(if $(value ONLY),--only '$(value ONLY)')
 
 .PHONY: help demo docs generate test clients shell bench stress all package install uninstall installcheck deb image clean
 
@@ -59,10 +60,10 @@ generate:
 	@python3 -B scripts/generate
 
 test:
-	@tests/run $(WHICH) $(if $(ONLY),--only '$(value ONLY)') $(if $(ACCEPT),--accept) $(TIER)
+	@$(PYTEST) $(if $(ACCEPT),--accept) --tier '$(or $(TIER),$(if $(value ONLY),,quick))'
 
 clients:
-	@CLIENTS=all tests/run $(WHICH) $(if $(ONLY),--only '$(value ONLY)') clients
+	@CLIENTS=all $(PYTEST) --tier clients
 
 shell:
 	@scripts/shell.sh $(if $(END),--end,$(WHICH))
@@ -71,7 +72,7 @@ bench:
 	@tests/bench/run $(WHICH) $(BENCH)
 
 stress:
-	@STRESS_SHOWN=1 STRESS_SECONDS='$(SECONDS)' SEED='$(SEED)' FAULTS='$(FAULTS)' tests/run $(WHICH) --only '^faults$$' stress
+	@STRESS_SECONDS='$(SECONDS)' scripts/pytest.sh $(WHICH) --tier stress --only '^faults$$' -n 0 -s --timeout 0
 
 package install uninstall deb:
 	@scripts/install.sh $@ $(if $(PG_CONFIG),'$(PG_CONFIG)')

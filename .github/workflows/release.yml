@@ -18,7 +18,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 5
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@11d5960a326750d5838078e36cf38b85af677262 # v4.4.0
       - name: Check that the tag matches the version
         run: python3 scripts/release/metadata.py "$GITHUB_REF_NAME" "$REPOSITORY_URL"
       - name: Report the destinations that are not enabled
@@ -47,12 +47,12 @@ jobs:
         machine: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.machine }}
     # A package built on Debian 12 also installs on later releases.
-    container: rust:1.95-bookworm
+    container: rust:1.95.0-bookworm@sha256:6258907abe69656e41cd992e0b705cdcfabcbbe3db374f92ed2d47121282d4a1
     timeout-minutes: 30
     env:
       PG: ${{ matrix.pg }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@11d5960a326750d5838078e36cf38b85af677262 # v4.4.0
       - name: Install the server's headers from the PostgreSQL project's apt repository
         run: |
           apt-get update -q
@@ -60,7 +60,7 @@ jobs:
           /usr/share/postgresql-common/pgdg/apt.postgresql.org.sh -y
           apt-get install -y -q --no-install-recommends "postgresql-server-dev-$PG"
       - run: make deb PG_CONFIG="/usr/lib/postgresql/$PG/bin/pg_config"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
         with:
           name: release-deb-${{ matrix.pg }}-${{ matrix.machine }}
           path: target/deb/*.deb
@@ -76,7 +76,7 @@ jobs:
     env:
       PG: ${{ matrix.pg }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@11d5960a326750d5838078e36cf38b85af677262 # v4.4.0
       - run: ENGINE=docker scripts/image.sh "$PG"
       - name: Debit and replay through the official image's entrypoint
         run: |
@@ -98,7 +98,7 @@ jobs:
               --label "org.opencontainers.image.version=${GITHUB_REF_NAME#v}" - <<<"FROM $name:$tag"
             docker save "$name:$tag" | gzip >"dist/$name-$tag-$(dpkg --print-architecture).image.tar.gz"
           done
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
         with:
           name: release-images-${{ matrix.pg }}-${{ matrix.machine }}
           path: dist
@@ -111,8 +111,8 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 20
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-node@v4
+      - uses: actions/checkout@11d5960a326750d5838078e36cf38b85af677262 # v4.4.0
+      - uses: actions/setup-node@49933ea5288caeca8642d1e84afbd3f7d6820020 # v4.4.0
         if: matrix.package == 'typescript'
         with:
           node-version: 24
@@ -122,7 +122,7 @@ jobs:
           rustup default 1.95
           cargo publish --dry-run --locked --all-features --manifest-path clients/rust/Cargo.toml
       - run: scripts/release/package.sh ${{ matrix.package }} "$GITHUB_REF_NAME" "$REPOSITORY_URL"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
         with:
           name: release-${{ matrix.package }}
           path: target/dist/${{ matrix.package }}
@@ -132,12 +132,12 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-node@v4
+      - uses: actions/checkout@11d5960a326750d5838078e36cf38b85af677262 # v4.4.0
+      - uses: actions/setup-node@49933ea5288caeca8642d1e84afbd3f7d6820020 # v4.4.0
         with:
           node-version: 24
       - run: make docs
-      - uses: actions/upload-pages-artifact@v3
+      - uses: actions/upload-pages-artifact@56afc609e74202658d3ffba0e8f6dda462b719fa # v3.0.1
         with:
           path: target/site/html
           retention-days: 30
@@ -150,7 +150,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@d3f86a106a0bac45b974a628896c90dbdf5c8093 # v4.3.0
         with:
           pattern: release-*
           path: dist
@@ -170,12 +170,12 @@ jobs:
     if: vars.PUBLISH_PGXN == 'true'
     runs-on: ubuntu-24.04
     # PGXN's own tools. PGXN has no trusted publishing.
-    container: pgxn/pgxn-tools
+    container: pgxn/pgxn-tools@sha256:a54f1e66c563c7e47b34ed08597d0ee5da1168303b61ef47e66a4a9904ab849d
     timeout-minutes: 10
     environment: pgxn
     permissions: {}
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@d3f86a106a0bac45b974a628896c90dbdf5c8093 # v4.3.0
         with:
           name: release-pgxn
       - name: Validate META.json
@@ -195,11 +195,11 @@ jobs:
     permissions:
       id-token: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@d3f86a106a0bac45b974a628896c90dbdf5c8093 # v4.3.0
         with:
           name: release-python
           path: dist
-      - uses: pypa/gh-action-pypi-publish@release/v1
+      - uses: pypa/gh-action-pypi-publish@ed0c53931b1dc9bd32cbe73a98c7f6766f8a527e # v1.13.0
   publish_npm:
     needs: release
     if: vars.PUBLISH_NPM == 'true'
@@ -209,10 +209,10 @@ jobs:
     permissions:
       id-token: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@d3f86a106a0bac45b974a628896c90dbdf5c8093 # v4.3.0
         with:
           name: release-typescript
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@49933ea5288caeca8642d1e84afbd3f7d6820020 # v4.4.0
         with:
           # Includes npm 11.5.1 or later, which trusted publishing needs. It adds the provenance statement by itself.
           node-version: ">=24.5 <25"
@@ -229,12 +229,12 @@ jobs:
       id-token: write
     steps:
       # Cargo cannot upload an existing archive, so it packs the same files again.
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@11d5960a326750d5838078e36cf38b85af677262 # v4.4.0
         with:
           persist-credentials: false
       - run: python3 scripts/release/metadata.py "$GITHUB_REF_NAME" "$REPOSITORY_URL"
       - run: rustup default 1.95
-      - uses: rust-lang/crates-io-auth-action@v1
+      - uses: rust-lang/crates-io-auth-action@c6f97d42243bad5fab37ca0427f495c86d5b1a18 # v1.0.5
         id: auth
       - run: cargo publish --locked --no-verify --allow-dirty --manifest-path clients/rust/Cargo.toml
         env:
@@ -254,7 +254,7 @@ jobs:
     env:
       PG: ${{ matrix.pg }}
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@d3f86a106a0bac45b974a628896c90dbdf5c8093 # v4.3.0
         with:
           pattern: release-images-${{ matrix.pg }}-*
           merge-multiple: true
@@ -286,5 +286,5 @@ jobs:
       pages: write
       id-token: write
     steps:
-      - uses: actions/deploy-pages@v4
+      - uses: actions/deploy-pages@d6db90164ac5ed86f2b6aed7e0febac5b3c0c03e # v4.0.5
         id: deploy

@@ -93,10 +93,14 @@ sql() { "$PSQL" -X -q -A -t -v ON_ERROR_STOP=1 "$@"; }
 # created, because they would be visible to later tests.
 with_database() {
     local status=0
-    sql -d postgres -c "CREATE DATABASE test TEMPLATE ${TEMPLATE:-template0} STRATEGY file_copy" || return 1
-    PGDATABASE="test" "$@" || status=$?
+    local -x PGDATABASE
+    create_database || return 1
+    "$@" || status=$?
     clear_server || status=1
     return "$status"
+}
+create_database() {
+    sql -d postgres -c "CREATE DATABASE test TEMPLATE ${TEMPLATE:-template0} STRATEGY file_copy" && export PGDATABASE=test
 }
 extension_template() {
     sql -d postgres -c 'CREATE DATABASE extension TEMPLATE template0 IS_TEMPLATE true' &&

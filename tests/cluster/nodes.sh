@@ -2,7 +2,7 @@
 # Helpers for the scripts of this folder: connecting to nodes, setting up the cluster, and checking the ledger.
 
 # shellcheck disable=SC2206
-NODES=(${NODES:?four Citus nodes are needed: run this by tests/run cluster})
+NODES=(${NODES:?four Citus nodes are needed: run make test TIER=cluster})
 WORKERS=("${NODES[@]:1}")
 BIN=${PG_BINDIR:-${CLUSTER_BIN:?}}
 PSQL=${PSQL:-$BIN/psql}

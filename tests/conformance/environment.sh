@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Installs the Python and TypeScript packages and their pinned dependencies under target/conformance. The tests and
+# Builds the three packages, with their pinned dependencies, for the tests and the benchmark. The conformance tests and
 # examples run from a copy of the sources, $WEB_TREE, because Node looks for node_modules only in parent directories.
 
 WEB=$TARGET/conformance
@@ -15,16 +15,15 @@ in_web() {
         PATH=$WEB/node/node_modules/.bin:$WEB/python/bin:$PATH "$@"
 }
 
-web_environment() { locked conformance web_install; }
-web_install() {
-    local pins=(tests/conformance/{requirements.txt,package-lock.json})
+web_environment() {
     mkdir -p "$WEB/node"
-    when_changed web_python_dependencies "${pins[0]}" &&
-        when_changed web_node_dependencies "${pins[1]}" &&
+    when_changed web_node_dependencies tests/conformance/package-lock.json &&
+        when_changed web_python_dependencies tests/conformance/requirements.txt &&
         when_changed web_build "${WEB_SOURCES[@]}"
 }
 # when_changed FUNCTION PATH...: runs FUNCTION, unless these files are unchanged since its last successful run.
-when_changed() {
+when_changed() { mkdir -p "$WEB" && locked "$1" run_unless_stamped "$@"; }
+run_unless_stamped() {
     local stamp
     stamp=$( (python3 --version && web_archive --mtime=@0 "${@:2}") | cksum)
     [ "$(cat "$WEB/.$1" 2>/dev/null)" != "$stamp" ] || return 0
@@ -33,14 +32,9 @@ when_changed() {
 }
 web_archive() { tar -c -C "$ROOT" --sort=name --exclude={node_modules,dist,target,__pycache__,'.*_cache','*.tgz'} "$@"; }
 
-# web_pip DIRECTORY PIP_ARGUMENT...: replaces DIRECTORY with a new installation.
-web_pip() {
-    rm -rf "$1"
-    python3 -m pip install --quiet --disable-pip-version-check --no-deps --no-compile --only-binary=:all: --target "$@"
-}
 # web_npm DIRECTORY SOURCE: installs the packages of SOURCE/package-lock.json into DIRECTORY.
 web_npm() { cp "$2"/package{,-lock}.json "$1" && (cd "$1" && npm ci --ignore-scripts --no-audit --no-fund --loglevel=error); }
-web_python_dependencies() { web_pip "$WEB/python" -r "$ROOT/tests/conformance/requirements.txt"; }
+web_python_dependencies() { pip_folder "$WEB/python" -r "$ROOT/tests/conformance/requirements.txt"; }
 web_node_dependencies() { web_npm "$WEB/node" "$ROOT/tests/conformance"; }
 
 # The tests use the built wheel and tarball, as applications do.
@@ -50,7 +44,7 @@ web_build() {
     mkdir -p "$installed" "$WEB/dist"
     web_archive "${WEB_SOURCES[@]}" | tar -x -C "$WEB_TREE" &&
         in_web python3 -m build --no-isolation --outdir "$WEB/dist" "$WEB_TREE/clients/python" &&
-        web_pip "$WEB/package" "$WEB"/dist/*.whl &&
+        pip_folder "$WEB/package" "$WEB"/dist/*.whl &&
         (cd "$WEB_TREE/clients/typescript" && npm pack --loglevel=error --pack-destination "$WEB/dist") &&
         tar -xz --strip-components=1 -C "$installed" -f "$WEB"/dist/*.tgz &&
         in_web tsc --project "$WEB_TREE/examples/http" && in_web tsc --project "$WEB_TREE/examples/jobs"
@@ -64,4 +58,46 @@ web_database() {
     else
         in_web python3 -c 'import pg_idempotency, psycopg; pg_idempotency.install(psycopg.connect(user="owner"))'
     fi && sql -U owner -f "$ROOT/examples/http/schema.sql" -f "$ROOT/tests/conformance/schema.sql" >/dev/null
+}
+
+# ---- the Python package's own tests, and the recipes ----
+
+# in_python FOLDER MODULE ARGUMENT...: runs a Python module with only the dependencies in $WEB/FOLDER.
+in_python() { PYTHONPATH=$WEB/$1 PYTHONPYCACHEPREFIX=$WEB/pycache PYTHONDONTWRITEBYTECODE='' python3 -S -m "${@:2}"; }
+python_packages() {
+    when_changed web_python_dependencies tests/conformance/requirements.txt &&
+        when_changed python_oldest_dependencies clients/python/tests/requirements-oldest.txt
+}
+python_oldest_dependencies() { pip_folder "$WEB/python_oldest" -r "$ROOT/clients/python/tests/requirements-oldest.txt"; }
+recipes_packages() { when_changed recipes_dependencies tests/recipes/requirements.txt; }
+recipes_dependencies() { pip_folder "$WEB/recipes" -r "$ROOT/tests/recipes/requirements.txt"; }
+
+# ---- the TypeScript package's own tests, which run in a copy ----
+
+TYPESCRIPT=$TARGET/typescript/clients/typescript
+TYPESCRIPT_SOURCES=(LICENSE package.json clients/{cases.json,typescript} sql/hosted/idempotency.sql)
+typescript_build() {
+    mkdir -p "$TYPESCRIPT"
+    when_changed typescript_dependencies clients/typescript/package-lock.json &&
+        when_changed typescript_compile "${TYPESCRIPT_SOURCES[@]}"
+}
+typescript_dependencies() { web_npm "$TYPESCRIPT" "$ROOT/clients/typescript"; }
+typescript_compile() {
+    rm -rf "$TYPESCRIPT"/{src,test}
+    web_archive --exclude=client "${TYPESCRIPT_SOURCES[@]}" | tar -x -C "$TARGET/typescript" &&
+        (cd "$TYPESCRIPT" && npm run pretest)
+}
+
+# ---- the crate ----
+
+in_crate() (cd "$ROOT/clients/rust" && CARGO_TARGET_DIR=$TARGET/rust "$@")
+# crate_cargo COMMAND [ARGUMENT...]: selects the crate, its example and the conformance application together, so that
+# each dependency is compiled once.
+crate_cargo() { in_crate cargo "$1" --quiet --locked --workspace --all-features "${@:2}"; }
+# axum_programs [--release]: builds the applications of the conformance suite and its benchmark, unless FRAMEWORKS
+# excludes axum, and exports their directory as AXUM_PROGRAMS.
+axum_programs() {
+    [[ " ${FRAMEWORKS:-axum} " = *" axum "* ]] || return 0
+    local profile=${1:-debug}
+    crate_cargo build --bins "$@" && export AXUM_PROGRAMS=$TARGET/rust/${profile#--}
 }

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # The demonstration: prints each statement and its result, and exits with an error at the first unexpected result.
-# scripts/demo.sh runs it, and tests/run runs it as a test. Needs PSQL, a server with the extension's files (PGHOST and
+# scripts/demo.sh runs it, and so does the tier demo. Needs PSQL, a server with the extension's files (PGHOST and
 # so on), and an empty database (PGDATABASE).
 set -euo pipefail
 

@@ -110,7 +110,7 @@ case_quick_start() {
 quick_start() { python3 -B tests/docs/quick_start.py "$1"; }
 
 mkdir -p "$BARE" "$LOGS"
-# This script changes only target/bare and its own logs, so it can run concurrently with tests/run.
+# This script changes only target/bare and its own logs, so it can run concurrently with the tests.
 exec 9>"$BARE/.lock"
 flock -n 9 || die "another run of this script holds $BARE"
 failed=0

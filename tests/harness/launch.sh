@@ -26,4 +26,5 @@ SQL
 fi
 export TEMPLATE=extension
 if grep -q helpers/bare.psql /dev/stdin; then TEMPLATE=template0; fi
-with_database client "$@"
+create_database
+client "$@"

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Helpers for the scripts in this folder, which source this file. See tests/harness/tiers_package.sh.
+# Helpers for the scripts in this folder, which source this file. build.sh describes their variables.
 : "${SOURCE:?is set by the tier}" "${PG_CONFIG:?is set by the tier}" "${MAJOR:?is set by the tier}"
 for library in common setup cluster; do
     # shellcheck source=/dev/null

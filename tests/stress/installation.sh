@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Additional server set-up for the fault test. Sourced by tests/harness/tiers_build.sh.
+# The server of the fault test, in tests/tiers/test_rust_programs.py.
 
 # small_disks: moves the running server's data and WAL to two small file systems that the 'disk' fault can fill. Only
 # root can mount them. For other users, that fault does nothing.
@@ -38,11 +38,17 @@ cluster_alarms() {
         END { exit !found }' "$CLUSTER/server.log"
 }
 
-# earlier_version: copies the installation, adds the install script of release 0.1.0, and sets INSTALLATION. The
-# 'update' fault can then replace the library and update the extension in that copy.
-earlier_version() {
-    local release=$ROOT/tests/upgrade/0.1.0
-    copy_installation "$SERVERS/stress/$MAJOR"
-    on_exit rm -rf "$SERVERS/stress/$MAJOR"
-    install -m 644 "$release/idempotency--0.1.0.sql" "$("$INSTALLATION" --sharedir)/extension/"
+# start_faulty_server: starts a server of INSTALLATION with a new database. It also has the install script of release
+# 0.1.0, so that the 'update' fault can replace the library and update the extension.
+start_faulty_server() {
+    local extension
+    extension=$("$INSTALLATION" --sharedir)/extension
+    install -m 644 "$(installed_library "$PG_CONFIG")" "$(installed_library "$INSTALLATION")"
+    install -m 644 "$("$PG_CONFIG" --sharedir)"/extension/idempotency* "$extension"
+    install -m 644 "$ROOT/tests/upgrade/0.1.0/idempotency--0.1.0.sql" "$extension"
+    # The test kills its server repeatedly. Any signal but SIGKILL still counts as a crash.
+    export PG_CONFIG=$INSTALLATION KEEP_SERVER_LOG=faults-$MAJOR LOG_ALARM=${LOG_ALARM/by signal/by signal [^9]}
+    cluster_start "$PG_CONFIG" "${TEST_SETTING:-}"
+    small_disks
+    create_database
 }

@@ -2,7 +2,13 @@
 # The variables set here are used by the scripts that source this file.
 # shellcheck disable=SC2034
 # Helpers for the scripts in this folder, which source this file. They install a release, create its data and compare
-# results. tests/harness/tiers_upgrade.sh describes the variables that the scripts receive.
+# results. Each script runs once per release, on a dedicated server, and receives these variables:
+#
+#   RELEASE            the release's folder
+#   TODAY              the pg_config of the server that has the current extension
+#   INSTALLATION       the pg_config of the script's copy of that server, without any of the extension's files
+#   LATER              the pg_config of pg_upgrade's target: UPGRADE_TO, the run's newest version, or the copy
+#   RELEASED_LIBRARY   the path of the release's library, or the reason why it could not be built
 set -euo pipefail
 HERE=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd -P)
 for library in common cluster; do

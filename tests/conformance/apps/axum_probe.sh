@@ -1,3 +1,3 @@
 #!/usr/bin/env bash
-# axum_programs in tests/harness/tiers_rust.sh builds the program and sets the variable.
+# axum_programs in tests/conformance/environment.sh builds the program and sets the variable.
 exec "${AXUM_PROGRAMS:?}/axum-probe"

@@ -1,0 +1,18 @@
+#!/usr/bin/env bash
+# Runs pytest with these arguments, after installing the packages of tests/requirements.txt into target/tools.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+for library in common setup; do
+    # shellcheck source=/dev/null
+    . "scripts/lib/$library.sh"
+done
+
+install_pytest() {
+    cmp -s tests/requirements.txt "$TOOLS/pytest/requirements.txt" && return
+    have_pip || install_packages python3-pip
+    logged pytest pip_folder "$TOOLS/pytest" -r tests/requirements.txt
+    cp tests/requirements.txt "$TOOLS/pytest"
+}
+mkdir -p "$TOOLS"
+locked pytest install_pytest
+PYTHONPATH=$TOOLS/pytest PYTHONPYCACHEPREFIX=$TARGET/pycache PYTHONDONTWRITEBYTECODE='' exec python3 -m pytest "$@"

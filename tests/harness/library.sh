@@ -1,0 +1,24 @@
+# shellcheck shell=bash
+# Precedes every command that a test runs through Shell, in shell.py.
+set -euo pipefail
+for library in scripts/lib/{common,setup,server,cluster,build}.sh tests/conformance/environment.sh; do
+    # shellcheck source=/dev/null
+    . "$library"
+done
+PATH=$PATH:$HOME/.cargo/bin
+
+skip() {
+    say "SKIPPED: $1"
+    exit 77
+}
+# need PROGRAM [PACKAGE]: root installs a missing program from Debian. For other users, the test is skipped.
+need() {
+    if have "$1"; then return; fi
+    if is_root && have apt-get; then install_packages "${2:-$1}"; else skip "not installed here: ${2:-$1}"; fi
+}
+need_node() { have_node || skip "Node.js 20 or later and npm are required"; }
+# need_component rustfmt|clippy
+need_component() {
+    if cargo "${1#rust}" --version >/dev/null 2>&1; then return; fi
+    if is_root; then locked rustup rustup component add "$1"; else skip "the Rust toolchain has no $1"; fi
+}

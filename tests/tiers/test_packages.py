@@ -1,0 +1,77 @@
+"""The Python and TypeScript packages and the Rust crate, each tested with its own tools."""
+
+import pytest
+
+PYTHON = {
+    "sql_edition/newest": "python pytest",
+    "extension/oldest": "python_oldest pytest --ignore tests/test_fingerprint.py",
+    "extension/drivers": "python pytest tests/test_core.py",
+}
+TYPESCRIPT = {
+    "sql_edition/all": "npm test --ignore-scripts",
+    "extension/oldest": "npm run test:oldest",
+    "extension/database": "node --test test/{cases,drivers,handlers,routes,attempt/{claims,function}}.test.js",
+}
+RUST = {
+    "fmt": "need_component rustfmt; in_crate cargo fmt --all --check -- --config-path rustfmt.toml",
+    "clippy": "need_component clippy; crate_cargo clippy --all-targets -- -D warnings",
+    "rustdoc": "RUSTDOCFLAGS='-D warnings' crate_cargo doc --no-deps --lib",
+}
+RUST_TESTS = {
+    "database/extension": "EDITION=extension crate_cargo test --test database",
+    "database/sql_edition": "EDITION=sql_edition crate_cargo test --test database",
+    "doctests": "crate_cargo test --doc",
+    "fingerprint": "crate_cargo test --test fingerprint",
+}
+
+
+@pytest.mark.python
+class TestPython:
+    @pytest.fixture(autouse=True)
+    def dependencies(self, sh):
+        sh.once("python", "python_packages")
+
+    @pytest.mark.parametrize("name", PYTHON)
+    def test_suite(self, sh, database, name):
+        sh.run(f"cd clients/python; in_python {PYTHON[name]}", EDITION=name.partition("/")[0], expect=r"\d passed")
+
+    def test_checks(self, sh):
+        for command in "ruff check --no-cache", "ruff format --check --no-cache", 'mypy --cache-dir "$WEB/mypy"':
+            sh.run(f"cd clients/python; in_python python {command}")
+
+
+@pytest.mark.typescript
+class TestTypeScript:
+    @pytest.fixture(autouse=True)
+    def build(self, sh):
+        sh.once("typescript", "need_node; typescript_build")
+
+    @pytest.mark.parametrize("name", TYPESCRIPT)
+    def test_suite(self, sh, database, name):
+        sh.run(f'cd "$TYPESCRIPT"; {TYPESCRIPT[name]}', EDITION=name.partition("/")[0], expect="pass [1-9]")
+
+    def test_lint(self, sh):
+        sh.run('cd "$TYPESCRIPT"; npm run lint')
+
+    def test_package(self, sh):
+        # Packs a copy without scripts, because packing would rebuild dist while other tests use it.
+        code = """cd "$TYPESCRIPT"; mkdir "$OUT/packed"; cp -r dist "$OUT/packed"
+                  node -p 'JSON.stringify({ ...require("./package.json"), scripts: {} })' >"$OUT/packed/package.json"
+                  npx --no -- publint --strict "$OUT/packed"; npx --no -- attw --pack "$OUT/packed" """
+        sh.run(code)
+
+
+@pytest.mark.rust
+class TestRust:
+    @pytest.mark.one_version
+    @pytest.mark.parametrize("name", RUST_TESTS)
+    def test_suite(self, sh, database, name):
+        sh.run(RUST_TESTS[name], expect=r"^test result: ok\. [1-9]")
+
+    @pytest.mark.parametrize("name", RUST)
+    def test_check(self, sh, name):
+        sh.run(RUST[name])
+
+    @pytest.mark.one_version
+    def test_install(self, sh, database):
+        sh.run('in_crate "$ROOT/clients/rust/tests/install.sh"')

@@ -1,0 +1,61 @@
+"""Updates from earlier releases, and the installation and publication of the next one."""
+
+import os
+
+import pytest
+from harness.fixtures import install
+from harness.selection import versions
+from harness.shell import ROOT, Shell, lock, names
+
+RELEASES = sorted(path.name for path in ROOT.glob("tests/upgrade/[0-9]*"))
+# A release without an install script has only a dump.
+INSTALLABLE = [release for release in RELEASES if names(f"upgrade/{release}", "idempotency--*.sql")]
+
+
+def upgrades():
+    for release in RELEASES:
+        for script in names("upgrade", "*.sh", "helpers") if release in INSTALLABLE else ["restore_dump"]:
+            # The update from the first release passes through all the others.
+            is_usual = release in (INSTALLABLE[0], INSTALLABLE[-1]) or script in ("restore_dump", "earlier_sql")
+            name, marks = f"{release}/{script}", []
+            # The update from 0.3.0 has a case for PostgreSQL 17 and later.
+            if not is_usual and name != "0.3.0/update":
+                marks.append(pytest.mark.exhaustive)
+            if name in ("0.1.0/update", f"{INSTALLABLE[-1]}/pg_upgrade"):
+                marks.append(pytest.mark.every_version)
+            yield pytest.param(name, marks=marks)
+
+
+@pytest.mark.upgrade
+@pytest.mark.parametrize("name", list(upgrades()))
+def test_upgrade(sh, pytestconfig, own_installation, start_server, major, name):
+    """tests/upgrade/helpers.sh describes the variables."""
+    release, script = name.split("/")
+    sh.env |= {"RELEASE": f"{ROOT}/tests/upgrade/{release}", "TODAY": sh.env["PG_CONFIG"], "LATER": own_installation}
+    if later := os.environ.get("UPGRADE_TO"):
+        sh.once("upgrade-to", 'locked pgrx install_extension "$1"', later)
+        sh.env["LATER"] = later
+    elif major != (newest := versions(pytestconfig)[0]):
+        install(other := Shell(sh.folder), pytestconfig, newest)
+        sh.env["LATER"] = other.env["PG_CONFIG"]
+    if script in ("live_sessions", "preloaded"):
+        code = '. tests/upgrade/lib/released_library.sh; locked pgrx released_library "$1"'
+        sh.env["RELEASED_LIBRARY"] = sh.once(f"released-{release}-{major}", code, release)
+    start_server(pg_config=own_installation)
+    sh.run('bash "tests/upgrade/$1.sh"', script)
+
+
+@pytest.mark.package
+# On the oldest version, because that is the one in Debian.
+@pytest.mark.one_version(index=-1)
+@pytest.mark.parametrize("name", names("package", "*.sh", "helpers", "build"))
+def test_package(sh, installation, name):
+    sh.export(sh.once("package", ". tests/package/build.sh"))
+    # The scripts share the clone and its server.
+    with lock("package"):
+        sh.run('bash "tests/package/$1.sh"', name)
+
+
+@pytest.mark.release
+def test_release(sh):
+    sh.run("bash tests/release/packages.sh")

@@ -1,0 +1,50 @@
+"""The plugins in tests/harness select the right tests, and let no failure pass."""
+
+import subprocess
+import sys
+
+import pytest
+from harness.shell import ROOT
+
+pytestmark = pytest.mark.harness
+SAMPLE = """
+import pytest
+from harness.shell import Shell
+SCRIPTS = {
+    "account/good": "echo 1 ran",
+    "cannot": "echo 'SKIPPED: no such thing'; exit 77",
+    "half": "echo 'SKIPPED: the second part'",
+    "silent": "exit 77",
+    "bad": "echo 'SKIPPED: and then failed'; exit 1",
+    "empty": "echo 0 ran",
+}
+@pytest.mark.life
+@pytest.mark.parametrize("name", SCRIPTS)
+def test_script(tmp_path, name):
+    Shell(tmp_path).run(SCRIPTS[name], expect="1 ran")
+@pytest.mark.demo
+def test_good(): pass
+"""
+
+
+@pytest.mark.parametrize(
+    ("options", "counts", "status", "text"),
+    [
+        ("", "2 passed, 3 failed, 2 skipped", 1, "To repeat: make test TIER=life ONLY='^silent$'"),
+        ("--only ^good$", "2 passed, 0 failed, 0 skipped", 0, ""),
+        ("--only ^good$ --tier quick", "1 passed, 0 failed, 0 skipped", 0, ""),
+        ("--only ^account/|cannot", "1 passed, 0 failed, 1 skipped", 0, "no such thing"),
+        ("--only half", "0 passed, 0 failed, 1 skipped", 1, "the second part"),
+        ("--only nothing", "0 passed, 0 failed, 0 skipped", 5, ""),
+        ("--tier quick", "1 passed, 10 failed, 0 skipped", 1, "the tier regress ran nothing"),
+        ("--only (", "", 4, "not a valid regular expression"),
+        ("--tier typo", "", 4, "unknown tier 'typo'"),
+    ],
+)
+def test_results(tmp_path, options, counts, status, text):
+    (tmp_path / "test_sample.py").write_text(SAMPLE)
+    plugins = ["--disable-plugin-autoload", "-p", "harness.selection", "-p", "harness.report", "-rs"]
+    command = [sys.executable, "-m", "pytest", *plugins, "-o", f"pythonpath={ROOT}/tests", *options.split()]
+    result = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
+    assert result.returncode == status, result.stdout
+    assert result.stdout.strip().endswith(counts) and text in result.stdout + result.stderr

@@ -1,0 +1,77 @@
+"""The scenario scripts of tests/life, tests/hosted, tests/cluster, tests/clients and tests/demo."""
+
+import os
+import re
+import shutil
+
+import pytest
+from harness.shell import ROOT, TARGET, lock, names
+
+# These depend on version-specific code in the library. purge_on_schedule needs pg_cron, which only Debian's 15 has.
+LIFE_ON_EVERY_VERSION = """attempts_commit_synchronously counters_in_shared_memory crash_under_load hot_standby
+    purge_on_schedule replay_durability rows_that_move_during_a_wait""".split()
+# The others run only if their language is already installed, or with CLIENTS=all.
+INSTALLED_CLIENTS = "broker c java node pgbouncer provider python rust schema_tools".split()
+CLIENTS = [path.parent for path in sorted(ROOT.glob("tests/clients/*/run"))]
+POOLED_CLIENTS = [path for path in CLIENTS if re.search(r"\bplay |POOL", (path / "run").read_text())]
+
+
+@pytest.mark.life
+@pytest.mark.parametrize(
+    "name",
+    [
+        pytest.param(name, marks=[pytest.mark.every_version] * (name in LIFE_ON_EVERY_VERSION))
+        for name in names("life", "*.sh")
+    ],
+)
+def test_life(sh, start_server, name):
+    # These scripts kill backends on purpose.
+    start_server(tolerated="terminated by signal 9")
+    sh.run('bash "tests/life/$1.sh"', name)
+
+
+@pytest.mark.hosted
+@pytest.mark.parametrize("name", names("hosted", "*.sh"))
+def test_hosted(sh, database, name):
+    sh.run('bash "tests/hosted/$1.sh"', name)
+
+
+@pytest.mark.migrations
+@pytest.mark.one_version
+@pytest.mark.parametrize("name", ["alembic", "django", "knex", "node-pg-migrate", "pglite"])
+def test_migration_tool(sh, database, name):
+    sh.run('locked migrations tests/hosted/migrations/run "$1"', name, CLIENTS_INSTALL=1)
+
+
+@pytest.mark.cluster
+@pytest.mark.parametrize("name", names("cluster", "*.sh", "nodes", "load", "servers"))
+def test_cluster(sh, installation, name):
+    code = """. tests/cluster/servers.sh
+              has_citus || skip 'this server has no Citus; pass one as PG_CONFIG'
+              nodes_start "${TEST_SETTING:-}"
+              env NODES="${NODES[*]}" bash "tests/cluster/$1.sh"
+              nodes_are_quiet"""
+    sh.run(code, name)
+
+
+@pytest.mark.clients
+@pytest.mark.parametrize("name", [path.name for path in CLIENTS] + [f"{path.name}_pooled" for path in POOLED_CLIENTS])
+@pytest.mark.one_version
+def test_client(sh, start_server, seed, name):
+    client = name.removesuffix("_pooled")
+    start_server(shared=True)
+    is_installed = client in INSTALLED_CLIENTS or os.environ.get("CLIENTS") == "all"
+    sh.env |= {"CLIENTS_INSTALL": "1" * is_installed, "CLIENTS_CACHE": str(TARGET / "clients" / client)}
+    try:
+        with lock(f"client-{client}"):
+            sh.run('TEMPLATE=extension create_database; "tests/clients/$1/run"', client, POOLED="1" * (name != client))
+    except pytest.skip.Exception as skipped:
+        # On Debian, root can install everything that these clients need.
+        assert not (name in INSTALLED_CLIENTS and os.geteuid() == 0 and shutil.which("apt-get")), skipped
+        raise
+
+
+@pytest.mark.demo
+@pytest.mark.every_version
+def test_demo(sh, database):
+    sh.run("tests/demo/transcript.sh")

@@ -1,0 +1,31 @@
+# shellcheck shell=bash
+# released_library RELEASE: builds the library from the release's commit, once per server, and prints its path,
+# or why it cannot be built. It reuses the current build's dependencies, so only one crate is compiled.
+released_library() {
+    local folder=$TARGET/released/$1 name=released_${1//./_} commit library
+    if [ "$MAJOR" -ge 19 ] && [[ $1 = 0.[1-4].* ]]; then say "it does not support PostgreSQL $MAJOR" && return; fi
+    commit=$(cat "$ROOT/tests/upgrade/$1/commit")
+    library=$folder/$("$PG_CONFIG" --version --configure --pkglibdir | cksum | cut -d' ' -f1).so
+    if [ ! -e "$library" ]; then
+        # A shallow clone may have to fetch the commit first.
+        if ! released_git cat-file -e "$commit^{tree}" 2>/dev/null &&
+            ! released_git fetch --quiet --depth 1 origin "$commit" 2>/dev/null; then
+            say "this clone has no commit $commit, nor has its origin"
+            return
+        fi
+        rm -rf "$folder/source"
+        mkdir -p "$folder/source"
+        released_git archive "$commit" src sql | tar -x -C "$folder/source"
+        cp "$ROOT"/Cargo.{toml,lock} "$folder/source"
+        # A distinct name keeps Cargo from confusing it with the current library or another release's.
+        sed -i 's/^\[lib\]$/&\nname = "'"$name"'"/' "$folder/source/Cargo.toml"
+        pgrx_home "$MAJOR" "$PG_CONFIG"
+        logged "released-$1-$MAJOR" in_root "$PGRX_CARGO" rustc --lib --crate-type cdylib --locked \
+            --no-default-features --features "pg$MAJOR" --manifest-path "$folder/source/Cargo.toml" \
+            --target-dir "$TARGET"
+        cp "$TARGET/debug/lib$name.so" "$library"
+    fi
+    say "$library"
+}
+# In a container, another user may own the clone, which Git rejects by default.
+released_git() { git -c safe.directory="$ROOT" -C "$ROOT" "$@"; }
