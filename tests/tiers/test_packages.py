@@ -10,7 +10,7 @@ PYTHON = {
 TYPESCRIPT = {
     "sql_edition/all": "npm test --ignore-scripts",
     "extension/oldest": "npm run test:oldest",
-    "extension/database": "node --test test/{cases,drivers,handlers,routes,attempt/{claims,function}}.test.js",
+    "extension/database": "node --test test/{cases,drivers,handlers,routes,attempt/{claims,function,unsettled,recover}}.test.js",
 }
 RUST = {
     "fmt": "need_component rustfmt; in_crate cargo fmt --all --check -- --config-path rustfmt.toml",
