@@ -17,9 +17,15 @@ WORKER = os.environ.get("PYTEST_XDIST_WORKER", "main")
 SERVER_VARIABLES = "PGHOST PGPORT PGUSER PGDATABASE HARNESS_CLUSTER CLUSTER_BIN"
 
 
+def interrupt(number: int, frame: object) -> None:
+    """Treats SIGTERM like Ctrl-C, which reaches every worker and makes its fixtures stop their servers."""
+    signal.signal(number, lambda *_: None)
+    subprocess.run(["pkill", "-TERM", "-P", str(os.getpid())])
+    raise KeyboardInterrupt
+
+
 def pytest_sessionstart(session: pytest.Session) -> None:
-    # The fixtures stop their servers after an interrupt.
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    signal.signal(signal.SIGTERM, interrupt)
     if hasattr(session.config, "workerinput") or session.config.option.collectonly:
         return
     stack = ExitStack()

@@ -17,11 +17,15 @@ def pytest_configure(config: pytest.Config) -> None:
 class Report:
     def __init__(self, config: pytest.Config) -> None:
         self.config = config
-        self.results: dict[str, pytest.TestReport] = {}
+        self.results: dict[str, pytest.TestReport | pytest.CollectReport] = {}
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         # A test whose fixture finds a crash in the server's log has failed, even though its own checks passed.
         if report.when == "call" or not report.passed:
+            self.results[report.nodeid] = report
+
+    def pytest_collectreport(self, report: pytest.CollectReport) -> None:
+        if report.failed:
             self.results[report.nodeid] = report
 
     @pytest.hookimpl(wrapper=True, tryfirst=True)
@@ -29,7 +33,7 @@ class Report:
         yield
         write, option = self.config.get_terminal_writer().line, self.config.option
         for report in self.results.values():
-            if report.failed and report.user_properties:
+            if report.failed and getattr(report, "user_properties", None):
                 write(f"To repeat: {self.command(**dict(report.user_properties))}")
         counts = Counter(report.outcome for report in self.results.values())
         if not (option.only or option.keyword or option.markexpr or option.lf or session.exitstatus):
