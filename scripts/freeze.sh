@@ -39,7 +39,8 @@ http_records() {
     rm -f "$TARGET/freeze/$RELEASE/http_records.jsonl"
     mkdir -p "$TARGET/freeze/$RELEASE"
     FREEZE_RECORDS=$TARGET/freeze/$RELEASE/http_records.jsonl SUITE_OPTIONS='-k freeze' \
-        scripts/pytest.sh --only extension/http --tier conformance >&2
+        FRAMEWORKS='django ninja flask fastapi axum express fastify hono nestjs' \
+        scripts/pytest.sh --only extension/http/node --tier conformance >&2
     cat "$TARGET/freeze/$RELEASE/http_records.jsonl"
 }
 # Starts a server whose database 'released' has the records of data.sql, unless it is running.

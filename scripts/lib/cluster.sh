@@ -85,7 +85,7 @@ cluster_stop() {
 # Log messages that fail a test regardless of its result: crashes, failed assertions and resource leaks.
 LOG_ALARM='PANIC:|TRAP:|was terminated by signal|reference leak|resource was not closed|leaked'
 LOG_ALARM+='|not owned by resource owner|SPI_finish|transaction left non-empty SPI stack'
-cluster_alarms() { grep -nE "$LOG_ALARM" "$CLUSTER/server.log"; }
+cluster_alarms() { grep -anE "$LOG_ALARM" "$CLUSTER/server.log"; }
 
 sql() { "$PSQL" -X -q -A -t -v ON_ERROR_STOP=1 "$@"; }
 

@@ -37,7 +37,7 @@ nodes_stop() {
 # the server. That PANIC is therefore tolerated, and the scripts check that committed data survives.
 nodes_are_quiet() {
     local logs=("${NODES[@]/%//server.log}") tolerated='PANIC:  cannot abort transaction [0-9]+, it was already committed'
-    grep -qvE "$tolerated" <(grep -E "$LOG_ALARM" "${logs[@]}") || return 0
-    grep -nE -B 3 "$LOG_ALARM" "${logs[@]}"
+    grep -aqvE "$tolerated" <(grep -aE "$LOG_ALARM" "${logs[@]}") || return 0
+    grep -anE -B 3 "$LOG_ALARM" "${logs[@]}"
     return 1
 }

@@ -18,14 +18,17 @@ SERVER_VARIABLES = "PGHOST PGPORT PGUSER PGDATABASE HARNESS_CLUSTER CLUSTER_BIN"
 
 
 def interrupt(number: int, frame: object) -> None:
-    """Treats SIGTERM like Ctrl-C, which reaches every worker and makes its fixtures stop their servers."""
-    signal.signal(number, lambda *_: None)
+    """Treats a signal like Ctrl-C, which reaches every worker and makes its fixtures stop their servers."""
+    for ignored in number, signal.SIGTERM:
+        signal.signal(ignored, lambda *_: None)
     subprocess.run(["pkill", "-TERM", "-P", str(os.getpid())])
     raise KeyboardInterrupt
 
 
 def pytest_sessionstart(session: pytest.Session) -> None:
     signal.signal(signal.SIGTERM, interrupt)
+    if signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:
+        signal.signal(signal.SIGHUP, interrupt)
     if hasattr(session.config, "workerinput") or session.config.option.collectonly:
         return
     stack = ExitStack()
@@ -41,8 +44,9 @@ def pytest_sessionstart(session: pytest.Session) -> None:
 
 @pytest.fixture
 def sh(request: pytest.FixtureRequest) -> Shell:
-    tier, name, major = describe(request.node)
-    folder = TARGET / "results" / str(major or "any") / tier / name
+    tier, _, major = describe(request.node)
+    # A name may have a slash, and the tests of one function need not have different names.
+    folder = TARGET / "results" / str(major or "any") / tier / re.sub(r"[^\w.-]+", "-", request.node.name).strip("-")
     shutil.rmtree(folder, ignore_errors=True)
     return Shell(folder)
 
@@ -111,14 +115,17 @@ def start_server(sh: Shell, installation: None, shared_servers: dict) -> Iterato
 
         def finish(env: dict[str, str], tolerated: str, reusable: tuple | None) -> None:
             sh.env = env
-            # Emptying the log leaves the next test only its own lines. The server writes to it in append mode.
-            code = """log=$CLUSTER/server.log; cat "$log" >>"$OUT/server.log"; cluster_alarms || true; : >"$log"
-                      [ -n "$1" ] && clear_server || { cluster_stop; exit 1; }"""
-            status, output = sh.attempt(code, reusable or "")
+            # Sessions can crash as they end, so the log is read last. Emptying it leaves the next test its own lines.
+            code = """is_kept=$1 status=0; [ -z "$1" ] || clear_server || is_kept='' status=1
+                      [ -n "$is_kept" ] || on_exit cluster_stop
+                      cat "$CLUSTER/server.log" >>"$OUT/server.log"; cluster_alarms || true; : >"$CLUSTER/server.log"
+                      exit $status"""
+            status, output = sh.attempt(code, "1" if reusable else "")
             if reusable and not status:
                 shared_servers.update([reusable])
-            if alarms := [line for line in re.findall(r"^\d+:.*", output, re.M) if not re.search(tolerated, line)]:
-                pytest.fail("\n".join([f"alarms in {sh.folder}/server.log:", *alarms[:20]]), pytrace=False)
+            alarms = [line for line in re.findall(r"^\d+:.*", output, re.M) if not re.search(tolerated, line)]
+            if status or alarms:
+                pytest.fail(f"the server has failed; see {sh.folder}/server.log\n{output[:5000]}", pytrace=False)
 
         yield start
 

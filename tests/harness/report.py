@@ -52,5 +52,6 @@ class Report:
         if self.config.option.pg_config:
             words.append(f"PG_CONFIG={self.config.option.pg_config}")
         elif major:
-            words.append(f"PG={major}")
+            # pg_upgrade's target is the newest version of the run.
+            words.append(f"PG={self.config.option.pg if tier == 'upgrade' and self.config.option.pg else major}")
         return " ".join(words + ["LONG=1"] * LONG)

@@ -44,6 +44,7 @@ class Shell:
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
+        self.descriptors: list[int] = []
         self.env = {name: value for name, value in os.environ.items() if not _PRIVATE.fullmatch(name)}
         self.env |= {"OUT": str(folder), "PYTEST_ADDOPTS": os.environ.get("SUITE_OPTIONS", "")}
 
@@ -60,6 +61,7 @@ class Shell:
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=output,
+                pass_fds=self.descriptors,
                 start_new_session=True,
             )
             try:

@@ -1,11 +1,54 @@
 """The suite in tests/conformance, which tests every framework adapter over HTTP."""
 
+import os
 import re
 
 import pytest
+from harness.selection import LONG
 from harness.shell import ROOT
 
 pytestmark = pytest.mark.conformance
+# The groups run concurrently, each on its own server.
+GROUPS = {"django": "django ninja flask", "fastapi": "fastapi axum", "node": "express fastify hono nestjs"}
+# Without LONG=1, the SQL edition and PgBouncer get one framework for each driver or way of handling connections.
+SAMPLES = {
+    "sql_edition/http": "django fastapi fastify axum",
+    "extension/pgbouncer": "axum django express fastapi flask",
+}
+MARKERS = {"extension/http": "", "sql_edition/http": "not extension", "extension/pgbouncer": "not direct"}
+
+
+def run_suite(sh, name, frameworks, markers):
+    edition, connection = name.split("/")[:2]
+    sh.env |= {"FRAMEWORKS": os.environ.get("FRAMEWORKS") or frameworks, "CLIENTS_INSTALL": "1"}
+    if name.startswith("extension/http"):
+        sh.env["EXTRA_APPS"] = "django_atomic fastapi_sync"
+    if LONG or "axum" in sh.env["FRAMEWORKS"]:
+        sh.export(sh.once("axum", "FRAMEWORKS=axum axum_programs; declare -p AXUM_PROGRAMS"))
+    code = """need redis-server; web_database "$1"; cd "$WEB_TREE/tests/conformance"
+              SERVER_LOG=$CLUSTER/server.log in_web "${@:3}" pytest suite -m "$2" """
+    pool = [ROOT / "tests/clients/pgbouncer/pooled"] * (connection == "pgbouncer")
+    sh.run(code, edition, markers, *pool, expect=r"\d passed")
+
+
+def runs():
+    for setup, markers in MARKERS.items():
+        if setup in SAMPLES and not LONG:
+            yield pytest.param(setup, SAMPLES[setup], f"{markers} and not once", id=setup)
+        else:
+            yield from (pytest.param(f"{setup}/{name}", GROUPS[name], markers, id=f"{setup}/{name}") for name in GROUPS)
+
+
+@pytest.mark.one_version
+@pytest.mark.parametrize(("name", "frameworks", "markers"), list(runs()))
+def test_suite(sh, web, database, seed, name, frameworks, markers):
+    run_suite(sh, name, frameworks, markers)
+
+
+@pytest.mark.exhaustive
+def test_server_version(sh, web, database, seed):
+    # The adapters of one language send the same SQL.
+    run_suite(sh, "sql_edition/http", "django fastify", "not once and not slow and not extension and not direct")
 
 
 @pytest.mark.one_version

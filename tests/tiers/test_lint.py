@@ -1,7 +1,7 @@
 """Static checks, and the tests of the project's own scripts."""
 
+import os
 import re
-import subprocess
 
 import pytest
 from harness.shell import ROOT, lock, names
@@ -10,10 +10,12 @@ UNCHECKED = (ROOT / "tests/harness/lint/unchecked_scripts.txt").read_text().spli
 
 
 def files(pattern):
-    """The project's files whose path matches, including those that are not committed yet."""
-    command = ["git", "-c", f"safe.directory={ROOT}", "ls-files", "--cached", "--others", "--exclude-standard"]
-    paths = subprocess.check_output(command, cwd=ROOT, text=True).splitlines()
-    found = [path for path in paths if re.search(pattern, path) and path not in UNCHECKED and (ROOT / path).is_file()]
+    """The project's files whose path matches. The tree need not be a Git clone."""
+    paths = []
+    for folder, children, entries in os.walk(ROOT):
+        children[:] = [name for name in children if not re.fullmatch(r"target|node_modules|dist|\.(?!ci$).*", name)]
+        paths += [os.path.relpath(f"{folder}/{name}", ROOT) for name in entries]
+    found = sorted(path for path in paths if re.search(pattern, path) and path not in UNCHECKED)
     assert found
     return found
 

@@ -9,6 +9,8 @@ from harness.shell import ROOT
 PAGES = 'python3 -B tests/docs/pages.py "$ROOT"'
 CHAPTERS = subprocess.check_output([sys.executable, "-B", ROOT / "tests/docs/pages.py", ROOT, "chapters"], text=True)
 CREATE_EXTENSION = "sql -c 'CREATE SCHEMA idempotency' -c 'CREATE EXTENSION idempotency SCHEMA idempotency'"
+# The Kafka tests mostly wait, so they run concurrently with the others.
+RECIPES = {"recipes": "--ignore test_kafka.py", "kafka": "test_kafka.py"}
 NEED_CHROMIUM = 'need "${CHROMIUM:-chromium}" chromium'
 
 
@@ -37,9 +39,10 @@ def test_reference(sh, database):
 
 @pytest.mark.recipes
 @pytest.mark.one_version
-def test_recipes(sh, database):
+@pytest.mark.parametrize("name", RECIPES)
+def test_recipes(sh, database, seed, name):
     sh.once("recipes", "recipes_packages")
-    sh.run(f"{NEED_CHROMIUM}; cd tests/recipes; in_python recipes pytest", expect=r"\d passed")
+    sh.run(f"{NEED_CHROMIUM}; cd tests/recipes; in_python recipes pytest {RECIPES[name]}", expect=r"\d passed")
 
 
 @pytest.mark.quick_start

@@ -10,7 +10,8 @@ PYTHON = {
 TYPESCRIPT = {
     "sql_edition/all": "npm test --ignore-scripts",
     "extension/oldest": "npm run test:oldest",
-    "extension/database": "node --test test/{cases,drivers,handlers,routes,attempt/{claims,function,unsettled,recover}}.test.js",
+    "extension/database": "node --test test/{cases,drivers,handlers,routes}.test.js"
+    " test/attempt/{claims,function,unsettled,recover}.test.js",
 }
 RUST = {
     "fmt": "need_component rustfmt; in_crate cargo fmt --all --check -- --config-path rustfmt.toml",
@@ -29,7 +30,9 @@ RUST_TESTS = {
 class TestPython:
     @pytest.fixture(autouse=True)
     def dependencies(self, sh):
-        sh.once("python", "python_packages")
+        # One shutdown test needs uWSGI, and is skipped without it.
+        uwsgi = "if is_root && have apt-get && ! have uwsgi; then install_packages uwsgi-core uwsgi-plugin-python3; fi"
+        sh.once("python", f"{uwsgi}; python_packages")
 
     @pytest.mark.parametrize("name", PYTHON)
     def test_suite(self, sh, database, name):

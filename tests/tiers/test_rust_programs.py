@@ -50,8 +50,10 @@ def test_stress(sh, stress_program, database):
 @pytest.mark.stress
 def test_faults(sh, stress_program, own_installation, pytestconfig):
     code = f""". tests/stress/installation.sh; start_faulty_server
-               {STRESS} | tee -a "$SHOWN"
+               {STRESS} | tee -p >(cat >&"$SHOWN")
                ! cluster_alarms || die 'the server log has alarms'"""
     arguments = ["--seconds", os.environ.get("STRESS_SECONDS") or 60, "--faults", os.environ.get("FAULTS") or "all"]
-    shown = f"/proc/{os.getpid()}/fd/1" if pytestconfig.option.capture == "no" else os.devnull
-    sh.run(code, "faults", *arguments, SHOWN=shown)
+    # With 'make stress', pytest captures nothing, so this shows the progress.
+    with open(os.dup(1) if pytestconfig.option.capture == "no" else os.devnull, "w") as shown:
+        sh.descriptors = [shown.fileno()]
+        sh.run(code, "faults", *arguments, SHOWN=shown.fileno())

@@ -12,18 +12,19 @@ LIFE_ON_EVERY_VERSION = """attempts_commit_synchronously counters_in_shared_memo
     purge_on_schedule replay_durability rows_that_move_during_a_wait""".split()
 # The others run only if their language is already installed, or with CLIENTS=all.
 INSTALLED_CLIENTS = "broker c java node pgbouncer provider python rust schema_tools".split()
-CLIENTS = [path.parent for path in sorted(ROOT.glob("tests/clients/*/run"))]
-POOLED_CLIENTS = [path for path in CLIENTS if re.search(r"\bplay |POOL", (path / "run").read_text())]
+CLIENT_SCRIPTS = {path.parent.name: path.read_text() for path in sorted(ROOT.glob("tests/clients/*/run"))}
+CLIENTS = list(CLIENT_SCRIPTS)
+POOLED_CLIENTS = [f"{name}_pooled" for name in CLIENTS if re.search(r"\bplay |POOL", CLIENT_SCRIPTS[name])]
+# Only these depend on the server's version.
+LIBPQ_CLIENTS = ["c", "python"]
+
+
+def on_every_version(tests, chosen):
+    return [pytest.param(name, marks=[pytest.mark.every_version] * (name in chosen)) for name in tests]
 
 
 @pytest.mark.life
-@pytest.mark.parametrize(
-    "name",
-    [
-        pytest.param(name, marks=[pytest.mark.every_version] * (name in LIFE_ON_EVERY_VERSION))
-        for name in names("life", "*.sh")
-    ],
-)
+@pytest.mark.parametrize("name", on_every_version(names("life", "*.sh"), LIFE_ON_EVERY_VERSION))
 def test_life(sh, start_server, name):
     # These scripts kill backends on purpose.
     start_server(tolerated="terminated by signal 9")
@@ -31,7 +32,7 @@ def test_life(sh, start_server, name):
 
 
 @pytest.mark.hosted
-@pytest.mark.parametrize("name", names("hosted", "*.sh"))
+@pytest.mark.parametrize("name", on_every_version(names("hosted", "*.sh"), ["install", "fast_paths", "update"]))
 def test_hosted(sh, database, name):
     sh.run('bash "tests/hosted/$1.sh"', name)
 
@@ -55,8 +56,14 @@ def test_cluster(sh, installation, name):
 
 
 @pytest.mark.clients
-@pytest.mark.parametrize("name", [path.name for path in CLIENTS] + [f"{path.name}_pooled" for path in POOLED_CLIENTS])
+@pytest.mark.parametrize("name", LIBPQ_CLIENTS)
+def test_libpq_client(sh, start_server, seed, name):
+    test_client(sh, start_server, seed, name)
+
+
+@pytest.mark.clients
 @pytest.mark.one_version
+@pytest.mark.parametrize("name", [name for name in CLIENTS + POOLED_CLIENTS if name not in LIBPQ_CLIENTS])
 def test_client(sh, start_server, seed, name):
     client = name.removesuffix("_pooled")
     start_server(shared=True)
