@@ -248,6 +248,38 @@ COMMENT ON FUNCTION @extschema@.retry_attempt(text, text, text, uuid, text) IS
     'argument or stale token, 42501 scope not granted, 55000 the operation is not repeatable, the attempt has ended, '
     'or its outcome is unknown';
 
+CREATE FUNCTION @extschema@.fail_attempt(
+    scope text,
+    operation text,
+    request_key text,
+    token uuid,
+    note text DEFAULT NULL,
+    http_status int4 DEFAULT NULL,
+    OUT state text
+)
+LANGUAGE c VOLATILE PARALLEL UNSAFE
+AS 'MODULE_PATHNAME', 'idempotency_fail_attempt_0_6';
+
+COMMENT ON FUNCTION @extschema@.fail_attempt(text, text, text, uuid, text, int4) IS
+    'Ends a run that may have acted, like retry_attempt() if the operation is repeatable and otherwise like '
+    'mark_attempt_unknown(), and returns the attempt''s state. Changes nothing if the token is stale or the attempt '
+    'has ended. With an http_status that is not transient, changes nothing and returns NULL. Errors: 22023 invalid '
+    'argument, 42501 scope not granted, 55000 begun by this transaction';
+
+CREATE FUNCTION @extschema@.attempt_may_have_acted(
+    scope text,
+    operation text,
+    request_key text,
+    token uuid,
+    OUT may_have_acted bool
+)
+LANGUAGE c VOLATILE PARALLEL UNSAFE
+AS 'MODULE_PATHNAME', 'idempotency_attempt_may_have_acted_0_6';
+
+COMMENT ON FUNCTION @extschema@.attempt_may_have_acted(text, text, text, uuid) IS
+    'Returns whether another run than the token''s may have called the provider: an earlier run is unsettled, or the '
+    'token is stale; reads only and never waits. Errors: 22023 invalid argument, 42501 scope not granted';
+
 CREATE FUNCTION @extschema@.find_attempt(
     scope text,
     operation text,
@@ -277,9 +309,9 @@ AS 'MODULE_PATHNAME', 'idempotency_reconcile_attempt_0_1';
 
 COMMENT ON FUNCTION @extschema@.reconcile_attempt(text, text, text, text, text, jsonb, int4, uuid, bool) IS
     'Records a verdict on an unknown, expired or released attempt: completed, refused, or retry, which permits one '
-    'more acquisition. To replace the verdict retry, pass its entry_id as expected_token. Errors: 22023 invalid '
-    'argument, or not the expected attempt, 42501 scope not granted, 55000 the attempt''s lease has not expired, or '
-    'it was reconciled with a different result';
+    'more acquisition; abandoned ends a released attempt that is settled. To replace the verdict retry, pass its '
+    'entry_id as expected_token. Errors: 22023 invalid argument, or not the expected attempt, 42501 scope not granted, '
+    '55000 the attempt''s lease has not expired, it cannot be abandoned, or it was reconciled with a different result';
 
 CREATE FUNCTION @extschema@.claim_stale_attempts(
     max_rows int4,

@@ -26,6 +26,18 @@ SELECT set_config('idempotency_update.ddl_propagation', current_setting('citus.e
        set_config('citus.enable_ddl_propagation', 'off', true)
   FROM pg_extension WHERE extname = 'citus';
 
+DO $do$
+BEGIN
+    CREATE FUNCTION @extschema@.idempotency_is_loaded() RETURNS void
+    LANGUAGE c AS 'MODULE_PATHNAME', 'idempotency_fail_attempt_0_6';
+    DROP FUNCTION @extschema@.idempotency_is_loaded();
+EXCEPTION WHEN undefined_function THEN
+    RAISE EXCEPTION USING ERRCODE = 'object_not_in_prerequisite_state',
+        MESSAGE = 'this session has the library of an earlier version of "idempotency"',
+        HINT = 'Update from a new session. If idempotency is in shared_preload_libraries, restart the server first.';
+END
+$do$;
+
 -- Application transactions lock these relations in any order, and one of them could be the victim of a deadlock. So
 -- only the first lock is awaited in full; if another is busy, all are released and that one is taken first.
 DO $do$
@@ -141,11 +153,81 @@ SELECT set_config('idempotency_update.members', array_agg(concat(d.classid, '/',
 
 -- Steps of the update from 0.5.0 that cannot be derived. See "Changing the SQL interface" in CONTRIBUTING.md.
 
+CREATE FUNCTION @extschema@.fail_attempt(
+    scope text,
+    operation text,
+    request_key text,
+    token uuid,
+    note text DEFAULT NULL,
+    http_status int4 DEFAULT NULL,
+    OUT state text
+)
+LANGUAGE c VOLATILE PARALLEL UNSAFE
+AS 'MODULE_PATHNAME', 'idempotency_fail_attempt_0_6';
+
+COMMENT ON FUNCTION @extschema@.fail_attempt(text, text, text, uuid, text, int4) IS
+    'Ends a run that may have acted, like retry_attempt() if the operation is repeatable and otherwise like '
+    'mark_attempt_unknown(), and returns the attempt''s state. Changes nothing if the token is stale or the attempt '
+    'has ended. With an http_status that is not transient, changes nothing and returns NULL. Errors: 22023 invalid '
+    'argument, 42501 scope not granted, 55000 begun by this transaction';
+
+CREATE FUNCTION @extschema@.attempt_may_have_acted(
+    scope text,
+    operation text,
+    request_key text,
+    token uuid,
+    OUT may_have_acted bool
+)
+LANGUAGE c VOLATILE PARALLEL UNSAFE
+AS 'MODULE_PATHNAME', 'idempotency_attempt_may_have_acted_0_6';
+
+COMMENT ON FUNCTION @extschema@.attempt_may_have_acted(text, text, text, uuid) IS
+    'Returns whether another run than the token''s may have called the provider: an earlier run is unsettled, or the '
+    'token is stale; reads only and never waits. Errors: 22023 invalid argument, 42501 scope not granted';
+
 COMMENT ON FUNCTION @extschema@.reconcile_attempt(text, text, text, text, text, jsonb, int4, uuid, bool) IS
     'Records a verdict on an unknown, expired or released attempt: completed, refused, or retry, which permits one '
-    'more acquisition. To replace the verdict retry, pass its entry_id as expected_token. Errors: 22023 invalid '
-    'argument, or not the expected attempt, 42501 scope not granted, 55000 the attempt''s lease has not expired, or '
-    'it was reconciled with a different result';
+    'more acquisition; abandoned ends a released attempt that is settled. To replace the verdict retry, pass its '
+    'entry_id as expected_token. Errors: 22023 invalid argument, or not the expected attempt, 42501 scope not granted, '
+    '55000 the attempt''s lease has not expired, it cannot be abandoned, or it was reconciled with a different result';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_citus_tables() RETURNS TABLE (
+    relation regclass,
+    distribution_column text,
+    colocate_with text,
+    functions regprocedure[]
+)
+LANGUAGE sql STABLE PARALLEL UNSAFE ROWS 10
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    -- These tables are not colocated with the application's, because Citus rejects a transaction in which two roles
+    -- change colocated tables.
+    SELECT format('%s.%I', e.extnamespace::regnamespace, t.name)::regclass, t.distribution_column,
+           COALESCE(e.extnamespace::regnamespace::text || '.' || t.colocate_with, 'none'),
+           ARRAY(SELECT p.oid::regprocedure
+                   FROM pg_depend AS d
+                   JOIN pg_proc AS p ON d.classid = 'pg_proc'::regclass AND p.oid = d.objid
+                  WHERE d.refclassid = 'pg_extension'::regclass AND d.refobjid = e.oid AND d.deptype = 'e'
+                    AND p.proname = ANY (t.functions))
+      FROM pg_extension AS e
+     CROSS JOIN (VALUES
+        ('account', 'account_id', NULL, '{debit_once, debit_request, consume_once}'::name[]),
+        ('request_result', 'account_id', 'account', NULL),
+        ('processed_message', 'message_id', NULL, NULL),
+        ('idempotency_record', 'scope', NULL,
+         '{run_once, run_sql_once, find_request, abandon_request, begin_attempt, renew_attempt,
+          checkpoint_attempt, complete_attempt, fail_attempt, attempt_may_have_acted,
+           refuse_attempt, mark_attempt_unknown, release_attempt, retry_attempt, find_attempt, reconcile_attempt}'),
+        ('idempotency_attempt_history', 'scope', 'idempotency_record', NULL),
+        ('accepted_message', 'subscriber', NULL, '{accept_message, accept_messages}'),
+        ('accepted_position', 'subscriber', 'accepted_message', '{accept_position, accept_positions}'),
+        ('idempotency_provider_secret', NULL, NULL, NULL),
+        ('operation_contract', NULL, NULL, NULL),
+        ('idempotency_grant_change', NULL, NULL, NULL)
+           ) AS t (name, distribution_column, colocate_with, functions)
+     WHERE e.extname = 'idempotency'
+     ORDER BY t.colocate_with IS NOT NULL, t.name;
+END;
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_privilege(
     OUT access text,
@@ -162,6 +244,7 @@ BEGIN ATOMIC
             'consume_batch', 'run_once', 'run_sql_once', 'reserve_request', 'complete_request', 'refuse_request',
             'abandon_request', 'current_request', 'begin_attempt', 'renew_attempt', 'checkpoint_attempt',
             'complete_attempt', 'refuse_attempt', 'mark_attempt_unknown', 'release_attempt', 'retry_attempt',
+            'fail_attempt', 'attempt_may_have_acted',
             'idempotency_last_table_access', 'idempotency_latest_access', 'idempotency_node_group',
             'idempotency_with_wait_timeout']),
         (ARRAY['use', 'support', 'operate'], ARRAY['find_request']),
@@ -177,6 +260,7 @@ BEGIN ATOMIC
             'idempotency_look', 'idempotency_read_distributed']),
         (ARRAY['operate'], ARRAY[
             'reconcile_attempt', 'claim_stale_attempts', 'forget_scope', 'forget_request',
+            'find_recoverable_attempts', 'idempotency_recoverable_attempt', 'idempotency_check_recovery',
             'purge_idempotency', 'purge_idempotency_batch', 'reset_purge_summaries', 'idempotency_attempt_events'])
            ) AS l (levels, names)
       JOIN @extschema@.idempotency_object() AS o ON o.name = ANY (l.names)
@@ -326,7 +410,9 @@ CREATE OR REPLACE VIEW @extschema@.idempotency_unfinished_attempt AS
               FROM @extschema@.idempotency_attempt_history AS h
              WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
                AND h.attempt = r.attempt
-             ORDER BY h.event = 'reconciled_retry' DESC, h.happened_at DESC LIMIT 1) AS entry_id
+             ORDER BY h.event = 'reconciled_retry' DESC, h.happened_at DESC LIMIT 1) AS entry_id,
+           r.created_at, COALESCE(h.last_run_at, r.created_at) AS last_run_at,
+           a.unsettled_from IS NOT NULL OR h.all_releases < h.all_runs AS was_unsettled
       FROM @extschema@.idempotency_record AS r
      -- The runs since the last reconciliation. The attempt number also counts them, in case the history was truncated.
      CROSS JOIN LATERAL (
@@ -336,6 +422,10 @@ CREATE OR REPLACE VIEW @extschema@.idempotency_unfinished_attempt AS
                   count(*) FILTER (WHERE h.event = 'released' AND h.attempt > h.reconciled) AS releases,
                   min(h.happened_at) FILTER (WHERE h.attempt > h.reconciled) AS first_at,
                   max(h.happened_at) AS last_at,
+                  -- The same for all runs.
+                  GREATEST(r.attempt, count(*) FILTER (WHERE h.event = ANY (ARRAY['begun', 'taken_over']))) AS all_runs,
+                  count(*) FILTER (WHERE h.event = 'released') AS all_releases,
+                  max(h.happened_at) FILTER (WHERE h.event = ANY (ARRAY['begun', 'taken_over'])) AS last_run_at,
                   -- Citus allows only immutable functions in the two subqueries below.
                   clock_timestamp() AS now,
                   date_part('epoch', clock_timestamp()) - date_part('epoch', max(h.happened_at)) AS paused_for,
@@ -420,6 +510,70 @@ COMMENT ON VIEW @extschema@.idempotency_attention IS
     'transactions that hold keys, and expired records that are not purged';
 
 COMMENT ON COLUMN @extschema@.idempotency_attention.kind IS 'stale, retrying, unknown, released, prepared or purge';
+
+CREATE VIEW @extschema@.idempotency_recoverable_attempt WITH (security_barrier) AS
+    SELECT r.scope, r.operation, r.request_key, r.created_at, r.last_run_at, r.entry_id, r.was_unsettled,
+           r.unsettled_from IS NULL AS is_freed
+      FROM @extschema@.idempotency_unfinished_attempt AS r
+      LEFT JOIN @extschema@.operation_contract AS c ON c.operation = r.operation
+     -- A freed attempt with a checkpoint has done part of its work, which only a new owner can continue.
+     WHERE (r.kind = ANY (ARRAY['unknown', 'stale'])
+            OR r.unsettled_from IS NULL AND r.recovery_point IS NULL
+               AND r.released_at < @extschema@.idempotency_before(c.retention, '0'::interval))
+       AND ((SELECT @extschema@.idempotency_has_access('operate'::text, NULL::text))
+            OR @extschema@.idempotency_has_access('operate'::text, r.scope));
+
+COMMENT ON VIEW @extschema@.idempotency_recoverable_attempt IS
+    'Internal: attempts without an outcome and without a running owner, for find_recoverable_attempts()';
+
+CREATE FUNCTION @extschema@.idempotency_check_recovery(operation text, older_than interval, max_rows int4) RETURNS void
+LANGUAGE c VOLATILE PARALLEL UNSAFE
+AS 'MODULE_PATHNAME', 'idempotency_check_recovery_0_6';
+
+COMMENT ON FUNCTION @extschema@.idempotency_check_recovery(text, interval, int4) IS
+    'Internal: checks the arguments and the caller of find_recoverable_attempts()';
+
+CREATE FUNCTION @extschema@.find_recoverable_attempts(
+    operation text,
+    older_than interval,
+    max_rows int4 DEFAULT 100,
+    after_scope text DEFAULT NULL,
+    after_key text DEFAULT NULL
+) RETURNS TABLE (
+    scope text,
+    request_key text,
+    provider_key text,
+    request jsonb,
+    created_at timestamptz,
+    last_run_at timestamptz,
+    expected_token uuid,
+    needs_decision bool,
+    is_freed bool
+)
+LANGUAGE sql VOLATILE PARALLEL UNSAFE ROWS 100
+SET search_path = pg_catalog, pg_temp
+SET jit = off
+BEGIN ATOMIC
+    SELECT @extschema@.idempotency_check_recovery(operation, older_than, max_rows);
+    SELECT r.scope, r.request_key, a.provider_key, a.request, r.created_at, r.last_run_at, r.entry_id, r.was_unsettled,
+           r.is_freed
+      FROM (SELECT r.*
+              FROM @extschema@.idempotency_recoverable_attempt AS r
+             WHERE r.operation = find_recoverable_attempts.operation
+               AND (r.scope, r.request_key) > (COALESCE(after_scope, ''), COALESCE(after_key, ''))
+               AND date_part('epoch', r.last_run_at)
+                   < date_part('epoch', clock_timestamp()) - date_part('epoch', older_than)
+             ORDER BY r.scope, r.request_key
+             LIMIT max_rows) AS r
+      -- The view has neither column, because on Citus its source is open to access read.
+      LEFT JOIN LATERAL @extschema@.find_attempt(r.scope, r.operation, r.request_key) AS a ON true
+     ORDER BY r.scope, r.request_key;
+END;
+
+COMMENT ON FUNCTION @extschema@.find_recoverable_attempts(text, interval, int4, text, text) IS
+    'Returns a page of an operation''s attempts that have no outcome and whose latest run began more than older_than '
+    'ago, ordered by scope and key; reads only. Pass expected_token to reconcile_attempt(). Errors: 22023 invalid '
+    'argument, 42501 no scope granted';
 
 CREATE OR REPLACE VIEW @extschema@.idempotency_metrics WITH (security_barrier) AS
     WITH counter AS (
@@ -632,6 +786,8 @@ BEGIN
         ('idempotency_attempt_events', 'idempotency_attempt_events'),
         ('idempotency_attention', 'idempotency_unfinished_attempt'),
         ('idempotency_metrics', 'idempotency_unfinished_attempt'),
+        ('idempotency_recoverable_attempt', 'idempotency_unfinished_attempt'),
+        ('idempotency_recoverable_attempt', 'operation_contract'),
         ('idempotency_attention', 'idempotency_prepared_transaction'), ('idempotency_attention', 'operation_contract'),
         ('idempotency_metrics', 'operation_contract'), ('idempotency_operations', 'operation_contract')
     LOOP

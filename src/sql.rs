@@ -113,9 +113,14 @@ pgrx::extension_sql_file!(
     requires = ["views"]
 );
 pgrx::extension_sql_file!(
+    "../sql/maintenance/recovery.sql",
+    name = "recovery",
+    requires = ["attention"]
+);
+pgrx::extension_sql_file!(
     "../sql/maintenance/metrics.sql",
     name = "metrics",
-    requires = ["attention"]
+    requires = ["recovery"]
 );
 pgrx::extension_sql_file!(
     "../sql/maintenance/explain.sql",

@@ -23,7 +23,7 @@ SHARED = """
     idempotency_record request_result processed_message accepted_message
     define_operation alter_operation configure_operation drop_operation idempotency_is_expired
     idempotency_operations idempotency_keys idempotency_attention idempotency_purge_progress
-    idempotency_attempt_events idempotency_metrics verify_idempotency
+    idempotency_attempt_events idempotency_metrics verify_idempotency find_recoverable_attempts
 """.split()
 
 # A plan that was cached while a table was empty would keep scanning it, hence enable_seqscan.

@@ -41,7 +41,9 @@ CREATE VIEW @extschema@.idempotency_unfinished_attempt AS
               FROM @extschema@.idempotency_attempt_history AS h
              WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
                AND h.attempt = r.attempt
-             ORDER BY h.event = 'reconciled_retry' DESC, h.happened_at DESC LIMIT 1) AS entry_id
+             ORDER BY h.event = 'reconciled_retry' DESC, h.happened_at DESC LIMIT 1) AS entry_id,
+           r.created_at, COALESCE(h.last_run_at, r.created_at) AS last_run_at,
+           a.unsettled_from IS NOT NULL OR h.all_releases < h.all_runs AS was_unsettled
       FROM @extschema@.idempotency_record AS r
      -- The runs since the last reconciliation. The attempt number also counts them, in case the history was truncated.
      CROSS JOIN LATERAL (
@@ -51,6 +53,10 @@ CREATE VIEW @extschema@.idempotency_unfinished_attempt AS
                   count(*) FILTER (WHERE h.event = 'released' AND h.attempt > h.reconciled) AS releases,
                   min(h.happened_at) FILTER (WHERE h.attempt > h.reconciled) AS first_at,
                   max(h.happened_at) AS last_at,
+                  -- The same for all runs.
+                  GREATEST(r.attempt, count(*) FILTER (WHERE h.event = ANY (ARRAY['begun', 'taken_over']))) AS all_runs,
+                  count(*) FILTER (WHERE h.event = 'released') AS all_releases,
+                  max(h.happened_at) FILTER (WHERE h.event = ANY (ARRAY['begun', 'taken_over'])) AS last_run_at,
                   -- Citus allows only immutable functions in the two subqueries below.
                   clock_timestamp() AS now,
                   date_part('epoch', clock_timestamp()) - date_part('epoch', max(h.happened_at)) AS paused_for,

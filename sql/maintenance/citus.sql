@@ -25,7 +25,7 @@ BEGIN ATOMIC
         ('processed_message', 'message_id', NULL, NULL),
         ('idempotency_record', 'scope', NULL,
          '{run_once, run_sql_once, find_request, abandon_request, begin_attempt, renew_attempt,
-          checkpoint_attempt, complete_attempt,
+          checkpoint_attempt, complete_attempt, fail_attempt, attempt_may_have_acted,
            refuse_attempt, mark_attempt_unknown, release_attempt, retry_attempt, find_attempt, reconcile_attempt}'),
         ('idempotency_attempt_history', 'scope', 'idempotency_record', NULL),
         ('accepted_message', 'subscriber', NULL, '{accept_message, accept_messages}'),

@@ -148,6 +148,8 @@ BEGIN
         ('idempotency_attempt_events', 'idempotency_attempt_events'),
         ('idempotency_attention', 'idempotency_unfinished_attempt'),
         ('idempotency_metrics', 'idempotency_unfinished_attempt'),
+        ('idempotency_recoverable_attempt', 'idempotency_unfinished_attempt'),
+        ('idempotency_recoverable_attempt', 'operation_contract'),
         ('idempotency_attention', 'idempotency_prepared_transaction'), ('idempotency_attention', 'operation_contract'),
         ('idempotency_metrics', 'operation_contract'), ('idempotency_operations', 'operation_contract')
     LOOP

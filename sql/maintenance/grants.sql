@@ -97,6 +97,7 @@ BEGIN ATOMIC
             'consume_batch', 'run_once', 'run_sql_once', 'reserve_request', 'complete_request', 'refuse_request',
             'abandon_request', 'current_request', 'begin_attempt', 'renew_attempt', 'checkpoint_attempt',
             'complete_attempt', 'refuse_attempt', 'mark_attempt_unknown', 'release_attempt', 'retry_attempt',
+            'fail_attempt', 'attempt_may_have_acted',
             'idempotency_last_table_access', 'idempotency_latest_access', 'idempotency_node_group',
             'idempotency_with_wait_timeout']),
         (ARRAY['use', 'support', 'operate'], ARRAY['find_request']),
@@ -112,6 +113,7 @@ BEGIN ATOMIC
             'idempotency_look', 'idempotency_read_distributed']),
         (ARRAY['operate'], ARRAY[
             'reconcile_attempt', 'claim_stale_attempts', 'forget_scope', 'forget_request',
+            'find_recoverable_attempts', 'idempotency_recoverable_attempt', 'idempotency_check_recovery',
             'purge_idempotency', 'purge_idempotency_batch', 'reset_purge_summaries', 'idempotency_attempt_events'])
            ) AS l (levels, names)
       JOIN @extschema@.idempotency_object() AS o ON o.name = ANY (l.names)

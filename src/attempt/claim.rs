@@ -1,4 +1,5 @@
-//! `claim_stale_attempts`: takes over attempts whose lease has expired.
+//! `claim_stale_attempts`, which takes over attempts whose lease has expired, and the checks that
+//! `find_recoverable_attempts` shares with it.
 
 use crate::attempt::change::AttemptStore;
 use crate::attempt::checks;
@@ -21,6 +22,29 @@ use std::rc::Rc;
 
 sql_functions! {
     idempotency_claim_stale_attempts_0_1(Int, Text, Interval) = claim;
+    idempotency_check_recovery_0_6(Text, Interval, Int) = check_recovery;
+}
+
+/// Fails with 42501 if the caller may operate no scope, because an empty list would suggest that nothing is wrong.
+fn check_recovery<'a>(
+    call: &FunctionCall<'a>,
+    operation: Option<Text<'a>>,
+    older_than: Option<i128>,
+    max_rows: Option<i32>,
+) -> Result<Datum> {
+    identity::required("operation", operation)?;
+    let older_than = identity::required("older_than", older_than)?;
+    max_rows_checked(max_rows)?;
+    check_operation(operation)?;
+    if older_than < 0 {
+        return Err(Error::argument(
+            "older_than must not be negative",
+            "Pass a duration that exceeds the longest run of the operation.",
+        ));
+    }
+    let store = Store::open(call.function(), call.memory())?;
+    operated_scopes(&store, call.memory())?;
+    Ok(call.nothing())
 }
 
 fn claim<'a>(
@@ -56,7 +80,7 @@ fn max_rows_checked(max_rows: Option<i32>) -> Result<i32> {
     if !(1..=MAX_CLAIMED).contains(&max_rows) {
         return Err(Error::argument(
             format!("max_rows must be between 1 and {MAX_CLAIMED}, not {max_rows}"),
-            "Claim only as many attempts as you can finish before their leases expire.",
+            "Process the attempts in batches that finish quickly.",
         ));
     }
     Ok(max_rows)

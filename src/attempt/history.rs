@@ -55,6 +55,12 @@ impl<'a> History<'a> {
         !self.all_released(self.last_reconciled(number).unwrap_or(0), number)
     }
 
+    /// Whether a run before attempt `number`, which `token` holds, is unsettled.
+    pub fn is_unsettled_before(mut self, number: i32, token: FencingToken) -> bool {
+        self.0.retain(|entry| entry.token != Some(token));
+        self.is_unsettled(number.saturating_sub(1))
+    }
+
     pub fn last_owner(&self) -> Option<FencingToken> {
         self.owners().next_back()?.token
     }

@@ -1,5 +1,6 @@
 //! The functions that an attempt's owner calls with its fencing token: `renew_attempt`, `checkpoint_attempt`,
-//! `complete_attempt`, `refuse_attempt`, `mark_attempt_unknown`, `release_attempt` and `retry_attempt`.
+//! `complete_attempt`, `refuse_attempt`, `mark_attempt_unknown`, `release_attempt`, `retry_attempt`, `fail_attempt` and
+//! `attempt_may_have_acted`.
 
 use crate::attempt::change::{
     released, replay_end, set_current, AttemptStore, Change, Decision, ENDED_DIFFERENTLY,
@@ -15,10 +16,8 @@ use crate::once::count;
 use crate::once::result::{self, finished, performed};
 use crate::pg::call::FunctionCall;
 use crate::pg::transaction;
-use crate::record::{
-    AttemptEvent, AttemptRecord, FencingToken, HistoryEntry, Outcome, RecordState,
-};
-use crate::value::{Json, Text};
+use crate::record::{AttemptEvent, AttemptRecord, FencingToken, Outcome, RecordState};
+use crate::value::{Json, Text, Value};
 use pgrx::pg_sys::Datum;
 
 sql_functions! {
@@ -29,6 +28,8 @@ sql_functions! {
     idempotency_mark_attempt_unknown_0_1(Text, Text, Text, Uuid, Text) = mark_unknown;
     idempotency_release_attempt_0_1(Text, Text, Text, Uuid, Text) = release;
     idempotency_retry_attempt_0_2(Text, Text, Text, Uuid, Text) = retry;
+    idempotency_fail_attempt_0_6(Text, Text, Text, Uuid, Text, Int) = fail;
+    idempotency_attempt_may_have_acted_0_6(Text, Text, Text, Uuid) = may_have_acted;
 }
 
 fn renew<'a>(
@@ -136,6 +137,48 @@ fn retry<'a>(
     })
 }
 
+fn fail<'a>(
+    call: &FunctionCall<'a>,
+    scope: Option<Text<'a>>,
+    operation: Option<Text<'a>>,
+    request_key: Option<Text<'a>>,
+    token: Option<&'a [u8; 16]>,
+    note: Option<Text<'a>>,
+    http_status: Option<i32>,
+) -> Result<Datum> {
+    let checked = checks::attempt(call, Access::Use, scope, operation, request_key)?;
+    let owner = AttemptOwner::of(&checked, token)?;
+    let note = checks::note(note)?;
+    if http_status.is_some()
+        && !checked
+            .contract
+            .is_transient(arguments::http_status(http_status)?)
+    {
+        return Ok(call.value(Value::Null));
+    }
+    Ok(call.value(Value::Text(owner.fail(note)?.outcome.state.name())))
+}
+
+fn may_have_acted<'a>(
+    call: &FunctionCall<'a>,
+    scope: Option<Text<'a>>,
+    operation: Option<Text<'a>>,
+    request_key: Option<Text<'a>>,
+    token: Option<&'a [u8; 16]>,
+) -> Result<Datum> {
+    let checked = checks::attempt(call, Access::Use, scope, operation, request_key)?;
+    let AttemptOwner {
+        attempts, token, ..
+    } = AttemptOwner::of(&checked, token)?;
+    let may_have_acted = match attempts.store.find_attempt(attempts.identity)? {
+        Some(found) if found.details.token == Some(token) => {
+            (attempts.history_if(true)?).is_unsettled_before(found.details.number, token)
+        }
+        _ => true,
+    };
+    Ok(call.value(Value::Bool(may_have_acted)))
+}
+
 /// Validates the scope, operation, request key and fencing token, runs `act`, and returns its report as an
 /// `idempotency_attempt` row.
 fn by_owner<'a>(
@@ -145,12 +188,7 @@ fn by_owner<'a>(
     act: impl FnOnce(&AttemptOwner<'_, 'a>) -> Result<AttemptReport<'a>>,
 ) -> Result<Datum> {
     let checked = checks::attempt(call, Access::Use, scope, operation, request_key)?;
-    let owner = AttemptOwner {
-        checked: &checked,
-        token: *identity::required("token", token)?,
-        attempts: AttemptStore::of(&checked, arguments::deadline_for(&checked.contract, None)?)?,
-    };
-    pack(call, &checked, &act(&owner)?)
+    pack(call, &checked, &act(&AttemptOwner::of(&checked, token)?)?)
 }
 
 /// The validated arguments of a call that passes a fencing token. The token may be stale, so each method compares it
@@ -161,32 +199,26 @@ struct AttemptOwner<'o, 'a> {
     attempts: AttemptStore<'o, 'a>,
 }
 
-impl<'a> AttemptOwner<'_, 'a> {
+impl<'o, 'a> AttemptOwner<'o, 'a> {
+    fn of(checked: &'o CheckedRequest<'a>, token: Option<&FencingToken>) -> Result<Self> {
+        Ok(AttemptOwner {
+            checked,
+            token: *identity::required("token", token)?,
+            attempts: AttemptStore::of(checked, arguments::deadline_for(&checked.contract, None)?)?,
+        })
+    }
+
     fn now(&self) -> i64 {
         self.checked.store.now()
     }
 
-    /// Extends the lease to `lease` microseconds from now. A stale token is not an error: the call then only reports
-    /// the attempt's current state.
+    /// Extends the lease to `lease` microseconds from now.
     fn renew(&self, lease: i64) -> Result<AttemptReport<'a>> {
-        let report = self.attempts.decide(Some(self.token), |found| {
-            let (state, now) = (AttemptState::of(found), self.now());
-            if let Some(next) = state.renew(self.token, now.saturating_add(lease)) {
-                let outcome = Outcome::acquired(found.record.created_at);
-                return Ok(Decision::Change(Change::of(found, next), outcome));
-            }
-            let outcome = Outcome::at(&found.record, now);
-            Ok(Decision::Report(if state.is_held_by(self.token) {
-                AttemptReport::to_owner(outcome, found)
-            } else {
-                AttemptReport::to_other(outcome, found, now)
-            }))
-        })?;
-        let report = report.unwrap_or(AttemptReport::GONE);
-        if report.details.token == Some(self.token) {
-            set_current(self.checked, &report)?;
-        }
-        Ok(report)
+        self.decide_or_report(|found| {
+            let next = AttemptState::of(found).renew(self.token, self.now().saturating_add(lease));
+            let outcome = Outcome::acquired(found.record.created_at);
+            Ok(next.map(|next| Decision::Change(Change::of(found, next), outcome)))
+        })
     }
 
     /// Stores the recovery point, and extends the lease to `lease` microseconds from now.
@@ -247,27 +279,34 @@ impl<'a> AttemptOwner<'_, 'a> {
 
     /// Marks the attempt's outcome as unknown. A retry with an equal note changes nothing and returns the same outcome.
     fn mark_unknown(&self, note: Option<Text<'a>>) -> Result<AttemptReport<'a>> {
-        self.decide(|found| {
-            let next = AttemptState::of(found).mark_unknown(self.token, self.now())?;
-            self.attempts.require_durable(self.token)?;
-            let change = Change::of(found, next).with_event(AttemptEvent::MarkedUnknown, note);
-            let outcome = performed(change.result, Some(found.record.created_at));
-            if found.record.state == RecordState::Unknown {
-                let history = self.attempts.store.history(self.attempts.identity)?;
-                let is_mark = |entry: &&HistoryEntry<'_>| {
-                    entry.event == AttemptEvent::MarkedUnknown && entry.token == Some(self.token)
-                };
-                // Use the latest `MarkedUnknown` entry for this token. There can be several if the record was restored
-                // from a backup and then marked as unknown again.
-                match history.iter().rfind(is_mark) {
-                    Some(entry) if entry.note == note => {
-                        return Ok(Decision::Report(AttemptReport::to_owner(outcome, found)))
-                    }
-                    Some(_) => return Err(ENDED_DIFFERENTLY),
-                    None => {}
-                }
-            }
-            Ok(Decision::Change(change, outcome))
+        self.decide(|found| match self.decide_unknown(found, note)? {
+            (decision, kept) if kept == note => Ok(decision),
+            _ => Err(ENDED_DIFFERENTLY),
+        })
+    }
+
+    /// Also returns the note that the history will have, which is the earlier one if this owner has marked the attempt.
+    fn decide_unknown(
+        &self,
+        found: &AttemptRecord<'a>,
+        note: Option<Text<'a>>,
+    ) -> Result<(Decision<'a>, Option<Text<'a>>)> {
+        let next = AttemptState::of(found).mark_unknown(self.token, self.now())?;
+        self.attempts.require_durable(self.token)?;
+        let change = Change::of(found, next).with_event(AttemptEvent::MarkedUnknown, note);
+        let outcome = performed(change.result, Some(found.record.created_at));
+        let history = (self.attempts).history_if(found.record.state == RecordState::Unknown)?;
+        // Use the latest `MarkedUnknown` entry for this token. There can be several if the record was restored from a
+        // backup and then marked as unknown again.
+        let mark = history.0.iter().rfind(|entry| {
+            entry.event == AttemptEvent::MarkedUnknown && entry.token == Some(self.token)
+        });
+        Ok(match mark {
+            Some(mark) => (
+                Decision::Report(AttemptReport::to_owner(outcome, found)),
+                mark.note,
+            ),
+            None => (Decision::Change(change, outcome), note),
         })
     }
 
@@ -275,19 +314,65 @@ impl<'a> AttemptOwner<'_, 'a> {
     /// was not called. It is `Retried` if the provider was called but deduplicates requests, so that calling it again
     /// is safe.
     fn release(&self, event: AttemptEvent, note: Option<Text<'a>>) -> Result<AttemptReport<'a>> {
-        self.decide(|found| {
-            let next = AttemptState::of(found).release(self.token)?;
-            if event == AttemptEvent::Retried {
-                if !self.checked.contract.repeatable {
-                    return Err(NOT_REPEATABLE);
-                }
-                // `retry_attempt` means that the provider was called. Calling the provider is safe only after the
-                // attempt's record has been committed.
-                self.attempts.require_durable(self.token)?;
+        self.decide(|found| self.decide_release(found, event, note))
+    }
+
+    fn decide_release(
+        &self,
+        found: &AttemptRecord<'a>,
+        event: AttemptEvent,
+        note: Option<Text<'a>>,
+    ) -> Result<Decision<'a>> {
+        let next = AttemptState::of(found).release(self.token)?;
+        if event == AttemptEvent::Retried {
+            if !self.checked.contract.repeatable {
+                return Err(NOT_REPEATABLE);
             }
-            let change = Change::of(found, next).with_event(event, note);
-            Ok(Decision::Change(change, released(found)))
+            // `retry_attempt` means that the provider was called. Calling the provider is safe only after the
+            // attempt's record has been committed.
+            self.attempts.require_durable(self.token)?;
+        }
+        let change = Change::of(found, next).with_event(event, note);
+        Ok(Decision::Change(change, released(found)))
+    }
+
+    /// Ends a run that may have called the provider: releases the attempt if it may be repeated, and otherwise marks
+    /// its outcome as unknown.
+    fn fail(&self, note: Option<Text<'a>>) -> Result<AttemptReport<'a>> {
+        self.decide_or_report(|found| {
+            if found.details.token != Some(self.token) || !found.record.is_open() {
+                Ok(None)
+            } else if found.record.state == RecordState::Pending && self.checked.contract.repeatable
+            {
+                self.decide_release(found, AttemptEvent::Retried, note)
+                    .map(Some)
+            } else {
+                Ok(Some(self.decide_unknown(found, note)?.0))
+            }
         })
+    }
+
+    /// Like [`Self::decide`], but reports the attempt's current state if `decide` returns `None` or there is no record.
+    fn decide_or_report(
+        &self,
+        decide: impl Fn(&AttemptRecord<'a>) -> Result<Option<Decision<'a>>>,
+    ) -> Result<AttemptReport<'a>> {
+        let report = self.attempts.decide(Some(self.token), |found| {
+            Ok(decide(found)?.unwrap_or_else(|| {
+                let now = self.now();
+                let outcome = Outcome::at(&found.record, now);
+                Decision::Report(if found.details.token == Some(self.token) {
+                    AttemptReport::to_owner(outcome, found)
+                } else {
+                    AttemptReport::to_other(outcome, found, now)
+                })
+            }))
+        })?;
+        let report = report.unwrap_or(AttemptReport::GONE);
+        if report.details.token == Some(self.token) {
+            set_current(self.checked, &report)?;
+        }
+        Ok(report)
     }
 
     fn decide(

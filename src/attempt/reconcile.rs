@@ -34,29 +34,28 @@ fn reconcile<'a>(
 ) -> Result<Datum> {
     let checked = checks::attempt(call, Access::Operate, scope, operation, request_key)?;
     let new_provider_key = new_provider_key.unwrap_or(false);
-    let (verdict, default_status) = match identity::required("verdict", verdict)?.bytes() {
-        b"completed" => (ReconcileVerdict::Completed, 200),
-        b"refused" => (ReconcileVerdict::Refused, 422),
-        b"retry" if new_provider_key => (ReconcileVerdict::RetryWithNewKey, 200),
-        b"retry" => (ReconcileVerdict::Retry, 200),
+    let name = identity::required("verdict", verdict)?.bytes();
+    let (verdict, default_status) = match name {
+        b"completed" => (ReconcileVerdict::Completed, Some(200)),
+        b"refused" => (ReconcileVerdict::Refused, Some(422)),
+        b"retry" if new_provider_key => (ReconcileVerdict::RetryWithNewKey, None),
+        b"retry" => (ReconcileVerdict::Retry, None),
+        b"abandoned" => (ReconcileVerdict::Abandoned, None),
         _ => {
             return Err(Error::argument(
-                "verdict must be completed, refused or retry",
+                "verdict must be completed, refused, retry or abandoned",
                 "Pass \"completed\" or \"refused\" to record the outcome, or \"retry\" to permit another attempt.",
             ))
         }
     };
-    let is_retry = matches!(
-        verdict,
-        ReconcileVerdict::Retry | ReconcileVerdict::RetryWithNewKey
-    );
-    if is_retry && (response.is_some() || http_status.is_some()) {
+    if default_status.is_none() && (response.is_some() || http_status.is_some()) {
+        let name = String::from_utf8_lossy(name);
         return Err(Error::argument(
-            "verdict retry takes neither response nor http_status",
-            "Omit both arguments. The worker that retries the attempt stores the response.",
+            format!("verdict {name} takes neither response nor http_status"),
+            "Omit both arguments. Only the verdicts completed and refused store a response.",
         ));
     }
-    if new_provider_key && !is_retry {
+    if new_provider_key && verdict != ReconcileVerdict::RetryWithNewKey {
         return Err(Error::argument(
             "new_provider_key is only allowed with verdict retry",
             "A request that has ended is not sent to the provider again.",
@@ -66,7 +65,9 @@ fn reconcile<'a>(
         verdict,
         note: identity::required("note", checks::note(note)?)?,
         response,
-        http_status: arguments::http_status(Some(http_status.unwrap_or(default_status)))?,
+        http_status: (http_status.or(default_status))
+            .map(|status| arguments::http_status(Some(status)))
+            .transpose()?,
         expected: expected_token.copied(),
         deadline: arguments::deadline_for(&checked.contract, None)?,
     };
@@ -84,7 +85,8 @@ struct Reconciliation<'a> {
     verdict: ReconcileVerdict,
     note: Text<'a>,
     response: Option<Json<'a>>,
-    http_status: i32,
+    /// `None` if the verdict stores no response.
+    http_status: Option<i32>,
     /// The token or a history entry of the attempt that the operator examined, which prevents settling a later one.
     expected: Option<FencingToken>,
     deadline: Deadline,
@@ -100,13 +102,14 @@ fn reconcile_attempt<'a>(
         ReconcileVerdict::Completed => RecordState::Completed,
         ReconcileVerdict::Refused => RecordState::Refused,
         ReconcileVerdict::Retry | ReconcileVerdict::RetryWithNewKey => RecordState::Pending,
+        ReconcileVerdict::Abandoned => RecordState::Abandoned,
     };
     attempts.require_not_reserved()?;
     let result = RecordResult {
         state,
         output: EffectOutput {
             response: reconciliation.response,
-            http_status: Some(reconciliation.http_status),
+            http_status: reconciliation.http_status,
             refusal: None,
         },
         completed_at: Some(now()),
@@ -118,6 +121,7 @@ fn reconcile_attempt<'a>(
         let transition = AttemptState::of(found).reconcile(
             reconciliation.verdict,
             reconciliation.expected,
+            found.details.recovery_point.is_some(),
             &attempts.history_if(needs_history)?,
             now(),
         )?;
@@ -136,7 +140,9 @@ fn reconcile_attempt<'a>(
         if let Some(response) = reconciliation.response {
             arguments::response(&checked.contract, response)?;
         }
-        arguments::final_status(&checked.contract, reconciliation.http_status, TRANSIENT)?;
+        if let Some(status) = reconciliation.http_status {
+            arguments::final_status(&checked.contract, status, TRANSIENT)?;
+        }
         let outcome = performed(result, Some(found.record.created_at));
         Ok(Decision::Change(
             change.with_result(result::stored(checked, result)),

@@ -53,7 +53,14 @@ pub(super) enum ReconcileVerdict {
     Retry,
     /// The request may be sent again with a new provider key, so that the provider treats it as new.
     RetryWithNewKey,
+    /// Nothing was performed, and a later request with the key is rejected.
+    Abandoned,
 }
+
+const MAY_HAVE_ACTED: Error = Error::WrongState {
+    detail: "The attempt may have had an effect, so it cannot be abandoned.",
+    hint: "Find out its outcome, and pass the verdict completed, refused or retry.",
+};
 
 const UNKNOWN: Error = Error::WrongState {
     detail: "The outcome of the attempt is unknown.",
@@ -246,6 +253,7 @@ impl AttemptState {
         self,
         verdict: ReconcileVerdict,
         expected: Option<FencingToken>,
+        has_checkpoint: bool,
         history: &History<'_>,
         now: i64,
     ) -> Result<Transition> {
@@ -266,7 +274,7 @@ impl AttemptState {
             }
             (RecordState::Pending, Lease::GivenBack) => {
                 // If two operators reconcile the same attempt, the second must have seen the first one's verdict.
-                let ends = matches!(verdict, ReconcileVerdict::Completed | ReconcileVerdict::Refused);
+                let ends = !matches!(verdict, ReconcileVerdict::Retry | ReconcileVerdict::RetryWithNewKey);
                 let has_verdict = history.last_reconciled(self.number) == Some(self.number);
                 if has_verdict && !(ends && expected.is_some()) {
                     return Err(HAS_VERDICT);
@@ -288,6 +296,12 @@ impl AttemptState {
             ),
             ReconcileVerdict::Retry | ReconcileVerdict::RetryWithNewKey => {
                 Transition::Becomes(self.released(), AttemptEvent::ReconciledRetry)
+            }
+            ReconcileVerdict::Abandoned => {
+                if !self.is_released() || is_unsettled || has_checkpoint {
+                    return Err(MAY_HAVE_ACTED);
+                }
+                Transition::Becomes(self.ended(RecordState::Abandoned), AttemptEvent::Abandoned)
             }
         })
     }

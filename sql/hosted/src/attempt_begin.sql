@@ -2,7 +2,7 @@
 
 -- For a released attempt, returns the time since which its outcome has been in doubt, or NULL if no owner can have
 -- called the provider. The view idempotency_unfinished_attempt has the same rule, but a cached plan on it may scan all
--- open attempts.
+-- open attempts. If the record has a token, that owner's entries are ignored.
 CREATE FUNCTION @extschema@.idempotency_unsettled_from(r @extschema@.idempotency_record) RETURNS timestamptz
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -11,7 +11,8 @@ BEGIN
     RETURN (SELECT COALESCE(max(h.happened_at), r.created_at)
               FROM (SELECT h.*, COALESCE(max(h.attempt) FILTER (WHERE h.event = 'reconciled_retry'
                                                                   AND h.attempt <= r.attempt) OVER (), 0) AS reconciled
-                      FROM idempotency_history(r.scope, r.operation, r.request_key) AS h) AS h
+                      FROM idempotency_history(r.scope, r.operation, r.request_key) AS h
+                     WHERE (h.token = r.token) IS NOT TRUE) AS h
             HAVING count(*) FILTER (WHERE h.event = 'released' AND h.attempt > h.reconciled)
                    < GREATEST(r.attempt - COALESCE(max(h.reconciled), 0),
                               count(*) FILTER (WHERE h.event IN ('begun', 'taken_over') AND h.attempt > h.reconciled)));
@@ -163,6 +164,22 @@ BEGIN
     PERFORM idempotency_error('serialization');
 END $$;
 
+-- Checks the arguments that select a batch of attempts. operation may be NULL.
+CREATE FUNCTION @extschema@.idempotency_check_selection(max_rows int4, operation text) RETURNS void
+LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM idempotency_require('max_rows', max_rows);
+    IF max_rows NOT BETWEEN 1 AND @max_claimed@ THEN
+        PERFORM idempotency_invalid(format('max_rows must be between 1 and @max_claimed@, not %s', max_rows),
+            'Process the attempts in batches that finish quickly.');
+    ELSIF idempotency_is_built_in(operation) THEN
+        PERFORM idempotency_invalid(format('operation "%s" is built in', operation),
+            'Name an operation whose effect is outside the database.');
+    ELSIF operation IS NOT NULL THEN
+        PERFORM idempotency_check_operation(operation);
+    END IF;
+END $$;
+
 CREATE FUNCTION @extschema@.claim_stale_attempts(
     max_rows int4, operation text DEFAULT NULL, lease interval DEFAULT NULL
 ) RETURNS SETOF @extschema@.idempotency_attempt
@@ -173,16 +190,7 @@ DECLARE
     contract @extschema@.operation_contract;
     r @extschema@.idempotency_record;
 BEGIN
-    PERFORM idempotency_check_lease(lease), idempotency_require('max_rows', max_rows);
-    IF max_rows NOT BETWEEN 1 AND @max_claimed@ THEN
-        PERFORM idempotency_invalid(format('max_rows must be between 1 and @max_claimed@, not %s', max_rows),
-            'Claim only as many attempts as you can finish before their leases expire.');
-    ELSIF idempotency_is_built_in(operation) THEN
-        PERFORM idempotency_invalid(format('operation "%s" is built in', operation),
-            'Name an operation whose effect is outside the database.');
-    ELSIF operation IS NOT NULL THEN
-        PERFORM idempotency_check_operation(operation);
-    END IF;
+    PERFORM idempotency_check_lease(lease), idempotency_check_selection(max_rows, operation);
     FOR r IN SELECT * FROM idempotency_record AS i
               WHERE i.state = 'pending' AND i.lease_until <= started_at
                 AND (operation IS NULL OR i.operation = operation)

@@ -114,7 +114,8 @@ BEGIN
     r.completed_at := clock_timestamp();
     r.lease_until := NULL;
     r.recovery_data := NULL;
-    unused := idempotency_store_attempt(r, CASE WHEN note IS NULL THEN state ELSE 'reconciled_' || state END, note);
+    unused := idempotency_store_attempt(
+        r, CASE WHEN note IS NULL OR state = 'abandoned' THEN state ELSE 'reconciled_' || state END, note);
     RETURN r;
 END $$;
 
@@ -174,6 +175,24 @@ BEGIN
     RETURN idempotency_finish_attempt(scope, operation, request_key, token, 'refused', response, http_status);
 END $$;
 
+-- Marks a locked attempt as unknown, unless its owner has already done so. Returns the note that the history has.
+CREATE FUNCTION @extschema@.idempotency_mark_unknown(r @extschema@.idempotency_record, note text) RETURNS text
+LANGUAGE plpgsql AS $$
+DECLARE
+    earlier_note text;
+BEGIN
+    PERFORM idempotency_require_durable(r) WHERE idempotency_local('acquired') <> '';
+    SELECT h.note INTO earlier_note FROM idempotency_history(r.scope, r.operation, r.request_key) AS h
+     WHERE r.state = 'unknown' AND h.event = 'marked_unknown' AND h.token = r.token ORDER BY h.happened_at DESC LIMIT 1;
+    IF FOUND THEN
+        RETURN earlier_note;
+    END IF;
+    r.state := 'unknown';
+    r.lease_until := LEAST(r.lease_until, clock_timestamp());
+    PERFORM idempotency_store_attempt(r, 'marked_unknown', note);
+    RETURN note;
+END $$;
+
 CREATE FUNCTION @extschema@.mark_attempt_unknown(
     scope text, operation text, request_key text, token uuid, note text DEFAULT NULL
 ) RETURNS @extschema@.idempotency_attempt
@@ -181,18 +200,11 @@ LANGUAGE plpgsql @as_owner@ AS $$
 DECLARE
     contract @extschema@.operation_contract := idempotency_owner_contract(scope, operation, request_key, token);
     r @extschema@.idempotency_record;
-    earlier_note pg_catalog.text;
 BEGIN
     PERFORM idempotency_check_note(note);
     r := idempotency_open_attempt(scope, operation, request_key, token, contract.wait_timeout);
-    PERFORM idempotency_require_durable(r) WHERE idempotency_local('acquired') <> '';
-    SELECT h.note INTO earlier_note FROM idempotency_history(r.scope, r.operation, r.request_key) AS h
-     WHERE r.state = 'unknown' AND h.event = 'marked_unknown' AND h.token = r.token ORDER BY h.happened_at DESC LIMIT 1;
-    IF NOT FOUND THEN
-        r.state := 'unknown';
-        r.lease_until := LEAST(r.lease_until, clock_timestamp());
-        PERFORM idempotency_store_attempt(r, 'marked_unknown', note);
-    ELSIF earlier_note IS DISTINCT FROM note THEN
+    r.lease_until := LEAST(r.lease_until, clock_timestamp());
+    IF idempotency_mark_unknown(r, note) IS DISTINCT FROM note THEN
         PERFORM idempotency_error('ended_differently');
     END IF;
     RETURN idempotency_owner_result(r, 'unknown');
@@ -259,12 +271,12 @@ BEGIN
     SELECT * INTO contract FROM operation_contract AS c WHERE c.operation = operation;
     PERFORM idempotency_check_identity(scope, operation, request_key, contract),
             idempotency_require('verdict', verdict);
-    IF verdict NOT IN ('completed', 'refused', 'retry') THEN
-        PERFORM idempotency_invalid('verdict must be completed, refused or retry',
+    IF verdict NOT IN ('completed', 'refused', 'retry', 'abandoned') THEN
+        PERFORM idempotency_invalid('verdict must be completed, refused, retry or abandoned',
             'Pass "completed" or "refused" to record the outcome, or "retry" to permit another attempt.');
-    ELSIF verdict = 'retry' AND num_nonnulls(response, http_status) > 0 THEN
-        PERFORM idempotency_invalid('verdict retry takes neither response nor http_status',
-            'Omit both arguments. The worker that retries the attempt stores the response.');
+    ELSIF verdict IN ('retry', 'abandoned') AND num_nonnulls(response, http_status) > 0 THEN
+        PERFORM idempotency_invalid(format('verdict %s takes neither response nor http_status', verdict),
+            'Omit both arguments. Only the verdicts completed and refused store a response.');
     ELSIF verdict <> 'retry' AND new_provider_key THEN
         PERFORM idempotency_invalid('new_provider_key is only allowed with verdict retry',
             'A request that has ended is not sent to the provider again.');
@@ -301,7 +313,12 @@ BEGIN
     ELSIF is_settled AND verdict = 'retry' AND new_provider_key IS NOT TRUE THEN
         PERFORM idempotency_wrong_state('The attempt was released: the next caller can begin it.',
             'Acquire the attempt with begin_attempt(), then call complete_attempt() or refuse_attempt().');
+    ELSIF verdict = 'abandoned' AND r.state IN ('pending', 'unknown')
+          AND NOT (is_settled AND r.recovery_point IS NULL) THEN
+        PERFORM idempotency_wrong_state('The attempt may have had an effect, so it cannot be abandoned.',
+            'Find out its outcome, and pass the verdict completed, refused or retry.');
     ELSIF verdict <> 'retry' OR r.state NOT IN ('pending', 'unknown') THEN
+        http_status := CASE WHEN verdict <> 'abandoned' THEN http_status END;
         RETURN idempotency_attempt_result(idempotency_end_attempt(r, contract, verdict, response, http_status, note),
                                           verdict, r.state = verdict, contract.retention, true);
     END IF;

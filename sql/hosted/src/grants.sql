@@ -13,7 +13,7 @@ LANGUAGE sql STABLE AS $$
             accept_messages, accept_position, accept_positions, find_position, run_once, run_sql_once, reserve_request,
             complete_request, refuse_request, find_request, abandon_request, current_request, begin_attempt,
             renew_attempt, checkpoint_attempt, complete_attempt, refuse_attempt, mark_attempt_unknown, release_attempt,
-            retry_attempt, idempotency_attempt_for_use}'::text[]),
+            retry_attempt, fail_attempt, attempt_may_have_acted, idempotency_attempt_for_use}'::text[]),
         -- run_once() and run_sql_once() call these with the caller's privileges.
         ('{use}', '{idempotency_run, idempotency_begin_effect, idempotency_end_effect, idempotency_call,
             idempotency_call_function, idempotency_call_command, idempotency_check_command, idempotency_effect_name,
@@ -23,7 +23,8 @@ LANGUAGE sql STABLE AS $$
         ('{support}', '{idempotency_access_support, find_request, idempotency_attempt_for_support}'),
         ('{operate}', '{idempotency_access_operate, find_request, idempotency_attempt_for_operate, reconcile_attempt,
             claim_stale_attempts, forget_scope, forget_request, purge_idempotency, purge_idempotency_batch,
-            idempotency_purge_step, idempotency_check_purge, idempotency_attempt_events}'),
+            idempotency_purge_step, idempotency_check_purge, idempotency_attempt_events, find_recoverable_attempts,
+            idempotency_recoverable_attempt, idempotency_check_recovery}'),
         ('{use, read, support, operate}', '{find_attempt, idempotency_sql_version,
             idempotency_has_access, idempotency_has_level, idempotency_is_granted, idempotency_is_wholesale,
             idempotency_is_stray, idempotency_sentinel, idempotency_deny}'),

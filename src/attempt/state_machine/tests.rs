@@ -111,7 +111,13 @@ fn an_ended_attempt_does_not_change() {
             lease.finish(OWN, RecordState::Completed),
             Ok(Transition::HasEnded)
         );
-        let reconciled = lease.reconcile(ReconcileVerdict::Retry, None, &History::default(), 100);
+        let reconciled = lease.reconcile(
+            ReconcileVerdict::Retry,
+            None,
+            false,
+            &History::default(),
+            100,
+        );
         assert_eq!(reconciled, Ok(Transition::HasEnded));
         assert!(lease.checkpoint(OWN, 200).is_err());
         assert!(lease.mark_unknown(OWN, 100).is_err());
@@ -123,22 +129,41 @@ fn an_ended_attempt_does_not_change() {
 #[test]
 fn an_attempt_is_reconciled_only_after_its_lease() {
     let reconcile = |lease: AttemptState, expected| {
-        let step = lease.reconcile(ReconcileVerdict::Retry, expected, &History::default(), 100);
+        let step = lease.reconcile(
+            ReconcileVerdict::Retry,
+            expected,
+            false,
+            &History::default(),
+            100,
+        );
         matches!(step, Ok(Transition::Becomes(next, _)) if next.token.is_none())
     };
     assert!(reconcile(unknown(), None));
     assert!(reconcile(unknown(), Some(OWN)));
     assert!(reconcile(expired(), None));
     assert!(!reconcile(live(), None));
-    let too_early = live().reconcile(ReconcileVerdict::Retry, None, &History::default(), 100);
+    let too_early = live().reconcile(
+        ReconcileVerdict::Retry,
+        None,
+        false,
+        &History::default(),
+        100,
+    );
     assert!(too_early.is_err());
     assert!(!reconcile(unknown(), Some(OTHER)));
     let twice = unknown()
-        .reconcile(ReconcileVerdict::Retry, None, &History::default(), 100)
+        .reconcile(
+            ReconcileVerdict::Retry,
+            None,
+            false,
+            &History::default(),
+            100,
+        )
         .and_then(|step| match step {
             Transition::Becomes(next, _) => next.reconcile(
                 ReconcileVerdict::Completed,
                 None,
+                false,
                 &history(&[Begun, ReconciledRetry]),
                 100,
             ),
@@ -222,8 +247,13 @@ fn a_released_attempt_depends_on_its_earlier_owners() {
             !is_unsettled,
             "{events:?}"
         );
-        let retried =
-            released.reconcile(ReconcileVerdict::Retry, history.last_owner(), &history, 100);
+        let retried = released.reconcile(
+            ReconcileVerdict::Retry,
+            history.last_owner(),
+            false,
+            &history,
+            100,
+        );
         assert_eq!(retried.is_ok(), is_unsettled, "{events:?}");
         assert_eq!(
             released.abandon(false, &history).is_some(),
@@ -238,7 +268,7 @@ fn a_released_attempt_depends_on_its_earlier_owners() {
 #[test]
 fn a_released_attempt_without_a_provider_call_can_be_settled_but_not_retried() {
     let (released, history) = (live().released(), history(&[Begun, Released]));
-    let reconcile = |verdict| released.reconcile(verdict, None, &history, 100);
+    let reconcile = |verdict| released.reconcile(verdict, None, false, &history, 100);
     assert!(reconcile(ReconcileVerdict::Completed).is_ok());
     assert!(reconcile(ReconcileVerdict::Retry).is_err());
 }
@@ -246,7 +276,11 @@ fn a_released_attempt_without_a_provider_call_can_be_settled_but_not_retried() {
 #[test]
 fn the_verdict_retry_is_replaced_only_by_an_outcome_that_names_it() {
     let (released, history) = (live().released(), history(&[Begun, ReconciledRetry]));
-    let accepts = |verdict, expected| released.reconcile(verdict, expected, &history, 100).is_ok();
+    let accepts = |verdict, expected| {
+        released
+            .reconcile(verdict, expected, false, &history, 100)
+            .is_ok()
+    };
     for verdict in [ReconcileVerdict::Completed, ReconcileVerdict::Refused] {
         assert!(accepts(verdict, Some(VERDICT)));
         assert!(!accepts(verdict, None) && !accepts(verdict, Some(OWN)));
@@ -301,8 +335,13 @@ fn no_sequence_of_calls_lets_two_owners_act() {
                 },
                 5 => lease.mark_unknown(shown, now).ok(),
                 6 => lease.release(shown).ok(),
-                _ => match lease.reconcile(ReconcileVerdict::Retry, None, &History::default(), now)
-                {
+                _ => match lease.reconcile(
+                    ReconcileVerdict::Retry,
+                    None,
+                    false,
+                    &History::default(),
+                    now,
+                ) {
                     Ok(Transition::Becomes(next, _)) => Some(next),
                     _ => None,
                 },

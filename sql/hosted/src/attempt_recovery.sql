@@ -1,0 +1,54 @@
+-- Runs that end without a response, and what later runs and recovery jobs need to know about them.
+
+CREATE FUNCTION @extschema@.fail_attempt(
+    scope text, operation text, request_key text, token uuid, note text DEFAULT NULL, http_status int4 DEFAULT NULL,
+    OUT state text
+)
+LANGUAGE plpgsql @as_owner@ AS $$
+DECLARE
+    contract @extschema@.operation_contract := idempotency_owner_contract(scope, operation, request_key, token);
+    r @extschema@.idempotency_record;
+BEGIN
+    PERFORM idempotency_check_note(note);
+    IF http_status IS NOT NULL AND (http_status = ANY (contract.transient_statuses)) IS NOT TRUE THEN
+        PERFORM idempotency_check_status(http_status);
+        RETURN;
+    END IF;
+    -- Wait for at least a second, as idempotency_finish_attempt() does.
+    r := idempotency_locked_attempt(int4larger(idempotency_bound(NULL, contract.wait_timeout), 1000), scope, operation,
+                                    request_key, token);
+    IF r.token IS DISTINCT FROM token OR r.state NOT IN ('pending', 'unknown') THEN
+        state := CASE WHEN r.state IS NULL THEN 'gone' ELSE idempotency_reported_state(r.state, r.lease_until) END;
+    ELSIF r.state = 'pending' AND contract.repeatable THEN
+        state := (idempotency_release_attempt(scope, operation, request_key, token, 'retried', note)).state;
+    ELSE
+        PERFORM idempotency_mark_unknown(r, note), idempotency_owner_result(r, 'unknown');
+        state := 'unknown';
+    END IF;
+END $$;
+
+CREATE FUNCTION @extschema@.attempt_may_have_acted(
+    scope text, operation text, request_key text, token uuid, OUT may_have_acted bool
+)
+LANGUAGE plpgsql @as_owner@ AS $$
+#variable_conflict use_variable
+DECLARE
+    r @extschema@.idempotency_record;
+BEGIN
+    PERFORM idempotency_owner_contract(scope, operation, request_key, token);
+    SELECT * INTO r FROM idempotency_record AS i
+     WHERE i.scope = scope AND i.operation = operation AND i.request_key = request_key;
+    r.attempt := r.attempt - 1;
+    may_have_acted := r.token IS DISTINCT FROM token OR idempotency_unsettled_from(r) IS NOT NULL;
+END $$;
+
+CREATE FUNCTION @extschema@.idempotency_check_recovery(operation text, older_than interval, max_rows int4) RETURNS void
+LANGUAGE plpgsql @as_owner@ AS $$
+BEGIN
+    PERFORM idempotency_require('operation', operation), idempotency_require('older_than', older_than),
+            idempotency_check_selection(max_rows, operation);
+    IF older_than < interval '0' THEN
+        PERFORM idempotency_invalid('older_than must not be negative',
+            'Pass a duration that exceeds the longest run of the operation.');
+    END IF;
+END $$;

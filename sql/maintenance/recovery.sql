@@ -1,0 +1,62 @@
+-- Lists the keys that a recovery job must settle. The notes at the top of views.sql apply here too.
+
+CREATE VIEW @extschema@.idempotency_recoverable_attempt WITH (security_barrier) AS
+    SELECT r.scope, r.operation, r.request_key, r.created_at, r.last_run_at, r.entry_id, r.was_unsettled,
+           r.unsettled_from IS NULL AS is_freed
+      FROM @extschema@.idempotency_unfinished_attempt AS r
+      LEFT JOIN @extschema@.operation_contract AS c ON c.operation = r.operation
+     -- A freed attempt with a checkpoint has done part of its work, which only a new owner can continue.
+     WHERE (r.kind = ANY (ARRAY['unknown', 'stale'])
+            OR r.unsettled_from IS NULL AND r.recovery_point IS NULL
+               AND r.released_at < @extschema@.idempotency_before(c.retention, '0'::interval))
+       AND ((SELECT @extschema@.idempotency_has_access('operate'::text, NULL::text))
+            OR @extschema@.idempotency_has_access('operate'::text, r.scope));
+COMMENT ON VIEW @extschema@.idempotency_recoverable_attempt IS
+    'Internal: attempts without an outcome and without a running owner, for find_recoverable_attempts()';
+
+CREATE FUNCTION @extschema@.idempotency_check_recovery(operation text, older_than interval, max_rows int4) RETURNS void
+LANGUAGE c VOLATILE PARALLEL UNSAFE
+AS 'MODULE_PATHNAME', 'idempotency_check_recovery_0_6';
+COMMENT ON FUNCTION @extschema@.idempotency_check_recovery(text, interval, int4) IS
+    'Internal: checks the arguments and the caller of find_recoverable_attempts()';
+
+CREATE FUNCTION @extschema@.find_recoverable_attempts(
+    operation text,
+    older_than interval,
+    max_rows int4 DEFAULT 100,
+    after_scope text DEFAULT NULL,
+    after_key text DEFAULT NULL
+) RETURNS TABLE (
+    scope text,
+    request_key text,
+    provider_key text,
+    request jsonb,
+    created_at timestamptz,
+    last_run_at timestamptz,
+    expected_token uuid,
+    needs_decision bool,
+    is_freed bool
+)
+LANGUAGE sql VOLATILE PARALLEL UNSAFE ROWS 100
+SET search_path = pg_catalog, pg_temp
+SET jit = off
+BEGIN ATOMIC
+    SELECT @extschema@.idempotency_check_recovery(operation, older_than, max_rows);
+    SELECT r.scope, r.request_key, a.provider_key, a.request, r.created_at, r.last_run_at, r.entry_id, r.was_unsettled,
+           r.is_freed
+      FROM (SELECT r.*
+              FROM @extschema@.idempotency_recoverable_attempt AS r
+             WHERE r.operation = find_recoverable_attempts.operation
+               AND (r.scope, r.request_key) > (COALESCE(after_scope, ''), COALESCE(after_key, ''))
+               AND date_part('epoch', r.last_run_at)
+                   < date_part('epoch', clock_timestamp()) - date_part('epoch', older_than)
+             ORDER BY r.scope, r.request_key
+             LIMIT max_rows) AS r
+      -- The view has neither column, because on Citus its source is open to access read.
+      LEFT JOIN LATERAL @extschema@.find_attempt(r.scope, r.operation, r.request_key) AS a ON true
+     ORDER BY r.scope, r.request_key;
+END;
+COMMENT ON FUNCTION @extschema@.find_recoverable_attempts(text, interval, int4, text, text) IS
+    'Returns a page of an operation''s attempts that have no outcome and whose latest run began more than older_than '
+    'ago, ordered by scope and key; reads only. Pass expected_token to reconcile_attempt(). Errors: 22023 invalid '
+    'argument, 42501 no scope granted';
