@@ -1,4 +1,4 @@
-"""The call to a payment provider that the Python examples share."""
+"""The calls to a payment provider that the Python examples share."""
 
 import os
 
@@ -14,3 +14,10 @@ def charge_card(cents: int, attempt: Attempt | RouteAttempt | None) -> str | Non
         return None
     response.raise_for_status()
     return str(response.json()["id"])
+
+
+def find_charge(provider_key: str) -> str | None:
+    """Returns the ID of the charge that was made with this key, or None if the provider has made none."""
+    response = requests.get(os.environ["PROVIDER_URL"], params={"key": provider_key}, timeout=20)
+    response.raise_for_status()
+    return next((str(charge["id"]) for charge in response.json()), None)

@@ -13,3 +13,11 @@ export async function charge(providerKey: string, cents: number): Promise<string
   if (!response.ok) throw new Error(`the provider returned ${response.status}`);
   return ((await response.json()) as { id: string }).id;
 }
+
+/** Returns the ID of the charge that was made with this key, or undefined if the provider has made none. */
+export async function findCharge(providerKey: string): Promise<string | undefined> {
+  const query = new URLSearchParams({ key: providerKey });
+  const response = await fetch(`${process.env.PROVIDER_URL}?${query}`, { signal: AbortSignal.timeout(20_000) });
+  if (!response.ok) throw new Error(`the provider returned ${response.status}`);
+  return ((await response.json()) as { id: string }[])[0]?.id;
+}

@@ -1,7 +1,9 @@
 -- What the tests need in addition to examples/http/schema.sql.
 GRANT USAGE ON SCHEMA idempotency TO shop;
 SELECT idempotency.grant_idempotency('shop', 'use', scopes => '{*}');
-GRANT SELECT, INSERT ON orders, payments TO shop;
+GRANT SELECT, INSERT ON orders, renewals TO shop;
+GRANT SELECT, UPDATE ON payments TO shop;
+GRANT EXECUTE ON FUNCTION begin_payment TO shop;
 
 CREATE TABLE stock (customer text PRIMARY KEY, sold integer NOT NULL);
 GRANT SELECT, UPDATE ON stock TO shop;
