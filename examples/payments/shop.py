@@ -28,6 +28,10 @@ class Replaced(Exception):
     """Somebody else has the attempt now, and will tell how it ends."""
 
 
+class OrderTaken(Exception):
+    """Another key has paid the order, or may still pay it."""
+
+
 class Provider:
     """The provider, as the network lets the shop see it."""
 
@@ -63,13 +67,20 @@ class Shop:
 
     # ---- what the rest of the shop calls ---------------------------------------------------------
 
-    def charge_card(self, order, request):
-        """Charges the card of an order. Answers how that stands, and may be called again at any time."""
-        return self.once("charge-card:v1", order, request)
+    def charge_card(self, order, request, key=None):
+        """Charges the card of an order. Answers how that stands, and may be called again at any time.
+
+        The key defaults to the order. Pass a new one for another card; that raises OrderTaken unless every earlier
+        try was refused or abandoned.
+        """
+        try:
+            return self.once("begin_charge", "charge-card:v1", key or order, {**request, "order": order})
+        except psycopg.errors.UniqueViolation as error:
+            raise OrderTaken(order) from error
 
     def pay_seller(self, order, request):
         """Pays the seller of an order, in the same way."""
-        return self.once("pay-seller:v1", order, request)
+        return self.once("begin_attempt", "pay-seller:v1", order, {**request, "order": order})
 
     def finish_what_was_left(self):
         """Goes on with attempts whose owner has died or given them back. Run it every few seconds."""
@@ -92,13 +103,13 @@ class Shop:
     def hear(self, notice):
         """The provider tells of a transfer once more: perhaps nobody has heard its answer."""
         try:
-            self.end("pay-seller:v1", notice["order"], notice["reference"], notice["status"], notice["reply"])
+            self.end("pay-seller:v1", notice["order"], notice["order"], notice["reference"], notice["status"], notice["reply"])
         except Replaced:
             pass
 
     def settle_by_statement(self, transfers, attempt):
         """A person's work: all transfers of the day are in the list, so that what is not there was not made."""
-        found = next((transfer for transfer in transfers if transfer["order"] == attempt.request_key), None)
+        found = next((transfer for transfer in transfers if transfer["order"] == attempt.request["order"]), None)
         verdict = "completed" if found else "retry"
         note = f"{'found' if found else 'not there'} in the provider's statement"
         # Stores what the provider would have responded, so that a late notice is a replay and not a conflict.
@@ -111,20 +122,20 @@ class Shop:
                     "SELECT * FROM reconcile_attempt(%s, %s, %s, %s, %s, %s, %s, expected_token => %s)", values
                 ).fetchone()
                 if settled.state == "completed" and not settled.replayed:
-                    book(database, attempt.operation, attempt.request_key, found)
+                    book(database, attempt.operation, found["order"], found)
                 return settled
 
         return self.step(settle)
 
     # ---- an attempt ------------------------------------------------------------------------------
 
-    def once(self, operation, order, request):
+    def once(self, begin, operation, key, request):
         # With a token of one's own the same call brings the attempt back, if its answer was lost.
-        values = SCOPE, operation, order, Jsonb(request), uuid.uuid4()
+        values = SCOPE, operation, key, Jsonb(request), uuid.uuid4()
         try:
-            attempt = self.call("begin_attempt(%s, %s, %s, %s, token => %s)", *values)
+            attempt = self.call(begin + "(%s, %s, %s, %s, token => %s)", *values)
         except Replaced:
-            return self.find(SCOPE, operation, order)
+            return self.find(SCOPE, operation, key)
         return self.perform(attempt) if attempt.state == "acquired" else attempt
 
     def perform(self, attempt):
@@ -142,27 +153,28 @@ class Shop:
 
         This provider tells keys apart by path; for another add the phase's name to the key.
         """
+        order = attempt.request["order"]
         try:
             if attempt.recovery_point is None:
-                status, hold = self.insist(attempt, "/holds", {"order": attempt.request_key, **attempt.request})
+                status, hold = self.insist(attempt, "/holds", attempt.request)
                 if status != 201:
-                    return self.end(attempt.operation, attempt.request_key, attempt.token, status, hold)
+                    return self.end(attempt.operation, attempt.request_key, order, attempt.token, status, hold)
                 attempt = self.step(lambda database: self.keep_hold(database, attempt, hold))
-            body = {"order": attempt.request_key, "hold": attempt.recovery_data["id"]}
+            body = {"order": order, "hold": attempt.recovery_data["id"]}
             status, charge = self.insist(attempt, "/charges", body)
         except NoAnswer:
             # Its lease will run out, and whoever comes next asks with the same key.
             return self.find(*identity(attempt))
-        return self.end(attempt.operation, attempt.request_key, attempt.token, status, charge)
+        return self.end(attempt.operation, attempt.request_key, order, attempt.token, status, charge)
 
     def perform_transfer(self, attempt):
         """One foreign call, which nobody may repeat who does not know its outcome."""
-        body = {"order": attempt.request_key, "reference": str(attempt.token), **attempt.request}
+        body = {"reference": str(attempt.token), **attempt.request}
         try:
             status, transfer = self.provider.ask("POST", "/transfers", body)
         except NoAnswer as error:
             return self.give_up("mark_attempt_unknown", attempt, error)
-        return self.end(attempt.operation, attempt.request_key, attempt.token, status, transfer)
+        return self.end(attempt.operation, attempt.request_key, body["order"], attempt.token, status, transfer)
 
     def insist(self, attempt, path, body):
         """Asks again while there is no answer and the attempt is still one's own: the key makes that harmless."""
@@ -188,10 +200,10 @@ class Shop:
                 (*identity(attempt), attempt.token, Jsonb(hold)),
             ).fetchone()
 
-    def end(self, operation, order, token, status, reply):
+    def end(self, operation, key, order, token, status, reply):
         """Keeps the provider's answer, and books it in the same transaction: once, whoever brings it."""
         function = "complete_attempt" if status < 400 else "refuse_attempt"
-        values = SCOPE, operation, order, token, Jsonb(reply), status
+        values = SCOPE, operation, key, token, Jsonb(reply), status
 
         def keep(database):
             with database.transaction():

@@ -1,6 +1,15 @@
 -- The shop's tables and contracts.
 
-CREATE TABLE hold (order_id text PRIMARY KEY, hold text NOT NULL);
+-- One row for each try to charge an order, committed with its attempt.
+CREATE TABLE payment (
+    order_id text,
+    request_key text,
+    provider_key text NOT NULL,
+    freed boolean NOT NULL DEFAULT false,    -- another key may pay the order
+    PRIMARY KEY (order_id, request_key)
+);
+CREATE UNIQUE INDEX ON payment (order_id) WHERE NOT freed;
+CREATE TABLE hold (request_key text PRIMARY KEY, hold text NOT NULL);
 CREATE TABLE booking (
     operation text,
     order_id text,
@@ -8,6 +17,24 @@ CREATE TABLE booking (
     cents bigint NOT NULL,
     PRIMARY KEY (operation, order_id)
 );
+
+-- Like begin_attempt, but raises unique_violation while another key has paid the request's order or may still pay it.
+CREATE FUNCTION begin_charge(scope text, operation text, key text, request jsonb, token uuid)
+RETURNS idempotency_attempt LANGUAGE plpgsql AS $$
+DECLARE
+    attempt idempotency_attempt := begin_attempt(scope, operation, key, request, token => token);
+BEGIN
+    IF attempt.state = 'acquired' THEN
+        -- A purged key has no record, so only the booking shows that it has paid.
+        UPDATE payment AS p SET freed = true
+         WHERE p.order_id = request->>'order' AND NOT p.freed
+           AND NOT EXISTS (SELECT FROM find_request($1, $2, p.request_key) WHERE state NOT IN ('refused', 'abandoned'))
+           AND NOT EXISTS (SELECT FROM booking AS b WHERE (b.operation, b.order_id) = ($2, p.order_id));
+        INSERT INTO payment VALUES (request->>'order', key, attempt.provider_key)
+            ON CONFLICT (order_id, request_key) DO UPDATE SET provider_key = excluded.provider_key, freed = false;
+    END IF;
+    RETURN attempt;
+END $$;
 
 -- The provider deduplicates charges by idempotency key, and retains each key for 24 hours.
 SELECT configure_operation('charge-card:v1', '{

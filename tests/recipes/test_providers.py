@@ -10,10 +10,10 @@ import boto3
 import pytest
 import stripe
 from botocore.config import Config
-from faults import connect, count, expire_leases, http_server, value
+from faults import connect, count, expire_leases, http_server, overlap, value
 from manual import DOCS, ROOT, section
 from pg_idempotency import NotPerformedError, attempt
-from shop import Provider, Shop
+from shop import OrderTaken, Provider, Shop
 
 pytestmark = pytest.mark.extension
 
@@ -108,3 +108,39 @@ def test_rejected_retry_does_not_decide_a_charge(shop, provider, status):
     expire_leases(shop.database)
     shop.finish_what_was_left()
     assert count(shop.database, "booking") == 1 and len(set(provider.performed)) == 1
+
+
+@pytest.mark.parametrize(
+    ("script", "then", "is_freed"),
+    [
+        ([], None, False),
+        ([], "DELETE FROM idempotency_record", False),
+        ([(True, None)] * 3, None, False),
+        ([(False, 429)], None, False),
+        ([(False, 429)], "SELECT abandon_request('shop-7', 'charge-card:v1', 'o-1')", True),
+        ([(False, 402)], None, True),
+        ([(False, 402)], "DELETE FROM idempotency_record", True),
+    ],
+    ids=["paid", "paid_and_purged", "unsettled", "released", "abandoned", "refused", "refused_and_purged"],
+)
+def test_second_key_for_an_order(shop, provider, script, then, is_freed):
+    provider.script += script
+    first = shop.charge_card("o-1", {"cents": 5})
+    assert shop.database.execute("SELECT order_id, provider_key FROM payment").fetchall() == [("o-1", first.provider_key)]
+    shop.database.execute(then or "SELECT")
+    provider.performed.clear()
+    if is_freed:
+        assert [shop.charge_card("o-1", {"cents": 5}, "second").state for _ in range(2)] == ["completed"] * 2
+        assert value(shop.database, "SELECT array_agg(order_id) FROM booking") == ["o-1"]
+    else:
+        with pytest.raises(OrderTaken):
+            shop.charge_card("o-1", {"cents": 5}, "second")
+        assert not provider.performed and not shop.find("shop-7", "charge-card:v1", "second")
+
+
+def test_two_keys_for_an_order_concurrently(shop, provider):
+    begin = """SELECT begin_charge('shop-7', 'charge-card:v1', 'first', '{"order": "o-1"}', NULL)"""
+    other = Shop(connect, shop.provider)
+    with other.database:
+        second = overlap(shop.database, lambda one: one.execute(begin), lambda _: other.charge_card("o-1", {}, "second"))
+    assert isinstance(second.exception(), OrderTaken) and not provider.performed

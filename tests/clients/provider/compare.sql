@@ -26,6 +26,9 @@ UNION ALL
 SELECT format('the provider was sent another key than %s for %s', e.provider_key, e.order_id)
   FROM ended AS e JOIN provided AS p USING (order_id) WHERE p.key <> e.provider_key
 UNION ALL
+SELECT format('no payment links %s to the provider key %s', order_id, key) FROM provided AS p
+ WHERE kind <> 'transfers' AND NOT EXISTS (SELECT FROM payment WHERE (order_id, provider_key) = (p.order_id, p.key))
+UNION ALL
 SELECT format('the shop has booked %s cents, the provider %s', booked, done)
   FROM (SELECT sum(cents) AS booked FROM booking) AS b,
        (SELECT sum(cents) AS done FROM provided AS p JOIN ended AS e USING (order_id)
