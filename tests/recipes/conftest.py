@@ -1,12 +1,14 @@
-"""Gives each test a new database, once with each edition. PGHOST (a socket directory), PGPORT and PGUSER must name a
+"""Gives each test an empty database, once with each edition. PGHOST (a socket directory), PGPORT and PGUSER must name a
 superuser's connection to a throwaway server on which the extension is available."""
 
+import functools
 import os
 import uuid
+from contextlib import ExitStack, closing
 
 import psycopg
 import pytest
-from faults import connect
+from faults import connect, count, until
 from manual import ROOT
 
 EDITIONS = {
@@ -14,6 +16,11 @@ EDITIONS = {
     "sql_edition": "SET idempotency_sql.install_schema = idempotency;"
     + (ROOT / "sql/hosted/idempotency.sql").read_text(),
 }
+TABLES = "SELECT 'idempotency.' || tablename FROM pg_tables WHERE schemaname = 'idempotency'"
+# Changes if a test creates, alters or grants anything outside the schema public.
+CATALOG = "SELECT " + ", ".join(
+    f"(SELECT sum(hashtext(xmin::text)) FROM pg_{name})" for name in ("namespace", "class", "proc", "depend")
+)
 os.environ.update(FINGERPRINT_SECRET="test", no_proxy="127.0.0.1", AWS_EC2_METADATA_DISABLED="true")
 
 
@@ -30,23 +37,54 @@ def server():
         yield connection
 
 
-@pytest.fixture(scope="session")
-def templates(server):
-    names = {edition: f"{edition}_{uuid.uuid4().hex}" for edition in EDITIONS}
-    for edition, name in names.items():
-        server.execute(f"CREATE DATABASE {name} TEMPLATE template0")
-        with psycopg.connect(dbname=name) as connection:
+class Database:
+    """Creating and dropping a database takes longer than most tests, so it is emptied and reused where possible."""
+
+    def __init__(self, server, edition):
+        self.server, self.name = server, f"recipe_{uuid.uuid4().hex}"
+        server.execute(f"CREATE DATABASE {self.name}_template TEMPLATE template0")
+        with psycopg.connect(dbname=f"{self.name}_template") as connection:
             connection.execute(EDITIONS[edition])
-    yield names
-    for name in names.values():
-        server.execute(f"DROP DATABASE {name}")
+            tables = [name for (name,) in connection.execute(TABLES)]
+            self.tables = [name for name in tables if not count(connection, name)]
+        self.create()
+
+    def create(self):
+        self.server.execute(f"CREATE DATABASE {self.name} TEMPLATE {self.name}_template STRATEGY file_copy")
+        with psycopg.connect(dbname=self.name) as connection:
+            self.catalog = self.empty(connection)
+
+    def empty(self, connection):
+        connection.execute("SET session_replication_role = replica; DROP SCHEMA public CASCADE")
+        connection.execute(";".join(f"DELETE FROM {table}" for table in self.tables))
+        catalog = connection.execute(CATALOG).fetchone()
+        connection.execute("CREATE SCHEMA public; GRANT USAGE ON SCHEMA public TO PUBLIC")
+        return catalog
+
+    def reset(self):
+        sessions = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = %s"
+        until(lambda: not self.server.execute(sessions, [self.name]).rowcount)
+        with psycopg.connect(dbname=self.name) as connection:
+            is_unchanged = self.empty(connection) == self.catalog
+        if not is_unchanged:
+            self.server.execute(f"DROP DATABASE {self.name} WITH (FORCE)")
+            self.create()
+
+    def close(self):
+        for name in (self.name, f"{self.name}_template"):
+            self.server.execute(f"DROP DATABASE {name} WITH (FORCE)")
+
+
+@pytest.fixture(scope="session")
+def databases(server):
+    with ExitStack() as stack:
+        yield functools.cache(lambda edition: stack.enter_context(closing(Database(server, edition))))
 
 
 @pytest.fixture
-def database(server, templates, edition, monkeypatch):
-    name = f"recipe_{uuid.uuid4().hex}"
-    server.execute(f"CREATE DATABASE {name} TEMPLATE {templates[edition]} STRATEGY file_copy")
-    monkeypatch.setenv("PGDATABASE", name)
-    with connect() as connection:
-        yield connection
-    server.execute(f"DROP DATABASE {name} WITH (FORCE)")
+def database(databases, edition):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("PGDATABASE", databases(edition).name)
+        with connect() as connection:
+            yield connection
+    databases(edition).reset()

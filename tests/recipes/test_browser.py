@@ -3,6 +3,7 @@
 import json
 import os
 import shutil
+from contextlib import ExitStack, closing
 from types import SimpleNamespace
 
 import pg_idempotency as errors
@@ -35,16 +36,19 @@ def error(kind):
 
 
 @pytest.fixture(scope="module")
-def browser():
+def tab():
+    """The tests share it, because a new tab starts a process."""
     # A request for another host never leaves the machine.
     flags = ["--disable-gpu", "--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"]
     path = shutil.which(os.environ.get("CHROMIUM", "chromium"))
     with sync_playwright() as playwright, playwright.chromium.launch(executable_path=path, args=flags) as browser:
-        yield browser
+        context = browser.new_context()
+        context.set_default_timeout(PATIENCE * 1000)
+        yield context.new_page()
 
 
 @pytest.fixture
-def site(database, browser):
+def site(database, tab):
     """`script` has a (reaches the server, response) pair for each POST; None loses the response."""
     Recipe("drivers.md", "A POST endpoint").define(database)
     names = program("drivers.md", "A POST endpoint")
@@ -63,14 +67,14 @@ def site(database, browser):
         return (status, {}, json.dumps(result)) if response == "real" else response
 
     def open_tab():
-        tab = context.new_page()
-        tab.goto(url)
-        return tab
+        other = stack.enter_context(closing(tab.context.new_page()))
+        other.goto(url)
+        return other
 
-    with http_server(respond) as url, browser.new_context() as context:
-        context.set_default_timeout(PATIENCE * 1000)
-        site = SimpleNamespace(script=[], keys=[], open_tab=open_tab)
-        site.tab = open_tab()
+    with http_server(respond) as url, ExitStack() as stack:
+        site = SimpleNamespace(script=[], keys=[], tab=tab, open_tab=open_tab)
+        tab.goto(url)
+        tab.evaluate("localStorage.clear()")  # An earlier test may have had the same port.
         site.send = lambda arguments="": site.tab.evaluate(f"send({arguments})")["state"]
         yield site
 

@@ -1,13 +1,14 @@
 """examples/kafka, against librdkafka's mock cluster on loopback."""
 
+import ctypes
 import os
 import subprocess
 import sys
 import time
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 
 import pytest
-from confluent_kafka import Producer
+from confluent_kafka import Producer, cimpl
 from faults import PATIENCE, count, failing_once, lost_commit_reply, until, value
 from manual import ROOT, Recipe
 
@@ -23,14 +24,33 @@ readings.run({settings}, "readings")
 pytestmark = pytest.mark.extension
 
 
+@contextmanager
+def mock_cluster():
+    """Yields its address. Only the C API can turn off the three seconds that a new group waits for more members."""
+    library = ctypes.CDLL(cimpl.__file__)
+
+    def call(name, *arguments):
+        function = getattr(library, f"rd_kafka_{name}")
+        function.restype = ctypes.c_void_p
+        return ctypes.c_void_p(function(*arguments))
+
+    client = call("new", 0, None, None, ctypes.c_size_t(0))
+    cluster = call("mock_cluster_new", client, 1)
+    call("mock_group_initial_rebalance_delay_ms", cluster, 0)
+    try:
+        yield ctypes.string_at(call("mock_cluster_bootstraps", cluster)).decode()
+    finally:
+        call("mock_cluster_destroy", cluster)
+        call("destroy", client)
+
+
 class Topic:
     def __init__(self, database, stack):
         self.database, self.stack, self.sent = database, stack, 0
-        self.producer = Producer({"test.mock.num.brokers": 1, "log_level": 0})
+        self.settings = {"bootstrap.servers": stack.enter_context(mock_cluster())}
+        self.producer = Producer(self.settings | {"log_level": 0})
         self.cluster = self.producer.list_topics(timeout=PATIENCE)
-        [broker] = self.cluster.brokers.values()
-        self.settings = {"bootstrap.servers": f"{broker.host}:{broker.port}", "session.timeout.ms": "6000"}
-        self.settings |= {"heartbeat.interval.ms": "200", "fetch.wait.max.ms": "50"}
+        self.settings |= {"session.timeout.ms": "2500", "heartbeat.interval.ms": "200", "fetch.wait.max.ms": "50"}
 
     def produce(self):
         for _ in range(10 * PARTITIONS):
