@@ -42,6 +42,22 @@ run -c 'SELECT pg_sleep(0.01)' >/dev/null
 check 'unsettled attempts need attention' 'expired unknown' "$(as_keeper -c 'SELECT request_key FROM idempotency_attention WHERE request_key IS NOT NULL ORDER BY 1' | xargs)"
 check '  reconciled' completed "$(call 2 reconcile_attempt unknown "'completed', 'asked the provider', '9'")"
 
+call 0 begin_attempt failed "'1', token => $first" >/dev/null
+check 'a first run follows none' f "$(call 1 attempt_may_have_acted failed "$first" may_have_acted)"
+check '  and fails' released "$(call 2 fail_attempt failed "$first")"
+call 1 begin_attempt failed "'1', token => $second" >/dev/null
+check '  the next run is told' t "$(call 0 attempt_may_have_acted failed "$second" may_have_acted)"
+check '  and fails in a delegated call' released "$(run -c "SELECT fail_attempt('shop', 'charge:v1', 'failed', $second)")"
+as_keeper -c "SELECT grant_idempotency('app', 'operate', '{shop}')" >/dev/null
+setup -c "SELECT begin_attempt('other shop', 'other:v1', 'expired', '1', lease => '1 microsecond')"
+recoverable="SELECT request_key, request, provider_key IS NOT NULL FROM find_recoverable_attempts('charge:v1', '0')"
+for node in "${NODES[@]}"; do
+    check 'a job lists the keys of its scopes' 'expired|1|t failed|1|t' "$(PGUSER=app on "$node" -c "$recoverable" -c "${recoverable/charge/other}" | xargs)"
+done
+expected=$(PGUSER=app run -c "SELECT expected_token FROM find_recoverable_attempts('charge:v1', '0', 1, 'shop', 'expired')")
+check '  and records a verdict' released "$(PGUSER=app call 1 reconcile_attempt failed "'retry', 'job', expected_token => '$expected'")"
+setup -c "SELECT reconcile_attempt('other shop', 'other:v1', 'expired', 'refused', 'job')"
+
 for key in expired new; do
     for n in $(seq 12); do call $((n % 3)) begin_attempt $key "'1', lease => '1 hour'" >"$WORK/$key.$n" & done
     wait

@@ -49,6 +49,7 @@ for release in 0.3.0 0.4.0 0.5.0; do
     for node in "${NODES[@]}"; do
         check '  and so do the views' '11 0' "$(PGUSER=app on "$node" -c 'SELECT count(*) FROM idempotency_keys' \
             -c 'SELECT count(*) FROM idempotency_attention' | xargs)"
+        check '  and the list for recovery' 0 "$(PGUSER=keeper on "$node" -c "SELECT count(*) FROM find_recoverable_attempts('op:v1', '1 day')")"
     done
     check "  and the coordinator's metrics" t "$(PGUSER=app run -c 'SELECT count(*) > 0 FROM idempotency_metrics')"
     distribute
