@@ -202,7 +202,7 @@ def test_two_operators_decide_once(database):
 
 
 def test_verdict_for_an_outage_skips_running_requests(database):
-    recipe = Recipe("http.md", "Resolve an unknown key")
+    recipe = Recipe("reference.md", "Verdicts by hand")
     crash, verdict = recipe.find("begin_attempt"), recipe.find("WITH outage")
     database.execute(crash.replace("1 millisecond", "1 hour"))
     database.execute(f"{EXPIRE} WHERE request_key <> 'k-1'")
