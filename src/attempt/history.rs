@@ -105,6 +105,13 @@ mod tests {
     }
 
     #[test]
+    fn the_current_owner_does_not_count_as_an_earlier_run() {
+        assert!(!history(&[Begun]).is_unsettled_before(1, [1; 16]));
+        assert!(!history(&[Begun, Released, TakenOver]).is_unsettled_before(2, [3; 16]));
+        assert!(history(&[Begun, TakenOver]).is_unsettled_before(2, [2; 16]));
+    }
+
+    #[test]
     fn times_come_from_the_latest_matching_event() {
         let replaced = history(&[ProviderKeyReplaced, Begun, ProviderKeyReplaced, Begun]);
         assert_eq!(replaced.provider_key_replaced_at(), Some(30));

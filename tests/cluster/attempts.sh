@@ -55,7 +55,7 @@ for node in "${NODES[@]}"; do
     check 'a job lists the keys of its scopes' 'expired|1|t failed|1|t' "$(PGUSER=app on "$node" -c "$recoverable" -c "${recoverable/charge/other}" | xargs)"
 done
 expected=$(PGUSER=app run -c "SELECT expected_token FROM find_recoverable_attempts('charge:v1', '0', 1, 'shop', 'expired')")
-check '  and records a verdict' released "$(PGUSER=app call 1 reconcile_attempt failed "'retry', 'job', expected_token => '$expected'")"
+check '  and records a verdict' refused "$(PGUSER=app call 1 reconcile_attempt failed "'refused', 'job', expected_token => '$expected'")"
 setup -c "SELECT reconcile_attempt('other shop', 'other:v1', 'expired', 'refused', 'job')"
 
 for key in expired new; do

@@ -289,6 +289,18 @@ fn the_verdict_retry_is_replaced_only_by_an_outcome_that_names_it() {
     assert!(!accepts(ReconcileVerdict::RetryWithNewKey, Some(VERDICT)));
 }
 
+#[test]
+fn the_verdict_abandoned_needs_a_settled_release_without_a_checkpoint() {
+    let accepts = |state: AttemptState, has_checkpoint, last| {
+        let (verdict, history) = (ReconcileVerdict::Abandoned, history(&[Begun, last]));
+        (state.reconcile(verdict, None, has_checkpoint, &history, 100)).is_ok()
+    };
+    assert!(accepts(live().released(), false, Released));
+    assert!(!accepts(live().released(), true, Released));
+    assert!(!accepts(live().released(), false, Retried));
+    assert!(!accepts(unknown(), false, Released));
+}
+
 /// A pseudorandom number generator (xorshift), seeded so that a run can be repeated.
 struct Random(u64);
 
