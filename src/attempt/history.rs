@@ -56,7 +56,7 @@ impl<'a> History<'a> {
     }
 
     /// Whether a run before attempt `number`, which `token` holds, is unsettled.
-    pub fn is_unsettled_before(mut self, number: i32, token: FencingToken) -> bool {
+    pub fn has_unsettled_run_before(mut self, number: i32, token: FencingToken) -> bool {
         self.0.retain(|entry| entry.token != Some(token));
         self.is_unsettled(number.saturating_sub(1))
     }
@@ -106,9 +106,9 @@ mod tests {
 
     #[test]
     fn the_current_owner_does_not_count_as_an_earlier_run() {
-        assert!(!history(&[Begun]).is_unsettled_before(1, [1; 16]));
-        assert!(!history(&[Begun, Released, TakenOver]).is_unsettled_before(2, [3; 16]));
-        assert!(history(&[Begun, TakenOver]).is_unsettled_before(2, [2; 16]));
+        assert!(!history(&[Begun]).has_unsettled_run_before(1, [1; 16]));
+        assert!(!history(&[Begun, Released, TakenOver]).has_unsettled_run_before(2, [3; 16]));
+        assert!(history(&[Begun, TakenOver]).has_unsettled_run_before(2, [2; 16]));
     }
 
     #[test]

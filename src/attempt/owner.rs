@@ -172,7 +172,7 @@ fn may_have_acted<'a>(
     } = AttemptOwner::of(&checked, token)?;
     let may_have_acted = match attempts.store.find_attempt(attempts.identity)? {
         Some(found) if found.details.token == Some(token) => {
-            (attempts.history_if(true)?).is_unsettled_before(found.details.number, token)
+            (attempts.history_if(true)?).has_unsettled_run_before(found.details.number, token)
         }
         _ => true,
     };
