@@ -42,8 +42,9 @@ SET search_path = pg_catalog, pg_temp
 SET jit = off
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_check_recovery(operation, older_than, max_rows);
-    SELECT r.scope, r.request_key, a.provider_key, a.request, r.created_at, r.last_run_at, r.entry_id, r.was_unsettled,
-           r.is_freed
+    SELECT r.scope, r.request_key, a.provider_key, a.request, r.created_at, r.last_run_at,
+           -- Without a history, only the fencing token identifies the run.
+           COALESCE(r.entry_id, a.token), r.was_unsettled, r.is_freed
       FROM (SELECT r.*
               FROM @extschema@.idempotency_recoverable_attempt AS r
              WHERE r.operation = find_recoverable_attempts.operation
@@ -52,7 +53,7 @@ BEGIN ATOMIC
                    < date_part('epoch', clock_timestamp()) - date_part('epoch', older_than)
              ORDER BY r.scope, r.request_key
              LIMIT max_rows) AS r
-      -- The view has neither column, because on Citus its source is open to access read.
+      -- The view has neither the provider key, the request nor the token, because on Citus its source is open to access read.
       LEFT JOIN LATERAL @extschema@.find_attempt(r.scope, r.operation, r.request_key) AS a ON true
      ORDER BY r.scope, r.request_key;
 END;

@@ -42,7 +42,7 @@ BEGIN
     may_have_acted := r.token IS DISTINCT FROM token OR idempotency_unsettled_from(r) IS NOT NULL;
 END $$;
 
-CREATE FUNCTION @extschema@.idempotency_check_recovery(operation text, older_than interval, max_rows int4) RETURNS void
+CREATE FUNCTION @extschema@.idempotency_check_page(operation text, older_than interval, max_rows int4) RETURNS void
 LANGUAGE plpgsql @as_owner@ AS $$
 BEGIN
     PERFORM idempotency_require('operation', operation), idempotency_require('older_than', older_than),
@@ -51,4 +51,14 @@ BEGIN
         PERFORM idempotency_invalid('older_than must not be negative',
             'Pass a duration that exceeds the longest run of the operation.');
     END IF;
+END $$;
+
+-- Runs as the caller, like the view's filter, so that a role without access operate never gets an empty list.
+CREATE FUNCTION @extschema@.idempotency_check_recovery(operation text, older_than interval, max_rows int4) RETURNS void
+LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
+BEGIN
+    IF NOT idempotency_has_access('operate') THEN
+        PERFORM idempotency_deny(current_user);
+    END IF;
+    PERFORM idempotency_check_page(operation, older_than, max_rows);
 END $$;

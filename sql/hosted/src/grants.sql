@@ -24,7 +24,7 @@ LANGUAGE sql STABLE AS $$
         ('{operate}', '{idempotency_access_operate, find_request, idempotency_attempt_for_operate, reconcile_attempt,
             claim_stale_attempts, forget_scope, forget_request, purge_idempotency, purge_idempotency_batch,
             idempotency_purge_step, idempotency_check_purge, idempotency_attempt_events, find_recoverable_attempts,
-            idempotency_recoverable_attempt, idempotency_check_recovery}'),
+            idempotency_recoverable_attempt, idempotency_check_recovery, idempotency_check_page}'),
         ('{use, read, support, operate}', '{find_attempt, idempotency_sql_version,
             idempotency_has_access, idempotency_has_level, idempotency_is_granted, idempotency_is_wholesale,
             idempotency_is_stray, idempotency_sentinel, idempotency_deny}'),

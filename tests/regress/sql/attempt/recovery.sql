@@ -17,6 +17,10 @@ SELECT request_key, needs_decision, is_freed, request, a.provider_key = r.provid
 -- Without a history, the age counts from the first run.
 SELECT needs_decision, is_freed, last_run_at = created_at AS counts_from_creation, expected_token
   FROM find_recoverable_attempts('pay:v1', '0') WHERE request_key = 'release old forget';
+-- The fencing token then takes the place of a history entry, if the attempt has one.
+CALL t.play('{unknown forget}');
+SELECT a.expected_token = r.token AS is_fenced
+  FROM find_recoverable_attempts('pay:v1', '0') AS a JOIN idempotency_record AS r USING (request_key) WHERE request_key = 'unknown forget';
 SELECT count(*) FROM find_recoverable_attempts('sync:v1', '0');
 SELECT count(*) FROM find_recoverable_attempts('pay:v1', '100000 years');
 
@@ -57,10 +61,15 @@ SELECT grant_idempotency('idempotency_test_job', access, scopes => '{*}') FROM u
 SET ROLE idempotency_test_job;
 SELECT count(*) FROM public.find_recoverable_attempts('charge:v1', '0');
 RESET ROLE;
+GRANT EXECUTE ON FUNCTION find_recoverable_attempts, idempotency_check_recovery TO idempotency_test_job;
+GRANT SELECT ON idempotency_recoverable_attempt TO idempotency_test_job;
+SET ROLE idempotency_test_job;
+\set VERBOSITY sqlstate
+SELECT count(*) FROM public.find_recoverable_attempts('charge:v1', '0');
+RESET ROLE;
 GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA public TO idempotency_test_job;
 GRANT SELECT ON ALL TABLES IN SCHEMA public TO idempotency_test_job;
 SET ROLE idempotency_test_job;
-\set VERBOSITY sqlstate
 SELECT count(*) FROM public.find_recoverable_attempts('charge:v1', '0');
 RESET ROLE;
 DROP OWNED BY idempotency_test_job;
