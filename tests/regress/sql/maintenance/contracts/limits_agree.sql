@@ -22,6 +22,7 @@ CREATE TABLE t.probe (name, call) AS VALUES
     ('Request, response or message, with a contract', $$define_operation(t.key(), max_request_bytes => %s)$$),
     ('Nesting of a request, response or message', $$accept_message('s', t.key(), t.nested(%s))$$),
     ('Batch of messages or positions', $$count(*) FROM accept_positions('s', t.key(), array_fill(1::int8, ARRAY[%s]))$$),
+    ('`max_rows` of `find_recoverable_attempts`', $$count(*) FROM find_recoverable_attempts('a:v1', '0', %s)$$),
     ('`max_rows` of `claim_stale_attempts`', $$count(*) FROM claim_stale_attempts(%s)$$),
     ('Lease', $$begin_attempt('s', 'a:v1', t.key(), '1', make_interval(days => %s))$$),
     ('Lease', $$define_operation(t.key(), lease => make_interval(days => %s))$$),
