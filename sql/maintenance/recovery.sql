@@ -53,7 +53,7 @@ BEGIN ATOMIC
                    < date_part('epoch', clock_timestamp()) - date_part('epoch', older_than)
              ORDER BY r.scope, r.request_key
              LIMIT max_rows) AS r
-      -- The view has neither the provider key, the request nor the token, because on Citus its source is open to access read.
+      -- The view lacks these columns of the attempt, because on Citus its source is open to access read.
       LEFT JOIN LATERAL @extschema@.find_attempt(r.scope, r.operation, r.request_key) AS a ON true
      ORDER BY r.scope, r.request_key;
 END;
