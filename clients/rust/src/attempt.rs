@@ -1,15 +1,16 @@
 //! Work outside the database: calls to a provider.
 
-use std::cell::Cell;
+use std::sync::Arc;
 use std::time::Instant;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sqlx::{PgConnection, PgPool, Row};
+use tracing::Instrument;
 
 use crate::error::BoxError;
 use crate::owner::{Lease, Owner, reconnecting};
-use crate::sql::{self, IN_TRANSACTION, OUTCOME};
+use crate::sql::{self, OUTCOME};
 use crate::transaction::{self, Transaction};
 use crate::{Completion, Detail, Error, IntoCompletion, Key, Outcome};
 
@@ -21,6 +22,7 @@ pub struct Attempt {
     /// Counts the owners of this key, from 1.
     pub number: i32,
     request: String,
+    may_have_acted: bool,
     lease: Lease,
 }
 
@@ -28,6 +30,16 @@ impl Attempt {
     /// Decodes the request as the first caller passed it. It can differ from yours in paths that the contract ignores.
     pub fn request<T: DeserializeOwned>(&self) -> Result<T, Error> {
         sql::decode("request", &self.request)
+    }
+
+    /// Returns true if an earlier run of this key is unsettled, so the provider may have acted. It is false on the first
+    /// run, after [`Failure::not_performed`] in every earlier run, and after the verdict `retry`. With a database of
+    /// version 0.5.0, it is true on every later run.
+    ///
+    /// If it is true, **return only the provider's own refusal**. A refusal from your checks would be stored as final,
+    /// and hide what the earlier run did.
+    pub fn may_have_acted(&self) -> bool {
+        self.may_have_acted
     }
 
     /// Returns true if the lease was lost, or has run out without a renewal. Start no further provider calls then.
@@ -89,14 +101,20 @@ impl<E: Into<BoxError>> From<E> for Failure {
 ///
 /// # Cancellation
 ///
-/// Dropping the future after `call` has started, or a panic, also leaves the attempt unsettled. Run the future in
-/// [`tokio::spawn`] if a client's disconnection should not interrupt the provider call.
+/// Dropping the future after `call` has started, as a timeout or a client's disconnection does, or a panic, ends the
+/// attempt at once like any other failure. To let the call finish instead, run it in a task, as below. At shutdown,
+/// [`drain_attempts`](crate::drain_attempts) waits in both cases.
 ///
 /// # Example
 ///
 /// ```
 /// use pg_idempotency::{Error, Key, attempt};
 /// # async fn charge(_: &str, _: i64) -> std::io::Result<String> { Ok(String::new()) }
+///
+/// /// If this future is dropped, the task continues, and a retry receives its response.
+/// async fn pay_uninterrupted(pool: sqlx::PgPool, user: String, key: String) -> Result<String, axum::BoxError> {
+///     Ok(tokio::spawn(async move { pay(&pool, &user, &key, 500).await }).await??)
+/// }
 ///
 /// async fn pay(pool: &sqlx::PgPool, user: &str, key: &str, cents: i64) -> Result<String, Error> {
 ///     let outcome = attempt(
@@ -120,62 +138,79 @@ pub async fn attempt<R: IntoCompletion>(
     record: impl AsyncFnOnce(&mut PgConnection, &R::Response) -> Result<(), BoxError>,
 ) -> Result<Outcome<R::Response>, Error> {
     // Tasks that each hold a connection and wait for a second one can exhaust the pool.
-    if IN_TRANSACTION.try_with(Cell::get) == Ok(true) {
+    if sql::is_in_transaction() {
         return Err(Error::InTransaction(Detail::new(
             "attempt() cannot run inside once(), consume() or a handler that takes Tx, because its record must commit \
              before the provider is called",
         )));
     }
     let request = sql::encode_request(request)?;
-    let mut transaction = pool.begin().await?;
+    let mut owner = Owner::new(pool.clone(), key, String::new(), false);
+    let (key, mut transaction) = (&owner.key, pool.begin().await?);
     let (begin, sent) =
-        (sql::begin_attempt(&key, &request, None, key.options.wait_timeout.unwrap_or_default()), Instant::now());
+        (sql::begin_attempt(key, &request, None, key.options.wait_timeout.unwrap_or_default()), Instant::now());
     let row = sql::first_call(&mut transaction, &key.options, begin).await?;
     if !matches!(sql::state(&row), Ok("acquired")) {
         sql::prepare_replay(&mut transaction, &key.options).await?;
         transaction.commit().await?;
         return sql::require_finished(&row).and_then(|()| sql::outcome(&row));
     }
+    owner.acquired(&row, sent, Some(&mut transaction)).await?;
     let current = Attempt {
         provider_key: row.try_get("provider_key")?,
         number: row.try_get("attempt")?,
         request: row.try_get("request")?,
-        lease: Lease::default(),
+        may_have_acted: owner.may_have_acted,
+        lease: owner.lease.clone(),
     };
-    current.lease.confirm(sent, key.lease);
-    let owner = Owner {
-        pool: pool.clone(),
-        key,
-        token: row.try_get("token")?,
-        lease: current.lease.clone(),
-        autocommit: false,
-    };
-    let mut unfinished = Unfinished { owner: Some(owner.clone()), may_have_acted: false };
+    let owner = Arc::new(owner);
+    let mut unfinished =
+        Unfinished { owner: Arc::clone(&owner), ending: Some(Ending::Release("the call did not start")) };
     transaction.commit().await?;
 
-    unfinished.may_have_acted = true;
-    let completion = owner.renewing(call(current)).await.map(R::into_completion);
-    let result = match completion {
-        Ok(completion) => match sql::encode_response(&completion) {
-            Ok(encoded) => finish(&owner, &encoded, completion.response, record)
-                .await
-                .map_err(|error| error.after_call(Some(encoded.response))),
-            Err(error) => Err(error.after_call(None)),
-        },
-        Err(Failure { cause, may_have_acted: true }) => Err(Error::ResponseNotStored(Detail::caused(
-            "the provider may have been called, but the result was not stored",
-            cause,
-        ))),
+    owner.running.set_open(true);
+    unfinished.ending = Some(Ending::Fail("the call was canceled or panicked"));
+    let (result, ending) = match owner.renewing(call(current)).await.map(R::into_completion) {
+        Ok(completion) => store(&owner, completion, record).await,
+        Err(Failure { cause, may_have_acted: true }) => {
+            let detail = Detail::caused("the provider may have been called, but the result was not stored", cause);
+            (Err(Error::ResponseNotStored(detail)), Some(Ending::Fail("the call failed")))
+        }
         Err(Failure { cause, may_have_acted: false }) => {
-            unfinished.may_have_acted = false;
-            Err(Error::NotPerformed(Detail::caused("the provider did nothing; retry with the same key", cause)))
+            let detail = Detail::caused("the provider did nothing; retry with the same key", cause);
+            (Err(Error::NotPerformed(detail)), Some(Ending::Release("the provider did nothing")))
         }
     };
-    if result.is_err() {
-        owner.give_up(unfinished.may_have_acted, None).await;
+    unfinished.ending = ending;
+    match ending {
+        Some(ending) => ending.apply(&owner).await,
+        None => owner.running.set_open(false),
     }
-    unfinished.owner = None;
+    unfinished.ending = None;
     result
+}
+
+/// Also returns how to end the attempt, if it is still open.
+async fn store<T: Serialize + DeserializeOwned>(
+    owner: &Owner,
+    completion: Completion<T>,
+    record: impl AsyncFnOnce(&mut PgConnection, &T) -> Result<(), BoxError>,
+) -> (Result<Outcome<T>, Error>, Option<Ending>) {
+    let mut ending = Some(Ending::Fail("the response could not be stored"));
+    let encoded = match sql::encode_response(&completion) {
+        Ok(encoded) => encoded,
+        Err(error) => return (Err(error.after_call(None)), ending),
+    };
+    let result = match owner.fail_if_transient(encoded.http_status).await {
+        Ok(None) => finish(owner, &encoded, completion.response, record).await.inspect(|_| ending = None),
+        Ok(Some(_)) => {
+            ending = None;
+            let message = format!("a response with status {} is not final", encoded.http_status);
+            Err(Error::TransientStatus(Detail::new(message)))
+        }
+        Err(error) => Err(error),
+    };
+    (result.map_err(|error| error.after_call(Some(encoded.response))), ending)
 }
 
 async fn finish<T: DeserializeOwned>(
@@ -200,17 +235,33 @@ async fn finish<T: DeserializeOwned>(
     transaction.end(result).await
 }
 
+/// How to end an attempt without a response, with the note for its history.
+#[derive(Clone, Copy)]
+enum Ending {
+    Release(&'static str),
+    Fail(&'static str),
+}
+
+impl Ending {
+    async fn apply(self, owner: &Owner) {
+        match self {
+            Self::Release(note) => _ = owner.release(note).await,
+            Self::Fail(note) => _ = owner.fail(note).await,
+        }
+    }
+}
+
 /// Ends the attempt in the background if its future is dropped, so that a retry need not wait for the lease.
 struct Unfinished {
-    owner: Option<Owner>,
-    may_have_acted: bool,
+    owner: Arc<Owner>,
+    ending: Option<Ending>,
 }
 
 impl Drop for Unfinished {
     fn drop(&mut self) {
-        if let (Some(owner), Ok(runtime)) = (self.owner.take(), tokio::runtime::Handle::try_current()) {
-            let may_have_acted = self.may_have_acted;
-            runtime.spawn(async move { owner.give_up(may_have_acted, None).await });
+        if let (Some(ending), Ok(runtime)) = (self.ending, tokio::runtime::Handle::try_current()) {
+            let owner = Arc::clone(&self.owner);
+            runtime.spawn(async move { ending.apply(&owner).await }.in_current_span());
         }
     }
 }

@@ -211,6 +211,10 @@ impl Error {
         Self::InProgress(Detail { retry_after, ..Detail::new("a request with this idempotency key is in progress") })
     }
 
+    pub(crate) fn outcome_unknown() -> Self {
+        Self::OutcomeUnknown(Detail::new("the outcome of the request with this idempotency key is not known yet"))
+    }
+
     /// After a provider call, a status such as 400 would tell the client that nothing has happened.
     pub(crate) fn after_call(self, response: Option<String>) -> Self {
         const CALLED: &str = "the provider was called, but its response may not be stored";

@@ -10,6 +10,7 @@ mod key;
 mod once;
 mod outcome;
 mod owner;
+mod running;
 mod sql;
 mod transaction;
 
@@ -19,6 +20,7 @@ pub use install::{install, install_sql};
 pub use key::{Key, Message};
 pub use once::{consume, once};
 pub use outcome::{Completion, IntoCompletion, Outcome};
+pub use running::drain_attempts;
 
 #[cfg(all(doctest, feature = "axum"))]
 #[doc = include_str!("../../../docs/rust.md")]

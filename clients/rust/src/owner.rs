@@ -3,10 +3,11 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use sqlx::PgPool;
 use sqlx::postgres::PgRow;
+use sqlx::{PgConnection, PgPool, Row};
 use tokio::sync::Notify;
 
+use crate::running::Running;
 use crate::sql::{self, Statement};
 use crate::{Error, Key};
 
@@ -30,17 +31,58 @@ impl Lease {
     }
 }
 
-#[derive(Clone)]
+/// Where a failed run has left its key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Failed {
+    /// A retry will run again, because the operation is repeatable.
+    Released,
+    /// The key is unknown, or the failure was not recorded.
+    Unknown,
+}
+
 pub(crate) struct Owner {
     pub pool: PgPool,
     pub key: Key,
     pub token: String,
     pub lease: Lease,
     /// If false, each statement gets a transaction, which keeps an unnamed statement on one connection of a pooler.
-    pub autocommit: bool,
+    autocommit: bool,
+    pub running: Running,
+    /// True if an earlier run of the key is unsettled.
+    pub may_have_acted: bool,
+    /// True if the role cannot call the functions of version 0.6.0.
+    pub is_legacy: bool,
 }
 
 impl Owner {
+    /// Registers a run that is about to claim its key.
+    pub fn new(pool: PgPool, key: Key, token: String, autocommit: bool) -> Self {
+        let (running, lease) = (Running::new(&key), Lease::default());
+        Self { pool, key, token, lease, autocommit, running, may_have_acted: false, is_legacy: true }
+    }
+
+    /// Reads the row with which `begin_attempt`, sent at `sent`, has acquired the key. `connection` is required while
+    /// that is not committed.
+    pub async fn acquired(
+        &mut self,
+        row: &PgRow,
+        sent: Instant,
+        connection: Option<&mut PgConnection>,
+    ) -> Result<(), Error> {
+        self.lease.confirm(sent, self.key.lease);
+        (self.token, self.is_legacy) = (row.try_get("token")?, row.try_get("is_legacy")?);
+        self.may_have_acted = row.try_get::<i32, _>("attempt")? > 1;
+        if self.may_have_acted && !self.is_legacy {
+            let ask = || sql::call(&self.key, "may_have_acted", "attempt_may_have_acted", "$4::uuid").bind(&self.token);
+            let row = match connection {
+                Some(connection) => ask().fetch_one(connection).await?,
+                None => self.run(ask).await?,
+            };
+            self.may_have_acted = row.try_get(0)?;
+        }
+        Ok(())
+    }
+
     /// Runs `work`, and then waits for a running renewal, which holds a lock on the record.
     pub async fn renewing<T>(&self, work: impl Future<Output = T>) -> T {
         let done = Notify::new();
@@ -64,20 +106,58 @@ impl Owner {
         futures_util::future::join(work, renewals).await.0
     }
 
-    /// Ends the attempt without a response. If that fails, the lease expires, which is also safe.
-    pub async fn give_up(&self, may_have_acted: bool, note: Option<&str>) {
-        let mut result = self.end(if may_have_acted { "retry_attempt" } else { "release_attempt" }, note).await;
-        // retry_attempt requires a repeatable operation.
-        if may_have_acted && matches!(result, Err(Error::WrongState(_))) {
-            result = self.end("mark_attempt_unknown", note).await;
+    /// Ends a run that has done nothing. Returns false if that fails; the lease then expires, which is also safe.
+    pub async fn release(&self, note: &str) -> bool {
+        let released = self.end("release_attempt", note).await.inspect_err(log_not_ended).is_ok();
+        if released {
+            self.running.set_open(false);
+            if self.may_have_acted {
+                self.running.warn("this run did nothing, but an earlier run is unsettled");
+            }
         }
-        if let Err(error) = result {
-            tracing::debug!(error = &error as &dyn std::error::Error, "could not end the attempt");
-        }
+        released
     }
 
-    pub async fn end(&self, function: &str, note: Option<&str>) -> Result<(), Error> {
-        self.run(|| self.call(function, "$5").bind(note)).await.map(drop)
+    /// Ends a run that may have acted, without a response. If that fails, the lease expires, which is also safe.
+    pub async fn fail(&self, note: &str) -> Failed {
+        let mut result = self.end(if self.is_legacy { "retry_attempt" } else { "fail_attempt" }, note).await;
+        // retry_attempt requires a repeatable operation.
+        if self.is_legacy && matches!(result, Err(Error::WrongState(_))) {
+            result = self.end("mark_attempt_unknown", note).await;
+        }
+        self.failed(&result.inspect_err(log_not_ended).unwrap_or_default(), note)
+    }
+
+    /// Like `fail`, but even a repeatable operation does not run again.
+    #[cfg(feature = "axum")]
+    pub async fn mark_unknown(&self, note: &str) -> Result<(), Error> {
+        self.running.warn(note);
+        self.end("mark_attempt_unknown", note).await.map(drop).inspect_err(log_not_ended)
+    }
+
+    /// Fails the run if the contract calls the status transient. Storing the response would reveal that too, but as an
+    /// error in the server's log.
+    pub async fn fail_if_transient(&self, status: u16) -> Result<Option<Failed>, Error> {
+        if self.is_legacy || !(400..600).contains(&status) {
+            return Ok(None);
+        }
+        let note = transient_note(status);
+        let row = self.run(|| self.call("fail_attempt", "$5, $6").bind(&note).bind(i32::from(status))).await?;
+        Ok(row.try_get::<Option<&str>, _>("state")?.map(|state| self.failed(state, &note)))
+    }
+
+    fn failed(&self, state: &str, note: &str) -> Failed {
+        // The confirmation of a commit was lost, or another run has ended the key.
+        if !matches!(state, "completed" | "refused" | "abandoned") {
+            self.running.warn(note);
+        }
+        self.running.set_open(false);
+        if state == "released" { Failed::Released } else { Failed::Unknown }
+    }
+
+    /// Returns the new state.
+    pub async fn end(&self, function: &str, note: &str) -> Result<String, Error> {
+        Ok(self.run(|| self.call(function, "$5").bind(note)).await?.try_get("state")?)
     }
 
     /// Commits one statement. The token makes it safe to send it again.
@@ -97,6 +177,14 @@ impl Owner {
     fn call(&self, function: &str, argument: &str) -> Statement {
         sql::call(&self.key, "state", function, &format!("$4::uuid, {argument}")).bind(&self.token)
     }
+}
+
+pub(crate) fn transient_note(status: u16) -> String {
+    format!("the status {status} is transient")
+}
+
+fn log_not_ended(error: &Error) {
+    tracing::debug!(error = error as &dyn std::error::Error, "could not end the attempt");
 }
 
 /// Retries after a temporary failure. After a restart of the server, every idle connection of the pool fails once.

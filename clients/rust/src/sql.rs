@@ -18,6 +18,10 @@ tokio::task_local! {
     pub(crate) static IN_TRANSACTION: Cell<bool>;
 }
 
+pub(crate) fn is_in_transaction() -> bool {
+    IN_TRANSACTION.try_with(Cell::get) == Ok(true)
+}
+
 pub(crate) const OUTCOME: &str = "state, replayed, response::text, http_status";
 
 const UNDEFINED_SCHEMA: &str = "3F000";
@@ -25,7 +29,7 @@ const UNDEFINED_FUNCTION: &str = "42883";
 
 pub(crate) type Statement = Query<'static, Postgres, PgArguments>;
 
-fn select(options: &Options, columns: &str, function: &str, arguments: &str) -> Statement {
+pub(crate) fn select(options: &Options, columns: &str, function: &str, arguments: &str) -> Statement {
     let schema = options.schema.replace('"', "\"\"");
     sqlx::query(AssertSqlSafe(format!("SELECT {columns} FROM \"{schema}\".{function}({arguments})")))
 }
@@ -50,20 +54,25 @@ pub(crate) async fn first_call(
     statement: Statement,
 ) -> Result<PgRow, Error> {
     statement.fetch_one(connection).await.map_err(|error| {
-        let reported = error.as_database_error().and_then(|error| error.try_downcast_ref::<PgDatabaseError>());
-        // An error in a trigger that the statement fires has no position in the statement.
-        match reported.map(|reported| (reported.code(), reported.position())) {
-            Some((UNDEFINED_SCHEMA | UNDEFINED_FUNCTION, Some(PgErrorPosition::Original(_)))) => {
-                let message = format!(
-                    "\"idempotency\" is not installed in schema \"{}\"; call pg_idempotency::install, run \
-                     install_sql in a migration, or pass the schema of an existing installation to schema()",
-                    options.schema
-                );
-                Error::Configuration(Detail::caused(message, error))
-            }
-            _ => error.into(),
+        if !is_not_installed(&error) {
+            return error.into();
         }
+        let message = format!(
+            "\"idempotency\" is not installed in schema \"{}\"; call pg_idempotency::install, run install_sql in a \
+             migration, or pass the schema of an existing installation to schema()",
+            options.schema
+        );
+        Error::Configuration(Detail::caused(message, error))
     })
+}
+
+pub(crate) fn is_not_installed(error: &sqlx::Error) -> bool {
+    let reported = error.as_database_error().and_then(|error| error.try_downcast_ref::<PgDatabaseError>());
+    // An error in a trigger that the statement fires has no position in the statement.
+    matches!(
+        reported.map(|reported| (reported.code(), reported.position())),
+        Some((UNDEFINED_SCHEMA | UNDEFINED_FUNCTION, Some(PgErrorPosition::Original(_))))
+    )
 }
 
 pub(crate) fn interval(duration: Duration) -> String {
@@ -130,13 +139,16 @@ pub(crate) async fn accept(within: &mut Transaction<'_>, message: &Message, cont
 pub(crate) fn begin_attempt(key: &Key, request: &str, token: Option<&str>, wait_timeout: Duration) -> Statement {
     let columns = format!(
         "{OUTCOME}, token::text, provider_key, request::text, attempt, \
-         pg_catalog.date_part('epoch', retry_after) AS retry_after"
+         pg_catalog.date_part('epoch', retry_after) AS retry_after, \
+         pg_catalog.has_function_privilege(\
+             pg_catalog.to_regproc(pg_catalog.quote_ident($8) || '.fail_attempt'), 'EXECUTE') IS NOT TRUE AS is_legacy"
     );
     call(key, &columns, "begin_attempt", "$4::jsonb, $5::interval, $6::uuid, $7::interval")
         .bind(request)
         .bind(interval(key.lease))
         .bind(token)
         .bind(interval(wait_timeout))
+        .bind(&key.options.schema)
 }
 
 /// For an attempt that the caller has not acquired, fails unless the row has a stored outcome.
@@ -147,9 +159,7 @@ pub(crate) fn require_finished(row: &PgRow) -> Result<(), Error> {
             let seconds: Option<f64> = row.try_get("retry_after")?;
             Err(Error::in_progress(seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok())))
         }
-        _ => Err(Error::OutcomeUnknown(Detail::new(
-            "the outcome of the request with this idempotency key is not known yet",
-        ))),
+        _ => Err(Error::outcome_unknown()),
     }
 }
 

@@ -15,11 +15,13 @@ use sqlx::PgPool;
 use super::attempt::AttemptPool;
 use super::fingerprint::Secret;
 use super::identity::KeySource;
-use super::{Scope, encoding};
+use super::{OutcomeEvent, Scope, encoding};
 use crate::key::Options;
 
 pub(super) const DEFAULT_OPERATION: &str = "http:v1";
+pub(super) const DEFAULT_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
+type OutcomeCallback = dyn Fn(&OutcomeEvent) + Send + Sync;
 type FailureTest = dyn Fn(&Response<Bytes>) -> bool + Send + Sync;
 
 #[derive(Clone)]
@@ -32,6 +34,7 @@ pub(super) struct Config {
     pub options: Options,
     pub required: bool,
     pub failure_test: Option<Arc<FailureTest>>,
+    pub on_outcome: Option<Arc<OutcomeCallback>>,
     pub store_body: bool,
     pub fingerprint_secret: Option<Secret>,
     pub max_request_bytes: usize,
@@ -86,6 +89,16 @@ pub enum Mode {
     /// at most once, but after a crash or a 5xx response an operator must decide. Requires
     /// [`CaptureLayer`](super::CaptureLayer).
     Attempt,
+}
+
+impl Mode {
+    /// Returns `transaction` or `attempt`, as the packages of all languages name the modes.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Transaction => "transaction",
+            Self::Attempt => "attempt",
+        }
+    }
 }
 
 /// The isolation level of a request's transaction.

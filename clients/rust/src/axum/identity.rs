@@ -7,9 +7,10 @@ use axum::http::request::Parts;
 use axum::http::{HeaderName, Method};
 use axum::response::{IntoResponse, Response};
 
-use super::Fingerprint;
 use super::config::Config;
+use super::event::Observer;
 use super::upload::Upload;
+use super::{Fingerprint, RequestOutcome};
 use crate::{Detail, Error, Key, sql};
 
 type KeyFunction = dyn Fn(&Parts) -> Option<String> + Send + Sync;
@@ -77,14 +78,27 @@ pub(super) const IGNORED_KEY: &str = "an idempotency key was ignored, because th
     extractor runs, or in attempt mode before the layer";
 
 /// Reads the body only if the request has a valid scope and key. `upload` is the body as the layer received it.
-pub(super) async fn identify(config: &Config, request: &Parts, upload: &Upload) -> Result<Identity, Response> {
-    if !config.required && !config.key_source.is_present(request) {
+pub(super) async fn identify(
+    config: &Config,
+    request: &Parts,
+    upload: &Upload,
+    observer: &Observer,
+) -> Result<Identity, Response> {
+    let has_key = config.key_source.is_present(request);
+    if !config.required && !has_key {
         return Ok(Identity::NoKey);
     }
-    let Some(key) = key(config, request).map_err(Error::into_response)? else { return Ok(Identity::Ignored) };
-    let fingerprint = Fingerprint::of(request, upload.read().await?, config.fingerprint_secret.as_ref()).await;
-    let encoded = fingerprint.and_then(|fingerprint| sql::encode_request(&fingerprint));
-    Ok(Identity::Keyed(key, encoded.map_err(Error::into_response)?))
+    let Some(key) = key(config, request).transpose() else { return Ok(Identity::Ignored) };
+    if has_key {
+        observer.begin(key.as_ref().ok());
+    }
+    let identity = async {
+        let key = key.map_err(Error::into_response)?;
+        let fingerprint = Fingerprint::of(request, upload.read().await?, config.fingerprint_secret.as_ref()).await;
+        let encoded = fingerprint.and_then(|fingerprint| sql::encode_request(&fingerprint));
+        Ok(Identity::Keyed(key, encoded.map_err(Error::into_response)?))
+    };
+    identity.await.inspect_err(|error: &Response| observer.set(RequestOutcome::of_rejection(error.status().as_u16())))
 }
 
 /// Returns `None` for an unprotected request.

@@ -10,11 +10,11 @@ use axum::http::request::Parts;
 use sqlx::PgPool;
 
 use super::attempt::AttemptPool;
-use super::config::{Config, DEFAULT_OPERATION};
+use super::config::{Config, DEFAULT_ATTEMPT_TIMEOUT, DEFAULT_OPERATION};
 use super::fingerprint::Secret;
 use super::identity::KeySource;
 use super::upload::DEFAULT_MAX_REQUEST_BYTES;
-use super::{Idempotency, IsolationLevel, Mode, Scope, UnusedTransaction};
+use super::{Idempotency, IsolationLevel, Mode, OutcomeEvent, Scope, UnusedTransaction};
 use crate::Error;
 use crate::key::Options;
 
@@ -77,10 +77,11 @@ impl IdempotencyLayer {
             isolation_level: None,
             unused_transaction: UnusedTransaction::Warn,
             failure_test: None,
+            on_outcome: None,
             store_body: true,
             fingerprint_secret: None,
             lease: Duration::from_secs(30),
-            attempt_timeout: Duration::from_secs(15 * 60),
+            attempt_timeout: DEFAULT_ATTEMPT_TIMEOUT,
             attempt_pool: AttemptPool::default(),
             warned: Arc::default(),
         }))
@@ -112,6 +113,12 @@ impl IdempotencyLayer {
     #[must_use]
     pub fn is_failure(self, test: impl Fn(&Response<Bytes>) -> bool + Send + Sync + 'static) -> Self {
         self.with(|config| config.failure_test = Some(Arc::new(test)))
+    }
+
+    #[doc = include_str!("on_outcome.md")]
+    #[must_use]
+    pub fn on_outcome(self, callback: impl Fn(&OutcomeEvent) + Send + Sync + 'static) -> Self {
+        self.with(|config| config.on_outcome = Some(Arc::new(callback)))
     }
 
     /// If false, stores neither the body nor the headers of a response, and a retry gets status 410. Default: true.

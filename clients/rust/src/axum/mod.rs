@@ -4,6 +4,7 @@ mod attempt;
 mod body;
 mod config;
 mod encoding;
+mod event;
 mod fingerprint;
 mod identity;
 mod keyed;
@@ -15,8 +16,12 @@ mod stored;
 mod transaction;
 mod upload;
 
-pub use attempt::{Capture, CaptureLayer, CurrentAttempt, Resolution, resolve_attempt};
+pub use attempt::{
+    Capture, CaptureLayer, CurrentAttempt, Recovered, RecoveryCounts, RecoveryOptions, Resolution, UnsettledAttempt,
+    Verdict, recover_attempts, resolve_attempt,
+};
 pub use config::{IsolationLevel, Mode, UnusedTransaction};
+pub use event::{OutcomeEvent, RequestOutcome};
 pub use fingerprint::Fingerprint;
 pub use keyed::Keyed;
 pub use layer::IdempotencyLayer;

@@ -76,7 +76,7 @@ where
             let request = Request::from_parts(parts, body);
             let handler = async move { inner.call(request).await.map(IntoResponse::into_response) };
             let response = sql::IN_TRANSACTION.scope(Cell::new(false), handler).await?;
-            let response = exchange.finish(response).await.into_response();
+            let response = exchange.finish(response).await;
             Ok(match run {
                 Some(run) => run.record(response),
                 None => response,

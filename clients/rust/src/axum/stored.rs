@@ -2,9 +2,11 @@
 
 use std::collections::HashMap;
 
+use axum::Extension;
+use axum::body::Body;
 use axum::http::header::{CONNECTION, CONTENT_TYPE};
-use axum::http::{HeaderMap, HeaderName, HeaderValue, response};
-use axum::response::Response;
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, response};
+use axum::response::{IntoResponse, Response};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
@@ -71,6 +73,14 @@ pub(super) fn marker(status: u16) -> Completion<StoredResponse> {
     Completion::new(StoredResponse { version: 1, headers, body }).http_status(410)
 }
 
+/// The extension of a replayed [`marker`].
+#[derive(Clone)]
+pub(super) struct Marker;
+
+fn reports_gone(body: &[u8]) -> bool {
+    serde_json::from_slice(body).is_ok_and(|body: serde_json::Value| body["error"]["code"] == "idempotency_gone")
+}
+
 /// Fails if the contract calls the status transient, which storing the marker would not reveal. Changes nothing.
 pub(super) async fn check_status(
     connection: &mut PgConnection,
@@ -100,8 +110,9 @@ pub(super) async fn replay(row: PgRow, request: &HeaderMap, limit: usize) -> Res
     })?;
     let body = encoding::make_acceptable(request, &mut headers, body, limit).await?;
     headers.insert(REPLAYED, HeaderValue::from_static("true"));
-    let mut response = Response::new(body.into());
-    *response.status_mut() = status_code(sql::http_status(&row)?);
+    let status = status_code(sql::http_status(&row)?);
+    let is_marker = status == StatusCode::GONE && reports_gone(&body);
+    let mut response = (status, is_marker.then_some(Extension(Marker)), Body::from(body)).into_response();
     *response.headers_mut() = headers;
     Ok(response)
 }

@@ -1,16 +1,19 @@
 //! axum with sqlx.
 
-use std::time::Duration;
+pub mod provider;
+mod server;
 
 use axum::extract::{FromRequestParts, State};
 use axum::http::{StatusCode, header::AUTHORIZATION, request::Parts};
 use axum::response::{IntoResponse, Response};
-use axum::{Json, Router, middleware, routing::post};
+use axum::{BoxError, Json, Router, middleware, routing::post};
 use pg_idempotency::Error;
 use pg_idempotency::axum::{CaptureLayer, CurrentAttempt, IdempotencyLayer, Mode, Tx};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::json;
 use sqlx::PgPool;
+
+pub use crate::server::serve;
 
 /// Stands in for real authentication: the bearer token is the customer's name.
 #[derive(Clone)]
@@ -57,8 +60,9 @@ async fn create_order(customer: Customer, mut tx: Tx, Json(order): Json<NewOrder
     Ok((StatusCode::CREATED, Json(json!({"id": id}))))
 }
 
-#[derive(Deserialize, Serialize)]
+#[derive(Deserialize)]
 struct NewPayment {
+    order: i32,
     cents: i64,
 }
 
@@ -69,34 +73,28 @@ async fn create_payment(
     attempt: CurrentAttempt,
     Json(payment): Json<NewPayment>,
 ) -> Result<Response, ServerError> {
-    let Some(id) = charge(&attempt.provider_key, &payment).await? else {
-        return Ok((StatusCode::PAYMENT_REQUIRED, Json(json!({"error": "card declined"}))).into_response());
-    };
-    let insert = sqlx::query("INSERT INTO payments VALUES ($1, $2) ON CONFLICT DO NOTHING");
-    insert.bind(&id).bind(customer).execute(&pool).await?;
-    Ok((StatusCode::CREATED, Json(json!({"charge": id}))).into_response())
-}
-
-/// Calls the payment provider. Returns the ID of the charge, or `None` if the card was declined.
-async fn charge(provider_key: &str, payment: &NewPayment) -> Result<Option<String>, ServerError> {
-    #[derive(Deserialize)]
-    struct Charge {
-        id: String,
+    let provider_key = &attempt.provider_key;
+    // If an earlier run has charged the card, the order is paid, whatever the checks say now.
+    let mut charge = if attempt.may_have_acted() { provider::find_charge(provider_key).await? } else { None };
+    if charge.is_none() {
+        let begin = sqlx::query_scalar::<_, bool>("SELECT begin_payment($1, $2, $3)");
+        if !begin.bind(provider_key).bind(payment.order).bind(customer).fetch_one(&pool).await? {
+            return Ok((StatusCode::CONFLICT, Json(json!({"error": "the order cannot be paid"}))).into_response());
+        }
+        charge = provider::charge_card(provider_key, payment.cents).await?;
+        attempt.provider_responded();
     }
-
-    let request = reqwest::Client::new().post(std::env::var("PROVIDER_URL")?).header("Idempotency-Key", provider_key);
-    let response = request.json(payment).timeout(Duration::from_secs(20)).send().await?;
-    if response.status() == StatusCode::PAYMENT_REQUIRED {
-        return Ok(None);
-    }
-    let Charge { id } = response.error_for_status()?.json().await?;
-    Ok(Some(id))
+    sqlx::query("SELECT finish_payment($1, $2)").bind(provider_key).bind(&charge).execute(&pool).await?;
+    Ok(match charge {
+        Some(id) => (StatusCode::CREATED, Json(json!({"charge": id}))).into_response(),
+        None => (StatusCode::PAYMENT_REQUIRED, Json(json!({"error": "card declined"}))).into_response(),
+    })
 }
 
 /// Status 500, after which the card may or may not have been charged.
-struct ServerError(Box<dyn std::error::Error + Send + Sync>);
+struct ServerError(BoxError);
 
-impl<E: std::error::Error + Send + Sync + 'static> From<E> for ServerError {
+impl<E: Into<BoxError>> From<E> for ServerError {
     fn from(error: E) -> Self {
         Self(error.into())
     }

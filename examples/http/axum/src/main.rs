@@ -1,4 +1,6 @@
-//! Serves the routes of `lib.rs`, with the database that the `PG*` variables name.
+//! Serves the routes of `lib.rs` on `PORT`, with the database that the `PG*` variables name.
+
+use std::time::Duration;
 
 use sqlx::{PgPool, postgres::PgConnectOptions};
 
@@ -6,6 +8,7 @@ use sqlx::{PgPool, postgres::PgConnectOptions};
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     tracing_subscriber::fmt::init();
     let pool = PgPool::connect_with(PgConnectOptions::new()).await?;
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:8000").await?;
-    Ok(axum::serve(listener, axum_app::routes(pool)).await?)
+    let port = std::env::var("PORT").map_or(Ok(8000), |port| port.parse())?;
+    let listener = tokio::net::TcpListener::bind(("127.0.0.1", port)).await?;
+    Ok(axum_app::serve(listener, axum_app::routes(pool.clone()), pool, Duration::from_secs(25)).await?)
 }

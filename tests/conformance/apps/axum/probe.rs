@@ -13,7 +13,9 @@ use axum::routing::{MethodRouter, any, post};
 use axum::{Form, Json, Router, middleware};
 use axum_app::{Customer, scope_of};
 use futures_util::{StreamExt, stream};
-use pg_idempotency::axum::{CaptureLayer, Commit, CurrentAttempt, IdempotencyLayer, Mode, Rollback, Scope, Tx};
+use pg_idempotency::axum::{
+    CaptureLayer, Commit, CurrentAttempt, IdempotencyLayer, Mode, OutcomeEvent, Rollback, Scope, Tx,
+};
 use pg_idempotency::{Error, Key, attempt};
 use serde::Deserialize;
 use serde_json::json;
@@ -83,12 +85,24 @@ async fn follow_in_attempt(
     for (kind, sql) in &plan.steps {
         if kind == "not_performed" {
             attempt.iter().for_each(CurrentAttempt::not_performed);
+        } else if kind == "provider_responded" {
+            attempt.iter().for_each(CurrentAttempt::provider_responded);
         } else {
             let result = async { step(&mut *pool.acquire().await?, kind, sql).await };
             result.await.map_err(|_| StatusCode::INTERNAL_SERVER_ERROR)?;
         }
     }
-    Ok((attempt.map(|attempt| [("x-provider-key", attempt.provider_key)]), respond(plan, request)))
+    let headers =
+        attempt.map(|it| [("x-may-have-acted", it.may_have_acted().to_string()), ("x-provider-key", it.provider_key)]);
+    Ok((headers, respond(plan, request)))
+}
+
+fn print_and_panic(event: &OutcomeEvent) {
+    let OutcomeEvent { outcome, operation, scope, key, mode, .. } = event;
+    let (outcome, mode) = (outcome.as_str(), mode.as_str());
+    let event = json!({"outcome": outcome, "operation": operation, "scope": scope, "key": key, "mode": mode});
+    println!("on_outcome {event}");
+    panic!("on_outcome failed");
 }
 
 async fn step(connection: &mut PgConnection, kind: &str, sql: &str) -> sqlx::Result<()> {
@@ -169,6 +183,9 @@ async fn main() -> io::Result<()> {
         ("rotated", layer().fingerprint_secret("second").unwrap()),
         ("repeatable", layer().operation("repeat:v1")),
         ("repeatable_hmac", layer().operation("repeat:v1").fingerprint_secret("first").unwrap()),
+        ("order", layer().operation("order:v1")),
+        ("observed", layer().on_outcome(print_and_panic)),
+        ("observed_repeatable", layer().operation("repeat:v1").on_outcome(print_and_panic)),
         ("unscoped", IdempotencyLayer::new(pool.clone(), |request| in_query(request, "scope"))),
         ("guest", IdempotencyLayer::new(pool.clone(), |_| Scope::UNPROTECTED)),
     ];

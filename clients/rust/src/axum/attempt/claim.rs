@@ -9,14 +9,13 @@ use tokio::sync::oneshot;
 use uuid::Uuid;
 
 use super::CurrentAttempt;
-use super::outcome::{self, Reports};
+use super::outcome::{self, NOT_STARTED, Reports};
 use crate::axum::config::{Config, DEFAULT_OPERATION};
-use crate::owner::{Lease, Owner};
+use crate::owner::Owner;
 use crate::{Error, Key, sql};
 
 const FIRST_POLL: Duration = Duration::from_millis(20);
 const SLOWEST_POLL: Duration = Duration::from_millis(500);
-const NOT_STARTED: Option<&str> = Some("the handler did not start");
 
 pub(super) enum Claim {
     Acquired(CurrentAttempt),
@@ -24,32 +23,37 @@ pub(super) enum Claim {
     Finished(PgRow),
 }
 
+/// Call this before the task is spawned, so that `drain_attempts` cannot miss the run.
+pub(super) fn owner(config: &Config, mut key: Key) -> Owner {
+    key.options.scope_setting.clone_from(&config.scope_setting);
+    Owner::new(config.attempt_pool.get(&config.pool), key, Uuid::new_v4().to_string(), true)
+}
+
 /// Sends the result of the claim, and if the key was acquired, owns it until the outcome is recorded.
 pub(super) async fn own(
     config: Arc<Config>,
-    mut key: Key,
+    mut owner: Owner,
     fingerprint: String,
     result: oneshot::Sender<Result<Claim, Error>>,
     reports: Reports,
 ) {
-    key.options.scope_setting.clone_from(&config.scope_setting);
-    let (pool, token) = (config.attempt_pool.get(&config.pool), Uuid::new_v4().to_string());
-    let owner = Owner { pool, key, token, lease: Lease::default(), autocommit: true };
-    let claim = poll(&owner, &fingerprint, || result.is_closed()).await;
-    let acquired = if let Ok(Claim::Acquired(attempt)) = &claim { Some(attempt.clone()) } else { None };
+    let claim = poll(&mut owner, &fingerprint, || result.is_closed()).await;
+    if let Ok(Claim::Acquired(attempt)) = &claim {
+        let attempt = attempt.clone();
+        let _ = result.send(claim);
+        return outcome::record(&config, &owner, &attempt, reports).await;
+    }
+    drop(reports);
     // The claim may have committed although its result was lost.
-    let uncertain = matches!(claim, Err(Error::Unavailable(_)));
+    let may_own = owner.running.is_open() || matches!(claim, Err(Error::Unavailable(_)));
     let _ = result.send(claim);
-    if let Some(attempt) = acquired {
-        outcome::record(&config, &owner, &attempt, reports).await;
-    } else if uncertain {
-        drop(reports);
-        owner.give_up(false, NOT_STARTED).await;
+    if may_own {
+        owner.release(NOT_STARTED).await;
     }
 }
 
 /// `begin_attempt` does not wait for a lease, so this polls for `wait_timeout`.
-async fn poll(owner: &Owner, fingerprint: &str, is_canceled: impl Fn() -> bool) -> Result<Claim, Error> {
+async fn poll(owner: &mut Owner, fingerprint: &str, is_canceled: impl Fn() -> bool) -> Result<Claim, Error> {
     // The database's error would reach the client as status 400.
     if !(Duration::from_millis(1)..=Duration::from_secs(30 * 24 * 3600)).contains(&owner.key.lease) {
         return Err(Error::configuration("lease must be between 1 millisecond and 30 days"));
@@ -66,7 +70,7 @@ async fn poll(owner: &Owner, fingerprint: &str, is_canceled: impl Fn() -> bool) 
     }
 }
 
-async fn claim(owner: &Owner, fingerprint: &str) -> Result<Claim, Error> {
+async fn claim(owner: &mut Owner, fingerprint: &str) -> Result<Claim, Error> {
     let (key, sent) = (&owner.key, Instant::now());
     let row = owner.run(|| sql::begin_attempt(key, fingerprint, Some(&owner.token), Duration::ZERO)).await?;
     if sql::state(&row)? != "acquired" {
@@ -76,12 +80,13 @@ async fn claim(owner: &Owner, fingerprint: &str) -> Result<Claim, Error> {
         }
         return Ok(Claim::Finished(row));
     }
-    owner.lease.confirm(sent, key.lease);
-    let attempt = CurrentAttempt::new(row.try_get("provider_key")?, row.try_get("attempt")?, owner.lease.clone());
-    if attempt.number > 1 && key.operation == DEFAULT_OPERATION {
+    owner.running.set_open(true);
+    owner.acquired(&row, sent, None).await?;
+    if owner.may_have_acted && owner.key.operation == DEFAULT_OPERATION {
         reject_if_repeatable(owner).await?;
     }
-    Ok(Claim::Acquired(attempt))
+    let (provider_key, number) = (row.try_get("provider_key")?, row.try_get("attempt")?);
+    Ok(Claim::Acquired(CurrentAttempt::new(provider_key, number, owner.may_have_acted, owner.lease.clone())))
 }
 
 /// All routes share the default operation, so its contract must not let a handler run again.
@@ -89,9 +94,13 @@ async fn reject_if_repeatable(owner: &Owner) -> Result<(), Error> {
     match owner.end("retry_attempt", NOT_STARTED).await {
         Err(Error::WrongState(_)) => Ok(()),
         Err(error) => Err(error),
-        Ok(()) => Err(Error::configuration(format!(
-            "the contract of {DEFAULT_OPERATION} is repeatable, so every route in attempt mode could run twice; turn \
-             that off, and set operation on the routes that can run again"
-        ))),
+        Ok(_) => {
+            owner.running.set_open(false);
+            owner.running.warn(NOT_STARTED);
+            Err(Error::configuration(format!(
+                "the contract of {DEFAULT_OPERATION} is repeatable, so every route in attempt mode could run twice; \
+                 turn that off, and set operation on the routes that can run again"
+            )))
+        }
     }
 }

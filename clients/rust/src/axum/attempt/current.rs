@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::extract::{FromRequestParts, OptionalFromRequestParts};
+use axum::http::StatusCode;
 use axum::http::request::Parts;
 
 use crate::Error;
@@ -35,12 +36,56 @@ pub struct CurrentAttempt {
     /// Counts the claims of this key, from 1.
     pub number: i32,
     lease: Lease,
+    may_have_acted: bool,
     not_performed: Arc<AtomicBool>,
+    provider_responded: Arc<AtomicBool>,
 }
 
 impl CurrentAttempt {
-    pub(super) fn new(provider_key: String, number: i32, lease: Lease) -> Self {
-        Self { provider_key, number, lease, not_performed: Arc::default() }
+    pub(super) fn new(provider_key: String, number: i32, may_have_acted: bool, lease: Lease) -> Self {
+        let (not_performed, provider_responded) = Default::default();
+        Self { provider_key, number, lease, may_have_acted, not_performed, provider_responded }
+    }
+
+    /// Returns true if an earlier run of this key is unsettled, so the provider may have acted. It is false on the first
+    /// run, after [`not_performed`](Self::not_performed) in every earlier run, and after
+    /// [`RunAgain`](super::Resolution::RunAgain). With a database of version 0.5.0, it is true on every later run.
+    ///
+    /// Such a run should first look up the earlier call. **Its 4xx response, other than 408, makes the key `unknown`**
+    /// and is replaced with 409 `outcome_unknown`, unless it calls [`provider_responded`](Self::provider_responded).
+    /// A 2xx or 3xx response is stored, so without a provider call it can hide the earlier one.
+    ///
+    /// ```
+    /// # use axum::http::StatusCode;
+    /// # async fn find_charge(_: &str) -> Result<Option<String>, StatusCode> { Ok(None) }
+    /// # async fn charge(_: &str) -> Result<Option<String>, StatusCode> { Ok(None) }
+    /// # async fn check_stock() -> Result<(), StatusCode> { Ok(()) }
+    /// async fn pay(attempt: pg_idempotency::axum::CurrentAttempt) -> Result<String, StatusCode> {
+    ///     if attempt.may_have_acted() && let Some(id) = find_charge(&attempt.provider_key).await? {
+    ///         return Ok(id);
+    ///     }
+    ///     check_stock().await?;
+    ///     let id = charge(&attempt.provider_key).await?;
+    ///     attempt.provider_responded();
+    ///     id.ok_or(StatusCode::PAYMENT_REQUIRED)
+    /// }
+    /// ```
+    pub fn may_have_acted(&self) -> bool {
+        self.may_have_acted
+    }
+
+    /// Declares that the response reports what the provider did with the provider key, such as a decline. Call it before
+    /// the handler returns. It matters only if [`may_have_acted`](Self::may_have_acted) is true.
+    pub fn provider_responded(&self) {
+        self.provider_responded.store(true, Ordering::Relaxed);
+    }
+
+    /// A client takes a 4xx response as final, and pays again with a new key.
+    pub(super) fn would_hide_earlier_run(&self, status: StatusCode) -> bool {
+        self.may_have_acted
+            && status.is_client_error()
+            && status != StatusCode::REQUEST_TIMEOUT
+            && !self.provider_responded.load(Ordering::Relaxed)
     }
 
     /// Returns true if the lease was lost or has run out, or after `attempt_timeout`. Start no further provider calls
@@ -50,7 +95,7 @@ impl CurrentAttempt {
     }
 
     /// Declares that the handler has done nothing and will do nothing. When it has ended, the key is freed, and its
-    /// response is sent but not stored.
+    /// response is sent but not stored. This does not settle an [earlier run](Self::may_have_acted).
     ///
     /// ```
     /// # use axum::http::StatusCode;

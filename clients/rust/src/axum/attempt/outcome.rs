@@ -9,11 +9,14 @@ use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use super::CurrentAttempt;
-use super::recorder::{Phase, Progress, Recording};
+use super::recorder::{Ending, Phase, Progress, Recording};
 use crate::axum::config::Config;
-use crate::axum::stored;
-use crate::owner::{Owner, reconnecting};
+use crate::axum::event::Observer;
+use crate::axum::{RequestOutcome, stored};
+use crate::owner::{Failed, Owner, reconnecting, transient_note};
 use crate::{Error, sql};
+
+pub(super) const NOT_STARTED: &str = "the handler did not start";
 
 const FIRST_RETRY: Duration = Duration::from_millis(100);
 const SLOWEST_RETRY: Duration = Duration::from_secs(5);
@@ -22,56 +25,92 @@ const SLOWEST_RETRY: Duration = Duration::from_secs(5);
 pub(super) struct Reports {
     pub progress: Progress,
     /// Closed if the handler or its response stream has stopped early.
-    pub handler: oneshot::Receiver<Recording>,
+    pub handler: oneshot::Receiver<Ending>,
     /// Closed if the application has responded before the handler, or not at all.
     pub status: oneshot::Receiver<StatusCode>,
+    pub observer: Observer,
     /// Dropping this lets the end of the response leave.
     pub recorded: oneshot::Sender<()>,
 }
 
 pub(super) async fn record(config: &Config, owner: &Owner, attempt: &CurrentAttempt, reports: Reports) {
-    let Reports { progress, handler, status, recorded } = reports;
-    let (recording, sent) = holding(config, owner, future::join(handler, status)).await;
-    if progress.get() == Phase::NotStarted || attempt.is_not_performed() {
-        return owner.give_up(false, Some("the handler did nothing")).await;
-    }
+    let Reports { progress, handler, status, observer, recorded } = reports;
+    // The event if the runtime shuts down first.
+    observer.set(RequestOutcome::Unknown);
     let mut recorded = Some(recorded);
-    let cause = match (recording, sent) {
-        (Err(_), _) => "the handler stopped without a complete response".into(),
-        (_, Err(_)) => "the application did not send the handler's response".into(),
-        (Ok(recording), Ok(sent)) => match failure(config, &recording, sent).await {
-            Some(cause) => cause,
-            None => match store_patiently(config, owner, recording, &mut recorded).await {
-                Ok(()) => return,
-                Err(Error::TransientStatus(_)) => format!("the status {} is transient", sent.as_u16()),
+    let ((ending, sent), is_unknown) = holding(config, owner, future::join(handler, status)).await;
+    let step = match (ending, sent) {
+        _ if progress.get() == Phase::NotStarted => Step::Release(NOT_STARTED, RequestOutcome::Failed),
+        (Ok(Ending::Withheld(status)), _) => Step::MarkUnknown(format!(
+            "the handler responded with status {} after an unsettled run, without provider_responded",
+            status.as_u16()
+        )),
+        _ if attempt.is_not_performed() => Step::Release("the handler did nothing", RequestOutcome::Freed),
+        (Err(_), _) => Step::Fail("the handler stopped without a complete response".into()),
+        (_, Err(_)) => Step::Fail("the application did not send the handler's response".into()),
+        (Ok(Ending::Responded(recording)), Ok(sent)) => match failure(config, &recording, sent).await {
+            Some(cause) => Step::Fail(cause),
+            None => match store_patiently(config, owner, *recording, &mut recorded).await {
+                Ok(outcome) => Step::Done(outcome),
+                Err(Error::TransientStatus(_)) => Step::Fail(transient_note(sent.as_u16())),
                 Err(error) => {
                     tracing::error!(error = &error as &dyn std::error::Error, "could not store the response");
-                    "the response could not be stored".into()
+                    Step::Fail("the response could not be stored".into())
                 }
             },
         },
     };
-    tracing::warn!(operation = owner.key.operation, cause, "a request in attempt mode has no outcome");
-    owner.give_up(true, Some(&cause)).await;
+    observer.set(match step {
+        Step::Done(outcome) => outcome,
+        _ if is_unknown => RequestOutcome::Unknown,
+        Step::Release(note, outcome) if owner.release(note).await => outcome,
+        Step::Release(..) => RequestOutcome::Unknown,
+        Step::Fail(note) => owner.fail(&note).await.into_outcome(),
+        Step::MarkUnknown(note) => {
+            let _ = owner.mark_unknown(&note).await;
+            RequestOutcome::Unknown
+        }
+    });
+    // The event precedes the end of the response.
+    drop((observer, recorded));
 }
 
-/// Renews the lease until `attempt_timeout`. Mere expiry would then let a repeatable handler run twice concurrently.
-async fn holding<T>(config: &Config, owner: &Owner, request: impl Future<Output = T>) -> T {
+/// What remains to be done with the key when the request has ended. The text is the note for its history.
+enum Step {
+    Done(RequestOutcome),
+    Release(&'static str, RequestOutcome),
+    Fail(String),
+    MarkUnknown(String),
+}
+
+impl Failed {
+    fn into_outcome(self) -> RequestOutcome {
+        match self {
+            Self::Released => RequestOutcome::Failed,
+            Self::Unknown => RequestOutcome::Unknown,
+        }
+    }
+}
+
+/// Renews the lease until `attempt_timeout`, and also returns whether it has then made the key unknown. Mere expiry
+/// would let a repeatable handler run twice concurrently.
+async fn holding<T>(config: &Config, owner: &Owner, request: impl Future<Output = T>) -> (T, bool) {
     let mut request = pin!(request);
     if let Ok(ended) = owner.renewing(timeout(config.attempt_timeout, &mut request)).await {
-        return ended;
+        return (ended, false);
     }
-    tracing::warn!(operation = owner.key.operation, "a handler has exceeded attempt_timeout");
     owner.lease.lose();
     let mark = pin!(async {
-        let note = Some("the handler exceeded attempt_timeout");
-        while matches!(owner.end("mark_attempt_unknown", note).await, Err(Error::Unavailable(_))) {
-            sleep(FIRST_RETRY * 10).await;
+        loop {
+            match owner.mark_unknown("the handler exceeded attempt_timeout").await {
+                Err(Error::Unavailable(_)) => sleep(FIRST_RETRY * 10).await,
+                result => return result.is_ok(),
+            }
         }
     });
     match future::select(request, mark).await {
-        Either::Left((ended, _)) => ended,
-        Either::Right(((), request)) => request.await,
+        Either::Left((ended, _)) => (ended, false),
+        Either::Right((is_unknown, request)) => (request.await, is_unknown),
     }
 }
 
@@ -96,7 +135,7 @@ async fn store_patiently(
     owner: &Owner,
     mut recording: Recording,
     recorded: &mut Option<oneshot::Sender<()>>,
-) -> Result<(), Error> {
+) -> Result<RequestOutcome, Error> {
     // They depend on the origin of each request.
     let is_cors = |name: &&HeaderName| name.as_str().starts_with("access-control-");
     for name in recording.head.headers.keys().filter(is_cors).cloned().collect::<Vec<_>>() {
@@ -117,8 +156,11 @@ async fn store_patiently(
     }
 }
 
-async fn store(config: &Config, owner: &Owner, recording: &Recording) -> Result<(), Error> {
+async fn store(config: &Config, owner: &Owner, recording: &Recording) -> Result<RequestOutcome, Error> {
     let status = recording.head.status;
+    if let Some(failed) = owner.fail_if_transient(status.as_u16()).await? {
+        return Ok(failed.into_outcome());
+    }
     if config.store_body && recording.is_whole {
         match complete(owner, sql::encode_response(&stored::completion(&recording.head, &recording.body))?).await {
             // The response exceeds the contract's size limit.
@@ -126,7 +168,7 @@ async fn store(config: &Config, owner: &Owner, recording: &Recording) -> Result<
             result => return result,
         }
     }
-    if status.is_client_error() {
+    if owner.is_legacy && status.is_client_error() {
         let check = || async {
             let mut connection = owner.pool.acquire().await?;
             stored::check_status(&mut connection, &owner.key, Some(&owner.token), status.as_u16()).await
@@ -136,6 +178,8 @@ async fn store(config: &Config, owner: &Owner, recording: &Recording) -> Result<
     complete(owner, sql::encode_response(&stored::marker(status.as_u16()))?).await
 }
 
-async fn complete(owner: &Owner, completion: crate::Completion<String>) -> Result<(), Error> {
-    owner.run(|| sql::finish(&owner.key, "state", &completion, Some(&owner.token))).await.map(drop)
+async fn complete(owner: &Owner, completion: crate::Completion<String>) -> Result<RequestOutcome, Error> {
+    owner.run(|| sql::finish(&owner.key, "state", &completion, Some(&owner.token))).await?;
+    owner.running.set_open(false);
+    Ok(RequestOutcome::Executed)
 }

@@ -9,13 +9,15 @@ use std::time::Duration;
 
 use axum::body::{Body, Bytes, HttpBody};
 use axum::http::header::CONTENT_LENGTH;
-use axum::http::{HeaderMap, response};
-use axum::response::Response;
+use axum::http::{HeaderMap, StatusCode, response};
+use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt;
 use http_body::{Frame, SizeHint};
 use tokio::sync::oneshot;
 use tracing::Instrument;
 
+use super::CurrentAttempt;
+use crate::Error;
 use crate::axum::config::Config;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -41,6 +43,13 @@ impl Progress {
     }
 }
 
+/// How a handler has ended, unless it has stopped without a complete response.
+pub(super) enum Ending {
+    Responded(Box<Recording>),
+    /// Its response would have hidden what an earlier run did, and was replaced.
+    Withheld(StatusCode),
+}
+
 /// The response of a handler that has ended.
 pub(super) struct Recording {
     pub head: response::Parts,
@@ -51,19 +60,36 @@ pub(super) struct Recording {
 
 /// A run of the handler. Dropping it reports that the handler has stopped without a complete response.
 pub(in crate::axum) struct Run {
+    attempt: CurrentAttempt,
     progress: Progress,
-    report: Option<oneshot::Sender<Recording>>,
+    report: Option<oneshot::Sender<Ending>>,
     limit: usize,
     timeout: Duration,
 }
 
 impl Run {
-    pub(super) fn new(config: &Config, progress: Progress, report: oneshot::Sender<Recording>) -> Self {
-        Self { progress, report: Some(report), limit: config.max_response_bytes, timeout: config.attempt_timeout }
+    pub(super) fn new(
+        config: &Config,
+        attempt: CurrentAttempt,
+        progress: Progress,
+        report: oneshot::Sender<Ending>,
+    ) -> Self {
+        let (limit, timeout) = (config.max_response_bytes, config.attempt_timeout);
+        Self { attempt, progress, report: Some(report), limit, timeout }
     }
 
-    /// Returns an equal response, whose body is recorded as it is read.
+    fn end(mut self, ending: Ending) {
+        if let Some(report) = self.report.take() {
+            let _ = report.send(ending);
+        }
+    }
+
+    /// Returns an equal response, whose body is recorded as it is read, unless the response must be withheld.
     pub fn record(self, response: Response) -> Response {
+        if self.attempt.would_hide_earlier_run(response.status()) {
+            self.end(Ending::Withheld(response.status()));
+            return Error::outcome_unknown().into_response();
+        }
         self.progress.set(Phase::Streaming);
         let (head, body) = response.into_parts();
         let remaining = announced_length(&head.headers, &body);
@@ -82,9 +108,7 @@ impl Run {
 
 impl Drop for Run {
     fn drop(&mut self) {
-        if self.progress.get() != Phase::NotStarted {
-            self.progress.set(Phase::Stopped);
-        }
+        self.progress.set(Phase::Stopped);
     }
 }
 
@@ -111,10 +135,8 @@ struct Recorder {
 
 impl Recorder {
     fn finish(&mut self) {
-        if let Some(Tape { mut run, head, bytes, is_whole, .. }) = self.tape.take()
-            && let Some(report) = run.report.take()
-        {
-            let _ = report.send(Recording { head, body: bytes.into(), is_whole });
+        if let Some(Tape { run, head, bytes, is_whole, .. }) = self.tape.take() {
+            run.end(Ending::Responded(Box::new(Recording { head, body: bytes.into(), is_whole })));
         }
     }
 

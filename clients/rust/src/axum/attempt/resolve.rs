@@ -4,7 +4,7 @@ use axum::response::{IntoResponse, Response};
 use sqlx::{Acquire, Postgres};
 
 use crate::axum::{body, stored};
-use crate::{Detail, Error, Key, sql, transaction};
+use crate::{Completion, Detail, Error, Key, sql, transaction};
 
 /// The default of `max_response_bytes`.
 const MAX_BYTES: usize = 8 << 20;
@@ -57,23 +57,44 @@ pub fn resolve_attempt<'a, 'c: 'a>(
 ) -> impl Future<Output = Result<(), Error>> + Send + 'a {
     let connection = transaction::acquire(database);
     async move {
-        let completion = match resolution {
-            Resolution::RunAgain => None,
-            Resolution::Respond(response) if !(200..600).contains(&response.status().as_u16()) => {
-                let message = format!("the response has status {}; use 200 to 599", response.status().as_u16());
-                return Err(Error::InvalidArgument(Detail::new(message)));
-            }
-            Resolution::Respond(response) => {
-                let (head, body) = response.into_parts();
-                Some(sql::encode_response(&stored::completion(&head, &body::read_response(body, MAX_BYTES).await?))?)
-            }
+        let decision = match resolution {
+            Resolution::RunAgain => Decision::Retry,
+            Resolution::Respond(response) => Decision::complete(response).await?,
         };
-        let statement = sql::call(&key, "state", "reconcile_attempt", "$4, $5, $6::jsonb, $7")
-            .bind(if completion.is_some() { "completed" } else { "retry" })
-            .bind(note)
-            .bind(completion.as_ref().map(|completion| &completion.response))
-            .bind(completion.as_ref().map(|completion| i32::from(completion.http_status)));
         let mut connection = connection.await?;
-        sql::first_call(&mut connection, &key.options, statement).await.map(drop)
+        sql::first_call(&mut connection, &key.options, decision.statement(&key, note, None)).await.map(drop)
+    }
+}
+
+/// A verdict of `reconcile_attempt`.
+pub(super) enum Decision {
+    Completed(Completion<String>),
+    Retry,
+    Abandoned,
+}
+
+impl Decision {
+    pub async fn complete(response: Response) -> Result<Self, Error> {
+        let (head, body) = response.into_parts();
+        if !(200..600).contains(&head.status.as_u16()) {
+            let message = format!("the response has status {}; use 200 to 599", head.status.as_u16());
+            return Err(Error::InvalidArgument(Detail::new(message)));
+        }
+        let body = body::read_response(body, MAX_BYTES).await?;
+        sql::encode_response(&stored::completion(&head, &body)).map(Self::Completed)
+    }
+
+    pub fn statement(&self, key: &Key, note: &str, expected_token: Option<&str>) -> sql::Statement {
+        let (verdict, completion) = match self {
+            Self::Completed(completion) => ("completed", Some(completion)),
+            Self::Retry => ("retry", None),
+            Self::Abandoned => ("abandoned", None),
+        };
+        sql::call(key, "replayed", "reconcile_attempt", "$4, $5, $6::jsonb, $7, $8::uuid")
+            .bind(verdict)
+            .bind(note)
+            .bind(completion.map(|completion| &completion.response))
+            .bind(completion.map(|completion| i32::from(completion.http_status)))
+            .bind(expected_token)
     }
 }

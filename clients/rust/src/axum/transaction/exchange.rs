@@ -6,16 +6,17 @@ use std::sync::Arc;
 use axum::body::{Bytes, HttpBody};
 use axum::extract::MatchedPath;
 use axum::http::{request, response};
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use tokio::sync::Mutex;
 use tracing::Instrument;
 
 use super::slot::{Open, Slot, State};
 use crate::axum::config::Config;
+use crate::axum::event::Observer;
 use crate::axum::identity::IGNORED_KEY;
 use crate::axum::response::ReadOnly;
 use crate::axum::upload::Upload;
-use crate::axum::{Commit, CurrentAttempt, Mode, Rollback, UnusedTransaction, body, stored};
+use crate::axum::{Commit, CurrentAttempt, Mode, RequestOutcome, Rollback, UnusedTransaction, body, stored};
 use crate::{Detail, Error, sql};
 
 const UNUSED: &str = "a request with an idempotency key succeeded without using Tx, so a retry can repeat its \
@@ -33,6 +34,8 @@ pub(in crate::axum) struct Exchange {
     takes_key: bool,
     /// True if the request has a key that `Tx` should reserve.
     has_key: bool,
+    /// In attempt mode, the transaction has no key, so its event never becomes due.
+    observer: Observer,
 }
 
 impl Exchange {
@@ -43,15 +46,28 @@ impl Exchange {
         }
         let takes_key = upload.is_some();
         let has_key = takes_key && config.mode != Some(Mode::Attempt) && config.key_source.is_present(request);
-        let state = Arc::default();
-        let slot = Slot { config: Arc::clone(config), upload, state: Arc::downgrade(&state), extractions: 0 };
+        let (state, observer) = (Arc::default(), Observer::new(config));
+        let slot = Slot {
+            config: Arc::clone(config),
+            upload,
+            state: Arc::downgrade(&state),
+            observer: observer.downgrade(),
+            extractions: 0,
+        };
         if let Some(outer) = request.extensions.insert(slot) {
             outer.delegate()?;
         }
-        Ok(Self { config: Arc::clone(config), state, route: request.extensions.get().cloned(), takes_key, has_key })
+        let route = request.extensions.get().cloned();
+        Ok(Self { config: Arc::clone(config), state, route, takes_key, has_key, observer })
     }
 
-    pub async fn finish(&self, response: Response) -> Result<Response, Error> {
+    pub async fn finish(self, response: Response) -> Response {
+        let response = self.end_transaction(response).await.into_response();
+        self.observer.set_if_rolled_back(response.status());
+        response
+    }
+
+    async fn end_transaction(&self, response: Response) -> Result<Response, Error> {
         let result = self.try_commit(response).await;
         // If the application still holds `Tx`, the transaction rolls back when that is dropped.
         let remaining = self.state.try_lock().map(|mut state| mem::take(&mut *state));
@@ -104,7 +120,7 @@ impl Exchange {
             && let State::Open(open) = mem::take(&mut *state)
         {
             let unmarked = open.used && !succeeded && parts.extensions.get::<Commit>().is_none();
-            commit(open).await?;
+            commit(open, self.observer.clone()).await?;
             for message in [unmarked.then_some(CLIENT_ERROR), detached.then_some(DETACHED)].into_iter().flatten() {
                 self.config.warn(self.route.as_ref(), message);
             }
@@ -179,13 +195,14 @@ fn not_stored(message: &str) -> Error {
     Error::ResponseNotStored(Detail::new(message))
 }
 
-async fn commit(Open { transaction, after_commit, .. }: Open) -> Result<(), Error> {
+async fn commit(Open { transaction, after_commit, .. }: Open, observer: Observer) -> Result<(), Error> {
+    let commit = async move { transaction.commit().await.inspect(|()| observer.set(RequestOutcome::Executed)) };
     if after_commit.is_empty() {
-        return transaction.commit().await;
+        return commit.await;
     }
     // In a separate task, because the server drops this future if the client disconnects during COMMIT.
     let committing = async {
-        transaction.commit().await?;
+        commit.await?;
         for task in after_commit {
             if let Err(error) = tokio::spawn(task.in_current_span()).await {
                 tracing::error!(%error, "an after_commit task failed");

@@ -9,9 +9,10 @@ use futures_util::future::BoxFuture;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use crate::axum::config::Config;
+use crate::axum::event::{Observer, WeakObserver};
 use crate::axum::identity::{self, Identity};
 use crate::axum::upload::Upload;
-use crate::axum::{IsolationLevel, Mode, stored};
+use crate::axum::{IsolationLevel, Mode, RequestOutcome, stored};
 use crate::transaction::Transaction;
 use crate::{Error, Key, sql};
 
@@ -23,6 +24,7 @@ pub(in crate::axum) struct Slot {
     /// The body, if the request's method takes a key.
     pub(super) upload: Option<Upload>,
     pub(super) state: Weak<Mutex<State>>,
+    pub(super) observer: WeakObserver,
     /// How often `Tx` was extracted from this copy of the request.
     pub(super) extractions: usize,
 }
@@ -79,8 +81,15 @@ impl Slot {
             reject("Tx was extracted while another Tx of this request exists; drop the first one earlier")
         })?;
         if matches!(*state, State::Unused) {
-            let identity = self.receive(request).await?;
-            *state = self.begin(request, identity).await.map_err(Error::into_response)?;
+            let observer = self.observer.upgrade();
+            let identity = self.receive(request, &observer).await?;
+            let begun = self.begin(request, identity).await;
+            match &begun {
+                Ok(State::Replayed(replay)) => observer.set(RequestOutcome::of_retry(Ok(replay))),
+                Ok(_) => {}
+                Err(error) => observer.set(RequestOutcome::of_retry(Err(error))),
+            }
+            *state = begun.map_err(Error::into_response)?;
             // Fails only in a task that the application has spawned, where `attempt` could not see the flag anyway.
             let _ = sql::IN_TRANSACTION.try_with(|flag| flag.set(true));
         }
@@ -97,11 +106,11 @@ impl Slot {
     }
 
     /// Also waits for the body of a request without a key, so that a slow upload holds no connection.
-    async fn receive(&self, request: &Parts) -> Result<Identity, Response> {
+    async fn receive(&self, request: &Parts, observer: &Observer) -> Result<Identity, Response> {
         let Some(upload) = &self.upload else { return Ok(Identity::NoKey) };
         let identity = match self.config.mode {
             Some(Mode::Attempt) => Identity::NoKey,
-            _ => identity::identify(&self.config, request, upload).await?,
+            _ => identity::identify(&self.config, request, upload, observer).await?,
         };
         if request.method != Method::CONNECT {
             upload.wait().await;
