@@ -16,36 +16,12 @@ use pg_idempotency::axum::{
 use pg_idempotency::{Error, Key};
 use sqlx::postgres::PgPoolOptions;
 use sqlx::{Executor, PgPool};
-use tokio::sync::Semaphore;
 use tower_service::Service;
 
-use crate::support::{Database, app, insert, keyed, send};
+use crate::support::{Database, Gate, app, insert, keyed, send};
 
 fn unknown() -> (u16, String) {
     (409, "outcome_unknown".into())
-}
-
-/// Lets a test stop a handler halfway.
-#[derive(Clone)]
-struct Gate(Arc<[Semaphore; 2]>);
-
-impl Gate {
-    fn new() -> Self {
-        Self(Arc::new([Semaphore::new(0), Semaphore::new(0)]))
-    }
-
-    async fn pass(&self) {
-        self.0[0].add_permits(1);
-        self.0[1].acquire().await.unwrap().forget();
-    }
-
-    async fn reached(&self) {
-        tokio::time::timeout(Duration::from_secs(120), self.0[0].acquire()).await.unwrap().unwrap().forget();
-    }
-
-    fn open(&self) {
-        self.0[1].add_permits(1);
-    }
 }
 
 async fn write(pool: &PgPool, item: &str) {

@@ -10,6 +10,9 @@ use pg_idempotency::axum::{CaptureLayer, IdempotencyLayer, Mode};
 use pg_idempotency::{Error, Key};
 use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
 use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection, PgPool};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::sync::Semaphore;
 use tower_service::Service;
 
 /// A row for the item "commit waits" blocks COMMIT while a test holds advisory lock 1.
@@ -30,20 +33,28 @@ pub struct Database {
 
 impl Database {
     pub async fn new(connections: u32) -> Self {
+        if std::env::var("EDITION").as_deref() == Ok("extension") {
+            Self::with(connections, "CREATE EXTENSION idempotency SCHEMA idempotency".into()).await
+        } else {
+            Self::with(connections, pg_idempotency::install_sql("idempotency")).await
+        }
+    }
+
+    /// With the SQL edition of release 0.5.0.
+    pub async fn legacy(connections: u32) -> Self {
+        let edition = include_str!("../../../../tests/upgrade/0.5.0/hosted.sql");
+        Self::with(connections, format!("SET LOCAL search_path = idempotency; {edition}")).await
+    }
+
+    async fn with(connections: u32, install: String) -> Self {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let name = format!("test_{}_{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
         let mut server = PgConnection::connect_with(&PgConnectOptions::new()).await.unwrap();
         server.execute(AssertSqlSafe(format!("CREATE DATABASE {name} TEMPLATE template0"))).await.unwrap();
         let options = PgConnectOptions::new().database(&name);
         let observer = PgPool::connect_lazy_with(options.clone());
-        if std::env::var("EDITION").as_deref() == Ok("extension") {
-            observer
-                .execute("CREATE SCHEMA idempotency; CREATE EXTENSION idempotency SCHEMA idempotency")
-                .await
-                .unwrap();
-        } else {
-            pg_idempotency::install(&observer, "idempotency").await.unwrap();
-        }
+        observer.execute("CREATE SCHEMA idempotency").await.unwrap();
+        observer.execute(AssertSqlSafe(install)).await.unwrap();
         observer.execute(SCHEMA).await.unwrap();
         let pool = PgPoolOptions::new().max_connections(connections).connect_lazy_with(options.application_name("app"));
         Self { pool, observer }
@@ -137,6 +148,60 @@ pub async fn send_body(app: &Router, request: Builder, body: impl Into<Body>) ->
         replayed: parts.headers.remove("idempotent-replayed").is_some(),
         headers: parts.headers,
         body: axum::body::to_bytes(body, usize::MAX).await.unwrap(),
+    }
+}
+
+/// Sends a request to a real server, which closes the connection after the response.
+pub async fn request(port: u16, key: &str) -> TcpStream {
+    let mut stream = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+    let request = format!("POST / HTTP/1.1\r\nHost: test\r\nConnection: close\r\nIdempotency-Key: {key}\r\n\r\n");
+    stream.write_all(request.as_bytes()).await.unwrap();
+    stream
+}
+
+/// Returns the head and the body of a response. Fails unless it has exactly one framing, which fits the bytes.
+pub async fn receive(mut stream: TcpStream) -> (String, String) {
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    let (head, mut rest) = response.split_once("\r\n\r\n").unwrap_or_else(|| panic!("no response: {response:?}"));
+    let is_framing = |line: &&str| line.starts_with("content-length:") || line.starts_with("transfer-encoding:");
+    let mut body = String::new();
+    match head.lines().filter(is_framing).collect::<Vec<_>>()[..] {
+        [] if head.starts_with("HTTP/1.1 204") => assert_eq!(rest, ""),
+        [length] if length == format!("content-length: {}", rest.len()) => body = rest.into(),
+        ["transfer-encoding: chunked"] => {
+            while rest != "0\r\n\r\n" {
+                let (size, tail) = rest.split_once("\r\n").unwrap();
+                let (chunk, tail) = tail.split_at(usize::from_str_radix(size, 16).unwrap());
+                body.push_str(chunk);
+                rest = tail.strip_prefix("\r\n").unwrap();
+            }
+        }
+        _ => panic!("invalid framing: {response:?}"),
+    }
+    (head.into(), body)
+}
+
+/// Lets a test stop a handler halfway.
+#[derive(Clone)]
+pub struct Gate(pub Arc<[Semaphore; 2]>);
+
+impl Gate {
+    pub fn new() -> Self {
+        Self(Arc::new([Semaphore::new(0), Semaphore::new(0)]))
+    }
+
+    pub async fn pass(&self) {
+        self.0[0].add_permits(1);
+        self.0[1].acquire().await.unwrap().forget();
+    }
+
+    pub async fn reached(&self) {
+        tokio::time::timeout(Duration::from_secs(120), self.0[0].acquire()).await.unwrap().unwrap().forget();
+    }
+
+    pub fn open(&self) {
+        self.0[1].add_permits(1);
     }
 }
 

@@ -161,6 +161,10 @@ enum Setback {
 }
 
 impl Setback {
+    fn failed(error: Error) -> Self {
+        Self::Failed(error.into())
+    }
+
     /// Classifies an error of the crate's own statements.
     fn of(error: impl Into<Error>) -> Self {
         let error = error.into();
@@ -217,7 +221,7 @@ async fn recover<F: Future<Output = Result<Verdict, BoxError>>>(
     }
     let (decision, record, count) = match verdict {
         Verdict::Recovered(Recovered { response, record }) => {
-            let decision = Decision::complete(*response).await.map_err(|error| Setback::Failed(error.into()))?;
+            let decision = Decision::complete(*response).await.map_err(Setback::failed)?;
             (decision, record, &mut counts.recovered)
         }
         // Nothing has happened, and the client has not returned.
@@ -237,9 +241,11 @@ async fn recover<F: Future<Output = Result<Verdict, BoxError>>>(
             return Err(Setback::Raced);
         }
         if let Some(record) = record {
+            transaction.forbid_commit().await.map_err(Setback::of)?;
             guarded("record", async { record(transaction.connection()).await }).await?;
+            transaction.allow_commit().await.map_err(Setback::failed)?;
         }
-        transaction.check().await.map_err(|error| Setback::Failed(error.into()))
+        transaction.check().await.map_err(Setback::failed)
     }
     .await;
     if result.is_err() {

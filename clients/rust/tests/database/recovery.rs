@@ -1,0 +1,177 @@
+//! `recover_attempts`.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use axum::{BoxError, Router};
+use pg_idempotency::axum::{Recovered, RecoveryOptions, UnsettledAttempt, Verdict, recover_attempts};
+use pg_idempotency::{Error, once};
+use serde_json::{Value, json};
+use sqlx::{AssertSqlSafe, Executor, PgPool};
+use tokio::sync::Barrier;
+
+use crate::support::{Database, Log, insert, key};
+use crate::unsettled::{planned, run};
+
+const OPERATION: &str = "repeatable:v1";
+
+/// Returns the counts that are not zero.
+async fn recover<F: Future<Output = Result<Verdict, BoxError>>>(
+    pool: &PgPool,
+    decide: impl FnMut(UnsettledAttempt) -> F,
+) -> Result<Value, Error> {
+    let options = RecoveryOptions::default().attempt_timeout(Duration::ZERO);
+    let mut counts = json!(recover_attempts(pool, OPERATION, decide, Duration::from_micros(1), options).await?);
+    counts.as_object_mut().unwrap().retain(|_, count| count != 0);
+    Ok(counts)
+}
+
+/// Its `record` inserts an order, and then runs `statement`.
+fn charged(attempt: UnsettledAttempt, statement: &'static str) -> Verdict {
+    Verdict::Recovered(Recovered::new((StatusCode::CREATED, "recovered")).record(move |tx| {
+        Box::pin(async move {
+            insert(tx, &attempt.key).await?;
+            assert_ne!(statement, "panic", "expected");
+            let _ = tx.execute(statement).await;
+            if statement == "SELECT 'error'" { Err("record\nfailed".into()) } else { Ok(()) }
+        })
+    }))
+}
+
+async fn forbidden(_: UnsettledAttempt) -> Result<Verdict, BoxError> {
+    Err("decide was called".into())
+}
+
+async fn failed_requests(database: &Database, keys: &[&str]) -> Router {
+    let app = planned(database.attempt_layer().operation(OPERATION));
+    for key in keys {
+        assert_eq!(run(&app, key, "500").await.status, 500);
+    }
+    app
+}
+
+#[tokio::test]
+async fn failing_and_undecided_keys_starve_no_other() {
+    let (database, (log, _guard)) = (Database::new(1).await, Log::capture());
+    let failing = ["COMMIT", "ROLLBACK", "SELECT 'error'", "SELECT 1 / 0", "panic", "decide", "decide panics", "status"];
+    let app = failed_requests(&database, &[&failing[..], &["z charged", "z not charged"]].concat()).await;
+    // More than a page of undecided keys precedes the last two.
+    let begin = format!(
+        "SELECT idempotency.begin_attempt('ada', '{OPERATION}', 'u' || n, '0', '1 ms') FROM generate_series(1, 150) n; \
+         SELECT idempotency.begin_attempt('ada', '{OPERATION}', 'running', '0', '1 hour')"
+    );
+    database.observer.execute(AssertSqlSafe(begin)).await.unwrap();
+    database.settled(OPERATION, "u150").await;
+
+    let too_recent = recover_attempts(&database.pool, OPERATION, forbidden, Duration::from_secs(901), Default::default());
+    assert_eq!(too_recent.await.unwrap(), Default::default());
+
+    let seen = Mutex::new(Vec::new());
+    let counts = recover(&database.pool, async |attempt| {
+        // The pool has one connection, so none is held now.
+        database.assert_no_open_transaction().await;
+        seen.lock().unwrap().push(attempt.clone());
+        Ok(match &*attempt.key {
+            "decide" => return Err("the provider\nis down".into()),
+            "decide panics" => panic!("expected"),
+            "status" => Verdict::Recovered(Recovered::new(StatusCode::CONTINUE)),
+            "z charged" => charged(attempt, "SELECT"),
+            "z not charged" => Verdict::RunAgain,
+            key => failing.iter().find(|it| **it == key).map_or(Verdict::NotYet, |it| charged(attempt.clone(), it)),
+        })
+    });
+    assert_eq!(counts.await.unwrap(), json!({"failed": 8, "not_yet": 150, "recovered": 1, "run_again": 1}));
+    assert_eq!(database.take_orders().await, ["z charged"]);
+    assert_eq!(log.count("could not recover"), 8);
+    assert_eq!(log.count(r#"scope="ada" key="decide" error="the provider\nis down""#), 1);
+
+    let last = seen.lock().unwrap().pop().unwrap();
+    let record = format!("FROM idempotency.find_attempt('ada', '{OPERATION}', 'z not charged')");
+    assert_eq!(last.provider_key, database.text(&format!("SELECT provider_key {record}")).await);
+    assert_eq!((&*last.scope, last.method.as_deref(), last.path.as_deref()), ("ada", Some("POST"), Some("/")));
+    assert!(last.created_at <= last.last_run_at && last.created_at.elapsed().unwrap() < Duration::from_secs(86400));
+
+    let replay = run(&app, "z charged", "500").await;
+    assert_eq!((replay.status, replay.replayed, &replay.body[..]), (201, true, &b"recovered"[..]));
+    assert_eq!(run(&app, "z not charged", "409").await.body, "false");
+    let again = recover(&database.pool, async |_| Ok(Verdict::NotYet)).await.unwrap();
+    assert_eq!(again, json!({"not_yet": 158}));
+}
+
+#[tokio::test]
+async fn two_workers_and_a_retry_write_each_row_once() {
+    let database = Database::new(2).await;
+    let app = failed_requests(&database, &["both", "retry fails", "retry succeeds", "unpaid"]).await;
+    // Both workers have listed and decided each key, and any retry has ended, before either stores a verdict.
+    let barrier = Arc::new(Barrier::new(2));
+    let worker = || {
+        let (pool, app, barrier) = (database.pool.clone(), app.clone(), Arc::clone(&barrier));
+        tokio::spawn(async move {
+            let decide = async |attempt: UnsettledAttempt| {
+                if barrier.wait().await.is_leader() && attempt.key.starts_with("retry") {
+                    run(&app, &attempt.key, if attempt.key == "retry fails" { "500" } else { "202" }).await;
+                }
+                barrier.wait().await;
+                Ok(if attempt.key == "unpaid" { Verdict::RunAgain } else { charged(attempt, "SELECT") })
+            };
+            recover(&pool, decide).await.unwrap()
+        })
+    };
+    let (first, second) = tokio::try_join!(worker(), worker()).unwrap();
+    let total = |name| first[name].as_u64().unwrap_or(0) + second[name].as_u64().unwrap_or(0);
+    assert_eq!(["recovered", "run_again", "raced"].map(total), [1, 1, 6], "{first} {second}");
+    assert_eq!(database.take_orders().await, ["both"]);
+    assert_eq!(run(&app, "retry succeeds", "500").await.status, 202);
+    assert_eq!(database.settled(OPERATION, "retry fails").await, "released");
+}
+
+#[tokio::test]
+async fn freed_keys_end_after_the_retention() {
+    let database = Database::new(1).await;
+    let app = failed_requests(&database, &["unsettled"]).await;
+    for key in ["freed", "unsettled"] {
+        run(&app, key, "503 not_performed").await;
+    }
+    let asked = Mutex::new(Vec::new());
+    let decide = async |attempt: UnsettledAttempt| {
+        asked.lock().unwrap().push(attempt.key);
+        Ok(Verdict::RunAgain)
+    };
+    assert_eq!(recover(&database.pool, decide).await.unwrap(), json!({"run_again": 1}));
+    assert_eq!(recover(&database.pool, decide).await.unwrap(), json!({}));
+
+    let age = "UPDATE idempotency.idempotency_attempt_history SET happened_at = happened_at - interval '2 days'";
+    database.observer.execute(age).await.unwrap();
+    database.text(&format!(r#"idempotency.configure_operation('{OPERATION}', '{{"retention": "1 day"}}')"#)).await;
+    assert_eq!(recover(&database.pool, decide).await.unwrap(), json!({"abandoned": 2}));
+    assert_eq!(*asked.lock().unwrap(), ["unsettled", "unsettled"]);
+    assert_eq!(run(&app, "freed", "201").await.problem(), (410, "abandoned".into()));
+}
+
+#[tokio::test]
+async fn wrong_setups_are_errors() {
+    let database = Database::new(1).await;
+    let equal = recover_attempts(&database.pool, OPERATION, forbidden, Duration::from_secs(900), Default::default());
+    assert!(matches!(equal.await, Err(Error::Configuration(_))));
+    let nested = once(&database.pool, key("k"), &(), async |_| recover(&database.observer, forbidden).await);
+    assert!(matches!(nested.await, Err(Error::InTransaction(_))));
+
+    failed_requests(&database, &["k"]).await;
+    for access in ["use", "operate"] {
+        let role = format!("{}_{access}", database.text("current_database()").await);
+        let create = format!(
+            "CREATE ROLE {role}; GRANT USAGE ON SCHEMA idempotency TO {role}; \
+             SELECT idempotency.grant_idempotency('{role}', '{access}', scopes => '{{*}}')"
+        );
+        database.observer.execute(AssertSqlSafe(create)).await.unwrap();
+        let pool = PgPool::connect_lazy_with((*database.pool.connect_options()).clone().options([("role", role)]));
+        match recover(&pool, async |_| Ok(Verdict::RunAgain)).await {
+            Ok(counts) => assert_eq!((access, counts), ("operate", json!({"run_again": 1}))),
+            Err(error) => assert!(access == "use" && format!("{error:?}").contains("42501"), "{error:?}"),
+        }
+    }
+
+    let error = recover(&Database::legacy(1).await.pool, forbidden).await.unwrap_err();
+    assert!(matches!(error, Error::Configuration(_)) && error.to_string().contains("0.6.0"), "{error:?}");
+}

@@ -1,0 +1,195 @@
+//! A run that follows an unsettled one, and what failed runs write to the logs.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::Body;
+use axum::http::{HeaderMap, StatusCode};
+use futures_util::stream;
+use pg_idempotency::axum::{CurrentAttempt, IdempotencyLayer, Resolution, resolve_attempt};
+use pg_idempotency::{Attempt, Completion, Error, Failure, Key, attempt};
+use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection, postgres::PgConnectOptions};
+
+use crate::support::{Database, Gate, Log, Received, app, keyed, send};
+
+const NO_OUTCOME: &str = "idempotency key has no outcome";
+const TRANSIENT: &str = r#"
+    SELECT idempotency.configure_operation('repeatable:v1', '{"transient_statuses": [423]}');
+    SELECT idempotency.configure_operation('strict:v1', '{"transient_statuses": [423]}')"#;
+
+/// Follows the header "plan": a status, and words. The body is `may_have_acted`.
+pub fn planned(layer: IdempotencyLayer) -> Router {
+    let handler = async |attempt: CurrentAttempt, headers: HeaderMap| {
+        let plan = headers["plan"].to_str().unwrap();
+        plan.contains("not_performed").then(|| attempt.not_performed());
+        plan.contains("provider_responded").then(|| attempt.provider_responded());
+        let text = attempt.may_have_acted().to_string();
+        let body = if plan.contains("stream") {
+            Body::from_stream(stream::iter([std::io::Result::Ok(text)]))
+        } else {
+            text.into()
+        };
+        (plan[..3].parse::<StatusCode>().unwrap(), body)
+    };
+    app(handler, layer)
+}
+
+pub async fn run(app: &Router, key: &str, plan: &str) -> Received {
+    send(app, keyed(key).header("plan", plan)).await
+}
+
+#[tokio::test]
+async fn later_run_cannot_hide_an_earlier_one() {
+    let (database, (log, _guard)) = (Database::new(1).await, Log::capture());
+    database.observer.execute(TRANSIENT).await.unwrap();
+    let layer = database.attempt_layer().operation("repeatable:v1").is_failure(|response| response.status() == 418);
+    let app = planned(layer);
+    for (plan, state, warnings) in [
+        ("409", "unknown", 2),
+        ("404 stream", "unknown", 2),
+        ("429 not_performed", "unknown", 2),
+        ("418", "unknown", 2),
+        ("423", "unknown", 2),
+        ("402 provider_responded", "completed", 1),
+        ("423 provider_responded", "released", 2),
+        ("503 not_performed", "released", 2),
+        ("408", "released", 2),
+        ("201", "completed", 1),
+    ] {
+        assert_eq!(run(&app, plan, "500").await.body, "false");
+        let second = run(&app, plan, plan).await;
+        assert_eq!(database.settled("repeatable:v1", plan).await, state, "{plan}");
+        if state == "unknown" {
+            assert_eq!(second.problem(), (409, "outcome_unknown".into()), "{plan}");
+            assert_eq!(run(&app, plan, "201").await, second, "{plan}");
+        } else {
+            assert_eq!((second.status.to_string(), &second.body[..]), (plan[..3].into(), &b"true"[..]), "{plan}");
+        }
+        assert_eq!(log.count(&format!("key={plan:?}")), warnings, "{plan}");
+    }
+
+    // A run that does nothing neither unsettles nor settles the key. A verdict settles it.
+    for (plan, expected) in
+        [("429 not_performed", "false"), ("500", "false"), ("503 not_performed", "true"), ("500", "true")]
+    {
+        assert_eq!(run(&app, "k", plan).await.body, expected);
+    }
+    assert_eq!(log.count(r#"key="k""#), 3);
+    resolve_attempt(&database.pool, Key::new("ada", "repeatable:v1", "k"), Resolution::RunAgain, "none").await.unwrap();
+    assert_eq!(run(&app, "k", "409").await.body, "false");
+    assert_eq!(database.settled("repeatable:v1", "k").await, "completed");
+}
+
+#[tokio::test]
+async fn handler_does_not_run_if_earlier_runs_cannot_be_read() {
+    let database = Database::new(1).await;
+    let app = planned(database.attempt_layer().operation("repeatable:v1"));
+    run(&app, "k", "500").await;
+    let rename = |from, to| AssertSqlSafe(format!("ALTER FUNCTION idempotency.{from} RENAME TO {to}"));
+    database.observer.execute(rename("attempt_may_have_acted", "hidden")).await.unwrap();
+    assert_eq!(run(&app, "k", "201").await.status, 500);
+    assert_eq!(database.settled("repeatable:v1", "k").await, "released");
+    database.observer.execute(rename("hidden", "attempt_may_have_acted")).await.unwrap();
+    assert_eq!(run(&app, "k", "201").await.body, "true");
+}
+
+#[tokio::test]
+async fn warning_is_escaped_and_logged_once() {
+    let (database, gate, (log, _guard)) = (Database::new(1).await, Gate::new(), Log::capture());
+    let inside = gate.clone();
+    let handler = async move || {
+        inside.pass().await;
+        (StatusCode::BAD_GATEWAY, "secret")
+    };
+    let name = "a\"\n\u{1b}\u{7f}é😀";
+    let layer = database.attempt_layer().attempt_timeout(Duration::from_millis(1));
+    let app = app(handler, layer.key_from(move |_| Some(name.into())));
+    tokio::join!(send(&app, keyed("")), async {
+        assert_eq!(database.settled("http:v1", name).await, "unknown");
+        gate.open();
+    });
+    assert_eq!(send(&app, keyed("")).await.status, 409);
+    let key = r#"operation="http:v1" scope="ada" key="a\"\n\u001b\u007f\u00e9\ud83d\ude00""#;
+    assert_eq!(log.count(&format!(r#"{NO_OUTCOME}: {key} reason="the handler exceeded attempt_timeout""#)), 1);
+    assert_eq!((log.count(NO_OUTCOME), log.count("secret")), (1, 0));
+}
+
+#[tokio::test]
+async fn canceled_call_ends_at_once_unless_it_has_a_task() {
+    let (database, gate, (log, _guard)) = (Database::new(1).await, Gate::new(), Log::capture());
+    let pay = |operation, name| {
+        let (pool, gate) = (database.pool.clone(), gate.clone());
+        let key = Key::new("ada", operation, name).lease(Duration::from_secs(3600));
+        let call = async move |_| {
+            gate.pass().await;
+            Ok(())
+        };
+        async move { attempt(&pool, key, &(), call, async |_, _| Ok(())).await }
+    };
+    for (operation, state) in [("charge:v1", "unknown"), ("repeatable:v1", "released")] {
+        tokio::select! { _ = pay(operation, "dropped") => panic!(), () = gate.reached() => {} }
+        assert_eq!(database.settled(operation, "dropped").await, state);
+    }
+    tokio::select! { _ = tokio::spawn(pay("charge:v1", "spawned")) => panic!(), () = gate.reached() => gate.open() }
+    assert_eq!(database.settled("charge:v1", "spawned").await, "completed");
+    assert_eq!((log.count(r#"key="dropped" reason="the call was canceled"#), log.count(NO_OUTCOME)), (2, 2));
+}
+
+/// Produces each ordinary outcome. Returns `may_have_acted` after a freed run, and the number of failed transactions.
+async fn ordinary_outcomes(database: Database) -> (bool, i64) {
+    database.observer.execute(TRANSIENT).await.unwrap();
+    let default = planned(database.attempt_layer());
+    run(&default, "freed", "429 not_performed").await;
+    let after_freed = run(&default, "freed", "201").await.body == "true";
+    for (operation, failed) in [("strict:v1", "unknown"), ("repeatable:v1", "released")] {
+        for store_body in [true, false] {
+            let app = planned(database.attempt_layer().operation(operation).store_body(store_body));
+            for (plan, state) in [("201", "completed"), ("404", "completed"), ("500", failed), ("423", failed)] {
+                let key = format!("{plan} {store_body}");
+                assert_eq!(run(&app, &key, plan).await.status.to_string(), plan);
+                assert_eq!(database.settled(operation, &key).await, state, "{operation} {key}");
+                run(&app, &key, "409").await;
+                assert_eq!(database.settled(operation, &key).await, state.replace("released", "unknown"));
+            }
+        }
+        let seen = Arc::new(Mutex::new(Vec::new()));
+        let call = async |name, result: Result<Completion<()>, Failure>| {
+            let call = async |current: Attempt| {
+                seen.lock().unwrap().push(current.may_have_acted());
+                result
+            };
+            attempt(&database.pool, Key::new("ada", operation, name), &(), call, async |_, _| Ok(())).await
+        };
+        call("failed", Err(Failure::not_performed("429"))).await.unwrap_err();
+        call("failed", Err("timeout".into())).await.unwrap_err();
+        assert_eq!(database.settled(operation, "failed").await, failed);
+        let transient = call("transient", Ok(Completion::refused(()).http_status(423))).await.unwrap_err();
+        assert!(matches!(transient, Error::TransientStatus(_)) && transient.response::<()>().is_some());
+        assert_eq!(database.settled(operation, "transient").await, failed);
+        assert_eq!(call("transient", Ok(Completion::new(()))).await.is_ok(), failed == "released");
+        assert_eq!(*seen.lock().unwrap(), [false, after_freed, false, true][..3 + usize::from(failed == "released")]);
+    }
+
+    // A session reports its statistics when it ends.
+    let name = database.text("current_database()").await;
+    tokio::join!(database.pool.close(), database.observer.close());
+    let mut server = PgConnection::connect_with(&PgConnectOptions::new()).await.unwrap();
+    let sessions = || sqlx::query_scalar("SELECT count(*) > 0 FROM pg_stat_activity WHERE datname = $1").bind(&name);
+    while sessions().fetch_one(&mut server).await.unwrap() {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    let rollbacks = sqlx::query_scalar("SELECT xact_rollback FROM pg_stat_database WHERE datname = $1").bind(&name);
+    (after_freed, rollbacks.fetch_one(&mut server).await.unwrap())
+}
+
+#[tokio::test]
+async fn ordinary_outcomes_cause_no_error_in_the_server() {
+    assert_eq!(ordinary_outcomes(Database::new(1).await).await, (false, 0));
+}
+
+#[tokio::test]
+async fn database_of_0_5_0_has_the_same_outcomes() {
+    let (after_freed, errors) = ordinary_outcomes(Database::legacy(1).await).await;
+    assert!(after_freed && errors > 0);
+}
