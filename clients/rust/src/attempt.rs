@@ -155,20 +155,20 @@ pub async fn attempt<R: IntoCompletion>(
         transaction.commit().await?;
         return sql::require_finished(&row).and_then(|()| sql::outcome(&row));
     }
-    owner.acquired(&row, sent, Some(&mut transaction)).await?;
-    let current = Attempt {
-        provider_key: row.try_get("provider_key")?,
-        number: row.try_get("attempt")?,
-        request: row.try_get("request")?,
-        may_have_acted: owner.may_have_acted,
-        lease: owner.lease.clone(),
-    };
+    owner.acquired(&row, sent)?;
     let owner = Arc::new(owner);
     let mut unfinished =
         Unfinished { owner: Arc::clone(&owner), ending: Some(Ending::Release("the call did not start")) };
     transaction.commit().await?;
 
     owner.running.set_open(true);
+    let current = Attempt {
+        provider_key: row.try_get("provider_key")?,
+        number: row.try_get("attempt")?,
+        request: row.try_get("request")?,
+        may_have_acted: owner.may_have_acted().await?,
+        lease: owner.lease.clone(),
+    };
     unfinished.ending = Some(Ending::Fail("the call was canceled or panicked"));
     let (result, ending) = match owner.renewing(call(current)).await.map(R::into_completion) {
         Ok(completion) => store(&owner, completion, record).await,

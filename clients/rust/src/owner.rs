@@ -1,10 +1,11 @@
 //! What the owner of an attempt does in the database, for `attempt` and for routes in attempt mode.
 
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use sqlx::postgres::PgRow;
-use sqlx::{PgConnection, PgPool, Row};
+use sqlx::{PgPool, Row};
 use tokio::sync::Notify;
 
 use crate::running::Running;
@@ -48,39 +49,41 @@ pub(crate) struct Owner {
     /// If false, each statement gets a transaction, which keeps an unnamed statement on one connection of a pooler.
     autocommit: bool,
     pub running: Running,
-    /// True if an earlier run of the key is unsettled.
-    pub may_have_acted: bool,
-    /// True if the role cannot call the functions of version 0.6.0.
-    pub is_legacy: bool,
+    /// True unless all earlier runs of the key are known to be settled.
+    may_have_acted: AtomicBool,
+    /// True if the functions of version 0.6.0 cannot be called.
+    is_legacy: AtomicBool,
 }
 
 impl Owner {
     /// Registers a run that is about to claim its key.
     pub fn new(pool: PgPool, key: Key, token: String, autocommit: bool) -> Self {
-        let (running, lease) = (Running::new(&key), Lease::default());
-        Self { pool, key, token, lease, autocommit, running, may_have_acted: false, is_legacy: true }
+        let (running, (lease, may_have_acted, is_legacy)) = (Running::new(&key), Default::default());
+        Self { pool, key, token, lease, autocommit, running, may_have_acted, is_legacy }
     }
 
-    /// Reads the row with which `begin_attempt`, sent at `sent`, has acquired the key. `connection` is required while
-    /// that is not committed.
-    pub async fn acquired(
-        &mut self,
-        row: &PgRow,
-        sent: Instant,
-        connection: Option<&mut PgConnection>,
-    ) -> Result<(), Error> {
+    /// Reads the row with which `begin_attempt`, sent at `sent`, has acquired the key.
+    pub fn acquired(&mut self, row: &PgRow, sent: Instant) -> Result<(), Error> {
         self.lease.confirm(sent, self.key.lease);
-        (self.token, self.is_legacy) = (row.try_get("token")?, row.try_get("is_legacy")?);
-        self.may_have_acted = row.try_get::<i32, _>("attempt")? > 1;
-        if self.may_have_acted && !self.is_legacy {
-            let ask = || sql::call(&self.key, "may_have_acted", "attempt_may_have_acted", "$4::uuid").bind(&self.token);
-            let row = match connection {
-                Some(connection) => ask().fetch_one(connection).await?,
-                None => self.run(ask).await?,
-            };
-            self.may_have_acted = row.try_get(0)?;
-        }
+        self.token = row.try_get("token")?;
+        self.is_legacy = AtomicBool::new(row.try_get("is_legacy")?);
+        self.may_have_acted = AtomicBool::new(row.try_get::<i32, _>("attempt")? > 1);
         Ok(())
+    }
+
+    /// Returns true if an earlier run of the key is unsettled. The first run needs no statement.
+    pub async fn may_have_acted(&self) -> Result<bool, Error> {
+        let ask = || sql::call(&self.key, "may_have_acted", "attempt_may_have_acted", "$4::uuid").bind(&self.token);
+        if self.may_have_acted.load(Relaxed)
+            && let Some(row) = self.run_unless_legacy(ask).await?
+        {
+            self.may_have_acted.store(row.try_get(0)?, Relaxed);
+        }
+        Ok(self.may_have_acted.load(Relaxed))
+    }
+
+    pub fn is_legacy(&self) -> bool {
+        self.is_legacy.load(Relaxed)
     }
 
     /// Runs `work`, and then waits for a running renewal, which holds a lock on the record.
@@ -111,7 +114,7 @@ impl Owner {
         let released = self.end("release_attempt", note).await.inspect_err(log_not_ended).is_ok();
         if released {
             self.running.set_open(false);
-            if self.may_have_acted {
+            if self.may_have_acted.load(Relaxed) {
                 self.running.warn("this run did nothing, but an earlier run is unsettled");
             }
         }
@@ -120,12 +123,17 @@ impl Owner {
 
     /// Ends a run that may have acted, without a response. If that fails, the lease expires, which is also safe.
     pub async fn fail(&self, note: &str) -> Failed {
-        let mut result = self.end(if self.is_legacy { "retry_attempt" } else { "fail_attempt" }, note).await;
-        // retry_attempt requires a repeatable operation.
-        if self.is_legacy && matches!(result, Err(Error::WrongState(_))) {
-            result = self.end("mark_attempt_unknown", note).await;
-        }
-        self.failed(&result.inspect_err(log_not_ended).unwrap_or_default(), note)
+        let state = async {
+            if let Some(row) = self.run_unless_legacy(|| self.call("fail_attempt", "$5").bind(note)).await? {
+                return Ok(row.try_get("state")?);
+            }
+            match self.end("retry_attempt", note).await {
+                // The operation is not repeatable.
+                Err(Error::WrongState(_)) => self.end("mark_attempt_unknown", note).await,
+                result => result,
+            }
+        };
+        self.failed(&state.await.inspect_err(log_not_ended).unwrap_or_default(), note)
     }
 
     /// Like `fail`, but even a repeatable operation does not run again.
@@ -138,11 +146,12 @@ impl Owner {
     /// Fails the run if the contract calls the status transient. Storing the response would reveal that too, but as an
     /// error in the server's log.
     pub async fn fail_if_transient(&self, status: u16) -> Result<Option<Failed>, Error> {
-        if self.is_legacy || !(400..600).contains(&status) {
+        if !(400..600).contains(&status) {
             return Ok(None);
         }
         let note = transient_note(status);
-        let row = self.run(|| self.call("fail_attempt", "$5, $6").bind(&note).bind(i32::from(status))).await?;
+        let fail = || self.call("fail_attempt", "$5, $6").bind(&note).bind(i32::from(status));
+        let Some(row) = self.run_unless_legacy(fail).await? else { return Ok(None) };
         Ok(row.try_get::<Option<&str>, _>("state")?.map(|state| self.failed(state, &note)))
     }
 
@@ -163,6 +172,21 @@ impl Owner {
     /// Commits one statement. The token makes it safe to send it again.
     pub async fn run(&self, statement: impl Fn() -> Statement) -> Result<PgRow, Error> {
         reconnecting(&self.pool, || self.run_once(statement())).await
+    }
+
+    /// Runs a function of version 0.6.0, or returns `None`.
+    async fn run_unless_legacy(&self, statement: impl Fn() -> Statement) -> Result<Option<PgRow>, Error> {
+        if self.is_legacy() {
+            return Ok(None);
+        }
+        match self.run(statement).await {
+            // After an update, a session that has loaded the older library sees the function but cannot call it.
+            Err(error) if error.cause().is_some_and(|cause| sql::has_sqlstate(cause, sql::UNDEFINED_FUNCTION)) => {
+                self.is_legacy.store(true, Relaxed);
+                Ok(None)
+            }
+            result => result.map(Some),
+        }
     }
 
     async fn run_once(&self, statement: Statement) -> Result<PgRow, Error> {

@@ -25,7 +25,7 @@ pub(crate) fn is_in_transaction() -> bool {
 pub(crate) const OUTCOME: &str = "state, replayed, response::text, http_status";
 
 const UNDEFINED_SCHEMA: &str = "3F000";
-const UNDEFINED_FUNCTION: &str = "42883";
+pub(crate) const UNDEFINED_FUNCTION: &str = "42883";
 
 pub(crate) type Statement = Query<'static, Postgres, PgArguments>;
 

@@ -54,7 +54,8 @@ async fn failed_requests(database: &Database, keys: &[&str]) -> Router {
 #[tokio::test]
 async fn failing_and_undecided_keys_starve_no_other() {
     let (database, (log, _guard)) = (Database::new(1).await, Log::capture());
-    let failing = ["COMMIT", "ROLLBACK", "SELECT 'error'", "SELECT 1 / 0", "panic", "decide", "decide panics", "status"];
+    let failing =
+        ["COMMIT", "ROLLBACK", "SELECT 'error'", "SELECT 1 / 0", "panic", "decide", "decide panics", "status"];
     let app = failed_requests(&database, &[&failing[..], &["z charged", "z not charged"]].concat()).await;
     // More than a page of undecided keys precedes the last two.
     let begin = format!(
@@ -64,7 +65,8 @@ async fn failing_and_undecided_keys_starve_no_other() {
     database.observer.execute(AssertSqlSafe(begin)).await.unwrap();
     database.settled(OPERATION, "u150").await;
 
-    let too_recent = recover_attempts(&database.pool, OPERATION, forbidden, Duration::from_secs(901), Default::default());
+    let too_recent =
+        recover_attempts(&database.pool, OPERATION, forbidden, Duration::from_secs(901), Default::default());
     assert_eq!(too_recent.await.unwrap(), Default::default());
 
     let seen = Mutex::new(Vec::new());
@@ -141,7 +143,8 @@ async fn freed_keys_end_after_the_retention() {
     assert_eq!(recover(&database.pool, decide).await.unwrap(), json!({"run_again": 1}));
     assert_eq!(recover(&database.pool, decide).await.unwrap(), json!({}));
 
-    let age = "UPDATE idempotency.idempotency_attempt_history SET happened_at = happened_at - interval '2 days'";
+    let age = "SET LOCAL session_replication_role = replica;
+        UPDATE idempotency.idempotency_attempt_history SET happened_at = happened_at - interval '2 days'";
     database.observer.execute(age).await.unwrap();
     database.text(&format!(r#"idempotency.configure_operation('{OPERATION}', '{{"retention": "1 day"}}')"#)).await;
     assert_eq!(recover(&database.pool, decide).await.unwrap(), json!({"abandoned": 2}));
@@ -157,7 +160,7 @@ async fn wrong_setups_are_errors() {
     let nested = once(&database.pool, key("k"), &(), async |_| recover(&database.observer, forbidden).await);
     assert!(matches!(nested.await, Err(Error::InTransaction(_))));
 
-    failed_requests(&database, &["k"]).await;
+    let _ = failed_requests(&database, &["k"]).await;
     for access in ["use", "operate"] {
         let role = format!("{}_{access}", database.text("current_database()").await);
         let create = format!(

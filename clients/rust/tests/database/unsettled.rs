@@ -9,7 +9,7 @@ use axum::http::{HeaderMap, StatusCode};
 use futures_util::stream;
 use pg_idempotency::axum::{CurrentAttempt, IdempotencyLayer, Resolution, resolve_attempt};
 use pg_idempotency::{Attempt, Completion, Error, Failure, Key, attempt};
-use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection, postgres::PgConnectOptions};
+use sqlx::{Connection, Executor, PgConnection, postgres::PgConnectOptions};
 
 use crate::support::{Database, Gate, Log, Received, app, keyed, send};
 
@@ -86,11 +86,23 @@ async fn handler_does_not_run_if_earlier_runs_cannot_be_read() {
     let database = Database::new(1).await;
     let app = planned(database.attempt_layer().operation("repeatable:v1"));
     run(&app, "k", "500").await;
-    let rename = |from, to| AssertSqlSafe(format!("ALTER FUNCTION idempotency.{from} RENAME TO {to}"));
-    database.observer.execute(rename("attempt_may_have_acted", "hidden")).await.unwrap();
+    let core = async |call| {
+        attempt(&database.pool, Key::new("ada", "repeatable:v1", "core"), &(), async |_| call, async |_, _| Ok(()))
+            .await
+    };
+    core(Err("timeout".into())).await.unwrap_err();
+    let replace = "ALTER FUNCTION idempotency.attempt_may_have_acted RENAME TO hidden;
+        CREATE FUNCTION idempotency.attempt_may_have_acted(text, text, text, uuid, OUT may_have_acted bool)
+            LANGUAGE plpgsql AS 'BEGIN RAISE division_by_zero; END'";
+    database.observer.execute(replace).await.unwrap();
     assert_eq!(run(&app, "k", "201").await.status, 500);
-    assert_eq!(database.settled("repeatable:v1", "k").await, "released");
-    database.observer.execute(rename("hidden", "attempt_may_have_acted")).await.unwrap();
+    assert!(matches!(core(Ok(())).await, Err(Error::Database(_))));
+    for key in ["k", "core"] {
+        assert_eq!(database.settled("repeatable:v1", key).await, "released");
+    }
+
+    // As in a session that still has the library of 0.5.0.
+    database.observer.execute("DROP FUNCTION idempotency.attempt_may_have_acted").await.unwrap();
     assert_eq!(run(&app, "k", "201").await.body, "true");
 }
 
@@ -106,7 +118,7 @@ async fn warning_is_escaped_and_logged_once() {
     let layer = database.attempt_layer().attempt_timeout(Duration::from_millis(1));
     let app = app(handler, layer.key_from(move |_| Some(name.into())));
     tokio::join!(send(&app, keyed("")), async {
-        assert_eq!(database.settled("http:v1", name).await, "unknown");
+        database.until("SELECT state FROM idempotency.idempotency_keys", "unknown").await;
         gate.open();
     });
     assert_eq!(send(&app, keyed("")).await.status, 409);

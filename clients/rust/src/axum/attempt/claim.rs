@@ -81,12 +81,13 @@ async fn claim(owner: &mut Owner, fingerprint: &str) -> Result<Claim, Error> {
         return Ok(Claim::Finished(row));
     }
     owner.running.set_open(true);
-    owner.acquired(&row, sent, None).await?;
-    if owner.may_have_acted && owner.key.operation == DEFAULT_OPERATION {
+    owner.acquired(&row, sent)?;
+    let may_have_acted = owner.may_have_acted().await?;
+    if may_have_acted && owner.key.operation == DEFAULT_OPERATION {
         reject_if_repeatable(owner).await?;
     }
     let (provider_key, number) = (row.try_get("provider_key")?, row.try_get("attempt")?);
-    Ok(Claim::Acquired(CurrentAttempt::new(provider_key, number, owner.may_have_acted, owner.lease.clone())))
+    Ok(Claim::Acquired(CurrentAttempt::new(provider_key, number, may_have_acted, owner.lease.clone())))
 }
 
 /// All routes share the default operation, so its contract must not let a handler run again.

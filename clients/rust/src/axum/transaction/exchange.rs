@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use axum::body::{Bytes, HttpBody};
 use axum::extract::MatchedPath;
+use axum::http::header::TRANSFER_ENCODING;
 use axum::http::{request, response};
 use axum::response::{IntoResponse, Response};
 use tokio::sync::Mutex;
@@ -102,12 +103,14 @@ impl Exchange {
         }
 
         // The response stream or a spawned task may still be using `Tx`.
-        let (parts, mut body) = response.into_parts();
+        let (mut parts, mut body) = response.into_parts();
         let mut bytes = Bytes::new();
         let state = tokio::time::timeout(self.config.response_timeout, async {
             if buffer {
                 bytes = body::read_response(mem::take(&mut body), self.config.max_response_bytes).await?;
                 body = bytes.clone().into();
+                // The body now has a length, and the server aborts a response that has both framings.
+                parts.headers.remove(TRANSFER_ENCODING);
             }
             Ok::<_, Error>(self.state.lock().await)
         });
