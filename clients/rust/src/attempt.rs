@@ -32,9 +32,9 @@ impl Attempt {
         sql::decode("request", &self.request)
     }
 
-    /// Returns true if an earlier run of this key is unsettled, so the provider may have acted. It is false on the first
-    /// run, after [`Failure::not_performed`] in every earlier run, and after the verdict `retry`. With a database of
-    /// version 0.5.0, it is true on every later run.
+    /// Returns true if an earlier run of this key is unsettled, so the provider may have acted. It is false on the
+    /// first run, after [`Failure::not_performed`] in every earlier run, and after the verdict `retry`. With a database
+    /// of version 0.5.0, it is true on every later run.
     ///
     /// If it is true, **return only the provider's own refusal**. A refusal from your checks would be stored as final,
     /// and hide what the earlier run did.

@@ -54,6 +54,7 @@ edition = "2024"
 [dependencies]
 pg-idempotency = { $2, features = ["executor"] }
 $(grep -E '^(reqwest|serde|sqlx|tokio|tracing-subscriber) ' "$root/examples/http/axum/Cargo.toml")
+$(grep -E '^(futures-sink|thiserror|tracing-core) ' "$root/tests/conformance/apps/axum/Cargo.toml")
 
 [dependencies.axum]
 version = "0.8"

@@ -11,8 +11,10 @@ use tracing::Instrument;
 use crate::support::{Database, Gate, Log, app, insert, keyed, send, send_body};
 use crate::unsettled::{planned, run};
 
+type SpanName = Option<&'static str>;
+
 #[derive(Clone, Default)]
-struct Events(Arc<Mutex<Vec<(OutcomeEvent, Option<&'static str>)>>>);
+struct Events(Arc<Mutex<Vec<(OutcomeEvent, SpanName)>>>);
 
 impl Events {
     /// The callback also panics, which must change nothing.
@@ -88,7 +90,8 @@ async fn each_request_with_a_key_has_one_event() {
 
         let panicking = std::panic::AssertUnwindSafe(send(&routes, keyed("panic").header("plan", "panic")));
         assert!(panicking.catch_unwind().await.is_err());
-        tokio::select! { _ = send(&routes, keyed("left").header("plan", "wait")) => panic!(), () = gate.reached() => {} }
+        let leaving = send(&routes, keyed("left").header("plan", "wait"));
+        tokio::select! { _ = leaving => panic!(), () = gate.reached() => {} }
         for count in 1..=2 {
             while events.0.lock().unwrap().len() < count {
                 database.text("pg_sleep(0.005)").await;

@@ -38,7 +38,7 @@ async fn server(limit: Duration) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     eprintln!("{}", listener.local_addr().unwrap().port());
     axum_app::serve(listener, app, pool, limit).await.unwrap();
-    eprintln!("{} remain", drain_attempts(Duration::ZERO).await);
+    eprintln!("{} remain", tokio::spawn(drain_attempts(Duration::ZERO)).await.unwrap());
 }
 
 struct Server {

@@ -12,7 +12,7 @@ use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
 use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection, PgPool};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::sync::Semaphore;
+use tokio::sync::{OnceCell, Semaphore};
 use tower_service::Service;
 
 /// A row for the item "commit waits" blocks COMMIT while a test holds advisory lock 1.
@@ -33,29 +33,25 @@ pub struct Database {
 
 impl Database {
     pub async fn new(connections: u32) -> Self {
-        if std::env::var("EDITION").as_deref() == Ok("extension") {
-            Self::with(connections, "CREATE EXTENSION idempotency SCHEMA idempotency".into()).await
-        } else {
-            Self::with(connections, pg_idempotency::install_sql("idempotency")).await
-        }
+        static TEMPLATE: OnceCell<String> = OnceCell::const_new();
+        let template = TEMPLATE.get_or_init(|| {
+            create_installed(match std::env::var("EDITION").as_deref() {
+                Ok("extension") => "CREATE EXTENSION idempotency SCHEMA idempotency".into(),
+                _ => pg_idempotency::install_sql("idempotency"),
+            })
+        });
+        Self::connect(connections, &create_database(template.await).await)
     }
 
     /// With the SQL edition of release 0.5.0.
     pub async fn legacy(connections: u32) -> Self {
         let edition = include_str!("../../../../tests/upgrade/0.5.0/hosted.sql");
-        Self::with(connections, format!("SET LOCAL search_path = idempotency; {edition}")).await
+        Self::connect(connections, &create_installed(format!("SET LOCAL search_path = idempotency; {edition}")).await)
     }
 
-    async fn with(connections: u32, install: String) -> Self {
-        static COUNT: AtomicU32 = AtomicU32::new(0);
-        let name = format!("test_{}_{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
-        let mut server = PgConnection::connect_with(&PgConnectOptions::new()).await.unwrap();
-        server.execute(AssertSqlSafe(format!("CREATE DATABASE {name} TEMPLATE template0"))).await.unwrap();
-        let options = PgConnectOptions::new().database(&name);
+    fn connect(connections: u32, name: &str) -> Self {
+        let options = PgConnectOptions::new().database(name);
         let observer = PgPool::connect_lazy_with(options.clone());
-        observer.execute("CREATE SCHEMA idempotency").await.unwrap();
-        observer.execute(AssertSqlSafe(install)).await.unwrap();
-        observer.execute(SCHEMA).await.unwrap();
         let pool = PgPoolOptions::new().max_connections(connections).connect_lazy_with(options.application_name("app"));
         Self { pool, observer }
     }
@@ -103,6 +99,25 @@ impl Database {
         assert!(sqlx::Row::get::<bool, _>(&row, 1), "the pool has a read-only connection");
         assert!(sqlx::Row::get::<bool, _>(&row, 0), "the pool has a connection in a transaction");
     }
+}
+
+async fn create_database(template: &str) -> String {
+    static COUNT: AtomicU32 = AtomicU32::new(0);
+    let name = format!("test_{}_{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
+    let mut server = PgConnection::connect_with(&PgConnectOptions::new()).await.unwrap();
+    server.execute(AssertSqlSafe(format!("CREATE DATABASE {name} TEMPLATE {template}"))).await.unwrap();
+    name
+}
+
+async fn create_installed(install: String) -> String {
+    let name = create_database("template0").await;
+    let mut connection = PgConnection::connect_with(&PgConnectOptions::new().database(&name)).await.unwrap();
+    for statement in ["CREATE SCHEMA idempotency".into(), install, SCHEMA.into()] {
+        connection.execute(AssertSqlSafe(statement)).await.unwrap();
+    }
+    // A database with a session cannot be copied.
+    connection.close().await.unwrap();
+    name
 }
 
 pub fn key(name: impl std::fmt::Display) -> Key {

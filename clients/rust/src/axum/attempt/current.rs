@@ -47,8 +47,8 @@ impl CurrentAttempt {
         Self { provider_key, number, lease, may_have_acted, not_performed, provider_responded }
     }
 
-    /// Returns true if an earlier run of this key is unsettled, so the provider may have acted. It is false on the first
-    /// run, after [`not_performed`](Self::not_performed) in every earlier run, and after
+    /// Returns true if an earlier run of this key is unsettled, so the provider may have acted. It is false on the
+    /// first run, after [`not_performed`](Self::not_performed) in every earlier run, and after
     /// [`RunAgain`](super::Resolution::RunAgain). With a database of version 0.5.0, it is true on every later run.
     ///
     /// Such a run should first look up the earlier call. **Its 4xx response, other than 408, makes the key `unknown`**
@@ -74,8 +74,8 @@ impl CurrentAttempt {
         self.may_have_acted
     }
 
-    /// Declares that the response reports what the provider did with the provider key, such as a decline. Call it before
-    /// the handler returns. It matters only if [`may_have_acted`](Self::may_have_acted) is true.
+    /// Declares that the response reports what the provider did with the provider key, such as a decline. Call it
+    /// before the handler returns. It matters only if [`may_have_acted`](Self::may_have_acted) is true.
     pub fn provider_responded(&self) {
         self.provider_responded.store(true, Ordering::Relaxed);
     }
