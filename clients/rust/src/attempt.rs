@@ -148,7 +148,7 @@ pub async fn attempt<R: IntoCompletion>(
     let mut owner = Owner::new(pool.clone(), key, String::new(), false);
     let (key, mut transaction) = (&owner.key, pool.begin().await?);
     let (begin, sent) =
-        (sql::begin_attempt(key, &request, None, key.options.wait_timeout.unwrap_or_default()), Instant::now());
+        (sql::begin_attempt(key, &request, None, key.options.wait_timeout.unwrap_or(sql::CLAIM_WAIT)), Instant::now());
     let row = sql::first_call(&mut transaction, &key.options, begin).await?;
     if !matches!(sql::state(&row), Ok("acquired")) {
         sql::prepare_replay(&mut transaction, &key.options).await?;

@@ -59,7 +59,7 @@ impl Key {
     }
 
     /// Limits the wait for a transaction that holds the key, after which the call fails with
-    /// [`InProgress`](crate::Error). Default: the database's setting for `once`, and zero for `attempt`.
+    /// [`InProgress`](crate::Error). Default: the database's setting for `once`, and 100 ms for `attempt`.
     #[must_use]
     pub fn wait_timeout(mut self, timeout: Duration) -> Self {
         self.options.wait_timeout = Some(timeout);

@@ -14,6 +14,8 @@ static RUNS: LazyLock<watch::Sender<BTreeMap<u64, Arc<Entry>>>> = LazyLock::new(
 struct Entry {
     key: Key,
     warned: AtomicBool,
+    /// True while the run waits for another owner of the key.
+    is_waiting: AtomicBool,
 }
 
 impl Entry {
@@ -34,7 +36,8 @@ pub(crate) struct Running {
 impl Running {
     pub fn new(key: &Key) -> Self {
         static COUNT: AtomicU64 = AtomicU64::new(0);
-        let (id, entry) = (COUNT.fetch_add(1, Relaxed), Arc::new(Entry { key: key.clone(), warned: false.into() }));
+        let id = COUNT.fetch_add(1, Relaxed);
+        let entry = Arc::new(Entry { key: key.clone(), warned: false.into(), is_waiting: false.into() });
         RUNS.send_modify(|runs| drop(runs.insert(id, Arc::clone(&entry))));
         Self { id, entry, is_open: false.into() }
     }
@@ -42,6 +45,12 @@ impl Running {
     /// A run is open from the commit of its claim until it has completed or freed the key.
     pub fn set_open(&self, is_open: bool) {
         self.is_open.store(is_open, Relaxed);
+        self.entry.is_waiting.store(false, Relaxed);
+    }
+
+    #[cfg(feature = "axum")]
+    pub fn set_waiting(&self) {
+        self.entry.is_waiting.store(true, Relaxed);
     }
 
     pub fn is_open(&self) -> bool {
@@ -65,7 +74,7 @@ impl Drop for Running {
 }
 
 /// Waits until no attempt of this process is running or being recorded, for at most `timeout`. Returns the number of
-/// attempts that remain, and logs a warning with each of their keys.
+/// attempts that remain, and logs a warning with each of their keys, unless another request owns it.
 ///
 /// It covers [`attempt`](crate::attempt) and routes in attempt mode, also those that begin while it waits. axum's
 /// graceful shutdown is not enough, because it does not wait for a request whose client has left. Call this after the
@@ -86,7 +95,7 @@ pub async fn drain_attempts(timeout: Duration) -> usize {
         return 0;
     }
     let remaining: Vec<_> = RUNS.borrow().values().cloned().collect();
-    for entry in &remaining {
+    for entry in remaining.iter().filter(|entry| !entry.is_waiting.load(Relaxed)) {
         entry.warn("still running at the drain limit");
     }
     remaining.len()

@@ -24,6 +24,9 @@ pub(crate) fn is_in_transaction() -> bool {
 
 pub(crate) const OUTCOME: &str = "state, replayed, response::text, http_status";
 
+/// How long a claim waits for another request's statement. Giving up writes an error to the server's log.
+pub(crate) const CLAIM_WAIT: Duration = Duration::from_millis(100);
+
 const UNDEFINED_SCHEMA: &str = "3F000";
 pub(crate) const UNDEFINED_FUNCTION: &str = "42883";
 

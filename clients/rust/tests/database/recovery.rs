@@ -6,12 +6,12 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use axum::{BoxError, Router};
 use pg_idempotency::axum::{Recovered, RecoveryOptions, UnsettledAttempt, Verdict, recover_attempts};
-use pg_idempotency::{Error, once};
+use pg_idempotency::{Completion, Error, Key, attempt, once};
 use serde_json::{Value, json};
 use sqlx::{AssertSqlSafe, Executor, PgPool};
 use tokio::sync::Barrier;
 
-use crate::support::{Database, Log, insert, key};
+use crate::support::{Database, Gate, Log, insert, key};
 use crate::unsettled::{planned, run};
 
 const OPERATION: &str = "repeatable:v1";
@@ -126,6 +126,51 @@ async fn two_workers_and_a_retry_write_each_row_once() {
     assert_eq!(database.take_orders().await, ["both"]);
     assert_eq!(run(&app, "retry succeeds", "500").await.status, 202);
     assert_eq!(database.settled(OPERATION, "retry fails").await, "released");
+}
+
+#[tokio::test]
+async fn worker_that_hangs_in_record_blocks_only_its_key() {
+    let (database, gate) = (Database::new(2).await, Gate::new());
+    let _ = failed_requests(&database, &["a", "b"]).await;
+    let hanging = recover(&database.pool, async |_| {
+        let gate = gate.clone();
+        Ok(Verdict::Recovered(Recovered::new(()).record(|tx| {
+            Box::pin(async move {
+                assert_eq!(sqlx::query_scalar::<_, String>("SHOW lock_timeout").fetch_one(tx).await?, "0");
+                gate.pass().await;
+                Ok(())
+            })
+        })))
+    });
+    let (first, ()) = tokio::join!(hanging, async {
+        gate.reached().await;
+        let second = recover(&database.pool, async |attempt| Ok(charged(attempt, "SELECT")));
+        let counts = tokio::time::timeout(Duration::from_secs(120), second).await.unwrap();
+        assert_eq!(counts.unwrap(), json!({"raced": 1, "recovered": 1}));
+        gate.open();
+    });
+    assert_eq!(first.unwrap(), json!({"raced": 1, "recovered": 1}));
+}
+
+#[tokio::test]
+async fn function_attempt_replays_a_recovered_value() {
+    let database = Database::new(1).await;
+    let pay = async |name| {
+        let call = async |_| Err::<String, _>("timeout".into());
+        attempt(&database.pool, Key::new("ada", OPERATION, name), &(), call, async |_, _| Ok(())).await
+    };
+    assert!(pay("charged").await.is_err() && pay("declined").await.is_err());
+    let counts = recover(&database.pool, async |unsettled| {
+        Ok(Verdict::Recovered(match &*unsettled.key {
+            "charged" => Recovered::value(unsettled.key)?,
+            _ => Recovered::value(Completion::refused(unsettled.key))?,
+        }))
+    });
+    assert_eq!(counts.await.unwrap(), json!({"recovered": 2}));
+    for (name, refused, status) in [("charged", false, 200), ("declined", true, 422)] {
+        let outcome = pay(name).await.unwrap();
+        assert_eq!((&*outcome.response, outcome.refused, outcome.http_status), (name, refused, status));
+    }
 }
 
 #[tokio::test]

@@ -34,7 +34,10 @@ async fn server(limit: Duration) {
         }
         "paid"
     };
-    let app = app(handler, IdempotencyLayer::new(pool.clone(), |_| "ada").mode(Mode::Attempt));
+    let app = app(
+        handler,
+        IdempotencyLayer::new(pool.clone(), |_| "ada").mode(Mode::Attempt).wait_timeout(Some(Duration::MAX)),
+    );
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     eprintln!("{}", listener.local_addr().unwrap().port());
     axum_app::serve(listener, app, pool, limit).await.unwrap();
@@ -124,8 +127,16 @@ async fn sigterm_loses_no_outcome() {
 
     let server = Server::start(&database, "10").await;
     server.abandon(&database, "4").await;
+    // A duplicate waits for key 4. Its later claims show that the first has returned.
+    let _duplicate = request(server.port, "4").await;
+    let claimed = "SELECT coalesce(max(query_start), '-infinity') FROM pg_stat_activity \
+        WHERE datname = current_database() AND pid <> pg_backend_pid() AND query LIKE '%begin_attempt(%'";
+    for _ in 0..5 {
+        let last = database.text(claimed).await;
+        database.until(&format!("({claimed}) > '{last}'"), "true").await;
+    }
     server.terminate().await;
     let log = server.exit();
     let warning = r#"operation="http:v1" scope="ada" key="4" reason="still running at the drain limit""#;
-    assert!(log.ends_with(&format!("{warning}\n1 remain\n")) && log.lines().count() == 2, "{log}");
+    assert!(log.ends_with(&format!("{warning}\n2 remain\n")) && log.lines().count() == 2, "{log}");
 }

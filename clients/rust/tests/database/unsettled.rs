@@ -3,11 +3,12 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use axum::Router;
 use axum::body::Body;
 use axum::http::{HeaderMap, StatusCode};
+use axum::response::{IntoResponse, Response};
+use axum::{Router, middleware};
 use futures_util::stream;
-use pg_idempotency::axum::{CurrentAttempt, IdempotencyLayer, Resolution, resolve_attempt};
+use pg_idempotency::axum::{CaptureLayer, CurrentAttempt, IdempotencyLayer, Resolution, resolve_attempt};
 use pg_idempotency::{Attempt, Completion, Error, Failure, Key, attempt};
 use sqlx::{Connection, Executor, PgConnection, postgres::PgConnectOptions};
 
@@ -79,6 +80,23 @@ async fn later_run_cannot_hide_an_earlier_one() {
     resolve_attempt(&database.pool, Key::new("ada", "repeatable:v1", "k"), Resolution::RunAgain, "none").await.unwrap();
     assert_eq!(run(&app, "k", "409").await.body, "false");
     assert_eq!(database.settled("repeatable:v1", "k").await, "completed");
+}
+
+#[tokio::test]
+async fn refusal_that_middleware_creates_cannot_hide_an_earlier_run() {
+    let database = Database::new(1).await;
+    let map_error = middleware::map_response(async |response: Response| match response.status().as_u16() {
+        599 => (StatusCode::CONFLICT, [("access-control-allow-origin", "*")], "sold out").into_response(),
+        _ => response,
+    });
+    let app = planned(database.attempt_layer().operation("repeatable:v1")).layer(map_error).layer(CaptureLayer);
+    for plan in ["599", "599 not_performed", "599 stream"] {
+        run(&app, plan, "500").await;
+        let second = run(&app, plan, plan).await;
+        assert_eq!(second.problem(), (409, "outcome_unknown".into()));
+        assert_eq!(second.headers["access-control-allow-origin"], "*");
+        assert_eq!(database.settled("repeatable:v1", plan).await, "unknown");
+    }
 }
 
 #[tokio::test]
@@ -154,6 +172,10 @@ async fn ordinary_outcomes(database: Database) -> (bool, i64) {
     let default = planned(database.attempt_layer());
     run(&default, "freed", "429 not_performed").await;
     let after_freed = run(&default, "freed", "201").await.body == "true";
+    database.text("idempotency.begin_attempt('ada', 'charge:v1', 'twice', 'null', '1 hour')").await;
+    let key = Key::new("ada", "charge:v1", "twice");
+    let second = attempt(&database.pool, key, &(), async |_| Ok(()), async |_, _| Ok(())).await;
+    assert!(matches!(second, Err(Error::InProgress(_))));
     for (operation, failed) in [("strict:v1", "unknown"), ("repeatable:v1", "released")] {
         for store_body in [true, false] {
             let app = planned(database.attempt_layer().operation(operation).store_body(store_body));

@@ -2,12 +2,12 @@
 
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use axum::body::{Body, Bytes, HttpBody};
-use axum::http::{Request, StatusCode};
+use axum::http::{HeaderName, Request, StatusCode};
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -16,7 +16,9 @@ use tokio::sync::oneshot;
 use tower_service::Service;
 use tracing::Instrument;
 
+use super::CurrentAttempt;
 use super::recorder::{Phase, Progress, announced_length};
+use crate::Error;
 
 /// How long the end of a response waits for a database that does not respond.
 const MAX_DELAY: Duration = Duration::from_secs(10);
@@ -55,6 +57,8 @@ pub struct Capture<S>(S);
 /// This layer's ends of a request's channels.
 pub(super) struct Ticket {
     pub progress: Progress,
+    /// Set when the handler starts.
+    pub attempt: Arc<OnceLock<CurrentAttempt>>,
     pub status: oneshot::Sender<StatusCode>,
     pub recorded: oneshot::Receiver<()>,
 }
@@ -78,6 +82,7 @@ impl Captured {
             progress.set(Phase::Running);
             lock(&slot).get_or_insert(Ticket {
                 progress,
+                attempt: Arc::default(),
                 status: oneshot::channel().0,
                 recorded: oneshot::channel().1,
             });
@@ -148,7 +153,13 @@ impl<T: Send> Drop for Persistent<T> {
 }
 
 /// Delays the end of the response until the outcome is recorded, so that an immediate retry is a replay.
-async fn confirm(Ticket { progress, status, recorded }: Ticket, response: Response) -> Response {
+async fn confirm(Ticket { progress, attempt, status, recorded }: Ticket, mut response: Response) -> Response {
+    // Middleware can turn the handler's error into a 4xx response.
+    if attempt.get().is_some_and(|attempt| attempt.withhold(response.status())) {
+        let withheld = std::mem::replace(&mut response, Error::outcome_unknown().into_response());
+        let cors = withheld.headers().iter().filter(|(name, _)| is_cors(name));
+        response.headers_mut().extend(cors.map(|(name, value)| (name.clone(), value.clone())));
+    }
     if matches!(progress.get(), Phase::NotStarted | Phase::Running) {
         return response;
     }
@@ -160,6 +171,10 @@ async fn confirm(Ticket { progress, status, recorded }: Ticket, response: Respon
         return response;
     }
     response.map(|body| Body::new(Delayed { body, remaining, progress, recorded: Some(recorded), last: None }))
+}
+
+pub(super) fn is_cors(name: &HeaderName) -> bool {
+    name.as_str().starts_with("access-control-")
 }
 
 type Polled = Option<Result<Frame<Bytes>, axum::BoxError>>;

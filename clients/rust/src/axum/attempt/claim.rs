@@ -65,6 +65,7 @@ async fn poll(owner: &mut Owner, fingerprint: &str, is_canceled: impl Fn() -> bo
         if !matches!(result, Err(Error::InProgress(_))) || remaining.is_zero() || is_canceled() {
             return result;
         }
+        owner.running.set_waiting();
         tokio::time::sleep(pause.min(remaining)).await;
         pause = SLOWEST_POLL.min(pause * 2);
     }
@@ -72,7 +73,7 @@ async fn poll(owner: &mut Owner, fingerprint: &str, is_canceled: impl Fn() -> bo
 
 async fn claim(owner: &mut Owner, fingerprint: &str) -> Result<Claim, Error> {
     let (key, sent) = (&owner.key, Instant::now());
-    let row = owner.run(|| sql::begin_attempt(key, fingerprint, Some(&owner.token), Duration::ZERO)).await?;
+    let row = owner.run(|| sql::begin_attempt(key, fingerprint, Some(&owner.token), sql::CLAIM_WAIT)).await?;
     if sql::state(&row)? != "acquired" {
         sql::require_finished(&row)?;
         if key.options.durable_replays {

@@ -1,8 +1,8 @@
 //! The handler's view of its attempt.
 
 use std::convert::Infallible;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use axum::extract::{FromRequestParts, OptionalFromRequestParts};
 use axum::http::StatusCode;
@@ -39,12 +39,13 @@ pub struct CurrentAttempt {
     may_have_acted: bool,
     not_performed: Arc<AtomicBool>,
     provider_responded: Arc<AtomicBool>,
+    withheld: Arc<OnceLock<StatusCode>>,
 }
 
 impl CurrentAttempt {
     pub(super) fn new(provider_key: String, number: i32, may_have_acted: bool, lease: Lease) -> Self {
-        let (not_performed, provider_responded) = Default::default();
-        Self { provider_key, number, lease, may_have_acted, not_performed, provider_responded }
+        let (not_performed, provider_responded, withheld) = Default::default();
+        Self { provider_key, number, lease, may_have_acted, not_performed, provider_responded, withheld }
     }
 
     /// Returns true if an earlier run of this key is unsettled, so the provider may have acted. It is false on the
@@ -80,12 +81,18 @@ impl CurrentAttempt {
         self.provider_responded.store(true, Ordering::Relaxed);
     }
 
-    /// A client takes a 4xx response as final, and pays again with a new key.
-    pub(super) fn would_hide_earlier_run(&self, status: StatusCode) -> bool {
+    /// Returns true if a response with this status must be replaced, and remembers that. A client takes a 4xx response
+    /// as final, and pays again with a new key. The replacement itself passes.
+    pub(super) fn withhold(&self, status: StatusCode) -> bool {
         self.may_have_acted
             && status.is_client_error()
             && status != StatusCode::REQUEST_TIMEOUT
             && !self.provider_responded.load(Ordering::Relaxed)
+            && self.withheld.set(status).is_ok()
+    }
+
+    pub(super) fn withheld(&self) -> Option<StatusCode> {
+        self.withheld.get().copied()
     }
 
     /// Returns true if the lease was lost or has run out, or after `attempt_timeout`. Start no further provider calls

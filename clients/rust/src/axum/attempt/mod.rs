@@ -74,7 +74,13 @@ async fn claim_key(
     let (claim_sender, claim) = oneshot::channel();
     let ((handler_sender, handler), (status_sender, status)) = (oneshot::channel(), oneshot::channel());
     let ((recorded_sender, recorded), progress) = (oneshot::channel(), Progress::default());
-    captured.register(Ticket { progress: progress.clone(), status: status_sender, recorded });
+    let started = Arc::default();
+    captured.register(Ticket {
+        progress: progress.clone(),
+        attempt: Arc::clone(&started),
+        status: status_sender,
+        recorded,
+    });
 
     let reports =
         Reports { progress: progress.clone(), handler, status, observer: observer.clone(), recorded: recorded_sender };
@@ -84,6 +90,7 @@ async fn claim_key(
     match claim.await.map_err(interrupted)?? {
         Claim::Acquired(attempt) => {
             request.extensions.insert(attempt.clone());
+            started.get_or_init(|| attempt.clone());
             progress.set(Phase::Running);
             Ok(Ok(Run::new(config, attempt, progress, handler_sender)))
         }

@@ -3,13 +3,14 @@
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
-use axum::http::{HeaderName, StatusCode};
+use axum::http::StatusCode;
 use futures_util::future::{self, Either};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use super::CurrentAttempt;
-use super::recorder::{Ending, Phase, Progress, Recording};
+use super::capture::is_cors;
+use super::recorder::{Phase, Progress, Recording};
 use crate::axum::config::Config;
 use crate::axum::event::Observer;
 use crate::axum::{RequestOutcome, stored};
@@ -25,7 +26,7 @@ const SLOWEST_RETRY: Duration = Duration::from_secs(5);
 pub(super) struct Reports {
     pub progress: Progress,
     /// Closed if the handler or its response stream has stopped early.
-    pub handler: oneshot::Receiver<Ending>,
+    pub handler: oneshot::Receiver<Recording>,
     /// Closed if the application has responded before the handler, or not at all.
     pub status: oneshot::Receiver<StatusCode>,
     pub observer: Observer,
@@ -38,19 +39,19 @@ pub(super) async fn record(config: &Config, owner: &Owner, attempt: &CurrentAtte
     // The event if the runtime shuts down first.
     observer.set(RequestOutcome::Unknown);
     let mut recorded = Some(recorded);
-    let ((ending, sent), is_unknown) = holding(config, owner, future::join(handler, status)).await;
-    let step = match (ending, sent) {
+    let ((recording, sent), is_unknown) = holding(config, owner, future::join(handler, status)).await;
+    let step = match (attempt.withheld(), recording, sent) {
         _ if progress.get() == Phase::NotStarted => Step::Release(NOT_STARTED, RequestOutcome::Failed),
-        (Ok(Ending::Withheld(status)), _) => Step::MarkUnknown(format!(
-            "the handler responded with status {} after an unsettled run, without provider_responded",
+        (Some(status), _, _) => Step::MarkUnknown(format!(
+            "the request ended with status {} after an unsettled run, without provider_responded",
             status.as_u16()
         )),
         _ if attempt.is_not_performed() => Step::Release("the handler did nothing", RequestOutcome::Freed),
-        (Err(_), _) => Step::Fail("the handler stopped without a complete response".into()),
-        (_, Err(_)) => Step::Fail("the application did not send the handler's response".into()),
-        (Ok(Ending::Responded(recording)), Ok(sent)) => match failure(config, &recording, sent).await {
+        (_, Err(_), _) => Step::Fail("the handler stopped without a complete response".into()),
+        (_, _, Err(_)) => Step::Fail("the application did not send the handler's response".into()),
+        (_, Ok(recording), Ok(sent)) => match failure(config, &recording, sent).await {
             Some(cause) => Step::Fail(cause),
-            None => match store_patiently(config, owner, *recording, &mut recorded).await {
+            None => match store_patiently(config, owner, recording, &mut recorded).await {
                 Ok(outcome) => Step::Done(outcome),
                 Err(Error::TransientStatus(_)) => Step::Fail(transient_note(sent.as_u16())),
                 Err(error) => {
@@ -137,8 +138,7 @@ async fn store_patiently(
     recorded: &mut Option<oneshot::Sender<()>>,
 ) -> Result<RequestOutcome, Error> {
     // They depend on the origin of each request.
-    let is_cors = |name: &&HeaderName| name.as_str().starts_with("access-control-");
-    for name in recording.head.headers.keys().filter(is_cors).cloned().collect::<Vec<_>>() {
+    for name in recording.head.headers.keys().filter(|name| is_cors(name)).cloned().collect::<Vec<_>>() {
         recording.head.headers.remove(name);
     }
     let (start, mut pause) = (Instant::now(), FIRST_RETRY);

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use axum::body::{Body, Bytes, HttpBody};
 use axum::http::header::CONTENT_LENGTH;
-use axum::http::{HeaderMap, StatusCode, response};
+use axum::http::{HeaderMap, response};
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt;
 use http_body::{Frame, SizeHint};
@@ -43,13 +43,6 @@ impl Progress {
     }
 }
 
-/// How a handler has ended, unless it has stopped without a complete response.
-pub(super) enum Ending {
-    Responded(Box<Recording>),
-    /// Its response would have hidden what an earlier run did, and was replaced.
-    Withheld(StatusCode),
-}
-
 /// The response of a handler that has ended.
 pub(super) struct Recording {
     pub head: response::Parts,
@@ -62,7 +55,7 @@ pub(super) struct Recording {
 pub(in crate::axum) struct Run {
     attempt: CurrentAttempt,
     progress: Progress,
-    report: Option<oneshot::Sender<Ending>>,
+    report: Option<oneshot::Sender<Recording>>,
     limit: usize,
     timeout: Duration,
 }
@@ -72,22 +65,15 @@ impl Run {
         config: &Config,
         attempt: CurrentAttempt,
         progress: Progress,
-        report: oneshot::Sender<Ending>,
+        report: oneshot::Sender<Recording>,
     ) -> Self {
         let (limit, timeout) = (config.max_response_bytes, config.attempt_timeout);
         Self { attempt, progress, report: Some(report), limit, timeout }
     }
 
-    fn end(mut self, ending: Ending) {
-        if let Some(report) = self.report.take() {
-            let _ = report.send(ending);
-        }
-    }
-
     /// Returns an equal response, whose body is recorded as it is read, unless the response must be withheld.
     pub fn record(self, response: Response) -> Response {
-        if self.attempt.would_hide_earlier_run(response.status()) {
-            self.end(Ending::Withheld(response.status()));
+        if self.attempt.withhold(response.status()) {
             return Error::outcome_unknown().into_response();
         }
         self.progress.set(Phase::Streaming);
@@ -135,8 +121,10 @@ struct Recorder {
 
 impl Recorder {
     fn finish(&mut self) {
-        if let Some(Tape { run, head, bytes, is_whole, .. }) = self.tape.take() {
-            run.end(Ending::Responded(Box::new(Recording { head, body: bytes.into(), is_whole })));
+        if let Some(Tape { mut run, head, bytes, is_whole, .. }) = self.tape.take()
+            && let Some(report) = run.report.take()
+        {
+            let _ = report.send(Recording { head, body: bytes.into(), is_whole });
         }
     }
 

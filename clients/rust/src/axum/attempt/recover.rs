@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use futures_util::FutureExt;
 use serde::Serialize;
 use sqlx::postgres::PgRow;
-use sqlx::{PgPool, Row};
+use sqlx::{PgConnection, PgPool, Row};
 
 use super::resolve::Decision;
 use super::{Recovered, UnsettledAttempt, Verdict};
@@ -65,7 +65,7 @@ pub struct RecoveryCounts {
     pub not_yet: u64,
     /// The key was free, and its client did not return within the retention. A retry now gets status 410.
     pub abandoned: u64,
-    /// A retry or another worker was faster.
+    /// A retry or another worker was faster, or has held the key for more than a second.
     pub raced: u64,
     /// `decide` or `record` failed or panicked, or the response could not be stored. The key is unchanged, and logged.
     pub failed: u64,
@@ -76,6 +76,8 @@ pub struct RecoveryCounts {
 /// It calls `decide` once for each key whose latest run began more than `older_than` ago and holds no lease. No
 /// transaction or lock is open meanwhile. Give your provider calls a timeout, because keys are decided one at a time. A
 /// freed key that was never unsettled is ended without `decide` after the operation's retention.
+///
+/// For a key of the function [`attempt`](crate::attempt), use [`Recovered::value`] instead of [`Recovered::new`].
 ///
 /// `older_than` must exceed the routes' `attempt_timeout`. No age proves that a frozen handler has stopped, so make the
 /// application's rows unique on the provider key. The role needs `operate` access; do not give that to the web role.
@@ -221,7 +223,7 @@ async fn recover<F: Future<Output = Result<Verdict, BoxError>>>(
     }
     let (decision, record, count) = match verdict {
         Verdict::Recovered(Recovered { response, record }) => {
-            let decision = Decision::complete(*response).await.map_err(Setback::failed)?;
+            let decision = response.into_decision().await.map_err(Setback::failed)?;
             (decision, record, &mut counts.recovered)
         }
         // Nothing has happened, and the client has not returned.
@@ -236,7 +238,7 @@ async fn recover<F: Future<Output = Result<Verdict, BoxError>>>(
     let connection = transaction::acquire(pool).await.map_err(Setback::of)?;
     let mut transaction = Transaction::begin(connection, "BEGIN").await.map_err(Setback::of)?;
     let result = async {
-        let verdict = statement.fetch_one(transaction.connection()).await.map_err(Setback::of)?;
+        let verdict = without_long_wait(transaction.connection(), statement).await.map_err(Setback::of)?;
         if verdict.try_get("replayed").map_err(Setback::of)? {
             return Err(Setback::Raced);
         }
@@ -255,6 +257,16 @@ async fn recover<F: Future<Output = Result<Verdict, BoxError>>>(
     transaction.commit().await.map_err(Setback::of)?;
     *count += 1;
     Ok(())
+}
+
+/// A worker that hangs in `record` holds its key's lock, which must not keep other workers from the remaining keys.
+async fn without_long_wait(connection: &mut PgConnection, statement: sql::Statement) -> sqlx::Result<PgRow> {
+    let set = |value| sqlx::query("SELECT pg_catalog.set_config('lock_timeout', $1, true)").bind(value);
+    let usual: String = sqlx::query_scalar("SHOW lock_timeout").fetch_one(&mut *connection).await?;
+    set("1s").execute(&mut *connection).await?;
+    let row = statement.fetch_one(&mut *connection).await?;
+    set(&usual).execute(connection).await?;
+    Ok(row)
 }
 
 /// Runs the application's code, whose panic must not starve the other keys.

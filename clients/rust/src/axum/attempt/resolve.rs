@@ -86,6 +86,7 @@ impl Decision {
 
     pub fn statement(&self, key: &Key, note: &str, expected_token: Option<&str>) -> sql::Statement {
         let (verdict, completion) = match self {
+            Self::Completed(completion) if completion.refused => ("refused", Some(completion)),
             Self::Completed(completion) => ("completed", Some(completion)),
             Self::Retry => ("retry", None),
             Self::Abandoned => ("abandoned", None),

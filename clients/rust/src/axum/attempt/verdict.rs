@@ -7,7 +7,9 @@ use axum::response::{IntoResponse, Response};
 use futures_util::future::BoxFuture;
 use sqlx::PgConnection;
 
+use super::resolve::Decision;
 use crate::error::BoxError;
+use crate::{Completion, Error, IntoCompletion, sql};
 
 type Record = dyn FnOnce(&mut PgConnection) -> BoxFuture<'_, Result<(), BoxError>> + Send;
 
@@ -21,9 +23,9 @@ pub struct UnsettledAttempt {
     pub key: String,
     /// The idempotency key that the handler may have sent to the provider.
     pub provider_key: String,
-    /// The request's method. `None` if the attempt is not a route's.
+    /// The request's method. `None` if the stored request is not an HTTP fingerprint.
     pub method: Option<String>,
-    /// The request's path. `None` if the attempt is not a route's.
+    /// The request's path. `None` if the stored request is not an HTTP fingerprint.
     pub path: Option<String>,
     /// When the first run began, by the database's clock.
     pub created_at: SystemTime,
@@ -44,14 +46,40 @@ pub enum Verdict {
 
 /// The response of a recovered key, and the application's missing rows.
 pub struct Recovered {
-    pub(super) response: Box<Response>,
+    pub(super) response: Stored,
     pub(super) record: Option<Box<Record>>,
 }
 
+pub(super) enum Stored {
+    Http(Box<Response>),
+    Value(Completion<String>),
+}
+
+impl Stored {
+    pub async fn into_decision(self) -> Result<Decision, Error> {
+        match self {
+            Self::Http(response) => Decision::complete(*response).await,
+            Self::Value(completion) => Ok(Decision::Completed(completion)),
+        }
+    }
+}
+
 impl Recovered {
-    /// `response` is a value that a handler could return, with a status of 200 to 599 and at most 8 MiB.
+    /// **Only for a route in attempt mode**: [`attempt`](crate::attempt) cannot replay it, and needs
+    /// [`value`](Self::value). `response` is a value that a handler could return,
+    /// with a status of 200 to 599 and at most 8 MiB.
     pub fn new(response: impl IntoResponse) -> Self {
-        Self { response: Box::new(response.into_response()), record: None }
+        Self { response: Stored::Http(Box::new(response.into_response())), record: None }
+    }
+
+    /// For the function [`attempt`](crate::attempt), also in a route that takes [`Keyed`](crate::axum::Keyed).
+    /// `response` is what its `call` would have returned.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::ResponseNotStored`] if it cannot be converted to JSON.
+    pub fn value(response: impl IntoCompletion) -> Result<Self, Error> {
+        Ok(Self { response: Stored::Value(sql::encode_response(&response.into_completion())?), record: None })
     }
 
     /// Runs `record` after the verdict, in its transaction, unless a retry or another worker was faster. If it fails or
@@ -65,9 +93,9 @@ impl Recovered {
     }
 }
 
-/// Omits the body, because it may be logged.
+/// Omits the response, because it may be logged.
 impl fmt::Debug for Recovered {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("Recovered").field("status", &self.response.status()).finish_non_exhaustive()
+        formatter.debug_struct("Recovered").finish_non_exhaustive()
     }
 }
