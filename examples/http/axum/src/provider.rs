@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use axum::BoxError;
-use reqwest::{Client, StatusCode, Url};
+use reqwest::{Client, Url};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -16,11 +16,11 @@ struct Charge {
     id: String,
 }
 
-/// Returns the ID of the charge, or `None` if the card was declined.
+/// Returns the ID of the charge, or `None` if the provider has refused it.
 pub async fn charge_card(provider_key: &str, cents: i64) -> Result<Option<String>, BoxError> {
     let request = CLIENT.post(std::env::var("PROVIDER_URL")?).header("Idempotency-Key", provider_key);
     let response = request.json(&json!({"cents": cents})).timeout(TIMEOUT).send().await?;
-    if response.status() == StatusCode::PAYMENT_REQUIRED {
+    if matches!(response.status().as_u16(), 400 | 402 | 422) {
         return Ok(None);
     }
     let Charge { id } = response.error_for_status()?.json().await?;
