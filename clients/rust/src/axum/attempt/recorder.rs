@@ -10,12 +10,14 @@ use std::time::Duration;
 use axum::body::{Body, Bytes, HttpBody};
 use axum::http::header::CONTENT_LENGTH;
 use axum::http::{HeaderMap, response};
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt;
 use http_body::{Frame, SizeHint};
 use tokio::sync::oneshot;
 use tracing::Instrument;
 
+use super::CurrentAttempt;
+use crate::Error;
 use crate::axum::config::Config;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -51,6 +53,7 @@ pub(super) struct Recording {
 
 /// A run of the handler. Dropping it reports that the handler has stopped without a complete response.
 pub(in crate::axum) struct Run {
+    attempt: CurrentAttempt,
     progress: Progress,
     report: Option<oneshot::Sender<Recording>>,
     limit: usize,
@@ -58,12 +61,21 @@ pub(in crate::axum) struct Run {
 }
 
 impl Run {
-    pub(super) fn new(config: &Config, progress: Progress, report: oneshot::Sender<Recording>) -> Self {
-        Self { progress, report: Some(report), limit: config.max_response_bytes, timeout: config.attempt_timeout }
+    pub(super) fn new(
+        config: &Config,
+        attempt: CurrentAttempt,
+        progress: Progress,
+        report: oneshot::Sender<Recording>,
+    ) -> Self {
+        let (limit, timeout) = (config.max_response_bytes, config.attempt_timeout);
+        Self { attempt, progress, report: Some(report), limit, timeout }
     }
 
-    /// Returns an equal response, whose body is recorded as it is read.
+    /// Returns an equal response, whose body is recorded as it is read, unless the response must be withheld.
     pub fn record(self, response: Response) -> Response {
+        if self.attempt.withhold(response.status()) {
+            return Error::outcome_unknown().into_response();
+        }
         self.progress.set(Phase::Streaming);
         let (head, body) = response.into_parts();
         let remaining = announced_length(&head.headers, &body);
@@ -82,9 +94,7 @@ impl Run {
 
 impl Drop for Run {
     fn drop(&mut self) {
-        if self.progress.get() != Phase::NotStarted {
-            self.progress.set(Phase::Stopped);
-        }
+        self.progress.set(Phase::Stopped);
     }
 }
 
