@@ -1,43 +1,29 @@
 // Work outside the database: calls to a provider.
-import { randomUUID } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { ClientBase } from 'pg';
 import { rejectGenerator } from './callback.js';
 import { classify, isConnectionError, sqlstate } from './classify.js';
-import {
-  type Database,
-  type Driver,
-  ignore,
-  isPool,
-  isTrue,
-  probeTransaction,
-  type Query,
-  toDriver,
-} from './driver.js';
+import { track, untrack } from './core/drain.js';
+import { type Commit, LEASE_MS, NOT_RECORDED, Ownership } from './core/ownership.js';
+import { type Database, type Driver, ignore, isInOpenTransaction, toDriver } from './driver.js';
 import {
   IdempotencyError,
   InTransactionError,
   NotPerformedError,
   ResponseNotStoredError,
-  WrongStateError,
+  TransientStatusError,
 } from './errors.js';
 import type { Options } from './once.js';
 import {
-  type Argument,
   AWAIT_DURABILITY,
-  type Call,
-  interval,
-  jsonb,
   Key,
   OUTCOME,
   type Outcome,
   type Result,
-  text,
   toOutcome,
   toResult,
   unfinishedError,
 } from './sql.js';
-import { isInRequest } from './transaction/pool.js';
 
 /** The argument of the function that calls the provider. */
 export interface Attempt<R> {
@@ -47,6 +33,11 @@ export interface Attempt<R> {
   request: R;
   /** Counts the owners of this key, from 1. */
   number: number;
+  /**
+   * True if an earlier run is unsettled, so the provider may already have acted. Then return a refusal only if it is
+   * the provider's: a refusal of your own would hide that effect. Before database version 0.6.0, true for every later run.
+   */
+  readonly mayHaveActed: boolean;
   /** Becomes true if a renewal finds that the lease was lost. Start no further provider calls then. */
   leaseLost: boolean;
 }
@@ -65,15 +56,19 @@ export interface AttemptOptions<T, Tx> extends Options {
   leaseMs?: number;
 }
 
-const BEGUN = `${OUTCOME}, provider_key AS key, request::text AS request, attempt,
-  1000 * pg_catalog.date_part('epoch', retry_after) AS retry_after_ms`;
+const BEGUN = OUTCOME.and({
+  provider_key: 'provider_key',
+  request: 'request',
+  attempt: 'attempt',
+  retry_after_ms: "1000 * pg_catalog.date_part('epoch', retry_after)",
+});
 /** The pauses before further tries to complete an attempt. A pool may hold several connections that were closed. */
 const RECONNECT_DELAYS_MS = [0, 200];
-const TESTING = "SELECT nullif(current_setting('idempotency.transactional_tests', true), '')::boolean AS testing";
 
 /**
  * Commits an attempt, calls the provider through `fn`, and stores its result, a JSON value or a `Result`. An error from
- * `fn` is thrown again and leaves the attempt unsettled, unless it is `NotPerformedError`.
+ * `fn` is thrown again and leaves the attempt unsettled, unless it is `NotPerformedError`. That includes the error
+ * of an aborted call, so do not pass a request's `AbortSignal` to the provider if the call should finish.
  *
  * Throws `InTransactionError`, `InProgressError`, `OutcomeUnknownError` or `RequestMismatchError` without calling `fn`.
  * Throws `ResponseNotStoredError` if the result is not JSON or the database is unreachable, and `StaleAttemptError` if
@@ -86,57 +81,67 @@ export async function attempt<R, T, Tx = ClientBase>(
   key: string,
   request: R,
   fn: (attempt: Attempt<R>) => T | Result<T> | PromiseLike<T | Result<T>>,
-  { record, leaseMs = 30_000, waitTimeoutMs = 0, schema, durableReplays }: AttemptOptions<T, Tx> = {},
+  options: AttemptOptions<T, Tx> = {},
 ): Promise<Outcome<T>> {
+  const { leaseMs = LEASE_MS, waitTimeoutMs = 0 } = options;
   rejectGenerator(fn);
-  rejectGenerator(record);
+  rejectGenerator(options.record);
   const driver = toDriver(database);
-  const commit: Query = (statement, values) => driver.transaction((_, query) => query(statement, values));
-  const open = isInRequest(database) || (!isPool(database) && (await probeTransaction(commit)));
-  if (open && !isTrue((await commit(TESTING, []))[0].testing)) {
-    throw new InTransactionError(
-      'attempt() cannot run inside a transaction or an idempotent() route, ' +
-        'because its record must commit before the provider is called',
-    );
-  }
+  const commit: Commit = (statement) => driver.transaction((_, query) => statement.run(query));
+  const owner = new Ownership(new Key(options.schema, scope, operation, key), commit);
+  track(owner);
+  try {
+    if (await isInOpenTransaction(database)) {
+      throw new InTransactionError(
+        'attempt() cannot run inside a transaction or an idempotent() route, ' +
+          'because its record must commit before the provider is called',
+      );
+    }
+    const row = await commit(owner.begin(BEGUN, request, leaseMs, waitTimeoutMs));
+    if (row.state === 'completed' || row.state === 'refused') {
+      if (options.durableReplays) await driver.transaction((_, query) => query(AWAIT_DURABILITY, []));
+      return toOutcome(row);
+    }
+    if (row.state !== 'acquired') throw unfinishedError(row);
+    await owner.readHistory(Number(row.attempt)).catch(async (error: unknown) => {
+      await owner.release('the callback did not start').catch(() => owner.warn(NOT_RECORDED));
+      throw error;
+    });
 
-  const calls = new Key(schema, scope, operation, key);
-  const token: Argument = ['uuid', randomUUID()];
-  const lease = interval(leaseMs);
-  const row = await calls
-    .call('begin_attempt', BEGUN, jsonb(request), lease, token, interval(waitTimeoutMs))
-    .run(commit);
-  if (row.state === 'completed' || row.state === 'refused') {
-    if (durableReplays) await commit(AWAIT_DURABILITY, []);
-    return toOutcome(row);
+    const current: Attempt<R> = {
+      providerKey: row.provider_key as string,
+      request: JSON.parse(row.request as string) as R,
+      number: Number(row.attempt),
+      mayHaveActed: owner.mayHaveActed,
+      leaseLost: false,
+    };
+    const renew = async () => {
+      current.leaseLost ||= (await commit(owner.renewal(leaseMs))).state !== 'acquired';
+    };
+    // The lease survives one failed renewal.
+    return await perform(driver, owner, () => repeating(renew, leaseMs / 3, () => fn(current)), options);
+  } finally {
+    untrack(owner);
   }
-  if (row.state !== 'acquired') throw unfinishedError(row);
+}
 
-  const current: Attempt<R> = {
-    providerKey: row.key as string,
-    request: JSON.parse(row.request as string) as R,
-    number: Number(row.attempt),
-    leaseLost: false,
-  };
-  const renewal = calls.call('renew_attempt', 'state', token, lease);
-  const renew = async () => {
-    current.leaseLost ||= (await renewal.run(commit)).state !== 'acquired';
-  };
+/** Calls the provider, and ends the attempt with its result or its failure. */
+async function perform<T, Tx>(
+  driver: Driver<Tx>,
+  owner: Ownership,
+  call: () => Promise<T | Result<T>>,
+  options: AttemptOptions<T, Tx>,
+): Promise<Outcome<T>> {
   let result: Result<T> | undefined;
   try {
-    // The lease survives one failed renewal.
-    result = toResult<T>(rejectGenerator(await repeating(renew, leaseMs / 3, () => fn(current))));
-    return await complete(driver, result, record, (result) => calls.finish(result, { token }), renewal);
+    result = toResult<T>(rejectGenerator(await call()));
+    return await complete(driver, owner, result, options);
   } catch (error) {
     // The note omits the message, which may contain request data.
-    const note = text(error instanceof Error ? error.name : 'Error');
-    const end = (name: string) => calls.call(name, 'state', token, note).run(commit);
-    try {
-      await end(error instanceof NotPerformedError && !result ? 'release_attempt' : 'retry_attempt');
-    } catch (failure) {
-      // retry_attempt requires a repeatable operation. After any other failure the lease expires, which is safe.
-      if (failure instanceof WrongStateError) await end('mark_attempt_unknown').catch(ignore);
-    }
+    const note = error instanceof Error ? error.name : 'Error';
+    const reason = result ? 'the result was not stored' : 'the callback failed';
+    const ended = error instanceof NotPerformedError && !result ? owner.release(note) : owner.fail(note, reason);
+    await ended.catch(() => owner.warn(NOT_RECORDED)); // The lease then expires, which is safe.
     // After a provider call, a 4xx response would tell the client that nothing has happened.
     const status = classify(error)?.httpStatus ?? 500;
     const happened = result ? 'was called' : 'may have been called';
@@ -154,14 +159,14 @@ const notStored = (what: string, cause: unknown) => new ResponseNotStoredError(`
 /** Runs `record` and stores the result in one transaction, on a new connection if the first one is lost. */
 async function complete<T, Tx>(
   driver: Driver<Tx>,
+  owner: Ownership,
   result: Result<T>,
-  record: AttemptOptions<T, Tx>['record'],
-  toCall: (result: Result<T>) => Call,
-  renewal: Call,
+  { record, leaseMs = LEASE_MS }: AttemptOptions<T, Tx>,
 ): Promise<Outcome<T>> {
+  const renewal = owner.renewal(leaseMs);
   const finish = () => {
     try {
-      return toCall(result);
+      return owner.key.finish(result, { token: owner.token });
     } catch (cause) {
       throw notStored('was called, but its response is not a JSON value; return only the members to store', cause);
     }
@@ -169,6 +174,9 @@ async function complete<T, Tx>(
   for (let tries = 0; ; tries++) {
     let recordError: unknown;
     try {
+      if (await owner.failIfTransient(result.httpStatus)) {
+        throw new TransientStatusError(`a response with status ${result.httpStatus} is not final`);
+      }
       return await driver.transaction(async (tx, query) => {
         // The COMMIT whose result was lost may have succeeded. The renewal waits for it.
         const hasEnded = tries > 0 && ['completed', 'refused'].includes((await renewal.run(query)).state as string);

@@ -1,6 +1,7 @@
 // Pools and clients of node-postgres: connecting, lost connections, and the transaction status.
 import type { ClientBase, Pool, PoolClient } from 'pg';
 import { markConnectionError } from './classify.js';
+import { column } from './database/columns.js';
 
 export type Row = Record<string, unknown>;
 /** Runs a statement with the placeholders $1, $2, ... and returns its rows. */
@@ -63,5 +64,6 @@ export async function isInTransaction(client: ClientBase): Promise<boolean> {
 /** Detects an open transaction without causing an error: only there does a local setting outlast the query. */
 export async function probeTransaction(query: Query): Promise<boolean> {
   await query("SELECT set_config('pg_idempotency.probe', 'on', true)", []);
-  return (await query("SELECT current_setting('pg_idempotency.probe', true) AS mark", []))[0].mark === 'on';
+  const [row] = await query("SELECT current_setting('pg_idempotency.probe', true) AS mark", []);
+  return column(row, 'mark') === 'on';
 }

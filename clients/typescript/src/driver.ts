@@ -1,10 +1,21 @@
 // The driver interface, and its implementation for node-postgres.
 import type { ClientBase, Pool } from 'pg';
-import { connect, guard, isInTransaction, isPool, type Query, type Row } from './connection.js';
+import {
+  connect,
+  guard,
+  isInTransaction,
+  isPool,
+  isTrue,
+  probeTransaction,
+  type Query,
+  type Row,
+} from './connection.js';
+import { column } from './database/columns.js';
 import { exclusive } from './exclusive.js';
 import type { Call } from './sql.js';
 import type { Step, StepResult } from './transaction/batch.js';
 import { callbackTransaction, supervise } from './transaction/callback.js';
+import { isInRequest } from './transaction/pool.js';
 import { abortedLate } from './transaction/rejections.js';
 import type { SharedTransaction } from './transaction/shared.js';
 
@@ -33,6 +44,15 @@ export function toDriver<Tx>(database: Database<Tx>): Driver<Tx> {
   }
   const driver: Driver<ClientBase> = { transaction: (work) => transact(database, (tx, query) => work(tx, query)) };
   return driver as Driver<Tx>;
+}
+
+const TESTING = "SELECT nullif(current_setting('idempotency.transactional_tests', true), '')::boolean::text AS testing";
+
+/** Whether a commit on `database` would only be part of an enclosing transaction, other than that of a test. */
+export async function isInOpenTransaction<Tx>(database: Database<Tx>): Promise<boolean> {
+  const commit: Query = (text, values) => toDriver(database).transaction((_, query) => query(text, values));
+  const isOpen = isInRequest(database) || (!isPool(database) && (await probeTransaction(commit)));
+  return isOpen && !isTrue(column((await commit(TESTING, []))[0], 'testing'));
 }
 
 /**
@@ -106,7 +126,7 @@ async function inTransaction<T>(transaction: SharedTransaction, work: Work<T>, f
 async function begin(transaction: SharedTransaction, first?: Call): Promise<Row | undefined> {
   if (!first) return void (await transaction.send('BEGIN'));
   try {
-    return (await transaction.sendAll([{ text: 'BEGIN' }, first.step()]))[1].rows[0];
+    return first.read((await transaction.sendAll([{ text: 'BEGIN' }, first.step()]))[1].rows[0]);
   } catch (error) {
     throw first.translate(error);
   }

@@ -2,6 +2,7 @@
 import type { ClientBase } from 'pg';
 import { rejectGenerator } from './callback.js';
 import { isTrue } from './connection.js';
+import { Columns } from './database/columns.js';
 import { type Database, keyedTransaction } from './driver.js';
 import {
   type Argument,
@@ -19,7 +20,8 @@ import {
 import { withoutOtherWrites } from './transaction/callback.js';
 import { endedTransaction } from './transaction/rejections.js';
 
-const BEGAN = 'extract(epoch FROM pg_catalog.transaction_timestamp())::text AS began';
+const BEGAN = new Columns({ began: 'extract(epoch FROM pg_catalog.transaction_timestamp())' });
+const ACCEPTED = BEGAN.and({ first: 'accept_message' });
 
 /** The options of `once` and `consume`, which `attempt` also accepts. */
 export interface Options {
@@ -84,7 +86,7 @@ export async function consume<Tx = ClientBase>(
 ): Promise<boolean> {
   const content: Argument = message == null ? ['jsonb', null] : jsonb(message);
   const args = [text(subscriber), text(messageId), content, interval(options.waitTimeoutMs)];
-  const accept = new Call(options.schema, 'accept_message', `accept_message::text AS first, ${BEGAN}`, args);
+  const accept = new Call(options.schema, 'accept_message', ACCEPTED, args);
   return keyedTransaction(database, accept, async (tx, last, { first, began }, query) => {
     if (!isTrue(first)) {
       if (options.durableReplays) await last(AWAIT_DURABILITY, []);
@@ -93,7 +95,7 @@ export async function consume<Tx = ClientBase>(
     await call(database, fn, tx);
     // The query fails if fn caught a database error; COMMIT would roll back silently. A custom driver, or a reference
     // to the client's own method, lets fn end the transaction, so COMMIT must then wait for the comparison.
-    if ((await query(`SELECT ${BEGAN}`, []))[0].began !== began) throw endedTransaction();
+    if (BEGAN.read((await query(`SELECT ${BEGAN.sql}`, []))[0]).began !== began) throw endedTransaction();
     return true;
   });
 }

@@ -1,6 +1,7 @@
 // Sets how long keys are kept, and deletes those that have expired.
 import type { ClientBase, Pool } from 'pg';
 import { translateCall } from './classify.js';
+import { Columns } from './database/columns.js';
 import { type Database, toDriver } from './driver.js';
 import { Call, DEFAULT_SCHEMA, identifier, interval, jsonb, text } from './sql.js';
 
@@ -17,7 +18,10 @@ export async function setRetention<Tx = ClientBase>(
   if (retention !== null && typeof retention !== 'string') {
     throw new TypeError("retention must be an interval such as '7 days', or null");
   }
-  const call = new Call(schema, 'configure_operation', '1', [text(operation), jsonb({ retention })]);
+  const call = new Call(schema, 'configure_operation', new Columns({ done: '1' }), [
+    text(operation),
+    jsonb({ retention }),
+  ]);
   await toDriver(database).transaction((_, query) => call.run(query));
 }
 

@@ -1,13 +1,14 @@
 // The statements that the package sends, and their results.
 import { translateCall } from './classify.js';
 import { isTrue, type Query, type Row } from './connection.js';
+import { column, Columns } from './database/columns.js';
 import { InProgressError, OutcomeUnknownError } from './errors.js';
 import type { Step } from './transaction/batch.js';
 import { warn } from './warn.js';
 
 export const DEFAULT_SCHEMA = 'idempotency';
-/** All columns are text, because node-postgres misreads integers and booleans with `binary: true`. */
-export const OUTCOME = 'state, replayed::text AS replayed, response::text AS response, http_status::text AS status';
+export const STATE = new Columns({ state: 'state' });
+export const OUTCOME = STATE.and({ replayed: 'replayed', response: 'response', status: 'http_status' });
 /** Makes COMMIT wait until all earlier commits are durable. A standby cannot write the message. */
 export const AWAIT_DURABILITY =
   "SELECT pg_catalog.pg_logical_emit_message(true, 'idempotency', '') WHERE NOT pg_catalog.pg_is_in_recovery()";
@@ -80,22 +81,43 @@ function toJsonMember(_name: string, member: unknown): unknown {
 
 export const identifier = (name: string): string => `"${name.replaceAll('"', '""')}"`;
 
-export class Call {
+/** A statement that returns one row. `scopeSetting` is as in `Call.run`. */
+export interface Statement {
+  run(query: Query, scopeSetting?: string): Promise<Row>;
+}
+
+const MAY_CALL =
+  "SELECT (pg_catalog.has_function_privilege(pg_catalog.to_regproc($1::text), 'EXECUTE') IS TRUE)::text AS allowed";
+
+export class Call implements Statement {
   constructor(
     private readonly schema: string | undefined,
     private readonly name: string,
-    private readonly columns: string,
+    private readonly columns: Columns,
     private readonly args: Argument[],
   ) {}
 
   /** `scopeSetting` is set to the first argument until the transaction ends, which may be with this statement. */
   async run(query: Query, scopeSetting?: string): Promise<Row> {
+    return this.read((await this.send(query, scopeSetting))[0]);
+  }
+
+  async rows(query: Query): Promise<Row[]> {
+    return (await this.send(query)).map((row) => this.read(row));
+  }
+
+  private async send(query: Query, scopeSetting?: string): Promise<Row[]> {
     const { text, values } = this.step(scopeSetting);
     try {
-      return (await query(text, values))[0];
+      return await query(text, values);
     } catch (error) {
       throw this.translate(error);
     }
+  }
+
+  /** Converts a row of this call's statement. */
+  read(row: Row): Row {
+    return this.columns.read(row);
   }
 
   /** Converts an error of this call's statement. */
@@ -108,7 +130,7 @@ export class Call {
     const values = this.args.map(([, value]) => value);
     if (scopeSetting) args[0] = `pg_catalog.set_config($${values.push(scopeSetting)}::text, ${args[0]}, true)`;
     const schema = identifier(this.schema ?? DEFAULT_SCHEMA);
-    return { text: `SELECT ${this.columns} FROM ${schema}.${this.name}(${args.join(', ')})`, values };
+    return { text: `SELECT ${this.columns.sql} FROM ${schema}.${this.name}(${args.join(', ')})`, values };
   }
 }
 
@@ -117,19 +139,25 @@ export class Key {
   constructor(
     private readonly schema: string | undefined,
     readonly scope: string,
-    private readonly operation: string,
-    private readonly key: string,
+    readonly operation: string,
+    readonly key: string,
   ) {}
 
-  call(name: string, columns: string, ...args: Argument[]): Call {
+  call(name: string, columns: Columns, ...args: Argument[]): Call {
     return new Call(this.schema, name, columns, [text(this.scope), text(this.operation), text(this.key), ...args]);
+  }
+
+  /** Its column `allowed` says whether the schema has the function, and the role may call it. */
+  mayCall(name: string): Statement {
+    const values = [`${identifier(this.schema ?? DEFAULT_SCHEMA)}.${name}`];
+    return { run: async (query) => ({ allowed: column((await query(MAY_CALL, values))[0], 'allowed') }) };
   }
 
   reserve(request: unknown, waitTimeoutMs?: number | null, columns = OUTCOME): Call {
     return this.call('reserve_request', columns, jsonb(request), interval(waitTimeoutMs));
   }
 
-  finish(result: Result<unknown>, { token, columns = OUTCOME }: { token?: Argument; columns?: string } = {}): Call {
+  finish(result: Result<unknown>, { token, columns = OUTCOME }: { token?: Argument; columns?: Columns } = {}): Call {
     const verb = result.refused ? 'refuse' : 'complete';
     const values: Argument[] = [jsonb(result.response), ['integer', String(result.httpStatus)]];
     if (token) return this.call(`${verb}_attempt`, columns, token, ...values);

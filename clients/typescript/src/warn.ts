@@ -1,8 +1,31 @@
 export type Log = (error: unknown) => void;
 
 /** Passes a warning to `log`, or emits it as a process warning, which Node prints even if the framework's log is off. */
-export function warn(message: string, log?: Log): void {
-  const warning = Object.assign(new Error(message), { name: 'IdempotencyWarning' });
+export function warn(message: string, log?: Log, options?: ErrorOptions): void {
+  const warning = Object.assign(new Error(message, options), { name: 'IdempotencyWarning' });
   if (log) log(warning);
   else process.emitWarning(warning);
+}
+
+/** A JSON string in ASCII, which cannot start another line or control a terminal. */
+const quote = (value: unknown): string =>
+  JSON.stringify(String(value)).replace(/[^ -~]/g, (unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`);
+
+/** Logs one line that names a key. Never throws, because the key's state must not depend on the log. */
+export function warnOfKey(
+  problem: string,
+  { operation, scope, key }: { operation: string; scope: string; key: string },
+  details: Record<string, string>,
+  log?: Log,
+  cause?: unknown,
+): void {
+  const fields = Object.entries({ operation, scope, key, ...details }).map(
+    ([name, value]) => `${name}=${quote(value)}`,
+  );
+  const message = `${problem}: ${fields.join(' ')}`;
+  try {
+    warn(message, log, cause === undefined ? undefined : { cause });
+  } catch {
+    warn(message);
+  }
 }

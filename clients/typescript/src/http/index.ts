@@ -5,6 +5,15 @@ import { type Fingerprint, fingerprint as nodeFingerprint } from './request.js';
 import { secretOf, withSecret } from './secret.js';
 import { webFingerprint } from './web.js';
 
+export {
+  NOT_YET,
+  recoverAttempts,
+  type Recovered,
+  type RecoverOptions,
+  type RecoveryCounts,
+  type UnsettledAttempt,
+  type Verdict,
+} from './attempt/recover.js';
 export { type Resolution, resolveAttempt, type ResolveOptions, RUN_AGAIN } from './attempt/resolve.js';
 export { parseKey } from './key.js';
 export { type Fingerprint, observeBody } from './request.js';

@@ -2,6 +2,7 @@
 import type { Pool } from 'pg';
 import { isPool } from '../driver.js';
 import { ConfigurationError } from '../errors.js';
+import { MAX_TIMER_MS } from '../turn.js';
 import { addKeySource } from './key.js';
 import { HEADER_NAME, type HttpResponse } from './response.js';
 
@@ -18,6 +19,31 @@ export type Scope = string | number | bigint | symbol | null | undefined;
 const MODES = ['transaction', 'attempt'] as const;
 const ISOLATION_LEVELS = ['read committed', 'repeatable read', 'serializable'] as const;
 const UNUSED_TRANSACTION = ['warn', 'error', 'ignore'] as const;
+
+/**
+ * What became of a request with a key:
+ *
+ * - `executed`: the handler ran, and the key is completed.
+ * - `replayed`: a stored response was sent.
+ * - `in_progress`, `mismatch`, `gone`: the request got that 409, 422 or 410.
+ * - `unknown`: the request left the key unknown, could not record its outcome, or got 409 `outcome_unknown`.
+ * - `freed`: the handler had no effect. It called `notPerformed()`, or rolled back with a status below 500.
+ * - `failed`: any other failure that a retry may resolve.
+ * - `rejected`: the adapter rejected the request, for example for a malformed key or an oversized body.
+ */
+export type RequestOutcome =
+  'executed' | 'replayed' | 'in_progress' | 'mismatch' | 'gone' | 'unknown' | 'freed' | 'failed' | 'rejected';
+
+/** The argument of `onOutcome`. Clients choose the key, so use neither it nor the scope as a metric's label. */
+export interface OutcomeEvent {
+  outcome: RequestOutcome;
+  operation: string;
+  /** Null if it is not known. */
+  scope: string | null;
+  /** Null if it is not known. */
+  key: string | null;
+  mode: (typeof MODES)[number];
+}
 
 /** The options of a protected route. A mode ignores the options of the other mode. */
 export interface RouteOptions<Request> {
@@ -47,6 +73,11 @@ export interface RouteOptions<Request> {
    * transaction mode this rolls back, so select only responses that report no successful write.
    */
   isFailure?: (response: HttpResponse) => boolean | Promise<boolean>;
+  /**
+   * Called once for each protected request with a key, in the request's asynchronous context. That happens before the
+   * response ends, unless the outcome is known only later. It is not awaited, and its errors are only logged.
+   */
+  onOutcome?: (event: OutcomeEvent) => unknown;
   /** If false, the response is not stored, and a retry gets 410. Default: true. */
   storeBody?: boolean;
   /**
@@ -130,16 +161,14 @@ export interface RouteOptions<Request> {
    */
   scopeSetting?: string;
   /**
-   * Receives warnings, and the errors that the adapter does not pass to the framework. Default: the console, or
-   * Fastify's logger.
+   * Receives warnings, and the errors that the adapter does not pass to the framework. Default: a process warning for
+   * the former, and the console or Fastify's logger for the latter.
    */
   log?: (error: unknown) => void;
 }
 
 export const DEFAULT_OPERATION = 'http:v1';
-
-/** Node's timers fire at once for a longer time. */
-const MAX_TIMER_MS = 2 ** 31 - 1;
+export const ATTEMPT_TIMEOUT_MS = 900_000;
 
 /** Throws `ConfigurationError` for the first invalid option. Makes `captureBody` observe the route's keyed requests. */
 export function checkOptions<Request>(options: RouteOptions<Request>): void {
@@ -166,7 +195,7 @@ export function checkOptions<Request>(options: RouteOptions<Request>): void {
   if (options.keyHeader !== undefined && !HEADER_NAME.test(options.keyHeader)) {
     reject("keyHeader must be the name of a header, such as 'X-Idempotency-Key'");
   }
-  for (const name of ['keyFrom', 'isFailure'] as const) {
+  for (const name of ['keyFrom', 'isFailure', 'onOutcome'] as const) {
     if (options[name] !== undefined && typeof options[name] !== 'function') reject(`${name} must be a function`);
   }
   for (const name of ['leaseMs', 'attemptTimeoutMs'] as const) {

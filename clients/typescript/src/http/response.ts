@@ -94,6 +94,9 @@ export function toReplay(status: number, stored: unknown, json?: string | null):
   return { status, headers: [...response.headers.filter(isStorable), ['idempotent-replayed', 'true']], body };
 }
 
+/** A complete body is sent with its length, which these headers of a stream would contradict. */
+export const isStreamHeader = (name: string): boolean => name === 'transfer-encoding' || name === 'trailer';
+
 export const hasBody = (status: number): boolean => status !== 204 && status !== 205 && status !== 304;
 
 /** Adds the parts of the fingerprint that differ, as the server's DETAIL lists them. */

@@ -1,11 +1,12 @@
 // The rules that both modes share: which requests have a key, and what is stored.
 import type { Row } from '../driver.js';
 import { GoneError, InvalidKeyError } from '../errors.js';
-import { Result, unfinishedError } from '../sql.js';
+import { Key, Result, unfinishedError } from '../sql.js';
 import type { Log } from '../warn.js';
 import { acceptable } from './encoding.js';
 import { KEY_HEADER, parseKey, SAFE_METHODS } from './key.js';
-import type { RouteOptions } from './options.js';
+import { DEFAULT_OPERATION, type RouteOptions, scopeName } from './options.js';
+import type { Report } from './outcome.js';
 import { type HttpResponse, problem, toReplay, toStored } from './response.js';
 
 export { SAFE_METHODS };
@@ -28,23 +29,34 @@ export function mayNeedKey<Request>(options: RouteOptions<Request>, incoming: In
 }
 
 /**
- * Returns undefined if the request runs without a key, or else a function that returns the key or throws
- * `InvalidKeyError`. Call that after `scope`, because `UNPROTECTED` also ignores an invalid key.
+ * Returns the request's scope and key, and tells `report`. Without a key, `scope` is called only with `needsScope`.
+ * Throws `InvalidKeyError`, but only after `scope`, because `UNPROTECTED` also ignores an invalid key.
  */
-export async function sentKey<Request>(
+export async function identify<Request>(
   options: RouteOptions<Request>,
   incoming: Incoming<Request>,
-): Promise<(() => string) | undefined> {
-  if (!mayNeedKey(options, incoming)) return undefined;
-  if (!options.keyFrom) return () => parseKey(headerOf(options, incoming), options.keyHeader);
-  const key = await options.keyFrom(incoming.request);
-  if (key == null && !options.required) return undefined;
-  return () => {
-    if (key == null) throw new InvalidKeyError('an idempotency key is required');
-    // A lone surrogate would be sent as U+FFFD, so that different keys would match.
-    if (typeof key === 'string' && key && !/[\0\p{Surrogate}]/u.test(key)) return key;
-    throw new InvalidKeyError('the idempotency key must be a string of valid characters, not empty and without NUL');
-  };
+  report: Report,
+  needsScope = false,
+): Promise<{ scope?: string; key?: Key }> {
+  const { keyFrom, required, schema, operation = DEFAULT_OPERATION } = options;
+  const mayNeed = mayNeedKey(options, incoming);
+  const sent = !mayNeed ? undefined : keyFrom ? await options.keyFrom!(incoming.request) : headerOf(options, incoming);
+  const needsKey = sent != null || (mayNeed && required);
+  if (!needsKey && !needsScope) return {};
+  report.expect(sent != null);
+  const scope = scopeName(await options.scope(incoming.request), options);
+  if (scope === undefined) report.expect(false);
+  if (scope === undefined || !needsKey) return { scope };
+  report.scope = scope;
+  report.key = keyFrom ? checkKey(sent) : parseKey(sent, options.keyHeader);
+  return { scope, key: new Key(schema, scope, operation, report.key) };
+}
+
+function checkKey(key: unknown): string {
+  if (key == null) throw new InvalidKeyError('an idempotency key is required');
+  // A lone surrogate would be sent as U+FFFD, so that different keys would match.
+  if (typeof key === 'string' && key && !/[\0\p{Surrogate}]/u.test(key)) return key;
+  throw new InvalidKeyError('the idempotency key must be a string of valid characters, not empty and without NUL');
 }
 
 /** Whether the status is 5xx, or `isFailure` counts the response as such. */
@@ -78,9 +90,12 @@ export async function replay<Request>(
   { maxResponseBytes = MAX_RESPONSE_BYTES }: RouteOptions<Request>,
   incoming: Incoming<Request>,
   row: Row,
+  report: Report,
 ): Promise<HttpResponse> {
   if (row.state !== 'completed' && row.state !== 'refused') throw unfinishedError(row);
   const json = row.response as string | null;
   const response = toReplay(Number(row.status), JSON.parse(json ?? 'null'), json);
-  return acceptable(response, incoming.header('accept-encoding'), maxResponseBytes);
+  const accepted = await acceptable(response, incoming.header('accept-encoding'), maxResponseBytes);
+  report.sendReplay(accepted);
+  return accepted;
 }

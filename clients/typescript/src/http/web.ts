@@ -2,7 +2,7 @@
 import { bodyDigest } from '../digest/body.js';
 import { ConfigurationError, InvalidArgumentError } from '../errors.js';
 import { type Fingerprint, MAX_REQUEST_BYTES, toFingerprint, tooLargeError } from './request.js';
-import type { HttpResponse } from './response.js';
+import { type HttpResponse, isStreamHeader } from './response.js';
 
 const clones = new WeakMap<Request, Request[]>();
 
@@ -51,7 +51,7 @@ export async function honoFingerprint(request: CachingRequest, maxRequestBytes?:
 export function toResponse({ status, statusMessage, headers, body }: HttpResponse, outerHeaders?: Headers): Response {
   const all = new Headers(outerHeaders);
   for (const [name] of headers) all.delete(name);
-  for (const [name, value] of headers) if (name !== 'transfer-encoding') all.append(name, value);
+  for (const [name, value] of headers) if (!isStreamHeader(name)) all.append(name, value);
   return new Response(body.length ? (body as Uint8Array<ArrayBuffer>) : null, {
     status,
     statusText: statusMessage,

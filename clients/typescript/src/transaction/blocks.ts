@@ -2,6 +2,7 @@
 // rejected before it is sent.
 import type { QueryConfig, QueryResult } from 'pg';
 import { IN_FAILED_TRANSACTION, sqlstate } from '../classify.js';
+import { column } from '../database/columns.js';
 import { UnavailableError } from '../errors.js';
 import { FUNCTION_LOCK } from './access.js';
 import { Footprint, SessionLocks } from './overlap.js';
@@ -260,7 +261,9 @@ export class Blocks {
   }
 
   private async usesSnapshot(): Promise<boolean> {
-    this.isolation ??= (await this.connection.send('SHOW transaction_isolation')).rows[0].transaction_isolation;
+    this.isolation ??= String(
+      column((await this.connection.send('SHOW transaction_isolation')).rows[0], 'transaction_isolation'),
+    );
     return this.isolation === 'repeatable read' || this.isolation === 'serializable';
   }
 

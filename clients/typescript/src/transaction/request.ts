@@ -2,6 +2,7 @@
 import type { Pool, PoolClient } from 'pg';
 import { IN_FAILED_TRANSACTION, isConnectionError, sqlstate } from '../classify.js';
 import { ignore, isTrue, type Row } from '../connection.js';
+import { column } from '../database/columns.js';
 import { inNextTurn, nextTurn } from '../turn.js';
 import type { Log } from '../warn.js';
 import type { Step, StepResult } from './batch.js';
@@ -130,8 +131,8 @@ export class RequestTransaction extends SharedTransaction<PoolClient> {
     const isInDoubt = this.keepsWrites ? blocks.count > 0 : blocks.mayHaveWritten;
     if (blocks.wrote || !isInDoubt || this.failure || this.pending || blocks.open.size) return blocks.wrote;
     try {
-      const { changed, locked } = (await this.send(LOCKS)).rows[0] as Row;
-      return isTrue(locked) && (isTrue(changed) || !this.keepsWrites);
+      const [row] = (await this.send(LOCKS)).rows as Row[];
+      return isTrue(column(row, 'locked')) && (isTrue(column(row, 'changed')) || !this.keepsWrites);
     } catch (error) {
       if (sqlstate(error) === IN_FAILED_TRANSACTION) return false;
       throw error;

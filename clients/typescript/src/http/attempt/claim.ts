@@ -1,15 +1,24 @@
 // One request's ownership of a key: it begins the attempt, renews the lease and records the outcome.
-import { randomUUID } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { ignore, type Query, type Row } from '../../driver.js';
-import { InvalidArgumentError, ResponseNotStoredError, TransientStatusError, WrongStateError } from '../../errors.js';
-import { type Argument, type Call, interval, jsonb, type Key, OUTCOME, Result, text } from '../../sql.js';
+import { track, untrack } from '../../core/drain.js';
+import { LEASE_MS, NOT_RECORDED, Ownership } from '../../core/ownership.js';
+import { ignore, type Row } from '../../driver.js';
+import {
+  ConfigurationError,
+  InvalidArgumentError,
+  OutcomeUnknownError,
+  ResponseNotStoredError,
+  TransientStatusError,
+} from '../../errors.js';
+import { type Key, OUTCOME, Result, STATE, type Statement } from '../../sql.js';
+import { atMost } from '../../turn.js';
 import type { Log } from '../../warn.js';
-import type { RouteOptions } from '../options.js';
+import { ATTEMPT_TIMEOUT_MS, type RequestOutcome, type RouteOptions } from '../options.js';
+import type { Report } from '../outcome.js';
 import type { Fingerprint } from '../request.js';
-import type { HttpResponse } from '../response.js';
+import { type HttpResponse, problem } from '../response.js';
 import { hasFailed, MAX_RESPONSE_BYTES, toResult } from '../rules.js';
-import { type Headers, ownHeaders } from './headers.js';
+import { type Headers, ownHeaders, sharedHeaders } from './headers.js';
 import { type Connections, isUnavailable } from './pool.js';
 
 /** What a handler in attempt mode knows about its request's key. */
@@ -18,10 +27,18 @@ export interface RouteAttempt {
   readonly providerKey: string;
   /** Counts the runs for this key, from 1. */
   readonly number: number;
+  /**
+   * True if an earlier run is unsettled, so the provider may already have acted. Look up that effect before any check
+   * of your own. A 4xx response other than 408 then leaves the key `unknown`, and the client gets 409, unless you have
+   * called `providerResponded`. Before database version 0.6.0, true for every later run.
+   */
+  readonly mayHaveActed: boolean;
   /** True if the lease has expired or the key is no longer this request's. Start no further provider calls then. */
   readonly leaseLost: boolean;
   /** Declares that the handler certainly had no effect. Its response is not stored, and a retry runs it again. */
   notPerformed(): void;
+  /** Declares that the response reports what the provider did with the provider key. Call it before you respond. */
+  providerResponded(): void;
 }
 
 /** A complete response. It has no `body` if that exceeds `maxResponseBytes`. */
@@ -44,77 +61,96 @@ type Claimed = { [ATTEMPT]?: RouteAttempt };
 /** Returns the attempt of a request in attempt mode, or undefined if the request has no key. In Hono, pass `c`. */
 export const attemptOf = (request: object): RouteAttempt | undefined => (request as Claimed)[ATTEMPT];
 
-/** Waits for `work`, which must not reject, but for at most `ms` milliseconds. */
-export async function atMost(ms: number, work: Promise<unknown>): Promise<void> {
-  let timer: NodeJS.Timeout | undefined;
-  await Promise.race([work, new Promise((resolve) => (timer = setTimeout(resolve, ms)))]);
-  clearTimeout(timer);
+const BEGUN = OUTCOME.and({ provider_key: 'provider_key', attempt: 'attempt' });
+const UNSETTLED =
+  'an earlier request with this idempotency key may have had an effect, so its outcome is not known yet';
+
+/** The request refers to this object, so it shows nothing of the claim, and its functions are bound, not closures. */
+class Attempt implements RouteAttempt {
+  readonly notPerformed: () => void;
+  readonly providerResponded: () => void;
+  readonly #claim: Claim;
+
+  constructor(
+    claim: Claim,
+    readonly providerKey: string,
+    readonly number: number,
+    readonly mayHaveActed: boolean,
+  ) {
+    this.#claim = claim;
+    this.notPerformed = claim.declare.bind(claim, 'isNotPerformed');
+    this.providerResponded = claim.declare.bind(claim, 'hasProviderResponded');
+  }
+
+  get leaseLost(): boolean {
+    return performance.now() > this.#claim.leaseEnd;
+  }
 }
 
+/** A statement that ends the run, and that can be repeated. */
+type Ending = () => Promise<RequestOutcome>;
+
 export class Claim {
+  readonly owner: Ownership;
   readonly leaseMs: number;
   readonly maxResponseBytes: number;
+  leaseEnd = 0;
+  /** The status of the response that `substitute` has replaced. */
+  replacedStatus?: number;
   /** Called if the handler is still running at `attemptTimeoutMs`. */
   onTimeout: () => void = ignore;
 
-  private readonly token: Argument = ['uuid', randomUUID()];
   private outerHeaders: Headers = [];
-  private leaseEnd = 0;
   private deadline = 0;
   private renewal?: NodeJS.Timeout;
   private timeout?: NodeJS.Timeout;
   private isRenewing = false;
   private isNotPerformed = false;
+  private hasProviderResponded = false;
   private isTimedOut = false;
   private finished?: Promise<void>;
 
   constructor(
     private readonly options: RouteOptions<never>,
     private readonly connections: Connections,
-    private readonly key: Key,
+    key: Key,
+    private readonly report: Report,
     private readonly log: Log,
   ) {
-    this.leaseMs = options.leaseMs ?? 30_000;
+    // Fastify's logger is off by default, so the warning of a key without an outcome does not use it.
+    this.owner = new Ownership(key, (statement) => this.run(statement), options.log);
+    this.leaseMs = options.leaseMs ?? LEASE_MS;
     this.maxResponseBytes = options.maxResponseBytes ?? MAX_RESPONSE_BYTES;
   }
 
-  /** Calls `begin_attempt`. If its result is lost, releases the attempt that it may have committed. */
+  /** Calls `begin_attempt`. If it acquires the key, call `start` or `cancel`. After an error, the key is released. */
   async begin(request: Fingerprint): Promise<Row> {
-    const columns = `${OUTCOME}, provider_key, attempt`;
-    const args = [jsonb(request), interval(this.leaseMs), this.token, interval(0)];
+    const { owner } = this;
     let mayOwn = false;
-    let row: Row | undefined;
+    let isOwner = false;
+    track(owner);
     try {
       this.leaseEnd = performance.now() + this.leaseMs;
-      return (row = await this.run(this.key.call('begin_attempt', columns, ...args), () => (mayOwn = true)));
-    } finally {
-      if (mayOwn && row?.state !== 'acquired') void this.cancel(ignore);
-    }
-  }
-
-  /** Ends the attempt if its operation is repeatable, and returns whether it is. */
-  async retry(note: string): Promise<boolean> {
-    try {
-      await this.end('retry_attempt', note);
-      return true;
+      const row = await this.run(owner.begin(BEGUN, request, this.leaseMs, 0), () => (mayOwn = true));
+      if (row.state !== 'acquired') return row;
+      mayOwn = true;
+      await owner.readHistory(Number(row.attempt));
+      isOwner = true;
+      return row;
     } catch (error) {
-      if (error instanceof WrongStateError) return false;
+      mayOwn ||= isUnreadable(error);
       throw error;
+    } finally {
+      if (!isOwner && mayOwn) void this.cancel(ignore);
+      else if (!isOwner) untrack(owner);
     }
   }
 
   /** Call it just before the handler. `outerHeaders` are the response headers that middleware has already set. */
   start(request: object, row: Row, outerHeaders: Headers): void {
-    const { attemptTimeoutMs = 900_000 } = this.options;
-    const isLost = () => performance.now() > this.leaseEnd;
-    (request as Claimed)[ATTEMPT] = {
-      providerKey: row.provider_key as string,
-      number: Number(row.attempt),
-      get leaseLost() {
-        return isLost();
-      },
-      notPerformed: () => void (this.isNotPerformed = true),
-    };
+    const { attemptTimeoutMs = ATTEMPT_TIMEOUT_MS } = this.options;
+    const { mayHaveActed } = this.owner;
+    (request as Claimed)[ATTEMPT] = new Attempt(this, row.provider_key as string, Number(row.attempt), mayHaveActed);
     this.outerHeaders = outerHeaders;
     this.deadline = performance.now() + attemptTimeoutMs;
     this.timeout = setTimeout(() => this.timeOut(attemptTimeoutMs), attemptTimeoutMs).unref();
@@ -122,9 +158,33 @@ export class Claim {
     this.renewLater();
   }
 
+  declare(fact: 'isNotPerformed' | 'hasProviderResponded'): void {
+    this[fact] = true;
+  }
+
+  /**
+   * Returns the response to send instead, if this one could hide the effect of an earlier run: a client takes a 4xx as
+   * final, and pays again with a new key. Call `finish` before sending it.
+   */
+  substitute(status: number, headers: Iterable<[string, string]>): HttpResponse | undefined {
+    const isFinal = status >= 400 && status < 500 && status !== 408;
+    if (!isFinal || !this.owner.mayHaveActed || this.hasProviderResponded) return undefined;
+    this.replacedStatus = status;
+    const response = problem(new OutcomeUnknownError(UNSETTLED))!;
+    return { ...response, headers: [...sharedHeaders([...headers], this.outerHeaders), ...response.headers] };
+  }
+
+  /** Like `cancel`, for a request to which middleware has already responded. */
+  skip(): Promise<void> {
+    this.report.send('failed');
+    return this.cancel(this.log);
+  }
+
   /** Frees the key of a handler that has not started. */
-  cancel(log = this.log): Promise<void> {
-    return (this.finished ??= this.persist(() => this.end('release_attempt', 'the handler did not start'), log));
+  cancel(log: Log): Promise<void> {
+    clearTimeout(this.timeout);
+    const release: Ending = () => this.owner.release('the handler did not start').then(() => 'failed');
+    return (this.finished ??= this.persist(release, log, () => untrack(this.owner)));
   }
 
   /**
@@ -132,69 +192,96 @@ export class Claim {
    * have stopped, no retry may run it again. Resolves when the outcome is recorded or that has failed once.
    */
   finish(outcome: Captured | string, hasStopped: boolean): Promise<void> {
+    if (this.finished) return this.finished;
     clearTimeout(this.timeout);
-    return (this.finished ??= this.decide(outcome, hasStopped).then((step) => this.persist(step, this.log)));
+    track(this.owner); // After attemptTimeoutMs, it no longer was.
+    const onEnd = (result?: RequestOutcome) => {
+      this.conclude(result);
+      untrack(this.owner);
+    };
+    return (this.finished = this.decide(outcome, hasStopped).then((ending) => this.persist(ending, this.log, onEnd)));
   }
 
-  private async decide(outcome: Captured | string, hasStopped: boolean): Promise<() => Promise<unknown>> {
+  private conclude(result?: RequestOutcome): void {
+    if (!result) this.owner.warn(NOT_RECORDED);
+    this.report.send(result ?? 'unknown');
+  }
+
+  private async decide(outcome: Captured | string, hasStopped: boolean): Promise<Ending> {
+    const { replacedStatus } = this;
+    if (replacedStatus) return () => this.giveUp(`status ${replacedStatus} after an unsettled run`, false);
+    const mayRepeat = hasStopped && !this.isTimedOut;
     const note = typeof outcome === 'string' ? outcome : `status ${outcome.status}`;
-    const giveUp = async (note: string) => {
-      if (!hasStopped || this.isTimedOut || !(await this.retry(note))) await this.markUnknown(note);
-    };
-    if (this.isNotPerformed) return () => this.end('release_attempt', note);
-    if (typeof outcome === 'string') return () => giveUp(note);
+    if (this.isNotPerformed && !this.isTimedOut) return () => this.owner.release(note).then(() => 'freed');
+    if (typeof outcome === 'string' || this.isNotPerformed) return () => this.giveUp(note, mayRepeat);
     const { status, headers, body } = outcome;
-    if (status >= 500 || status < 200 || status === 408) return () => giveUp(note);
-    if (body && (await hasFailed(this.options, { status, headers, body }, this.log))) {
-      return () => giveUp(`${note}, reported as a failure`);
+    if (status >= 500 || status < 200 || status === 408) return () => this.giveUp(note, mayRepeat);
+    // It rejects only if the application's log function fails.
+    if (body && (await hasFailed(this.options, { status, headers, body }, this.log).catch(() => true))) {
+      return () => this.giveUp(`${note}, reported as a failure`, mayRepeat);
     }
     return () =>
-      this.store(outcome).catch((error: unknown) => {
+      this.store(outcome, mayRepeat).catch((error: unknown) => {
         if (isUnavailable(error)) throw error;
         if (!(error instanceof TransientStatusError)) this.log(notRecorded(error));
-        return giveUp(`${note}, not stored`);
+        return this.giveUp(`${note}, not stored`, mayRepeat);
       });
   }
 
-  private async store({ status, headers, body }: Captured): Promise<unknown> {
-    const complete = (result: Result<unknown>) => this.key.finish(result, { token: this.token, columns: 'state' });
+  private async giveUp(note: string, mayRepeat: boolean): Promise<RequestOutcome> {
+    const isReleased = await (mayRepeat ? this.owner.fail(note) : this.owner.markUnknown(note));
+    return isReleased ? 'failed' : 'unknown';
+  }
+
+  private async store({ status, headers, body }: Captured, mayRepeat: boolean): Promise<RequestOutcome> {
+    const { owner } = this;
+    const transient = await owner.failIfTransient(status, mayRepeat ? undefined : (check) => this.tryOut(check));
+    if (transient && !mayRepeat) return this.giveUp(`transient status ${status}`, false);
+    if (transient) return transient.isReleased ? 'failed' : 'unknown';
+
+    const complete = (result: Result<unknown>) => owner.key.finish(result, { token: owner.token, columns: STATE });
     const response = { status, headers: ownHeaders(headers, this.outerHeaders), body: body ?? Buffer.alloc(0) };
     if (body && this.options.storeBody !== false) {
       try {
-        return await this.run(complete(toResult({ storeBody: true }, response)));
+        await this.run(complete(toResult({ storeBody: true }, response)));
+        return 'executed';
       } catch (error) {
         if (!(error instanceof InvalidArgumentError)) throw error; // The contract's size limit.
       }
     }
-    // The marker has another status, so a completion that is rolled back checks the contract's transient statuses.
-    if (status >= 400) {
-      await this.connections.run(async (query) => {
-        await query('BEGIN', []);
-        await this.send(complete(new Result(null, { httpStatus: status })), query).finally(() => query('ROLLBACK', []));
-      });
-    }
-    return this.run(complete(toResult({ storeBody: false }, response)));
+    // The marker has another status, so an older database needs a completion that is rolled back for the real one.
+    if (status >= 400 && !(await owner.isCurrent()))
+      await this.tryOut(complete(new Result(null, { httpStatus: status })));
+    await this.run(complete(toResult({ storeBody: false }, response)));
+    return 'executed';
   }
 
-  /** Runs `step`, and retries it in the background while the database is unavailable. Renewals continue until then. */
-  private persist(step: () => Promise<unknown>, log: Log): Promise<void> {
+  /**
+   * Runs `ending`, and retries it in the background while the database is unavailable. Renewals continue until then.
+   * `onEnd` gets its result, or nothing if it has failed for good.
+   */
+  private persist(ending: Ending, log: Log, onEnd: (result?: RequestOutcome) => void): Promise<void> {
     const end = Math.max(this.deadline, performance.now() + this.leaseMs);
     const firstTry = new Promise<void>((resolve) => {
-      const retry = async (delayMs: number, isFirst: boolean): Promise<void> => {
+      const retry = async (delayMs: number, isFirst: boolean): Promise<RequestOutcome | undefined> => {
         try {
-          await step();
+          return await ending();
         } catch (error) {
           const isFinal = !isUnavailable(error) || performance.now() > end;
           if (isFirst || isFinal) log(notRecorded(error));
+          if (isFinal) return undefined;
           resolve();
-          if (isFinal) return;
           await sleep(delayMs, undefined, { ref: false });
-          await retry(Math.min(2 * delayMs, this.leaseMs / 3), false);
+          return retry(Math.min(2 * delayMs, this.leaseMs / 3), false);
         }
       };
       void retry(50, true)
-        .catch(ignore) // The application's log function has failed.
-        .then(() => resolve(this.stopRenewing()));
+        .catch(() => undefined) // The application's log function has failed.
+        .then((result) => {
+          this.stopRenewing();
+          onEnd(result);
+          resolve();
+        });
     });
     return atMost(HOLD_MS, firstTry);
   }
@@ -205,21 +292,20 @@ export class Claim {
     this.leaseEnd = 0;
     this.stopRenewing();
     const note = `the handler did not end within attemptTimeoutMs (${ms})`;
-    void this.persist(() => this.markUnknown(note), this.log).then(() => this.onTimeout());
-    this.log(new ResponseNotStoredError(`${note}, so its key is now unknown`));
-  }
-
-  private async markUnknown(note: string): Promise<void> {
-    await this.end('mark_attempt_unknown', note).catch((error: unknown) => {
-      if (!(error instanceof WrongStateError)) throw error; // The attempt is already unknown, or has ended.
-    });
+    // The handler may never end, so neither the report nor drainAttempts waits for it any longer.
+    const onEnd = (result?: RequestOutcome) => {
+      if (this.finished) return;
+      this.conclude(result);
+      untrack(this.owner);
+    };
+    void this.persist(() => this.giveUp(note, false), this.log, onEnd).then(() => this.onTimeout());
   }
 
   private renewLater(): void {
     const renew = async () => {
       const end = performance.now() + this.leaseMs;
-      const call = this.key.call('renew_attempt', 'state', this.token, interval(this.leaseMs));
-      const row = await this.run(call).catch(() => undefined); // The lease survives one failed renewal.
+      // The lease survives one failed renewal.
+      const row = await this.run(this.owner.renewal(this.leaseMs)).catch(() => undefined);
       if (!this.isRenewing) return;
       if (row) this.leaseEnd = row.state === 'acquired' ? end : 0;
       if (this.leaseEnd) this.renewLater();
@@ -232,18 +318,21 @@ export class Claim {
     clearTimeout(this.renewal);
   }
 
-  private end(name: string, note: string): Promise<Row> {
-    return this.run(this.key.call(name, 'state', this.token, text(note)));
+  private run(statement: Statement, onLost?: () => void): Promise<Row> {
+    return this.connections.run((query) => statement.run(query, this.options.scopeSetting), onLost);
   }
 
-  private run(call: Call, onLost?: () => void): Promise<Row> {
-    return this.connections.run((query) => this.send(call, query), onLost);
-  }
-
-  private send(call: Call, query: Query): Promise<Row> {
-    return call.run(query, this.options.scopeSetting);
+  /** Runs the statement in a transaction that rolls back. */
+  private tryOut(statement: Statement): Promise<Row> {
+    return this.connections.run(async (query) => {
+      await query('BEGIN', []);
+      return statement.run(query, this.options.scopeSetting).finally(() => query('ROLLBACK', []));
+    });
   }
 }
+
+/** The statement has committed, but its row could not be read. An error of the server has a cause. */
+const isUnreadable = (error: unknown): boolean => error instanceof ConfigurationError && !error.cause;
 
 const notRecorded = (cause: unknown): Error =>
   new ResponseNotStoredError("the outcome of a request could not be recorded; its client gets the handler's response", {

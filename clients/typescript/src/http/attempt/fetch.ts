@@ -1,9 +1,10 @@
 // Runs a Fetch API handler in an attempt. The wrapper is also the outermost part, since the API has no middleware.
 import type { RouteOptions } from '../options.js';
+import { raisedStatus } from '../raised.js';
 import { toResponse, webFingerprint } from '../web.js';
 import { Claim, NO_RESPONSE } from './claim.js';
 import { AttemptRoute, type Exchange } from './route.js';
-import { relay } from './web.js';
+import { relay, substitute } from './web.js';
 
 export function inAttempt<R extends Request, Rest extends unknown[]>(
   handler: (request: R, ...rest: Rest) => Response | Promise<Response>,
@@ -27,6 +28,8 @@ export function inAttempt<R extends Request, Rest extends unknown[]>(
     } catch (error) {
       // React Router responds by throwing. What a framework makes of any other error is not visible here.
       if (error instanceof Response) throw await relay(admission, error, request.signal);
+      const replacement = await substitute(admission, { status: raisedStatus(error) });
+      if (replacement) return replacement;
       await admission.finish(NO_RESPONSE, true);
       throw error;
     }

@@ -22,6 +22,12 @@ export function ownHeaders(all: Headers, outer: Headers): Headers {
   );
 }
 
+/** Returns the other headers, which also belong to a response that is sent instead. */
+export function sharedHeaders(all: Headers, outer: Headers): Headers {
+  const own = ownHeaders(all, outer);
+  return all.filter((header) => !own.includes(header));
+}
+
 /** A replay or an error response of the package, sent in place of the handler's. */
 export class Replacement {
   readonly status: number;

@@ -6,7 +6,7 @@ import { honoFingerprint, toResponse } from '../web.js';
 import { Claim, FOREIGN_RESPONSE, NO_RESPONSE } from './claim.js';
 import { Replacement } from './headers.js';
 import { AttemptRoute, type Exchange } from './route.js';
-import { relay } from './web.js';
+import { relay, substitute } from './web.js';
 
 const INSTALL = 'add app.use(captureResponse) before all other middleware';
 
@@ -40,7 +40,11 @@ export const captureResponse: MiddlewareHandler = async (c, next) => {
   const { replacement, claim, running } = capture;
   if (replacement) setResponse(c, toResponse(replacement.merge([...c.res.headers])));
   else if (claim && !running && c.finalized) setResponse(c, await relay(claim, c.res, c.req.raw.signal));
-  else await abandon(capture);
+  else {
+    const instead = claim && c.finalized && (await substitute(claim, c.res));
+    if (instead) setResponse(c, instead);
+    else await abandon(capture);
+  }
 };
 
 async function abandon({ claim, running }: Capture): Promise<void> {
@@ -65,7 +69,7 @@ export function inAttempt(options: RouteOptions<Context>): MiddlewareHandler {
     const admission = route.bypasses(exchange) ? 'unprotected' : await route.admit(exchange);
     if (admission === 'unprotected') return next();
     if (admission === 'responded' || exchange.hasResponded()) {
-      if (admission instanceof Claim) await admission.cancel();
+      if (admission instanceof Claim) await admission.skip();
     } else if (admission instanceof Claim) {
       capture!.claim = admission;
       const handled = next().finally(() => (capture!.running = undefined));

@@ -86,7 +86,7 @@ export class NodeExchange<Request extends object> implements Exchange<Request> {
     if (!(admission instanceof Claim) || this.hasResponded()) reveal();
     if (admission === 'unprotected') return handler.bypass();
     if (admission === 'responded' || this.hasResponded()) {
-      if (admission instanceof Claim) await admission.cancel();
+      if (admission instanceof Claim) await admission.skip();
       return handler.onSkipped?.();
     }
     const tap = tapOf(response) ?? new Tap(response);

@@ -59,6 +59,11 @@ export class Connections {
     }
   }
 
+  /** Whether the application has ended its pool. */
+  get isEnding(): boolean {
+    return (originalPool(this.options.pool) ?? this.options.pool).ending;
+  }
+
   private get pool(): Pool {
     const { pool, attemptPool } = this.options;
     if (attemptPool) return originalPool(attemptPool) ?? attemptPool;

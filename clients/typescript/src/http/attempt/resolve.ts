@@ -2,12 +2,12 @@
 import type { ClientBase } from 'pg';
 import { type Database, toDriver } from '../../driver.js';
 import { InvalidArgumentError } from '../../errors.js';
-import { type Argument, jsonb, Key, text } from '../../sql.js';
+import { type Argument, jsonb, Key, STATE, text } from '../../sql.js';
 import { DEFAULT_OPERATION } from '../options.js';
 import { fromStored, hasBody, HEADER_NAME, toStored } from '../response.js';
 import { type Headers as HeaderList, toList } from './headers.js';
 
-/** Pass this to `resolveAttempt` if the handler had no effect: the next retry runs it again. */
+/** Pass this to `resolveAttempt`, or return it from `decide`, if the handler had no effect: the next retry runs it again. */
 export const RUN_AGAIN: unique symbol = Symbol.for('pg-idempotency.run-again');
 
 /** The response that retries get. */
@@ -44,12 +44,12 @@ export async function resolveAttempt<Tx = ClientBase>(
 ): Promise<void> {
   const args =
     response === RUN_AGAIN ? [text('retry'), text(note)] : [text('completed'), text(note), ...toArguments(response)];
-  const call = new Key(schema, scope, operation, key).call('reconcile_attempt', 'state', ...args);
+  const call = new Key(schema, scope, operation, key).call('reconcile_attempt', STATE, ...args);
   await toDriver(database).transaction((_, query) => call.run(query));
 }
 
 /** A stored response cannot be corrected, so it is checked first. */
-function toArguments({ status, headers = {}, body = '' }: Resolution): Argument[] {
+export function toArguments({ status, headers = {}, body = '' }: Resolution): Argument[] {
   if (!Number.isInteger(status) || status < 200 || status > 599) {
     throw new InvalidArgumentError('response.status must be an integer from 200 to 599');
   }

@@ -1,15 +1,16 @@
 // Decides whether the handler of a route in attempt mode runs. All adapters share it.
 import type { KeyObject } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { Row } from '../../driver.js';
-import { ConfigurationError, GoneError, InProgressError } from '../../errors.js';
-import { AWAIT_DURABILITY, Key } from '../../sql.js';
+import { ignore, type Row } from '../../driver.js';
+import { ConfigurationError, GoneError, InProgressError, UnavailableError } from '../../errors.js';
+import { AWAIT_DURABILITY, type Key } from '../../sql.js';
 import { originalPool } from '../../transaction/pool.js';
 import type { Log } from '../../warn.js';
-import { checkOptions, DEFAULT_OPERATION, type RouteOptions, scopeName } from '../options.js';
+import { checkOptions, DEFAULT_OPERATION, type RouteOptions } from '../options.js';
+import { Report } from '../outcome.js';
 import type { Fingerprint } from '../request.js';
 import { type HttpResponse, problem } from '../response.js';
-import { type Incoming, mayNeedKey, replay, sentKey } from '../rules.js';
+import { identify, type Incoming, mayNeedKey, replay } from '../rules.js';
 import { secretOf, withSecret } from '../secret.js';
 import { Binding } from '../transaction/binding.js';
 import { attemptOf, Claim } from './claim.js';
@@ -63,20 +64,22 @@ export class AttemptRoute<Request extends object> {
   async admit(exchange: Exchange<Request>): Promise<Admission> {
     const options = this.#options;
     const log = this.logOf(exchange);
+    const report = new Report(options, log);
+    let owned: Claim | undefined;
     try {
-      const readKey = await sentKey(options, exchange);
-      const scope = readKey && scopeName(await options.scope(exchange.request), options);
-      if (!readKey || scope === undefined) return 'unprotected';
-      const key = new Key(options.schema, scope, options.operation ?? DEFAULT_OPERATION, readKey());
+      const { key } = await identify(options, exchange, report);
+      if (!key) return 'unprotected';
       if (exchange.missing) throw new ConfigurationError(`mode 'attempt' cannot see the response; ${exchange.missing}`);
       const fingerprint = withSecret(await exchange.fingerprint(options.maxRequestBytes), this.secret);
-      const [claim, row] = await this.poll(exchange, key, fingerprint);
-      if (row.state !== 'acquired') return await this.replay(exchange, row);
-      await this.rejectRepeatableDefault(claim, row);
-      if (exchange.hasResponded()) return await claim.cancel().then(() => 'responded');
+      const [claim, row] = await this.poll(exchange, key, fingerprint, report);
+      if (row.state !== 'acquired') return await this.replay(exchange, row, report);
+      await this.rejectRepeatableDefault((owned = claim));
+      if (exchange.hasResponded()) return await claim.skip().then(() => 'responded');
       claim.start(exchange.request, row, exchange.outerHeaders());
       return claim;
     } catch (error) {
+      report.sendError(error);
+      void owned?.cancel(ignore);
       const response = problem(error, log);
       if (response) return response;
       throw error;
@@ -88,11 +91,18 @@ export class AttemptRoute<Request extends object> {
   }
 
   /** `begin_attempt` does not wait for a lease, and waiting for a transaction would occupy a connection. */
-  private async poll(exchange: Exchange<Request>, key: Key, request: Fingerprint): Promise<[Claim, Row]> {
+  private async poll(
+    exchange: Exchange<Request>,
+    key: Key,
+    request: Fingerprint,
+    report: Report,
+  ): Promise<[Claim, Row]> {
     const end = performance.now() + (this.#options.waitTimeoutMs ?? 0);
     for (let delayMs = 10; ; delayMs = Math.min(2 * delayMs, MAX_POLL_MS)) {
       const isLast = performance.now() >= end || exchange.hasResponded();
-      const claim = new Claim(this.#options, this.#connections, key, this.logOf(exchange));
+      // The process is about to exit, and the handler's queries would fail, which would leave the key unknown.
+      if (this.#connections.isEnding) throw new UnavailableError('the pool has ended, so the handler was not started');
+      const claim = new Claim(this.#options, this.#connections, key, report, this.logOf(exchange));
       try {
         const row = await claim.begin(request);
         if (row.state !== 'in_progress' || isLast) return [claim, row];
@@ -103,21 +113,17 @@ export class AttemptRoute<Request extends object> {
     }
   }
 
-  private async replay(exchange: Exchange<Request>, row: Row): Promise<HttpResponse> {
+  private async replay(exchange: Exchange<Request>, row: Row, report: Report): Promise<HttpResponse> {
     if (row.state === 'completed' || row.state === 'refused') {
       if (row.response === null) throw new GoneError('the request has ended, and its response is not stored');
       if (this.#options.durableReplays) await this.#connections.run((query) => query(AWAIT_DURABILITY, []));
     }
-    return replay(this.#options, exchange, row);
+    return replay(this.#options, exchange, row, report);
   }
 
-  /** A key is also acquired again after `notPerformed` or an operator's verdict. Only `retry_attempt` tells them apart. */
-  private async rejectRepeatableDefault(claim: Claim, row: Row): Promise<void> {
-    if ((this.#options.operation ?? DEFAULT_OPERATION) !== DEFAULT_OPERATION || Number(row.attempt) === 1) return;
-    const isRepeatable = await claim.retry('the default operation is repeatable').catch((error: unknown) => {
-      void claim.cancel();
-      throw error;
-    });
-    if (isRepeatable) throw new ConfigurationError(REPEATABLE_DEFAULT);
+  /** Only a repeatable key is acquired while it is unsettled, but an older database reports every later run as such. */
+  private async rejectRepeatableDefault({ owner }: Claim): Promise<void> {
+    if (owner.key.operation !== DEFAULT_OPERATION || !owner.mayHaveActed) return;
+    if (await owner.retry('the default operation is repeatable')) throw new ConfigurationError(REPEATABLE_DEFAULT);
   }
 }

@@ -2,8 +2,8 @@
 import { AsyncLocalStorage, AsyncResource, executionAsyncId, executionAsyncResource } from 'node:async_hooks';
 import type { ServerResponse } from 'node:http';
 import { ignore } from '../../driver.js';
-import { nextTurn } from '../../turn.js';
-import { atMost, type Captured, type Claim, FOREIGN_RESPONSE, GRACE_MS } from './claim.js';
+import { atMost, nextTurn } from '../../turn.js';
+import { type Captured, type Claim, FOREIGN_RESPONSE, GRACE_MS } from './claim.js';
 import type { EndEvents } from './events.js';
 import { type Tap, wrap } from './tap.js';
 
@@ -110,8 +110,9 @@ export class Run {
   }
 
   private async supervise(): Promise<void> {
-    const outcome = await this.tap.record(this.claim.maxResponseBytes, this.events);
+    const outcome = await this.tap.record(this.claim, this.events);
     if (typeof outcome !== 'string') await this.recordResponse(outcome);
+    else if (this.claim.replacedStatus) await this.claim.finish(outcome, false);
     // Abandoning a stream does not stop the code that writes to it.
     else if (this.events.isGone && this.origin !== 'middleware') await this.claim.finish(outcome, false);
     else if (this.hasReturned) await this.claim.finish(outcome, this.hasHandedOver);

@@ -4,8 +4,8 @@ import type { IncomingMessage, ServerResponse } from 'node:http';
 import { ignore } from '../../driver.js';
 import { inNextTurn } from '../../turn.js';
 import { mayHaveKey } from '../key.js';
-import { hasBody } from '../response.js';
-import { type Captured, NO_RESPONSE } from './claim.js';
+import { hasBody, type HttpResponse } from '../response.js';
+import { type Captured, type Claim, NO_RESPONSE } from './claim.js';
 import { BodyCopy } from './copy.js';
 import { type Headers, type Replacement, toGroups, toList } from './headers.js';
 
@@ -44,6 +44,8 @@ interface Recording {
   /** The calls that wait for `release`. */
   held: (() => unknown)[];
   hasEnded: boolean;
+  /** Set if another response is sent instead. */
+  isDiscarded?: true;
 }
 
 export class Tap {
@@ -66,11 +68,7 @@ export class Tap {
       writeHead: (...args) => {
         const merged = replacement.merge(this.headersOf(args));
         body = merged.body;
-        for (const name of response.getHeaderNames()) response.removeHeader(name);
-        response.sendDate = true; // removeHeader('date') turns it off.
-        for (const [name, value] of toGroups(merged.headers)) response.setHeader(name, value);
-        if (hasBody(merged.status)) response.setHeader('content-length', body.length);
-        return original.writeHead(merged.status);
+        return this.sendHead(merged);
       },
       write: (...args) => skipWrite(args),
       end: (...args) => {
@@ -84,15 +82,23 @@ export class Tap {
   }
 
   /** Resolves with the response when it is complete, or with a note if it fails. Call `release` afterward. */
-  record(maxBytes: number, client: Client): Promise<Captured | string> {
+  record(claim: Claim, client: Client): Promise<Captured | string> {
     const { response, original } = this;
     return new Promise((resolve) => {
-      const recording: Recording = { copy: new BodyCopy(maxBytes), client, resolve, held: [], hasEnded: false };
+      const recording: Recording = {
+        copy: new BodyCopy(claim.maxResponseBytes),
+        client,
+        resolve,
+        held: [],
+        hasEnded: false,
+      };
       this.recording = recording;
       this.layer = {
         writeHead: (...args) => {
           // Read before the call, in which middleware outside the tap may add headers for its own output.
           const head = { status: Number(args[0]), headers: this.headersOf(args) };
+          const substitute = response.headersSent ? undefined : claim.substitute(head.status, head.headers);
+          if (substitute) return this.discard(recording, substitute);
           const result = original.writeHead(...args);
           recording.head = head;
           return result;
@@ -106,6 +112,30 @@ export class Tap {
     });
   }
 
+  private sendHead({ status, headers, body }: HttpResponse): unknown {
+    const { response } = this;
+    for (const name of response.getHeaderNames()) response.removeHeader(name);
+    response.sendDate = true; // removeHeader('date') turns it off.
+    if (Object.hasOwn(response, 'statusMessage')) response.statusMessage = '';
+    for (const [name, value] of toGroups(headers)) response.setHeader(name, value);
+    if (hasBody(status)) response.setHeader('content-length', body.length);
+    return this.original.writeHead(status);
+  }
+
+  /** Holds `substitute` for `release`, and ignores the rest of the handler's response, even after that. */
+  private discard(recording: Recording, substitute: HttpResponse): unknown {
+    const { response } = this;
+    recording.isDiscarded = true;
+    this.layer = {
+      // Without backpressure, an endless stream would block the process.
+      write: (...args) => (inNextTurn(() => response.emit('drain')), !skipWrite(args)),
+      end: (...args) => (skipWrite(args), markEnded(response), response),
+    };
+    recording.held.push(() => this.original.end(substitute.body));
+    recording.resolve(NO_RESPONSE);
+    return this.sendHead(substitute);
+  }
+
   /** Reports that the response will not be complete, unless it already is. */
   fail(): void {
     this.recording?.resolve(NO_RESPONSE);
@@ -114,7 +144,8 @@ export class Tap {
   /** Sends the bytes that were held back, and stops recording. */
   release(): void {
     const held = this.recording?.held ?? [];
-    this.layer = this.recording = undefined;
+    if (!this.recording?.isDiscarded) this.layer = undefined;
+    this.recording = undefined;
     try {
       for (const send of held) send();
     } catch (error) {
@@ -129,6 +160,7 @@ export class Tap {
     const chunk = toBuffer(args);
     if (!chunk) return original.write(...args); // Throws.
     if (!response.headersSent) response.writeHead(response.statusCode);
+    if (recording.isDiscarded) return this.layer!.write!(...args);
     if (client.isGone && !copy.body) client.onUselessWrite();
     copy.append(chunk);
     if (client.isGone) return skipWrite(args);
@@ -152,9 +184,10 @@ export class Tap {
       if (addsLength) response.setHeader('content-length', chunk.length);
       response.writeHead(response.statusCode);
     }
+    if (recording.isDiscarded) return this.layer!.end!(...args);
     copy.append(chunk);
     recording.hasEnded = true;
-    Object.defineProperty(response, 'writableEnded', { value: true, configurable: true });
+    markEnded(response);
     response.once('finish', args.find(isCallback) ?? ignore);
     held.push(() => (chunk.length ? original.end(chunk) : original.end()));
     recording.resolve(recording.head ? { ...recording.head, body: copy.body } : NO_RESPONSE);
@@ -168,6 +201,9 @@ export class Tap {
     return [...toList(this.response.getHeaders()).filter(isKept), ...passed];
   }
 }
+
+const markEnded = (response: ServerResponse) =>
+  Object.defineProperty(response, 'writableEnded', { value: true, configurable: true });
 
 const isCallback = (argument: unknown): argument is () => void => typeof argument === 'function';
 

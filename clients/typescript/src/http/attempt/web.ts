@@ -1,7 +1,21 @@
 // Copies a Fetch API response while it is sent, and holds back its end until the outcome is recorded.
 import { ignore } from '../../driver.js';
-import { atMost, type Claim, GRACE_MS, NO_RESPONSE } from './claim.js';
+import { atMost } from '../../turn.js';
+import { toResponse } from '../web.js';
+import { type Claim, GRACE_MS, NO_RESPONSE } from './claim.js';
 import { BodyCopy } from './copy.js';
+
+/** Applies `Claim.substitute` to a response, or to the status of an error. */
+export async function substitute(
+  claim: Claim,
+  { status, headers, body }: Pick<Response, 'status'> & Partial<Response>,
+): Promise<Response | undefined> {
+  const replacement = claim.substitute(status, headers ?? []);
+  if (!replacement) return undefined;
+  body?.cancel().catch(ignore);
+  await claim.finish(NO_RESPONSE, false);
+  return toResponse(replacement);
+}
 
 /**
  * Returns the response to send in place of `response`. A body that is already complete is recorded first, so that a test
@@ -9,6 +23,8 @@ import { BodyCopy } from './copy.js';
  */
 export async function relay(claim: Claim, response: Response, disconnected: AbortSignal): Promise<Response> {
   const { status, statusText, headers, body } = response;
+  const replacement = await substitute(claim, { status, headers, body });
+  if (replacement) return replacement;
   // Hono's server for Node marks a response that the handler has written itself. Its replay would never be sent.
   const isUnreadable = body?.locked || headers.has('x-hono-already-sent');
   if (!body || isUnreadable) {
@@ -21,7 +37,8 @@ export async function relay(claim: Claim, response: Response, disconnected: Abor
   const pump = new Pump(claim, response, body.getReader(), disconnected);
   await atMost(GRACE_MS, pump.stalled);
   const whole = await pump.whole;
-  return new Response((whole as Uint8Array<ArrayBuffer> | undefined) ?? pump.stream, { status, statusText, headers });
+  if (whole) return toResponse({ status, statusMessage: statusText, headers: [...headers], body: whole });
+  return new Response(pump.stream, { status, statusText, headers });
 }
 
 /** Reads the body whether or not the client does, up to the size that can be stored. */

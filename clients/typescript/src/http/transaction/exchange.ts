@@ -21,4 +21,9 @@ export interface Exchange<Request> extends Incoming<Request> {
    * the framework chooses, and sends the result instead if there is one.
    */
   reviewErrorStatus?: (status: number) => HttpResponse | undefined;
+  /**
+   * Calls `listener` with the status that the framework chooses for the error that `serve` is about to throw, or without
+   * one if that is not visible.
+   */
+  watchErrorStatus?(listener: (status?: number) => void): void;
 }

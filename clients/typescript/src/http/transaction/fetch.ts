@@ -1,7 +1,7 @@
 // Runs a Fetch API handler in the transaction that stores its key.
 import type { RouteOptions } from '../options.js';
+import { isRaisedSuccess, thrownResponse } from '../raised.js';
 import { toResponse } from '../web.js';
-import { isRaisedSuccess, thrownResponse } from './raised.js';
 import { Route } from './route.js';
 import type { Run } from './run.js';
 import { WebExchange } from './web.js';

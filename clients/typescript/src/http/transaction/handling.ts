@@ -1,7 +1,7 @@
 // Runs a handler in its request's transaction, and decides whether that commits.
 import { classify, IN_FAILED_TRANSACTION, sqlstate } from '../../classify.js';
 import { InvalidArgumentError, ResponseNotStoredError, TransientStatusError } from '../../errors.js';
-import { type Key, Result } from '../../sql.js';
+import { type Key, Result, STATE } from '../../sql.js';
 import type { Step } from '../../transaction/batch.js';
 import { unwatched, watched } from '../../transaction/bypass.js';
 import { ALTERNATIVE, unfit } from '../../transaction/rejections.js';
@@ -48,6 +48,8 @@ export interface Policy<Request> {
 }
 
 export class Handling<Request extends object> {
+  isCommitted = false;
+
   private readonly run: Run;
   private readonly log: Log;
   private binding?: Binding;
@@ -107,7 +109,7 @@ export class Handling<Request extends object> {
 
     let committed = false;
     try {
-      committed = await transaction.end(true);
+      committed = this.isCommitted = await transaction.end(true);
     } catch (error) {
       this.reviewErrorStatus(error, false);
       throw error;
@@ -164,11 +166,11 @@ export class Handling<Request extends object> {
 
   private async store(key: Key, response: HttpResponse): Promise<boolean> {
     const result = toResult(this.route.options, response);
-    const finish = key.finish(result, { columns: 'state' });
+    const finish = key.finish(result, { columns: STATE });
     const steps: Step[] = [finish.step()];
     if (result.httpStatus !== response.status && response.status >= 400) {
       // Only the server knows the contract's transient statuses, and the stored status is not the real one.
-      const trial = key.finish(new Result(null, { httpStatus: response.status }), { columns: 'state' }).step();
+      const trial = key.finish(new Result(null, { httpStatus: response.status }), { columns: STATE }).step();
       steps.unshift({ text: 'SAVEPOINT pg_idempotency_trial' }, trial, { text: 'ROLLBACK TO pg_idempotency_trial' });
     }
     try {

@@ -3,7 +3,7 @@ import { errorMonitor } from 'node:events';
 import type { OutgoingHttpHeader, OutgoingHttpHeaders, ServerResponse } from 'node:http';
 import { ResponseNotStoredError } from '../../errors.js';
 import { inNextTurn } from '../../turn.js';
-import type { HttpResponse } from '../response.js';
+import { type HttpResponse, isStreamHeader } from '../response.js';
 import type { Run } from './run.js';
 
 export type Headers = Record<string, OutgoingHttpHeader | undefined>;
@@ -141,7 +141,7 @@ export class HeldResponse {
     if (response.headersSent) return; // Other middleware has responded, for example after a timeout.
     if (whole === this.captured?.response) for (const name of this.captured.removed) response.removeHeader(name);
     const list: string[] = [];
-    for (const [name, value] of headers) if (name !== 'transfer-encoding' && name !== 'trailer') list.push(name, value);
+    for (const [name, value] of headers) if (!isStreamHeader(name)) list.push(name, value);
     setHeaders(response, list);
     const hasLength = status !== 204 && status !== 304 && (body.length > 0 || response.req.method !== 'HEAD');
     if (hasLength) response.setHeader('content-length', body.length);

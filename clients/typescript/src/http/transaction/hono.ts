@@ -53,6 +53,12 @@ class HonoExchange extends WebExchange<Context> {
     return honoFingerprint(this.request.req, maxRequestBytes);
   }
 
+  watchErrorStatus(listener: (status?: number) => void): void {
+    const c = this.request;
+    if (this.errorHandled) void this.errorHandled.then(() => listener(c.finalized ? c.res.status : undefined));
+    else listener();
+  }
+
   /** next() does not reject: Hono assigns the handler's error to c.error, and then calls `app.onError`. */
   start(run: Run): void {
     const c = this.request;

@@ -36,6 +36,7 @@ export class NodeExchange<Request extends object> implements Exchange<Request> {
   private held!: HeldResponse;
   private handler!: Handler;
   private run?: Run;
+  private onErrorStatus?: (status?: number) => void;
 
   constructor(
     readonly request: Request,
@@ -57,15 +58,27 @@ export class NodeExchange<Request extends object> implements Exchange<Request> {
       held.send(response);
       handler.sent?.(held);
     } catch (error) {
-      if (error === TOO_LATE) return;
+      if (error === TOO_LATE) return this.onErrorStatus?.();
       // An error handler may depend on the status and the headers that were set before the error.
       if (this.run?.raised && !held.started) held.release();
       else held.reset();
+      if (this.onErrorStatus) this.reportStatus(held, this.onErrorStatus);
       if (this.reviewErrorStatus) held.review(this.reviewErrorStatus);
       handler.fail(error, held);
     } finally {
       releaseBody();
     }
+  }
+
+  watchErrorStatus(listener: (status?: number) => void): void {
+    this.onErrorStatus = listener;
+  }
+
+  /** The framework may not respond at all to a client that has left. */
+  private reportStatus(held: HeldResponse, listener: (status?: number) => void): void {
+    if (this.response.headersSent || this.hasClientLeft()) return listener();
+    this.response.once('close', () => listener());
+    held.review((status) => void listener(status));
   }
 
   header(name: string): string | undefined {

@@ -1,17 +1,20 @@
 // A route in transaction mode, for all adapters: begins the transaction, reserves the key, and replays.
+import { AsyncResource } from 'node:async_hooks';
 import type { KeyObject } from 'node:crypto';
 import type { Pool } from 'pg';
 import { connect, guard } from '../../connection.js';
-import { AWAIT_DURABILITY, type Call, Key, OUTCOME } from '../../sql.js';
+import { AWAIT_DURABILITY, type Call, type Key, OUTCOME } from '../../sql.js';
 import type { Step } from '../../transaction/batch.js';
 import { prepareWatching } from '../../transaction/bypass.js';
 import { originalPool } from '../../transaction/pool.js';
 import { RequestTransaction } from '../../transaction/request.js';
 import { type Log, warn } from '../../warn.js';
-import { checkOptions, DEFAULT_OPERATION, type RouteOptions, scopeName } from '../options.js';
+import { checkOptions, type RouteOptions } from '../options.js';
+import { Report } from '../outcome.js';
+import { raisedStatus } from '../raised.js';
 import { MAX_REQUEST_BYTES } from '../request.js';
 import { type HttpResponse, problem } from '../response.js';
-import { MAX_RESPONSE_BYTES, mayNeedKey, replay, SAFE_METHODS, sentKey } from '../rules.js';
+import { identify, MAX_RESPONSE_BYTES, mayNeedKey, replay, SAFE_METHODS } from '../rules.js';
 import { secretOf, withSecret } from '../secret.js';
 import { Binding } from './binding.js';
 import type { Exchange } from './exchange.js';
@@ -26,6 +29,8 @@ const NO_MODE =
   'a route was declared without a mode, so it uses transaction mode with the less strict checks of earlier releases, ' +
   "which can commit a write without its key; set mode: 'attempt' for an existing handler, " +
   "or mode: 'transaction' for a short one that only works in the database";
+
+const RESERVED = OUTCOME.and({ role: "pg_catalog.current_setting('role')" });
 
 const warnedPools = new WeakSet<Pool>();
 
@@ -74,10 +79,9 @@ export class Route<Request extends object> implements Policy<Request> {
    */
   async serve(exchange: Exchange<Request>): Promise<HttpResponse | undefined> {
     const { options } = this;
+    const report = new Report(options, this.logOf(exchange));
     try {
-      const readKey = await sentKey(options, exchange);
-      const needsScope = readKey || options.scopeSetting;
-      const scope = needsScope ? scopeName(await options.scope(exchange.request), options) : undefined;
+      const { scope, key } = await identify(options, exchange, report, Boolean(options.scopeSetting));
       if (scope === undefined && this.settings.usesContext) {
         return void new Binding(exchange.request, this.pool, this.logOf(exchange));
       }
@@ -87,18 +91,20 @@ export class Route<Request extends object> implements Policy<Request> {
       if (scope !== undefined && options.scopeSetting) {
         statements.push({ text: 'SELECT pg_catalog.set_config($1, $2, true)', values: [options.scopeSetting, scope] });
       }
-      if (scope === undefined || !readKey) {
+      if (!key) {
         await exchange.receiveBody(options.maxRequestBytes ?? MAX_REQUEST_BYTES);
-        return await this.transact(exchange, statements, scope);
+        return await this.transact(exchange, report, statements, scope);
       }
 
-      const { schema, operation = DEFAULT_OPERATION, maxRequestBytes, waitTimeoutMs = 0 } = options;
-      const key = new Key(schema, scope, operation, readKey());
+      const { maxRequestBytes, waitTimeoutMs = 0 } = options;
       const fingerprint = withSecret(await exchange.fingerprint(maxRequestBytes), this.secret);
-      const reserve = key.reserve(fingerprint, waitTimeoutMs, `${OUTCOME}, pg_catalog.current_setting('role') AS role`);
-      return await this.transact(exchange, [...statements, reserve.step()], scope, key, reserve);
+      const reserve = key.reserve(fingerprint, waitTimeoutMs, RESERVED);
+      return await this.transact(exchange, report, [...statements, reserve.step()], scope, key, reserve);
     } catch (error) {
+      if (!report.hasRun) report.sendError(error);
       const response = problem(error, this.logOf(exchange));
+      if (response) report.send(rolledBack(response.status));
+      else reportRaised(exchange, report, error);
       if (response) return response;
       throw error;
     }
@@ -117,6 +123,7 @@ export class Route<Request extends object> implements Policy<Request> {
 
   private async transact(
     exchange: Exchange<Request>,
+    report: Report,
     statements: Step[],
     scope?: string,
     key?: Key,
@@ -134,12 +141,19 @@ export class Route<Request extends object> implements Policy<Request> {
     let row;
     try {
       row = await transaction.begin(statements);
+      if (reserve) row = reserve.read(row);
     } catch (error) {
       await transaction.end(false);
       throw reserve ? reserve.translate(error) : error;
     }
     if (key) transaction.blocks.settings.ownRole = row.role as string;
-    if (!key || row.state === 'acquired') return new Handling(this, exchange, transaction, key).respond();
+    if (!key || row.state === 'acquired') {
+      const handling = new Handling(this, exchange, transaction, key);
+      report.hasRun = true;
+      const response = await handling.respond();
+      report.send(handling.isCommitted ? 'executed' : rolledBack(response.status));
+      return response;
+    }
     if (this.options.durableReplays) {
       try {
         await transaction.commitAfter([{ text: AWAIT_DURABILITY }]);
@@ -152,6 +166,19 @@ export class Route<Request extends object> implements Policy<Request> {
       // A replay has written nothing, so it does not wait. The connection returns to the pool after the ROLLBACK.
       transaction.end(false).catch(this.logOf(exchange));
     }
-    return replay(this.options, exchange, row);
+    return replay(this.options, exchange, row, report);
   }
+}
+
+const rolledBack = (status: number) => (status < 500 ? 'freed' : 'failed');
+
+/** For an error that the framework handles, after the rollback. */
+function reportRaised<Request>(exchange: Exchange<Request>, report: Report, error: unknown): void {
+  if (!report.isExpected) return;
+  // After a rollback of writes, 500 replaces a status below 400.
+  const send = (status = raisedStatus(error)) =>
+    report.send(status < 400 && exchange.reviewErrorStatus ? 'failed' : rolledBack(status));
+  // A framework may respond from a callback that has lost the request's context.
+  if (exchange.watchErrorStatus) exchange.watchErrorStatus(AsyncResource.bind(send));
+  else send();
 }

@@ -6,8 +6,8 @@ import { ALTERNATIVE, unfit } from '../../transaction/rejections.js';
 import type { RequestTransaction, TransactionSettings } from '../../transaction/request.js';
 import { inNextTurn } from '../../turn.js';
 import type { Log } from '../../warn.js';
+import { isRaisedSuccess } from '../raised.js';
 import { type HttpResponse, problem } from '../response.js';
-import { isRaisedSuccess } from './raised.js';
 
 export interface RunSettings extends TransactionSettings {
   maxResponseBytes: number;

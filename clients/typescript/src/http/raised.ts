@@ -1,4 +1,5 @@
-// Recognizes a redirect or another successful response that a handler throws.
+// Recognizes the responses that a handler throws.
+import { classify } from '../classify.js';
 
 interface Thrown {
   status?: unknown;
@@ -9,6 +10,8 @@ interface Thrown {
 
 /** The error of Next.js's `redirect()`. */
 const NEXT_REDIRECT = /^NEXT_REDIRECT;\w+;(.*);(3\d\d);$/s;
+/** The errors of its `notFound()`, `forbidden()` and `unauthorized()`. */
+const NEXT_CLIENT_ERROR = /^NEXT_(?:NOT_FOUND|HTTP_ERROR_FALLBACK;(4\d\d))$/;
 
 const isSuccess = (status: unknown): status is number => typeof status === 'number' && status >= 200 && status < 400;
 
@@ -17,6 +20,15 @@ export function isRaisedSuccess(error: unknown): boolean {
   const { status, statusCode, digest } = (error ?? {}) as Thrown;
   if (typeof digest === 'string' && digest.startsWith('NEXT_REDIRECT')) return true;
   return isSuccess(statusCode ?? status);
+}
+
+/** The status that an error names, for an adapter that cannot see the framework's response to it. */
+export function raisedStatus(error: unknown): number {
+  const { status, statusCode, digest } = (error ?? {}) as Thrown;
+  const next = typeof digest === 'string' && (NEXT_REDIRECT.exec(digest) ?? NEXT_CLIENT_ERROR.exec(digest));
+  if (next) return Number(next[2] ?? next[1] ?? 404);
+  const named = classify(error)?.httpStatus ?? statusCode ?? status;
+  return typeof named === 'number' ? named : 500;
 }
 
 /** Returns the response that Next.js, React Router or SvelteKit sends for a thrown value, if it is known. */

@@ -1,0 +1,40 @@
+// The attempts that this process has not finished, and waiting for them before it exits.
+import { atMost, MAX_TIMER_MS, nextTurn } from '../turn.js';
+
+interface Running {
+  warn(reason: string): void;
+}
+
+// Next.js bundles several copies of the package.
+const STATE = Symbol.for('pg-idempotency.v1.running');
+const shared = globalThis as { [STATE]?: { running: Set<Running>; waiting: Set<() => void> } };
+const { running, waiting } = (shared[STATE] ??= { running: new Set(), waiting: new Set() });
+
+export const track = (attempt: Running): void => void running.add(attempt);
+
+export function untrack(attempt: Running): void {
+  running.delete(attempt);
+  if (!running.size) for (const wake of waiting) wake();
+}
+
+/**
+ * Waits until no attempt of this process is running or being recorded, but for at most `timeoutMs` milliseconds. That
+ * includes calls of `attempt`, requests whose client has left or whose handler continues after responding, and
+ * attempts that begin meanwhile. Call it after the server has stopped accepting requests, and before you end the pool.
+ *
+ * Returns the number of attempts that remain, and logs their keys. Never rejects.
+ */
+export async function drainAttempts(timeoutMs: number): Promise<number> {
+  const end = performance.now() + timeoutMs;
+  // In the next turn, a finished attempt has released its response, and its caller may have begun another.
+  await nextTurn();
+  while (running.size && performance.now() < end) {
+    let wake!: () => void;
+    const idle = new Promise<void>((resolve) => waiting.add((wake = resolve)));
+    await atMost(Math.min(end - performance.now(), MAX_TIMER_MS), idle);
+    waiting.delete(wake);
+    await nextTurn();
+  }
+  for (const attempt of running) attempt.warn('still running at the limit of drainAttempts');
+  return running.size;
+}

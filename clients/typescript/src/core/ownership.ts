@@ -1,0 +1,110 @@
+// The statements of one run of an attempt, for `attempt` and for routes. Only this module knows of older databases.
+import { randomUUID } from 'node:crypto';
+import { isTrue, type Row } from '../connection.js';
+import { Columns } from '../database/columns.js';
+import { WrongStateError } from '../errors.js';
+import { type Argument, interval, jsonb, type Key, STATE, type Statement, text } from '../sql.js';
+import { type Log, warnOfKey } from '../warn.js';
+
+/** Runs a statement and commits it. */
+export type Commit = (statement: Statement) => Promise<Row>;
+
+export const LEASE_MS = 30_000;
+export const NOT_RECORDED = 'the outcome could not be recorded';
+
+const MAY_HAVE_ACTED = new Columns({ acted: 'may_have_acted' });
+
+/** Each method that leaves the key without an outcome logs that. A `note` goes into the attempt's history. */
+export class Ownership {
+  readonly token: Argument = ['uuid', randomUUID()];
+  /** Whether an earlier run is unsettled. Set by `readHistory`. */
+  mayHaveActed = false;
+
+  private hasNewFunctions?: boolean;
+  private unknownNote?: string;
+  private hasWarned = false;
+
+  constructor(
+    readonly key: Key,
+    private readonly commit: Commit,
+    private readonly log?: Log,
+  ) {}
+
+  begin(columns: Columns, request: unknown, leaseMs: number, waitTimeoutMs: number | null): Statement {
+    const args = [jsonb(request), interval(leaseMs), this.token, interval(waitTimeoutMs)];
+    return this.key.call('begin_attempt', columns, ...args);
+  }
+
+  renewal(leaseMs: number): Statement {
+    return this.key.call('renew_attempt', STATE, this.token, interval(leaseMs));
+  }
+
+  /** `number` is that of the acquired attempt. An older database cannot tell, so every later run counts. */
+  async readHistory(number: number): Promise<void> {
+    if (number === 1) return;
+    const call = this.key.call('attempt_may_have_acted', MAY_HAVE_ACTED, this.token);
+    this.mayHaveActed = !(await this.isCurrent()) || isTrue((await this.commit(call)).acted);
+  }
+
+  /** Whether the role can call the functions of 0.6.0. Trying one would write an error to an older server's log. */
+  async isCurrent(): Promise<boolean> {
+    return (this.hasNewFunctions ??= isTrue((await this.commit(this.key.mayCall('fail_attempt'))).allowed));
+  }
+
+  /** Ends a run that had no effect. */
+  async release(note: string): Promise<void> {
+    await this.end('release_attempt', note);
+    if (this.mayHaveActed) this.warn('not performed, but an earlier run is unsettled');
+  }
+
+  /** Ends a run that may have had an effect, and returns whether a retry may run it again. */
+  async fail(note: string, reason = note): Promise<boolean> {
+    const isCurrent = await this.isCurrent();
+    const isReleased = isCurrent ? (await this.end('fail_attempt', note)) === 'released' : await this.retry(note);
+    if (!isCurrent && !isReleased) await this.markUnknown(note, reason);
+    this.warn(reason);
+    return isReleased;
+  }
+
+  /**
+   * If the contract lists the status as transient, ends the run like `fail`. Otherwise returns undefined, as always on
+   * an older database, where only the completion's error shows it.
+   */
+  async failIfTransient(status: number, commit = this.commit): Promise<{ isReleased: boolean } | undefined> {
+    if (!(status >= 400 && status <= 599) || !(await this.isCurrent())) return undefined;
+    const note = `transient status ${status}`;
+    const call = this.key.call('fail_attempt', STATE, this.token, text(note), ['integer', String(status)]);
+    const { state } = await commit(call);
+    if (state === null) return undefined;
+    this.warn(note);
+    return { isReleased: state === 'released' };
+  }
+
+  /** Ends the run if its operation is repeatable, and returns whether it is. If not, the server logs an error. */
+  retry(note: string): Promise<boolean> {
+    return this.end('retry_attempt', note).then(() => true, falseIfWrongState);
+  }
+
+  /** Keeps retries from running, even on a repeatable operation. */
+  async markUnknown(note: string, reason = note): Promise<void> {
+    // The database accepts a second call only with the same note. In a wrong state, the attempt has ended.
+    await this.end('mark_attempt_unknown', (this.unknownNote ??= note)).catch(falseIfWrongState);
+    this.warn(reason);
+  }
+
+  /** Logs once that the key has no outcome. `reason` must not contain the application's data. */
+  warn(reason: string): void {
+    if (this.hasWarned) return;
+    this.hasWarned = true;
+    warnOfKey('idempotency key has no outcome', this.key, { reason }, this.log);
+  }
+
+  private async end(name: string, note: string): Promise<unknown> {
+    return (await this.commit(this.key.call(name, STATE, this.token, text(note)))).state;
+  }
+}
+
+function falseIfWrongState(error: unknown): false {
+  if (error instanceof WrongStateError) return false;
+  throw error;
+}
