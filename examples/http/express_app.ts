@@ -4,7 +4,8 @@ import { integer, pgTable, text } from 'drizzle-orm/pg-core';
 import express from 'express';
 import pg from 'pg';
 import { attemptOf, captureBody, idempotency, transactionOf } from 'pg-idempotency/express';
-import { charge } from './provider.js';
+import { pay } from './payment.js';
+import { stopOnSigterm } from './shutdown.js';
 
 declare module 'express-serve-static-core' {
   interface Request {
@@ -13,7 +14,6 @@ declare module 'express-serve-static-core' {
 }
 
 const orders = pgTable('orders', { id: integer().generatedByDefaultAsIdentity(), customer: text(), item: text() });
-const payments = pgTable('payments', { charge: text(), customer: text() });
 
 const pool = new pg.Pool();
 const idempotent = idempotency({ pool, scope: (req) => req.customer, mode: 'transaction' });
@@ -35,12 +35,13 @@ app.post('/orders', idempotent(async (req, res) => {
 }));
 
 app.post('/payments', idempotent(async (req, res) => {
-  const id = await charge(attemptOf(req)!.providerKey, req.body.cents);
-  if (!id) return void res.status(402).json({ error: 'card declined' });
-  await drizzle(pool).insert(payments).values({ charge: id, customer: req.customer }).onConflictDoNothing();
-  res.status(201).json({ charge: id });
+  const { status, body } = await pay(pool, attemptOf(req)!, req.customer, req.body);
+  res.status(status).json(body);
 }, { mode: 'attempt', operation: 'charge:v1', required: true }));
 
-if (process.argv[1] === import.meta.filename) app.listen(8000, '127.0.0.1');
+if (process.argv[1] === import.meta.filename) {
+  const server = app.listen(Number(process.env.PORT ?? 8000), '127.0.0.1');
+  stopOnSigterm(server, () => pool.end());
+}
 
 export { app, idempotent, pool };

@@ -2,7 +2,8 @@
 import Fastify from 'fastify';
 import pg from 'pg';
 import { attemptOf, idempotency, transactionOf, wrapHandler } from 'pg-idempotency/fastify';
-import { charge } from './provider.js';
+import { pay, type Payment } from './payment.js';
+import { stopOnSigterm } from './shutdown.js';
 
 declare module 'fastify' {
   interface FastifyRequest {
@@ -15,6 +16,7 @@ const idempotent = idempotency({ pool, scope: (request) => request.customer, mod
 
 const app = Fastify({ logger: { level: 'warn' } });
 app.addHook('onRoute', wrapHandler);
+app.addHook('onClose', () => pool.end());
 
 // Stands in for real authentication: the bearer token is the customer's name.
 app.addHook('onRequest', async (request, reply) => {
@@ -31,13 +33,14 @@ app.post<{ Body: { item: string } }>('/orders', idempotent(), async (request, re
 
 const charging = idempotent({}, { mode: 'attempt', operation: 'charge:v1', required: true });
 
-app.post<{ Body: { cents: number } }>('/payments', charging, async (request, reply) => {
-  const id = await charge(attemptOf(request)!.providerKey, request.body.cents);
-  if (!id) return reply.code(402).send({ error: 'card declined' });
-  await pool.query('INSERT INTO payments VALUES ($1, $2) ON CONFLICT DO NOTHING', [id, request.customer]);
-  return reply.code(201).send({ charge: id });
+app.post<{ Body: Payment }>('/payments', charging, async (request, reply) => {
+  const { status, body } = await pay(pool, attemptOf(request)!, request.customer, request.body);
+  return reply.code(status).send(body);
 });
 
-if (process.argv[1] === import.meta.filename) await app.listen({ port: 8000, host: '127.0.0.1' });
+if (process.argv[1] === import.meta.filename) {
+  await app.listen({ port: Number(process.env.PORT ?? 8000), host: '127.0.0.1' });
+  stopOnSigterm(app.server, () => app.close());
+}
 
 export { app, idempotent, pool };

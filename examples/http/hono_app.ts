@@ -1,9 +1,11 @@
 // Hono with node-postgres.
+import type { Server } from 'node:http';
 import { serve } from '@hono/node-server';
 import { Hono } from 'hono';
 import pg from 'pg';
 import { attemptOf, captureResponse, idempotency, transactionOf } from 'pg-idempotency/hono';
-import { charge } from './provider.js';
+import { pay } from './payment.js';
+import { stopOnSigterm } from './shutdown.js';
 
 const pool = new pg.Pool();
 const idempotent = idempotency({ pool, scope: (c) => c.get('customer'), mode: 'transaction' });
@@ -25,12 +27,13 @@ app.post('/orders', idempotent(), async (c) => {
 });
 
 app.post('/payments', idempotent({ mode: 'attempt', operation: 'charge:v1', required: true }), async (c) => {
-  const id = await charge(attemptOf(c)!.providerKey, (await c.req.json()).cents);
-  if (!id) return c.json({ error: 'card declined' }, 402);
-  await pool.query('INSERT INTO payments VALUES ($1, $2) ON CONFLICT DO NOTHING', [id, c.get('customer')]);
-  return c.json({ charge: id }, 201);
+  const { status, body } = await pay(pool, attemptOf(c)!, c.get('customer'), await c.req.json());
+  return c.json(body, status);
 });
 
-if (process.argv[1] === import.meta.filename) serve({ fetch: app.fetch, port: 8000, hostname: '127.0.0.1' });
+if (process.argv[1] === import.meta.filename) {
+  const server = serve({ fetch: app.fetch, port: Number(process.env.PORT ?? 8000), hostname: '127.0.0.1' }) as Server;
+  stopOnSigterm(server, () => pool.end());
+}
 
 export { app, idempotent, pool };

@@ -2,12 +2,13 @@
 import {
   Body, Controller, HttpException, Module, Post, Req, UnauthorizedException, UseGuards, UseInterceptors,
 } from '@nestjs/common';
-import type { CanActivate } from '@nestjs/common';
+import type { CanActivate, OnApplicationShutdown } from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
 import type { Request } from 'express';
 import pg from 'pg';
 import { attemptOf, captureBody, IdempotencyInterceptor, transactionOf } from 'pg-idempotency/nestjs';
-import { charge } from './provider.js';
+import { pay, type Payment } from './payment.js';
+import { stopOnSigterm } from './shutdown.js';
 
 type CustomerRequest = Request & { customer: string };
 
@@ -39,21 +40,26 @@ class ShopController {
 
   @Post('payments')
   @UseInterceptors(charging)
-  async pay(@Req() req: CustomerRequest, @Body('cents') cents: number) {
-    const id = await charge(attemptOf(req)!.providerKey, cents);
-    if (!id) throw new HttpException({ error: 'card declined' }, 402);
-    await pool.query('INSERT INTO payments VALUES ($1, $2) ON CONFLICT DO NOTHING', [id, req.customer]);
-    return { charge: id };
+  async pay(@Req() req: CustomerRequest, @Body() payment: Payment) {
+    const { status, body } = await pay(pool, attemptOf(req)!, req.customer, payment);
+    if (status !== 201) throw new HttpException(body, status);
+    return body;
   }
 }
 
 @Module({ controllers: [ShopController] })
-class ShopModule {}
+class ShopModule implements OnApplicationShutdown {
+  // Not onModuleDestroy, which NestJS calls before it waits for running requests.
+  onApplicationShutdown() {
+    return pool.end();
+  }
+}
 
 if (process.argv[1] === import.meta.filename) {
   const app = await NestFactory.create(ShopModule);
   app.use(captureBody);
-  await app.listen(8000, '127.0.0.1');
+  await app.listen(Number(process.env.PORT ?? 8000), '127.0.0.1');
+  stopOnSigterm(app.getHttpServer(), () => app.close()); // Instead of enableShutdownHooks().
 }
 
 export { authentication, pool, ShopModule };

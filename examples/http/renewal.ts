@@ -8,7 +8,7 @@ export async function renew(pool: Pool, customer: string, period: string, cents:
   const outcome = await attempt<object, string | null>(
     pool, customer, 'charge:v1', `renewal-${period}`, { cents },
     async ({ providerKey }) => (await charge(providerKey, cents)) ?? new Result(null, { httpStatus: 402, refused: true }),
-    { record: (tx, id) => tx.query('INSERT INTO payments VALUES ($1, $2)', [id, customer]) },
+    { record: (tx, id) => tx.query('INSERT INTO renewals VALUES ($1, $2)', [id, customer]) },
   );
   return outcome.response;
 }

@@ -4,6 +4,11 @@ import { Readable } from 'node:stream';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { attempt, attemptOf, transactionOf } from 'pg-idempotency';
 
+function onOutcome(event) {
+  console.log(`on_outcome ${JSON.stringify(event)}`);
+  throw new Error('onOutcome failed');
+}
+
 const SHARED = {
   default: {},
   required: { required: true },
@@ -25,6 +30,9 @@ const SHARED = {
   hmac: { fingerprintSecret: 'first' },
   rotated: { fingerprintSecret: 'second' },
   repeatable: { operation: 'repeat:v1' },
+  order: { operation: 'order:v1' },
+  observed: { onOutcome },
+  observed_repeatable: { operation: 'repeat:v1', onOutcome },
   repeatable_hmac: { operation: 'repeat:v1', fingerprintSecret: 'first' },
 };
 const ATTEMPTS = Object.entries(SHARED)
@@ -72,6 +80,7 @@ export async function follow(request, { appPool, mode, header, transaction = pla
   for (const [kind, sql] of plan.steps) {
     if (kind === 'attempt') await attempt(pool, 's', 'charge:v1', 'k', {}, () => process.abort());
     else if (kind === 'not_performed') attemptOf(request).notPerformed();
+    else if (kind === 'provider_responded') attemptOf(request).providerResponded();
     else if (kind === 'pool') await appPool.query(sql);
     else if (kind === 'plain') await (request.transaction ?? pool).query(sql);
     else if (kind.startsWith('caught')) await pool.query(sql).catch(() => {});
@@ -80,7 +89,8 @@ export async function follow(request, { appPool, mode, header, transaction = pla
   if (plan.raise) throw Object.assign(new Error('raised'), { statusCode: plan.raise });
   const body = plan.body === 'echo' ? await readBody() : BODIES[plan.body]();
   const headers = { ...HEADERS, ...plan.headers };
-  if (attemptOf(request)) headers['X-Provider-Key'] = attemptOf(request).providerKey;
+  const { providerKey, mayHaveActed } = attemptOf(request) ?? {};
+  if (providerKey) Object.assign(headers, { 'X-Provider-Key': providerKey, 'X-May-Have-Acted': String(mayHaveActed) });
   return { status: plan.status, headers, body: Buffer.isBuffer(body) ? body : Readable.from(body) };
 }
 

@@ -1,0 +1,36 @@
+// The job that resolves keys without an outcome. Schedule it like the purge, with a role that has `operate` access.
+import pg from 'pg';
+import { recoverAttempts, RUN_AGAIN, type UnsettledAttempt, type Verdict } from 'pg-idempotency/http';
+import { findCharge } from './provider.js';
+
+const OLDER_THAN_MS = 20 * 60_000; // More than the routes' attemptTimeoutMs.
+const REPEATABLE_FOR_MS = 23 * 3_600_000; // As in the contract of charge:v1.
+
+const pool = new pg.Pool();
+const json = (status: number, body: object) => ({
+  status, headers: { 'content-type': 'application/json' }, body: JSON.stringify(body),
+});
+
+/** For a route with a provider. If the lookup fails, the key waits for the next run of the job. */
+async function askProvider({ providerKey, createdAt }: UnsettledAttempt): Promise<Verdict> {
+  const id = await findCharge(providerKey);
+  // While the provider knows the key, a second run is safe even if the first one's charge is still on its way.
+  if (!id && Date.now() - createdAt.getTime() < REPEATABLE_FOR_MS) return RUN_AGAIN;
+  return {
+    response: id ? json(201, { charge: id }) : json(402, { error: 'the card was not charged' }),
+    record: (tx) => tx.query('SELECT finish_payment($1, $2)', [providerKey, id]),
+  };
+}
+
+/** For a route without a provider, whose handler writes the provider key into its row. The error is final. */
+async function checkRows({ providerKey }: UnsettledAttempt): Promise<Verdict> {
+  const { rows } = await pool.query('SELECT id FROM orders WHERE provider_key = $1', [providerKey]);
+  return { response: rows[0] ? json(201, rows[0]) : json(500, { error: 'the order was not created' }) };
+}
+
+for (const [operation, decide] of [['charge:v1', askProvider], ['order:v1', checkRows]] as const) {
+  const counts = await recoverAttempts(pool, operation, decide, OLDER_THAN_MS);
+  console.log(operation, JSON.stringify(counts));
+  if (counts.failed) process.exitCode = 1;
+}
+await pool.end();
