@@ -25,9 +25,8 @@ app.addHook('onRequest', async (request, reply) => {
 });
 
 app.post<{ Body: { item: string } }>('/orders', idempotent(), async (request, reply) => {
-  const db = transactionOf(request);
   const values = [request.customer, request.body.item];
-  const { rows } = await db.query('INSERT INTO orders (customer, item) VALUES ($1, $2) RETURNING id', values);
+  const { rows } = await transactionOf(request).query('INSERT INTO orders (customer, item) VALUES ($1, $2) RETURNING id', values);
   return reply.code(201).send(rows[0]);
 });
 

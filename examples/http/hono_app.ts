@@ -20,9 +20,8 @@ app.use(async (c, next) => {
 });
 
 app.post('/orders', idempotent(), async (c) => {
-  const db = transactionOf(c);
   const values = [c.get('customer'), (await c.req.json()).item];
-  const { rows } = await db.query('INSERT INTO orders (customer, item) VALUES ($1, $2) RETURNING id', values);
+  const { rows } = await transactionOf(c).query('INSERT INTO orders (customer, item) VALUES ($1, $2) RETURNING id', values);
   return c.json(rows[0], 201);
 });
 

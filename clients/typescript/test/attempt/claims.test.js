@@ -4,48 +4,12 @@ import { execFile } from 'node:child_process';
 import { test } from 'node:test';
 import { promisify } from 'node:util';
 import pg from 'pg';
-import { attemptOf, NotPerformedError, transactionalPool, UNPROTECTED } from 'pg-idempotency';
-import { idempotency } from 'pg-idempotency/fetch';
+import { NotPerformedError, transactionalPool, UNPROTECTED } from 'pg-idempotency';
 import { resolveAttempt, RUN_AGAIN } from 'pg-idempotency/http';
 import { admin, connection, name, newPool, until } from '../support/database.js';
-import { configure, gate, newScope, pool } from './support.js';
+import { configure, created, cut, gate, intercepting, pool, route } from './support.js';
 
 const onExtension = { skip: process.env.EDITION !== 'extension' && 'the SQL edition has no grants for one scope' };
-const created = () => new Response('done', { status: 201 });
-
-function route(handler, overrides) {
-  const key = newScope(overrides);
-  const attempts = [];
-  const served = idempotency(key.options)((request) => {
-    attempts.push(attemptOf(request));
-    return handler(attemptOf(request));
-  });
-  async function send(headers = { 'idempotency-key': 'k' }) {
-    const response = await served(new Request('http://127.0.0.1/pay', { method: 'POST', headers, body: '{}' }));
-    const body = await response.text();
-    const isProblem = response.headers.get('content-type') === 'application/problem+json';
-    const reason = isProblem ? JSON.parse(body).error.code.replace('idempotency_', '') : undefined;
-    return { status: response.status, headers: response.headers, body, reason };
-  }
-  return { ...key, attempts, send };
-}
-
-/** Returns a pool whose clients pass each statement to `intercept`, with a function that sends it. */
-function intercepting(intercept) {
-  class Client extends pg.Client {
-    query(text, ...rest) {
-      return intercept(text, () => super.query(text, ...rest), this);
-    }
-  }
-  return newPool({ Client });
-}
-
-/** Closes the client's connection, as a network failure would, and sends a statement that notices it. */
-async function cut(client) {
-  const failed = new Promise((resolve) => client.once('error', resolve));
-  client.connection.stream.destroy();
-  throw await failed;
-}
 
 for (const scopeSetting of [undefined, 'app.tenant']) {
   test(`a first request takes two round trips and a replay one${scopeSetting ? ', with scopeSetting' : ''}`, async () => {

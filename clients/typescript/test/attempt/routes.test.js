@@ -154,6 +154,53 @@ for (const framework of FRAMEWORKS) {
       assert.equal((await send()).problem.detail, 'the request ended with status 201, and its response was not stored');
     });
 
+    for (const [name, respond] of Object.entries({
+      returned: () => ({ status: 409, body: LONG, headers: { 'set-cookie': 'a=b', 'retry-after': '9' } }),
+      raised: async () => {
+        const Type = framework.startsWith('nestjs') ? (await import('@nestjs/common')).HttpException : Error;
+        throw Object.assign(new Type('sold out', 404), { status: 404, statusCode: 404 });
+      },
+      streamed: () => ({ status: 404, body: Readable.from([LONG, LONG]) }),
+      endless: () => ({
+        status: 404,
+        body: new Readable({
+          read() {
+            this.push(LONG);
+          },
+        }),
+      }),
+    })) {
+      test(`after an unsettled run, a ${name} 4xx is replaced, and the key is unknown`, async () => {
+        const handler = ({ attempt }) => (attempt.mayHaveActed ? respond() : { status: 502 });
+        const { send, state, outcomes, reasons } = await route(handler, { operation: 'charge:v1' });
+        await send();
+        const { status, reason, headers } = await send({ headers: { origin: 'a', 'accept-encoding': 'gzip' } });
+        assert.deepEqual([status, reason, await state()], [409, 'outcome_unknown', 'unknown']);
+        assert.deepEqual([headers['set-cookie'], headers['retry-after']], [undefined, undefined]);
+        if (framework !== 'fetch') assert.equal(headers['access-control-allow-origin'], 'a');
+        assert.deepEqual([outcomes(), reasons().length], [['failed', 'unknown'], 2]);
+      });
+    }
+
+    test("after an unsettled run, a timeout's 4xx is replaced too", withMiddleware, async () => {
+      const [started, end] = [gate(), gate()];
+      const timeouts = [gate(), started];
+      const handler = ({ attempt }) => (attempt.mayHaveActed ? (started.open(), end) : { status: 502 });
+      const { send, state } = await route(handler, { operation: 'charge:v1' }, { timeout: () => timeouts.shift() });
+      await send();
+      assert.deepEqual([(await send()).reason, await state()], ['outcome_unknown', 'unknown']);
+      end.open();
+    });
+
+    // Node's client rejects a response that has both Content-Length and Transfer-Encoding.
+    for (const mode of ['attempt', 'transaction']) {
+      test(`${mode} mode frames a short stream and its replay once`, async () => {
+        const headers = { 'transfer-encoding': 'chunked' };
+        const { send } = await route(() => ({ headers, body: Readable.from(['do', 'ne']) }), { mode });
+        assert.deepEqual([(await send()).body, (await send()).body], ['done', 'done']);
+      });
+    }
+
     test('a repeatable route runs again with the same provider key, and only notPerformed frees a key', async () => {
       const steps = [() => Promise.reject(new Error('no response')), () => ({ status: 502 }), () => {}];
       const { send, attempts } = await route(() => steps.shift()(), { operation: 'charge:v1' });

@@ -1,0 +1,211 @@
+// Runs that leave a key without an outcome, on a current database and on one of release 0.5.0.
+import assert from 'node:assert/strict';
+import { randomUUID } from 'node:crypto';
+import { readFileSync } from 'node:fs';
+import { describe, test } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { attempt, NotPerformedError, Result } from 'pg-idempotency';
+import { recoverAttempts, resolveAttempt, RUN_AGAIN } from 'pg-idempotency/http';
+import { newPool, until } from '../support/database.js';
+import { created, cut, gate, intercepting, newScope, pool, route } from './support.js';
+
+await pool.query('CREATE SCHEMA released');
+const RELEASED = new URL('../../../../tests/upgrade/0.5.0/hosted.sql', import.meta.url);
+await newPool({ options: '-c search_path=released' }).query(readFileSync(RELEASED, 'utf8'));
+
+const respond = (status) => new Response('body', { status });
+const lost = () => respond(502);
+const freed = (attempt) => (attempt.notPerformed(), respond(429));
+/** A handler whose runs take these steps. */
+const runs =
+  (...steps) =>
+  (attempt) =>
+    steps.shift()(attempt);
+
+/** The errors of these statements are those that the server logs. */
+const errors = [];
+const watched = intercepting((text, run) =>
+  run().catch((error) => (errors.push(error.message), Promise.reject(error))),
+);
+
+for (const schema of ['idempotency', 'released']) {
+  const isCurrent = schema === 'idempotency';
+  for (const [operation, repeatable] of [
+    ['repeat:v1', true],
+    ['single:v1', false],
+  ]) {
+    await pool.query(`SELECT ${schema}.configure_operation($1, $2)`, [
+      operation,
+      { repeatable, transient_statuses: [423] },
+    ]);
+  }
+
+  describe(isCurrent ? 'a current database' : 'a database of 0.5.0', () => {
+    const repeatable = (handler, options) =>
+      route(handler, { pool: watched, schema, operation: 'repeat:v1', ...options });
+    const check = (name, body) =>
+      test(name, async () => {
+        errors.length = 0;
+        await body();
+        if (isCurrent) assert.deepEqual(errors, []);
+      });
+
+    check('after an unsettled run, only the provider can give a final 4xx', async () => {
+      const failure = { isFailure: () => true };
+      for (const [second, options, status, final] of [
+        [() => respond(409), {}, 'outcome_unknown', 'unknown'],
+        [() => Promise.reject(respond(404)), {}, 'outcome_unknown', 'unknown'],
+        [() => Promise.reject({ digest: 'NEXT_HTTP_ERROR_FALLBACK;404' }), {}, 'outcome_unknown', 'unknown'],
+        [freed, {}, 'outcome_unknown', 'unknown'],
+        [() => respond(423), {}, 'outcome_unknown', 'unknown'],
+        [() => respond(400), failure, 'outcome_unknown', 'unknown'],
+        [() => respond(408), {}, 408, 'released'],
+        [({ providerResponded }) => (providerResponded(), respond(402)), {}, 402, 'completed'],
+        [created, {}, 201, 'completed'],
+      ]) {
+        const { send, state, attempts } = repeatable(runs(lost, second), options);
+        await send();
+        const response = await send().catch((thrown) =>
+          thrown.json().then(({ error }) => ({ reason: error.code.slice(12) })),
+        );
+        assert.deepEqual([response.reason ?? response.status, await state()], [status, final], String(second));
+        assert.deepEqual(
+          attempts.map(({ mayHaveActed }) => mayHaveActed),
+          [false, true],
+        );
+      }
+    });
+
+    check('notPerformed and the verdict retry settle a run, but not an earlier one', async () => {
+      const single = repeatable(
+        runs(freed, lost, () => respond(404)),
+        { operation: 'http:v1' },
+      );
+      await single.send();
+      await single.send();
+      await resolveAttempt(pool, single.scope, 'k', RUN_AGAIN, { note: 'not found', schema });
+      assert.equal((await single.send()).status, isCurrent ? 404 : 409);
+      assert.deepEqual(
+        single.attempts.map(({ mayHaveActed }) => mayHaveActed),
+        [false, !isCurrent, !isCurrent],
+      );
+
+      const { send, attempts, reasons } = repeatable(
+        runs(lost, (attempt) => (attempt.notPerformed(), lost()), created),
+      );
+      for (const status of [502, 502, 201]) assert.equal((await send()).status, status);
+      assert.equal(attempts[2].mayHaveActed, true);
+      assert.deepEqual(reasons(), ['status 502', 'not performed, but an earlier run is unsettled']);
+    });
+
+    check('a failure or a transient status is logged once, and reported', async () => {
+      for (const [operation, final, outcome] of [
+        ['repeat:v1', 'released', 'failed'],
+        ['single:v1', 'unknown', 'unknown'],
+      ]) {
+        for (const [status, storeBody] of [
+          [500, true],
+          [423, true],
+          [423, false],
+        ]) {
+          const { send, state, logged, outcomes } = repeatable(() => respond(status), { operation, storeBody });
+          assert.deepEqual([(await send()).status, await state(), outcomes()], [status, final, [outcome]]);
+          if (final === 'unknown') assert.equal((await send()).reason, 'outcome_unknown');
+          assert.equal(logged.length, 1);
+        }
+      }
+    });
+
+    check('attemptTimeoutMs is logged and reported once, however the handler ends', async () => {
+      for (const late of [lost, freed]) {
+        const end = gate();
+        const { send, state, events, logged, reasons } = repeatable((attempt) => end.then(() => late(attempt)), {
+          attemptTimeoutMs: 1,
+        });
+        const sent = send();
+        await until(() => events.length);
+        end.open();
+        await sent;
+        assert.deepEqual(
+          [await state(), events.length, events[0].outcome, logged.length],
+          ['unknown', 1, 'unknown', 1],
+        );
+        assert.match(reasons()[0], /attemptTimeoutMs/);
+      }
+    });
+
+    check('attempt() ends at once when its call is aborted or its status is transient', async () => {
+      for (const [operation, final] of [
+        ['repeat:v1', 'released'],
+        ['single:v1', 'unknown'],
+      ]) {
+        for (const [fn, error] of [
+          [() => sleep(600_000, null, { signal: AbortSignal.timeout(1) }), { name: 'AbortError' }],
+          [() => new Result(null, { httpStatus: 423 }), { name: 'TransientStatusError', message: /423 is not final/ }],
+        ]) {
+          const { scope, state } = newScope({ schema, operation });
+          await assert.rejects(attempt(watched, scope, operation, 'k', {}, fn, { schema }), error);
+          assert.equal(await state(), final);
+        }
+      }
+    });
+
+    check('attempt() has mayHaveActed', async () => {
+      const [scope, seen] = [randomUUID(), []];
+      for (const error of [new NotPerformedError(), new RangeError(), new RangeError()]) {
+        const fn = ({ mayHaveActed }) => (seen.push(mayHaveActed), Promise.reject(error));
+        await assert.rejects(attempt(watched, scope, 'repeat:v1', 'k', {}, fn, { schema }), error);
+      }
+      assert.deepEqual(seen, [false, !isCurrent, true]);
+    });
+  });
+}
+
+test('recoverAttempts rejects a database of 0.5.0', async () => {
+  await assert.rejects(recoverAttempts(pool, 'repeat:v1', assert.fail, 3_600_000, { schema: 'released' }), {
+    name: 'ConfigurationError',
+    message: /"released" has no function find_recoverable_attempts.* too old/,
+  });
+});
+
+test('a handler does not run if its history cannot be read', async () => {
+  const failing = intercepting((text, run, client) => (text.includes('attempt_may_have_acted') ? cut(client) : run()));
+  const { send, scope, attempts, reaches } = route(lost, { pool: failing, operation: 'repeat:v1' });
+  await send();
+  assert.deepEqual([(await send()).reason, attempts.length], ['unavailable', 1]);
+  await reaches('released');
+
+  const call = (db, fn) => attempt(db, scope, 'repeat:v1', 'core', {}, fn);
+  await assert.rejects(
+    call(pool, () => Promise.reject(new RangeError())),
+    RangeError,
+  );
+  await assert.rejects(call(failing, assert.fail), /Connection terminated/);
+  assert.equal((await call(pool, ({ mayHaveActed }) => mayHaveActed)).response, true);
+});
+
+test('the warning is one line of ASCII without the error, and needs no log option', async () => {
+  const [scope, lines] = ['a"\n\u001b\u007fé\u2028😀', []];
+  process.on('warning', ({ message }) => lines.push(message));
+  const fail = () => Promise.reject(Object.assign(new Error('secret'), { name: 'secret' }));
+  await assert.rejects(attempt(pool, scope, 'single:v1', 'core\\', {}, fail));
+  await route(lost, { scope: () => scope, log: undefined }).send();
+  await route(lost, { scope: () => scope, log: assert.fail }).send({ 'idempotency-key': 'broken log' });
+  await until(() => lines.filter((line) => line.includes('scope="a')).length === 3);
+  const start = (operation) =>
+    String.raw`idempotency key has no outcome: operation="${operation}" scope="a\"\n\u001b\u007f\u00e9\u2028\ud83d\ude00"`;
+  assert.deepEqual(lines.slice(-3), [
+    String.raw`${start('single:v1')} key="core\\" reason="the callback failed"`,
+    `${start('http:v1')} key="k" reason="status 502"`,
+    `${start('http:v1')} key="broken log" reason="status 502"`,
+  ]);
+});
+
+test('an outcome that cannot be recorded is logged and reported', async () => {
+  const failing = intercepting((text, run) => (text.includes('fail_attempt') ? Promise.reject(new Error()) : run()));
+  const { send, outcomes, reasons } = route(lost, { pool: failing });
+  assert.deepEqual(
+    [(await send()).status, outcomes(), reasons()],
+    [502, ['unknown'], ['the outcome could not be recorded']],
+  );
+});
