@@ -144,7 +144,13 @@ for (const [kind, db] of Object.entries({ pool, client, olderClient, drizzle: fr
     );
     await call('charge:v1', (current) => seen.push(current), { record: write });
     assert.equal((await call('charge:v1', never, { record: never })).response, 2);
-    assert.deepEqual(seen[1], { providerKey: seen[0].providerKey, request: { cents: 5 }, number: 2, mayHaveActed: true, leaseLost: false });
+    assert.deepEqual(seen[1], {
+      providerKey: seen[0].providerKey,
+      request: { cents: 5 },
+      number: 2,
+      mayHaveActed: true,
+      leaseLost: false,
+    });
     assert.equal(await count(scope), 1);
   });
 

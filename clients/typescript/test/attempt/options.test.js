@@ -52,7 +52,10 @@ for (const mode of ['transaction', 'attempt']) {
       ]) {
         const { send, rows, logged } = await route('fastify', { isFailure }, { status: 200, body });
         const first = await send(request);
-        assert.deepEqual([first.status, first.headers['content-encoding'], logged[0]?.name === 'AssertionError'], [200, 'gzip', logs]);
+        assert.deepEqual(
+          [first.status, first.headers['content-encoding'], logged[0]?.name === 'AssertionError'],
+          [200, 'gzip', logs],
+        );
         assert.deepEqual([(await send(request)).reason, await rows()], afterFailure);
       }
       const { send } = await route('fastify', { isFailure: async (response) => !hasErrors(response) }, { body });

@@ -94,7 +94,11 @@ for (const mode of ['transaction', 'attempt']) {
 test("transaction mode uses the status that the application's error handler chooses", async () => {
   for (const framework of ['express', 'fastify', 'hono']) {
     const { options, outcomes } = newScope({ mode: 'transaction' });
-    const send = await serve(framework, () => Promise.reject(Object.assign(new Error(), { mappedStatus: 400 })), options);
+    const send = await serve(
+      framework,
+      () => Promise.reject(Object.assign(new Error(), { mappedStatus: 400 })),
+      options,
+    );
     assert.deepEqual([(await send({ key: 'k' })).status, outcomes()], [400, ['freed']], framework);
   }
 });

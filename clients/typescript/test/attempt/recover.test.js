@@ -159,7 +159,9 @@ test('it needs operate access, and no other', async (t) => {
   const limited = newPool({ options: `-c role=${role}` });
   await pool.query("SELECT idempotency.grant_idempotency($1, 'use', '{*}')", [role]);
   await assert.rejects(recover(assert.fail, limited), (error) => (error.cause ?? error).code === '42501');
-  await pool.query("SELECT idempotency.revoke_idempotency($1), idempotency.grant_idempotency($1, 'operate', '{*}')", [role]);
+  await pool.query("SELECT idempotency.revoke_idempotency($1), idempotency.grant_idempotency($1, 'operate', '{*}')", [
+    role,
+  ]);
   assert.deepEqual([await recover(() => RUN_AGAIN, limited), await state()], [{ ...NONE, runAgain: 1 }, 'released']);
 });
 
