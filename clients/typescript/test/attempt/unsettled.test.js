@@ -209,3 +209,13 @@ test('an outcome that cannot be recorded is logged and reported', async () => {
     [502, ['unknown'], ['the outcome could not be recorded']],
   );
 });
+
+test('a lost claim that cannot be released is logged', async () => {
+  const failing = intercepting((text, run, client) =>
+    text.includes('begin') ? run().then(() => cut(client)) : cut(client),
+  );
+  const { send, reasons } = route(created, { pool: failing, leaseMs: 30 });
+  assert.equal((await send()).reason, 'unavailable');
+  await until(() => reasons().length);
+  assert.deepEqual(reasons(), ['the outcome could not be recorded']);
+});

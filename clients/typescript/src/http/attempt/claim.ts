@@ -8,7 +8,9 @@ import {
   InvalidArgumentError,
   OutcomeUnknownError,
   ResponseNotStoredError,
+  StaleAttemptError,
   TransientStatusError,
+  WrongStateError,
 } from '../../errors.js';
 import { type Key, OUTCOME, Result, STATE, type Statement } from '../../sql.js';
 import { atMost } from '../../turn.js';
@@ -87,7 +89,7 @@ class Attempt implements RouteAttempt {
   }
 }
 
-/** A statement that ends the run, and that can be repeated. */
+/** Ends the run in the database. It can be repeated. */
 type Ending = () => Promise<RequestOutcome>;
 
 export class Claim {
@@ -182,9 +184,19 @@ export class Claim {
 
   /** Frees the key of a handler that has not started. */
   cancel(log: Log): Promise<void> {
-    clearTimeout(this.timeout);
-    const release: Ending = () => this.owner.release('the handler did not start').then(() => 'failed');
-    return (this.finished ??= this.persist(release, log, () => untrack(this.owner)));
+    const { owner } = this;
+    const release: Ending = async () => {
+      await owner.release('the handler did not start').catch((error: unknown) => {
+        // A call of begin_attempt whose result was lost may not have acquired the key.
+        if (!(error instanceof StaleAttemptError || error instanceof WrongStateError)) throw error;
+      });
+      return 'failed';
+    };
+    const onEnd = (result?: RequestOutcome) => {
+      if (!result) owner.warn(NOT_RECORDED);
+      untrack(owner);
+    };
+    return (this.finished ??= this.persist(release, log, onEnd));
   }
 
   /**

@@ -163,7 +163,8 @@ async function recover<Tx>(
     });
   } catch (error) {
     if (step === 'verdict' && isRace(error)) return 'raced';
-    if (step === 'verdict' && (isConnectionError(error) || sqlstate(error) === INSUFFICIENT_PRIVILEGE)) throw error;
+    if (step === 'verdict' && sqlstate(error) === INSUFFICIENT_PRIVILEGE) throw error;
+    if (step !== 'decide' && isConnectionError(error)) throw error;
     // The message of a database error can quote a row or the response.
     const message = sqlstate(error) ? `SQLSTATE ${sqlstate(error)}` : error instanceof Error ? error.message : '';
     warnOfKey('idempotency key was not recovered', key, { step, error: message }, log, error);
