@@ -1,9 +1,10 @@
 import functools
 import json
 import os
+import random
 import signal
 import threading
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from http.server import BaseHTTPRequestHandler
 
 import psycopg
@@ -11,6 +12,8 @@ import pytest
 
 pytest.register_assert_rewrite("support")
 from support import FRAMEWORKS, App, Client, serving  # noqa: E402
+
+SEED = int(os.environ.get("SEED") or random.randrange(10**9))
 
 # Stops the applications when the harness ends the run.
 signal.signal(signal.SIGTERM, signal.default_int_handler)
@@ -38,41 +41,68 @@ def database():
 
 
 class Provider(BaseHTTPRequestHandler):
-    """Deduplicates by key. Declines 402 cents, and loses its first response to a charge of 500 cents."""
+    """Deduplicates by key, and declines 402 cents. The first request for some other amounts fails."""
+
+    LOST = {500: "charged", 502: "declined", 503: "not received"}
 
     def do_POST(self):
-        key, cents = self.headers["Idempotency-Key"], json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-        self.server.calls.append(key)
+        key, body = self.headers["Idempotency-Key"], self.rfile.read(int(self.headers["Content-Length"]))
+        calls, charges, cents = self.server.calls, self.server.charges, json.loads(body)["cents"]
+        lost = key not in calls and self.LOST.get(cents)
+        calls.append(key)
         self.server.responding.wait(120)
-        if cents != {"cents": 500} or self.server.calls.count(key) > 1:
-            self.send_response(402 if cents == {"cents": 402} else 200)
+        if cents not in (402, 502) and lost != "not received":
+            charges[key] = f"ch_{key}"
+        if not lost:
+            self.respond(200 if key in charges else 402, {"id": charges.get(key)})
+
+    def do_GET(self):
+        charge = self.server.charges.get(self.path.partition("?key=")[2])
+        self.respond(200, [{"id": charge}] if charge else [])
+
+    def respond(self, status, body):
+        with suppress(ConnectionError):
+            self.send_response(status)
             self.end_headers()
-            self.wfile.write(json.dumps({"id": f"ch_{key}"}).encode())
+            self.wfile.write(json.dumps(body).encode())
+
+    def log_message(self, *arguments):
+        pass
 
 
 @pytest.fixture(scope="session")
 def provider_server():
     with serving(Provider) as server:
+        server.url = f"http://127.0.0.1:{server.port}/charges"
         yield server
 
 
 @pytest.fixture
 def provider(provider_server):
-    provider_server.calls, provider_server.responding = [], threading.Event()
+    provider_server.calls, provider_server.charges, provider_server.responding = [], {}, threading.Event()
     provider_server.responding.set()
-    return provider_server
+    yield provider_server
+    provider_server.responding.set()
 
 
 @pytest.fixture(scope="session")
 def apps(provider_server):
-    url = f"http://127.0.0.1:{provider_server.port}/charges"
     with ExitStack() as running:
-        yield functools.cache(lambda name: running.enter_context(closing(App(name, PROVIDER_URL=url))))
+        yield functools.cache(lambda name: running.enter_context(closing(App(name, PROVIDER_URL=provider_server.url))))
 
 
 @pytest.fixture
 def app(request, apps):
-    return apps(request.param)
+    app = apps(request.param)
+    start = app.written
+    yield app
+    print(app.output(start))  # For the report of a failure.
+
+
+@pytest.fixture
+def generator():
+    print(f"repeat with SEED={SEED}")
+    return random.Random(SEED)
 
 
 @pytest.fixture

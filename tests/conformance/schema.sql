@@ -16,6 +16,14 @@ BEGIN
     RAISE 'secret detail' USING ERRCODE = code;
 END $$;
 
+-- A bad deployment: the charge for this item cannot be recorded.
+CREATE FUNCTION break_payment() RETURNS trigger LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM fail('42703') FROM orders WHERE id = NEW.order_id AND item = 'payment fails';
+    RETURN NULL;
+END $$;
+CREATE TRIGGER at_charge AFTER UPDATE OF charge ON payments FOR EACH ROW EXECUTE FUNCTION break_payment();
+
 -- An order for one of these items fails at COMMIT, or waits while a test holds the advisory lock.
 CREATE FUNCTION interrupt() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN

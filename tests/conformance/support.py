@@ -9,6 +9,7 @@ import socket
 import socketserver
 import subprocess
 import sys
+import tempfile
 import threading
 import time
 import uuid
@@ -18,42 +19,50 @@ from pathlib import Path
 from typing import NamedTuple
 
 HERE = Path(__file__).parent
+EXAMPLES = HERE.parents[1] / "examples/http"
 # Each file apps/NAME_probe.* adds a framework. FRAMEWORKS="a b" selects some.
 PROBES = {path.name.rpartition("_")[0]: path for path in sorted(HERE.glob("apps/*_probe.*"))}
 BUILT = [name for name in PROBES if name != "axum" or "AXUM_PROGRAMS" in os.environ]
 FRAMEWORKS = os.environ.get("FRAMEWORKS", "").split() or BUILT
+LONG = os.environ.get("LONG") == "1"
 ASGI_WORKER = "--worker-class uvicorn.workers.UvicornWorker"
 
 
 def until(condition):
-    deadline = time.monotonic() + 120
+    deadline, pause = time.monotonic() + 120, 0.001
     while not (result := condition()):
         assert time.monotonic() < deadline, "timed out"
-        time.sleep(0.02)
+        time.sleep(pause := min(2 * pause, 0.05))
     return result
 
 
 class App:
-    def __init__(self, name, module=None, folder=HERE / "apps", log=None, **environment):
-        """`log` is a file for the output. The variable WORKER replaces Gunicorn's default worker."""
-        self.log = log
+    def __init__(self, name, module=None, folder=HERE / "apps", **environment):
+        """The variable WORKER replaces Gunicorn's default worker."""
+        self.log = tempfile.TemporaryFile("a+b")
         self.name, self.framework, self.folder = name, name.partition("_")[0], folder
         self.module, self.suffix = module or f"{self.framework}_probe", PROBES[self.framework].suffix
         self.environment = os.environ | {"APP": name, "PGUSER": "shop"} | environment
         self.start()
 
+    def command(self):
+        if self.suffix != ".py":
+            return ["node" if self.suffix == ".js" else "bash", self.module + self.suffix]
+        worker = ASGI_WORKER if self.framework == "fastapi" or self.name == "django_async" else "--threads 10"
+        worker = self.environment.get("WORKER", worker)
+        # By default, Gunicorn kills a worker that a busy machine has delayed for 30 seconds.
+        options = f"{worker} --preload --timeout 0 --no-control-socket --log-level warning --bind 127.0.0.1:{self.port}"
+        return [sys.executable, "-m", "gunicorn", *options.split(), f"{self.module}:app"]
+
     def start(self):
-        with socket.create_server(("127.0.0.1", 0)) as free:
-            self.port = free.getsockname()[1]
-        command = ["node" if self.suffix == ".js" else "bash", self.module + self.suffix]
-        if self.suffix == ".py":
-            worker = ASGI_WORKER if self.framework == "fastapi" or self.name == "django_async" else "--threads 10"
-            worker = self.environment.get("WORKER", worker)
-            server = f"gunicorn {worker} --preload --no-control-socket --log-level warning --bind 127.0.0.1:{self.port}"
-            command = [sys.executable, "-m", *server.split(), f"{self.module}:app"]
+        # While this socket is bound, the kernel gives its port to no other process that asks for a free one.
+        self.reservation = socket.socket()
+        self.reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        self.reservation.bind(("127.0.0.1", 0))
+        self.port = self.reservation.getsockname()[1]
         environment = self.environment | {"PORT": str(self.port)}
         self.process = subprocess.Popen(
-            command, cwd=self.folder, env=environment, stdout=self.log, stderr=self.log, process_group=0
+            self.command(), cwd=self.folder, env=environment, stdout=self.log, stderr=self.log, process_group=0
         )
         try:
             until(self.is_listening)
@@ -62,9 +71,17 @@ class App:
             raise
 
     def is_listening(self):
-        assert self.process.poll() is None, f"{self.name} has exited"
+        assert self.process.poll() is None, f"{self.name} has exited: {self.output()}"
         with socket.socket() as probe:
             return probe.connect_ex(("127.0.0.1", self.port)) == 0
+
+    def output(self, start=0):
+        """Returns what the application has written since `start`, an earlier value of `written`."""
+        return os.pread(self.log.fileno(), self.written - start, start).decode(errors="replace")
+
+    @property
+    def written(self):
+        return os.fstat(self.log.fileno()).st_size
 
     def kill_and_restart(self):
         """Sends SIGKILL to the process that serves requests. Gunicorn replaces its worker itself."""
@@ -78,6 +95,21 @@ class App:
         with suppress(ProcessLookupError):
             os.killpg(self.process.pid, signal.SIGKILL)
         self.process.wait()
+        self.reservation.close()
+
+
+class Example(App):
+    """An application of examples/http, without the probes."""
+
+    def __init__(self, name, **environment):
+        super().__init__(name, f"{name}_app", EXAMPLES, **environment)
+
+    def command(self):
+        if self.name == "axum":
+            return [f"{os.environ['AXUM_PROGRAMS']}/axum-app"]
+        if self.name == "fastapi":
+            return [sys.executable, "-m", "uvicorn", "--log-level=warning", f"--port={self.port}", "fastapi_app:app"]
+        return ["node", f"dist/{self.module}.js"] if self.suffix == ".js" else super().command()
 
 
 class Response(NamedTuple):
@@ -141,8 +173,24 @@ class Client:
         """Follows Retry-After. The server needs a moment to notice that a connection was closed."""
         return until(lambda: "Retry-After" not in (response := self.send(*arguments, **options)).headers and response)
 
-    def count(self, table="orders"):
-        return self.database.execute(f"SELECT count(*) FROM {table} WHERE customer = %s", [self.name]).fetchone()[0]
+    def count(self, table="orders", column="customer"):
+        return self.database.execute(f"SELECT count(*) FROM {table} WHERE {column} = %s", [self.name]).fetchone()[0]
+
+    def new_orders(self, count=1):
+        insert = "INSERT INTO orders (customer, item) SELECT %s, 'lamp' FROM generate_series(1, %s) RETURNING id"
+        return [order for (order,) in self.database.execute(insert, [self.name, count])]
+
+    def pay(self, order, cents=100, key="k"):
+        return self.send("/payments", {"order": order, "cents": cents}, key=key)
+
+    def charges(self):
+        """Returns the recorded charges by provider key."""
+        query = "SELECT provider_key, charge FROM payments WHERE customer = %s AND charge IS NOT NULL"
+        return dict(self.database.execute(query, [self.name]))
+
+    def state(self, operation="http:v1", key="k"):
+        query = "SELECT (SELECT state FROM idempotency.find_attempt(%s, %s, %s))"
+        return self.database.execute(query, [self.name, operation, key]).fetchone()[0]
 
     def move(self, variant):
         """Gives the customer's records to another variant's route, as if a deployment had changed the options."""
@@ -174,6 +222,13 @@ def configure(database, operation, **settings):
         database.execute("SELECT idempotency.configure_operation(%s, %s)", [operation, json.dumps(settings)])
 
 
+def expire_leases(client):
+    client.database.execute(
+        "UPDATE idempotency.idempotency_record SET lease_until = created_at WHERE scope = %s AND lease_until > now()",
+        [client.name],
+    )
+
+
 def waiting_backend(database, lock="advisory"):
     query = "SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND wait_event = %s"
     return until(lambda: database.execute(query, [lock]).fetchone())[0]
@@ -182,6 +237,7 @@ def waiting_backend(database, lock="advisory"):
 @contextmanager
 def serving(handler):
     with socketserver.ThreadingTCPServer(("127.0.0.1", 0), handler) as server:
+        server.socket.listen(socket.SOMAXCONN)
         server.daemon_threads, server.port = True, server.server_address[1]
         threading.Thread(target=server.serve_forever, args=[0.02], daemon=True).start()
         try:

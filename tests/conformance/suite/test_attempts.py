@@ -5,19 +5,13 @@ import select
 from contextlib import closing
 
 import pytest
-from support import FRAMEWORKS, Client, configure, multipart, paused, receive, until, waiting_backend
+from support import FRAMEWORKS, Client, configure, expire_leases, multipart, paused, receive, until, waiting_backend
 
 pytestmark = pytest.mark.attempt
 
 ROUTE = "attempt_default"
 UNKNOWN = 409, "outcome_unknown"
 WAIT = "plain", "SELECT pg_advisory_xact_lock_shared(1)"
-
-
-def expire_lease(client):
-    client.database.execute(
-        "UPDATE idempotency.idempotency_record SET lease_until = created_at WHERE scope = %s", [client.name]
-    )
 
 
 def reconcile(client, verdict, response=None, status=None):
@@ -163,7 +157,7 @@ def test_killed_application(client, app, database, variant, item, orders):
         app.kill_and_restart()
     until(lambda: not database.execute("SELECT FROM pg_locks WHERE pid = %s", [backend]).rowcount)
     assert client.send(variant).problem == (409, "in_progress")
-    expire_lease(client)
+    expire_leases(client)
     retry = client.send(variant)
     assert retry.problem == UNKNOWN if variant == ROUTE else (retry.status, retry.replayed) == (201, False)
     assert client.count() == orders

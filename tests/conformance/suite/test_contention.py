@@ -50,9 +50,9 @@ SET_UPS = {
 }
 
 
-def start(set_up, log):
+def start(set_up):
     folder = HERE / ("apps/contention" if set_up.app in MODULES else "apps")
-    return App(set_up.app, MODULES.get(set_up.app), folder, log, **set_up.environment)
+    return App(set_up.app, MODULES.get(set_up.app), folder, **set_up.environment)
 
 
 def burst(database, customer, sell, clients, share):
@@ -75,11 +75,11 @@ def burst(database, customer, sell, clients, share):
 
 
 @pytest.mark.parametrize("name", [name for name in SET_UPS if SET_UPS[name].app.partition("_")[0] in FRAMEWORKS])
-def test_all_finish_or_the_first_request_warns(name, database, tmp_path):
-    set_up, log = SET_UPS[name], tmp_path / "log"
-    with log.open("a") as file, closing(start(set_up, file)) as app:
+def test_all_finish_or_the_first_request_warns(name, database):
+    set_up = SET_UPS[name]
+    with closing(start(set_up)) as app:
         client, route = Client(app, database), TRANSACTION
-        declared = len(log.read_text())  # The probes also have routes without a mode.
+        declared = app.written  # The probes also have routes without a mode.
         database.execute("INSERT INTO stock VALUES (%s, 0)", [client.name])
         update = f"UPDATE stock SET sold = sold + 1 WHERE customer = '{client.name}'"
 
@@ -87,7 +87,7 @@ def test_all_finish_or_the_first_request_warns(name, database, tmp_path):
             return client.start(route, key=key, steps=[("commit", update), *set_up.then])
 
         def warnings():
-            return sum("attempt" in line.lower() for line in log.read_text()[declared:].splitlines())
+            return sum("attempt" in line.lower() for line in app.output(declared).splitlines())
 
         assert receive(sell("first")).status == 201
         # A logger can write after the response has been sent.
@@ -95,11 +95,11 @@ def test_all_finish_or_the_first_request_warns(name, database, tmp_path):
         assert receive(sell("second")).status == 201
         if reported := warnings():
             route = ATTEMPT  # The warning's advice must work.
-        assert reported in set_up.warnings, log.read_text()
+        assert reported in set_up.warnings, app.output()
 
         clients = 60 if set_up.app == "fastapi" else 24  # FastAPI has 40 threads. The other limits are 5 to 10.
         # With few keys, requests without one take the threads. With many, requests with one take the connections.
         for share in (10, 2):
-            assert set(burst(database, client.name, sell, clients, share)) == {201}, log.read_text()[-4000:]
+            assert set(burst(database, client.name, sell, clients, share)) == {201}, app.output()[-4000:]
         sold = database.execute("SELECT sold FROM stock WHERE customer = %s", [client.name]).fetchone()[0]
         assert (sold, warnings()) == (2 + 2 * clients * ROUNDS, reported)

@@ -16,7 +16,7 @@ PROGRAM = ["node", HERE / "suite/jobs.js"]
 
 @pytest.fixture
 def environment(provider):
-    return os.environ | {"PROVIDER_URL": f"http://127.0.0.1:{provider.port}/"}
+    return os.environ | {"PROVIDER_URL": provider.url}
 
 
 @contextmanager
@@ -34,7 +34,7 @@ def test_renewal_is_charged_once(database, provider, environment, cents, payment
     command = [*PROGRAM, "renew", customer, str(cents)]
     printed = {subprocess.check_output(command, env=environment, text=True, timeout=120) for _ in range(2)}
     assert printed == {f"ch_{provider.calls[0]}\n" if payments else "null\n"} and len(provider.calls) == 1
-    assert database.execute("SELECT count(*) FROM payments WHERE customer = %s", [customer]).fetchone() == (payments,)
+    assert database.execute("SELECT count(*) FROM renewals WHERE customer = %s", [customer]).fetchone() == (payments,)
 
 
 def test_email_is_sent_after_a_redelivery(database, provider, environment):

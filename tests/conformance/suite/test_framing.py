@@ -1,0 +1,67 @@
+"""The framing of buffered, replaced and replayed responses, as a strict client reads it."""
+
+import socket
+from contextlib import closing
+
+import h11
+import pytest
+
+pytestmark = pytest.mark.once
+
+# The variant, the plan, and the length of the first response's body if the handler chooses it.
+KINDS = [
+    ("default", {}, 18),
+    ("default", {"body": "stream"}, 18),
+    ("default", {"body": "stream", "headers": {"Content-Length": "18"}}, 18),
+    ("default", {"body": "empty"}, 0),
+    ("default", {"body": "empty", "status": 204}, 0),
+    ("default", {"body": "empty", "status": 303}, 0),
+    ("default", {"body": "empty", "status": 304}, 0),
+    ("default", {"body": "stream", "status": 402}, 18),
+    ("default", {"body": "stream", "status": 503}, 18),
+    ("default", {"raises": 402}, None),
+    ("default", {"raises": 500}, None),
+    ("secret", {"body": "stream"}, 18),
+    ("small", {"body": "large"}, None),
+]
+
+
+def read(connection):
+    """Returns the status and the body of the only response on the connection."""
+    parser, body = h11.Connection(h11.CLIENT), b""
+    parser.send(h11.Request(method="POST", target="/", headers=[("Host", "localhost")]))
+    with closing(connection):
+        while not isinstance(event := parser.next_event(), h11.EndOfMessage):
+            if event is h11.NEED_DATA:
+                parser.receive_data(connection.sock.recv(1 << 20))
+            elif isinstance(event, h11.Response):
+                head = event
+            else:
+                body += event.data
+        connection.sock.shutdown(socket.SHUT_WR)
+        assert parser.trailing_data[0] + connection.sock.recv(100) == b""
+    # h11 would let Transfer-Encoding override Content-Length, but Node's parser and proxies reject the pair.
+    framing = [header for header in head.headers if header[0] in (b"content-length", b"transfer-encoding")]
+    if head.status_code in (204, 304):
+        assert framing in ([], [(b"content-length", b"0")]), head
+    else:
+        assert len(framing) == 1, head
+    return head.status_code, body
+
+
+def test_first_response_and_replay(client, mode):
+    for key, (variant, plan, length) in enumerate(KINDS):
+        print(variant, plan)
+        first, retry = (read(client.start(mode + variant, key=str(key), **plan)) for _ in range(2))
+        if length is not None:
+            assert (first[0], len(first[1])) == (plan.get("status", 201), length)
+            assert retry == first or first[0] == 503 or variant == "secret"
+    assert read(client.start(f"{mode}default", {"other": 1}, key="0"))[0] == 422
+
+
+@pytest.mark.attempt
+def test_replaced_refusal(client):
+    for key, plan in enumerate([{}, {"body": "stream"}, {"body": "stream", "headers": {"Content-Length": "18"}}]):
+        client.send("attempt_repeatable", key=str(key), status=502)
+        status, body = read(client.start("attempt_repeatable", key=str(key), status=400, **plan))
+        assert status == 409 and b"idempotency_outcome_unknown" in body, plan

@@ -1,0 +1,172 @@
+"""Deployments of the example applications, and their recovery jobs."""
+
+import json
+import os
+import subprocess
+import sys
+import uuid
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, suppress
+
+import pytest
+from support import EXAMPLES, FRAMEWORKS, LONG, Client, Example, expire_leases, receive, until
+
+pytestmark = [pytest.mark.once, pytest.mark.slow, pytest.mark.direct]
+
+# One framework for each package, with its job.
+JOBS = {
+    "flask": [sys.executable, "recover.py"],
+    "express": ["node", "dist/recover.js"],
+    "axum": [f"{os.environ.get('AXUM_PROGRAMS')}/axum-recover"],
+}
+
+
+@pytest.fixture(scope="session")
+def operator(database):
+    """A role with only the privileges that examples/http/README.md gives the job."""
+    role = f"recovery_{uuid.uuid4().hex}"
+    database.execute(f"""
+        CREATE ROLE {role} LOGIN;
+        SET LOCAL ROLE owner;
+        GRANT USAGE ON SCHEMA idempotency TO {role};
+        SELECT idempotency.grant_idempotency('{role}', 'operate', scopes => '{{*}}');
+        GRANT SELECT ON orders TO {role};
+        GRANT SELECT, UPDATE ON payments TO {role}""")
+    return role
+
+
+@pytest.fixture
+def recover(app, provider, operator):
+    """Returns a function that runs the job, and returns the counts of an operation that are not zero."""
+
+    def recover(operation="charge:v1"):
+        environment = os.environ | {"PGUSER": operator, "PROVIDER_URL": provider.url}
+        output = subprocess.check_output(JOBS[app.framework], cwd=EXAMPLES, env=environment, text=True, timeout=600)
+        [line] = [line for line in output.splitlines() if line.startswith(operation)]
+        counts = json.loads(line.removeprefix(operation))
+        return {name.replace("runAgain", "run_again"): count for name, count in counts.items() if count}
+
+    return recover
+
+
+def age(client, interval):
+    """Moves the customer's records into the past."""
+    with client.database.transaction():
+        client.database.execute("SET LOCAL session_replication_role = replica")  # A trigger protects the history.
+        for table, column in [("record", "created_at"), ("record", "lease_until"), ("attempt_history", "happened_at")]:
+            update = f"UPDATE idempotency.idempotency_{table} SET {column} = {column} - %s::interval WHERE scope = %s"
+            client.database.execute(update, [interval, client.name])
+
+
+def attention(client):
+    query = "SELECT kind FROM idempotency.idempotency_attention WHERE scope = %s"
+    return Counter(kind for (kind,) in client.database.execute(query, [client.name]))
+
+
+@pytest.mark.parametrize("name", [name for name in FRAMEWORKS if name in JOBS or LONG])
+def test_rolling_restart_leaves_no_key_unknown(name, database, provider, generator):
+    """Replaces both instances in turn. Clients give up without a retry, which could hide a lost outcome."""
+
+    def pay(instance, order, patience):
+        client = Client(instance, database)
+        client.name = customer.name
+        with suppress(OSError):
+            connection = client.start("/payments", {"order": order, "cents": 100}, key=str(order))
+            connection.sock.settimeout(patience)
+            assert receive(connection).status in (201, 503)
+
+    def load(instances, count):
+        orders = customer.new_orders(count)
+        return [threads.submit(pay, generator.choice(instances), each, generator.uniform(0.01, 0.2)) for each in orders]
+
+    def start():
+        instance = stack.enter_context(closing(Example(name, PROVIDER_URL=provider.url)))
+        stack.callback(lambda: print(instance.output()))
+        return instance
+
+    def stop(instance):
+        instance.process.terminate()
+        with suppress(subprocess.TimeoutExpired):
+            instance.process.wait(0.5)  # An application that does not wait for its attempts exits now.
+        provider.responding.set()
+        instance.process.wait(120)
+
+    customer, requests = Client(None, database), []
+    with ExitStack() as stack, ThreadPoolExecutor(8) as threads:
+        instances = [start(), start()]
+        for is_replaced in [True] * (6 if LONG else 1) + [False] * 2:
+            instances += [start()] if is_replaced else []
+            old = instances.pop(0)
+            # The old instance gets its signal while it waits for the provider, and these clients have left.
+            until(lambda: len(customer.charges()) == customer.count("idempotency.idempotency_record", "scope"))
+            provider.responding.clear()
+            expected = len(provider.calls) + 3
+            for request in load([old], 6):
+                request.result()
+            until(lambda expected=expected: len(provider.calls) >= expected)
+            requests += load([old, *instances], 200 if LONG else 20)
+            stop(old)
+    for request in requests:
+        request.result()
+
+    query = "SELECT state, http_status, count(*) FROM idempotency.idempotency_record WHERE scope = %s GROUP BY 1, 2"
+    assert database.execute(query, [customer.name]).fetchall() == [("completed", 201, len(provider.calls))]
+    assert customer.charges() == provider.charges
+
+
+@pytest.mark.only(*JOBS)
+def test_job_resolves_a_bad_deployment(client, app, database, provider, recover):
+    def pay(orders, cents):
+        with ThreadPoolExecutor(4) as threads:
+            return Counter(threads.map(lambda order: client.pay(order, cents, str(order)).status, orders))
+
+    unrecorded, lost, uncharged, killed = map(client.new_orders, (200, 50, 45, 5))
+    database.execute("UPDATE orders SET item = 'payment fails' WHERE id = ANY (%s)", [unrecorded])
+    assert pay(unrecorded, 100) + pay(lost, 500) + pay(uncharged, 503) == {500: 295}
+    provider.responding.clear()
+    with ExitStack() as connections:
+        for order in killed:
+            connections.enter_context(closing(client.start("/payments", {"order": order, "cents": 100}, key=str(order))))
+        until(lambda: len(provider.calls) == 300)
+        app.kill_and_restart()
+    provider.responding.set()
+    until(lambda: len(provider.charges) == 255)
+    expire_leases(client)
+    database.execute("UPDATE orders SET item = 'lamp' WHERE customer = %s", [client.name])
+    assert (attention(client), client.charges()) == ({"stale": 300}, {})
+
+    assert recover() == {}, "the keys are too young"
+    age(client, "1 hour")
+    assert recover() == {"recovered": 255, "run_again": 45}
+    assert (attention(client), client.charges(), len(provider.calls)) == ({}, provider.charges, 300)
+
+    # Some clients return.
+    replay = client.pay(lost[0], 500, str(lost[0]))
+    [(charge,)] = database.execute("SELECT charge FROM payments WHERE order_id = %s", [lost[0]])
+    assert (replay.status, replay.replayed, json.loads(replay.body)) == (201, True, {"charge": charge})
+    assert pay(uncharged[:5], 503) == {201: 5}
+
+    # The job abandons the other keys after the retention, which frees their orders.
+    assert client.pay(uncharged[-1], key="second").status == 409
+    age(client, "91 days")
+    assert recover() == {"abandoned": 40}
+    assert client.pay(uncharged[-1], key="third").status == 201
+    assert (attention(client), client.charges(), len(provider.charges)) == ({}, provider.charges, 261)
+
+
+@pytest.mark.only(*JOBS)
+def test_job_resolves_a_route_without_a_provider(client, database, recover):
+    written = client.send("attempt_order", key="written", status=500)
+    link = "UPDATE orders SET provider_key = %s WHERE customer = %s RETURNING id"
+    [(order,)] = database.execute(link, [written.headers["X-Provider-Key"], client.name])
+    client.send("attempt_order", key="missing", steps=[], status=500)
+    until(lambda: attention(client) == {"unknown": 2})
+    age(client, "1 hour")
+    assert (recover("order:v1"), attention(client)) == ({"recovered": 2}, {})
+    written, missing = (client.send("attempt_order", key=key) for key in ("written", "missing"))
+    assert (written.status, json.loads(written.body), missing.status, missing.replayed) == (201, {"id": order}, 500, True)
+
+    age(client, "8 days")
+    database.execute("SELECT idempotency.purge_idempotency_batch(1000)")
+    assert (client.send("attempt_order", key="missing").problem, client.count()) == ((410, "gone"), 1)
