@@ -47,10 +47,10 @@ class BearerName:
 
 # These modules read the settings when they are imported.
 # ruff: noqa: E402
-from django.db import models
+from django.db import connection, models
 from django.urls import path
+from payments import pay
 from pg_idempotency.django import current_attempt, idempotent
-from provider import charge_card
 from rest_framework.decorators import api_view
 from rest_framework.request import Request
 from rest_framework.response import Response
@@ -64,12 +64,10 @@ class Order(models.Model):
         app_label, db_table = "shop", "orders"
 
 
-class Payment(models.Model):
-    charge: "models.TextField[str, str]" = models.TextField(primary_key=True)
-    customer: "models.TextField[str, str]" = models.TextField()
-
-    class Meta:
-        app_label, db_table = "shop", "payments"
+def commit(function: str, *arguments: object) -> object:
+    with connection.cursor() as cursor:
+        cursor.callproc(function, list(arguments))
+        return cursor.fetchone()[0]
 
 
 @api_view(["POST"])
@@ -82,10 +80,8 @@ def create_order(request: Request) -> Response:
 @api_view(["POST"])
 @idempotent(scope=lambda request: request.user.pk, mode="attempt", operation="charge:v1", required=True)
 def create_payment(request: Request) -> Response:
-    if not (charge := charge_card(request.data["cents"], current_attempt(request))):
-        return Response({"error": "card declined"}, status=402)
-    Payment.objects.bulk_create([Payment(charge=charge, customer=request.user.pk)], ignore_conflicts=True)
-    return Response({"charge": charge}, status=201)
+    body, status = pay(current_attempt(request), commit, request.user.pk, request.data["order"], request.data["cents"])
+    return Response(body, status)
 
 
 urlpatterns = [path("orders", create_order), path("payments", create_payment)]

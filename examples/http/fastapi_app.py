@@ -1,15 +1,17 @@
 """FastAPI with SQLAlchemy and asyncpg."""
 
 from collections.abc import AsyncIterator
+from functools import partial
 from typing import Annotated
 
+from anyio import from_thread
 from fastapi import Body, Depends, FastAPI, Request
-from fastapi.concurrency import run_in_threadpool
 from fastapi.responses import JSONResponse
 from fastapi.security import HTTPAuthorizationCredentials, HTTPBearer
+from payments import pay
 from pg_idempotency.fastapi import Idempotency, current_attempt
-from provider import charge_card
-from sqlalchemy.dialects.postgresql import insert
+from pydantic import BaseModel
+from sqlalchemy import func, select
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column
 
@@ -27,10 +29,9 @@ class Order(Base):
     item: Mapped[str]
 
 
-class Payment(Base):
-    __tablename__ = "payments"
-    charge: Mapped[str] = mapped_column(primary_key=True)
-    customer: Mapped[str]
+class Payment(BaseModel):
+    order: int
+    cents: int
 
 
 async def get_session() -> AsyncIterator[AsyncSession]:
@@ -45,7 +46,6 @@ async def current_customer(token: Annotated[HTTPAuthorizationCredentials, Depend
 
 Session = Annotated[AsyncSession, Depends(get_session)]
 Customer = Annotated[str, Depends(current_customer)]
-Cents = Annotated[int, Body(embed=True)]
 
 app = FastAPI()
 idempotent = Idempotency(session=get_session, scope=current_customer)
@@ -60,11 +60,13 @@ async def create_order(item: Annotated[str, Body(embed=True)], customer: Custome
     return {"id": order.id}
 
 
+async def call_and_commit(session: AsyncSession, function: str, *arguments: object) -> object:
+    async with session.begin():
+        return await session.scalar(select(getattr(func, function)(*arguments)))
+
+
 @app.post("/payments")
 @idempotent(mode="attempt", operation="charge:v1", required=True)
-async def create_payment(cents: Cents, request: Request, customer: Customer, session: Session) -> JSONResponse:
-    if not (charge := await run_in_threadpool(charge_card, cents, current_attempt(request))):
-        return JSONResponse({"error": "card declined"}, 402)
-    await session.execute(insert(Payment).values(charge=charge, customer=customer).on_conflict_do_nothing())
-    await session.commit()
-    return JSONResponse({"charge": charge}, 201)
+def create_payment(payment: Payment, request: Request, customer: Customer, session: Session) -> JSONResponse:
+    commit = partial(from_thread.run, call_and_commit, session)
+    return JSONResponse(*pay(current_attempt(request), commit, customer, payment.order, payment.cents))

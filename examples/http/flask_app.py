@@ -3,9 +3,9 @@
 from flask import Flask, abort, g, request
 from flask.typing import ResponseReturnValue
 from flask_sqlalchemy import SQLAlchemy
+from payments import pay
 from pg_idempotency.flask import Idempotency, current_attempt
-from provider import charge_card
-from sqlalchemy.dialects.postgresql import insert
+from sqlalchemy import func, select
 from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column
 
 
@@ -18,12 +18,6 @@ class Order(Base):
     id: Mapped[int] = mapped_column(primary_key=True)
     customer: Mapped[str]
     item: Mapped[str]
-
-
-class Payment(Base):
-    __tablename__ = "payments"
-    charge: Mapped[str] = mapped_column(primary_key=True)
-    customer: Mapped[str]
 
 
 app = Flask(__name__)
@@ -48,11 +42,14 @@ def create_order() -> ResponseReturnValue:
     return {"id": order.id}, 201
 
 
+def commit(function: str, *arguments: object) -> object:
+    result = db.session.scalar(select(getattr(func, function)(*arguments)))
+    db.session.commit()
+    return result
+
+
 @app.post("/payments")
 @idempotent(mode="attempt", operation="charge:v1", required=True)
 def create_payment() -> ResponseReturnValue:
-    if not (charge := charge_card(request.get_json()["cents"], current_attempt())):
-        return {"error": "card declined"}, 402
-    db.session.execute(insert(Payment).values(charge=charge, customer=g.customer).on_conflict_do_nothing())
-    db.session.commit()
-    return {"charge": charge}, 201
+    payment = request.get_json()
+    return pay(current_attempt(), commit, g.customer, payment["order"], payment["cents"])

@@ -17,6 +17,7 @@ from mcp import Client
 from mcp.client.streamable_http import streamable_http_client
 from mcp.server.auth.provider import AccessToken
 from mcp.server.auth.settings import AuthSettings
+from receipt_tool import Receipts
 
 
 class Verifier:
@@ -25,13 +26,38 @@ class Verifier:
 
 
 @pytest.fixture
-def session(database):
+def receipts():
+    """Its mail service records each call in `sent`, and responds when `responding` is set."""
+
+    async def mail(customer, order_id):
+        receipts.sent.append((customer, order_id))
+        await asyncio.to_thread(receipts.responding.wait, PATIENCE)
+        return "message-1"
+
+    receipts = Receipts(mail)
+    receipts.sent, receipts.responding, receipts.canceled = [], threading.Event(), threading.Event()
+    return receipts
+
+
+@pytest.fixture
+def session(database, receipts):
     """Returns a function that opens a user's session."""
     Recipe(ROOT / "examples/mcp/README.md", "Run it").define(database)
     listener = socket.create_server(("127.0.0.1", 0))
     url = f"http://127.0.0.1:{listener.getsockname()[1]}/mcp"
     auth = AuthSettings(issuer_url=url, resource_server_url=url, validate_token_resource=False)
-    app = order_tools.create_server(Verifier(), auth).streamable_http_app()
+    tools = order_tools.create_server(Verifier(), auth)
+
+    @tools.tool()
+    async def send_receipt(order_id: int) -> str:
+        try:
+            return await receipts.send_receipt(order_id)
+        except asyncio.CancelledError:
+            receipts.canceled.set()
+            raise
+
+    tools.add_tool(receipts.drain)
+    app = tools.streamable_http_app()
     server = uvicorn.Server(uvicorn.Config(app, log_level="error", timeout_graceful_shutdown=1))
     thread = threading.Thread(target=server.run, args=[[listener]], daemon=True)
     thread.start()
@@ -74,6 +100,24 @@ def test_client_times_out_and_retries(database, session, at_commit):
 
     assert asyncio.run(scenario()).structured_content["already_placed"]
     assert count(database, "orders") == 1
+
+
+def test_call_to_another_service_outlasts_its_client(database, session, receipts):
+    async def scenario():
+        await place(session, await draft(session))
+        async with session("bob") as client:
+            assert (await client.call_tool("send_receipt", {"order_id": 1})).is_error
+        async with session() as client:
+            first = asyncio.create_task(client.call_tool("send_receipt", {"order_id": 1}))
+            await asyncio.to_thread(until, lambda: receipts.sent)
+            first.cancel()  # The client tells the server, as it does after a timeout.
+            await asyncio.to_thread(until, receipts.canceled.is_set)
+            assert "is being sent" in (await client.call_tool("send_receipt", {"order_id": 1})).content[0].text
+            receipts.responding.set()
+            await client.call_tool("drain")
+            return await client.call_tool("send_receipt", {"order_id": 1})
+
+    assert (asyncio.run(scenario()).content[0].text, receipts.sent) == ("message-1", [("ada", 1)])
 
 
 def test_failed_work_then_lost_reply(database, session):

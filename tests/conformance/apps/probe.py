@@ -4,16 +4,25 @@ The handler follows the JSON plan in the header X-Plan. Headers are not fingerpr
 
     steps   [kind, SQL] pairs. "commit" and "rollback" run the SQL in the handler's own transaction, "plain" runs it
             without one, and "caught" also swallows its error. "attempt" calls attempt(), and "not_performed"
-            frees the key of a route in attempt mode. In Node, "pool" runs the SQL on the application's pool.
+            and "provider_responded" call those methods of a route in attempt mode. In Node, "pool" runs the SQL on the
+            application's pool.
     raise   an HTTP status to raise after the steps
     status  the status to return
     headers further response headers
     body    a name in BODIES, or "echo" for the request body
 """
 
+import dataclasses
 import itertools
+import json
 import os
 import time
+
+
+def observe(event):
+    os.write(1, f"on_outcome {json.dumps(dataclasses.asdict(event))}\n".encode())
+    raise RuntimeError("this must not affect the request")
+
 
 VARIANTS = {
     "default": {},
@@ -35,6 +44,9 @@ VARIANTS = {
     "rotated": {"fingerprint_secret": "second"},
     "repeatable": {"operation": "repeat:v1"},
     "repeatable_hmac": {"operation": "repeat:v1", "fingerprint_secret": "first"},
+    "order": {"operation": "order:v1"},
+    "observed": {"on_outcome": observe},
+    "observed_repeatable": {"operation": "repeat:v1", "on_outcome": observe},
 }
 HEADERS = {"Location": "/a: b", "Set-Cookie": "session=secret", "Content-Type": "application/octet-stream"}
 
@@ -48,14 +60,15 @@ def variants(key_in_query):
 
 
 def headers(plan, attempt):
-    return HEADERS | plan.get("headers", {}) | ({"X-Provider-Key": attempt.provider_key} if attempt else {})
+    shown = attempt and {"X-Provider-Key": attempt.provider_key, "X-May-Have-Acted": json.dumps(attempt.may_have_acted)}
+    return HEADERS | plan.get("headers", {}) | (shown or {})
 
 
 def steps(plan, attempt):
     """Yields the steps that need the database."""
     for kind, sql in plan["steps"]:
-        if kind == "not_performed":
-            attempt.not_performed()
+        if kind in ("not_performed", "provider_responded"):
+            getattr(attempt, kind)()
         else:
             yield kind, sql
 

@@ -16,6 +16,7 @@ do nothing. A callback that is a generator, or returns a coroutine that it has n
 from ._attempt import Attempt
 from ._attempt_mode.exchange import RouteAttempt
 from ._attempt_sync import attempt
+from ._report import OutcomeEvent
 from ._route import UNPROTECTED, Unprotected
 from ._sql import Outcome, Result
 from ._sync import consume, install, once, purge, set_retention
@@ -59,6 +60,7 @@ __all__ = [
     "NotAcceptableError",
     "NotPerformedError",
     "Outcome",
+    "OutcomeEvent",
     "OutcomeUnknownError",
     "RequestMismatchError",
     "RequestTooLargeError",

@@ -2,7 +2,7 @@
 
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from functools import partial
 from typing import Any, TypeVar
 
@@ -12,12 +12,15 @@ from ._attempt import (
     TRANSACTIONAL_TESTS,
     Attempt,
     Lease,
+    Send,
     begun,
     best_effort,
     completion,
     failure,
+    give_up_after,
     is_lost,
 )
+from ._attempt_mode.store import run
 from ._callbacks import check_callback, finished
 from ._drivers import Django, Driver, SqlAlchemy, driver
 from ._sql import (
@@ -28,7 +31,7 @@ from ._sql import (
     Result,
     Row,
 )
-from .errors import InTransactionError, WrongStateError
+from .errors import InTransactionError
 
 C = TypeVar("C")
 
@@ -49,7 +52,9 @@ def attempt(
     """Commits an attempt, calls the provider through `fn`, and stores its result, a JSON value or a `Result`.
 
     `record(connection, response)` runs in the transaction that completes the attempt, but not for a refusal. An
-    exception from `fn` is raised again and leaves the attempt unsettled, unless it is `NotPerformedError`.
+    exception from `fn` is raised again and leaves the attempt unsettled, unless it is `NotPerformedError`. So does
+    an interruption, such as `KeyboardInterrupt`. If `Attempt.may_have_acted` is true, return no refusal but the
+    provider's.
 
     The lease, in seconds, is renewed while `fn` runs. If you pass a psycopg or asyncpg connection, the renewals use it,
     so `fn` must not. `wait_timeout` is how many seconds to wait for a transaction that holds the key; None uses the
@@ -68,7 +73,8 @@ def attempt(
     database, owner = driver(connection).require_postgresql(), Lease(Key(schema, scope, operation, key), lease)
     if database.in_transaction() and not database.execute(TRANSACTIONAL_TESTS)[0]:
         raise InTransactionError(OPEN_TRANSACTION)
-    current = begun(database.commit(owner.begin(request, wait_timeout)))
+    send = _sender(database)
+    current = run(begun(owner, send, request, wait_timeout))
     if isinstance(current, Outcome):
         return current
     result, testing = None, database.in_transaction()
@@ -76,27 +82,33 @@ def attempt(
         with _renewing(database, owner, current):
             result = Result.of(finished(fn(current)))
         store = partial(record, connection, result.response) if record and not result.refused else None
-        row = _complete(database, completion(owner, result), store)
+        row = _complete(database, owner, result, store)
         if database.in_transaction() and not testing:  # fn began one implicitly, for example by a lazy load.
             database.connection.commit()
         return Outcome.of(row)
-    except Exception as error:
-        with best_effort("record the failure of an attempt"):
+    except BaseException as error:
+        with best_effort("roll back after a failed attempt"):
             if database.in_transaction() and not testing:
                 database.connection.rollback()
-            for call in owner.give_up(error, returned=result is not None):
-                with suppress(WrongStateError):
-                    database.commit(call)
-                    break
+        run(give_up_after(owner, send, error, result))
         if (raised := failure(error, result)) is not error:
             raise raised from error
         raise
 
 
-def _complete(database: Driver, call: Call, store: Callable[[], object] | None) -> Row:
+def _sender(database: Driver) -> Send:
+    async def send(call: Call) -> Row:
+        return database.commit(call)
+
+    return send
+
+
+def _complete(database: Driver, owner: Lease, result: Result, store: Callable[[], object] | None) -> Row:
+    call = completion(owner, result)
     # A new connection would complete the attempt without the writes of a transaction that the callback has left open.
     may_retry = not database.in_transaction()
     try:
+        run(owner.require_final(_sender(database), result.http_status))
         if not store:
             return database.commit(call)
         with database.transaction():

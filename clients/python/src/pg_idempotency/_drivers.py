@@ -226,7 +226,7 @@ class Asyncpg(AsyncDriver):
         return self.connection.transaction()
 
     async def execute(self, sql: str, values: Values = ()) -> Any:
-        return await self.connection.fetchrow(sql, *values)
+        return await self.connection.fetchrow(sql, *values, record_class=sys.modules["asyncpg"].Record)
 
 
 class Django(Driver):

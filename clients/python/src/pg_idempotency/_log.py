@@ -1,5 +1,6 @@
 """The package's logger."""
 
+import json
 import logging
 
 logger = logging.getLogger("pg_idempotency")
@@ -11,6 +12,11 @@ def warn_once(message: str) -> None:
     if not has_warned(message):
         _warned.add(message)
         logger.warning("%s", message)
+
+
+def fields(**values: object) -> str:
+    """Writes the values as JSON strings in ASCII, so that a client's text cannot forge a field or a line."""
+    return " ".join(f"{name}={json.dumps(str(value))}" for name, value in values.items())
 
 
 def has_warned(message: str) -> bool:

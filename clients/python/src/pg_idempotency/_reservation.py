@@ -6,8 +6,9 @@ from contextlib import suppress
 from ._drivers import Driver
 from ._guard import Guard, Work, unfit
 from ._log import has_warned, warn_once
+from ._report import Report
 from ._route import Route
-from ._sql import Call, Key, Result, text
+from ._sql import Call, Result, text
 from .errors import (
     ConfigurationError,
     InvalidArgumentError,
@@ -38,8 +39,9 @@ class Reservation(ABC):
     database: Driver
     guard: Guard
 
-    def __init__(self, route: Route, key: Key, name: str) -> None:
-        self.route, self.key, self.name = route, key, name
+    def __init__(self, route: Route, report: Report, name: str) -> None:
+        assert report.key
+        self.route, self.report, self.key, self.name = route, report, report.key, name
         self.is_open = self.raised = False
         self.is_settled = False
         """The rules have been followed for the response, whether they commit or roll back."""
@@ -61,10 +63,19 @@ class Reservation(ABC):
 
     def reserve(self, request: dict[str, str], accept_encoding: str | None) -> Response | None:
         """Returns the stored response, or None if this transaction has reserved the key."""
-        self.guard.route_name = self.name
-        with self.guard.paused():
-            row = self.database.call(self.key.reserve(self.route.stored_fingerprint(request), self.route.wait_timeout))
-        return None if row[0] == "acquired" else self.route.replay(row, accept_encoding)
+        self.guard.route_name, self.report.outcome = self.name, "failed"
+        call = self.key.reserve(self.route.stored_fingerprint(request), self.route.wait_timeout)
+        try:
+            with self.guard.paused():
+                row = self.database.call(call)
+            if row[0] == "acquired":
+                self.report.outcome = "freed"
+                return None
+            self.report.note_replay(replay := self.route.replay(row, accept_encoding))
+            return replay
+        except Exception as error:
+            self.report.note_error(error)
+            raise
 
     def close_unless_written(self, status: int | None) -> None:
         """Call this when an exception reaches the framework, with its status if that is known.
@@ -93,6 +104,8 @@ class Reservation(ABC):
         """Calls `is_failure` only once for a response."""
         if not self._failure or self._failure[0] is not response:
             self._failure = response, self.route.has_failed(response)
+        if self._failure[1] and self.report.outcome == "freed":
+            self.report.outcome = "failed"
         return self._failure[1]
 
     def may_store(self, status: int) -> bool:

@@ -12,9 +12,10 @@ from inspect import iscoroutinefunction
 from typing import Any, Final, Literal, Protocol, TypedDict, get_args
 from uuid import UUID
 
-from ._attempt import DEFAULT_LEASE, require_finished
+from ._attempt import DEFAULT_ATTEMPT_TIMEOUT, DEFAULT_LEASE, require_finished
 from ._encoding import acceptable
 from ._log import logger, warn_once
+from ._report import Mode, OutcomeEvent, Report
 from ._sql import DEFAULT_SCHEMA, Key, Result, Row
 from .errors import (
     ConfigurationError,
@@ -23,11 +24,10 @@ from .errors import (
     RequestTooLargeError,
     ResponseNotStoredError,
 )
-from .http import DEFAULT_OPERATION, HEADER_NAME, Response, parse_key, problem
+from .http import DEFAULT_OPERATION, HEADER_NAME, WITHOUT_BODY, Response, parse_key, problem
 
 MAX_REQUEST_BYTES = 16 * 1024 * 1024
 SAFE_METHODS = ("GET", "HEAD", "OPTIONS")
-Mode = Literal["transaction", "attempt"]
 UnusedTransaction = Literal["warn", "error", "ignore"]
 
 
@@ -69,6 +69,14 @@ class Options(TypedDict, total=False):
     """A synchronous function of the response, whose body is not compressed. If it returns true or raises an exception,
     the response counts as a 5xx. In transaction mode this rolls back, so select only responses that report no
     successful write.
+    """
+    on_outcome: Callable[[OutcomeEvent], object]
+    """A synchronous function that is called once for each keyed request that reaches the adapter, when the outcome is
+    known. Its exceptions are logged and change nothing. It has the request's context variables, but can run in another
+    thread or in the event loop, so it should only count or annotate.
+
+    The end of the response waits for it, unless the outcome is recorded later, as when the database is unavailable. In
+    Flask, it can run after the teardown functions.
     """
     store_body: bool
     """If false, only the status is recorded, and a retry gets 410. Default: true."""
@@ -168,9 +176,10 @@ class Route:
     durable_replays: bool = False
     require_postgresql: bool = True
     lease: float = DEFAULT_LEASE
-    attempt_timeout: float = 15 * 60
+    attempt_timeout: float = DEFAULT_ATTEMPT_TIMEOUT
     attempt_pool: Any = None
     fingerprint_secret: str | bytes | None = field(default=None, repr=False)
+    on_outcome: Callable[[OutcomeEvent], object] | None = None
 
     def __post_init__(self) -> None:
         # The database's error for an invalid operation or scope would reach the client as 400.
@@ -182,11 +191,11 @@ class Route:
             raise ConfigurationError(f"unused_transaction must be one of {get_args(UnusedTransaction)}")
         if not isinstance(self.key_header, str) or not HEADER_NAME.fullmatch(self.key_header):
             raise ConfigurationError(f"key_header {self.key_header!r} must be the name of a header")
-        for name in ("key_from", "is_failure"):
+        for name in ("key_from", "is_failure", "on_outcome"):
             if getattr(self, name) is not None and not callable(getattr(self, name)):
                 raise ConfigurationError(f"{name} must be a function")
-        if iscoroutinefunction(self.is_failure):
-            raise ConfigurationError("is_failure must be a synchronous function")
+            if name != "key_from" and iscoroutinefunction(getattr(self, name)):
+                raise ConfigurationError(f"{name} must be a synchronous function")
         for name in ("lease", "attempt_timeout"):
             seconds = getattr(self, name)
             if not isinstance(seconds, int | float) or not 0.001 <= seconds < math.inf:
@@ -208,6 +217,9 @@ class Route:
 
     def applies(self, method: str | None, sent: str | None) -> bool:
         return method not in SAFE_METHODS and (self.required or sent is not None)
+
+    def report(self, sent: str | None) -> Report:
+        return Report(None if sent is None else self.on_outcome, self.operation, self.mode or "transaction")
 
     def key(self, scope: object, sent: str | None) -> Key | None:
         """Returns None if the request is to run unprotected."""
@@ -260,6 +272,8 @@ class Route:
         require_finished(state)
         # Only the form of the value matters, and int() rejects very long numbers.
         stored = Response.replay(status, json.loads(text or "null", parse_int=float), text)
+        if status in WITHOUT_BODY:  # A strict client or server would reject the body that a handler has added.
+            stored = stored._replace(body=b"")
         return acceptable(stored, accept_encoding, self.max_response_bytes)
 
     def to_store(self, response: Response) -> Result:

@@ -13,12 +13,13 @@ from ._after_commit import DEFERRED, Callback, defer_callbacks, has_callbacks, r
 from ._guard import ACTIVE, Work, unfit
 from ._guard.sqlalchemy import SqlAlchemyGuard
 from ._log import warn_once
+from ._report import Report
 from ._reservation import AWAIT_DURABILITY, IN_FAILED_TRANSACTION, Reservation
 from ._round_trips.sqlalchemy import RequestConnection
 from ._route import Route
 from ._session_binding import Binding
 from ._session_events import listen
-from ._sql import Key, literal
+from ._sql import literal
 from ._stalls import check_gevent
 from .errors import ConfigurationError, UnavailableError, sqlstate
 from .http import Response
@@ -36,9 +37,9 @@ class SessionReservation(Reservation):
     database: RequestConnection
     guard: SqlAlchemyGuard
 
-    def __init__(self, session: Session, route: Route, key: Key, name: str, *, joins_block: bool = True) -> None:
+    def __init__(self, session: Session, route: Route, report: Report, name: str, *, joins_block: bool = True) -> None:
         """`joins_block` is False if a "with session.begin()" block ends before the response is known."""
-        super().__init__(route, key, name)
+        super().__init__(route, report, name)
         self.session, self.bind = session, session.get_bind()
         self.cleanup, self._listeners = ExitStack(), ExitStack()
         # In a "with session.begin()" block the handler does not commit, so no savepoint is needed.
@@ -333,11 +334,14 @@ class SessionReservation(Reservation):
         if not self.block:
             self._commit_transaction()
         if self.owns_transaction:
-            self.is_settled, self.callbacks = True, self._due
+            self._note_completion()
         else:
             self._held = response
             if not self.block:
                 self.cleanup.close()  # The session's later work belongs to the application's transaction.
+
+    def _note_completion(self) -> None:
+        self.is_settled, self.callbacks, self.report.outcome = True, self._due, "executed"
 
     def _commit_transaction(self) -> None:
         try:
@@ -352,7 +356,7 @@ class SessionReservation(Reservation):
         self.guard.check()
         # A transaction that outlasts the request is that of a test fixture.
         if self.guard.has_committed or self.guard.is_watching:
-            self.is_settled, self.callbacks = True, self._due
+            self._note_completion()
         elif response.status < 400:
             raise unfit("the application did not commit the transaction that it had begun for the request")
 

@@ -93,6 +93,10 @@ def jsonb(value: object) -> Argument:
     return "?::text::jsonb", _ENCODER.encode(value)
 
 
+def integer(value: int) -> Argument:
+    return "?::text::integer", f"{value:d}"
+
+
 def interval(seconds: float | None) -> Argument:
     return "?::text::interval", None if seconds is None else f"{seconds:f} seconds"
 
@@ -132,15 +136,14 @@ class Key(NamedTuple):
             return self.call(f"{verb}_attempt", columns, token, *_stored(result))
         return self.call(f"{verb}_request", columns, *_stored(result))
 
-    def reconcile(self, result: Result | None, note: str) -> Call:
-        """Without a result, permits another attempt."""
-        if result is None:
-            return self.call("reconcile_attempt", "state", text("retry"), text(note))
-        return self.call("reconcile_attempt", "state", text("completed"), text(note), *_stored(result))
+    def reconcile(self, verdict: str, note: str, result: Result | None, expected_token: str | None = None) -> Call:
+        stored = _stored(result) if result else (("NULL::jsonb",), ("NULL::integer",))
+        arguments = text(verdict), text(note), *stored, ("?::text::uuid", expected_token)
+        return self.call("reconcile_attempt", "state, replayed", *arguments)
 
 
 def _stored(result: Result) -> tuple[Argument, Argument]:
-    return jsonb(result.response), ("?::text::integer", f"{result.http_status:d}")
+    return jsonb(result.response), integer(result.http_status)
 
 
 def accept(schema: str, subscriber: str, message_id: str, message: object, wait_timeout: float | None) -> Call:
@@ -156,7 +159,7 @@ def retention(schema: str, operation: str, duration: timedelta | None) -> Call:
 
 
 def purge_batch(schema: str, size: int) -> Call:
-    return Call(schema, "purge_idempotency_batch", "*", (("?::text::integer", f"{size:d}"),))
+    return Call(schema, "purge_idempotency_batch", "*", (integer(size),))
 
 
 def install_script(schema: str) -> str:

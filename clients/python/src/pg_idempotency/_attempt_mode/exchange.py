@@ -7,13 +7,21 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Any
 
-from .._attempt import Lease, require_finished
+from .._attempt import NOT_STARTED, OUTCOME_UNKNOWN, Lease, require_finished
+from .._report import Report
 from .._route import Route, not_stored
-from .._sql import Call, Key, Row
-from ..errors import ConfigurationError, GoneError, InProgressError, UnavailableError, WrongStateError
+from .._sql import Call, Row
+from ..errors import (
+    ConfigurationError,
+    GoneError,
+    InProgressError,
+    OutcomeUnknownError,
+    UnavailableError,
+    WrongStateError,
+)
 from ..http import DEFAULT_OPERATION, Response, problem
 from .keeper import Ending, Keeper
-from .responses import Capture, Headers, placeholder, without_added
+from .responses import Capture, Headers, cors, placeholder, refreshed, without_added
 from .store import Store
 
 NAME = "pg_idempotency.attempt"
@@ -32,7 +40,26 @@ class RouteAttempt:
     number: int
     """Counts the owners of this key, from 1."""
     _has_lost_lease: Callable[[], bool] = field(default=bool, repr=False)
+    _may_have_acted: bool = field(default=False, repr=False)
     _is_declared_idle: bool = field(default=False, init=False, repr=False)
+    _has_provider_responded: bool = field(default=False, init=False, repr=False)
+
+    @property
+    def may_have_acted(self) -> bool:
+        """Whether an earlier run of this key may have reached the provider. If so, first look up what it did.
+
+        A 4xx response other than 408 then makes the key `unknown`, and the client gets 409 instead, unless the handler
+        has called `provider_responded`. A 2xx or 3xx response is stored even if the handler has not asked the provider.
+        With a 0.5.0 database, this is true for every run after the first.
+        """
+        return self._may_have_acted
+
+    def provider_responded(self) -> None:
+        """Declares that the response reports what the provider did with `provider_key`, such as a decline.
+
+        Call it before the response starts.
+        """
+        self._has_provider_responded = True
 
     @property
     def lease_lost(self) -> bool:
@@ -83,6 +110,10 @@ class Exchange:
         self.attempt: RouteAttempt | None = None
         self.replacement: Response | None = None
         """A replay or an error response, which the middleware sends instead of the application's."""
+        self.is_withheld = False
+        """The replacement stands for a response of the handler, and must wait until the outcome is recorded."""
+        self.report: Report | None = None
+        """Is sent with the response if the framework rejects the request before the claim."""
         self.capture: Capture | None = None
         self.original: tuple[int, list[str]] | None = None
         """The status and the header names before the application's middleware, if the adapter can see them."""
@@ -93,22 +124,26 @@ class Exchange:
         self._fault: str | None = None
 
     async def claim(
-        self, store: Store, route: Route, key: Key, request: dict[str, str], accept_encoding: str | None
+        self, store: Store, route: Route, report: Report, request: dict[str, str], accept_encoding: str | None
     ) -> None:
-        """Raises `Skipped` or one of the package's errors, unless this request now owns the key."""
-        self.route, lease = route, Lease(key, route.lease)
-        row = await self._begin(store, lease, route.stored_fingerprint(request), route.wait_timeout or 0)
-        if row[0] != "acquired":
-            if row[2] is None:
-                raise GoneError("the response for this idempotency key is no longer stored")
-            if route.durable_replays:
-                await store.call(_AWAIT_DURABILITY)
-            raise self.replace(route.replay(row, accept_encoding))
-        if (number := row[6]) > 1 and route.operation == DEFAULT_OPERATION:
-            await _reject_repeatable(store, lease)
+        """Raises `Skipped` or one of the package's errors, unless this request now owns the report's key."""
+        assert report.key
+        self.route, lease, report.outcome = route, Lease(report.key, route.lease), "failed"
+        with report.sending_errors():
+            row = await self._begin(store, lease, route.stored_fingerprint(request), route.wait_timeout or 0)
+            if row[0] != "acquired":
+                if row[2] is None:
+                    raise GoneError("the response for this idempotency key is no longer stored")
+                if route.durable_replays:
+                    await store.call(_AWAIT_DURABILITY)
+                report.note_replay(replay := route.replay(row, accept_encoding))
+                raise self.replace(replay)
+            await lease.prepare(store.call, row)
+            if lease.may_have_acted and route.operation == DEFAULT_OPERATION:
+                await _reject_repeatable(store, lease)
         with self._lock:
-            self._keeper = Keeper(store, lease, route.attempt_timeout)
-            self.attempt = RouteAttempt(row[4], number, self._keeper.has_lost_lease)
+            self._keeper = Keeper(store, lease, route.attempt_timeout, report)
+            self.attempt = RouteAttempt(row[4], row[6], self._keeper.has_lost_lease, lease.may_have_acted)
             self._settle()
 
     async def _begin(self, store: Store, lease: Lease, request: object, wait: float) -> Row:
@@ -154,7 +189,7 @@ class Exchange:
             elif not self._handlers:
                 # Another decorator runs the handler again, and each run must make the declaration.
                 self._has_acted |= not self.attempt._is_declared_idle
-                self.attempt._is_declared_idle = False
+                self.attempt._is_declared_idle = self.attempt._has_provider_responded = False
             self._handlers, self._has_run = self._handlers + 1, True
         try:
             yield
@@ -176,18 +211,35 @@ class Exchange:
     def start(self, status: int, headers: Headers) -> None:
         with self._lock:
             self._has_started = True
-            if self._handlers:
+            if self.report and not self.route:
+                self.report.end(status)
+            if self._hides_earlier_run(status):
+                self.is_withheld, self._fault = True, f"status {status} after a run that may have acted"
+                self.replacement = problem(OutcomeUnknownError(OUTCOME_UNKNOWN))
+            elif self._handlers:
                 self.spoil(f"status {status} was sent while the handler was running")
             elif self.route and self.attempt and not self.replacement:
                 if self.original and self.original[0] == status:
                     headers = without_added(headers, self.original[1])
                 self.capture = Capture(status, headers, self.route.max_response_bytes)
 
+    def _hides_earlier_run(self, status: int) -> bool:
+        """The client would take the status as final, and pay again with a new key."""
+        if not self.attempt or self.replacement or not 400 <= status < 500 or status == 408:
+            return False
+        return self.attempt.may_have_acted and not self.attempt._has_provider_responded
+
+    def substitute(self, headers: Headers) -> Response:
+        """Returns the replacement to send. `headers` are those of the response that has reached the middleware."""
+        assert self.replacement
+        # The handler's headers describe a response that the client does not get, but a browser needs those of CORS.
+        return refreshed(self.replacement, cors(headers) if self.is_withheld else headers)
+
     def add(self, chunk: bytes) -> bool:
         """Returns True if the chunk must be held back until the outcome is recorded."""
         if self.capture:
             self.capture.add(chunk)
-        return bool(self.capture and self.capture.is_full)
+        return self.is_withheld or bool(self.capture and self.capture.is_full)
 
     def patience(self) -> float:
         """Returns for how many seconds the response is still worth producing although the client has gone."""
@@ -202,6 +254,8 @@ class Exchange:
             if error and not self._has_ended:
                 self.spoil(type(error).__name__)
             self._has_ended = True
+            if self.report and not self.route:
+                self.report.end(500)
             self._settle()
 
     @property
@@ -224,8 +278,10 @@ class Exchange:
 
     def _ending(self) -> Ending:
         assert self.attempt and self.route
+        if self.is_withheld:
+            return Ending(str(self._fault), is_unknown=True)
         if not self._has_run:
-            return Ending("the handler did not start", is_free=True)
+            return Ending(NOT_STARTED, is_free=True)
         if self.attempt._is_declared_idle and not self._has_acted:
             return Ending("not performed", is_free=True)
         capture = self.capture
@@ -245,7 +301,8 @@ class Exchange:
 async def _reject_repeatable(store: Store, lease: Lease) -> None:
     """Only a repeatable operation accepts retry_attempt, and the application's role cannot read the contract."""
     with suppress(WrongStateError):
-        await store.call(lease.end("retry_attempt", f"{DEFAULT_OPERATION} must not be repeatable"))
+        await store.call(lease.end("retry_attempt", note := f"{DEFAULT_OPERATION} must not be repeatable"))
+        lease.warn(note)
         raise ConfigurationError(
             f"the contract of {DEFAULT_OPERATION} is repeatable, which would run the handler of any route again; "
             "give a route that can run again its own operation, and set repeatable only in that contract"

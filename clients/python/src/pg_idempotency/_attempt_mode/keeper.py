@@ -1,24 +1,25 @@
 """The background work for a claimed key: it renews the lease, and then records the outcome."""
 
+import atexit
 import math
+import os
 import threading
 import time
-from contextlib import suppress
 from typing import NamedTuple
 
 from .._attempt import Lease
 from .._log import logger
+from .._report import OutcomeName, Report
 from .._route import not_stored
-from .._sql import Call, Result
+from .._sql import Call, Result, Row
 from ..errors import (
     InProgressError,
     InvalidArgumentError,
     TransientStatusError,
     UnavailableError,
-    WrongStateError,
     sqlstate,
 )
-from .store import Store
+from .store import BlockingStore, Store, run
 
 RETRY_SECONDS = 60.0
 """How long an outcome is kept in memory while the database is unavailable."""
@@ -26,6 +27,8 @@ HOLD_SECONDS = 10.0
 """How long the end of a response waits for a database that does not respond."""
 # The cast fails after the function has run, which rolls the statement back without an explicit transaction.
 _ROLL_BACK, _INVALID_TEXT = "('expected rollback of a trial: ' || state)::integer", "22P02"
+_WITHOUT_RESULT: dict[str | None, OutcomeName] = {"freed": "freed", "released": "failed"}
+_recording: set["Keeper"] = set()
 
 
 class Ending(NamedTuple):
@@ -35,11 +38,13 @@ class Ending(NamedTuple):
     result: Result | None = None
     status: int = 0
     is_free: bool = False
+    is_unknown: bool = False
+    """Even a repeatable operation must not run again."""
 
 
 class Keeper:
-    def __init__(self, store: Store, lease: Lease, timeout: float) -> None:
-        self._store, self._lease = store, lease
+    def __init__(self, store: Store, lease: Lease, timeout: float, report: Report) -> None:
+        self._store, self._lease, self._report = store, lease, report
         self._expiry = time.monotonic() + lease.seconds
         self.deadline = time.monotonic() + timeout
         self._ending: Ending | None = None
@@ -55,6 +60,8 @@ class Keeper:
         """Call this once, after the handler has stopped."""
         with self._lock:
             self._ending = ending
+            if isinstance(self._store, BlockingStore):
+                _recording.add(self)
             if self._has_stopped:
                 self._store.spawn(self._record)
         self._ended.set()
@@ -92,35 +99,38 @@ class Keeper:
 
     async def _time_out(self) -> None:
         """If the lease merely expired, a repeatable operation would start a second handler."""
-        logger.error("a handler of %s has exceeded attempt_timeout", self._lease.key.operation)
         try:
-            await self._persist(self._lease.end("mark_attempt_unknown", "attempt_timeout"))
+            await self._lease.mark_unknown(self._persist, "attempt_timeout")
         except Exception:
-            logger.exception("could not record that an outcome is unknown")
+            self._lease.warn_unrecorded("attempt_timeout")
 
     async def _record(self) -> None:
         assert self._ending
+        outcome: OutcomeName = "unknown"
         try:
-            await self._write(self._ending)
+            outcome = await self._write(self._ending)
         except Exception:
-            logger.exception("could not record the outcome of a request (%s)", self._ending.note)
+            self._lease.warn_unrecorded(self._ending.note)
         finally:
+            self._report.send(outcome)
+            _recording.discard(self)
             self._tried.set()
             self._done.set()
 
-    async def _write(self, ending: Ending) -> None:
-        note = ending.note
-        if ending.result:
+    async def _write(self, ending: Ending) -> OutcomeName:
+        lease, note = self._lease, ending.note
+        if ending.is_unknown:
+            await lease.mark_unknown(self._persist, note)
+            return "unknown"
+        state = None
+        if ending.result and not (state := await lease.fail_if_transient(self._persist, ending.status)):
             try:
-                return await self._complete(ending.result, ending.status)
+                await self._complete(ending.result, ending.status)
+                return "executed"
             except TransientStatusError:
                 note = f"transient {note}"
-        try:
-            await self._persist(self._lease.end("release_attempt" if ending.is_free else "retry_attempt", note))
-        except WrongStateError:  # The operation is not repeatable, or the outcome is already unknown.
-            with suppress(WrongStateError):  # attempt_timeout has already left another note.
-                await self._persist(self._lease.end("mark_attempt_unknown", note))
-            logger.warning("a request of %s has an unknown outcome (%s)", self._lease.key.operation, note)
+        state = state or await lease.give_up(self._persist, note, is_free=ending.is_free)
+        return _WITHOUT_RESULT.get(state, "unknown")
 
     async def _complete(self, result: Result, status: int) -> None:
         try:
@@ -130,7 +140,7 @@ class Keeper:
             await self._store_result(not_stored(status), status)
 
     async def _store_result(self, result: Result, status: int) -> None:
-        if status >= 400 and result.http_status != status:
+        if status >= 400 and result.http_status != status and not await self._lease.is_database_current(self._persist):
             # Only the server knows the contract's transient statuses, and the stored status is not the real one.
             try:
                 await self._persist(self._lease.finish(Result(None, status), _ROLL_BACK))
@@ -139,12 +149,11 @@ class Keeper:
                     raise
         await self._persist(self._lease.finish(result, "state"))
 
-    async def _persist(self, call: Call) -> None:
+    async def _persist(self, call: Call) -> Row:
         deadline, pause = time.monotonic() + RETRY_SECONDS, 0.1
         while True:
             try:
-                await self._store.call(call)
-                return
+                return await self._store.call(call)
             except (UnavailableError, InProgressError) as error:
                 if time.monotonic() >= deadline:
                     raise
@@ -153,3 +162,19 @@ class Keeper:
                 self._tried.set()
             await self._store.signal().wait(pause)
             pause = min(pause * 2, 3)
+
+    def await_at_exit(self, deadline: float) -> None:
+        if not run(self._done.wait(max(deadline - time.monotonic(), 0))):
+            self._lease.warn("the process exited before the outcome was recorded")
+
+
+@atexit.register
+def _finish_recording() -> None:
+    """A WSGI server waits for its requests, but a response does not wait for a slow or unavailable database."""
+    deadline = time.monotonic() + RETRY_SECONDS
+    for keeper in _recording.copy():
+        keeper.await_at_exit(deadline)
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_recording.clear)

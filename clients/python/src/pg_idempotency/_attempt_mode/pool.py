@@ -2,12 +2,14 @@
 
 import asyncio
 import os
+import sys
 import threading
 import time
 import weakref
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
+from functools import partial
 from typing import Any, NamedTuple, Self, cast
 
 from .._drivers import async_driver, driver
@@ -175,14 +177,16 @@ async def async_link(connection: Any) -> Link:
         await connection.set_autocommit(True)
         connection.prepare_threshold, database = None, async_driver(connection)
         return Link(lambda call: database.execute(*call.render("%s")), connection.pgconn.finish)
+    record = sys.modules["asyncpg"].Record  # The connection's own class may change the values.
+    prepare = partial(connection.prepare, name="", record_class=record)
     # A pooler announces a process ID of its own. Without one, a prepared statement saves asyncpg a round trip.
-    backend = await (await connection.prepare("SELECT pg_catalog.pg_backend_pid()", name="")).fetchval()
+    backend = await (await prepare("SELECT pg_catalog.pg_backend_pid()")).fetchval()
     is_direct = backend == connection.get_server_pid()
 
     async def execute(call: Call) -> Any:
         sql, values = call.render("$n")
         if is_direct:
-            return await connection.fetchrow(sql, *values)
-        return await (await connection.prepare(sql, name="")).fetchrow(*values)
+            return await connection.fetchrow(sql, *values, record_class=record)
+        return await (await prepare(sql)).fetchrow(*values)
 
     return Link(execute, connection.terminate)

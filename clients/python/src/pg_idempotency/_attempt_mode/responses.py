@@ -51,6 +51,10 @@ def without_added(headers: Headers, original: Iterable[str]) -> Iterator[tuple[s
             yield name, value
 
 
+def cors(headers: Headers) -> Headers:
+    return [(name, value) for name, value in headers if name.lower().startswith(("access-control-", "vary"))]
+
+
 def placeholder(replacement: Response, limit: int) -> Response:
     """Returns what the application's middleware sees. Its changes to the body are already in a stored response."""
     try:

@@ -1,13 +1,14 @@
 """attempt() for asyncio connections."""
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+from contextlib import asynccontextmanager
 from functools import partial
 from typing import Any, TypeVar
 
 from .._attempt import (
     DEFAULT_LEASE,
+    NOT_STARTED,
     OPEN_TRANSACTION,
     TRANSACTIONAL_TESTS,
     Attempt,
@@ -16,14 +17,18 @@ from .._attempt import (
     best_effort,
     completion,
     failure,
+    give_up_after,
     is_lost,
 )
 from .._callbacks import check_callback, finished
 from .._drivers import AsyncDriver, AsyncSqlAlchemy, async_driver
-from .._sql import DEFAULT_SCHEMA, Call, Key, Outcome, Result, Row
-from ..errors import InTransactionError, WrongStateError
+from .._sql import DEFAULT_SCHEMA, Key, Outcome, Result, Row
+from ..errors import InTransactionError
 
 C = TypeVar("C")
+T = TypeVar("T")
+# How long a cancellation waits for a statement of the package, in seconds.
+_GRACE = 10.0
 
 
 async def attempt(
@@ -39,13 +44,18 @@ async def attempt(
     wait_timeout: float | None = 0,
     schema: str = DEFAULT_SCHEMA,
 ) -> Outcome:
-    """The asynchronous version of `pg_idempotency.attempt`."""
+    """The asynchronous version of `pg_idempotency.attempt`.
+
+    If the task is canceled in `fn` or `record`, the attempt ends as after an exception, and the cancellation continues.
+    It waits for up to 10 seconds for each of the package's statements. To let the call finish instead, run it in a
+    separate task that owns the connection, and await that with `asyncio.shield`.
+    """
     check_callback(fn)
     check_callback(record)
     database, owner = async_driver(connection).require_postgresql(), Lease(Key(schema, scope, operation, key), lease)
     if database.in_transaction() and not (await database.execute(TRANSACTIONAL_TESTS))[0]:
         raise InTransactionError(OPEN_TRANSACTION)
-    current = begun(await database.commit(owner.begin(request, wait_timeout)))
+    current = await _begin(database, owner, request, wait_timeout)
     if isinstance(current, Outcome):
         return current
     result, testing = None, database.in_transaction()
@@ -53,29 +63,66 @@ async def attempt(
         async with _renewing(database, owner, current):
             result = Result.of(finished(await fn(current)))
         store = partial(record, connection, result.response) if record and not result.refused else None
-        row = await _complete(database, completion(owner, result), store)
+        row = await _complete(database, owner, result, store)
         if database.in_transaction() and not testing:  # fn began one implicitly, for example by a lazy load.
             await database.connection.commit()
         return Outcome.of(row)
-    except Exception as error:
-        with best_effort("record the failure of an attempt"):
-            if database.in_transaction() and not testing:
-                await database.connection.rollback()
-            for call in owner.give_up(error, returned=result is not None):
-                with suppress(WrongStateError):
-                    await database.commit(call)
-                    break
+    except (Exception, asyncio.CancelledError) as error:
+        await _uninterrupted(_give_up(database, owner, error, result, testing))
         if (raised := failure(error, result)) is not error:
             raise raised from error
         raise
 
 
-async def _complete(database: AsyncDriver, call: Call, store: Callable[[], Awaitable[object]] | None) -> Row:
+async def _uninterrupted(work: Coroutine[Any, Any, T] | asyncio.Task[T]) -> T:
+    """Delays a cancellation until the work has ended, because the caller may then close or reuse the connection."""
+    task, cancellation = asyncio.ensure_future(work), None
+    while not task.done():
+        try:
+            await asyncio.wait([task])
+        except asyncio.CancelledError as error:  # AnyIO repeats it at every await.
+            if not cancellation:
+                limit = asyncio.get_running_loop().call_later(_GRACE, task.cancel)
+            cancellation = error
+    if cancellation:
+        limit.cancel()
+        raise cancellation from (None if task.cancelled() else task.exception())
+    return task.result()
+
+
+async def _begin(database: AsyncDriver, owner: Lease, request: object, wait_timeout: float | None) -> Attempt | Outcome:
+    task = asyncio.create_task(begun(owner, database.commit, request, wait_timeout))
+    try:
+        return await _uninterrupted(task)
+    except asyncio.CancelledError:
+        if not task.cancelled() and not task.exception() and isinstance(task.result(), Attempt):
+            await _uninterrupted(owner.give_up(database.commit, NOT_STARTED, is_free=True))
+        raise
+
+
+async def _give_up(
+    database: AsyncDriver, owner: Lease, error: BaseException, result: Result | None, testing: bool
+) -> None:
+    with best_effort("roll back after a failed attempt"):
+        if database.in_transaction() and not testing:
+            await database.connection.rollback()
+    await give_up_after(owner, database.commit, error, result)
+
+
+async def _complete(
+    database: AsyncDriver, owner: Lease, result: Result, store: Callable[[], Awaitable[object]] | None
+) -> Row:
+    async def commit() -> Row:
+        await owner.require_final(database.commit, result.http_status)
+        return await database.commit(call)
+
+    call = completion(owner, result)
     # A new connection would complete the attempt without the writes of a transaction that the callback has left open.
     may_retry = not database.in_transaction()
     try:
         if not store:
-            return await database.commit(call)
+            return await _uninterrupted(commit())
+        await owner.require_final(database.commit, result.http_status)
         async with database.transaction():
             finished(await store())
             return await database.call(call)
@@ -101,19 +148,27 @@ async def _renewing(database: AsyncDriver, owner: Lease, current: Attempt) -> As
     # Canceling the task instead could interrupt a statement on the caller's connection.
     stop = asyncio.get_running_loop().create_future()
 
+    is_renewing = False
+
     async def renew() -> None:
+        nonlocal is_renewing
         while not current.lease_lost:
             await asyncio.wait([stop], timeout=owner.renewal_interval)
             if stop.done():
                 return
+            is_renewing = True
             with best_effort("renew a lease"):
                 background = database.background()
                 if not background.in_transaction():
                     current.lease_lost = (await background.commit(owner.renew()))[0] != "acquired"
+            is_renewing = False
 
     task = asyncio.create_task(renew())
     try:
         yield
     finally:
         stop.set_result(None)
-        await task
+        if is_renewing:
+            await _uninterrupted(task)
+        else:
+            task.cancel()  # An await here could be canceled, which would lose the callback's result.

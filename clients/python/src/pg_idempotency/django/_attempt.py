@@ -21,6 +21,11 @@ from ._exchange import django_response
 from ._openapi import describe
 from ._request import fingerprint, header, is_from_ninja_test_client
 
+_NO_MIDDLEWARE = (
+    'mode="attempt" needs "pg_idempotency.django.IdempotencyMiddleware" as the first entry of MIDDLEWARE; '
+    "a test that calls the view directly must call IdempotencyMiddleware(view)(request)"
+)
+
 
 def current_attempt(request: Any) -> RouteAttempt | None:
     """Returns the attempt of a request, or None unless it has a key and a view with `mode="attempt"`."""
@@ -90,18 +95,17 @@ def _claim(route: Route, scope: Callable[[Any], Owner], using: str, request: Any
         sent = route.sent_key(request.method, partial(header, request), request)
         if not route.applies(request.method, sent):
             return None
-        if not exchange:
-            raise ConfigurationError(
-                'mode="attempt" needs "pg_idempotency.django.IdempotencyMiddleware" as the first entry of MIDDLEWARE; '
-                "a test that calls the view directly must call IdempotencyMiddleware(view)(request)"
-            )
-        if not (key := route.key(scope(request), sent)):
-            return None
-        source = _source(route, using)
-        if not route.supports(source, getattr(settings, "IDEMPOTENCY_REQUIRE_POSTGRESQL", True)):
-            return None
-        identity = fingerprint(request, route.max_request_bytes)
-        run(exchange.claim(source.blocking_store(), route, key, identity, header(request, "Accept-Encoding")))
+        with (report := route.report(sent)).sending_errors():
+            if not exchange:
+                raise ConfigurationError(_NO_MIDDLEWARE)
+            report.key = route.key(scope(request), sent)
+            if not report.key:
+                return None
+            source = _source(route, using)
+            if not route.supports(source, getattr(settings, "IDEMPOTENCY_REQUIRE_POSTGRESQL", True)):
+                return None
+            identity = fingerprint(request, route.max_request_bytes)
+            run(exchange.claim(source.blocking_store(), route, report, identity, header(request, "Accept-Encoding")))
     return exchange
 
 

@@ -11,7 +11,6 @@ from django.http import HttpRequest, HttpResponse
 
 from .._attempt_mode.exchange import NAME, Exchange, Skipped, is_enclosed
 from .._attempt_mode.relay import DISCONNECTED, AsyncRelay, Relay
-from .._attempt_mode.responses import refreshed
 from .._attempt_mode.store import run
 from .._route import SAFE_METHODS
 from ._exchange import django_response
@@ -74,10 +73,26 @@ async def _respond_async(get_response: Callable[[Any], Awaitable[Any]], request:
         raise
     finally:
         await _recorded(exchange)
+    if exchange.attempt:
+        response._resource_closers.append(partial(_await_outcome, exchange))
     if cancellation:
         await sync_to_async(response.close)()
         raise cancellation
     return response
+
+
+def _await_outcome(exchange: Exchange) -> None:
+    """Runs in the request's thread, after the response. Uvicorn waits for requests, but runs no atexit function."""
+    if exchange.is_recording and not _is_in_event_loop():
+        run(exchange.done())
+
+
+def _is_in_event_loop() -> bool:
+    """The asynchronous test client closes a response there."""
+    try:
+        return bool(asyncio.get_running_loop())
+    except RuntimeError:
+        return False
 
 
 async def _recorded(exchange: Exchange, *, in_own_thread: bool = True) -> None:
@@ -94,8 +109,10 @@ def _copy(exchange: Exchange, response: Any) -> Any:
         response = response.render()
     exchange.start(response.status_code, response.items())
     if exchange.replacement:
-        cookies, response = response.cookies, django_response(refreshed(exchange.replacement, response.items()))
-        response.cookies = cookies
+        original, response = response, django_response(exchange.substitute(response.items()))
+        response._resource_closers += original._resource_closers  # They close a stream's file or generator.
+        if not exchange.is_withheld:
+            response.cookies = original.cookies
     elif not response.streaming:
         exchange.add(response.content)
     elif exchange.capture:
@@ -127,12 +144,9 @@ def _copy_stream(exchange: Exchange, response: Any) -> None:
 
 
 def _drain_async(exchange: Exchange, relay: AsyncRelay) -> None:
-    try:
-        asyncio.get_running_loop()
-    except RuntimeError:
+    if not _is_in_event_loop():
         if not relay.is_done:
             async_to_sync(relay.drain)()
-    else:  # The asynchronous test client closes a response in the event loop.
-        if not relay.has_ended:
-            exchange.spoil(DISCONNECTED)
-            exchange.end()
+    elif not relay.has_ended:
+        exchange.spoil(DISCONNECTED)
+        exchange.end()

@@ -6,16 +6,18 @@ a view decorator could see that. This module therefore extends BaseHandler.make_
 
 from collections.abc import Callable
 from contextvars import ContextVar
-from functools import cache, update_wrapper, wraps
+from functools import cache, partial, update_wrapper, wraps
 from typing import Any
 
 from asgiref.sync import iscoroutinefunction
 from django.core.handlers.base import BaseHandler
 from django.core.handlers.exception import response_for_exception
 
-from ._exchange import CLIENT_ERRORS, Exchange, roll_back_request_transactions
+from ._exchange import CLIENT_ERRORS, Exchange, roll_back_request_transactions, status_of
 
 _current: ContextVar[tuple[Any, list[Exchange]] | None] = ContextVar("pg_idempotency_view", default=None)
+# An attribute of the request: its exchanges, for `_report`.
+_ADOPTED = "_idempotency_adopted"
 
 
 class Replaced(Exception):
@@ -31,25 +33,25 @@ def install() -> None:
 
     @wraps(make_view_atomic)
     def with_boundary(handler: BaseHandler, view: Any) -> Any:
-        if not iscoroutinefunction(view):
-            view = _Bounded(handler, view)
-        return make_view_atomic(handler, view)
+        if iscoroutinefunction(view):
+            return make_view_atomic(handler, view)
+        return _Wrapper(_report, make_view_atomic(handler, _Wrapper(partial(_call, handler), view)))
 
     BaseHandler.make_view_atomic = with_boundary  # type: ignore[assignment,method-assign]
 
 
-class _Bounded:
+class _Wrapper:
     """Has every attribute of the view, including those of its class, such as the mark of non_atomic_requests."""
 
-    def __init__(self, handler: BaseHandler, view: Any) -> None:
+    def __init__(self, call: Callable[..., Any], view: Any) -> None:
         update_wrapper(self, view)
-        self.__handler, self.__view = handler, view
+        self.__call, self.__view = call, view
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self.__view, name)
 
     def __call__(self, request: Any, /, *args: Any, **kwargs: Any) -> Any:
-        return _call(self.__handler, self.__view, request, *args, **kwargs)
+        return self.__call(self.__view, request, *args, **kwargs)
 
 
 def adopt(exchange: Exchange) -> bool:
@@ -59,6 +61,7 @@ def adopt(exchange: Exchange) -> bool:
         return False
     if exchange not in running[1]:
         running[1].append(exchange)
+    exchange.is_adopted = True
     return True
 
 
@@ -80,8 +83,24 @@ def respond(exchange: Exchange, error: Exception, middleware: Callable[..., Any]
     return response_for_exception(exchange.request, error)
 
 
+def _report(view: Callable[..., Any], request: Any, /, *args: Any, **kwargs: Any) -> Any:
+    """Runs outside the transaction of ATOMIC_REQUESTS, which decides the outcome."""
+    status = 500
+    try:
+        response = view(request, *args, **kwargs)
+        status = getattr(response, "status_code", status)
+        return response
+    except Exception as error:
+        status = status_of(error)
+        raise
+    finally:
+        for exchange in vars(request).pop(_ADOPTED, ()):
+            exchange.report.end(status)
+
+
 def _call(handler: BaseHandler, view: Callable[..., Any], request: Any, /, *args: Any, **kwargs: Any) -> Any:
     exchanges: list[Exchange] = []
+    vars(request)[_ADOPTED] = exchanges
     token = _current.set((request, exchanges))
     try:
         try:

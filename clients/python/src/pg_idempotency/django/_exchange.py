@@ -9,14 +9,15 @@ from typing import Any
 from django.core.exceptions import BadRequest, PermissionDenied, SuspiciousOperation
 from django.db import Error, connections, transaction
 from django.http import Http404, HttpResponse
+from django.http.multipartparser import MultiPartParserError
 
 from .. import http
 from .._drivers import Django
 from .._guard import unfit
 from .._guard.django import DjangoGuard
+from .._report import Report
 from .._reservation import AWAIT_DURABILITY, Reservation
 from .._route import Route
-from .._sql import Key
 from .._stalls import check_gevent
 from ..errors import InProgressError
 from ._request import fingerprint
@@ -34,14 +35,16 @@ class Exchange(Reservation):
     database: Django
     guard: DjangoGuard
 
-    def __init__(self, route: Route, key: Key, request: Any, using: str) -> None:
+    def __init__(self, route: Route, report: Report, request: Any, using: str) -> None:
         match = getattr(request, "resolver_match", None)
-        super().__init__(route, key, f"/{match.route} ({match.view_name})" if match else "a view")
+        super().__init__(route, report, f"/{match.route} ({match.view_name})" if match else "a view")
         self.request, self.using, self.connection = request, using, connections[using]
         self.database = Django(self.connection)
         self.guard = DjangoGuard(self.connection, self._handlers_transaction)
         self.is_running = self.is_finished = self.has_committed = self.is_replay = False
         self.is_enclosed = self.in_request_transaction = False
+        self.is_adopted = False
+        """`_boundary` finishes the exchange after an exception, and sends the report."""
         self.is_forfeited = False
         """The key and the view's work are undone. The transaction has only the writes of error handlers."""
         self.replacement: HttpResponse | None = None
@@ -64,6 +67,8 @@ class Exchange(Reservation):
             if not isinstance(error, Exception):
                 self.close()
                 raise
+            if not self._identity or self.report.outcome == "failed":  # The view has not run.
+                self.report.note_error(error)
             if problem := http.problem(self.guard.failure or error):
                 self._roll_back()
                 self.replacement = problem_response(problem)
@@ -86,11 +91,29 @@ class Exchange(Reservation):
 
     def finish(self, response: Any) -> Any:
         """Stores the response and commits, if the rules allow it. Returns the response to send."""
+        try:
+            response = self._finish(response)
+        except BaseException as error:
+            self.abort(error)
+            raise
+        if not self.is_adopted:
+            self.report.end(response.status_code)
+        return response
+
+    def abort(self, error: BaseException) -> None:
+        """Call this if the exception leaves the view. Unless it is adopted, the request ends with that."""
+        if not self.is_adopted:
+            self.close()
+            self.report.end(status_of(error))
+
+    def _finish(self, response: Any) -> Any:
         self.is_finished, self.guard.before_write = True, None
         try:
             if self.replacement is not None:
                 if self.is_replay and self.route.durable_replays:
+                    outcome, self.report.outcome = self.report.outcome, "failed"
                     self.database.execute(AWAIT_DURABILITY)
+                    self.report.outcome = outcome
                 return self.replacement
             if self.is_open:
                 if hasattr(response, "render"):
@@ -174,11 +197,23 @@ class Exchange(Reservation):
             try:
                 self._end(commit=True)
             except Exception as error:
-                if not self.has_committed:
+                if self.has_committed:
+                    self._note_completion()
+                else:
                     self.explain_failed_commit(error)
                 raise
             self.is_settled = True
+            self._note_completion()
         self._roll_back()
+
+    def _note_completion(self) -> None:
+        """An enclosing block, such as that of ATOMIC_REQUESTS, can still roll back. That of a test never commits."""
+        connection, self.report.outcome = self.connection, "executed"
+        is_pending = connection.in_atomic_block and self.database.blocks() == connection.atomic_blocks
+        if self.route.on_outcome and self.is_adopted and is_pending:
+            self.report.outcome = "freed"
+            connection.on_commit(lambda: setattr(self.report, "outcome", "executed"))
+            connection.run_on_commit.insert(0, connection.run_on_commit.pop())  # The view's callbacks may fail.
 
     def _holds_key(self, response: http.Response) -> bool:
         """Reserves a forfeited key again if a decorator's writes have turned the exception into a success."""
@@ -205,6 +240,11 @@ class Exchange(Reservation):
         if not commit:
             self.connection.needs_rollback = True
         self.cleanup.close()
+
+
+def status_of(error: BaseException) -> int:
+    """Returns the class of the status that Django sends for an exception."""
+    return 400 if isinstance(error, (*CLIENT_ERRORS, MultiPartParserError)) else 500
 
 
 def problem_response(problem: http.Response) -> HttpResponse:

@@ -61,10 +61,11 @@ def _finishing(run_operation: Callable[..., Any]) -> Callable[..., Any]:
             for exchange in reversed(exchanges):
                 response = exchange.finish(response)
             return response
+        except BaseException as error:
+            for exchange in reversed(exchanges):
+                exchange.abort(error)
+            raise
         finally:
             delattr(request, _EXCHANGES)
-            for exchange in reversed(exchanges):
-                if not _boundary.adopt(exchange):
-                    exchange.close()
 
     return run_and_finish

@@ -77,8 +77,9 @@ def _override(exchange: Exchange, view: Any) -> None:
                     stack.enter_context(replaced(exchange.connection, "set_rollback", _within_own_block(exchange)))
                 return handle_exception(error)
         except BaseException as unhandled:
-            if not isinstance(unhandled, Exception) or not _boundary.adopt(exchange):
+            if not isinstance(unhandled, Exception):
                 exchange.close()
+            exchange.abort(unhandled)
             raise
 
     def finalize(request: Any, response: Any, *args: Any, **kwargs: Any) -> Any:

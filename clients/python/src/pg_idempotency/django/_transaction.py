@@ -33,10 +33,13 @@ def protect(view: Callable[..., Any], route: Route, scope: Callable[[Any], Owner
         if (earlier := started.get(using)) and not earlier.is_finished:
             # A decorated method may call another, as with super(), and a retry decorator calls it again.
             return None if earlier.is_running else cast(Exchange, earlier)
-        key = route.key(scope(request), sent)
-        if not key or not route.supports(Django(connection), getattr(settings, "IDEMPOTENCY_REQUIRE_POSTGRESQL", True)):
-            return None
-        exchange = started[using] = Exchange(route, key, request, using)
+        report = earlier.report if earlier and not earlier.report.is_sent else route.report(sent)
+        with report.sending_errors():
+            report.key = route.key(scope(request), sent)
+            is_required = getattr(settings, "IDEMPOTENCY_REQUIRE_POSTGRESQL", True)
+            if not report.key or not route.supports(Django(connection), is_required):
+                return None
+        exchange = started[using] = Exchange(route, report, request, using)
         return exchange
 
     @wraps(view)
@@ -79,7 +82,7 @@ def _run(exchange: Exchange, handler: Callable[[], Any], is_adopted: bool) -> An
             response = context["view"].finalize_response(request, response, *context["args"], **context["kwargs"])
         # After a retry, the transaction may have begun outside a block that is still open.
         return response if is_adopted and exchange.is_open and exchange.runs > 1 else exchange.finish(response)
-    finally:
-        if not is_adopted:
-            exchange.is_finished = True
-            exchange.close()
+    except BaseException as error:
+        exchange.is_finished |= not is_adopted
+        exchange.abort(error)
+        raise

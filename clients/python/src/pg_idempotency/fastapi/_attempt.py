@@ -13,6 +13,7 @@ from fastapi import BackgroundTasks, Depends, Request, Response, params
 from .._attempt_mode.engines import EngineSource, check_source
 from .._attempt_mode.exchange import NAME, RouteAttempt, Skipped, mapping_errors
 from .._attempt_mode.store import start_task
+from .._report import Report
 from .._route import Route, check_request_size
 from ..errors import ConfigurationError
 from ._attempt_middleware import AsgiExchange, SkippedHandler, starlette_response
@@ -36,16 +37,17 @@ def current_attempt(request: Request) -> RouteAttempt | None:
 class _Context:
     """`claim` is the result or the error of `_prepare`. FastAPI's own validation errors take precedence over it."""
 
-    def __init__(self, request: Request, tasks: BackgroundTasks, claim: _Claim | Exception | None) -> None:
+    def __init__(self, request: Request, tasks: BackgroundTasks, report: Report, claim: _Claim | Exception | None):
         self.exchange: AsgiExchange | None = request.scope.get(NAME)
         self.loop, self.thread = asyncio.get_running_loop(), threading.get_ident()
-        self._tasks, self._claim = tasks, claim
+        self._tasks, self._report, self._claim = tasks, report, claim
 
     def pending_claim(self) -> _Claim | None:
         if self.exchange and self.exchange.route:
             return None
         if isinstance(self._claim, Exception):
-            raise self._claim
+            with self._report.sending_errors():
+                raise self._claim
         return self._claim
 
     def running(self) -> AbstractContextManager[None]:
@@ -82,10 +84,11 @@ class Protection(params.Depends):
             session: Annotated[object, Depends(session if route.attempt_pool is None else _nothing)],
         ) -> _Context:
             # Reading the body can need a thread, for which a handler that already occupies one must not wait.
+            report = route.report(sent)
             try:
-                return _Context(request, tasks, await _prepare(route, request, owner, sent, session))
+                return _Context(request, tasks, report, await _prepare(route, report, request, owner, sent, session))
             except Exception as error:
-                return _Context(request, tasks, error)
+                return _Context(request, tasks, report, error)
 
         self._context = context
 
@@ -126,17 +129,19 @@ async def _nothing() -> None:
     return None
 
 
-async def _prepare(route: Route, request: Request, owner: object, sent: str | None, session: object) -> _Claim | None:
+async def _prepare(
+    route: Route, report: Report, request: Request, owner: object, sent: str | None, session: object
+) -> _Claim | None:
     """Returns None if the request is to run as it would without a key."""
     if not route.applies(request.method, sent):
         return None
     exchange: AsgiExchange | None = request.scope.get(NAME)
     if not exchange:
         raise ConfigurationError("call Idempotency.init_app(app) before the application starts")
-    if not (key := route.key(owner, sent)):
-        return None
-    source = EngineSource(lambda: session, route.attempt_pool)
-    if not route.supports(source):
+    exchange.report = report  # An invalid key is reported even if FastAPI rejects the request first.
+    report.key = route.key(owner, sent)
+    if not report.key or not route.supports(source := EngineSource(lambda: session, route.attempt_pool)):
+        exchange.report = None
         return None
     exchange.max_request_bytes = route.max_request_bytes
     check_request_size(exchange.received, route.max_request_bytes)
@@ -144,7 +149,7 @@ async def _prepare(route: Route, request: Request, owner: object, sent: str | No
     # A file that the server sends by path could not be stored.
     extensions = request.scope.get("extensions") or {}
     request.scope["extensions"] = {name: extensions[name] for name in extensions if name not in _BY_PATH}
-    return partial(exchange.claim, source.loop_store(), route, key, identity, header(request, "accept-encoding"))
+    return partial(exchange.claim, source.loop_store(), route, report, identity, header(request, "accept-encoding"))
 
 
 def _run(context: _Context, handler: Callable[[], Any]) -> Any:

@@ -12,7 +12,7 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 from .. import http
 from .._attempt_mode.exchange import NAME, Exchange, is_enclosed
 from .._attempt_mode.relay import DISCONNECTED
-from .._attempt_mode.responses import Headers, refreshed
+from .._attempt_mode.responses import Headers
 from .._attempt_mode.store import start_task
 from .._route import SAFE_METHODS, check_request_size
 
@@ -142,10 +142,10 @@ class AsgiExchange(Exchange):
             if self.awaits_route:  # The handler has returned, but a dependency may still be committing.
                 self.spoil(f"status {message['status']} was sent before the route's response")
             if self.replacement:
-                status, fresh, body = refreshed(self.replacement, headers)
-                await self._send({"type": "http.response.start", "status": status, "headers": _encoded(fresh)})
-                await self._send({"type": "http.response.body", "body": body})
+                return await self._replace(self.substitute(headers))
         if self.replacement:
+            if self.is_withheld and message.get("more_body"):
+                await self._discard_chunk()
             return
         if not self.capture:
             return await self._send(message)
@@ -160,6 +160,23 @@ class AsgiExchange(Exchange):
                 await self._flush()
         else:
             await self._forward(message)
+
+    async def _replace(self, response: http.Response) -> None:
+        self._held.append(
+            {"type": "http.response.start", "status": response.status, "headers": _encoded(response.headers)}
+        )
+        self._held.append({"type": "http.response.body", "body": response.body})
+        if self.is_withheld:
+            self._is_complete, self._sender = True, start_task(self._send_held())
+            self._may_disconnect.set()
+        else:
+            await self._flush()
+
+    async def _discard_chunk(self) -> None:
+        """Ends an endless stream, as a disconnect would, once the replacement has been sent."""
+        if self._sender and self._sender.done():
+            raise ConnectionAbortedError("the response was replaced, because an earlier run may have acted")
+        await asyncio.sleep(0)
 
     async def finish(self, error: Exception | None) -> None:
         if not (error or self._is_complete):

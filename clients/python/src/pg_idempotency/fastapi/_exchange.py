@@ -14,6 +14,7 @@ from starlette.exceptions import HTTPException as StarletteException
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from .. import http
+from .._report import Report
 from .._route import check_request_size
 from .._session import SessionReservation
 from ..errors import ConfigurationError, UnavailableError, classify
@@ -40,11 +41,12 @@ class Exchange:
     """One request and its response. Messages pass through unchanged unless a reservation is open."""
 
     def __init__(self, scope: Scope, receive: Receive, send: Send, schedule: Schedule) -> None:
-        self.scope, self.server_receive, self.server_send, self.schedule = scope, receive, send, schedule
+        self.scope, self.server_receive, self._send, self.schedule = scope, receive, send, schedule
         self.app, self.task = scope.get("app"), anyio.get_current_task()
         self.received, self.max_request_bytes = 0, math.inf
         self.maps_errors = self.started = False
         self.reservation: SessionReservation | None = None
+        self.report: Report | None = None
         self.replacement: http.Response | None = None
         self.head: Message = {}
         self.body = bytearray()
@@ -72,6 +74,7 @@ class Exchange:
         if request.scope.get("app") is not self.app and anyio.get_current_task() != self.task:
             raise ConfigurationError(_MOUNTED)
         self.session, self.reservation, self.schedule.reservation = session, reservation, reservation
+        self.report = reservation.report
         # A file that the server sends by path could not be stored.
         extensions = self.scope.get("extensions") or {}
         self.scope["extensions"] = {name: extensions[name] for name in extensions if name != "http.response.pathsend"}
@@ -175,6 +178,11 @@ class Exchange:
             self.started = True
             await self.server_send(message)
 
+    async def server_send(self, message: Message) -> None:
+        if self.report and message["type"] == "http.response.start":
+            self.report.end(message["status"])
+        await self._send(message)
+
     async def release(self) -> None:
         """Sends a held response."""
         if not (self.held and self.reservation):
@@ -253,9 +261,11 @@ class HoldResponses:
             scope.pop(_SCOPE_KEY, None)
             await exchange.close()
             _scheduling.current.reset(token)
+            if exchange.report and not exchange.replacement:  # Does nothing if a response has started.
+                exchange.report.end(500)
         if response := exchange.replacement:
             headers = [(name.encode("latin-1"), value.encode("latin-1")) for name, value in response.headers]
             if response.status not in (204, 304):
                 headers.append((b"content-length", b"%d" % len(response.body)))
-            await send({"type": "http.response.start", "status": response.status, "headers": headers})
+            await exchange.server_send({"type": "http.response.start", "status": response.status, "headers": headers})
             await send({"type": "http.response.body", "body": response.body})

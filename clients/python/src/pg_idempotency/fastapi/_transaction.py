@@ -13,6 +13,7 @@ from starlette.middleware import Middleware
 
 from .._drivers import SqlAlchemy, current_session
 from .._guard import unfit
+from .._report import Report
 from .._route import Route
 from .._session import SessionReservation
 from ..errors import ConfigurationError
@@ -46,8 +47,9 @@ def dependency(route: Route, get_session: Callable[..., object], scope: Callable
             yield
             return
         dependencies = Dependencies(request, idempotent)
+        report = route.report(sent)
         try:
-            if reservation := _prepare(route, request, owner, sent, session):
+            if reservation := _prepare(route, report, request, owner, sent, session):
                 has_exit_code = dependencies.inspect(get_session, inspected)
                 exchange.tasks, exchange.has_exit_code = tasks, has_exit_code and bool(route.mode)
                 identity = await fingerprint(request, route.max_request_bytes)
@@ -60,8 +62,12 @@ def dependency(route: Route, get_session: Callable[..., object], scope: Callable
                     raise Replayed
         except Exception as error:
             await exchange.close()
+            exchange.report = exchange.report or report
+            if not isinstance(error, Replayed):
+                report.outcome = "rejected"
             if not isinstance(error, Replayed | RequestValidationError):
                 dependencies.check_earlier()
+            report.note_error(error)
             exchange.map_error(error)
             raise
         except BaseException:
@@ -82,10 +88,11 @@ def dependency(route: Route, get_session: Callable[..., object], scope: Callable
 
 
 def _prepare(
-    route: Route, request: Request, owner: object, sent: str | None, session: Any
+    route: Route, report: Report, request: Request, owner: object, sent: str | None, session: Any
 ) -> SessionReservation | None:
     """Returns None if the request is to run as it would without a key."""
-    if not (key := route.key(owner, sent)):
+    report.key = route.key(owner, sent)
+    if not report.key:
         return None
     if isinstance(getattr(session, "registry", None), ThreadLocalRegistry):
         raise ConfigurationError("a request uses several threads; yield a Session instead of a scoped_session")
@@ -95,7 +102,7 @@ def _prepare(
         raise unfit("the session must be bound to a single engine, and must not override get_bind()")
     if not route.supports(SqlAlchemy(inner)):
         return None
-    reservation = SessionReservation(inner, route, key, _scheduling.route_name(request.scope))
+    reservation = SessionReservation(inner, route, report, _scheduling.route_name(request.scope))
     Exchange.of(request).hold(request, session, reservation)
     return reservation
 

@@ -11,7 +11,6 @@ from flask import Response, abort, after_this_request, current_app, request
 from .._attempt_mode.engines import EngineSource, check_source
 from .._attempt_mode.exchange import NAME, Exchange, RouteAttempt, Skipped, is_enclosed, mapping_errors
 from .._attempt_mode.relay import Relay
-from .._attempt_mode.responses import refreshed
 from .._attempt_mode.store import run
 from .._route import Owner, Route
 from ..errors import ConfigurationError
@@ -40,15 +39,17 @@ def protect(
             sent = route.sent_key(request.method, request.headers.get)
             if not route.applies(request.method, sent):
                 return None
-            if not exchange:
-                raise ConfigurationError('mode="attempt" needs Idempotency.init_app(app)')
-            if not (key := route.key(scope(), sent)):
-                return None
-            source = EngineSource(session or object, route.attempt_pool)
-            if not route.supports(source, current_app.config.get("IDEMPOTENCY_REQUIRE_POSTGRESQL", True)):
-                return None
-            identity = fingerprint(route.max_request_bytes)
-            run(exchange.claim(source.blocking_store(), route, key, identity, request.headers.get("Accept-Encoding")))
+            with (report := route.report(sent)).sending_errors():
+                if not exchange:
+                    raise ConfigurationError('mode="attempt" needs Idempotency.init_app(app)')
+                report.key = route.key(scope(), sent)
+                if not report.key:
+                    return None
+                source = EngineSource(session or object, route.attempt_pool)
+                if not route.supports(source, current_app.config.get("IDEMPOTENCY_REQUIRE_POSTGRESQL", True)):
+                    return None
+                identity, encodings = fingerprint(route.max_request_bytes), request.headers.get("Accept-Encoding")
+                run(exchange.claim(source.blocking_store(), route, report, identity, encodings))
         return exchange
 
     @wraps(view)
@@ -103,7 +104,7 @@ class _Body:
         exchange, self.has_started = self._exchange, True
         exchange.start(int(status[:3]), headers)
         if exchange.replacement:
-            fresh = refreshed(exchange.replacement, headers)
+            fresh = exchange.substitute(headers)
             self._start_response(f"{fresh.status} {_PHRASES.get(fresh.status, 'Unknown')}", list(fresh.headers), *error)
             return len
         write = self._start_response(status, headers, *error)
@@ -128,6 +129,10 @@ class _Body:
 
 
 def _unless_replaced(exchange: Exchange, chunks: Iterable[bytes]) -> Iterator[bytes]:
-    yield from (chunk for chunk in chunks if not exchange.replacement)
+    source = iter(chunks)
+    # A withheld stream may be endless.
+    while not exchange.is_withheld and (chunk := next(source, None)) is not None:
+        if not exchange.replacement:
+            yield chunk
     if exchange.replacement:
         yield exchange.replacement.body

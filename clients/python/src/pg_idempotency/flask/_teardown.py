@@ -3,6 +3,7 @@
 import weakref
 from collections.abc import Callable, Iterator
 from contextlib import closing
+from contextvars import copy_context
 from functools import cache, partial
 from typing import Any
 
@@ -29,17 +30,25 @@ def _deferring(base: Any) -> type:
     return type(base.__name__, (base,), {"__call__": call})
 
 
+def _close(reservation: SessionReservation) -> None:
+    reservation.close()
+    reservation.report.end(500)
+
+
 class _Body:
     def __init__(
         self, app: Flask, reservation: SessionReservation, response: Response, environ: Any, start_response: Any
     ) -> None:
         self.app, self.reservation, self.response = app, reservation, response
         self.environ, self.start_response = environ, start_response
+        self._context = copy_context()
         # If a teardown function raises an exception, the server never receives this object.
-        self.close: Callable[[], object] = weakref.finalize(self, reservation.close)
+        self.close: Callable[[], object] = weakref.finalize(self, _close, reservation)
 
     def __iter__(self) -> Iterator[bytes]:
-        body: Any = self._conclude()(self.environ, self.start_response)
+        response = self._conclude()
+        self._context.run(self.reservation.report.end, response.status_code)
+        body: Any = response(self.environ, self.start_response)
         with closing(body):
             yield from body
 

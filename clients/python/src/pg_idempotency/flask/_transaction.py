@@ -26,6 +26,7 @@ from .. import http
 from .._drivers import SqlAlchemy
 from .._guard import Guard
 from .._guard.sqlalchemy import finders
+from .._report import Report
 from .._route import Owner, Route
 from .._session import SessionReservation
 from ..errors import ConfigurationError
@@ -33,6 +34,7 @@ from ._request import fingerprint
 from ._teardown import send_after_teardown
 
 _RESERVATION = "pg_idempotency.reservation"
+_REPORT = "pg_idempotency.report"
 _IDENTITY = "pg_idempotency.fingerprint"
 _THREAD = "pg_idempotency.thread"
 _RUNNING = "pg_idempotency.running"
@@ -54,6 +56,8 @@ def protect(
                 replay = _begin(reservation)
         except Exception as error:
             _discard()
+            if report := request.environ.get(_REPORT):
+                report.note_error(error)
             raise_mapped(error)
         if replay:
             _discard()
@@ -65,24 +69,30 @@ def protect(
 
 def _prepare(route: Route, get_session: Callable[[], Session], scope: Callable[[], Owner]) -> SessionReservation | None:
     sent = route.sent_key(request.method, request.headers.get)
-    if not route.applies(request.method, sent) or not (key := route.key(scope(), sent)):
+    if not route.applies(request.method, sent):
         return None
-    session = get_session()
-    if not route.supports(
-        database := SqlAlchemy(session), current_app.config.get("IDEMPOTENCY_REQUIRE_POSTGRESQL", True)
-    ):
-        return None
+    # A retry decorator can begin a second reservation.
+    report: Report = request.environ.get(_REPORT) or route.report(sent)
+    with report.sending_errors():
+        report.key = route.key(scope(), sent)
+        if not report.key:
+            return None
+        session = get_session()
+        database = SqlAlchemy(session)
+        if not route.supports(database, current_app.config.get("IDEMPOTENCY_REQUIRE_POSTGRESQL", True)):
+            return None
+    request.environ[_REPORT], request.environ[_THREAD] = report, get_ident()
     if session is not get_session():
         raise ConfigurationError("session must return the request's session, as a scoped_session does")
     name = f"{request.url_rule} ({request.endpoint})"
-    return SessionReservation(session, route, key, name, joins_block=not database.in_block())
+    return SessionReservation(session, route, report, name, joins_block=not database.in_block())
 
 
 def _begin(reservation: SessionReservation) -> http.Response | None:
     _notice_error_handlers(current_app)
     if _IDENTITY not in request.environ:  # The body is read before a connection is taken.
         request.environ[_IDENTITY] = fingerprint(reservation.route.max_request_bytes)
-    request.environ[_RESERVATION], request.environ[_THREAD] = reservation, get_ident()
+    request.environ[_RESERVATION] = reservation
     replay = reservation.begin(request.environ[_IDENTITY], request.headers.get("Accept-Encoding"))
     if not replay:
         reservation.guard.enter()
@@ -183,16 +193,21 @@ def _unhandled_exception(_app: object, **_: object) -> None:
 @request_tearing_down.connect
 def _torn_down(_app: object, exc: object = None, **_: object) -> None:
     """Ends a request that has no response. The teardown of a copied request context must not end it."""
-    reservation = _open_reservation()
-    if reservation and request.environ[_THREAD] == get_ident() and _RUNNING not in request.environ:
-        if exc is not None or not reservation.holds_response:
+    environ = request.environ if has_request_context() else {}
+    if environ.get(_THREAD) == get_ident() and _RUNNING not in environ:
+        reservation = _open_reservation()
+        if reservation and (exc is not None or not reservation.holds_response):
             _close()
+        if not _open_reservation():
+            environ[_REPORT].end(500)
 
 
 @request_finished.connect
 def _hold(app: Flask, response: Response, **_: object) -> None:
     if reservation := _open_reservation():
         send_after_teardown(app, response, reservation)
+    elif report := request.environ.get(_REPORT):
+        report.end(response.status_code)
 
 
 def _read(route: Route, response: Response) -> http.Response:
@@ -207,6 +222,8 @@ def _read(route: Route, response: Response) -> http.Response:
         if hasattr(response.response, "close"):
             response.response.close()
     response.response, response.direct_passthrough = [body.getvalue()], False
+    if "Transfer-Encoding" in response.headers:  # Werkzeug would now add Content-Length, which contradicts it.
+        response.automatically_set_content_length = False
     return http.Response(response.status_code, list(response.headers), body.getvalue())
 
 

@@ -1,0 +1,49 @@
+"""The job that resolves keys without an outcome. Schedule it like the purge, as a role with `operate` access."""
+
+import json
+import sys
+from dataclasses import asdict
+from functools import partial
+
+import psycopg
+from pg_idempotency.http import RUN_AGAIN, Recovered, Response, RunAgain, UnsettledAttempt, recover_attempts
+from provider import find_charge
+
+# Longer than the routes' attempt_timeout, which is 15 minutes by default.
+OLDER_THAN = 20 * 60
+
+
+def reply(status: int, body: object) -> Response:
+    return Response(status, [("Content-Type", "application/json")], json.dumps(body).encode())
+
+
+def ask_provider(attempt: UnsettledAttempt) -> Recovered | RunAgain:
+    """For a route whose provider can find a charge by its key."""
+    if not (charge := find_charge(attempt.provider_key)):
+        return RUN_AGAIN
+
+    def record(connection: psycopg.Connection) -> None:
+        connection.execute("SELECT finish_payment(%s, %s)", [attempt.provider_key, charge])
+
+    return Recovered(reply(201, {"charge": charge}), record)
+
+
+def check_rows(connection: psycopg.Connection, attempt: UnsettledAttempt) -> Recovered:
+    """For a route without a provider, whose handler writes its provider key into the row that it creates."""
+    order = connection.execute("SELECT id FROM orders WHERE provider_key = %s", [attempt.provider_key]).fetchone()
+    return Recovered(reply(201, {"id": order[0]}) if order else reply(500, {"error": "the order was not created"}))
+
+
+def main() -> int:
+    with psycopg.connect(autocommit=True) as connection:
+        results = {
+            "charge:v1": recover_attempts(connection, "charge:v1", ask_provider, OLDER_THAN),
+            "order:v1": recover_attempts(connection, "order:v1", partial(check_rows, connection), OLDER_THAN),
+        }
+    for operation, counts in results.items():
+        print(operation, json.dumps(asdict(counts)))
+    return int(any(counts.failed for counts in results.values()))
+
+
+if __name__ == "__main__":
+    sys.exit(main())
