@@ -18,6 +18,8 @@ from django.test import Client
 from django.urls import clear_url_caches, path
 from fastapi.responses import StreamingResponse
 from fastapi.testclient import TestClient
+from pg_idempotency._attempt_mode import store
+from pg_idempotency.errors import sqlstate
 from sqlalchemy.orm import Session, scoped_session, sessionmaker
 
 MIDDLEWARE = "pg_idempotency.django.IdempotencyMiddleware"
@@ -53,6 +55,7 @@ class Case:
 
     def __init__(self, database):
         self.database, self.scope, self.runs = database, uuid.uuid4().hex, []
+        self.schema = "idempotency"
         self.respond = lambda _: (201, {}, uuid.uuid4().hex.encode())
 
     def handle(self, attempt):
@@ -60,16 +63,18 @@ class Case:
         return self.respond(attempt)
 
     def find(self, column="state"):
-        query = f"SELECT {column} FROM idempotency.idempotency_record WHERE scope = %s"
+        query = f"SELECT {column} FROM {self.schema}.idempotency_record WHERE scope = %s"
         return (self.database.execute(query, [self.scope]).fetchone() or [None])[0]
 
     def notes(self):
-        query = "SELECT note FROM idempotency.idempotency_attempt_history WHERE scope = %s AND note IS NOT NULL"
+        query = f"SELECT note FROM {self.schema}.idempotency_attempt_history WHERE scope = %s AND note IS NOT NULL"
         return [note for (note,) in self.database.execute(f"{query} ORDER BY happened_at", [self.scope])]
 
     def serve(self, framework, **options):
         """Returns `send(key, headers, query, body)`."""
-        post = getattr(self, framework)(**{"mode": "attempt", "unused_transaction": "ignore"} | options)
+        post = getattr(self, framework)(
+            **{"mode": "attempt", "unused_transaction": "ignore", "schema": self.schema} | options
+        )
 
         def send(key="k", headers=None, query="", body=b"{}"):
             fields = {"Accept-Encoding": "identity"} | ({"Idempotency-Key": key} if key else {}) | (headers or {})
@@ -149,6 +154,36 @@ def route(view):
 def case(database, monkeypatch):
     monkeypatch.setattr(settings, "MIDDLEWARE", [MIDDLEWARE])
     return Case(database)
+
+
+@pytest.fixture
+def statements(monkeypatch):
+    """The functions that the routes have called. Those in `failing` get a lost connection instead.
+
+    `errors` has the SQLSTATEs that the server has raised, and therefore logged.
+    """
+
+    class Statements(list):
+        failing = ()
+
+    def observe(execute):
+        async def observed(self, call):
+            called.append(call.function)
+            if call.function in called.failing:
+                raise ConnectionResetError
+            try:
+                return await execute(self, call)
+            except Exception as error:
+                called.errors.append(sqlstate(error))
+                raise
+
+        return observed
+
+    called = Statements()
+    called.errors = []
+    for kind in (store.BlockingStore, store.LoopStore):
+        monkeypatch.setattr(kind, "_execute", observe(kind._execute))
+    return called
 
 
 @pytest.fixture(params=["flask", "fastapi", "django"])

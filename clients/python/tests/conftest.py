@@ -41,8 +41,10 @@ def database():
     if "PGHOST" not in os.environ:
         pytest.skip(NO_SERVER)
     with psycopg.connect(dbname="postgres", autocommit=True) as server:
-        if not server.execute("SELECT FROM pg_roles WHERE rolname = 'shop'").rowcount:
-            server.execute("CREATE ROLE shop LOGIN; CREATE ROLE shop_reader ROLE shop")
+        with server.transaction():  # Concurrent runs share the roles.
+            server.execute("SELECT pg_advisory_xact_lock(1)")
+            if not server.execute("SELECT FROM pg_roles WHERE rolname = 'shop'").rowcount:
+                server.execute("CREATE ROLE shop LOGIN; CREATE ROLE shop_reader ROLE shop")
         server.execute(f"CREATE DATABASE {NAME}")
         try:
             with psycopg.connect(autocommit=True) as connection:
@@ -55,6 +57,19 @@ def database():
                 yield connection
         finally:
             server.execute(f"DROP DATABASE {NAME} WITH (FORCE)")
+
+
+@pytest.fixture(scope="session")
+def old_schema(database):
+    """The name of a schema that has the SQL edition of 0.5.0."""
+    with database.transaction():
+        database.execute("CREATE SCHEMA old; SET LOCAL idempotency_sql.install_schema = old")
+        database.execute((ROOT / "tests/upgrade/0.5.0/hosted.sql").read_text())
+    database.execute("GRANT USAGE ON SCHEMA old TO shop")
+    database.execute("SELECT old.grant_idempotency('shop', 'use', scopes => '{*}')")
+    contracts = "SELECT old.configure_operation('charge:v1', %s), old.configure_operation('picky:v1', %s)"
+    database.execute(contracts, ['{"repeatable": true}', '{"transient_statuses": [423]}'])
+    return "old"
 
 
 @pytest.fixture
@@ -78,4 +93,4 @@ def atomic_requests(request, monkeypatch):
     return request.param
 
 
-from attempt_support import case, framework  # noqa: E402, F401
+from attempt_support import case, framework, statements  # noqa: E402, F401

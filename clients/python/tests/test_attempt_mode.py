@@ -10,28 +10,6 @@ from pg_idempotency._attempt_mode import store
 from pg_idempotency.http import RUN_AGAIN, Response, resolve_attempt
 
 
-@pytest.fixture
-def statements(monkeypatch):
-    """The functions that the package has called. Those in `failing` get a lost connection instead."""
-
-    class Statements(list):
-        failing = ()
-
-    def observe(execute):
-        async def observed(self, call):
-            called.append(call.function)
-            if call.function in called.failing:
-                raise ConnectionResetError
-            return await execute(self, call)
-
-        return observed
-
-    called = Statements()
-    for kind in (store.BlockingStore, store.LoopStore):
-        monkeypatch.setattr(kind, "_execute", observe(kind._execute))
-    return called
-
-
 @pytest.fixture(autouse=True)
 def nothing_outlives_its_request():
     yield

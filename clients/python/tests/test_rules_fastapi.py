@@ -217,7 +217,7 @@ def test_timeout_does_not_wait_for_a_statement(database, monkeypatch, blocked, i
         monkeypatch.setattr(Guard, "status", lambda guard: IN_TRANSACTION if status(guard) == ACTIVE else status(guard))
 
     def waiting():
-        return database.execute("SELECT FROM pg_locks WHERE NOT granted").rowcount
+        return database.execute(WAITING).rowcount
 
     async def main():
         task = asyncio.create_task(call_asgi(application(create, mode="transaction", wait_timeout=60), key))
@@ -262,7 +262,7 @@ def test_timeout_leaves_the_next_user_of_the_connection_alone(database):
         with database.transaction():
             database.execute("SELECT pg_advisory_xact_lock(1)")
             other = asyncio.create_task(asyncio.to_thread(next_user))
-            await asyncio.to_thread(until, lambda: database.execute("SELECT FROM pg_locks WHERE NOT granted").rowcount)
+            await asyncio.to_thread(until, lambda: database.execute(WAITING).rowcount)
             task.cancel()
             await asyncio.wait([task])
         await other

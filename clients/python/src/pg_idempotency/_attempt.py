@@ -4,7 +4,7 @@ import json
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
-from typing import Any, cast
+from typing import Any
 from uuid import uuid4
 
 from ._log import fields, logger
@@ -31,6 +31,7 @@ NOT_STARTED = "the handler did not start"
 OUTCOME_UNKNOWN = "the outcome of the request with this idempotency key is not known yet"
 TRANSACTIONAL_TESTS = "SELECT nullif(current_setting('idempotency.transactional_tests', true), '')::boolean"
 _FAIL_ATTEMPT = "pg_catalog.to_regproc(pg_catalog.quote_ident(?::text) || '.fail_attempt')::pg_catalog.oid"
+_UNDEFINED_FUNCTION = "42883"
 _CALLED = "the provider was called, but its response was not stored"
 _CONVERTED = (
     "the connection did not return the provider key as a string and the attempt's number as an integer; "
@@ -104,6 +105,17 @@ class Lease:
             self._is_database_current = row[0] is True
         return self._is_database_current
 
+    async def _send_if_current(self, send: Send, call: Call) -> Row | None:
+        """Returns None if the database does not have the function."""
+        try:
+            return await send(call) if await self.is_database_current(send) else None
+        except Exception as error:
+            # After an update of the extension, a session can still have the old library.
+            if _UNDEFINED_FUNCTION not in (sqlstate(error), sqlstate(error.__cause__ or error)):
+                raise
+            self._is_database_current = False
+            return None
+
     async def prepare(self, send: Send, acquired: Row) -> None:
         """Sets `may_have_acted`. If this raises an error, the key has been given up, and the handler must not run."""
         try:
@@ -111,21 +123,23 @@ class Lease:
             if not (isinstance(provider_key, str) and provider_key and isinstance(number, int)):
                 raise ConfigurationError(_CONVERTED)
             self.may_have_acted = number > 1
-            if self.may_have_acted and await self.is_database_current(send):
-                row = await send(self.key.call("attempt_may_have_acted", "may_have_acted", self.token))
-                self.may_have_acted = row[0] is not False
+            if self.may_have_acted:
+                call = self.key.call("attempt_may_have_acted", "may_have_acted", self.token)
+                self.may_have_acted = not (row := await self._send_if_current(send, call)) or row[0] is not False
         except Exception:
             await self.give_up(send, NOT_STARTED, is_free=True)
             raise
 
     async def fail_if_transient(self, send: Send, status: int) -> str | None:
         """Ends the attempt if the contract lists the status, and returns its state. A 0.5.0 database gives None."""
-        if status < 400 or not await self.is_database_current(send):
+        if status < 400:
             return None
         note = f"transient status {status}"
-        if state := (await send(self.end("fail_attempt", note, integer(status))))[0]:
-            self.warn(note)
-        return cast(str | None, state)
+        row = await self._send_if_current(send, self.end("fail_attempt", note, integer(status)))
+        if not row or not row[0]:
+            return None
+        self.warn(note)
+        return str(row[0])
 
     async def require_final(self, send: Send, status: int) -> None:
         """Raises the error that completing the attempt would raise, but without an entry in the server's log."""
@@ -161,8 +175,8 @@ class Lease:
         return state
 
     async def _fail(self, send: Send, note: str) -> str:
-        if await self.is_database_current(send):
-            return str((await send(self.end("fail_attempt", note)))[0])
+        if row := await self._send_if_current(send, self.end("fail_attempt", note)):
+            return str(row[0])
         for function in "retry_attempt", "mark_attempt_unknown":
             with suppress(WrongStateError):  # The operation is not repeatable, or the outcome is already unknown.
                 return str((await send(self.end(function, note)))[0])

@@ -101,7 +101,7 @@ class Report:
         self.send("failed" if status >= 500 and self.outcome in ("freed", "rejected") else None)
 
     def send(self, outcome: OutcomeName | None = None) -> None:
-        if not self._unsent.acquire(blocking=False) or not self._callback:
+        if not self._unsent.acquire(blocking=False) or self._callback is None:
             return
         scope, key = (self.key.scope, self.key.key) if self.key else (None, None)
         try:

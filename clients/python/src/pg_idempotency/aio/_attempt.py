@@ -1,8 +1,9 @@
 """attempt() for asyncio connections."""
 
 import asyncio
+import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
-from contextlib import asynccontextmanager
+from contextlib import AbstractContextManager, asynccontextmanager, nullcontext
 from functools import partial
 from typing import Any, TypeVar
 
@@ -47,8 +48,9 @@ async def attempt(
     """The asynchronous version of `pg_idempotency.attempt`.
 
     If the task is canceled in `fn` or `record`, the attempt ends as after an exception, and the cancellation continues.
-    It waits for up to 10 seconds for each of the package's statements. To let the call finish instead, run it in a
-    separate task that owns the connection, and await that with `asyncio.shield`.
+    A cancellation waits for up to 10 seconds for a statement of the package, and that of an AnyIO scope also waits for
+    `record`. To let `fn` finish, call this function in a separate task that owns the connection, and await the task
+    with `asyncio.shield`.
     """
     check_callback(fn)
     check_callback(record)
@@ -63,7 +65,8 @@ async def attempt(
         async with _renewing(database, owner, current):
             result = Result.of(finished(await fn(current)))
         store = partial(record, connection, result.response) if record and not result.refused else None
-        row = await _complete(database, owner, result, store)
+        with _shielded_from_anyio():
+            row = await _complete(database, owner, result, store)
         if database.in_transaction() and not testing:  # fn began one implicitly, for example by a lazy load.
             await database.connection.commit()
         return Outcome.of(row)
@@ -88,6 +91,12 @@ async def _uninterrupted(work: Coroutine[Any, Any, T] | asyncio.Task[T]) -> T:
         limit.cancel()
         raise cancellation from (None if task.cancelled() else task.exception())
     return task.result()
+
+
+def _shielded_from_anyio() -> AbstractContextManager[object]:
+    """AnyIO would also cancel the rollback of the transaction, and leave the connection unusable."""
+    anyio = sys.modules.get("anyio")
+    return anyio.CancelScope(shield=True) if anyio else nullcontext()
 
 
 async def _begin(database: AsyncDriver, owner: Lease, request: object, wait_timeout: float | None) -> Attempt | Outcome:

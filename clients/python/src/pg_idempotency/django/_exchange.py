@@ -210,7 +210,7 @@ class Exchange(Reservation):
         """An enclosing block, such as that of ATOMIC_REQUESTS, can still roll back. That of a test never commits."""
         connection, self.report.outcome = self.connection, "executed"
         is_pending = connection.in_atomic_block and self.database.blocks() == connection.atomic_blocks
-        if self.route.on_outcome and self.is_adopted and is_pending:
+        if self.route.on_outcome is not None and self.is_adopted and is_pending:
             self.report.outcome = "freed"
             connection.on_commit(lambda: setattr(self.report, "outcome", "executed"))
             connection.run_on_commit.insert(0, connection.run_on_commit.pop())  # The view's callbacks may fail.

@@ -1,0 +1,146 @@
+"""What mode="attempt" does, and logs, when a run ends without an outcome or follows such a run."""
+
+import itertools
+import json
+
+import pytest
+from attempt_support import UNKNOWN
+from django.http import Http404
+from fastapi import HTTPException
+from pg_idempotency._attempt_mode.store import BlockingStore
+from werkzeug.exceptions import NotFound
+
+LINE = "idempotency key has no outcome"
+HEADERS = {"Location": "/sold-out", "Retry-After": "5", "Set-Cookie": "a=b", "Access-Control-Allow-Origin": "*"}
+
+
+def responding(status, *declarations, body=b"secret"):
+    def respond(attempt):
+        for name in declarations:
+            getattr(attempt, name)()
+        return status, HEADERS, body
+
+    return respond
+
+
+def send_all(case, send, *handlers):
+    """Sends one request for each handler, and returns the last response."""
+    for case.respond in handlers:
+        response = send()
+    return response
+
+
+def reasons(logged):
+    return [json.loads(line.partition(" reason=")[2]) for line in logged(LINE)]
+
+
+@pytest.fixture(params=["current", "0.5.0"])
+def release(request, case):
+    if request.param == "0.5.0":
+        case.schema = request.getfixturevalue("old_schema")
+    return request.param
+
+
+@pytest.mark.parametrize(
+    ("handler", "options"),
+    [
+        (responding(409), {}),
+        (responding(422, "not_performed"), {}),
+        (responding(400), {"is_failure": lambda _: True}),
+        (responding(404, body=itertools.repeat(b"")), {}),
+    ],
+    ids=["returned", "not_performed", "is_failure", "endless stream"],
+)
+def test_refusal_does_not_hide_an_earlier_run(case, framework, logged, monkeypatch, handler, options):
+    monkeypatch.setattr("pg_idempotency.fastapi._attempt_middleware._EXIT_GRACE", 0.05)
+    send = case.serve(framework, operation="charge:v1", **options)
+    case.respond = responding(500)
+    case.serve(framework, operation="charge:v1")()
+    response = send_all(case, send, handler)
+    assert (response.problem, case.find(), send().problem) == (UNKNOWN, "unknown", UNKNOWN)
+    assert [name for name in HEADERS if name in response.headers] == ["Access-Control-Allow-Origin"]
+    assert int(response.headers["Content-Length"]) == len(response.body)
+    assert ([run.may_have_acted for run in case.runs], len(logged(LINE))) == ([False, True], 2)
+
+
+def test_raised_refusal_does_not_hide_an_earlier_run(case, framework, release):
+    def refuse(_):
+        raise {"django": Http404(), "fastapi": HTTPException(404), "flask": NotFound()}[framework]
+
+    response = send_all(case, case.serve(framework, operation="charge:v1"), responding(500), refuse)
+    assert (response.problem, case.find()) == (UNKNOWN, "unknown")
+
+
+def test_declared_response_of_the_provider_is_stored(case, framework):
+    send = case.serve(framework, operation="charge:v1")
+    response = send_all(case, send, responding(500), responding(408), responding(402, "provider_responded"))
+    assert (response.status, send().status, send().replayed, len(case.runs)) == (402, 402, True, 3)
+
+
+def test_freed_key_has_not_acted(case, framework, release):
+    response = send_all(case, case.serve(framework), responding(429, "not_performed"), responding(404))
+    expected = (False, 404, "completed") if release == "current" else (True, 409, "unknown")
+    assert (case.runs[1].may_have_acted, response.status, case.find()) == expected
+
+
+def test_later_declaration_does_not_settle_an_earlier_run(case, logged):
+    send = case.serve("flask", operation="charge:v1")
+    send_all(case, send, responding(500), responding(503, "not_performed"), responding(201))
+    assert [run.may_have_acted for run in case.runs] == [False, True, True]
+    assert reasons(logged) == ["status 500", "not performed, but an earlier run may have acted"]
+    with pytest.raises(AttributeError):
+        case.runs[2].may_have_acted = False
+
+
+def test_handler_does_not_run_without_knowing(case, framework, statements):
+    send = case.serve(framework, operation="charge:v1")
+    send_all(case, send, responding(500))
+    statements.failing = ["attempt_may_have_acted"]
+    assert (send().problem, len(case.runs)) == ((503, "unavailable"), 1)
+    statements.failing = ()
+    assert (send_all(case, send, responding(201)).status, case.runs[1].may_have_acted) == (201, True)
+
+
+def test_session_that_still_has_the_old_library(case, monkeypatch):
+    async def execute(store, call):
+        if call.function in ("fail_attempt", "attempt_may_have_acted"):
+            call = call._replace(function="missing")
+        return store.execute(call)
+
+    monkeypatch.setattr(BlockingStore, "_execute", execute)
+    response = send_all(case, case.serve("flask", operation="charge:v1"), responding(500), responding(404))
+    assert (response.problem, case.find()) == (UNKNOWN, "unknown")
+
+
+@pytest.mark.parametrize(
+    ("options", "handlers", "state", "expected"),
+    [
+        ({}, [responding(500)] * 3, "unknown", ["status 500"]),
+        ({"operation": "charge:v1"}, [responding(500), responding(201)], "completed", ["status 500"]),
+        ({}, [responding(503, "not_performed"), responding(201)], "completed", []),
+        ({"operation": "picky:v1"}, [responding(423)], "unknown", ["transient status 423"]),
+        ({"operation": "picky:v1", "store_body": False}, [responding(423)], "unknown", ["transient status 423"]),
+        ({"operation": "picky:v1", "store_body": False}, [responding(402)] * 2, "completed", []),
+    ],
+)
+def test_ordinary_endings(case, release, statements, logged, options, handlers, state, expected):
+    send_all(case, case.serve("flask", **options), *handlers)
+    assert case.find() == state
+    if release == "current":
+        assert (statements.errors, reasons(logged)) == ([], expected)
+    else:
+        assert "42883" not in statements.errors and reasons(logged)[: len(expected)] == expected
+
+
+def test_values_in_the_log_are_escaped(case, framework, logged):
+    case.scope, case.respond = f'{case.scope}" key="é\n\u2028', responding(500)
+    case.serve(framework)('"a\\"b"')
+    scope = f'{case.scope[:32]}\\" key=\\"\\u00e9\\n\\u2028'
+    assert logged(LINE) == [f'{LINE}: operation="http:v1" scope="{scope}" key="a\\"b" reason="status 500"']
+
+
+def test_outcome_that_cannot_be_recorded_is_logged(case, framework, statements, logged, monkeypatch):
+    monkeypatch.setattr("pg_idempotency._attempt_mode.keeper.RETRY_SECONDS", 0)
+    statements.failing = ["complete_attempt"]
+    assert case.serve(framework)().status == 201
+    assert reasons(logged) == ["the outcome could not be recorded (status 201)"]
