@@ -22,7 +22,8 @@ signal.signal(signal.SIGTERM, signal.default_int_handler)
 def pytest_generate_tests(metafunc):
     if "app" in metafunc.fixturenames:
         only = metafunc.definition.get_closest_marker("only")
-        names = FRAMEWORKS + os.environ.get("EXTRA_APPS", "").split()
+        extra = os.environ.get("EXTRA_APPS", "").split()
+        names = FRAMEWORKS + [name for name in extra if name.partition("_")[0] in FRAMEWORKS]
         # Django's transactions need synchronous views.
         names = [name for name in names if name != "django_async"]
         if metafunc.definition.get_closest_marker("attempt"):
@@ -30,6 +31,17 @@ def pytest_generate_tests(metafunc):
             names = [name for name in names if name != "django_atomic"] + ["django_async"] * ("django" in names)
         names = [name for name in names if not only or name in only.args or name.partition("_")[0] in only.args]
         metafunc.parametrize("app", names, indirect=True)
+
+
+def pytest_collection_modifyitems(items):
+    """Processes with disjoint FRAMEWORKS share no test, and skip none on behalf of another."""
+
+    def belongs_here(item):
+        only = item.get_closest_marker("only")
+        is_empty = any("empty parameter set" in mark.kwargs.get("reason", "") for mark in item.iter_markers("skip"))
+        return not is_empty and (not only or any(name.partition("_")[0] in FRAMEWORKS for name in only.args))
+
+    items[:] = filter(belongs_here, items)
 
 
 @pytest.fixture(scope="session")

@@ -18,6 +18,8 @@ from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from forked import Forked
+
 HERE = Path(__file__).parent
 EXAMPLES = HERE.parents[1] / "examples/http"
 # Each file apps/NAME_probe.* adds a framework. FRAMEWORKS="a b" selects some.
@@ -26,6 +28,11 @@ BUILT = [name for name in PROBES if name != "axum" or "AXUM_PROGRAMS" in os.envi
 FRAMEWORKS = os.environ.get("FRAMEWORKS", "").split() or BUILT
 LONG = os.environ.get("LONG") == "1"
 ASGI_WORKER = "--worker-class uvicorn.workers.UvicornWorker"
+
+
+def peers(app):
+    """The applications that must replay what `app` has stored. All that agree with Express agree with each other."""
+    return BUILT if LONG else [app.name, "express"]
 
 
 def until(condition):
@@ -39,7 +46,7 @@ def until(condition):
 class App:
     def __init__(self, name, module=None, folder=HERE / "apps", **environment):
         """The variable WORKER replaces Gunicorn's default worker."""
-        self.log = tempfile.TemporaryFile("a+b")
+        self.log = tempfile.NamedTemporaryFile("a+b")
         self.name, self.framework, self.folder = name, name.partition("_")[0], folder
         self.module, self.suffix = module or f"{self.framework}_probe", PROBES[self.framework].suffix
         self.environment = os.environ | {"APP": name, "PGUSER": "shop"} | environment
@@ -60,10 +67,14 @@ class App:
         self.reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         self.reservation.bind(("127.0.0.1", 0))
         self.port = self.reservation.getsockname()[1]
-        environment = self.environment | {"PORT": str(self.port)}
-        self.process = subprocess.Popen(
-            self.command(), cwd=self.folder, env=environment, stdout=self.log, stderr=self.log, process_group=0
-        )
+        command, environment = self.command(), self.environment | {"PORT": str(self.port)}
+        # Examples, benchmarks and gevent, which patches modules, get a new interpreter.
+        if self.suffix == ".py" and self.folder.is_relative_to(HERE / "apps") and "WORKER" not in environment:
+            self.process = Forked(command[2:], self.folder, environment, self.log.name)
+        else:
+            self.process = subprocess.Popen(
+                command, cwd=self.folder, env=environment, stdout=self.log, stderr=self.log, process_group=0
+            )
         try:
             until(self.is_listening)
         except BaseException:
@@ -94,6 +105,7 @@ class App:
     def close(self):
         with suppress(ProcessLookupError):
             os.killpg(self.process.pid, signal.SIGKILL)
+        self.process.kill()  # It may not have its own group yet.
         self.process.wait()
         self.reservation.close()
 
@@ -229,9 +241,15 @@ def expire_leases(client):
     )
 
 
+def waiting_backends(database, count, lock="advisory"):
+    # Unlike wait_event, this cannot show a backend that has been granted the lock of an earlier test.
+    query = """SELECT array_agg(pid) FROM pg_locks JOIN pg_stat_activity USING (pid)
+                WHERE datname = current_database() AND locktype = %s AND NOT granted HAVING count(*) >= %s"""
+    return until(lambda: database.execute(query, [lock, count]).fetchone())[0]
+
+
 def waiting_backend(database, lock="advisory"):
-    query = "SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND wait_event = %s"
-    return until(lambda: database.execute(query, [lock]).fetchone())[0]
+    return waiting_backends(database, 1, lock)[0]
 
 
 @contextmanager

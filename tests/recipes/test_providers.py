@@ -126,7 +126,9 @@ def test_rejected_retry_does_not_decide_a_charge(shop, provider, status):
 def test_second_key_for_an_order(shop, provider, script, then, is_freed):
     provider.script += script
     first = shop.charge_card("o-1", {"cents": 5})
-    assert shop.database.execute("SELECT order_id, provider_key FROM payment").fetchall() == [("o-1", first.provider_key)]
+    assert shop.database.execute("SELECT order_id, provider_key FROM payment").fetchall() == [
+        ("o-1", first.provider_key)
+    ]
     shop.database.execute(then or "SELECT")
     provider.performed.clear()
     if is_freed:
@@ -142,5 +144,7 @@ def test_two_keys_for_an_order_concurrently(shop, provider):
     begin = """SELECT begin_charge('shop-7', 'charge-card:v1', 'first', '{"order": "o-1"}', NULL)"""
     other = Shop(connect, shop.provider)
     with other.database:
-        second = overlap(shop.database, lambda one: one.execute(begin), lambda _: other.charge_card("o-1", {}, "second"))
+        second = overlap(
+            shop.database, lambda one: one.execute(begin), lambda _: other.charge_card("o-1", {}, "second")
+        )
     assert isinstance(second.exception(), OrderTaken) and not provider.performed

@@ -1,11 +1,23 @@
 """Routes in attempt mode. Each run of a handler commits one order, so the count of orders is the count of runs."""
 
+import functools
 import json
 import select
-from contextlib import closing
+from contextlib import ExitStack, closing
 
 import pytest
-from support import FRAMEWORKS, Client, configure, expire_leases, multipart, paused, receive, until, waiting_backend
+from support import (
+    Client,
+    configure,
+    expire_leases,
+    multipart,
+    paused,
+    peers,
+    receive,
+    until,
+    waiting_backend,
+    waiting_backends,
+)
 
 pytestmark = pytest.mark.attempt
 
@@ -34,6 +46,7 @@ def test_response_is_replayed(client, plan):
     assert client.count() == 1
 
 
+@pytest.mark.once
 def test_raised_client_error_is_replayed(client):
     first, retry = client.send(ROUTE, raises=402), client.send(ROUTE)
     assert (first.status, retry.status, retry.replayed, retry.body, client.count()) == (402, 402, True, first.body, 1)
@@ -84,21 +97,24 @@ def test_rejected_request_does_not_run(client):
     client.assert_rolled_back(ROUTE)
 
 
+@pytest.mark.once
 def test_requests_without_a_key_are_untouched(client):
     responses = [client.send(ROUTE, key=None), *(client.send(ROUTE, b"", media=None, method="GET") for _ in range(2))]
     assert {(each.status, each.replayed, each.headers["X-Provider-Key"]) for each in responses} == {(201, False, None)}
     assert client.count() == 3
 
 
+@pytest.mark.once
 def test_every_framework_replays(client, apps):
     first = client.send(ROUTE, **multipart("first", ("file", "a.png", b"\0\xff")))
-    for name in FRAMEWORKS:
+    for name in peers(client.app):
         client.app = apps(name)
         replay = client.send(ROUTE, **multipart("retry", ("file", "a.png", b"\0\xff")))
         assert (name, replay.replayed, replay.body) == (name, True, first.body)
     assert client.count() == 1
 
 
+@pytest.mark.once
 def test_handler_can_still_read_the_body(client):
     data = b"\0\xff" * 50_000
     assert client.send(ROUTE, data, media="application/octet-stream", body="echo").body == data
@@ -145,17 +161,36 @@ def test_response_is_stored_on_a_new_connection(client, database):
     assert (receive(first).body, client.count()) == (client.retry(ROUTE).body, 1)
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("variant", "item", "orders"),
-    [(ROUTE, "insert waits", 0), (ROUTE, "commit waits", 1), (ROUTE, "lamp", 1), ("attempt_repeatable", "lamp", 2)],
-    ids=["before commit", "during commit", "after commit", "repeatable"],
-)
-def test_killed_application(client, app, database, variant, item, orders):
-    with paused(database), closing(client.start(variant, steps=[("commit", client.insert(item)), WAIT])):
-        backend = waiting_backend(database)
+# The variant, the order's item, and the number of orders after a retry.
+KILLS = {
+    "before commit": (ROUTE, "insert waits", 0),
+    "during commit": (ROUTE, "commit waits", 1),
+    "after commit": (ROUTE, "lamp", 1),
+    "repeatable": ("attempt_repeatable", "lamp", 2),
+}
+
+
+@functools.cache
+def killed_clients(app, database):
+    """Interrupts one request of each kind with a single kill, because restarting is slow."""
+    clients = {case: Client(app, database) for case in KILLS}
+    with paused(database), ExitStack() as connections:
+        for number, (case, (variant, item, _)) in enumerate(KILLS.items(), 1):
+            steps = [("commit", clients[case].insert(item)), WAIT]
+            connections.enter_context(closing(clients[case].start(variant, steps=steps)))
+            backends = waiting_backends(database, number)
         app.kill_and_restart()
-    until(lambda: not database.execute("SELECT FROM pg_locks WHERE pid = %s", [backend]).rowcount)
+    until(lambda: not database.execute("SELECT FROM pg_locks WHERE pid = ANY (%s)", [backends]).rowcount)
+    # The leases must not end by themselves while other tests run.
+    extend = "UPDATE idempotency.idempotency_record SET lease_until = lease_until + '1 day' WHERE scope = ANY (%s)"
+    database.execute(extend, [[client.name for client in clients.values()]])
+    return clients
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("case", KILLS)
+def test_killed_application(app, database, case):
+    client, (variant, _, orders) = killed_clients(app, database)[case], KILLS[case]
     assert client.send(variant).problem == (409, "in_progress")
     expire_leases(client)
     retry = client.send(variant)

@@ -7,8 +7,7 @@ from typing import NamedTuple
 import pytest
 from support import FRAMEWORKS, HERE, App, Client, receive, until
 
-# The edition does not affect what an adapter waits for, so one run is enough.
-pytestmark = [pytest.mark.slow, pytest.mark.direct, pytest.mark.extension]
+pytestmark = [pytest.mark.once, pytest.mark.slow, pytest.mark.direct]
 
 ROUNDS = 2
 TRANSACTION, ATTEMPT = "patient", "attempt_default"

@@ -1,13 +1,12 @@
 """Concurrent retries and killed processes."""
 
 import os
-import random
 import select
 import time
 from contextlib import closing
 
 import pytest
-from support import Client, paused, receive, waiting_backend
+from support import LONG, Client, paused, receive, waiting_backend, waiting_backends
 
 SLOW_ORDER = "/orders", {"item": "insert waits"}
 
@@ -40,9 +39,10 @@ def test_100_concurrent_retries(client):
 
 def test_more_keys_than_connections(client, app):
     variant = "lookup" if app.name == "fastapi" else "default"
-    connections = [client.start(variant, key=str(key)) for key in range(60)]
+    keys = 60 if app.framework == "fastapi" or LONG else 24  # FastAPI has 40 threads. The other limits are 5 to 15.
+    connections = [client.start(variant, key=str(key)) for key in range(keys)]
     assert {receive(connection).status for connection in connections} == {201}
-    assert client.count() == 60
+    assert client.count() == keys
 
 
 def test_nothing_is_sent_before_commit(client, database):
@@ -70,23 +70,21 @@ def test_backend_is_terminated(client, database):
 
 
 @pytest.mark.slow
-def test_killed_application(app, database):
-    """Kills before COMMIT, after COMMIT was sent, and at a random moment among ten requests, in turn."""
-    generator = random.Random(1)
-    for kill in range(int(os.environ.get("KILLS") or 3)):
-        client, order = Client(app, database), {"item": ["insert waits", "commit waits", "lamp"][kill % 3]}
-        keys = [str(key) for key in range(10 if order["item"] == "lamp" else 1)]
+def test_killed_application(app, database, generator):
+    """Each kill hits one request before COMMIT, one after COMMIT was sent, and ten at a random moment."""
+    items = ["insert waits", "commit waits", *["lamp"] * 10]
+    for _ in range(int(os.environ.get("KILLS") or (30 if LONG else 1))):
+        client = Client(app, database)
+        orders = [{"path": "/orders", "data": {"item": item}, "key": str(key)} for key, item in enumerate(items)]
         with paused(database):
-            connections = [client.start("/orders", order, key=key) for key in keys]
-            if order["item"] == "lamp":
-                select.select([connection.sock for connection in connections], [], [], 120)
-                time.sleep(generator.uniform(0, 0.005))
-            else:
-                waiting_backend(database)
+            connections = [client.start(**order) for order in orders[:2]]
+            waiting_backends(database, 2)
+            connections += [client.start(**order) for order in orders[2:]]
+            select.select([connection.sock for connection in connections], [], [], 120)
+            time.sleep(generator.uniform(0, 0.005))
             app.kill_and_restart()
-        for key, connection in zip(keys, connections, strict=True):
+        for connection in connections:
             connection.close()
-            retry = client.retry("/orders", order, key=key)
-            assert retry.status == 201
-            assert order["item"] == "lamp" or retry.replayed == (order["item"] == "commit waits")
-        assert client.count() == len(keys)
+        retries = [client.retry(**order) for order in orders]
+        assert {retry.status for retry in retries} == {201}
+        assert (retries[0].replayed, retries[1].replayed, client.count()) == (False, True, len(orders))

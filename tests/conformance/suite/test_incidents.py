@@ -127,7 +127,9 @@ def test_job_resolves_a_bad_deployment(client, app, database, provider, recover)
     provider.responding.clear()
     with ExitStack() as connections:
         for order in killed:
-            connections.enter_context(closing(client.start("/payments", {"order": order, "cents": 100}, key=str(order))))
+            connections.enter_context(
+                closing(client.start("/payments", {"order": order, "cents": 100}, key=str(order)))
+            )
         until(lambda: len(provider.calls) == 300)
         app.kill_and_restart()
     provider.responding.set()
@@ -165,7 +167,12 @@ def test_job_resolves_a_route_without_a_provider(client, database, recover):
     age(client, "1 hour")
     assert (recover("order:v1"), attention(client)) == ({"recovered": 2}, {})
     written, missing = (client.send("attempt_order", key=key) for key in ("written", "missing"))
-    assert (written.status, json.loads(written.body), missing.status, missing.replayed) == (201, {"id": order}, 500, True)
+    assert (written.status, json.loads(written.body), missing.status, missing.replayed) == (
+        201,
+        {"id": order},
+        500,
+        True,
+    )
 
     age(client, "8 days")
     database.execute("SELECT idempotency.purge_idempotency_batch(1000)")

@@ -1,12 +1,14 @@
 """Round trips to the database, and lost responses from it."""
 
+import math
+import operator
 import os
 import time
 import uuid
 from contextlib import closing
 
 import pytest
-from support import App, Client, proxy
+from support import LONG, App, Client, proxy
 
 pytestmark = [pytest.mark.slow, pytest.mark.direct]
 
@@ -40,8 +42,8 @@ def network(app, database):
             yield Client(second, database), relay
 
 
-def round_trips(network, *request, **plan):
-    """Returns the counts for a first request and for its replay."""
+def round_trips(network, expected, *request, **plan):
+    """Returns the counts for a first request and, if `expected` has two, for its replay."""
     client, relay = network
 
     def count(key, is_replay):
@@ -51,20 +53,25 @@ def round_trips(network, *request, **plan):
         assert (response.status, response.replayed) == (201, is_replay)
         return relay.round_trips - before
 
-    # Connecting, preparing and a busy machine can only add round trips.
-    keys = [uuid.uuid4().hex for _ in range(12)]
-    return tuple(min(count(key, is_replay) for key in keys) for is_replay in (False, True))
+    # Connecting, preparing and a busy machine can only add round trips, so the minimum counts.
+    least = (math.inf,) * len(expected)
+    for sample in range(200):
+        key = uuid.uuid4().hex
+        least = tuple(min(old, count(key, is_replay)) for old, is_replay in zip(least, (False, True), strict=False))
+        if sample >= (11 if LONG else 3) and all(map(operator.le, least, expected)):
+            break
+    return least
 
 
 def test_round_trips_and_lost_connections(network, app):
     client, relay = network
     # The examples' /orders uses asyncpg in both FastAPI applications, and reloads its row in Flask.
     order = ["default"] if app.name in ("fastapi_sync", "flask") else ["/orders", {"item": "lamp"}]
-    assert round_trips(network, *order) == ROUND_TRIPS[app.name]
+    assert round_trips(network, ROUND_TRIPS[app.name], *order) == ROUND_TRIPS[app.name]
     if app.name == "fastapi":
         # A session.begin() block in the dependency needs no savepoint.
-        assert round_trips(network, "block", steps=[("plain", "SELECT 1")])[0] == 5
-    assert round_trips(network, "attempt_default", steps=[]) == (2, 1)
+        assert round_trips(network, (5,), "block", steps=[("plain", "SELECT 1")]) == (5,)
+    assert round_trips(network, (2, 1), "attempt_default", steps=[]) == (2, 1)
 
     # The confirmation of COMMIT is lost, and then everything, on old and on new connections.
     orders = client.count()

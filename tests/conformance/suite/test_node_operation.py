@@ -12,7 +12,7 @@ from contextlib import ExitStack, closing
 import pytest
 from support import HERE, until
 
-pytestmark = [pytest.mark.extension, pytest.mark.direct, pytest.mark.slow]
+pytestmark = [pytest.mark.only("express"), pytest.mark.once, pytest.mark.direct, pytest.mark.slow]
 FREE, HELD = 61, 62  # Advisory locks.
 
 

@@ -9,6 +9,7 @@ import urllib3
 from support import paused, waiting_backend
 
 
+@pytest.mark.once
 def test_key_in_another_header(client, mode):
     responses = [client.send(f"{mode}header", key_header="X-Idempotency-Key") for _ in range(2)]
     assert [response.replayed for response in responses] == [False, True]
@@ -18,6 +19,7 @@ def test_key_in_another_header(client, mode):
     assert client.count() == 2
 
 
+@pytest.mark.once
 def test_key_from_the_request(client, mode):
     path = f"/probe/{mode}query/1"
     assert [client.send(f"{path}?key=a,b", key=header).replayed for header in (None, "other")] == [False, True]
@@ -58,6 +60,7 @@ def test_mismatch_names_the_parts(client, mode):
     assert differing(f"/probe/{mode}default/2?a", method="PUT") == "the method, path and query differ"
 
 
+@pytest.mark.once
 @pytest.mark.only("flask")
 def test_urllib3_retries_409_only_if_told_to(client, database):
     """Checks the advice under "Retrying clients" in docs/http.md."""

@@ -1,12 +1,13 @@
 """Records that were stored by the packages of earlier releases, or imported from an application's own key table."""
 
 import base64
+import functools
 import json
 import os
 from pathlib import Path
 
 import pytest
-from support import HERE, Client, multipart
+from support import HERE, LONG, Client, multipart
 
 # The frozen records hold the fingerprints of these requests, so never change one.
 ROWS = [{"sku": f"é-{n}", "quantity": n, "price": n / 8, "tags": [None, True]} for n in range(27_000)]
@@ -22,6 +23,11 @@ PATH = "/probe/default/%C3%A9?b=2&a=x+y"
 FROZEN = sorted(HERE.parent.glob("upgrade/*/http_records.jsonl"))
 
 
+@functools.cache
+def read(release):
+    return [json.loads(line) for line in release.read_text().splitlines()]
+
+
 def send(app, database, scope, case):
     client = Client(app, database)
     client.name = scope
@@ -30,11 +36,14 @@ def send(app, database, scope, case):
 
 @pytest.mark.parametrize("release", FROZEN, ids=lambda path: path.parent.name)
 def test_released_records_are_replayed(app, database, release):
-    lines = [json.loads(line) for line in release.read_text().splitlines()]
+    lines = read(release)
+    later = [line["record"]["request"] for each in FROZEN[FROZEN.index(release) + 1 :] for line in read(each)]
     assert {line["record"]["request_key"] for line in lines} == set(REQUESTS)
     # Adapters that have stored the same fingerprint need one request between them.
     for line in {json.dumps(line["record"]["request"]): line for line in lines}.values():
         record = line["record"]
+        if record["request_key"] == "large_json" and record["request"] in later and not LONG:
+            continue  # A later release's test computes the same fingerprint, which takes a second.
         database.execute(
             "INSERT INTO idempotency.idempotency_record"
             " SELECT * FROM jsonb_populate_record(NULL::idempotency.idempotency_record, %s) ON CONFLICT DO NOTHING",

@@ -1,15 +1,13 @@
 """Keys, scopes and fingerprints."""
 
 import json
-import os
-import random
 from contextlib import closing
 from hashlib import sha256
 
 import pg_idempotency
 import psycopg
 import pytest
-from support import FRAMEWORKS, Client, multipart, paused, waiting_backend
+from support import Client, multipart, paused, peers, waiting_backend
 
 FORM, BINARY = "application/x-www-form-urlencoded", "application/octet-stream"
 NOTE, FILE = ("noté", None, "a é".encode()), ("file", "é.png", b"\0\xff\r\n--x")
@@ -50,6 +48,7 @@ REQUESTS = {
 }
 
 
+@pytest.mark.once
 @pytest.mark.parametrize("case", REQUESTS)
 def test_every_framework_replays_equivalent_requests_only(client, apps, case):
     request, equivalent, *different = REQUESTS[case]
@@ -57,7 +56,7 @@ def test_every_framework_replays_equivalent_requests_only(client, apps, case):
     assert (first.status, first.replayed) == (201, False)
     for other in different:
         assert client.send(**other).problem == (422, "request_mismatch")
-    for name in FRAMEWORKS:
+    for name in peers(client.app):
         client.app = apps(name)
         replay = client.send(**equivalent)
         assert (name, replay.status, replay.replayed, replay.body) == (name, 201, True, first.body)
@@ -65,9 +64,9 @@ def test_every_framework_replays_equivalent_requests_only(client, apps, case):
     assert client.count() == 1
 
 
-def test_languages_agree_on_generated_json(apps, database):
-    generator = random.Random(1)
-
+@pytest.mark.once
+@pytest.mark.only("django")
+def test_languages_agree_on_generated_json(apps, database, generator):
     def string():
         return "".join(generator.choices('asn10-e"\\/ \0\b\n\x7fé\u2028\uffff😀', k=generator.randrange(4)))
 
@@ -99,6 +98,7 @@ def test_stored_format(client, database):
     assert (response, status) == ({"version": 1, "body": ""}, 201)
 
 
+@pytest.mark.once
 def test_date_and_hop_by_hop_headers_are_not_stored(client, database):
     omitted = {"Date": "Thu, 01 Jan 1970 00:00:00 GMT", "Connection": "X-Hop", "X-Hop": "1", "Keep-Alive": "timeout=9"}
     assert client.send(headers=omitted | {"X-Kept": "1"}).status == 201
@@ -132,6 +132,7 @@ def test_undefined_function_in_the_handler_is_not_a_missing_installation(client,
     assert response.status == 500 and b"idempotency_configuration" not in response.body
 
 
+@pytest.mark.once
 @pytest.mark.only("django", "ninja", "fastapi", "flask")
 @pytest.mark.parametrize("case", ["members", "form"])
 def test_body_that_was_read_before_the_adapter(client, case):
@@ -144,8 +145,9 @@ def test_body_that_was_read_before_the_adapter(client, case):
     assert client.count() == 1
 
 
-def test_handler_can_still_read_the_body(client):
-    content = random.Random(1).randbytes(3_000_000)
+@pytest.mark.once
+def test_handler_can_still_read_the_body(client, generator):
+    content = generator.randbytes(3_000_000)
     assert client.send(data=content[:500_000], media=BINARY, body="echo", key="raw").body == content[:500_000]
     for boundary in ("first", "retry"):
         response = client.send("/upload", **multipart(boundary, NOTE, ("file", "a.png", content)))
@@ -166,27 +168,31 @@ def check_body_after_a_disconnect(client, route, content, **request):
     assert (retry.status, retry.body == content, client.count()) == (201, True, 1)
 
 
+@pytest.mark.once
 @pytest.mark.parametrize("route", ["patient", "attempt_default"])
 @pytest.mark.parametrize("size", [10, 300_000])
-def test_handler_reads_the_body_after_a_disconnect(client, route, size):
-    content = os.urandom(size)
+def test_handler_reads_the_body_after_a_disconnect(client, generator, route, size):
+    content = generator.randbytes(size)
     check_body_after_a_disconnect(client, route, content, data=content, media=BINARY)
 
 
+@pytest.mark.once
 @pytest.mark.only("fastify")
 @pytest.mark.parametrize("route", ["patient", "attempt_default"])
 def test_handler_parses_an_upload_after_a_disconnect(client, route):
     check_body_after_a_disconnect(client, route, b"image", **multipart("b", ("file", "a.png", b"image")))
 
 
+@pytest.mark.once
 def test_parsed_form_is_replayed_by_every_framework(client, apps):
     first = client.send("/v1/customers", b"name=%C3%A9+a&x=&y=1&y=2", media=FORM)
-    for name in FRAMEWORKS:
+    for name in peers(client.app):
         client.app = apps(name)
         assert client.send("/v1/customers", b"y=1&x=&name=%C3%A9%20a&y=2", media=FORM).body == first.body
     assert client.count() == 1
 
 
+@pytest.mark.once
 @pytest.mark.only("fastapi", "flask", "express", "fastify", "hono", "nestjs", "axum")
 def test_chunked_body(client):
     assert client.send("small", [b"x" * 600] * 2, media=BINARY).problem == (413, "request_too_large")
@@ -195,6 +201,7 @@ def test_chunked_body(client):
     assert client.send("small", [], media=BINARY, key="empty").status == 201
 
 
+@pytest.mark.once
 @pytest.mark.only("django", "ninja")
 def test_chunked_body_that_django_drops(client):
     assert client.send("small", [b"a", b"b"], media=BINARY).problem == (400, "invalid_argument")
@@ -202,12 +209,14 @@ def test_chunked_body_that_django_drops(client):
     assert client.count() == 1
 
 
+@pytest.mark.once
 def test_oversized_request(client):
     assert client.send("small", b"x" * 1001, media=BINARY).problem == (413, "request_too_large")
     assert client.send("small", b"x" * 1000, media=BINARY).status == 201
     assert client.count() == 1
 
 
+@pytest.mark.once
 def test_malformed_multipart(client):
     assert client.send(data=b"x", media="multipart/form-data").status == 400
     whole = multipart("b", FILE)
@@ -228,12 +237,14 @@ def test_invalid_keys(client):
     assert client.count() == 0
 
 
+@pytest.mark.once
 def test_missing_key(client):
     assert client.send("required", key=None).problem == (400, "invalid_key")
     assert [client.send(key=None).status for _ in range(2)] == [201, 201]
     assert client.count() == 2
 
 
+@pytest.mark.once
 def test_safe_methods_pass_through(client):
     for key in ("k", "k", None):
         client.send("required", b"", media=None, method="GET", key=key)
@@ -250,6 +261,7 @@ def test_customers_do_not_share_keys(client, app, database):
     assert client.send("/orders", {"item": "lamp"}).status == 401
 
 
+@pytest.mark.once
 def test_missing_scope_is_an_error(client):
     for query in ("", "?scope=", "?scope=+"):
         assert client.send(f"/probe/unscoped/1{query}").problem == (500, "configuration")
@@ -269,6 +281,7 @@ def test_cancelled_and_forgotten_keys(client, database):
     assert client.send().problem == (410, "gone")
 
 
+@pytest.mark.once
 @pytest.mark.only("django")
 @pytest.mark.parametrize("method", ["POST", "PUT"])
 def test_view_without_rest_framework(client, method):

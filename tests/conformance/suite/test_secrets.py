@@ -4,7 +4,7 @@ import hmac
 import json
 
 import pytest
-from support import FRAMEWORKS, HERE, paused, receive, until, waiting_backend
+from support import HERE, paused, peers, receive, until, waiting_backend
 
 CASES = json.loads((HERE.parents[1] / "clients/cases.json").read_text())
 CREDENTIALS = {case["name"].title(): "token=hunter2" for case in CASES["credential_headers"]["cases"]}
@@ -22,6 +22,7 @@ def credentials(response):
     return [name for name in CREDENTIALS if name in response.headers]
 
 
+@pytest.mark.once
 def test_credentials_are_sent_but_not_stored(client, mode):
     first, replay = (client.send(f"{mode}default", headers=CREDENTIALS) for _ in range(2))
     # Gunicorn removes the hop-by-hop header from every response.
@@ -30,6 +31,7 @@ def test_credentials_are_sent_but_not_stored(client, mode):
     assert "hunter2" not in record(client, "r::text")
 
 
+@pytest.mark.once
 def test_credentials_of_an_existing_record_are_not_replayed(client, mode):
     """Release 0.5.0 stored them as further lines of `headers`. An import can have any letter case."""
     first = client.send(f"{mode}default")
@@ -44,6 +46,7 @@ def test_credentials_of_an_existing_record_are_not_replayed(client, mode):
     assert credentials(replay) == []
 
 
+@pytest.mark.once
 def test_secret_keys_the_digests_equally_in_every_framework(client, apps, mode):
     def send(variant, data=PASSWORD):
         return client.send(f"/probe/{mode}{variant}/1?pin=1234", data, key=variant)
@@ -53,7 +56,7 @@ def test_secret_keys_the_digests_equally_in_every_framework(client, apps, mode):
     keyed = {name: "hmac:" + hmac.digest(b"first", plain[name].encode(), "sha256").hex() for name in ("query", "body")}
     assert record(client, "request", "hmac") == {"method": "POST", "path": f"/probe/{mode}hmac/1"} | keyed
     assert send("hmac", {"password": "other"}).problem == (422, "request_mismatch")
-    for name in FRAMEWORKS:
+    for name in peers(client.app):
         client.app = apps(name)
         assert send("hmac").body == first.body, name
     assert client.count() == 2

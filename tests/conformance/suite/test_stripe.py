@@ -1,19 +1,22 @@
 """Stripe's SDKs as retrying clients. They connect to loopback only, with telemetry off."""
 
+import functools
 import json
 import subprocess
+import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from support import HERE, paused, proxy, until, waiting_backend
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.once, pytest.mark.slow]
 
 
 def python_sdk(port, customer, name, key=None):
     import stripe
 
     stripe.enable_telemetry = False
+    stripe.HTTPClient._sleep_time_seconds = lambda *_: 0
     addresses = dict.fromkeys(("api", "connect", "files", "meter_events"), f"http://127.0.0.1:{port}")
     sdk = stripe.StripeClient(customer, base_addresses=addresses, max_network_retries=5)
     try:
@@ -23,8 +26,16 @@ def python_sdk(port, customer, name, key=None):
     return {"id": created.id, "replayed": "Idempotent-Replayed" in created.last_response.headers}
 
 
-def node_sdk(port, *arguments):
-    return json.loads(subprocess.check_output(["node", HERE / "suite/stripe_client.js", str(port), *arguments]))
+@functools.cache
+def node_process():
+    """It exits with this process, when its input ends."""
+    command = ["node", HERE / "suite/stripe_client.js"]
+    return subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+
+
+def node_sdk(*arguments):
+    print(json.dumps(arguments), file=node_process().stdin, flush=True)
+    return json.loads(node_process().stdout.readline())
 
 
 @pytest.mark.parametrize("create", [python_sdk, node_sdk])
@@ -37,13 +48,21 @@ def test_sdk_retries_a_lost_response_with_its_own_key(client, create):
 
 @pytest.mark.parametrize("create", [python_sdk, node_sdk])
 def test_sdk_retries_409_and_reports_422(client, database, create):
-    seen = []
-    with proxy(("127.0.0.1", client.app.port), lambda data: not seen.append(data[:12])) as relay:
-        with ThreadPoolExecutor() as threads, paused(database):
+    seen, finished = [], threading.Event()
+
+    def forward(data):
+        """Holds the 409 until the first request has finished, so that the SDK cannot use up its retries."""
+        seen.append(data[:12])
+        return finished.wait(120)
+
+    with proxy(("127.0.0.1", client.app.port), forward) as relay, ThreadPoolExecutor() as threads:
+        with paused(database):
             first = client.start("/v1/customers", b"name=insert+waits", media="application/x-www-form-urlencoded")
             waiting_backend(database)
             retry = threads.submit(create, relay.port, client.name, "insert waits", "k")
             until(lambda: b"HTTP/1.1 409" in seen)
-    assert retry.result() == json.load(first.getresponse()) | {"replayed": True}
+        created = json.load(first.getresponse())
+        finished.set()
+    assert retry.result() == created | {"replayed": True}
     assert create(client.app.port, client.name, "bob", "k") == {"error": 422}
     assert client.count() == 1

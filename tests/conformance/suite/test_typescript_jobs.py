@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from support import HERE, configure, until
 
-pytestmark = [pytest.mark.extension, pytest.mark.direct, pytest.mark.slow]
+pytestmark = [pytest.mark.only("express"), pytest.mark.once, pytest.mark.direct, pytest.mark.slow]
 PROGRAM = ["node", HERE / "suite/jobs.js"]
 
 

@@ -16,7 +16,12 @@ def run(client, **plan):
 
 
 def test_own_refusal_leaves_the_key_unknown(client):
-    plans = [{"status": 409}, {"raises": 404}, {"status": 400, "body": "stream"}, {"status": 429, "then": NOT_PERFORMED}]
+    plans = [
+        {"status": 409},
+        {"raises": 404},
+        {"status": 400, "body": "stream"},
+        {"status": 429, "then": NOT_PERFORMED},
+    ]
     for key, plan in enumerate(plans):
         assert run(client, key=str(key), status=502) == (502, "false")
         assert client.retry(ROUTE, key=str(key), **plan).problem == UNKNOWN, plan
