@@ -4,7 +4,6 @@ import { recoverAttempts, RUN_AGAIN, type UnsettledAttempt, type Verdict } from 
 import { findCharge } from './provider.js';
 
 const OLDER_THAN_MS = 20 * 60_000; // More than the routes' attemptTimeoutMs.
-const REPEATABLE_FOR_MS = 23 * 3_600_000; // As in the contract of charge:v1.
 
 const pool = new pg.Pool();
 const json = (status: number, body: object) => ({
@@ -12,12 +11,11 @@ const json = (status: number, body: object) => ({
 });
 
 /** For a route with a provider. If the lookup fails, the key waits for the next run of the job. */
-async function askProvider({ providerKey, createdAt }: UnsettledAttempt): Promise<Verdict> {
+async function askProvider({ providerKey }: UnsettledAttempt): Promise<Verdict> {
   const id = await findCharge(providerKey);
-  // While the provider knows the key, a second run is safe even if the first one's charge is still on its way.
-  if (!id && Date.now() - createdAt.getTime() < REPEATABLE_FOR_MS) return RUN_AGAIN;
+  if (!id) return RUN_AGAIN;
   return {
-    response: id ? json(201, { charge: id }) : json(402, { error: 'the card was not charged' }),
+    response: json(201, { charge: id }),
     record: (tx) => tx.query('SELECT finish_payment($1, $2)', [providerKey, id]),
   };
 }

@@ -21,6 +21,7 @@ export function stopOnSigterm(server: Server, close: () => Promise<unknown>, lim
     if ((await drainAttempts(deadline - Date.now())) > 0) process.exit(1);
     setTimeout(() => process.exit(1), Math.max(1000, deadline - Date.now())); // A query may keep the pool from ending.
     await close();
-    process.exit(0);
+    // A request whose client has left may have begun its attempt just before the pool ended.
+    process.exit((await drainAttempts(deadline - Date.now())) > 0 ? 1 : 0);
   });
 }

@@ -4,7 +4,7 @@ import type { ClientBase } from 'pg';
 import { rejectGenerator } from './callback.js';
 import { classify, isConnectionError, sqlstate } from './classify.js';
 import { track, untrack } from './core/drain.js';
-import { type Commit, LEASE_MS, NOT_RECORDED, Ownership } from './core/ownership.js';
+import { BEGIN_WAIT_MS, type Commit, LEASE_MS, NOT_RECORDED, Ownership } from './core/ownership.js';
 import { type Database, type Driver, ignore, isInOpenTransaction, toDriver } from './driver.js';
 import {
   IdempotencyError,
@@ -83,7 +83,7 @@ export async function attempt<R, T, Tx = ClientBase>(
   fn: (attempt: Attempt<R>) => T | Result<T> | PromiseLike<T | Result<T>>,
   options: AttemptOptions<T, Tx> = {},
 ): Promise<Outcome<T>> {
-  const { leaseMs = LEASE_MS, waitTimeoutMs = 0 } = options;
+  const { leaseMs = LEASE_MS, waitTimeoutMs = BEGIN_WAIT_MS } = options;
   rejectGenerator(fn);
   rejectGenerator(options.record);
   const driver = toDriver(database);

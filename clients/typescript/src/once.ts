@@ -27,7 +27,7 @@ const ACCEPTED = BEGAN.and({ first: 'accept_message' });
 export interface Options {
   /**
    * How many milliseconds to wait for a transaction that holds the key, before `InProgressError`. `null` uses the
-   * database's setting, which is the default except in `attempt`, where the default is 0.
+   * database's setting, which is the default except in `attempt`, where the default is 100.
    */
   waitTimeoutMs?: number | null;
   /** The schema of the extension or the SQL edition. Default: `idempotency`. */

@@ -202,11 +202,10 @@ test('a durable replay commits a WAL message', async () => {
     await send({ key });
     const before = await select('SELECT pg_current_xact_id()::text');
     assert.equal((await send({ key })).replayed, true);
-    const last = await select(
-      'SELECT query FROM pg_stat_activity WHERE application_name = $1',
-      `durable ${durableReplays}`,
-    );
-    assert.equal(last, durableReplays ? 'COMMIT' : 'ROLLBACK');
+    // A replay does not wait for its ROLLBACK.
+    const last = () =>
+      select('SELECT query FROM pg_stat_activity WHERE application_name = $1', `durable ${durableReplays}`);
+    await until(async () => (await last()) === (durableReplays ? 'COMMIT' : 'ROLLBACK'));
     if (durableReplays) assert((await select('SELECT pg_current_xact_id()::text')) - before > 1);
   }
 });

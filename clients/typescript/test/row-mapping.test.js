@@ -14,14 +14,14 @@ import { atEnd, connection } from './support/database.js';
 camelCase.inject(pg);
 
 /** A pool whose wrapper of `query` sends no batches, and renames columns. */
-const renaming = (rename) =>
+const renaming = (rename, convert = (value) => value) =>
   intercepting(async (text, run) => {
-    if (typeof text !== 'string') return undefined;
+    if (typeof text !== 'string') throw new TypeError('only text is supported');
     const result = await run();
     const map = (row) =>
       Object.fromEntries(
         Object.entries(row)
-          .map(([name, value]) => [rename(name), value])
+          .map(([name, value]) => [rename(name), convert(value)])
           .reverse(),
       );
     return Object.assign(result, { rows: result.rows?.map(map) });
@@ -83,6 +83,13 @@ for (const [kind, database] of Object.entries({ ...POOLS, ...DRIVERS })) {
     assert.deepEqual(keys, Array(3).fill(keys[0]));
   });
 }
+
+test('a NULL that becomes undefined is still NULL', async () => {
+  const mapped = renaming(String, (value) => value ?? undefined);
+  const { send, outcomes } = route(() => new Response('', { status: 402 }), { pool: mapped });
+  for (let sent = 0; sent < 2; sent++) await send();
+  assert.deepEqual(outcomes(), ['executed', 'replayed']);
+});
 
 test('with any other mapping, nothing runs, and the key stays free', async () => {
   const prefixed = renaming((name) => `c_${name}`);

@@ -36,5 +36,7 @@ export async function drainAttempts(timeoutMs: number): Promise<number> {
     await nextTurn();
   }
   for (const attempt of running) attempt.warn('still running at the limit of drainAttempts');
-  return running.size;
+  const remaining = running.size;
+  if (remaining) await nextTurn(); // Node prints a process warning in a later tick, and the caller is about to exit.
+  return remaining;
 }

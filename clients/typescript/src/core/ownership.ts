@@ -1,5 +1,6 @@
 // The statements of one run of an attempt, for `attempt` and for routes. Only this module knows of older databases.
 import { randomUUID } from 'node:crypto';
+import { sqlstate } from '../classify.js';
 import { isTrue, type Row } from '../connection.js';
 import { Columns } from '../database/columns.js';
 import { WrongStateError } from '../errors.js';
@@ -10,8 +11,11 @@ import { type Log, warnOfKey } from '../warn.js';
 export type Commit = (statement: Statement) => Promise<Row>;
 
 export const LEASE_MS = 30_000;
+/** Outlasts a statement of the key's owner. Without it, a duplicate that meets one writes an error to the server's log. */
+export const BEGIN_WAIT_MS = 100;
 export const NOT_RECORDED = 'the outcome could not be recorded';
 
+const UNDEFINED_FUNCTION = '42883';
 const MAY_HAVE_ACTED = new Columns({ acted: 'may_have_acted' });
 
 /** Each method that leaves the key without an outcome logs that. A `note` goes into the attempt's history. */
@@ -43,7 +47,8 @@ export class Ownership {
   async readHistory(number: number): Promise<void> {
     if (number === 1) return;
     const call = this.key.call('attempt_may_have_acted', MAY_HAVE_ACTED, this.token);
-    this.mayHaveActed = !(await this.isCurrent()) || isTrue((await this.commit(call)).acted);
+    const row = await this.ifCurrent(call);
+    this.mayHaveActed = !row || isTrue(row.acted);
   }
 
   /** Whether the role can call the functions of 0.6.0. Trying one would write an error to an older server's log. */
@@ -59,9 +64,9 @@ export class Ownership {
 
   /** Ends a run that may have had an effect, and returns whether a retry may run it again. */
   async fail(note: string, reason = note): Promise<boolean> {
-    const isCurrent = await this.isCurrent();
-    const isReleased = isCurrent ? (await this.end('fail_attempt', note)) === 'released' : await this.retry(note);
-    if (!isCurrent && !isReleased) await this.markUnknown(note, reason);
+    const row = await this.ifCurrent(this.key.call('fail_attempt', STATE, this.token, text(note)));
+    const isReleased = row ? row.state === 'released' : await this.retry(note);
+    if (!row && !isReleased) await this.markUnknown(note, reason);
     this.warn(reason);
     return isReleased;
   }
@@ -71,11 +76,11 @@ export class Ownership {
    * an older database, where only the completion's error shows it.
    */
   async failIfTransient(status: number, commit = this.commit): Promise<{ isReleased: boolean } | undefined> {
-    if (!(status >= 400 && status <= 599) || !(await this.isCurrent())) return undefined;
+    if (!(status >= 400 && status <= 599)) return undefined;
     const note = `transient status ${status}`;
     const call = this.key.call('fail_attempt', STATE, this.token, text(note), ['integer', String(status)]);
-    const { state } = await commit(call);
-    if (state === null) return undefined;
+    const state = (await this.ifCurrent(call, commit))?.state;
+    if (state == null) return undefined;
     this.warn(note);
     return { isReleased: state === 'released' };
   }
@@ -99,8 +104,19 @@ export class Ownership {
     warnOfKey('idempotency key has no outcome', this.key, { reason }, this.log);
   }
 
-  private async end(name: string, note: string): Promise<unknown> {
-    return (await this.commit(this.key.call(name, STATE, this.token, text(note)))).state;
+  /** Runs a call of a function of 0.6.0, or returns undefined on an older database. */
+  private async ifCurrent(call: Statement, commit = this.commit): Promise<Row | undefined> {
+    try {
+      return (await this.isCurrent()) ? await commit(call) : undefined;
+    } catch (error) {
+      // After an update of the extension, a session that has loaded the older library lacks the function's code.
+      if (![error, (error as Error)?.cause].some((each) => sqlstate(each) === UNDEFINED_FUNCTION)) throw error;
+      this.hasNewFunctions = false;
+    }
+  }
+
+  private async end(name: string, note: string): Promise<void> {
+    await this.commit(this.key.call(name, STATE, this.token, text(note)));
   }
 }
 

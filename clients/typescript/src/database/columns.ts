@@ -9,7 +9,7 @@ const plain = (name: string): string => name.replace(/[\W_]/g, '').toLowerCase()
 export function column(row: Row | undefined, name: string): unknown {
   if (row?.[name] !== undefined) return row[name];
   const renamed = Object.keys(row ?? {}).find((other) => plain(other) === plain(name));
-  if (renamed !== undefined) return row![renamed];
+  if (renamed !== undefined) return row![renamed] ?? null;
   throw new ConfigurationError(
     `a result lacks the column "${name}", because the application's driver changes rows; ` +
       'pass a pool or driver that changes at most the case and the separators of column names',

@@ -6,6 +6,8 @@ interface Thrown {
   statusCode?: unknown;
   location?: unknown;
   digest?: unknown;
+  /** React Router's `data()`. */
+  init?: { status?: unknown } | null;
 }
 
 /** The error of Next.js's `redirect()`. */
@@ -24,10 +26,10 @@ export function isRaisedSuccess(error: unknown): boolean {
 
 /** The status that an error names, for an adapter that cannot see the framework's response to it. */
 export function raisedStatus(error: unknown): number {
-  const { status, statusCode, digest } = (error ?? {}) as Thrown;
+  const { status, statusCode, digest, init } = (error ?? {}) as Thrown;
   const next = typeof digest === 'string' && (NEXT_REDIRECT.exec(digest) ?? NEXT_CLIENT_ERROR.exec(digest));
   if (next) return Number(next[2] ?? next[1] ?? 404);
-  const named = classify(error)?.httpStatus ?? statusCode ?? status;
+  const named = classify(error)?.httpStatus ?? statusCode ?? status ?? init?.status;
   return typeof named === 'number' ? named : 500;
 }
 

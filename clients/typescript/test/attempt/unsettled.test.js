@@ -6,7 +6,7 @@ import { describe, test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { attempt, NotPerformedError, Result } from 'pg-idempotency';
 import { recoverAttempts, resolveAttempt, RUN_AGAIN } from 'pg-idempotency/http';
-import { newPool, until } from '../support/database.js';
+import { newPool, select, until } from '../support/database.js';
 import { created, cut, gate, intercepting, newScope, pool, route } from './support.js';
 
 await pool.query('CREATE SCHEMA released');
@@ -56,6 +56,12 @@ for (const schema of ['idempotency', 'released']) {
         [() => respond(409), {}, 'outcome_unknown', 'unknown'],
         [() => Promise.reject(respond(404)), {}, 'outcome_unknown', 'unknown'],
         [() => Promise.reject({ digest: 'NEXT_HTTP_ERROR_FALLBACK;404' }), {}, 'outcome_unknown', 'unknown'],
+        [
+          () => Promise.reject({ type: 'DataWithResponseInit', init: { status: 409 } }),
+          {},
+          'outcome_unknown',
+          'unknown',
+        ],
         [freed, {}, 'outcome_unknown', 'unknown'],
         [() => respond(423), {}, 'outcome_unknown', 'unknown'],
         [() => respond(400), failure, 'outcome_unknown', 'unknown'],
@@ -218,4 +224,51 @@ test('a lost claim that cannot be released is logged', async () => {
   assert.equal((await send()).reason, 'unavailable');
   await until(() => reasons().length);
   assert.deepEqual(reasons(), ['the outcome could not be recorded']);
+});
+
+test('an error that 409 replaces is logged', async () => {
+  const error = Object.assign(new Error('from the provider'), { statusCode: 429 });
+  const { send, logged } = route(
+    runs(lost, () => Promise.reject(error)),
+    { operation: 'repeat:v1' },
+  );
+  await send();
+  assert.deepEqual([(await send()).reason, logged.at(-1)], ['outcome_unknown', error]);
+});
+
+test("a session with the extension's older library uses the older statements", async () => {
+  const stale = intercepting((text, run) =>
+    /\.(fail_attempt|attempt_may_have_acted)\(/.test(text) ? pool.query("SELECT fail('42883')") : run(),
+  );
+  for (const [operation, steps, final] of [
+    ['single:v1', [() => respond(402)], 'completed'],
+    ['single:v1', [lost], 'unknown'],
+    ['repeat:v1', [lost, lost], 'released'],
+    ['repeat:v1', [lost, () => respond(404)], 'unknown'],
+  ]) {
+    const { send, state, attempts } = route(runs(...steps), { pool: stale, operation });
+    for (let sent = 0; sent < steps.length; sent++) await send();
+    assert.deepEqual([await state(), attempts.length], [final, steps.length]);
+  }
+  const refuse = () => new Result(null, { httpStatus: 402, refused: true });
+  assert.equal((await attempt(stale, randomUUID(), 'single:v1', 'k', {}, refuse)).state, 'refused');
+});
+
+test("a duplicate that meets the owner's statement causes no error in the server's log", async () => {
+  const owner = await pool.connect();
+  const isBlocking = () =>
+    select('SELECT count(*) > 0 FROM pg_stat_activity WHERE $1 = ANY (pg_blocking_pids(pid))', owner.processID);
+  // On a busy machine, a round can outlast the duplicate's wait.
+  let rounds = 0;
+  do {
+    assert(rounds++ < 100, errors[0]);
+    errors.length = 0;
+    const { send, scope } = route(created, { pool: watched });
+    await owner.query(`BEGIN; SELECT idempotency.begin_attempt('${scope}', 'http:v1', 'k', '{}')`);
+    const sent = send();
+    await until(async () => errors.length || (await isBlocking()));
+    await owner.query('ROLLBACK');
+    await sent;
+  } while (errors.length);
+  owner.release();
 });

@@ -1,7 +1,7 @@
 // One request's ownership of a key: it begins the attempt, renews the lease and records the outcome.
 import { setTimeout as sleep } from 'node:timers/promises';
 import { track, untrack } from '../../core/drain.js';
-import { LEASE_MS, NOT_RECORDED, Ownership } from '../../core/ownership.js';
+import { BEGIN_WAIT_MS, LEASE_MS, NOT_RECORDED, Ownership } from '../../core/ownership.js';
 import { ignore, type Row } from '../../driver.js';
 import {
   ConfigurationError,
@@ -133,7 +133,7 @@ export class Claim {
     track(owner);
     try {
       this.leaseEnd = performance.now() + this.leaseMs;
-      const row = await this.run(owner.begin(BEGUN, request, this.leaseMs, 0), () => (mayOwn = true));
+      const row = await this.run(owner.begin(BEGUN, request, this.leaseMs, BEGIN_WAIT_MS), () => (mayOwn = true));
       if (row.state !== 'acquired') return row;
       mayOwn = true;
       await owner.readHistory(Number(row.attempt));
@@ -185,6 +185,7 @@ export class Claim {
   /** Frees the key of a handler that has not started. */
   cancel(log: Log): Promise<void> {
     const { owner } = this;
+    clearTimeout(this.timeout);
     const release: Ending = async () => {
       await owner.release('the handler did not start').catch((error: unknown) => {
         // A call of begin_attempt whose result was lost may not have acquired the key.

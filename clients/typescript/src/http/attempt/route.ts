@@ -86,7 +86,7 @@ export class AttemptRoute<Request extends object> {
     }
   }
 
-  private logOf({ log }: { log?: Log }): Log {
+  logOf({ log }: { log?: Log }): Log {
     return this.#options.log ?? log ?? console.error;
   }
 
