@@ -4,7 +4,7 @@ import { randomUUID } from 'node:crypto';
 import { test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { drizzle } from 'drizzle-orm/node-postgres';
-import { attempt, once } from 'pg-idempotency';
+import { attempt, once, Result } from 'pg-idempotency';
 import { fromDrizzle } from 'pg-idempotency/drizzle';
 import { NOT_YET, recoverAttempts, RUN_AGAIN } from 'pg-idempotency/http';
 import { admin, count, insert, name, newPool, select } from '../support/database.js';
@@ -141,11 +141,31 @@ test('a freed key is abandoned after the retention, without decide only if it wa
   assert.deepEqual(await recover(() => RUN_AGAIN), { ...NONE, abandoned: 1 });
 });
 
-test('a key of attempt() has no method or path', async () => {
+test('a key of attempt() has no method or path, and replays a recovered Result', async () => {
   const { recover, scope, operation } = await incident({ first: created });
-  await assert.rejects(attempt(pool, scope, operation, 'core', { cents: 5 }, assert.fail));
-  const decide = ({ method, path }) => (assert.deepEqual([method, path], [null, null]), RUN_AGAIN);
-  assert.deepEqual(await recover(decide), { ...NONE, runAgain: 1 });
+  for (const [state, httpStatus] of [
+    ['completed', 200],
+    ['refused', 402],
+  ]) {
+    const call = () => attempt(pool, scope, operation, state, { cents: 5 }, assert.fail);
+    await assert.rejects(call());
+    const response = new Result({ id: 7 }, { httpStatus, refused: state === 'refused' });
+    const decide = ({ method, path }) => (assert.deepEqual([method, path], [null, null]), { response });
+    assert.deepEqual(await recover(decide), { ...NONE, recovered: 1 });
+    assert.deepEqual(await call(), { state, replayed: true, response: { id: 7 }, httpStatus });
+  }
+});
+
+test("a worker that hangs in record blocks only its key, and record has the session's lock_timeout", async () => {
+  const { recover, send } = await incident();
+  await send({ 'idempotency-key': 'later' });
+  const [started, end] = [gate(), gate()];
+  const record = async (tx) => (started.open((await tx.query('SHOW lock_timeout')).rows[0].lock_timeout), end);
+  const hanging = recover(() => ({ response: PAID, record }), newPool({ lock_timeout: 3_600_000 }));
+  assert.equal(await started, '1h');
+  assert.deepEqual(await recover(() => ({ response: PAID })), { ...NONE, raced: 1, recovered: 1 });
+  end.open();
+  assert.deepEqual(await hanging, { ...NONE, raced: 1, recovered: 1 });
 });
 
 test('it needs operate access, and no other', async (t) => {

@@ -2,11 +2,11 @@
 import type { ClientBase } from 'pg';
 import { rejectGenerator } from '../../callback.js';
 import { isConnectionError, sqlstate } from '../../classify.js';
-import { Columns } from '../../database/columns.js';
+import { column, Columns } from '../../database/columns.js';
 import { type Database, type Driver, isInOpenTransaction, isTrue, type Row, toDriver } from '../../driver.js';
 import { InProgressError, InTransactionError, InvalidArgumentError } from '../../errors.js';
 import { StaleAttemptError, WrongStateError } from '../../errors.js';
-import { type Argument, Call, interval, Key, text } from '../../sql.js';
+import { type Argument, Call, interval, jsonb, Key, Result, text } from '../../sql.js';
 import { type Log, warnOfKey } from '../../warn.js';
 import { ATTEMPT_TIMEOUT_MS } from '../options.js';
 import { type Resolution, RUN_AGAIN, toArguments } from './resolve.js';
@@ -31,8 +31,11 @@ export interface UnsettledAttempt {
 
 /** The outcome that `decide` has found. */
 export interface Recovered<Tx = ClientBase> {
-  /** The response that retries get. */
-  response: Resolution;
+  /**
+   * The response that retries get. For a key of the function `attempt`, pass a `Result` with the value that its callback
+   * would have returned.
+   */
+  response: Resolution | Result<unknown>;
   /**
    * Writes the application's missing rows, in the transaction that stores the response. It does not run if a retry or
    * another worker was faster. If it throws, the key stays without an outcome.
@@ -88,7 +91,10 @@ const NO_RESPONSE: Argument[] = [
   ['jsonb', null],
   ['integer', null],
 ];
-const COUNTS = { completed: 'recovered', retry: 'runAgain', abandoned: 'abandoned' } as const;
+const LOCK_TIMEOUT = "SELECT pg_catalog.current_setting('lock_timeout') AS setting";
+const SET_LOCK_TIMEOUT = "SELECT pg_catalog.set_config('lock_timeout', $1::text, true)";
+const INSUFFICIENT_PRIVILEGE = '42501';
+const COUNTS = { completed: 'recovered', refused: 'recovered', retry: 'runAgain', abandoned: 'abandoned' } as const;
 
 /**
  * Calls `decide` once for each key of `operation` that has no outcome, and whose latest run began more than
@@ -148,13 +154,19 @@ async function recover<Tx>(
       throw new InvalidArgumentError('decide must return { response }, RUN_AGAIN or NOT_YET');
     }
     // A key that is listed although it is free has had its time to run again.
-    const verdict = response ? 'completed' : isTrue(row.is_freed) ? 'abandoned' : 'retry';
-    const args = [text(verdict), text('recover_attempts'), ...(response ? toArguments(response) : NO_RESPONSE)];
+    const [verdict, stored] = response
+      ? toVerdict(response)
+      : ([isTrue(row.is_freed) ? 'abandoned' : 'retry', NO_RESPONSE] as const);
+    const args = [text(verdict), text('recover_attempts'), ...stored];
     const call = key.call('reconcile_attempt', REPLAYED, ...args, ['uuid', row.token as string | null]);
     step = 'verdict';
     return await driver.transaction(async (tx, query) => {
+      // A worker that hangs in `record` holds the key's lock, and must not delay the later keys of other workers.
+      const lockTimeout = column((await query(LOCK_TIMEOUT, []))[0], 'setting') as string;
+      await query(SET_LOCK_TIMEOUT, ['1s']);
       if (isTrue((await call.run(query)).replayed)) return 'raced';
       if (record) {
+        await query(SET_LOCK_TIMEOUT, [lockTimeout]);
         step = 'record';
         rejectGenerator(await record(tx));
         await query('SELECT 1', []); // If `record` has caught an error, another library's COMMIT may hide the rollback.
@@ -172,7 +184,11 @@ async function recover<Tx>(
   }
 }
 
-const INSUFFICIENT_PRIVILEGE = '42501';
+function toVerdict(response: Recovered['response']): ['completed' | 'refused', Argument[]] {
+  if (!(response instanceof Result)) return ['completed', toArguments(response)];
+  const status: Argument = ['integer', String(response.httpStatus)];
+  return [response.refused ? 'refused' : 'completed', [jsonb(response.response), status]];
+}
 
 const isRace = (error: unknown): boolean =>
   [StaleAttemptError, WrongStateError, InProgressError].some((type) => error instanceof type) ||
