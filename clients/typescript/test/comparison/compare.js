@@ -61,12 +61,23 @@ async function observer(framework, mode, options, extras) {
   };
 }
 
+const references = new Map();
+
+/** Observes a style without the package. That depends on neither the mode nor the options, so they share the result. */
+async function reference(framework) {
+  const observe = await observer(framework);
+  const results = new Map();
+  return (style, request) => results.get(style) ?? results.set(style, observe(style, request)).get(style);
+}
+
 /**
  * Returns `compare(style, { request, raises, rejected })`.
  * `raises`: the style reports an error without throwing. `rejected`: a documented exception makes a success 500.
  */
 export async function comparison(framework, mode, options = {}, extras = {}) {
-  const bare = await observer(framework, undefined, undefined, extras);
+  const isPlain = !Object.keys(extras).length;
+  if (isPlain && !references.has(framework)) references.set(framework, await reference(framework));
+  const bare = isPlain ? references.get(framework) : await observer(framework, undefined, undefined, extras);
   const observe = await observer(framework, mode, options, extras);
   return async (style, { request = {}, raises = false, rejected = false } = {}) => {
     const expected = await bare(style, request);
