@@ -185,8 +185,8 @@ class Client:
         """Follows Retry-After. The server needs a moment to notice that a connection was closed."""
         return until(lambda: "Retry-After" not in (response := self.send(*arguments, **options)).headers and response)
 
-    def count(self, table="orders", column="customer"):
-        return self.database.execute(f"SELECT count(*) FROM {table} WHERE {column} = %s", [self.name]).fetchone()[0]
+    def count(self, table="orders"):
+        return self.database.execute(f"SELECT count(*) FROM {table} WHERE customer = %s", [self.name]).fetchone()[0]
 
     def new_orders(self, count=1):
         insert = "INSERT INTO orders (customer, item) SELECT %s, 'lamp' FROM generate_series(1, %s) RETURNING id"

@@ -8,11 +8,15 @@ import pytest
 
 pytestmark = pytest.mark.once
 
+# Framing headers that a handler has set itself, as Hono's streamText does.
+SIZED, CHUNKED = {"Content-Length": "18"}, {"Transfer-Encoding": "chunked"}
 # The variant, the plan, and the length of the first response's body if the handler chooses it.
 KINDS = [
     ("default", {}, 18),
     ("default", {"body": "stream"}, 18),
-    ("default", {"body": "stream", "headers": {"Content-Length": "18"}}, 18),
+    ("default", {"body": "stream", "headers": SIZED}, 18),
+    ("default", {"body": "stream", "headers": CHUNKED}, 18),
+    ("default", {"body": "stream", "headers": CHUNKED, "status": 503}, 18),
     ("default", {"body": "empty"}, 0),
     ("default", {"body": "empty", "status": 204}, 0),
     ("default", {"body": "empty", "status": 303}, 0),
@@ -61,7 +65,7 @@ def test_first_response_and_replay(client, mode):
 
 @pytest.mark.attempt
 def test_replaced_refusal(client):
-    for key, plan in enumerate([{}, {"body": "stream"}, {"body": "stream", "headers": {"Content-Length": "18"}}]):
+    for key, plan in enumerate([{}, *({"body": "stream", "headers": each} for each in ({}, SIZED, CHUNKED))]):
         client.send("attempt_repeatable", key=str(key), status=502)
         status, body = read(client.start("attempt_repeatable", key=str(key), status=400, **plan))
         assert status == 409 and b"idempotency_outcome_unknown" in body, plan

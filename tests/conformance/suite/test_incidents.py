@@ -20,6 +20,7 @@ JOBS = {
     "express": ["node", "dist/recover.js"],
     "axum": [f"{os.environ.get('AXUM_PROGRAMS')}/axum-recover"],
 }
+HAS_BEGUN = "SELECT FROM payments WHERE order_id = %s"
 
 
 @pytest.fixture(scope="session")
@@ -54,9 +55,10 @@ def age(client, interval):
     """Moves the customer's records into the past."""
     with client.database.transaction():
         client.database.execute("SET LOCAL session_replication_role = replica")  # A trigger protects the history.
-        for table, column in [("record", "created_at"), ("record", "lease_until"), ("attempt_history", "happened_at")]:
-            update = f"UPDATE idempotency.idempotency_{table} SET {column} = {column} - %s::interval WHERE scope = %s"
-            client.database.execute(update, [interval, client.name])
+        for table, columns in ("record", "created_at completed_at lease_until"), ("attempt_history", "happened_at"):
+            changes = ", ".join(f"{column} = {column} - interval '{interval}'" for column in columns.split())
+            update = f"UPDATE idempotency.idempotency_{table} SET {changes} WHERE scope = %s"
+            client.database.execute(update, [client.name])
 
 
 def attention(client):
@@ -68,17 +70,22 @@ def attention(client):
 def test_rolling_restart_leaves_no_key_unknown(name, database, provider, generator):
     """Replaces both instances in turn. Clients give up without a retry, which could hide a lost outcome."""
 
-    def pay(instance, order, patience):
+    def request(instance, order):
         client = Client(instance, database)
         client.name = customer.name
+        return client.start("/payments", {"order": order, "cents": 100}, key=str(order))
+
+    def pay(instance, order, patience):
         with suppress(OSError):
-            connection = client.start("/payments", {"order": order, "cents": 100}, key=str(order))
+            connection = request(instance, order)
             connection.sock.settimeout(patience)
             assert receive(connection).status in (201, 503)
 
-    def load(instances, count):
-        orders = customer.new_orders(count)
-        return [threads.submit(pay, generator.choice(instances), each, generator.uniform(0.01, 0.2)) for each in orders]
+    def leave_during_the_charge(instance):
+        provider.responding.clear()
+        for order in customer.new_orders(3):
+            with closing(request(instance, order)):
+                until(lambda order=order: database.execute(HAS_BEGUN, [order]).rowcount)
 
     def start():
         instance = stack.enter_context(closing(Example(name, PROVIDER_URL=provider.url)))
@@ -92,26 +99,24 @@ def test_rolling_restart_leaves_no_key_unknown(name, database, provider, generat
         provider.responding.set()
         instance.process.wait(120)
 
-    customer, requests = Client(None, database), []
+    customer, load = Client(None, database), []
     with ExitStack() as stack, ThreadPoolExecutor(8) as threads:
         instances = [start(), start()]
         for is_replaced in [True] * (6 if LONG else 1) + [False] * 2:
             instances += [start()] if is_replaced else []
             old = instances.pop(0)
-            # The old instance gets its signal while it waits for the provider, and these clients have left.
-            until(lambda: len(customer.charges()) == customer.count("idempotency.idempotency_record", "scope"))
-            provider.responding.clear()
-            expected = len(provider.calls) + 3
-            for request in load([old], 6):
-                request.result()
-            until(lambda expected=expected: len(provider.calls) >= expected)
-            requests += load([old, *instances], 200 if LONG else 20)
+            leave_during_the_charge(old)
+            for order in customer.new_orders(200 if LONG else 20):
+                instance, patience = generator.choice([old, *instances]), generator.uniform(0.01, 0.2)
+                load.append(threads.submit(pay, instance, order, patience))
             stop(old)
-    for request in requests:
-        request.result()
+    for client in load:
+        client.result()
 
-    query = "SELECT state, http_status, count(*) FROM idempotency.idempotency_record WHERE scope = %s GROUP BY 1, 2"
-    assert database.execute(query, [customer.name]).fetchall() == [("completed", 201, len(provider.calls))]
+    # A package may free the key of a client that has left before its handler began.
+    expire_leases(customer)
+    query = "SELECT count(*) FROM idempotency.idempotency_record WHERE scope = %s AND http_status = 201"
+    assert (attention(customer), *database.execute(query, [customer.name]).fetchone()) == ({}, len(provider.calls))
     assert customer.charges() == provider.charges
 
 
@@ -175,5 +180,5 @@ def test_job_resolves_a_route_without_a_provider(client, database, recover):
     )
 
     age(client, "8 days")
-    database.execute("SELECT idempotency.purge_idempotency_batch(1000)")
+    until(lambda: database.execute("SELECT idempotency.purge_idempotency_batch(1000) = 0").fetchone()[0])
     assert (client.send("attempt_order", key="missing").problem, client.count()) == ((410, "gone"), 1)
