@@ -44,7 +44,10 @@ def database():
         with server.transaction():  # Concurrent runs share the roles.
             server.execute("SELECT pg_advisory_xact_lock(1)")
             if not server.execute("SELECT FROM pg_roles WHERE rolname = 'shop'").rowcount:
-                server.execute("CREATE ROLE shop LOGIN; CREATE ROLE shop_reader ROLE shop")
+                server.execute("CREATE ROLE shop LOGIN")
+            for role in "shop_reader", "shop_tenant":
+                if not server.execute("SELECT FROM pg_roles WHERE rolname = %s", [role]).rowcount:
+                    server.execute(f"CREATE ROLE {role} ROLE shop")
         server.execute(f"CREATE DATABASE {NAME}")
         try:
             with psycopg.connect(autocommit=True) as connection:

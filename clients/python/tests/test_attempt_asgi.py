@@ -231,7 +231,7 @@ def test_timeout_during_the_claim_frees_the_key(case, kind, database):
         case.runs.append(1)
 
     async def test():
-        waiting = "SELECT FROM pg_locks WHERE NOT granted AND relation = 'idempotency.idempotency_record'::regclass"
+        waiting = "SELECT FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid))"
         with database.transaction():
             database.execute("LOCK idempotency.idempotency_record")
             first = Connection(serve(case, kind, view, "timeout"))

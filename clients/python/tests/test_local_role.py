@@ -15,8 +15,6 @@ STATEMENTS = ["SET LOCAL ROLE shop_tenant", "SELECT set_config('role', 'shop_ten
 
 @pytest.fixture(scope="module", autouse=True)
 def tenant(database):
-    if not database.execute("SELECT FROM pg_roles WHERE rolname = 'shop_tenant'").rowcount:
-        database.execute("CREATE ROLE shop_tenant ROLE shop")
     database.execute("GRANT ALL ON entry TO shop_tenant")
 
 

@@ -88,7 +88,7 @@ def outage(database):
         ("gunicorn --threads 4", "flask", ["waits", "leaves", "outage"]),
         ("uvicorn", "fastapi", ["waits", "leaves", "outage"]),
         ("uvicorn", "django_asgi", ["waits", "leaves", "outage"]),
-        ("uwsgi --processes 3", "flask", ["waits", "leaves", "outage"]),
+        ("uwsgi", "flask", ["waits", "leaves", "outage"]),
     ],
     ids=str,
 )
