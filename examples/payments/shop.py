@@ -109,7 +109,8 @@ class Shop:
 
     def settle_by_statement(self, transfers, attempt):
         """A person's work: all transfers of the day are in the list, so that what is not there was not made."""
-        found = next((transfer for transfer in transfers if transfer["order"] == attempt.request["order"]), None)
+        order = self.find(*identity(attempt)).request["order"]
+        found = next((transfer for transfer in transfers if transfer["order"] == order), None)
         verdict = "completed" if found else "retry"
         note = f"{'found' if found else 'not there'} in the provider's statement"
         # Stores what the provider would have responded, so that a late notice is a replay and not a conflict.
@@ -122,7 +123,7 @@ class Shop:
                     "SELECT * FROM reconcile_attempt(%s, %s, %s, %s, %s, %s, %s, expected_token => %s)", values
                 ).fetchone()
                 if settled.state == "completed" and not settled.replayed:
-                    book(database, attempt.operation, found["order"], found)
+                    book(database, attempt.operation, order, found)
                 return settled
 
         return self.step(settle)

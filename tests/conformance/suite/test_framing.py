@@ -5,6 +5,7 @@ from contextlib import closing
 
 import h11
 import pytest
+from support import until
 
 pytestmark = pytest.mark.once
 
@@ -56,7 +57,9 @@ def read(connection):
 def test_first_response_and_replay(client, mode):
     for key, (variant, plan, length) in enumerate(KINDS):
         print(variant, plan)
-        first, retry = (read(client.start(mode + variant, key=str(key), **plan)) for _ in range(2))
+        first = read(client.start(mode + variant, key=str(key), **plan))
+        until(lambda key=key: client.state(key=str(key)) != "in_progress")
+        retry = read(client.start(mode + variant, key=str(key), **plan))
         if length is not None:
             assert (first[0], len(first[1])) == (plan.get("status", 201), length)
             assert retry == first or first[0] == 503 or variant == "secret"
@@ -67,5 +70,6 @@ def test_first_response_and_replay(client, mode):
 def test_replaced_refusal(client):
     for key, plan in enumerate([{}, *({"body": "stream", "headers": each} for each in ({}, SIZED, CHUNKED))]):
         client.send("attempt_repeatable", key=str(key), status=502)
+        until(lambda key=key: client.state("repeat:v1", str(key)) == "released")
         status, body = read(client.start("attempt_repeatable", key=str(key), status=400, **plan))
         assert status == 409 and b"idempotency_outcome_unknown" in body, plan
