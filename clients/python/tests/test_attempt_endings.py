@@ -85,6 +85,28 @@ def test_cancellation_during_a_statement(subject, monkeypatch, function, expecte
     assert (task.cancelled(), state(subject, "book:v1"), bool(runs)) == (True, expected, expected == "completed")
 
 
+@pytest.mark.parametrize("subject", ["async sqlalchemy session"], indirect=True)
+@pytest.mark.parametrize("pending", ["transaction", "renewal"])
+def test_cancellation_after_the_callback_has_returned(subject, monkeypatch, pending):
+    async def slow_call(database, call):
+        if call.function == "renew_attempt":
+            renewing.set()
+            await returning.wait()
+        return await original(database, call)
+
+    async def fn(_):
+        await (renewing.wait() if pending == "renewal" else greenlet_spawn(subject.execute, "SELECT 1"))
+        returning.set()
+        task.cancel()
+
+    original, renewing, returning = AsyncDriver.call, asyncio.Event(), asyncio.Event()
+    monkeypatch.setattr(AsyncDriver, "call", slow_call)
+    call = aio.attempt(subject.connection, subject.scope, "book:v1", "k", {}, fn, lease=0.03)
+    task = subject.runner.get_loop().create_task(call)
+    subject.wait(asyncio.wait([task]))
+    assert (task.cancelled(), state(subject, "book:v1")) == (True, "completed")
+
+
 @pytest.mark.parametrize("subject", ["psycopg", "django"], indirect=True)
 def test_interruption(subject):
     with pytest.raises(SystemExit):

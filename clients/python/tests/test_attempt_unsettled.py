@@ -2,14 +2,16 @@
 
 import itertools
 import json
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from attempt_support import UNKNOWN
+from attempt_support import UNKNOWN, until
 from django.http import Http404
-from fastapi import HTTPException
-from pg_idempotency._attempt_mode.store import BlockingStore
+from fastapi import HTTPException, Response
+from pg_idempotency._attempt_mode.store import BlockingStore, LoopStore
 from werkzeug.exceptions import NotFound
 
+BLOCKING = "SELECT FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid))"
 LINE = "idempotency key has no outcome"
 HEADERS = {"Location": "/sold-out", "Retry-After": "5", "Set-Cookie": "a=b", "Access-Control-Allow-Origin": "*"}
 
@@ -69,6 +71,54 @@ def test_raised_refusal_does_not_hide_an_earlier_run(case, framework, release):
 
     response = send_all(case, case.serve(framework, operation="charge:v1"), responding(500), refuse)
     assert (response.problem, case.find()) == (UNKNOWN, "unknown")
+
+
+@pytest.mark.parametrize("status", [400, 503])
+def test_catch_all_handler_of_fastapi(case, status):
+    """Starlette calls it outside all middleware."""
+
+    def handle(_request, error):
+        handled.append(error)
+        return Response(status_code=status)
+
+    handled = []
+    send = case.serve("fastapi", operation="charge:v1", prepare=lambda app: app.exception_handler(Exception)(handle))
+    assert send_all(case, send, lambda _: 1 / 0).status == status
+    assert (send().status, case.find(), len(handled)) == ((409, "unknown", 2) if status == 400 else (503, "pending", 2))
+
+
+def test_replacement_has_the_headers_of_middleware(case):
+    def prepare(app):
+        app.after_request(lambda response: response.headers.add("X-Request-Id", "7") or response)
+
+    response = send_all(case, case.serve("flask", operation="charge:v1", prepare=prepare), *map(responding, (500, 404)))
+    assert (response.problem, response.headers["X-Request-Id"], "Location" in response.headers) == (UNKNOWN, "7", False)
+
+
+def test_request_that_raises_an_exception_outlasts_its_recording(case, monkeypatch):
+    """Uvicorn exits when its requests have ended."""
+
+    async def execute(store, call):
+        if call.function == "release_attempt" and next(tries) < 4:
+            raise ConnectionResetError
+        return await store.execute(call)
+
+    tries, case.respond = itertools.count(), lambda attempt: attempt.not_performed() or 1 / 0
+    monkeypatch.setattr(LoopStore, "_execute", execute)
+    assert (case.serve("fastapi")().status, case.notes()) == (500, ["not performed"])
+
+
+def test_duplicate_that_meets_a_statement_of_the_owner(case, database, statements, monkeypatch):
+    def lock_and_retry(_):
+        with ThreadPoolExecutor(1) as other, database.transaction():
+            case.find("idempotency.renew_attempt(scope, operation, request_key, token)")
+            retry = other.submit(send)
+            until(lambda: retry.done() or database.execute(BLOCKING).rowcount)
+        return retry.result().status - 200, {}, b""
+
+    case.respond, send = lock_and_retry, case.serve("flask")
+    monkeypatch.setattr("pg_idempotency._attempt_mode.exchange.STATEMENT_WAIT", 120, raising=False)
+    assert (send().status, statements.errors) == (209, [])
 
 
 def test_declared_response_of_the_provider_is_stored(case, framework):

@@ -10,7 +10,7 @@ from flask.views import MethodView
 from flask_sqlalchemy import SQLAlchemy
 from pg_idempotency import UNPROTECTED
 from pg_idempotency.flask import Idempotency, after_commit
-from sqlalchemy import NullPool, select, text
+from sqlalchemy import NullPool, QueuePool, select, text
 from sqlalchemy.exc import IntegrityError
 
 db = SQLAlchemy(engine_options={"poolclass": NullPool})
@@ -18,8 +18,9 @@ idempotent = Idempotency(session=db.session, scope=lambda: g.user)
 STYLES = {}
 
 
-def application(view, url="postgresql+psycopg2://shop@", user="ada", reads=False):
+def application(view, url="postgresql+psycopg2://shop@", user="ada", reads=False, pool=NullPool):
     app = Flask(__name__)
+    app.config["SQLALCHEMY_ENGINE_OPTIONS"] = {"poolclass": pool}
     app.config["SQLALCHEMY_DATABASE_URI"] = url
     db.init_app(app)
     app.post("/")(view)
@@ -169,10 +170,12 @@ def test_generated_handlers(database, keep, reads):
             db.session.commit()
         return "done", program.status
 
-    app = application(view, reads=reads)
+    app = application(view, reads=reads, pool=QueuePool)
     app.after_request_funcs.clear()
     for program in programs(["commit", "commit", "rollback", "flush"], 40):
         compare_program(database, sender(app), program, keep)
+    with app.app_context():
+        db.engine.dispose()
 
 
 def test_propagated_exception_rolls_back(database):

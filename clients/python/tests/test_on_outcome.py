@@ -13,10 +13,14 @@ from django.db import connection, transaction
 from django.http import Http404, HttpResponse
 from django.test import RequestFactory
 from django_support import add, sender
+from flask import Flask
 from ninja import NinjaAPI
 from pg_idempotency.django import idempotent
+from pg_idempotency.flask import Idempotency
 from rest_framework.decorators import api_view
 from test_attempt_unsettled import responding, send_all
+from test_core import never, raising
+from werkzeug.exceptions import BadRequest
 
 
 class Events(list):
@@ -72,6 +76,16 @@ def test_response_that_is_gone(case, framework, mode, events):
 def test_database_that_is_not_set_up(case, framework, mode, events):
     assert case.serve(framework, mode=mode, on_outcome=events, schema="missing")().status == 500
     assert events.take() == ["failed"]
+
+
+@pytest.mark.parametrize(("error", "expected"), [(LookupError, "failed"), (BadRequest, "rejected")])
+def test_other_error_before_the_handler(case, mode, events, error, expected):
+    app = Flask(__name__)
+    protection = Idempotency(session=raising(error), scope=lambda: case.scope, mode=mode, on_outcome=events)
+    protection.init_app(app)
+    app.post("/")(protection()(never))
+    app.test_client().post("/", headers=new_key())
+    assert events.take() == [expected]
 
 
 def test_rollbacks(case, framework, events):

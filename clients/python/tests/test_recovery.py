@@ -14,7 +14,7 @@ from pg_idempotency import _recovery
 from pg_idempotency._drivers import driver
 from pg_idempotency.http import NOT_YET, RUN_AGAIN, Recovered, RecoveryCounts, Response, recover_attempts
 from test_attempt_unsettled import responding
-from test_core import CONNECTIONS, never
+from test_core import CONNECTIONS, never, raising
 
 PAID = Response(201, [("Content-Type", "application/json")], b'{"charge": "ch_1"}')
 
@@ -103,15 +103,16 @@ def test_failing_and_undecided_keys_starve_no_other(incident, logged, monkeypatc
         "g": lambda: Recovered(PAID, asynchronous),
         "h": lambda: Recovered(PAID._replace(status=423)),
         "i": lambda: Recovered({"charge": "ch_1"}),
-        "j": lambda: Recovered(PAID, incident.write),
+        "j": lambda: Recovered(PAID, raising(psycopg.Rollback())),
+        "k": lambda: Recovered(PAID, incident.write),
     }
     monkeypatch.setattr(_recovery, "_PAGE_SIZE", 2)
     incident.configure(transient_statuses=[423])
     for key in decisions:
         incident.send(key)
-    assert incident.recover(lambda each: decisions[each.key]()) == RecoveryCounts(recovered=1, not_yet=1, failed=8)
-    assert [line[-2] for line in logged(f'could not recover a key: operation="{incident.operation}"')] == [*"abdefghi"]
-    assert (incident.rows(), incident.recover(lambda _: NOT_YET)) == (1, RecoveryCounts(not_yet=9))
+    assert incident.recover(lambda each: decisions[each.key]()) == RecoveryCounts(recovered=1, not_yet=1, failed=9)
+    assert [line[-2] for line in logged(f'could not recover a key: operation="{incident.operation}"')] == [*"abdefghij"]
+    assert (incident.rows(), incident.recover(lambda _: NOT_YET)) == (1, RecoveryCounts(not_yet=10))
 
 
 @pytest.mark.parametrize("kind", [kind for kind in CONNECTIONS if "async" not in kind])

@@ -27,6 +27,8 @@ Send = Callable[[Call], Awaitable[Row]]
 """Commits one call."""
 DEFAULT_LEASE = 30.0
 DEFAULT_ATTEMPT_TIMEOUT = 900.0
+STATEMENT_WAIT = 0.1
+"""How long a duplicate waits for a statement of the key's owner. Giving up writes an error to the server's log."""
 NOT_STARTED = "the handler did not start"
 OUTCOME_UNKNOWN = "the outcome of the request with this idempotency key is not known yet"
 TRANSACTIONAL_TESTS = "SELECT nullif(current_setting('idempotency.transactional_tests', true), '')::boolean"

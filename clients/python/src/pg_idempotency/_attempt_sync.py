@@ -9,6 +9,7 @@ from typing import Any, TypeVar
 from ._attempt import (
     DEFAULT_LEASE,
     OPEN_TRANSACTION,
+    STATEMENT_WAIT,
     TRANSACTIONAL_TESTS,
     Attempt,
     Lease,
@@ -46,7 +47,7 @@ def attempt(
     *,
     record: Callable[[C, Any], object] | None = None,
     lease: float = DEFAULT_LEASE,
-    wait_timeout: float | None = 0,
+    wait_timeout: float | None = STATEMENT_WAIT,
     schema: str = DEFAULT_SCHEMA,
 ) -> Outcome:
     """Commits an attempt, calls the provider through `fn`, and stores its result, a JSON value or a `Result`.

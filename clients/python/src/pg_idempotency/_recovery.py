@@ -222,7 +222,7 @@ def _recover(database: Driver, key: Key, listed: _Listed, decide: _Decide) -> st
             raise TypeError(f"decide must return Recovered, RUN_AGAIN or NOT_YET, not {type(decision).__name__}")
     except Exception:
         return _failed(key)
-    has_verdict = False
+    has_verdict = has_recorded = False
     try:
         with database.transaction():
             if database.call(key.reconcile(verdict, "recover_attempts", result, listed.expected_token))[1]:
@@ -232,6 +232,9 @@ def _recover(database: Driver, key: Key, listed: _Listed, decide: _Decide) -> st
                 with guarded(database):
                     finished(record(database.connection))
                 database.execute("SELECT 1")  # Fails if record caught a database error; COMMIT would roll back.
+            has_recorded = True
+        if not has_recorded:  # The block has absorbed psycopg.Rollback.
+            raise RuntimeError("record has rolled back the transaction")
         return count
     except Exception as error:
         if not has_verdict:

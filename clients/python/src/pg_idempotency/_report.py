@@ -87,11 +87,11 @@ class Report:
 
     @contextmanager
     def sending_errors(self) -> Iterator[None]:
-        """Encloses work before the handler. A request whose `scope` raises its own exception is not yet protected."""
+        """Encloses work before the handler. Another error than the package's is left to `end`, which has its status."""
         try:
             yield
         except Exception as error:
-            if self.key or classify(error):
+            if self.outcome != "rejected" or classify(error):
                 self.note_error(error)
                 self.send()
             raise

@@ -7,7 +7,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Any
 
-from .._attempt import NOT_STARTED, OUTCOME_UNKNOWN, Lease, require_finished
+from .._attempt import NOT_STARTED, OUTCOME_UNKNOWN, STATEMENT_WAIT, Lease, require_finished
 from .._report import Report
 from .._route import Route, not_stored
 from .._sql import Call, Row
@@ -21,7 +21,7 @@ from ..errors import (
 )
 from ..http import DEFAULT_OPERATION, Response, problem
 from .keeper import Ending, Keeper
-from .responses import Capture, Headers, cors, placeholder, refreshed, without_added
+from .responses import Capture, Headers, of_middleware, placeholder, refreshed, without_added
 from .store import Store
 
 NAME = "pg_idempotency.attempt"
@@ -113,7 +113,7 @@ class Exchange:
         self.is_withheld = False
         """The replacement stands for a response of the handler, and must wait until the outcome is recorded."""
         self.report: Report | None = None
-        """Is sent with the response if the framework rejects the request before the claim."""
+        """Is sent with the response if the request ends before the claim, for a reason that is not the package's."""
         self.capture: Capture | None = None
         self.original: tuple[int, list[str]] | None = None
         """The status and the header names before the application's middleware, if the adapter can see them."""
@@ -148,7 +148,7 @@ class Exchange:
 
     async def _begin(self, store: Store, lease: Lease, request: object, wait: float) -> Row:
         """Polls, because begin_attempt does not wait for a lease, and a waiting statement would hold a connection."""
-        call, deadline, pause = lease.begin(request, 0), time.monotonic() + wait, 0.02
+        call, deadline, pause = lease.begin(request, STATEMENT_WAIT), time.monotonic() + wait, 0.02
         while True:
             self._require_client()
             try:
@@ -232,8 +232,9 @@ class Exchange:
     def substitute(self, headers: Headers) -> Response:
         """Returns the replacement to send. `headers` are those of the response that has reached the middleware."""
         assert self.replacement
-        # The handler's headers describe a response that the client does not get, but a browser needs those of CORS.
-        return refreshed(self.replacement, cors(headers) if self.is_withheld else headers)
+        if self.is_withheld:
+            headers = of_middleware(headers, self.original[1] if self.original else None)
+        return refreshed(self.replacement, headers)
 
     def add(self, chunk: bytes) -> bool:
         """Returns True if the chunk must be held back until the outcome is recorded."""

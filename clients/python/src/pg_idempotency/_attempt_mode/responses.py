@@ -51,8 +51,14 @@ def without_added(headers: Headers, original: Iterable[str]) -> Iterator[tuple[s
             yield name, value
 
 
-def cors(headers: Headers) -> Headers:
-    return [(name, value) for name, value in headers if name.lower().startswith(("access-control-", "vary"))]
+def of_middleware(headers: Headers, original: Iterable[str] | None) -> Headers:
+    """Omits the handler's headers. If their `original` names are not known, only those of CORS remain."""
+    own = {name.lower() for name in original or ()}
+    return [
+        (name, value)
+        for name, value in headers
+        if name.lower().startswith(("access-control-", "vary")) or (original is not None and name.lower() not in own)
+    ]
 
 
 def placeholder(replacement: Response, limit: int) -> Response:

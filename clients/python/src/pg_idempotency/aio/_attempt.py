@@ -2,8 +2,8 @@
 
 import asyncio
 import sys
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
-from contextlib import AbstractContextManager, asynccontextmanager, nullcontext
+from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from typing import Any, TypeVar
 
@@ -11,6 +11,7 @@ from .._attempt import (
     DEFAULT_LEASE,
     NOT_STARTED,
     OPEN_TRANSACTION,
+    STATEMENT_WAIT,
     TRANSACTIONAL_TESTS,
     Attempt,
     Lease,
@@ -42,7 +43,7 @@ async def attempt(
     *,
     record: Callable[[C, Any], Awaitable[object]] | None = None,
     lease: float = DEFAULT_LEASE,
-    wait_timeout: float | None = 0,
+    wait_timeout: float | None = STATEMENT_WAIT,
     schema: str = DEFAULT_SCHEMA,
 ) -> Outcome:
     """The asynchronous version of `pg_idempotency.attempt`.
@@ -60,21 +61,36 @@ async def attempt(
     current = await _begin(database, owner, request, wait_timeout)
     if isinstance(current, Outcome):
         return current
-    result, testing = None, database.in_transaction()
-    try:
-        async with _renewing(database, owner, current):
-            result = Result.of(finished(await fn(current)))
-        store = partial(record, connection, result.response) if record and not result.refused else None
-        with _shielded_from_anyio():
-            row = await _complete(database, owner, result, store)
+    result, testing, renewal = None, database.in_transaction(), _Renewal(database, owner, current)
+
+    async def finish(result: Result, store: Callable[[], Awaitable[object]] | None) -> Outcome:
+        await renewal.stopped()
+        row = await _complete(database, owner, result, store)
         if database.in_transaction() and not testing:  # fn began one implicitly, for example by a lazy load.
             await database.connection.commit()
         return Outcome.of(row)
+
+    async def give_up(error: BaseException) -> None:
+        await renewal.stopped()
+        with best_effort("roll back after a failed attempt"):
+            if database.in_transaction() and not testing:
+                await database.connection.rollback()
+        await give_up_after(owner, database.commit, error, result)
+
+    try:
+        result = Result.of(finished(await fn(current)))
+        if not record or result.refused:
+            return await _uninterrupted(finish(result, None))
+        # This stays in the caller's task, on which the session of an async_scoped_session depends.
+        with _shielded_from_anyio():
+            return await finish(result, partial(record, connection, result.response))
     except (Exception, asyncio.CancelledError) as error:
-        await _uninterrupted(_give_up(database, owner, error, result, testing))
+        await _uninterrupted(give_up(error))
         if (raised := failure(error, result)) is not error:
             raise raised from error
         raise
+    finally:
+        renewal.stop()
 
 
 async def _uninterrupted(work: Coroutine[Any, Any, T] | asyncio.Task[T]) -> T:
@@ -109,29 +125,16 @@ async def _begin(database: AsyncDriver, owner: Lease, request: object, wait_time
         raise
 
 
-async def _give_up(
-    database: AsyncDriver, owner: Lease, error: BaseException, result: Result | None, testing: bool
-) -> None:
-    with best_effort("roll back after a failed attempt"):
-        if database.in_transaction() and not testing:
-            await database.connection.rollback()
-    await give_up_after(owner, database.commit, error, result)
-
-
 async def _complete(
     database: AsyncDriver, owner: Lease, result: Result, store: Callable[[], Awaitable[object]] | None
 ) -> Row:
-    async def commit() -> Row:
-        await owner.require_final(database.commit, result.http_status)
-        return await database.commit(call)
-
     call = completion(owner, result)
     # A new connection would complete the attempt without the writes of a transaction that the callback has left open.
     may_retry = not database.in_transaction()
     try:
-        if not store:
-            return await _uninterrupted(commit())
         await owner.require_final(database.commit, result.http_status)
+        if not store:
+            return await database.commit(call)
         async with database.transaction():
             finished(await store())
             return await database.call(call)
@@ -152,32 +155,26 @@ async def _reconnect(database: AsyncDriver) -> bool:
     return isinstance(database, AsyncSqlAlchemy)
 
 
-@asynccontextmanager
-async def _renewing(database: AsyncDriver, owner: Lease, current: Attempt) -> AsyncIterator[None]:
-    # Canceling the task instead could interrupt a statement on the caller's connection.
-    stop = asyncio.get_running_loop().create_future()
+class _Renewal:
+    """Renews the lease in a task. Canceling that task could interrupt a statement on the caller's connection."""
 
-    is_renewing = False
+    def __init__(self, database: AsyncDriver, owner: Lease, current: Attempt) -> None:
+        self._stop = asyncio.get_running_loop().create_future()
+        self._task = asyncio.create_task(self._renew(database, owner, current))
 
-    async def renew() -> None:
-        nonlocal is_renewing
+    def stop(self) -> None:
+        self._stop.cancel()
+
+    async def stopped(self) -> None:
+        self.stop()
+        await asyncio.wait([self._task])
+
+    async def _renew(self, database: AsyncDriver, owner: Lease, current: Attempt) -> None:
         while not current.lease_lost:
-            await asyncio.wait([stop], timeout=owner.renewal_interval)
-            if stop.done():
+            await asyncio.wait([self._stop], timeout=owner.renewal_interval)
+            if self._stop.done():
                 return
-            is_renewing = True
             with best_effort("renew a lease"):
                 background = database.background()
                 if not background.in_transaction():
                     current.lease_lost = (await background.commit(owner.renew()))[0] != "acquired"
-            is_renewing = False
-
-    task = asyncio.create_task(renew())
-    try:
-        yield
-    finally:
-        stop.set_result(None)
-        if is_renewing:
-            await _uninterrupted(task)
-        else:
-            task.cancel()  # An await here could be canceled, which would lose the callback's result.

@@ -101,8 +101,10 @@ def _claim(route: Route, scope: Callable[[Any], Owner], using: str, request: Any
             report.key = route.key(scope(request), sent)
             if not report.key:
                 return None
+            exchange.report = report
             source = _source(route, using)
             if not route.supports(source, getattr(settings, "IDEMPOTENCY_REQUIRE_POSTGRESQL", True)):
+                exchange.report = None
                 return None
             identity = fingerprint(request, route.max_request_bytes)
             run(exchange.claim(source.blocking_store(), route, report, identity, header(request, "Accept-Encoding")))

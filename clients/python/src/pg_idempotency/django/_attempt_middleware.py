@@ -103,6 +103,7 @@ async def _recorded(exchange: Exchange, *, in_own_thread: bool = True) -> None:
 def _copy(exchange: Exchange, response: Any) -> Any:
     """Returns the response to send. Ends the exchange, unless a stream does that later."""
     if not (exchange.route or exchange.replacement):
+        exchange.start(response.status_code, ())
         exchange.end()
         return response
     if hasattr(response, "render"):  # A test has called the view without Django's handler.

@@ -70,7 +70,8 @@ class Idempotency:
 
         - A 401, 403 or 422 from a dependency or from validation does not use up the key.
         - The outcome is recorded after the dependencies have exited. The end of the response waits for that for up to
-          10 seconds, or 0.25 seconds if there are background tasks.
+          10 seconds, or 0.25 seconds if there are background tasks. While the database is unavailable, the response to
+          an unhandled exception waits for up to 60 seconds.
         - After a disconnect, `request.is_disconnected()` stays false until the response is complete. If the server or a
           middleware cancels the handler, the key has no outcome.
         - If another decorator calls a `def` handler directly in the event loop, a keyed request gets 500. Declare that

@@ -2,10 +2,12 @@
 
 import asyncio
 import math
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
 from fastapi import FastAPI, HTTPException, Request, Response
+from starlette.concurrency import run_in_threadpool
 from starlette.middleware import Middleware
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
@@ -14,7 +16,9 @@ from .._attempt_mode.exchange import NAME, Exchange, is_enclosed
 from .._attempt_mode.relay import DISCONNECTED
 from .._attempt_mode.responses import Headers
 from .._attempt_mode.store import start_task
+from .._replaced import replaced
 from .._route import SAFE_METHODS, check_request_size
+from ._dependencies import is_async
 
 # The outcome is known only when the dependencies have exited, which is after the background tasks.
 # The end of the response waits this long for that, in seconds, with and without background tasks.
@@ -34,12 +38,32 @@ def init_app(app: FastAPI) -> None:
 
     def build_with_middleware() -> ASGIApp:
         # At this point, the application has added all of its middleware.
-        app.user_middleware.insert(0, Middleware(StoreResponses))
+        handlers, catch_all = dict(app.exception_handlers), None
+        for key in handlers:
+            if key in (500, Exception) and not app.debug:  # Starlette uses the last of them, except in debug mode.
+                handlers[key] = catch_all = _CatchAll(handlers[key]).handle
+        app.user_middleware.insert(0, Middleware(StoreResponses, catch_all=catch_all))
         app.user_middleware.append(Middleware(ObserveRoute))
-        return build()
+        with replaced(app, "exception_handlers", handlers):
+            return build()
 
     app.build_middleware_stack = build_with_middleware  # type: ignore[method-assign]
     app.add_exception_handler(SkippedHandler, _placeholder)
+
+
+class _CatchAll:
+    """Starlette calls the handler for all exceptions outside any middleware, but an exchange may need its status."""
+
+    def __init__(self, handler: Callable[..., Any]) -> None:
+        self._handler = handler
+
+    async def handle(self, request: Request, error: Exception) -> Any:
+        exchange = request.scope.get(NAME)
+        if exchange and exchange.error_response:
+            return exchange.error_response
+        if is_async(getattr(self._handler, "func", self._handler)):
+            return await self._handler(request, error)
+        return await run_in_threadpool(self._handler, request, error)
 
 
 async def _placeholder(_request: Request, skipped: Any) -> Response:
@@ -87,8 +111,8 @@ class ObserveRoute:
 
 
 class StoreResponses:
-    def __init__(self, app: ASGIApp) -> None:
-        self.app = app
+    def __init__(self, app: ASGIApp, catch_all: Callable[..., Any] | None) -> None:
+        self.app, self.catch_all = app, catch_all
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] != "http" or scope["method"] in SAFE_METHODS or is_enclosed(scope):
@@ -97,7 +121,13 @@ class StoreResponses:
         try:
             await self.app(scope, exchange.receive, exchange.send)
         except Exception as error:
-            await exchange.finish(error)
+            try:
+                if self.catch_all and exchange.is_open and exchange.attempt and exchange.attempt.may_have_acted:
+                    exchange.expect(await self.catch_all(Request(scope), error))
+            finally:
+                await exchange.finish(error)
+            if exchange.is_recording:  # A server that shuts down waits only for the request.
+                await exchange.done()
             raise
         except BaseException as error:
             exchange.abort(error)
@@ -114,6 +144,7 @@ class AsgiExchange(Exchange):
         self._receive, self._send = receive, send
         self.received, self.max_request_bytes = 0, math.inf
         self.has_background_tasks = self.awaits_route = self._is_complete = self._is_gone = False
+        self.error_response: Response | None = None
         self._held: list[Message] = []
         self._sender: asyncio.Task[None] | None = None
         self._may_disconnect, self._may_send = asyncio.Event(), asyncio.Event()
@@ -160,6 +191,14 @@ class AsgiExchange(Exchange):
                 await self._flush()
         else:
             await self._forward(message)
+
+    def expect(self, response: Response) -> None:
+        """Applies the rules to a response that Starlette is going to send outside the middleware."""
+        self.start(response.status_code, ())
+        self.error_response = response
+        if self.is_withheld:
+            status, headers, body = self.substitute(response.headers.items())
+            self.error_response = Response(body, status, dict(headers))
 
     async def _replace(self, response: http.Response) -> None:
         self._held.append(

@@ -45,8 +45,10 @@ def protect(
                 report.key = route.key(scope(), sent)
                 if not report.key:
                     return None
+                exchange.report = report
                 source = EngineSource(session or object, route.attempt_pool)
                 if not route.supports(source, current_app.config.get("IDEMPOTENCY_REQUIRE_POSTGRESQL", True)):
+                    exchange.report = None
                     return None
                 identity, encodings = fingerprint(route.max_request_bytes), request.headers.get("Accept-Encoding")
                 run(exchange.claim(source.blocking_store(), route, report, identity, encodings))

@@ -77,11 +77,12 @@ def _prepare(route: Route, get_session: Callable[[], Session], scope: Callable[[
         report.key = route.key(scope(), sent)
         if not report.key:
             return None
+        request.environ[_REPORT], request.environ[_THREAD] = report, get_ident()
         session = get_session()
         database = SqlAlchemy(session)
         if not route.supports(database, current_app.config.get("IDEMPOTENCY_REQUIRE_POSTGRESQL", True)):
+            del request.environ[_REPORT], request.environ[_THREAD]
             return None
-    request.environ[_REPORT], request.environ[_THREAD] = report, get_ident()
     if session is not get_session():
         raise ConfigurationError("session must return the request's session, as a scoped_session does")
     name = f"{request.url_rule} ({request.endpoint})"
