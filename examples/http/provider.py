@@ -7,10 +7,10 @@ from pg_idempotency import Attempt, RouteAttempt
 
 
 def charge_card(cents: int, attempt: Attempt | RouteAttempt | None) -> str | None:
-    """Returns the ID of the charge, or None if the card was declined. A failed call raises an exception."""
+    """Returns the ID of the charge, or None if the provider has refused it. A failed call raises an exception."""
     headers = {"Idempotency-Key": attempt.provider_key} if attempt else {}
     response = requests.post(os.environ["PROVIDER_URL"], json={"cents": cents}, headers=headers, timeout=20)
-    if response.status_code == 402:
+    if response.status_code in (400, 402, 422):
         return None
     response.raise_for_status()
     return str(response.json()["id"])

@@ -1,5 +1,5 @@
 /**
- * Calls the payment provider, and returns the ID of the charge, or undefined if the card was declined.
+ * Calls the payment provider, and returns the ID of the charge, or undefined if the provider has refused it.
  * A thrown error means that the card may or may not have been charged.
  */
 export async function charge(providerKey: string, cents: number): Promise<string | undefined> {
@@ -9,7 +9,7 @@ export async function charge(providerKey: string, cents: number): Promise<string
     body: JSON.stringify({ cents }),
     signal: AbortSignal.timeout(20_000),
   });
-  if (response.status === 402) return undefined;
+  if ([400, 402, 422].includes(response.status)) return undefined;
   if (!response.ok) throw new Error(`the provider returned ${response.status}`);
   return ((await response.json()) as { id: string }).id;
 }

@@ -28,7 +28,11 @@ DECLARE
     earlier payments;
 BEGIN
     PERFORM FROM orders WHERE id = $2 AND customer = $3 AND NOT canceled FOR UPDATE;
-    IF NOT FOUND OR EXISTS (SELECT FROM payments WHERE order_id = $2 AND charge IS NOT NULL) THEN
+    -- A frozen run has charged after the job found no charge. A refusal would be stored, and the provider may have
+    -- forgotten the key. This error makes the next run, or the job, look up the charge.
+    IF EXISTS (SELECT FROM payments WHERE provider_key = $1 AND charge IS NOT NULL) THEN
+        RAISE 'an earlier run of this key has paid the order';
+    ELSIF NOT FOUND OR EXISTS (SELECT FROM payments WHERE order_id = $2 AND charge IS NOT NULL) THEN
         RETURN false;
     END IF;
     SELECT * INTO earlier FROM payments WHERE order_id = $2 AND NOT freed AND provider_key <> $1;

@@ -18,7 +18,7 @@ CREATE TABLE booking (
     PRIMARY KEY (operation, order_id)
 );
 
--- Like begin_attempt, but raises unique_violation while another key has paid the request's order or may still pay it.
+-- Like begin_attempt, but raises unique_violation if the request's order is paid, or another key may still pay it.
 CREATE FUNCTION begin_charge(scope text, operation text, key text, request jsonb, token uuid)
 RETURNS idempotency_attempt LANGUAGE plpgsql AS $$
 DECLARE
@@ -26,10 +26,12 @@ DECLARE
 BEGIN
     IF attempt.state = 'acquired' THEN
         -- A purged key has no record, so only the booking shows that it has paid.
+        IF EXISTS (SELECT FROM booking AS b WHERE (b.operation, b.order_id) = ($2, request->>'order')) THEN
+            RAISE unique_violation USING MESSAGE = 'the order is already paid';
+        END IF;
         UPDATE payment AS p SET freed = true
          WHERE p.order_id = request->>'order' AND NOT p.freed
-           AND NOT EXISTS (SELECT FROM find_request($1, $2, p.request_key) WHERE state NOT IN ('refused', 'abandoned'))
-           AND NOT EXISTS (SELECT FROM booking AS b WHERE (b.operation, b.order_id) = ($2, p.order_id));
+           AND NOT EXISTS (SELECT FROM find_request($1, $2, p.request_key) WHERE state NOT IN ('refused', 'abandoned'));
         INSERT INTO payment VALUES (request->>'order', key, attempt.provider_key)
             ON CONFLICT (order_id, request_key) DO UPDATE SET provider_key = excluded.provider_key, freed = false;
     END IF;

@@ -53,7 +53,7 @@ def database():
 
 
 class Provider(BaseHTTPRequestHandler):
-    """Deduplicates by key, and declines 402 cents. The first request for some other amounts fails."""
+    """Deduplicates by key, and declines 402 cents and rejects -1. The first request for some other amounts fails."""
 
     LOST = {500: "charged", 502: "declined", 503: "not received"}
 
@@ -63,10 +63,10 @@ class Provider(BaseHTTPRequestHandler):
         lost = key not in calls and self.LOST.get(cents)
         calls.append(key)
         self.server.responding.wait(120)
-        if cents not in (402, 502) and lost != "not received":
+        if cents not in (-1, 402, 502) and lost != "not received":
             charges[key] = f"ch_{key}"
         if not lost:
-            self.respond(200 if key in charges else 402, {"id": charges.get(key)})
+            self.respond(200 if key in charges else 400 if cents == -1 else 402, {"id": charges.get(key)})
 
     def do_GET(self):
         charge = self.server.charges.get(self.path.partition("?key=")[2])

@@ -140,6 +140,15 @@ def test_second_key_for_an_order(shop, provider, script, then, is_freed):
         assert not provider.performed and not shop.find("shop-7", "charge-card:v1", "second")
 
 
+def test_purged_key_does_not_pay_again(shop, provider):
+    assert shop.charge_card("o-1", {"cents": 5}).state == "completed"
+    shop.database.execute("DELETE FROM idempotency_record")
+    provider.performed.clear()
+    with pytest.raises(OrderTaken):
+        shop.charge_card("o-1", {"cents": 5})
+    assert not provider.performed
+
+
 def test_two_keys_for_an_order_concurrently(shop, provider):
     begin = """SELECT begin_charge('shop-7', 'charge-card:v1', 'first', '{"order": "o-1"}', NULL)"""
     other = Shop(connect, shop.provider)

@@ -2,11 +2,13 @@
 
 import json
 import os
+import re
+import signal
 import subprocess
 import sys
 import uuid
 from collections import Counter
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack, closing, suppress
 
 import pytest
@@ -68,7 +70,7 @@ def attention(client):
 
 @pytest.mark.parametrize("name", [name for name in FRAMEWORKS if name in JOBS or LONG])
 def test_rolling_restart_leaves_no_key_unknown(name, database, provider, generator):
-    """Replaces both instances in turn. Clients give up without a retry, which could hide a lost outcome."""
+    """Stops each instance in turn. Clients give up without a retry, which could hide a lost outcome."""
 
     def request(instance, order):
         client = Client(instance, database)
@@ -76,12 +78,19 @@ def test_rolling_restart_leaves_no_key_unknown(name, database, provider, generat
         return client.start("/payments", {"order": order, "cents": 100}, key=str(order))
 
     def pay(instance, order, patience):
-        with suppress(OSError):
-            connection = request(instance, order)
+        with suppress(OSError), closing(request(instance, order)) as connection:
             connection.sock.settimeout(patience)
-            assert receive(connection).status in (201, 503)
+            return receive(connection).status
+
+    def load(targets, count, patience=None):
+        """By default, each client times out after a random time."""
+        for order in customer.new_orders(count):
+            timeout = patience or generator.uniform(0.01, 0.2)
+            clients.append(threads.submit(pay, generator.choice(targets), order, timeout))
+        return clients[-count:]
 
     def leave_during_the_charge(instance):
+        wait(clients)
         provider.responding.clear()
         for order in customer.new_orders(3):
             with closing(request(instance, order)):
@@ -94,24 +103,26 @@ def test_rolling_restart_leaves_no_key_unknown(name, database, provider, generat
 
     def stop(instance):
         instance.process.terminate()
+        wait(clients)
         with suppress(subprocess.TimeoutExpired):
-            instance.process.wait(0.5)  # An application that does not wait for its attempts exits now.
+            instance.process.wait(0.5)  # It has no clients left, so it exits now unless it waits for its attempts.
         provider.responding.set()
-        instance.process.wait(120)
+        # Uvicorn raises the signal again after its shutdown.
+        assert instance.process.wait(120) == (-signal.SIGTERM if name == "fastapi" else 0)
 
-    customer, load = Client(None, database), []
+    customer, clients, count = Client(None, database), [], 200 if LONG else 16
     with ExitStack() as stack, ThreadPoolExecutor(8) as threads:
         instances = [start(), start()]
         for is_replaced in [True] * (6 if LONG else 1) + [False] * 2:
             instances += [start()] if is_replaced else []
             old = instances.pop(0)
+            served = load([old], 8, patience=120)
+            load([old, *instances], count)
+            assert {each.result() for each in served} == {201}
             leave_during_the_charge(old)
-            for order in customer.new_orders(200 if LONG else 20):
-                instance, patience = generator.choice([old, *instances]), generator.uniform(0.01, 0.2)
-                load.append(threads.submit(pay, instance, order, patience))
+            load([old, *instances], count)
             stop(old)
-    for client in load:
-        client.result()
+    assert {each.result() for each in clients} <= {201, 503, None}
 
     # A package may free the key of a client that has left before its handler began.
     expire_leases(customer)
@@ -156,6 +167,8 @@ def test_job_resolves_a_bad_deployment(client, app, database, provider, recover)
 
     # The job abandons the other keys after the retention, which frees their orders.
     assert client.pay(uncharged[-1], key="second").status == 409
+    [reserved] = re.findall(r"```sql\n(.*?)```", (EXAMPLES / "README.md").read_text(), re.DOTALL)
+    assert {order for (order,) in database.execute(reserved)} & {*lost, *uncharged} == set(uncharged[5:])
     age(client, "91 days")
     assert recover() == {"abandoned": 40}
     assert client.pay(uncharged[-1], key="third").status == 201

@@ -3,7 +3,7 @@
 import json
 
 import pytest
-from support import Client, receive, until
+from support import Client, expire_leases, receive, until
 
 TAKEN = 409, {"error": "the order cannot be paid"}
 
@@ -60,6 +60,21 @@ def test_retry_without_an_earlier_charge_repeats_the_checks(client, provider, or
     assert (client.state("charge:v1"), len(provider.calls)) == ("unknown", 1)
 
 
+def test_first_run_resumes_after_the_verdict_retry(client, provider, database, order):
+    provider.responding.clear()
+    frozen = client.start("/payments", {"order": order, "cents": 100})
+    until(lambda: provider.calls)
+    verdict = "SELECT idempotency.reconcile_attempt(%s, 'charge:v1', 'k', 'retry', 'not at the provider')"
+    with database.transaction():
+        expire_leases(client)
+        database.execute(verdict, [client.name])
+    provider.responding.set()
+    receive(frozen)
+    assert client.pay(order).status == 500
+    assert result(client.pay(order)) == (201, {"charge": f"ch_{provider.calls[0]}"})
+    assert (len(provider.calls), client.charges()) == (1, provider.charges)
+
+
 def test_attempt_is_committed_during_the_call(client, provider, database, order):
     provider.responding.clear()
     first = client.start("/payments", {"order": order, "cents": 100})
@@ -75,9 +90,9 @@ def test_attempt_is_committed_during_the_call(client, provider, database, order)
 
 def test_second_key_pays_only_after_a_decline(client, app, database, provider, order):
     assert result(Client(app, database).pay(order)) == TAKEN
-    assert (client.pay(order, 402).status, client.pay(order, key="second").status) == (402, 201)
+    assert [client.pay(order, cents, key=str(cents)).status for cents in (402, -1, 100)] == [402, 402, 201]
     assert result(client.pay(order, key="third")) == TAKEN
-    assert (len(provider.calls), client.charges()) == (2, provider.charges)
+    assert (len(provider.calls), client.charges()) == (3, provider.charges)
 
 
 def test_concurrent_keys_pay_an_order_once(client, provider, order):

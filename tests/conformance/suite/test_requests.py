@@ -65,6 +65,15 @@ def test_every_framework_replays_equivalent_requests_only(client, apps, case):
 
 
 @pytest.mark.once
+def test_response_that_express_has_stored_is_replayed(client, app, apps, mode):
+    client.app = apps("express")
+    first = client.send(f"{mode}default")
+    client.app = app
+    replay = client.send(f"{mode}default")
+    assert (replay.status, replay.replayed, replay.body, replay.headers["Location"]) == (201, True, first.body, "/a: b")
+
+
+@pytest.mark.once
 @pytest.mark.only("django")
 def test_languages_agree_on_generated_json(apps, database, generator):
     def string():
