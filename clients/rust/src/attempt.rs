@@ -32,9 +32,9 @@ impl Attempt {
         sql::decode("request", &self.request)
     }
 
-    /// Returns true if an earlier run of this key is unsettled, so the provider may have acted. It is false on the first
-    /// run, after [`Failure::not_performed`] in every earlier run, and after the verdict `retry`. With a database of
-    /// version 0.5.0, it is true on every later run.
+    /// Returns true if an earlier run of this key is unsettled, so the provider may have acted. It is false on the
+    /// first run, after [`Failure::not_performed`] in every earlier run, and after the verdict `retry`. With a database
+    /// of version 0.5.0, it is true on every later run.
     ///
     /// If it is true, **return only the provider's own refusal**. A refusal from your checks would be stored as final,
     /// and hide what the earlier run did.
@@ -148,7 +148,7 @@ pub async fn attempt<R: IntoCompletion>(
     let mut owner = Owner::new(pool.clone(), key, String::new(), false);
     let (key, mut transaction) = (&owner.key, pool.begin().await?);
     let (begin, sent) =
-        (sql::begin_attempt(key, &request, None, key.options.wait_timeout.unwrap_or_default()), Instant::now());
+        (sql::begin_attempt(key, &request, None, key.options.wait_timeout.unwrap_or(sql::CLAIM_WAIT)), Instant::now());
     let row = sql::first_call(&mut transaction, &key.options, begin).await?;
     if !matches!(sql::state(&row), Ok("acquired")) {
         sql::prepare_replay(&mut transaction, &key.options).await?;

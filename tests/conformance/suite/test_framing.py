@@ -5,14 +5,19 @@ from contextlib import closing
 
 import h11
 import pytest
+from support import until
 
 pytestmark = pytest.mark.once
 
+# Framing headers that a handler has set itself, as Hono's streamText does.
+SIZED, CHUNKED = {"Content-Length": "18"}, {"Transfer-Encoding": "chunked"}
 # The variant, the plan, and the length of the first response's body if the handler chooses it.
 KINDS = [
     ("default", {}, 18),
     ("default", {"body": "stream"}, 18),
-    ("default", {"body": "stream", "headers": {"Content-Length": "18"}}, 18),
+    ("default", {"body": "stream", "headers": SIZED}, 18),
+    ("default", {"body": "stream", "headers": CHUNKED}, 18),
+    ("default", {"body": "stream", "headers": CHUNKED, "status": 503}, 18),
     ("default", {"body": "empty"}, 0),
     ("default", {"body": "empty", "status": 204}, 0),
     ("default", {"body": "empty", "status": 303}, 0),
@@ -52,7 +57,9 @@ def read(connection):
 def test_first_response_and_replay(client, mode):
     for key, (variant, plan, length) in enumerate(KINDS):
         print(variant, plan)
-        first, retry = (read(client.start(mode + variant, key=str(key), **plan)) for _ in range(2))
+        first = read(client.start(mode + variant, key=str(key), **plan))
+        until(lambda key=key: client.state(key=str(key)) != "in_progress")
+        retry = read(client.start(mode + variant, key=str(key), **plan))
         if length is not None:
             assert (first[0], len(first[1])) == (plan.get("status", 201), length)
             assert retry == first or first[0] == 503 or variant == "secret"
@@ -61,7 +68,8 @@ def test_first_response_and_replay(client, mode):
 
 @pytest.mark.attempt
 def test_replaced_refusal(client):
-    for key, plan in enumerate([{}, {"body": "stream"}, {"body": "stream", "headers": {"Content-Length": "18"}}]):
+    for key, plan in enumerate([{}, *({"body": "stream", "headers": each} for each in ({}, SIZED, CHUNKED))]):
         client.send("attempt_repeatable", key=str(key), status=502)
+        until(lambda key=key: client.state("repeat:v1", str(key)) == "released")
         status, body = read(client.start("attempt_repeatable", key=str(key), status=400, **plan))
         assert status == 409 and b"idempotency_outcome_unknown" in body, plan

@@ -2,11 +2,13 @@
 
 import json
 import os
+import re
+import signal
 import subprocess
 import sys
 import uuid
 from collections import Counter
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack, closing, suppress
 
 import pytest
@@ -20,6 +22,7 @@ JOBS = {
     "express": ["node", "dist/recover.js"],
     "axum": [f"{os.environ.get('AXUM_PROGRAMS')}/axum-recover"],
 }
+HAS_BEGUN = "SELECT FROM payments WHERE order_id = %s"
 
 
 @pytest.fixture(scope="session")
@@ -54,9 +57,10 @@ def age(client, interval):
     """Moves the customer's records into the past."""
     with client.database.transaction():
         client.database.execute("SET LOCAL session_replication_role = replica")  # A trigger protects the history.
-        for table, column in [("record", "created_at"), ("record", "lease_until"), ("attempt_history", "happened_at")]:
-            update = f"UPDATE idempotency.idempotency_{table} SET {column} = {column} - %s::interval WHERE scope = %s"
-            client.database.execute(update, [interval, client.name])
+        for table, columns in ("record", "created_at completed_at lease_until"), ("attempt_history", "happened_at"):
+            changes = ", ".join(f"{column} = {column} - interval '{interval}'" for column in columns.split())
+            update = f"UPDATE idempotency.idempotency_{table} SET {changes} WHERE scope = %s"
+            client.database.execute(update, [client.name])
 
 
 def attention(client):
@@ -66,19 +70,31 @@ def attention(client):
 
 @pytest.mark.parametrize("name", [name for name in FRAMEWORKS if name in JOBS or LONG])
 def test_rolling_restart_leaves_no_key_unknown(name, database, provider, generator):
-    """Replaces both instances in turn. Clients give up without a retry, which could hide a lost outcome."""
+    """Stops each instance in turn. Clients give up without a retry, which could hide a lost outcome."""
 
-    def pay(instance, order, patience):
+    def request(instance, order):
         client = Client(instance, database)
         client.name = customer.name
-        with suppress(OSError):
-            connection = client.start("/payments", {"order": order, "cents": 100}, key=str(order))
-            connection.sock.settimeout(patience)
-            assert receive(connection).status in (201, 503)
+        return client.start("/payments", {"order": order, "cents": 100}, key=str(order))
 
-    def load(instances, count):
-        orders = customer.new_orders(count)
-        return [threads.submit(pay, generator.choice(instances), each, generator.uniform(0.01, 0.2)) for each in orders]
+    def pay(instance, order, patience):
+        with suppress(OSError), closing(request(instance, order)) as connection:
+            connection.sock.settimeout(patience)
+            return receive(connection).status
+
+    def load(targets, count, patience=None):
+        """By default, each client times out after a random time."""
+        for order in customer.new_orders(count):
+            timeout = patience or generator.uniform(0.01, 0.2)
+            clients.append(threads.submit(pay, generator.choice(targets), order, timeout))
+        return clients[-count:]
+
+    def leave_during_the_charge(instance):
+        wait(clients)
+        provider.responding.clear()
+        for order in customer.new_orders(3):
+            with closing(request(instance, order)):
+                until(lambda order=order: database.execute(HAS_BEGUN, [order]).rowcount)
 
     def start():
         instance = stack.enter_context(closing(Example(name, PROVIDER_URL=provider.url)))
@@ -87,31 +103,31 @@ def test_rolling_restart_leaves_no_key_unknown(name, database, provider, generat
 
     def stop(instance):
         instance.process.terminate()
+        wait(clients)
         with suppress(subprocess.TimeoutExpired):
-            instance.process.wait(0.5)  # An application that does not wait for its attempts exits now.
+            instance.process.wait(0.5)  # It has no clients left, so it exits now unless it waits for its attempts.
         provider.responding.set()
-        instance.process.wait(120)
+        # Uvicorn raises the signal again after its shutdown.
+        assert instance.process.wait(120) == (-signal.SIGTERM if name == "fastapi" else 0)
 
-    customer, requests = Client(None, database), []
+    customer, clients, count = Client(None, database), [], 200 if LONG else 16
     with ExitStack() as stack, ThreadPoolExecutor(8) as threads:
         instances = [start(), start()]
         for is_replaced in [True] * (6 if LONG else 1) + [False] * 2:
             instances += [start()] if is_replaced else []
             old = instances.pop(0)
-            # The old instance gets its signal while it waits for the provider, and these clients have left.
-            until(lambda: len(customer.charges()) == customer.count("idempotency.idempotency_record", "scope"))
-            provider.responding.clear()
-            expected = len(provider.calls) + 3
-            for request in load([old], 6):
-                request.result()
-            until(lambda expected=expected: len(provider.calls) >= expected)
-            requests += load([old, *instances], 200 if LONG else 20)
+            served = load([old], 8, patience=120)
+            load([old, *instances], count)
+            assert {each.result() for each in served} == {201}
+            leave_during_the_charge(old)
+            load([old, *instances], count)
             stop(old)
-    for request in requests:
-        request.result()
+    assert {each.result() for each in clients} <= {201, 503, None}
 
-    query = "SELECT state, http_status, count(*) FROM idempotency.idempotency_record WHERE scope = %s GROUP BY 1, 2"
-    assert database.execute(query, [customer.name]).fetchall() == [("completed", 201, len(provider.calls))]
+    # A package may free the key of a client that has left before its handler began.
+    expire_leases(customer)
+    query = "SELECT count(*) FROM idempotency.idempotency_record WHERE scope = %s AND http_status = 201"
+    assert (attention(customer), *database.execute(query, [customer.name]).fetchone()) == ({}, len(provider.calls))
     assert customer.charges() == provider.charges
 
 
@@ -151,6 +167,8 @@ def test_job_resolves_a_bad_deployment(client, app, database, provider, recover)
 
     # The job abandons the other keys after the retention, which frees their orders.
     assert client.pay(uncharged[-1], key="second").status == 409
+    [reserved] = re.findall(r"```sql\n(.*?)```", (EXAMPLES / "README.md").read_text(), re.DOTALL)
+    assert {order for (order,) in database.execute(reserved)} & {*lost, *uncharged} == set(uncharged[5:])
     age(client, "91 days")
     assert recover() == {"abandoned": 40}
     assert client.pay(uncharged[-1], key="third").status == 201
@@ -175,5 +193,5 @@ def test_job_resolves_a_route_without_a_provider(client, database, recover):
     )
 
     age(client, "8 days")
-    database.execute("SELECT idempotency.purge_idempotency_batch(1000)")
+    until(lambda: database.execute("SELECT idempotency.purge_idempotency_batch(1000) = 0").fetchone()[0])
     assert (client.send("attempt_order", key="missing").problem, client.count()) == ((410, "gone"), 1)
