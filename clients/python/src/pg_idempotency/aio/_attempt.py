@@ -1,14 +1,17 @@
 """attempt() for asyncio connections."""
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager, suppress
+import sys
+from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from typing import Any, TypeVar
 
 from .._attempt import (
     DEFAULT_LEASE,
+    NOT_STARTED,
     OPEN_TRANSACTION,
+    STATEMENT_WAIT,
     TRANSACTIONAL_TESTS,
     Attempt,
     Lease,
@@ -16,14 +19,18 @@ from .._attempt import (
     best_effort,
     completion,
     failure,
+    give_up_after,
     is_lost,
 )
 from .._callbacks import check_callback, finished
 from .._drivers import AsyncDriver, AsyncSqlAlchemy, async_driver
-from .._sql import DEFAULT_SCHEMA, Call, Key, Outcome, Result, Row
-from ..errors import InTransactionError, WrongStateError
+from .._sql import DEFAULT_SCHEMA, Key, Outcome, Result, Row
+from ..errors import InTransactionError
 
 C = TypeVar("C")
+T = TypeVar("T")
+# How long a cancellation waits for a statement of the package, in seconds.
+_GRACE = 10.0
 
 
 async def attempt(
@@ -36,44 +43,96 @@ async def attempt(
     *,
     record: Callable[[C, Any], Awaitable[object]] | None = None,
     lease: float = DEFAULT_LEASE,
-    wait_timeout: float | None = 0,
+    wait_timeout: float | None = STATEMENT_WAIT,
     schema: str = DEFAULT_SCHEMA,
 ) -> Outcome:
-    """The asynchronous version of `pg_idempotency.attempt`."""
+    """The asynchronous version of `pg_idempotency.attempt`.
+
+    If the task is canceled in `fn` or `record`, the attempt ends as after an exception, and the cancellation continues.
+    A cancellation waits for up to 10 seconds for a statement of the package, and that of an AnyIO scope also waits for
+    `record`. To let `fn` finish, call this function in a separate task that owns the connection, and await the task
+    with `asyncio.shield`.
+    """
     check_callback(fn)
     check_callback(record)
     database, owner = async_driver(connection).require_postgresql(), Lease(Key(schema, scope, operation, key), lease)
     if database.in_transaction() and not (await database.execute(TRANSACTIONAL_TESTS))[0]:
         raise InTransactionError(OPEN_TRANSACTION)
-    current = begun(await database.commit(owner.begin(request, wait_timeout)))
+    current = await _begin(database, owner, request, wait_timeout)
     if isinstance(current, Outcome):
         return current
-    result, testing = None, database.in_transaction()
-    try:
-        async with _renewing(database, owner, current):
-            result = Result.of(finished(await fn(current)))
-        store = partial(record, connection, result.response) if record and not result.refused else None
-        row = await _complete(database, completion(owner, result), store)
+    result, testing, renewal = None, database.in_transaction(), _Renewal(database, owner, current)
+
+    async def finish(result: Result, store: Callable[[], Awaitable[object]] | None) -> Outcome:
+        await renewal.stopped()
+        row = await _complete(database, owner, result, store)
         if database.in_transaction() and not testing:  # fn began one implicitly, for example by a lazy load.
             await database.connection.commit()
         return Outcome.of(row)
-    except Exception as error:
-        with best_effort("record the failure of an attempt"):
+
+    async def give_up(error: BaseException) -> None:
+        await renewal.stopped()
+        with best_effort("roll back after a failed attempt"):
             if database.in_transaction() and not testing:
                 await database.connection.rollback()
-            for call in owner.give_up(error, returned=result is not None):
-                with suppress(WrongStateError):
-                    await database.commit(call)
-                    break
+        await give_up_after(owner, database.commit, error, result)
+
+    try:
+        result = Result.of(finished(await fn(current)))
+        if not record or result.refused:
+            return await _uninterrupted(finish(result, None))
+        # This stays in the caller's task, on which the session of an async_scoped_session depends.
+        with _shielded_from_anyio():
+            return await finish(result, partial(record, connection, result.response))
+    except (Exception, asyncio.CancelledError) as error:
+        await _uninterrupted(give_up(error))
         if (raised := failure(error, result)) is not error:
             raise raised from error
         raise
+    finally:
+        renewal.stop()
 
 
-async def _complete(database: AsyncDriver, call: Call, store: Callable[[], Awaitable[object]] | None) -> Row:
+async def _uninterrupted(work: Coroutine[Any, Any, T] | asyncio.Task[T]) -> T:
+    """Delays a cancellation until the work has ended, because the caller may then close or reuse the connection."""
+    task, cancellation = asyncio.ensure_future(work), None
+    while not task.done():
+        try:
+            await asyncio.wait([task])
+        except asyncio.CancelledError as error:  # AnyIO repeats it at every await.
+            if not cancellation:
+                limit = asyncio.get_running_loop().call_later(_GRACE, task.cancel)
+            cancellation = error
+    if cancellation:
+        limit.cancel()
+        raise cancellation from (None if task.cancelled() else task.exception())
+    return task.result()
+
+
+def _shielded_from_anyio() -> AbstractContextManager[object]:
+    """AnyIO would also cancel the rollback of the transaction, and leave the connection unusable."""
+    anyio = sys.modules.get("anyio")
+    return anyio.CancelScope(shield=True) if anyio else nullcontext()
+
+
+async def _begin(database: AsyncDriver, owner: Lease, request: object, wait_timeout: float | None) -> Attempt | Outcome:
+    task = asyncio.create_task(begun(owner, database.commit, request, wait_timeout))
+    try:
+        return await _uninterrupted(task)
+    except asyncio.CancelledError:
+        if not task.cancelled() and not task.exception() and isinstance(task.result(), Attempt):
+            await _uninterrupted(owner.give_up(database.commit, NOT_STARTED, is_free=True))
+        raise
+
+
+async def _complete(
+    database: AsyncDriver, owner: Lease, result: Result, store: Callable[[], Awaitable[object]] | None
+) -> Row:
+    call = completion(owner, result)
     # A new connection would complete the attempt without the writes of a transaction that the callback has left open.
     may_retry = not database.in_transaction()
     try:
+        await owner.require_final(database.commit, result.http_status)
         if not store:
             return await database.commit(call)
         async with database.transaction():
@@ -96,24 +155,26 @@ async def _reconnect(database: AsyncDriver) -> bool:
     return isinstance(database, AsyncSqlAlchemy)
 
 
-@asynccontextmanager
-async def _renewing(database: AsyncDriver, owner: Lease, current: Attempt) -> AsyncIterator[None]:
-    # Canceling the task instead could interrupt a statement on the caller's connection.
-    stop = asyncio.get_running_loop().create_future()
+class _Renewal:
+    """Renews the lease in a task. Canceling that task could interrupt a statement on the caller's connection."""
 
-    async def renew() -> None:
+    def __init__(self, database: AsyncDriver, owner: Lease, current: Attempt) -> None:
+        self._stop = asyncio.get_running_loop().create_future()
+        self._task = asyncio.create_task(self._renew(database, owner, current))
+
+    def stop(self) -> None:
+        self._stop.cancel()
+
+    async def stopped(self) -> None:
+        self.stop()
+        await asyncio.wait([self._task])
+
+    async def _renew(self, database: AsyncDriver, owner: Lease, current: Attempt) -> None:
         while not current.lease_lost:
-            await asyncio.wait([stop], timeout=owner.renewal_interval)
-            if stop.done():
+            await asyncio.wait([self._stop], timeout=owner.renewal_interval)
+            if self._stop.done():
                 return
             with best_effort("renew a lease"):
                 background = database.background()
                 if not background.in_transaction():
                     current.lease_lost = (await background.commit(owner.renew()))[0] != "acquired"
-
-    task = asyncio.create_task(renew())
-    try:
-        yield
-    finally:
-        stop.set_result(None)
-        await task
