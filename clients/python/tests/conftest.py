@@ -83,6 +83,27 @@ def wire(database):
         yield running
 
 
+@pytest.fixture(scope="session")
+def tracing():
+    """A process can set its provider only once."""
+    trace = pytest.importorskip("opentelemetry.sdk.trace", reason="the oldest releases have no tracing")
+    from opentelemetry.trace import set_tracer_provider
+
+    set_tracer_provider(provider := trace.TracerProvider())
+    return provider
+
+
+@pytest.fixture
+def exporter(tracing):
+    """Collects the spans that end during the test."""
+    from opentelemetry.sdk.trace.export import SimpleSpanProcessor, in_memory_span_exporter
+
+    exporter = in_memory_span_exporter.InMemorySpanExporter()
+    tracing.add_span_processor(SimpleSpanProcessor(exporter))
+    yield exporter
+    exporter.export = lambda _: None  # A processor cannot be removed.
+
+
 @pytest.fixture
 def logged(caplog):
     """Returns the package's log messages that contain a text."""

@@ -145,9 +145,10 @@ def test_failures_log_no_error_on_the_server(subject, monkeypatch):
     assert (state(subject, "book:v1"), state(subject, "picky:v1"), raised.value.response) == (*["unknown"] * 2, "busy")
 
 
-class Shouting(asyncpg.Record):
+class Converting(asyncpg.Record):
     def __getitem__(self, index):
-        return str(super().__getitem__(index)).upper()
+        value = super().__getitem__(index)
+        return value[::-1] if isinstance(value, str) and len(value) > 30 and " " not in value else value
 
 
 def test_record_class_of_asyncpg(case):
@@ -155,7 +156,7 @@ def test_record_class_of_asyncpg(case):
         return current.provider_key
 
     async def call():
-        connection = await asyncpg.connect(user="shop", record_class=Shouting)
+        connection = await asyncpg.connect(user="shop", record_class=Converting)
         try:
             return await aio.attempt(connection, case.scope, "book:v1", "k", {}, fn)
         finally:
@@ -165,8 +166,7 @@ def test_record_class_of_asyncpg(case):
 
 
 def test_record_class_of_a_route(case):
-    engine = create_async_engine("postgresql+asyncpg://shop@", connect_args={"record_class": Shouting})
-    engine.dialect.initialize = lambda _: None  # SQLAlchemy's own queries are not the subject.
+    engine = create_async_engine("postgresql+asyncpg://shop@", connect_args={"record_class": Converting})
     send = case.serve("fastapi", session=lambda: engine)
     assert (send().status, send().replayed, case.runs[0].provider_key) == (201, True, case.find("provider_key"))
 

@@ -5,13 +5,13 @@ import json
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from attempt_support import UNKNOWN, until
+from attempt_support import IN_PROGRESS, UNKNOWN, until
 from django.http import Http404
 from fastapi import HTTPException, Response
 from pg_idempotency._attempt_mode.store import BlockingStore, LoopStore
+from test_round_trips import WAITING
 from werkzeug.exceptions import NotFound
 
-BLOCKING = "SELECT FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid))"
 LINE = "idempotency key has no outcome"
 HEADERS = {"Location": "/sold-out", "Retry-After": "5", "Set-Cookie": "a=b", "Access-Control-Allow-Origin": "*"}
 
@@ -109,16 +109,14 @@ def test_request_that_raises_an_exception_outlasts_its_recording(case, monkeypat
 
 
 def test_duplicate_that_meets_a_statement_of_the_owner(case, database, statements, monkeypatch):
-    def lock_and_retry(_):
-        with ThreadPoolExecutor(1) as other, database.transaction():
-            case.find("idempotency.renew_attempt(scope, operation, request_key, token)")
-            retry = other.submit(send)
-            until(lambda: retry.done() or database.execute(BLOCKING).rowcount)
-        return retry.result().status - 200, {}, b""
-
-    case.respond, send = lock_and_retry, case.serve("flask")
-    monkeypatch.setattr("pg_idempotency._attempt_mode.exchange.STATEMENT_WAIT", 120, raising=False)
-    assert (send().status, statements.errors) == (209, [])
+    monkeypatch.setattr("pg_idempotency._attempt_mode.exchange.STATEMENT_WAIT", 120)
+    send = case.serve("flask")
+    send("other")
+    with ThreadPoolExecutor(1) as other, database.transaction():
+        case.find("idempotency.begin_attempt(scope, operation, 'k', request)")
+        retry = other.submit(send)
+        until(lambda: retry.done() or database.execute(WAITING).rowcount)
+    assert (retry.result().problem, statements.errors) == (IN_PROGRESS, [])
 
 
 def test_declared_response_of_the_provider_is_stored(case, framework):

@@ -223,14 +223,7 @@ def test_encoded_replay(coding, body, accept, status, sent):
     assert retry.content == b"text" or reason(retry) == (406, "not_acceptable")
 
 
-def test_replay_is_not_an_error():
-    trace = pytest.importorskip("opentelemetry.sdk.trace", reason="this FastAPI has no tracing")
-    from opentelemetry.sdk.trace.export import SimpleSpanProcessor, in_memory_span_exporter
-    from opentelemetry.trace import set_tracer_provider
-
-    provider, exporter = trace.TracerProvider(), in_memory_span_exporter.InMemorySpanExporter()
-    provider.add_span_processor(SimpleSpanProcessor(exporter))
-    set_tracer_provider(provider)
+def test_replay_is_not_an_error(exporter):
     app, key = application(create), new_key()
     app.add_exception_handler(HTTPException, lambda *_: pytest.fail("a replay must not reach this handler"))
     assert [sender(app)(key).status_code for _ in range(2)] == [200, 200]

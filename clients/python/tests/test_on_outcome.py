@@ -161,15 +161,18 @@ def test_context_of_the_request(case, framework, mode):
     assert seen == ["first", "retry"]
 
 
-def test_example(case, framework, mode):
-    prometheus, sdk = pytest.importorskip("prometheus_client"), pytest.importorskip("opentelemetry.sdk.trace")
+def test_example(case, framework, mode, tracing, exporter):
+    """FastAPI has spans for the request and for its parts. The other frameworks get the span of the test."""
+    prometheus = pytest.importorskip("prometheus_client")
     example = runpy.run_path(Path(__file__).parents[3] / "examples/http/observe.py")
     try:
         send = case.serve(framework, mode=mode, on_outcome=example["observe"])
         for outcome in "executed", "replayed":
-            with sdk.TracerProvider(shutdown_on_exit=False).get_tracer("test").start_as_current_span("POST") as span:
+            exporter.clear()
+            with tracing.get_tracer("test").start_as_current_span("POST /"):
                 send()
-            assert dict(span.attributes) == {"idempotency.operation": "http:v1", "idempotency.outcome": outcome}
+            marked = [span for span in exporter.get_finished_spans() if "idempotency.outcome" in span.attributes]
+            assert [(span.name, span.attributes["idempotency.outcome"]) for span in marked] == [("POST /", outcome)]
             labels = {"operation": "http:v1", "outcome": outcome}
             assert prometheus.REGISTRY.get_sample_value("idempotency_requests_total", labels) == 1
     finally:

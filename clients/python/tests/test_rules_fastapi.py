@@ -16,7 +16,6 @@ from pg_idempotency.fastapi import Idempotency, after_commit
 from rules_support import Redirect, call_asgi, fastapi_app, in_transaction, until
 from sqlalchemy import create_engine, func, select, text
 from sqlalchemy.orm import Session
-from test_contention import BLOCKED
 from test_fastapi import create
 from test_fastapi_comparison import (
     S,
@@ -30,6 +29,7 @@ from test_fastapi_comparison import (
     on_connection,
     sender,
 )
+from test_round_trips import WAITING
 
 
 @pytest.fixture(autouse=True)
@@ -218,7 +218,7 @@ def test_timeout_does_not_wait_for_a_statement(database, monkeypatch, blocked, i
         monkeypatch.setattr(Guard, "status", lambda guard: IN_TRANSACTION if status(guard) == ACTIVE else status(guard))
 
     def waiting():
-        return database.execute(BLOCKED).rowcount
+        return database.execute(WAITING).rowcount
 
     async def main():
         task = asyncio.create_task(call_asgi(application(create, mode="transaction", wait_timeout=60), key))
@@ -263,7 +263,7 @@ def test_timeout_leaves_the_next_user_of_the_connection_alone(database):
         with database.transaction():
             database.execute("SELECT pg_advisory_xact_lock(1)")
             other = asyncio.create_task(asyncio.to_thread(next_user))
-            await asyncio.to_thread(until, lambda: database.execute(BLOCKED).rowcount)
+            await asyncio.to_thread(until, lambda: database.execute(WAITING).rowcount)
             task.cancel()
             await asyncio.wait([task])
         await other

@@ -3,6 +3,7 @@
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from contextvars import Context
 from dataclasses import dataclass
 from typing import Literal
 
@@ -69,6 +70,8 @@ class Report:
         self.key: Key | None = None
         self.outcome: OutcomeName = "rejected"
         """What to send if nothing else happens."""
+        self.context: Context | None = None
+        """Replaces the sender's context, whose span may be that of a finished part of the request."""
         self._unsent = threading.Lock()
 
     @property
@@ -104,7 +107,8 @@ class Report:
         if not self._unsent.acquire(blocking=False) or self._callback is None:
             return
         scope, key = (self.key.scope, self.key.key) if self.key else (None, None)
+        event = OutcomeEvent(outcome or self.outcome, self._operation, scope, key, self._mode)
         try:
-            finished(self._callback(OutcomeEvent(outcome or self.outcome, self._operation, scope, key, self._mode)))
+            finished(self._callback(event) if self.context is None else self.context.run(self._callback, event))
         except Exception:
             logger.exception("on_outcome raised an error, which does not affect the request")

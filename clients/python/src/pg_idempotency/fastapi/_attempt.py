@@ -139,6 +139,7 @@ async def _prepare(
     if not exchange:
         raise ConfigurationError("call Idempotency.init_app(app) before the application starts")
     exchange.report = report  # An invalid key is reported even if FastAPI rejects the request first.
+    report.context = exchange.context
     report.key = route.key(owner, sent)
     if not report.key or not route.supports(source := EngineSource(lambda: session, route.attempt_pool)):
         exchange.report = None

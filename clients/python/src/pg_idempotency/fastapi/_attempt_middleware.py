@@ -4,6 +4,7 @@ import asyncio
 import math
 from collections.abc import Callable
 from contextlib import suppress
+from contextvars import Context, copy_context
 from typing import Any
 
 from fastapi import FastAPI, HTTPException, Request, Response
@@ -102,7 +103,7 @@ class ObserveRoute:
                     exchange.original = message["status"], [name.decode("latin-1") for name, _ in message["headers"]]
             await send(message)
 
-        exchange.awaits_route = True
+        exchange.awaits_route, exchange.context = True, copy_context()
         try:
             await self.app(scope, limited, noted)
         except Exception:
@@ -144,6 +145,8 @@ class AsgiExchange(Exchange):
         self._receive, self._send = receive, send
         self.received, self.max_request_bytes = 0, math.inf
         self.has_background_tasks = self.awaits_route = self._is_complete = self._is_gone = False
+        self.context: Context | None = None
+        """Has the variables of the application's middleware, and the span of the whole request."""
         self.error_response: Response | None = None
         self._held: list[Message] = []
         self._sender: asyncio.Task[None] | None = None

@@ -41,13 +41,13 @@ class _Body:
     ) -> None:
         self.app, self.reservation, self.response = app, reservation, response
         self.environ, self.start_response = environ, start_response
-        self._context = copy_context()
+        reservation.report.context = copy_context()
         # If a teardown function raises an exception, the server never receives this object.
         self.close: Callable[[], object] = weakref.finalize(self, _close, reservation)
 
     def __iter__(self) -> Iterator[bytes]:
         response = self._conclude()
-        self._context.run(self.reservation.report.end, response.status_code)
+        self.reservation.report.end(response.status_code)
         body: Any = response(self.environ, self.start_response)
         with closing(body):
             yield from body
