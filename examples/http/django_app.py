@@ -47,7 +47,7 @@ class BearerName:
 
 # These modules read the settings when they are imported.
 # ruff: noqa: E402
-from django.db import connection, models
+from django.db import connection, models, transaction
 from django.urls import path
 from payments import pay
 from pg_idempotency.django import current_attempt, idempotent
@@ -77,6 +77,7 @@ def create_order(request: Request) -> Response:
     return Response({"id": order.pk}, status=201)
 
 
+@transaction.non_atomic_requests  # Under ATOMIC_REQUESTS, the payment's row would not commit before the charge.
 @api_view(["POST"])
 @idempotent(scope=lambda request: request.user.pk, mode="attempt", operation="charge:v1", required=True)
 def create_payment(request: Request) -> Response:
