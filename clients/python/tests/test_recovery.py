@@ -141,7 +141,7 @@ def test_two_workers(incident, second):
         has_verdict.set()
         with psycopg.connect(autocommit=True) as observer:
             waiting = "SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'"
-            until(lambda: observer.execute(waiting).rowcount)
+            until(lambda: slower.done() or observer.execute(waiting).rowcount)
 
     def decide_later(_):
         assert incident.case.find() == "unknown"
@@ -156,6 +156,32 @@ def test_two_workers(incident, second):
         has_listed.wait(120)
         assert incident.recover_elsewhere(lambda _: Recovered(PAID, record)) == RecoveryCounts(recovered=1)
     assert (slower.result(), incident.rows(), incident.send().status) == (RecoveryCounts(raced=1), 1, 201)
+
+
+def test_worker_that_hangs_in_record_blocks_no_other(incident, monkeypatch):
+    def record(connection):
+        assert connection.execute("SHOW lock_timeout").fetchone() == ("0",)
+        counts.append(other.submit(incident.recover_elsewhere, incident.paid).result(120))
+
+    monkeypatch.setattr(_recovery, "_LOCK_TIMEOUT", "200 ms", raising=False)
+    counts = []
+    incident.send("a"), incident.send("b")
+    with ThreadPoolExecutor(1) as other:
+        incident.recover_elsewhere(lambda each: Recovered(PAID, record) if each.key == "a" else NOT_YET)
+    assert counts == [RecoveryCounts(recovered=1, raced=1)]
+
+
+@pytest.mark.parametrize("result", [package.Result({"charge": "ch_1"}), package.Result("declined", 402, refused=True)])
+def test_key_of_the_core_function(incident, case, database, result):
+    def call(fn):
+        return package.attempt(database, case.scope, incident.operation, "k", {"method": "card"}, fn)
+
+    with pytest.raises(LookupError):
+        call(raising(LookupError()))
+    assert incident.recover(incident.paid) == RecoveryCounts(failed=1)
+    assert incident.recover(lambda _: Recovered(result, incident.write)) == RecoveryCounts(recovered=1)
+    state = "refused" if result.refused else "completed"
+    assert (call(never), incident.rows()) == (package.Outcome(state, True, result.response, result.http_status), 1)
 
 
 @pytest.mark.parametrize("status", [200, 500])

@@ -94,8 +94,8 @@ def outage(database):
 )
 def test_sigterm_loses_no_outcome(case, database, outage, tmp_path, server, app, keys):
     log, clients = tmp_path / "log", {}
-    database.execute("ALTER SEQUENCE failures RESTART; SELECT pg_advisory_lock(5)")
     with serving(server, app, case.scope, log) as process:
+        database.execute("ALTER SEQUENCE failures RESTART; SELECT pg_advisory_lock(5)")
         try:
             for key in keys:
                 clients[key] = http.client.HTTPConnection("127.0.0.1", process.port, timeout=120)

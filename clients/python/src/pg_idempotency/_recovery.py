@@ -16,7 +16,7 @@ from ._drivers import Driver, driver
 from ._guard.callback import guarded
 from ._log import fields, logger
 from ._response import DEFAULT_OPERATION, Response, replayable
-from ._sql import DEFAULT_SCHEMA, Call, Key, integer, interval, text
+from ._sql import DEFAULT_SCHEMA, Call, Key, Result, integer, interval, text
 from .errors import (
     ConfigurationError,
     InProgressError,
@@ -36,6 +36,8 @@ _PAGE = """pg_catalog.json_agg(pg_catalog.json_build_array(
     extract(epoch FROM last_run_at), expected_token, needs_decision, is_freed
 ) ORDER BY scope COLLATE "C", request_key COLLATE "C")::text"""
 _INSUFFICIENT_PRIVILEGE = "42501"
+# Another worker holds its key for as long as its `record` takes.
+_LOCK_TIMEOUT = "1 s"
 _CONFLICTS = "55P03", "40001"
 
 
@@ -63,8 +65,10 @@ NOT_YET: Final = NotYet.NOT_YET
 class Recovered:
     """The decision that a request has ended. It is final."""
 
-    response: Response
-    """The response that retries get. Its status is 200 to 599, and not one of the contract's transient statuses."""
+    response: Response | Result
+    """What retries get: a `Response` for a route, with a status from 200 to 599, or a `Result` for the core function
+    `attempt`. The status must not be one of the contract's transient statuses.
+    """
     record: Callable[[Any], object] | None = None
     """A function of the connection that writes the application's missing rows, in the transaction that stores the
     response. It does not run if another worker was faster. The rules for the callback of `once` apply.
@@ -82,9 +86,9 @@ class UnsettledAttempt:
     provider_key: str
     """The idempotency key that the handler was given for the provider."""
     method: str | None
-    """The request's method, or None if no route has stored the key."""
+    """The request's method. For the core function `attempt`, this member of its request, or None."""
     path: str | None
-    """The request's path, or None if no route has stored the key."""
+    """The request's path. For the core function `attempt`, this member of its request, or None."""
     created_at: datetime
     """When the first run began, in UTC."""
     last_run_at: datetime
@@ -104,7 +108,7 @@ class RecoveryCounts:
     abandoned: int = 0
     """The key was free, and its client did not return within the retention. Retries get 410."""
     raced: int = 0
-    """A retry or another worker changed the key first."""
+    """A retry or another worker changed the key first, or held it for more than a second."""
     failed: int = 0
     """`decide` or `record` raised an exception, or the decision was invalid. The key is unchanged, and is logged."""
 
@@ -215,7 +219,8 @@ def _recover(database: Driver, key: Key, listed: _Listed, decide: _Decide) -> st
         if decision is NOT_YET:
             return "not_yet"
         if isinstance(decision, Recovered):
-            verdict, count, result, record = "completed", "recovered", replayable(decision.response), decision.record
+            result, record = _result(decision.response, listed.attempt), decision.record
+            verdict, count = "refused" if result.refused else "completed", "recovered"
         elif decision is RUN_AGAIN:
             verdict, count = ("abandoned", "abandoned") if listed.is_freed else ("retry", "run_again")
         else:
@@ -225,10 +230,13 @@ def _recover(database: Driver, key: Key, listed: _Listed, decide: _Decide) -> st
     has_verdict = has_recorded = False
     try:
         with database.transaction():
+            (lock_timeout,) = database.execute("SELECT pg_catalog.current_setting('lock_timeout')")
+            database.call(_set_lock_timeout(_LOCK_TIMEOUT))
             if database.call(key.reconcile(verdict, "recover_attempts", result, listed.expected_token))[1]:
                 return "raced"
             has_verdict = True
             if record is not None:
+                database.call(_set_lock_timeout(lock_timeout))
                 with guarded(database):
                     finished(record(database.connection))
                 database.execute("SELECT 1")  # Fails if record caught a database error; COMMIT would roll back.
@@ -244,6 +252,18 @@ def _recover(database: Driver, key: Key, listed: _Listed, decide: _Decide) -> st
             if isinstance(error, ScopeError) or code == _INSUFFICIENT_PRIVILEGE or is_lost(error):
                 raise
         return _failed(key)
+
+
+def _result(response: Response | Result, attempt: UnsettledAttempt) -> Result:
+    if isinstance(response, Result):
+        return response
+    if attempt.method is None or attempt.path is None:  # Its caller would get the stored form of the response.
+        raise InvalidArgumentError("no route has stored this key, so pass a pg_idempotency.Result to Recovered")
+    return replayable(response)
+
+
+def _set_lock_timeout(value: str) -> Call:
+    return Call("pg_catalog", "set_config", "1", (text("lock_timeout"), text(value), ("true",)))
 
 
 def _ask(database: Driver, decide: _Decide, attempt: UnsettledAttempt) -> object:

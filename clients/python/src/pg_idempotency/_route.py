@@ -76,7 +76,8 @@ class Options(TypedDict, total=False):
     thread or in the event loop, so it should only count or annotate.
 
     The end of the response waits for it, unless the outcome is recorded later, as when the database is unavailable. In
-    Flask, it can run after the teardown functions.
+    Flask, it can run after the teardown functions. In FastAPI's attempt mode, it has the context variables that
+    middleware has set, but not those of dependencies.
     """
     store_body: bool
     """If false, only the status is recorded, and a retry gets 410. Default: true."""
