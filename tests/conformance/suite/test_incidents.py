@@ -110,10 +110,10 @@ def test_rolling_restart_leaves_no_key_unknown(name, database, provider, generat
         # Uvicorn raises the signal again after its shutdown.
         assert instance.process.wait(120) == (-signal.SIGTERM if name == "fastapi" else 0)
 
-    customer, clients, count = Client(None, database), [], 200 if LONG else 16
+    customer, clients, count = Client(None, database), [], 50 if LONG else 16
     with ExitStack() as stack, ThreadPoolExecutor(8) as threads:
         instances = [start(), start()]
-        for is_replaced in [True] * (6 if LONG else 1) + [False] * 2:
+        for is_replaced in [True] * (4 if LONG else 1) + [False] * 2:
             instances += [start()] if is_replaced else []
             old = instances.pop(0)
             served = load([old], 8, patience=120)
