@@ -81,8 +81,8 @@ def create_order(request: Request) -> Response:
 @api_view(["POST"])
 @idempotent(scope=lambda request: request.user.pk, mode="attempt", operation="charge:v1", required=True)
 def create_payment(request: Request) -> Response:
-    body, status = pay(current_attempt(request), commit, request.user.pk, request.data["order"], request.data["cents"])
-    return Response(body, status)
+    payment = request.data
+    return Response(*pay(current_attempt(request), commit, str(request.user.pk), payment["order"], payment["cents"]))
 
 
 urlpatterns = [path("orders", create_order), path("payments", create_payment)]

@@ -60,13 +60,18 @@ async def create_order(item: Annotated[str, Body(embed=True)], customer: Custome
     return {"id": order.id}
 
 
-async def call_and_commit(session: AsyncSession, function: str, *arguments: object) -> object:
-    async with session.begin():
-        return await session.scalar(select(getattr(func, function)(*arguments)))
+def commit(session: AsyncSession, function: str, *arguments: object) -> object:
+    """Runs in the handler's thread. The session belongs to the event loop."""
+
+    async def call() -> object:
+        async with session.begin():
+            return await session.scalar(select(getattr(func, function)(*arguments)))
+
+    return from_thread.run(call)
 
 
 @app.post("/payments")
 @idempotent(mode="attempt", operation="charge:v1", required=True)
 def create_payment(payment: Payment, request: Request, customer: Customer, session: Session) -> JSONResponse:
-    commit = partial(from_thread.run, call_and_commit, session)
-    return JSONResponse(*pay(current_attempt(request), commit, customer, payment.order, payment.cents))
+    attempt = current_attempt(request)
+    return JSONResponse(*pay(attempt, partial(commit, session), customer, payment.order, payment.cents))
