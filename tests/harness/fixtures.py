@@ -101,15 +101,17 @@ def shared_servers() -> Iterator[dict[tuple[str, ...], str]]:
 def start_server(sh: Shell, installation: None, shared_servers: dict) -> Iterator[Callable[..., None]]:
     """A function that starts a server with lines for postgresql.conf, and sets PGHOST and related variables.
 
-    A `shared` server is reused by later tests, and has the template database `extension`. A crash or a leak in the log
-    fails the test, unless the line matches `tolerated`.
+    A `shared` server is reused by later tests. With `template`, it has the template database `extension`. A crash or a
+    leak in the log fails the test, unless the line matches `tolerated`.
     """
     with ExitStack() as stack:
 
-        def start(*settings: str, pg_config: str = "", shared: bool = False, tolerated: str = "$^") -> None:
-            key = (pg_config or sh.env["PG_CONFIG"], *settings, os.environ.get("TEST_SETTING", ""))
-            code = f'cluster_start "$@"; {"extension_template;" * shared} CLEANUPS=(); declare -p {SERVER_VARIABLES}'
-            variables = shared and shared_servers.pop(key, "") or sh.run(code, *key, HARNESS_CLUSTER="")
+        def start(
+            *settings: str, pg_config: str = "", shared: bool = False, template: bool = False, tolerated: str = "$^"
+        ) -> None:
+            code = f'cluster_start "$@"; {"extension_template;" * template} CLEANUPS=(); declare -p {SERVER_VARIABLES}'
+            key = (code, pg_config or sh.env["PG_CONFIG"], *settings, os.environ.get("TEST_SETTING", ""))
+            variables = shared and shared_servers.pop(key, "") or sh.run(*key, HARNESS_CLUSTER="")
             sh.export(variables)
             stack.callback(finish, dict(sh.env), tolerated, (key, variables) if shared else None)
 

@@ -66,7 +66,7 @@ def test_libpq_client(sh, start_server, seed, name):
 @pytest.mark.parametrize("name", [name for name in CLIENTS + POOLED_CLIENTS if name not in LIBPQ_CLIENTS])
 def test_client(sh, start_server, seed, name):
     client = name.removesuffix("_pooled")
-    start_server(shared=True)
+    start_server(shared=True, template=True)
     is_installed = client in INSTALLED_CLIENTS or os.environ.get("CLIENTS") == "all"
     sh.env |= {"CLIENTS_INSTALL": "1" * is_installed, "CLIENTS_CACHE": str(TARGET / "clients" / client)}
     try:

@@ -41,7 +41,7 @@ def run_file(sh, kind, name):
 @pytest.fixture
 def compare(sh, start_server, pytestconfig):
     def run(kind, name, *settings):
-        start_server(*settings, shared=True)
+        start_server(*settings, shared=True, template=True)
         has_passed, expected, actual = run_file(sh, kind, name)
         if not has_passed and pytestconfig.option.accept:
             expected.parent.mkdir(parents=True, exist_ok=True)
@@ -85,7 +85,7 @@ BOTH = [f"regress/{name}" for name in REGRESS] + [f"isolation/{name}" for name i
 @pytest.mark.parametrize("name", [name for name in BOTH if not differs("skip", name)])
 def test_sql_edition(sh, start_server, pytestconfig, major, name):
     sh.export(sh.once(f"hosted-{major}", ". tests/hosted/lib/installation.sh; declare -p INSTALLATION"))
-    start_server(pg_config=sh.env["INSTALLATION"], shared=True)
+    start_server(pg_config=sh.env["INSTALLATION"], shared=True, template=True)
     has_passed, expected, actual = run_file(sh, *name.split("/", 1))
     if has_passed:
         return
