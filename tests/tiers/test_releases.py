@@ -48,7 +48,13 @@ def test_upgrade(sh, pytestconfig, own_installation, start_server, major, name):
 @pytest.mark.package
 # On the oldest version, because that is the one in Debian.
 @pytest.mark.one_version(index=-1)
-@pytest.mark.parametrize("name", names("package", "*.sh", "helpers", "build"))
+@pytest.mark.parametrize(
+    "name",
+    [
+        *names("package", "*.sh", "helpers", "build", "deb_on_debian"),
+        pytest.param("deb_on_debian", marks=pytest.mark.exhaustive),
+    ],
+)
 def test_package(sh, installation, name):
     sh.export(sh.once("package", ". tests/package/build.sh"))
     # The scripts share the clone and its server.
