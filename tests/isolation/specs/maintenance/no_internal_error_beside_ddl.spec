@@ -15,7 +15,11 @@ setup
     ALTER EXTENSION idempotency DROP VIEW idempotency_attention;
     ALTER EXTENSION idempotency DROP VIEW idempotency_metrics;
     ALTER EXTENSION idempotency DROP VIEW idempotency_unfinished_attempt;
-    DROP VIEW idempotency_keys, idempotency_estimate, idempotency_attention, idempotency_metrics, idempotency_unfinished_attempt;
+    ALTER EXTENSION idempotency DROP VIEW idempotency_recoverable_attempt;
+    ALTER EXTENSION idempotency DROP FUNCTION find_recoverable_attempts;
+    DROP FUNCTION find_recoverable_attempts;
+    DROP VIEW idempotency_keys, idempotency_estimate, idempotency_attention, idempotency_metrics, idempotency_unfinished_attempt,
+              idempotency_recoverable_attempt;
 }
 setup
 {
