@@ -15,4 +15,6 @@ install_pytest() {
 }
 mkdir -p "$TOOLS"
 locked pytest install_pytest
-PYTHONPATH=$TOOLS/pytest PYTHONPYCACHEPREFIX=$TARGET/pycache PYTHONDONTWRITEBYTECODE='' exec python3 -m pytest "$@"
+# Without -c, pytest would search for its configuration near the path that follows --pg-config.
+PYTHONPATH=$TOOLS/pytest PYTHONPYCACHEPREFIX=$TARGET/pycache PYTHONDONTWRITEBYTECODE='' \
+    exec python3 -m pytest -c pytest.ini "$@"
