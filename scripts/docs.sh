@@ -19,11 +19,7 @@ install_once() {
     logged "site-$1" "$1"
     say "$stamp" >"$SITE/.$1"
 }
-python_tools() {
-    rm -rf "$SITE/python"
-    python3 -m pip install --disable-pip-version-check --no-deps --no-compile --only-binary=:all: \
-        --target "$SITE/python" -r site/requirements.txt
-}
+python_tools() { pip_folder "$SITE/python" -r site/requirements.txt; }
 node_tools() { cp site/package{,-lock}.json "$SITE" && (cd "$SITE" && npm ci --ignore-scripts --no-audit --no-fund); }
 
 # Reads a copy of the package, because TypeScript looks for node_modules only in parent directories.
