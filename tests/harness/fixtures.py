@@ -118,8 +118,10 @@ def start_server(sh: Shell, installation: None, shared_servers: dict) -> Iterato
         def finish(env: dict[str, str], tolerated: str, reusable: tuple | None) -> None:
             sh.env = env
             # Sessions can crash as they end, so the log is read last. Emptying it leaves the next test its own lines.
-            code = """is_kept=$1 status=0; [ -z "$1" ] || clear_server || is_kept='' status=1
-                      [ -n "$is_kept" ] || on_exit cluster_stop
+            code = """status=0
+                      if [ -z "$1" ]; then on_exit cluster_stop
+                      elif ! clear_server; then on_exit cluster_stop; status=1
+                      fi
                       cat "$CLUSTER/server.log" >>"$OUT/server.log"; cluster_alarms || true; : >"$CLUSTER/server.log"
                       exit $status"""
             status, output = sh.attempt(code, "1" if reusable else "")
