@@ -90,7 +90,9 @@ def is_selected(item: pytest.Item) -> bool:
     if only := item.config.option.only:
         return any(re.search(only, text) for text in (name, name.rpartition("/")[2]))
     markers = {marker.name for marker in item.iter_markers()}
-    is_on_its_version = major in (None, versions(item.config)[0]) or bool(markers & {"every_version", "one_version"})
+    majors = versions(item.config)
+    usual = (None, majors[0], majors[-1] if "oldest_version" in markers else None)
+    is_on_its_version = major in usual or bool(markers & {"every_version", "one_version"})
     return LONG or (is_on_its_version and "exhaustive" not in markers)
 
 

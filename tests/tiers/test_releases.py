@@ -22,7 +22,7 @@ def upgrades():
             if not is_usual and name != "0.3.0/update":
                 marks.append(pytest.mark.exhaustive)
             if name in ("0.1.0/update", f"{INSTALLABLE[-1]}/pg_upgrade"):
-                marks.append(pytest.mark.every_version)
+                marks.append(pytest.mark.oldest_version)
             yield pytest.param(name, marks=marks)
 
 

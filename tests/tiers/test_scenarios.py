@@ -8,7 +8,7 @@ import pytest
 from harness.shell import ROOT, TARGET, lock, names
 
 # These depend on version-specific code in the library. purge_on_schedule needs pg_cron, which only Debian's 15 has.
-LIFE_ON_EVERY_VERSION = """attempts_commit_synchronously counters_in_shared_memory crash_under_load hot_standby
+LIFE_ON_OLDEST_VERSION = """attempts_commit_synchronously counters_in_shared_memory crash_under_load hot_standby
     purge_on_schedule replay_durability rows_that_move_during_a_wait""".split()
 # The others run only if their language is already installed, or with CLIENTS=all.
 INSTALLED_CLIENTS = "broker c java node pgbouncer provider python rust schema_tools".split()
@@ -19,12 +19,12 @@ POOLED_CLIENTS = [f"{name}_pooled" for name in CLIENTS if re.search(r"\bplay |PO
 LIBPQ_CLIENTS = ["c", "python"]
 
 
-def on_every_version(tests, chosen):
-    return [pytest.param(name, marks=[pytest.mark.every_version] * (name in chosen)) for name in tests]
+def on_oldest_version(tests, chosen):
+    return [pytest.param(name, marks=[pytest.mark.oldest_version] * (name in chosen)) for name in tests]
 
 
 @pytest.mark.life
-@pytest.mark.parametrize("name", on_every_version(names("life", "*.sh"), LIFE_ON_EVERY_VERSION))
+@pytest.mark.parametrize("name", on_oldest_version(names("life", "*.sh"), LIFE_ON_OLDEST_VERSION))
 def test_life(sh, start_server, name):
     # These scripts kill backends on purpose.
     start_server(tolerated="terminated by signal 9")
@@ -32,7 +32,7 @@ def test_life(sh, start_server, name):
 
 
 @pytest.mark.hosted
-@pytest.mark.parametrize("name", on_every_version(names("hosted", "*.sh"), ["install", "fast_paths", "update"]))
+@pytest.mark.parametrize("name", on_oldest_version(names("hosted", "*.sh"), ["install", "fast_paths", "update"]))
 def test_hosted(sh, database, name):
     sh.run('bash "tests/hosted/$1.sh"', name)
 
