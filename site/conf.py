@@ -1,5 +1,6 @@
 """Sphinx's configuration. scripts/docs.sh prepares the sources and runs the build."""
 
+import sys
 import tomllib
 from pathlib import Path
 from typing import Any
@@ -9,9 +10,11 @@ from pygments.lexers import PostgresLexer, TextLexer  # type: ignore[import-unty
 project = "idempotency"
 release = tomllib.loads((Path(__file__).parent.parent / "Cargo.toml").read_text(encoding="utf-8"))["package"]["version"]
 
-extensions = ["myst_parser", "sphinx.ext.autodoc"]
+sys.path.append(str(Path(__file__).parent))
+extensions = ["myst_parser", "sphinx.ext.autodoc", "sphinx_copybutton", "error_codes", "python_api"]
 # api-typescript.md replaces TypeDoc's list of modules.
 exclude_patterns = ["typescript/README.md"]
+myst_enable_extensions = ["alert"]
 myst_heading_anchors = 6
 smartquotes = False
 # Examples contain psql commands and placeholders, which Pygments then highlights in its relaxed mode.
@@ -35,10 +38,13 @@ html_theme = "furo"
 html_title = f"{project} {release}"
 html_static_path = ["static"]
 html_css_files = ["site.css"]
+html_js_files = [("tables.js", {"defer": "defer"})]
+html_theme_options = {"dark_css_variables": {"diagram-filter": "invert(0.88) hue-rotate(180deg)"}}
 html_copy_source = False
 html_show_copyright = False
 html_use_index = False
 html_domain_indices = False
+copybutton_selector = "div:not(.highlight-mermaid) > div.highlight > pre"
 
 
 def load_mermaid(app: Any, _page: str, _template: str, context: dict[str, Any], _doctree: object) -> None:

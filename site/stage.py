@@ -23,6 +23,8 @@ CODE_OR_LINK = re.compile(
 )
 NOT_SOURCES = re.compile(r"\..*|__pycache__|node_modules|target|dist|.*\.lock|package-lock\.json")
 LANGUAGES = ("js", "json", "py", "rb", "rs", "sh", "sql", "toml", "ts", "yaml")
+# A row of an API page's table: the module, and its description.
+MODULE_ROW = re.compile(r"^\| \[`([^`]+)`\]\(\.\./clients/[^)]+\) \|(.*)", re.MULTILINE)
 UNLISTED = "---\norphan: true\nnosearch: true\n---\n\n"
 
 
@@ -100,11 +102,18 @@ def add_navigation(page: str, children: Iterable[str], caption: str = "") -> Non
         file.write("\n".join(lines))
 
 
+def entry_points(page: str) -> dict[str, list[str]]:
+    """Returns the names that an API page mentions for each module. The module's reference starts with them."""
+    rows = MODULE_ROW.findall((DOCS / page).read_text(encoding="utf-8"))
+    return {module: re.findall(r"`(\w+)`", description) for module, description in rows}
+
+
 def python_page(module: str) -> str:
     name = f"python/{module}.rst"
     text = f"{module}\n{'=' * len(module)}\n\n.. automodule:: {module}\n"
     if module == "pg_idempotency":
-        text += "\n.. autoclass:: pg_idempotency._route.Options\n"  # The adapters' arguments, which no module exports.
+        text += "\nRoute options\n-------------\n\nPass these as keyword arguments. The type is not exported.\n"
+        text += "\n.. autoclass:: pg_idempotency.Options\n"
     prepared(Path(name)).write_text(text, encoding="utf-8")
     return name
 
@@ -118,6 +127,11 @@ def typescript_page(entry_point: str) -> str:
     body, _, references = body.partition("## References\n")
     if references:
         body += "## Also exported\n\n" + ", ".join(re.findall(r"^Re-exports (.*)", references, re.MULTILINE)) + "\n"
+    # TypeDoc lists the functions first, in the order of the source files.
+    for function in reversed(entry_points("api-typescript.md")[entry_point]):
+        if section := re.search(rf"^### {function}\(\).*?(?=^###? |\Z)", body, re.DOTALL | re.MULTILINE):
+            body = body.replace(section[0], "").replace("## Functions\n\n", f"## Functions\n\n{section[0]}", 1)
+    body = body.replace("\n***\n", "")  # Rules between the sections.
     body = re.sub(r"^(#+ .*) \{#(.+)\}$", rf"(ts-{stem}-\2)=\n\1", body, flags=re.MULTILINE)
     body = re.sub(r"\]\((?:(\w+)\.md)?#", lambda link: f"](#ts-{link[1] or stem}-", body)
     body = body.replace("__namedParameters", "options")  # TypeDoc's name for a destructured parameter.
@@ -127,10 +141,10 @@ def typescript_page(entry_point: str) -> str:
 
 def stage_api(page: str, module_page: Callable[[str], str]) -> None:
     """Links the modules that an API page lists to their references instead of their sources."""
-    link = re.compile(r"\[`([^`]+)`\]\(\.\./clients/[^)]+\)")
+    pages = {module: module_page(module) for module in entry_points(page)}
     text = (DOCS / page).read_text(encoding="utf-8")
-    pages = {module: module_page(module) for module in link.findall(text)}
-    prepared(Path(page)).write_text(link.sub(lambda each: f"[`{each[1]}`]({pages[each[1]]})", text), encoding="utf-8")
+    text = MODULE_ROW.sub(lambda row: f"| [`{row[1]}`]({pages[row[1]]}) |{row[2]}", text)
+    prepared(Path(page)).write_text(text, encoding="utf-8")
     add_navigation(page, pages.values())
 
 

@@ -2,7 +2,9 @@
 // Replaces each mermaid code block with its diagram. A block that has an error stays as text.
 async function drawDiagrams() {
   const { mermaid } = /** @type {any} */ (globalThis);
-  mermaid.initialize({ startOnLoad: false, theme: 'neutral', suppressErrorRendering: true });
+  // Narrow participants keep the text legible on a phone.
+  const sequence = { mirrorActors: false, width: 100, height: 40, actorMargin: 30, diagramMarginX: 10 };
+  mermaid.initialize({ startOnLoad: false, theme: 'neutral', sequence, suppressErrorRendering: true });
   for (const [index, block] of document.querySelectorAll('.highlight-mermaid').entries()) {
     const { svg } = await mermaid.render(`diagram-${index}`, block.textContent);
     block.className = 'diagram';

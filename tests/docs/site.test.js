@@ -1,4 +1,4 @@
-/* global document, innerWidth, location */
+/* global document, getComputedStyle, innerWidth, location, navigator */
 // Checks the built site in headless Chromium. The tier 'site' runs it in target/site, and sets CHROMIUM and ROOT.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
@@ -45,15 +45,25 @@ async function openTab(t, width) {
 }
 
 const read = (path) => readFileSync(join(process.env.ROOT, path), 'utf8');
+const manual = readdirSync(join(process.env.ROOT, 'docs')).filter((name) => name.endsWith('.md'));
 
-test('every page loads only files of the site, has no broken link, and fits a phone', async (t) => {
+/** Returns the addresses of a search's results. */
+async function search(page, query) {
+  await page.goto(`${base}api-python.html`);
+  await page.getByPlaceholder('Search').fill(query);
+  await page.keyboard.press('Enter');
+  await page.getByText(/Search finished|did not match/).waitFor();
+  return page.locator('ul.search > li > a').evaluateAll((links) => links.map((link) => link.href));
+}
+
+test('every page loads only files of the site, has no broken link, and fits a phone and a desktop', async (t) => {
   const page = await openTab(t, 360);
   const all = readdirSync('html', { recursive: true }).filter((name) => /^[^_].*\.html$/.test(name));
   // The pages that show one source file differ only in their title and code, so the longest title stands for all.
   const isCode = (name) => /^source\/.*\.\w+\.html$/.test(name);
   const names = [...all.filter((name) => !isCode(name)), all.filter(isCode).sort((a, b) => b.length - a.length)[0]];
   assert.ok(names.includes('reference.html'));
-  const tooWide = [];
+  const [tooWide, scrolling] = [[], []];
   const links = new Set();
   for (const name of names) {
     await page.goto(base + name);
@@ -66,15 +76,20 @@ test('every page loads only files of the site, has no broken link, and fits a ph
     }));
     if (overflow) tooWide.push(name);
     for (const target of targets) links.add(decodeURIComponent(target));
+
+    await page.setViewportSize({ width: 1280, height: 800 });
+    const scrolls = (blocks) => blocks.some((block) => block.scrollWidth > block.clientWidth);
+    if (await page.locator('article pre').evaluateAll(scrolls)) scrolling.push(name);
+    await page.setViewportSize({ width: 360, height: 800 });
   }
-  assert.deepEqual(tooWide, []);
+  assert.deepEqual({ tooWide, scrolling }, { tooWide: [], scrolling: [] });
   assert.deepEqual([...links].filter((path) => !existsSync(join('html', path.replace(PREFIX, '')))), []);
 });
 
 test('every mermaid block becomes a diagram', async (t) => {
   const page = await openTab(t, 1280);
   let total = 0;
-  for (const name of readdirSync(join(process.env.ROOT, 'docs')).filter((each) => each.endsWith('.md'))) {
+  for (const name of manual) {
     const blocks = read(`docs/${name}`).match(/^```mermaid$/gm)?.length;
     if (!blocks) continue;
     await page.goto(base + name.replace(/md$/, 'html'));
@@ -90,15 +105,88 @@ for (const [query, result] of [
   ['transactionalPool', 'typescript/index.html#ts-index-transactionalpool'],
 ]) {
   test(`the search finds ${query}`, async (t) => {
-    const page = await openTab(t, 1280);
-    await page.goto(`${base}index.html`);
-    await page.getByPlaceholder('Search').fill(query);
-    await page.keyboard.press('Enter');
-    await page.getByText('Search finished').waitFor();
-    const found = await page.locator('ul.search > li > a').evaluateAll((links) => links.map((link) => link.href));
+    const found = await search(await openTab(t, 1280), query);
     assert.ok(found.slice(0, 5).includes(base + result), found.join('\n'));
   });
 }
+
+for (const [query, explanation] of [
+  ['409', 'The first request is still running'],
+  ['422', 'The key was used for a different request'],
+  ['22023', 'The key was used with a different request'],
+  ['42501', 'The role has no grant for the scope'],
+  ['55P03', 'Another transaction or an attempt holds the key'],
+  ['HTTP 422', 'The key was used for a different request'],
+]) {
+  test(`the search explains ${query}`, async (t) => {
+    const page = await openTab(t, 1280);
+    await search(page, query);
+    const firstResults = page.locator('ul.search > li:nth-child(-n + 5)');
+    // Each summary arrives separately.
+    const count = await firstResults.count();
+    if (count) await firstResults.locator('.context').nth(count - 1).waitFor();
+    assert.match((await firstResults.allTextContents()).join('\n'), new RegExp(explanation));
+  });
+}
+
+test('a line of 88 columns fits a desktop without wrapping', async (t) => {
+  const page = await openTab(t, 1280);
+  await page.goto(`${base}quick-start.html`);
+  const sizes = await page.locator('article pre').first().evaluate((block) =>
+    [1, 17].map((words) => {
+      block.textContent = `${'word '.repeat(words)}end`;
+      return [block.scrollWidth, block.scrollHeight];
+    }),
+  );
+  assert.deepEqual(sizes[1], sizes[0]);
+});
+
+test("a phone shows an option's meaning, and labels its default", async (t) => {
+  const page = await openTab(t, 360);
+  await page.goto(`${base}http-reference.html`);
+  const row = page.locator('tr', { hasText: 'The header that contains the key' });
+  const { x, width } = await row.locator('td').last().boundingBox();
+  assert.ok(x >= 0 && x + width <= 360 && width > 240, `the meaning is at ${x}, and ${width} wide`);
+  const labels = await row.locator('td').evaluateAll((cells) => cells.map((each) => getComputedStyle(each, '::before').content));
+  assert.match(labels.join(), /Default/);
+});
+
+test('a button copies a code block', async (t) => {
+  const page = await openTab(t, 1280);
+  await page.context().grantPermissions(['clipboard-read', 'clipboard-write']);
+  await page.goto(`${base}index.html`);
+  const button = page.locator('.highlight-py button');
+  assert.equal(await button.count(), 1);
+  await button.click();
+  const copied = await page.evaluate(() => navigator.clipboard.readText());
+  assert.equal(copied, read('docs/index.md').match(/^```py\n(.*?)\n```$/ms)[1]);
+});
+
+test("each of GitHub's alerts becomes a callout", () => {
+  const count = (text, pattern) => text.match(pattern)?.length ?? 0;
+  const alerts = manual.map((name) => [name, count(read(`docs/${name}`), /^ *> \[!\w+\]$/gm)]);
+  const html = (name) => readFileSync(join('html', name.replace(/md$/, 'html')), 'utf8');
+  assert.ok(alerts.some(([, number]) => number));
+  assert.deepEqual(manual.map((name) => [name, count(html(name), /class="admonition-title"/g)]), alerts);
+});
+
+test('the API pages start with the entry point, and show no private name', () => {
+  const html = (name) => readFileSync(join('html', name), 'utf8').match(/<article.*<\/article>/s)[0];
+  const first = (name) => html(name).match(/<dt class="sig[^>]* id="[\w.]*\.(\w+)"|<h3>(\w+)/).slice(1).join('');
+  const starts = {
+    'python/pg_idempotency.html': 'once',
+    'python/pg_idempotency.django.html': 'idempotent',
+    'typescript/index.html': 'once',
+    'typescript/fastify.html': 'idempotency',
+    'typescript/nestjs.html': 'idempotency',
+  };
+  const pages = ['python', 'typescript'].flatMap((folder) => readdirSync(join('html', folder)).map((name) => `${folder}/${name}`));
+  const privateNames = pages.flatMap((name) => html(name).match(/(?<=pg_idempotency[\w.]*\.|>)_[a-z][\w.]*|\bsrc\/[\w/.]+/g) ?? []);
+  assert.deepEqual(
+    { starts: Object.fromEntries(Object.keys(starts).map((name) => [name, first(name)])), privateNames },
+    { starts, privateNames: [] },
+  );
+});
 
 test("a heading has GitHub's anchor", async (t) => {
   const page = await openTab(t, 1280);
