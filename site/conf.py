@@ -39,7 +39,10 @@ html_title = f"{project} {release}"
 html_static_path = ["static"]
 html_css_files = ["site.css"]
 html_js_files = [("tables.js", {"defer": "defer"})]
-html_theme_options = {"dark_css_variables": {"diagram-filter": "invert(0.88) hue-rotate(180deg)"}}
+html_theme_options = {
+    "light_css_variables": {"color-brand-primary": "#27597f"},
+    "dark_css_variables": {"color-brand-primary": "#8cbde6", "diagram-filter": "invert(0.88) hue-rotate(180deg)"},
+}
 html_copy_source = False
 html_show_copyright = False
 html_use_index = False

@@ -16,26 +16,22 @@ NOT_INDEXED = "benchmarks"
 
 
 def index_codes(app: Any, document: Any) -> None:
-    """Adds an entry for each row that defines a code, and for the code's first mention in each other section."""
+    """Indexes each code's first mention on a page. Its definitions and troubleshooting entries rank above those."""
     page = app.env.docname
+    paragraphs = list(document.findall(nodes.paragraph)) if page != NOT_INDEXED else []
     entries, seen = [], set()
-    for number, paragraph in enumerate(document.findall(nodes.paragraph) if page != NOT_INDEXED else ()):
+    for number, paragraph in enumerate(paragraphs):
         text, is_cell = paragraph.astext(), isinstance(paragraph.parent, nodes.entry)
-        # The search shows the target's text as the result's summary.
-        target, anchor = paragraph.parent.parent if is_cell else paragraph, f"mention-{number}"
-        section = target
-        while section.parent and not isinstance(section, nodes.section):
-            section = section.parent
+        # The search shows the target's text as the summary, and a page's targets in descending order of their IDs.
+        target, anchor = paragraph.parent.parent if is_cell else paragraph, f"code-{len(paragraphs) - number:04}"
         for pattern, defining_page, phrase in KINDS:
             for code in pattern.findall(text):
-                defines = is_cell and page == defining_page and text == code
-                if not defines and (section, code) in seen:
-                    continue
-                seen.add((section, code))
-                target["ids"] = target["ids"] or [anchor]
-                # Main entries come first in the results.
-                main = "main" if defines or page == "troubleshooting" else ""
-                entries += [("single", each, target["ids"][0], main, None) for each in (code, phrase.format(code))]
+                is_main = page == "troubleshooting" or (is_cell and page == defining_page and text == code)
+                if is_main or code not in seen:
+                    seen.add(code)
+                    target["ids"] = target["ids"] or [anchor]
+                    for name in code, phrase.format(code):
+                        entries.append(("single", name, target["ids"][0], "main" if is_main else "", None))
     document += addnodes.index(entries=entries)
 
 

@@ -4,7 +4,8 @@ async function drawDiagrams() {
   const { mermaid } = /** @type {any} */ (globalThis);
   // Narrow participants keep the text legible on a phone.
   const sequence = { mirrorActors: false, width: 100, height: 40, actorMargin: 30, diagramMarginX: 10 };
-  mermaid.initialize({ startOnLoad: false, theme: 'neutral', sequence, suppressErrorRendering: true });
+  const themeVariables = { primaryColor: '#e3eef8', primaryBorderColor: '#27597f', tertiaryColor: '#f8f9fb' };
+  mermaid.initialize({ startOnLoad: false, theme: 'base', themeVariables, sequence, suppressErrorRendering: true });
   for (const [index, block] of document.querySelectorAll('.highlight-mermaid').entries()) {
     const { svg } = await mermaid.render(`diagram-${index}`, block.textContent);
     block.className = 'diagram';
