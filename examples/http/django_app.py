@@ -51,6 +51,7 @@ from django.db import connection, models, transaction
 from django.urls import path
 from payments import pay
 from pg_idempotency.django import current_attempt, idempotent
+from provider import charge_card
 from rest_framework.decorators import api_view
 from rest_framework.request import Request
 from rest_framework.response import Response
@@ -62,6 +63,14 @@ class Order(models.Model):
 
     class Meta:
         app_label, db_table = "shop", "orders"
+
+
+class Renewal(models.Model):
+    charge: "models.TextField[str, str]" = models.TextField(primary_key=True)
+    customer: "models.TextField[str, str]" = models.TextField()
+
+    class Meta:
+        app_label, db_table = "shop", "renewals"
 
 
 def commit(function: str, *arguments: object) -> object:
@@ -77,6 +86,16 @@ def create_order(request: Request) -> Response:
     return Response({"id": order.pk}, status=201)
 
 
+@api_view(["POST"])
+@idempotent(scope=lambda request: request.user.pk, mode="attempt", operation="renew:v1", required=True)
+def renew(request: Request) -> Response:
+    charge = charge_card(request.data["cents"], current_attempt(request))
+    if not charge:
+        return Response({"error": "card declined"}, status=402)
+    Renewal.objects.get_or_create(charge=charge, customer=request.user.pk)
+    return Response({"charge": charge}, status=201)
+
+
 @transaction.non_atomic_requests  # Under ATOMIC_REQUESTS, the payment's row would not commit before the charge.
 @api_view(["POST"])
 @idempotent(scope=lambda request: request.user.pk, mode="attempt", operation="charge:v1", required=True)
@@ -85,4 +104,4 @@ def create_payment(request: Request) -> Response:
     return Response(*pay(current_attempt(request), commit, str(request.user.pk), payment["order"], payment["cents"]))
 
 
-urlpatterns = [path("orders", create_order), path("payments", create_payment)]
+urlpatterns = [path("orders", create_order), path("renewals", renew), path("payments", create_payment)]

@@ -5,6 +5,7 @@ import express from 'express';
 import pg from 'pg';
 import { attemptOf, captureBody, idempotency, transactionOf } from 'pg-idempotency/express';
 import { pay } from './payment.js';
+import { charge } from './provider.js';
 import { stopOnSigterm } from './shutdown.js';
 
 declare module 'express-serve-static-core' {
@@ -33,6 +34,14 @@ app.post('/orders', idempotent(async (req, res) => {
   const [order] = await db.insert(orders).values({ customer: req.customer, item: req.body.item }).returning();
   res.status(201).json({ id: order.id });
 }));
+
+app.post('/renewals', idempotent(async (req, res) => {
+  const id = await charge(attemptOf(req)!.providerKey, req.body.cents);
+  if (!id) return void res.status(402).json({ error: 'card declined' });
+  const insert = 'INSERT INTO renewals VALUES ($1, $2) ON CONFLICT DO NOTHING';
+  await pool.query(insert, [id, req.customer]);
+  res.status(201).json({ charge: id });
+}, { mode: 'attempt', operation: 'renew:v1', required: true }));
 
 app.post('/payments', idempotent(async (req, res) => {
   const { status, body } = await pay(pool, attemptOf(req)!, req.customer, req.body);

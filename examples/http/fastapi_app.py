@@ -5,11 +5,13 @@ from functools import partial
 from typing import Annotated
 
 from anyio import from_thread
-from fastapi import Body, Depends, FastAPI, Request
+from fastapi import Body, Depends, FastAPI, HTTPException, Request
+from fastapi.concurrency import run_in_threadpool
 from fastapi.responses import JSONResponse
 from fastapi.security import HTTPAuthorizationCredentials, HTTPBearer
 from payments import pay
 from pg_idempotency.fastapi import Idempotency, current_attempt
+from provider import charge_card
 from pydantic import BaseModel
 from sqlalchemy import func, select
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
@@ -27,6 +29,12 @@ class Order(Base):
     id: Mapped[int] = mapped_column(primary_key=True)
     customer: Mapped[str]
     item: Mapped[str]
+
+
+class Renewal(Base):
+    __tablename__ = "renewals"
+    charge: Mapped[str] = mapped_column(primary_key=True)
+    customer: Mapped[str]
 
 
 class Payment(BaseModel):
@@ -58,6 +66,19 @@ async def create_order(item: Annotated[str, Body(embed=True)], customer: Custome
     session.add(order)
     await session.commit()
     return {"id": order.id}
+
+
+@app.post("/renewals", status_code=201)
+@idempotent(mode="attempt", operation="renew:v1", required=True)
+async def renew(
+    cents: Annotated[int, Body(embed=True)], request: Request, customer: Customer, session: Session
+) -> dict[str, str]:
+    charge = await run_in_threadpool(charge_card, cents, current_attempt(request))
+    if not charge:
+        raise HTTPException(402, "card declined")
+    await session.merge(Renewal(charge=charge, customer=customer))
+    await session.commit()
+    return {"charge": charge}
 
 
 def commit(session: AsyncSession, function: str, *arguments: object) -> object:

@@ -3,6 +3,7 @@ import Fastify from 'fastify';
 import pg from 'pg';
 import { attemptOf, idempotency, transactionOf, wrapHandler } from 'pg-idempotency/fastify';
 import { pay, type Payment } from './payment.js';
+import { charge } from './provider.js';
 import { stopOnSigterm } from './shutdown.js';
 
 declare module 'fastify' {
@@ -10,6 +11,8 @@ declare module 'fastify' {
     customer: string;
   }
 }
+
+type NewOrder = { item: string };
 
 const pool = new pg.Pool();
 const idempotent = idempotency({ pool, scope: (request) => request.customer, mode: 'transaction' });
@@ -24,10 +27,20 @@ app.addHook('onRequest', async (request, reply) => {
   if (!request.customer) return reply.code(401).send();
 });
 
-app.post<{ Body: { item: string } }>('/orders', idempotent(), async (request, reply) => {
+app.post<{ Body: NewOrder }>('/orders', idempotent(), async (request, reply) => {
   const values = [request.customer, request.body.item];
   const { rows } = await transactionOf(request).query('INSERT INTO orders (customer, item) VALUES ($1, $2) RETURNING id', values);
   return reply.code(201).send(rows[0]);
+});
+
+const renewing = idempotent({}, { mode: 'attempt', operation: 'renew:v1', required: true });
+
+app.post<{ Body: { cents: number } }>('/renewals', renewing, async (request, reply) => {
+  const id = await charge(attemptOf(request)!.providerKey, request.body.cents);
+  if (!id) return reply.code(402).send({ error: 'card declined' });
+  const insert = 'INSERT INTO renewals VALUES ($1, $2) ON CONFLICT DO NOTHING';
+  await pool.query(insert, [id, request.customer]);
+  return reply.code(201).send({ charge: id });
 });
 
 const charging = idempotent({}, { mode: 'attempt', operation: 'charge:v1', required: true });

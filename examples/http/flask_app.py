@@ -5,6 +5,7 @@ from flask.typing import ResponseReturnValue
 from flask_sqlalchemy import SQLAlchemy
 from payments import pay
 from pg_idempotency.flask import Idempotency, current_attempt
+from provider import charge_card
 from sqlalchemy import func, select
 from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column
 
@@ -18,6 +19,12 @@ class Order(Base):
     id: Mapped[int] = mapped_column(primary_key=True)
     customer: Mapped[str]
     item: Mapped[str]
+
+
+class Renewal(Base):
+    __tablename__ = "renewals"
+    charge: Mapped[str] = mapped_column(primary_key=True)
+    customer: Mapped[str]
 
 
 app = Flask(__name__)
@@ -40,6 +47,17 @@ def create_order() -> ResponseReturnValue:
     db.session.add(order)
     db.session.commit()
     return {"id": order.id}, 201
+
+
+@app.post("/renewals")
+@idempotent(mode="attempt", operation="renew:v1", required=True)
+def renew() -> ResponseReturnValue:
+    charge = charge_card(request.get_json()["cents"], current_attempt())
+    if not charge:
+        return {"error": "card declined"}, 402
+    db.session.merge(Renewal(charge=charge, customer=g.customer))
+    db.session.commit()
+    return {"charge": charge}, 201
 
 
 def commit(function: str, *arguments: object) -> object:

@@ -5,6 +5,7 @@ import { Hono } from 'hono';
 import pg from 'pg';
 import { attemptOf, captureResponse, idempotency, transactionOf } from 'pg-idempotency/hono';
 import { pay } from './payment.js';
+import { charge } from './provider.js';
 import { stopOnSigterm } from './shutdown.js';
 
 const pool = new pg.Pool();
@@ -23,6 +24,16 @@ app.post('/orders', idempotent(), async (c) => {
   const values = [c.get('customer'), (await c.req.json()).item];
   const { rows } = await transactionOf(c).query('INSERT INTO orders (customer, item) VALUES ($1, $2) RETURNING id', values);
   return c.json(rows[0], 201);
+});
+
+const renewing = idempotent({ mode: 'attempt', operation: 'renew:v1', required: true });
+
+app.post('/renewals', renewing, async (c) => {
+  const id = await charge(attemptOf(c)!.providerKey, (await c.req.json()).cents);
+  if (!id) return c.json({ error: 'card declined' }, 402);
+  const insert = 'INSERT INTO renewals VALUES ($1, $2) ON CONFLICT DO NOTHING';
+  await pool.query(insert, [id, c.get('customer')]);
+  return c.json({ charge: id }, 201);
 });
 
 app.post('/payments', idempotent({ mode: 'attempt', operation: 'charge:v1', required: true }), async (c) => {

@@ -8,12 +8,16 @@ import type { Request } from 'express';
 import pg from 'pg';
 import { attemptOf, captureBody, IdempotencyInterceptor, transactionOf } from 'pg-idempotency/nestjs';
 import { pay, type Payment } from './payment.js';
+import { charge } from './provider.js';
 import { stopOnSigterm } from './shutdown.js';
 
 type CustomerRequest = Request & { customer: string };
 
 const pool = new pg.Pool();
 const idempotent = new IdempotencyInterceptor({ pool, scope: (req) => req.customer, mode: 'transaction' });
+const renewing = new IdempotencyInterceptor({
+  pool, scope: (req) => req.customer, mode: 'attempt', operation: 'renew:v1', required: true,
+});
 const charging = new IdempotencyInterceptor({
   pool, scope: (req) => req.customer, mode: 'attempt', operation: 'charge:v1', required: true,
 });
@@ -36,6 +40,16 @@ class ShopController {
   async order(@Req() req: CustomerRequest, @Body('item') item: string) {
     const insert = 'INSERT INTO orders (customer, item) VALUES ($1, $2) RETURNING id';
     return (await transactionOf(req).query(insert, [req.customer, item])).rows[0];
+  }
+
+  @Post('renewals')
+  @UseInterceptors(renewing)
+  async renew(@Req() req: CustomerRequest, @Body('cents') cents: number) {
+    const id = await charge(attemptOf(req)!.providerKey, cents);
+    if (!id) throw new HttpException({ error: 'card declined' }, 402);
+    const insert = 'INSERT INTO renewals VALUES ($1, $2) ON CONFLICT DO NOTHING';
+    await pool.query(insert, [id, req.customer]);
+    return { charge: id };
   }
 
   @Post('payments')

@@ -60,6 +60,7 @@ CREATE FUNCTION finish_payment(provider_key text, charge text) RETURNS void LANG
 $$;
 
 SELECT idempotency.configure_operation('http:v1', '{"retention": "7 days"}');
+SELECT idempotency.configure_operation('renew:v1', '{"retention": "90 days"}');
 
 -- The provider deduplicates by idempotency key and keeps its keys for 24 hours.
 SELECT idempotency.configure_operation('charge:v1',
