@@ -23,5 +23,6 @@ pub use outcome::{Completion, IntoCompletion, Outcome};
 pub use running::drain_attempts;
 
 #[cfg(all(doctest, feature = "axum"))]
+#[doc = include_str!("../../../docs/axum.md")]
 #[doc = include_str!("../../../docs/rust.md")]
 struct Manual;
