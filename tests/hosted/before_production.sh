@@ -30,5 +30,5 @@ for edition in sql_edition extension; do
     job=$(blocks crontab | cut -d ' ' -f 6- | sed -E "s|postgresql://[^ ]+|postgresql://tenant@/$edition|")
     PATH=$(dirname "$PSQL"):$PATH sh -c "$job"
     is '  the scheduled command purges only the expired key' "$(alerts) $(request old) $(request recent)" 'stale f t'
-    as postgres -d postgres -c "DROP DATABASE $edition" -c 'DROP ROLE webapp'
+    as postgres -d postgres -c "DROP DATABASE $edition" -c 'DROP ROLE webapp, jobs'
 done

@@ -57,10 +57,16 @@ def test_install(sh, web, database, name):
     sh.run('tests/conformance/install.sh "$1"', name.removeprefix("install/"))
 
 
+def without_layout(code):
+    """Removes comments, white space and trailing commas, because the manual wraps its lines at a smaller width."""
+    return re.sub(r",(?=[)\]}])", "", re.sub(r"(?m)(^|\s)(#|//) .*|\s", "", code))
+
+
 def test_manual():
-    """Each line of the manual's "py" and "ts" blocks occurs in examples/http. Imports are not compared."""
-    pages = [ROOT / "README.md", *ROOT.glob("docs/python*.md"), *ROOT.glob("docs/typescript*.md")]
+    """Each paragraph of the "py" and "ts" blocks occurs in examples/http. Imports are not compared."""
+    pages = [ROOT / "README.md", *(page for page in ROOT.glob("docs/*.md") if page.stem not in ("drivers", "jobs"))]
     blocks = [block for page in pages for block in re.findall(r"(?ms)^```(?:py|ts)\n(.*?)^```$", page.read_text())]
-    excerpts = {line.strip() for line in "".join(blocks).splitlines() if not line.startswith(("from ", "import "))}
-    examples = "".join(path.read_text() for path in ROOT.glob("examples/http/*") if path.suffix in (".py", ".ts"))
-    assert excerpts and not excerpts - {line.strip() for line in examples.splitlines()}
+    excerpts = [part for block in blocks for part in block.split("\n\n") if not part.startswith(("from ", "import "))]
+    files = [path for path in ROOT.glob("examples/http/*") if path.suffix in (".py", ".ts")]
+    examples = without_layout("".join(path.read_text() for path in files))
+    assert excerpts and not [excerpt for excerpt in excerpts if without_layout(excerpt) not in examples]

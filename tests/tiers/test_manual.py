@@ -33,6 +33,12 @@ def test_links(sh):
 
 
 @pytest.mark.docs
+@pytest.mark.parametrize("name", ["old_links", "messages", "rules"])
+def test_guides(sh, name):
+    sh.run('python3 -B tests/docs/guides.py "$1"', name)
+
+
+@pytest.mark.docs
 def test_reference(sh, database):
     sh.run(f"{CREATE_EXTENSION}; sql -f tests/docs/catalog.sql | {PAGES} reference")
 
