@@ -37,7 +37,7 @@ LONGEST_FRONT_PAGE = 250
 LONGEST_PAGE = 400
 # The words of docs/, code included, apart from the references.
 MOST_WORDS = 34_000
-REFERENCES = ("reference", "http-reference", "api-python", "api-typescript")
+REFERENCES = ("reference", "http-reference", "framework-reference", "api-python", "api-typescript")
 # The arguments of a function that has more stand in a table, each under its name.
 MOST_ARGUMENTS = 12
 
