@@ -59,7 +59,7 @@ def test_install(sh, web, database, name):
 
 def without_layout(code):
     """Removes comments, white space and trailing commas, because the manual wraps its lines at a smaller width."""
-    return re.sub(r",(?=[)\]}])", "", re.sub(r"(?m)(^|\s)(#|//) .*|\s", "", code))
+    return re.sub(r",(?=[)\]}]|$)", "", re.sub(r"(?m)(^|\s)(#|//) .*|\s", "", code))
 
 
 def test_manual():
