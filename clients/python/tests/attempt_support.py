@@ -18,7 +18,7 @@ from django.test import Client
 from django.urls import clear_url_caches, path
 from fastapi.responses import StreamingResponse
 from fastapi.testclient import TestClient
-from pg_idempotency._attempt_mode import store
+from pg_idempotency._attempt import store
 from pg_idempotency.errors import sqlstate
 from sqlalchemy.orm import Session, scoped_session, sessionmaker
 

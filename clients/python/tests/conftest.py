@@ -19,7 +19,7 @@ NO_SERVER = (
 )
 NAME = os.environ["PGDATABASE"] = f"pg_idempotency_test_{os.getpid()}"
 # The build copies the SQL edition into the package.
-pg_idempotency._sql._sql_edition = (ROOT / "sql/hosted/idempotency.sql").read_text
+pg_idempotency._database.statements._sql_edition = (ROOT / "sql/hosted/idempotency.sql").read_text
 
 settings.configure(
     ALLOWED_HOSTS=["testserver"],
@@ -107,7 +107,7 @@ def exporter(tracing):
 @pytest.fixture
 def logged(caplog):
     """Returns the package's log messages that contain a text."""
-    pg_idempotency._log._warned.clear()
+    pg_idempotency._support.log._warned.clear()
     return lambda text: [line for name, _, line in caplog.record_tuples if name == "pg_idempotency" and text in line]
 
 

@@ -13,9 +13,10 @@ from django.conf import settings
 from django.core.handlers.asgi import ASGIHandler
 from django.http import HttpResponse, StreamingHttpResponse
 from fastapi.responses import StreamingResponse
-from pg_idempotency._attempt_mode import store
+from pg_idempotency._attempt import store
 from pg_idempotency.django import idempotent
-from pg_idempotency.fastapi import Idempotency, _attempt_middleware
+from pg_idempotency.fastapi import Idempotency
+from pg_idempotency.fastapi._attempt import middleware as _attempt_middleware
 
 timed_out = threading.Event()
 

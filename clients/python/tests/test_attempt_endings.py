@@ -8,7 +8,7 @@ import pg_idempotency as package
 import psycopg
 import pytest
 from pg_idempotency import Result, aio
-from pg_idempotency._drivers import AsyncDriver, Driver
+from pg_idempotency._database.drivers import AsyncDriver, Driver
 from psycopg.adapt import Loader
 from sqlalchemy.ext.asyncio import create_async_engine
 from sqlalchemy.util import greenlet_spawn

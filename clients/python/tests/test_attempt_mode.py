@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pg_idempotency as package
 import pytest
 from attempt_support import IN_PROGRESS, UNKNOWN, until
-from pg_idempotency._attempt_mode import store
+from pg_idempotency._attempt import store
 from pg_idempotency.http import RUN_AGAIN, Response, resolve_attempt
 
 

@@ -10,7 +10,7 @@ from attempt_support import until
 from django.conf import settings
 from django.db import connection
 from fastapi.testclient import TestClient
-from pg_idempotency._attempt_mode import pool
+from pg_idempotency._attempt import pool
 from pg_idempotency.testing import reset
 from sqlalchemy import NullPool, create_engine, event
 from sqlalchemy.ext.asyncio import create_async_engine

@@ -8,7 +8,7 @@ import pytest
 from attempt_support import IN_PROGRESS, UNKNOWN, until
 from django.http import Http404
 from fastapi import HTTPException, Response
-from pg_idempotency._attempt_mode.store import BlockingStore, LoopStore
+from pg_idempotency._attempt.store import BlockingStore, LoopStore
 from test_round_trips import WAITING
 from werkzeug.exceptions import NotFound
 
@@ -54,7 +54,7 @@ def release(request, case):
     ids=["returned", "not_performed", "is_failure", "endless stream"],
 )
 def test_refusal_does_not_hide_an_earlier_run(case, framework, logged, monkeypatch, handler, options):
-    monkeypatch.setattr("pg_idempotency.fastapi._attempt_middleware._EXIT_GRACE", 0.05)
+    monkeypatch.setattr("pg_idempotency.fastapi._attempt.middleware._EXIT_GRACE", 0.05)
     send = case.serve(framework, operation="charge:v1", **options)
     case.respond = responding(500)
     case.serve(framework, operation="charge:v1")()
@@ -109,7 +109,7 @@ def test_request_that_raises_an_exception_outlasts_its_recording(case, monkeypat
 
 
 def test_duplicate_that_meets_a_statement_of_the_owner(case, database, statements, monkeypatch):
-    monkeypatch.setattr("pg_idempotency._attempt_mode.exchange.STATEMENT_WAIT", 120)
+    monkeypatch.setattr("pg_idempotency._attempt.exchange.STATEMENT_WAIT", 120)
     send = case.serve("flask")
     send("other")
     with ThreadPoolExecutor(1) as other, database.transaction():
@@ -188,7 +188,7 @@ def test_values_in_the_log_are_escaped(case, framework, logged):
 
 
 def test_outcome_that_cannot_be_recorded_is_logged(case, framework, statements, logged, monkeypatch):
-    monkeypatch.setattr("pg_idempotency._attempt_mode.keeper.RETRY_SECONDS", 0)
+    monkeypatch.setattr("pg_idempotency._attempt.keeper.RETRY_SECONDS", 0)
     statements.failing = ["complete_attempt"]
     assert case.serve(framework)().status == 201
     assert reasons(logged) == ["the outcome could not be recorded (status 201)"]

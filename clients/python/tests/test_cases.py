@@ -11,7 +11,7 @@ import pg_idempotency as package
 import psycopg
 import pytest
 from attempt_support import UNKNOWN
-from pg_idempotency._route import Route
+from pg_idempotency._http.route import Route
 from pg_idempotency.errors import classify
 from pg_idempotency.flask import fingerprint
 from pg_idempotency.http import Response, parse_key, problem

@@ -9,7 +9,8 @@ from pathlib import Path
 from urllib.parse import quote, unquote_to_bytes
 
 import pytest
-from pg_idempotency import _canonical_form, _canonical_json
+from pg_idempotency._http.fingerprint import form as _canonical_form
+from pg_idempotency._http.fingerprint import json as _canonical_json
 from pg_idempotency.http import body_digest
 
 JSON, FORM = "application/json", "application/x-www-form-urlencoded"

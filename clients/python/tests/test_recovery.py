@@ -10,8 +10,8 @@ import pg_idempotency as package
 import psycopg
 import pytest
 from attempt_support import UNKNOWN, until
-from pg_idempotency import _recovery
-from pg_idempotency._drivers import driver
+from pg_idempotency._attempt import recovery as _recovery
+from pg_idempotency._database.drivers import driver
 from pg_idempotency.http import NOT_YET, RUN_AGAIN, Recovered, RecoveryCounts, Response, recover_attempts
 from test_attempt_unsettled import responding
 from test_core import CONNECTIONS, never, raising

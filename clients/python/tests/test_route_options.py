@@ -10,8 +10,8 @@ import pg_idempotency as package
 import pytest
 from attempt_support import UNKNOWN
 from ninja import NinjaAPI
-from pg_idempotency import _versions
-from pg_idempotency._route import Route
+from pg_idempotency._http.route import Route
+from pg_idempotency._support import versions as _versions
 from pg_idempotency.django import idempotent
 from pg_idempotency.fastapi import Idempotency
 

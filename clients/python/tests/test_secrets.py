@@ -5,7 +5,7 @@ from hashlib import sha256
 
 import pytest
 from pg_idempotency import ConfigurationError
-from pg_idempotency._route import Route
+from pg_idempotency._http.route import Route
 
 SECRET, BODY = "a secret of the server", b"password=hunter2"
 modes = pytest.mark.parametrize("mode", ["transaction", "attempt"])

@@ -1,7 +1,7 @@
 """What the text of a statement reveals."""
 
 import pytest
-from pg_idempotency._guard.statements import Kind, parse
+from pg_idempotency._core.guard.statements import Kind, parse
 
 
 @pytest.mark.parametrize(

@@ -13,13 +13,13 @@ through unchanged. Concurrent calls on one connection and SQLAlchemy's AUTOCOMMI
 do nothing. A callback that is a generator, or returns a coroutine that it has not awaited, raises `TypeError`.
 """
 
-from ._attempt import Attempt
-from ._attempt_mode.exchange import RouteAttempt
-from ._attempt_sync import attempt
-from ._report import OutcomeEvent
-from ._route import UNPROTECTED, Unprotected
-from ._sql import Outcome, Result
-from ._sync import consume, install, once, purge, set_retention
+from ._attempt.exchange import RouteAttempt
+from ._core.attempt import attempt
+from ._core.lease import Attempt
+from ._core.once import consume, install, once, purge, set_retention
+from ._database.statements import Outcome, Result
+from ._http.events import OutcomeEvent
+from ._http.route import UNPROTECTED, Unprotected
 from .errors import (
     AbandonedError,
     ConfigurationError,

@@ -4,9 +4,7 @@ import json
 import re
 from http import HTTPStatus
 
-from ._fingerprint import Part, body_digest, fingerprint, multipart_digest
-from ._log import logger
-from ._recovery import (
+from ._attempt.recovery import (
     NOT_YET,
     RUN_AGAIN,
     NotYet,
@@ -17,10 +15,12 @@ from ._recovery import (
     recover_attempts,
     resolve_attempt,
 )
-from ._response import DEFAULT_OPERATION as DEFAULT_OPERATION
-from ._response import HEADER_NAME as HEADER_NAME
-from ._response import WITHOUT_BODY as WITHOUT_BODY
-from ._response import Response
+from ._http.fingerprint import Part, body_digest, fingerprint, multipart_digest
+from ._http.stored import DEFAULT_OPERATION as DEFAULT_OPERATION
+from ._http.stored import HEADER_NAME as HEADER_NAME
+from ._http.stored import WITHOUT_BODY as WITHOUT_BODY
+from ._http.stored import Response
+from ._support.log import logger
 from .errors import InvalidArgumentError, InvalidKeyError, OutcomeUnknownError, RequestMismatchError, classify
 
 __all__ = [

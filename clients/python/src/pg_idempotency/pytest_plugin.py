@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from ._sql import DEFAULT_SCHEMA
+from ._database.statements import DEFAULT_SCHEMA
 from .testing import reset
 
 

@@ -2,10 +2,10 @@
 
 from contextlib import closing
 
-from ._attempt import best_effort
-from ._drivers import Django, Driver, SqlAlchemy, driver
-from ._sql import DEFAULT_SCHEMA, Call, text
-from ._sync import install
+from ._core.lease import best_effort
+from ._core.once import install
+from ._database.drivers import Django, Driver, SqlAlchemy, driver
+from ._database.statements import DEFAULT_SCHEMA, Call, text
 
 __all__ = ["reset"]
 
@@ -57,11 +57,11 @@ def _is_installed(database: Driver, quoted: str) -> bool:
 
 def _delete_attempts(database: Driver, quoted: str, escaped: str) -> None:
     if isinstance(database, Django):
-        from .django._attempt_store import AliasSource
+        from .django._attempt.store import AliasSource
 
         connection = AliasSource(database.connection.alias).connect()
     elif isinstance(database, SqlAlchemy):
-        from ._attempt_mode.engines import EngineSource
+        from ._attempt.engines import EngineSource
 
         connection = EngineSource(lambda: database.connection, None).connect()
     else:

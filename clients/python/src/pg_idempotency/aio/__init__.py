@@ -9,10 +9,10 @@ from collections.abc import Awaitable, Callable
 from datetime import timedelta
 from typing import TypeVar
 
-from .._callbacks import finished
-from .._drivers import async_driver
-from .._guard.callback import guarded
-from .._sql import DEFAULT_SCHEMA, Key, Outcome, Result, accept, install_script, purge_batch, retention
+from .._core.callbacks import finished
+from .._core.guard.callback import guarded
+from .._database.drivers import async_driver
+from .._database.statements import DEFAULT_SCHEMA, Key, Outcome, Result, accept, install_script, purge_batch, retention
 from ._attempt import attempt
 
 __all__ = ["attempt", "consume", "install", "once", "purge", "set_retention"]

@@ -7,7 +7,8 @@ from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from typing import Any, TypeVar
 
-from .._attempt import (
+from .._core.callbacks import check_callback, finished
+from .._core.lease import (
     DEFAULT_LEASE,
     NOT_STARTED,
     OPEN_TRANSACTION,
@@ -22,9 +23,8 @@ from .._attempt import (
     give_up_after,
     is_lost,
 )
-from .._callbacks import check_callback, finished
-from .._drivers import AsyncDriver, AsyncSqlAlchemy, async_driver
-from .._sql import DEFAULT_SCHEMA, Key, Outcome, Result, Row
+from .._database.drivers import AsyncDriver, AsyncSqlAlchemy, async_driver
+from .._database.statements import DEFAULT_SCHEMA, Key, Outcome, Result, Row
 from ..errors import InTransactionError
 
 C = TypeVar("C")

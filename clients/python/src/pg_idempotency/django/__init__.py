@@ -9,16 +9,17 @@ from django.db import DEFAULT_DB_ALIAS, migrations
 from django.http import HttpResponseBase
 
 from .. import http
-from .._route import Options, Owner, declared
-from .._sql import DEFAULT_SCHEMA
-from .._sync import install, set_retention
-from .._versions import check_versions
+from .._core.once import install, set_retention
+from .._database.statements import DEFAULT_SCHEMA
+from .._http.route import Options, Owner, declared
+from .._support.versions import check_versions
 from ..errors import ConfigurationError
-from . import _attempt, _transaction
-from ._attempt import current_attempt
-from ._attempt_middleware import IdempotencyMiddleware
-from ._exchange import problem_response
+from ._attempt import decorator as _attempt
+from ._attempt.decorator import current_attempt
+from ._attempt.middleware import IdempotencyMiddleware
 from ._request import fingerprint, request_key
+from ._transaction import decorator as _transaction
+from ._transaction.exchange import problem_response
 
 __all__ = [
     "IdempotencyMiddleware",

@@ -4,8 +4,8 @@ import inspect
 from contextlib import suppress
 from typing import Any
 
-from .. import _openapi
-from .._route import SAFE_METHODS, Route
+from .._http import openapi
+from .._http.route import SAFE_METHODS, Route
 
 
 def describe(wrapper: Any, route: Route) -> None:
@@ -18,9 +18,9 @@ def describe(wrapper: Any, route: Route) -> None:
         name = None if route.key_from else route.key_header
         extra = operation.openapi_extra = dict(operation.openapi_extra or {})
         if name:
-            header = _openapi.header(route.required, name)
+            header = openapi.header(route.required, name)
             extra["parameters"] = [*(extra.get("parameters") or _replaced_parameters(operation)), header]
-        responses = _openapi.error_responses(name, route.mode)
+        responses = openapi.error_responses(name, route.mode)
         for status in responses.keys() & operation.response_models.keys():
             del responses[status]["description"]
         extra["responses"] = responses | extra.get("responses", {})

@@ -12,8 +12,8 @@ from django.utils.datastructures import MultiValueDict
 from django.utils.encoding import force_bytes
 
 from .. import http
-from .._fingerprint import MULTIPART, media_type
-from .._route import MAX_REQUEST_BYTES, check_request_size
+from .._http.fingerprint import MULTIPART, media_type
+from .._http.route import MAX_REQUEST_BYTES, check_request_size
 from ..errors import ConfigurationError, InvalidArgumentError, RequestTooLargeError
 
 

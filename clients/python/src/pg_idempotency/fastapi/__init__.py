@@ -5,14 +5,15 @@ from typing import Any, Unpack, cast
 
 from fastapi import FastAPI
 
-from .. import _openapi
-from .._after_commit import after_commit
-from .._route import SAFE_METHODS, Options, declared
-from .._versions import check_versions
+from .._http import openapi
+from .._http.route import SAFE_METHODS, Options, declared
+from .._support.versions import check_versions
+from .._transaction.after_commit import after_commit
 from ..errors import ConfigurationError
-from . import _attempt_middleware, _transaction
-from ._attempt import Protection, current_attempt
+from ._attempt import middleware as _attempt_middleware
+from ._attempt.decorator import Protection, current_attempt
 from ._request import MARKER, fingerprint, request_key
+from ._transaction import dependency as _transaction
 
 __all__ = ["Idempotency", "after_commit", "current_attempt", "fingerprint", "request_key"]
 
@@ -98,8 +99,8 @@ def _describe(schema: dict[str, Any]) -> dict[str, Any]:
                 if method.upper() in SAFE_METHODS:
                     continue
                 # Generated clients take an argument's name and type from the parameter, so both stay.
-                parameter.update(required=required, description=_openapi.header(required)["description"])
-                for status, response in _openapi.error_responses(marker["name"], marker.get("mode")).items():
+                parameter.update(required=required, description=openapi.header(required)["description"])
+                for status, response in openapi.error_responses(marker["name"], marker.get("mode")).items():
                     operation["responses"].setdefault(str(status), response).setdefault("content", {}).update(
                         response["content"]
                     )

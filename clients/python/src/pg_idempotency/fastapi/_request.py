@@ -11,10 +11,10 @@ from fastapi import Header, Request
 from starlette.datastructures import FormData
 
 from .. import http
-from .._fingerprint import FORM, MULTIPART, form_digest, media_type
-from .._route import MAX_REQUEST_BYTES, Route, check_request_size
+from .._http.fingerprint import FORM, MULTIPART, form_digest, media_type
+from .._http.route import MAX_REQUEST_BYTES, Route, check_request_size
 from ..errors import ConfigurationError
-from ._exchange import Exchange
+from ._transaction.middleware import Exchange
 
 # Marks the header in the OpenAPI schema. If FastAPI itself required it, GET would need it and its absence would be 422.
 MARKER = "x-idempotency-key"

@@ -7,13 +7,14 @@ from typing import Any, TypeVar, Unpack, cast
 from flask import Flask, current_app
 from sqlalchemy.orm import Session
 
-from .._after_commit import after_commit
-from .._route import Options, Owner, declared
-from .._versions import check_versions
+from .._http.route import Options, Owner, declared
+from .._support.versions import check_versions
+from .._transaction.after_commit import after_commit
 from ..errors import ConfigurationError
-from . import _attempt, _transaction
+from . import _attempt
 from ._attempt import current_attempt
 from ._request import fingerprint, request_key
+from ._transaction import decorator as _transaction
 
 __all__ = ["Idempotency", "after_commit", "current_attempt", "fingerprint", "map_errors", "request_key"]
 

@@ -8,11 +8,11 @@ from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
 from flask import Response, abort, after_this_request, current_app, request
 
-from .._attempt_mode.engines import EngineSource, check_source
-from .._attempt_mode.exchange import NAME, Exchange, RouteAttempt, Skipped, is_enclosed, mapping_errors
-from .._attempt_mode.relay import Relay
-from .._attempt_mode.store import run
-from .._route import Owner, Route
+from .._attempt.engines import EngineSource, check_source
+from .._attempt.exchange import NAME, Exchange, RouteAttempt, Skipped, is_enclosed, mapping_errors
+from .._attempt.relay import Relay
+from .._attempt.store import run
+from .._http.route import Owner, Route
 from ..errors import ConfigurationError
 from ._request import fingerprint
 

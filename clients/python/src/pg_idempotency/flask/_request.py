@@ -7,8 +7,8 @@ from io import BytesIO
 from flask import request
 
 from .. import http
-from .._fingerprint import MULTIPART, form_digest
-from .._route import MAX_REQUEST_BYTES, check_request_size
+from .._http.fingerprint import MULTIPART, form_digest
+from .._http.route import MAX_REQUEST_BYTES, check_request_size
 from ..errors import ConfigurationError, InvalidArgumentError
 
 _ALREADY_READ = "the request stream was already read; call request.get_data() before that"

@@ -6,8 +6,8 @@ from typing import Any
 from django.core.management.base import BaseCommand
 from django.db import DEFAULT_DB_ALIAS, connections
 
-from ..._sql import DEFAULT_SCHEMA
-from ..._sync import purge
+from ..._core.once import purge
+from ..._database.statements import DEFAULT_SCHEMA
 
 
 class Command(BaseCommand):

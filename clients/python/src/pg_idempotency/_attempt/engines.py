@@ -1,0 +1,107 @@
+"""Stores that connect with the settings of a SQLAlchemy engine."""
+
+import asyncio
+import weakref
+from collections.abc import Callable
+from functools import partial
+from typing import Any, cast
+
+from sqlalchemy import Connection, Engine, NullPool, event
+from sqlalchemy.exc import UnboundExecutionError
+
+from .._database.drivers import current_session, is_postgresql_dialect
+from .._database.statements import Call, Row
+from ..errors import ConfigurationError
+from .pool import Link, LoopPool, Pool, async_link, link
+from .store import BlockingStore, LoopStore
+
+
+def check_source(session: object, attempt_pool: Any, *, allows_async: bool) -> None:
+    """Checks the options when the route is defined."""
+    if attempt_pool is None:
+        if session is None:
+            raise ConfigurationError('mode="attempt" needs session or attempt_pool, to connect to the database')
+        return
+    engine = getattr(attempt_pool, "sync_engine", attempt_pool)
+    if not isinstance(engine, Engine) or (engine.dialect.is_async and not allows_async):
+        expected = "Engine or AsyncEngine" if allows_async else "Engine"
+        raise ConfigurationError(f"attempt_pool must be a SQLAlchemy {expected}, not {type(attempt_pool).__name__}")
+
+
+class EngineSource:
+    """Uses `attempt_pool` or an engine without a pool itself, or else new connections like those of the session."""
+
+    def __init__(self, session: Callable[[], object], attempt_pool: object) -> None:
+        self._engine = _engine(current_session(session()) if attempt_pool is None else attempt_pool)
+        # NullPool cannot be exhausted, and its creator may lend connections that must return to another pool unchanged.
+        self._borrows = attempt_pool is not None or isinstance(self._engine.pool, NullPool)
+
+    def is_postgresql(self) -> bool:
+        return is_postgresql_dialect(self._engine.dialect)
+
+    def blocking_store(self) -> BlockingStore:
+        if self._borrows:
+            return BlockingStore(self._borrow)
+        pool = Pool.of(self._engine.pool, None, True, self._close_on_dispose)
+        return BlockingStore(partial(pool.execute, lambda: link(self.connect())))
+
+    def loop_store(self) -> LoopStore:
+        is_async = self._engine.dialect.is_async
+        if is_async and self._borrows:
+            return LoopStore(lambda call: _in_greenlet(lambda: self._borrow(call)))
+        pool = LoopPool.of(self._engine.pool, asyncio.get_running_loop(), is_async, self._close_on_dispose)
+        if is_async:
+            return LoopStore(partial(pool.execute, self._connect_async))
+        from anyio import CapacityLimiter, to_thread
+
+        execute = self.blocking_store().execute
+
+        async def in_thread(call: Call) -> Row:
+            async with pool.slot():  # Running handlers may occupy all of the framework's threads.
+                return await to_thread.run_sync(execute, call, limiter=CapacityLimiter(1))
+
+        return LoopStore(in_thread)
+
+    def _close_on_dispose(self, pool: Pool | LoopPool) -> None:
+        if pool.keeps_idle:
+            reference = weakref.ref(pool)
+            event.listen(self._engine, "engine_disposed", lambda _: (alive := reference()) and alive.close())
+
+    def connect(self) -> Any:
+        """A copy of the engine's pool has its creator, arguments and event hooks, but none of its connections."""
+        pooled = self._engine.pool.recreate().connect()
+        connection = pooled.driver_connection
+        pooled.commit()  # The application's connect hooks may have changed settings.
+        pooled.detach()
+        return connection
+
+    async def _connect_async(self) -> Link:
+        return await async_link(await _in_greenlet(self.connect))
+
+    def _borrow(self, call: Call) -> Row:
+        placeholder = "$n" if self._engine.dialect.paramstyle == "numeric_dollar" else "%s"
+        with self._engine.connect() as connection:
+            connection.connection.commit()  # The application's hooks may have begun a transaction.
+            connection.execution_options(isolation_level="AUTOCOMMIT")
+            return cast(Row, connection.exec_driver_sql(*call.render(cast(Any, placeholder))).one())
+
+
+def _engine(source: Any) -> Engine:
+    source = getattr(source, "sync_session", source)
+    if hasattr(source, "get_bind"):
+        try:
+            # A custom get_bind() may choose a replica, or another shard for each call.
+            source = source.bind or source.get_bind()
+        except UnboundExecutionError as error:
+            raise ConfigurationError("the session has no default engine; pass attempt_pool") from error
+    source = getattr(source, "sync_engine", source)
+    if not isinstance(source, Engine | Connection):
+        raise ConfigurationError(f"session must provide a SQLAlchemy session or engine, not {type(source).__name__}")
+    return source.engine
+
+
+async def _in_greenlet(work: Callable[[], Any]) -> Any:
+    """Lets SQLAlchemy's synchronous interface use an asynchronous driver."""
+    from sqlalchemy.ext.asyncio import AsyncSession
+
+    return await AsyncSession().run_sync(lambda _: work())

@@ -1,0 +1,310 @@
+"""One request: decides whether its handler runs, and what is recorded afterward."""
+
+import threading
+import time
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+from typing import Any
+
+from .._core.lease import NOT_STARTED, OUTCOME_UNKNOWN, STATEMENT_WAIT, Lease, require_finished
+from .._database.statements import Call, Row
+from .._http.events import Report
+from .._http.route import Route, not_stored
+from ..errors import (
+    ConfigurationError,
+    GoneError,
+    InProgressError,
+    OutcomeUnknownError,
+    UnavailableError,
+    WrongStateError,
+)
+from ..http import DEFAULT_OPERATION, Response, problem
+from .keeper import Ending, Keeper
+from .responses import Capture, Headers, of_middleware, placeholder, refreshed, without_added
+from .store import Store
+
+NAME = "pg_idempotency.attempt"
+"""The exchange's name in the WSGI environment or ASGI scope."""
+# The commit of this statement waits until all earlier commits are durable. A standby cannot write the message.
+_EMIT = "CASE WHEN NOT pg_is_in_recovery THEN pg_catalog.pg_logical_emit_message(true, 'idempotency', '')::text END"
+_AWAIT_DURABILITY = Call("pg_catalog", "pg_is_in_recovery", _EMIT, ())
+
+
+@dataclass
+class RouteAttempt:
+    """The attempt of a request with `mode="attempt"`, as `current_attempt` returns it to the handler."""
+
+    provider_key: str
+    """The idempotency key to send to the provider. It is the same whenever the handler runs for this key."""
+    number: int
+    """Counts the owners of this key, from 1."""
+    _has_lost_lease: Callable[[], bool] = field(default=bool, repr=False)
+    _may_have_acted: bool = field(default=False, repr=False)
+    _is_declared_idle: bool = field(default=False, init=False, repr=False)
+    _has_provider_responded: bool = field(default=False, init=False, repr=False)
+
+    @property
+    def may_have_acted(self) -> bool:
+        """Whether an earlier run of this key may have reached the provider. If so, first look up what it did.
+
+        A 4xx response other than 408 then makes the key `unknown`, and the client gets 409 instead, unless the handler
+        has called `provider_responded`. A 2xx or 3xx response is stored even if the handler has not asked the provider.
+        With a 0.5.0 database, this is true for every run after the first.
+        """
+        return self._may_have_acted
+
+    def provider_responded(self) -> None:
+        """Declares that the response reports what the provider did with `provider_key`, such as a decline.
+
+        Call it before the response starts.
+        """
+        self._has_provider_responded = True
+
+    @property
+    def lease_lost(self) -> bool:
+        """Whether the lease was lost or has expired, or `attempt_timeout` has passed. Call no provider then."""
+        return self._has_lost_lease()
+
+    def not_performed(self) -> None:
+        """Declares that the handler certainly had no effect. Its response is not stored, and a retry runs it again.
+
+        In a route, raising `NotPerformedError` does not free the key.
+        """
+        self._is_declared_idle = True
+
+
+class Skipped(Exception):
+    """The handler must not run. The adapter passes `response` to the application's middleware."""
+
+    def __init__(self, response: Response) -> None:
+        self.response = response
+
+
+@contextmanager
+def mapping_errors(exchange: "Exchange | None") -> Iterator[None]:
+    """Encloses the work before the handler. Raises `Skipped` for an error that has a response."""
+    try:
+        yield
+    except Exception as error:
+        if not (response := problem(error)):
+            raise
+        raise (exchange.replace(response) if exchange else Skipped(response)) from error
+
+
+def is_enclosed(environment: Mapping[str, Any]) -> bool:
+    """Whether another instance of the middleware is further out. A reused request can have an old exchange."""
+    exchange: Exchange | None = environment.get(NAME)
+    return bool(exchange and exchange.is_open)
+
+
+class Exchange:
+    """The decorator calls `claim` and `running`. The middleware calls `start`, `add`, `end` and `recorded`.
+
+    After a timeout, the handler and the middleware can be in different threads.
+    """
+
+    def __init__(self) -> None:
+        self.route: Route | None = None
+        """Set when the claim begins. A second decorator in the same request joins that claim."""
+        self.attempt: RouteAttempt | None = None
+        self.replacement: Response | None = None
+        """A replay or an error response, which the middleware sends instead of the application's."""
+        self.is_withheld = False
+        """The replacement stands for a response of the handler, and must wait until the outcome is recorded."""
+        self.report: Report | None = None
+        """Is sent with the response if the request ends before the claim, for a reason that is not the package's."""
+        self.capture: Capture | None = None
+        self.original: tuple[int, list[str]] | None = None
+        """The status and the header names before the application's middleware, if the adapter can see them."""
+        self._lock = threading.RLock()
+        self._keeper: Keeper | None = None
+        self._handlers, self._has_run, self._has_acted = 0, False, False
+        self._has_started = self._has_ended = self._is_settled = False
+        self._fault: str | None = None
+
+    async def claim(
+        self, store: Store, route: Route, report: Report, request: dict[str, str], accept_encoding: str | None
+    ) -> None:
+        """Raises `Skipped` or one of the package's errors, unless this request now owns the report's key."""
+        assert report.key
+        self.route, lease, report.outcome = route, Lease(report.key, route.lease), "failed"
+        with report.sending_errors():
+            row = await self._begin(store, lease, route.stored_fingerprint(request), route.wait_timeout or 0)
+            if row[0] != "acquired":
+                if row[2] is None:
+                    raise GoneError("the response for this idempotency key is no longer stored")
+                if route.durable_replays:
+                    await store.call(_AWAIT_DURABILITY)
+                report.note_replay(replay := route.replay(row, accept_encoding))
+                raise self.replace(replay)
+            await lease.prepare(store.call, row)
+            if lease.may_have_acted and route.operation == DEFAULT_OPERATION:
+                await _reject_repeatable(store, lease)
+        with self._lock:
+            self._keeper = Keeper(store, lease, route.attempt_timeout, report)
+            self.attempt = RouteAttempt(row[4], row[6], self._keeper.has_lost_lease, lease.may_have_acted)
+            self._settle()
+
+    async def _begin(self, store: Store, lease: Lease, request: object, wait: float) -> Row:
+        """Polls, because begin_attempt does not wait for a lease, and a waiting statement would hold a connection."""
+        call, deadline, pause = lease.begin(request, STATEMENT_WAIT), time.monotonic() + wait, 0.02
+        while True:
+            self._require_client()
+            try:
+                row = await store.call(call)
+                if row[0] != "acquired":
+                    require_finished(row[0])
+                return row
+            except InProgressError:
+                if (remaining := deadline - time.monotonic()) <= 0:
+                    raise
+            await store.signal().wait(min(pause, remaining))
+            pause = min(pause * 2, 0.5)
+
+    def replace(self, response: Response) -> Skipped:
+        with self._lock:
+            if not self._has_started:
+                self.replacement = response
+        return Skipped(placeholder(response, (self.route or Route).max_response_bytes))
+
+    @property
+    def is_open(self) -> bool:
+        return not (self._has_started or self._has_ended)
+
+    def _require_client(self) -> None:
+        if not self.is_open or self._fault:
+            raise UnavailableError("the request ended before its handler started")
+
+    @contextmanager
+    def running(self) -> Iterator[None]:
+        """Encloses the handler, in its own thread or task. Raises `Skipped` if it is too late to run the handler."""
+        with self._lock, mapping_errors(self):
+            if self.replacement:  # Another decorator has caught Skipped.
+                raise self.replace(self.replacement)
+            if not self.attempt or self._is_settled:
+                raise UnavailableError("the request does not own its key")
+            if not self._has_run:
+                self._require_client()
+            elif not self._handlers:
+                # Another decorator runs the handler again, and each run must make the declaration.
+                self._has_acted |= not self.attempt._is_declared_idle
+                self.attempt._is_declared_idle = self.attempt._has_provider_responded = False
+            self._handlers, self._has_run = self._handlers + 1, True
+        try:
+            yield
+        except Exception:
+            raise
+        except BaseException:
+            self.spoil("the handler was interrupted")
+            raise
+        finally:
+            with self._lock:
+                self._handlers -= 1
+                self._settle()
+
+    def spoil(self, cause: str) -> None:
+        """Prevents storing the response. The cause must not contain request data."""
+        with self._lock:
+            self._fault = self._fault or cause
+
+    def start(self, status: int, headers: Headers) -> None:
+        with self._lock:
+            self._has_started = True
+            if self.report and not self.route:
+                self.report.end(status)
+            if self._hides_earlier_run(status):
+                self.is_withheld, self._fault = True, f"status {status} after a run that may have acted"
+                self.replacement = problem(OutcomeUnknownError(OUTCOME_UNKNOWN))
+            elif self._handlers:
+                self.spoil(f"status {status} was sent while the handler was running")
+            elif self.route and self.attempt and not self.replacement:
+                if self.original and self.original[0] == status:
+                    headers = without_added(headers, self.original[1])
+                self.capture = Capture(status, headers, self.route.max_response_bytes)
+
+    def _hides_earlier_run(self, status: int) -> bool:
+        """The client would take the status as final, and pay again with a new key."""
+        if not self.attempt or self.replacement or not 400 <= status < 500 or status == 408:
+            return False
+        return self.attempt.may_have_acted and not self.attempt._has_provider_responded
+
+    def substitute(self, headers: Headers) -> Response:
+        """Returns the replacement to send. `headers` are those of the response that has reached the middleware."""
+        assert self.replacement
+        if self.is_withheld:
+            headers = of_middleware(headers, self.original[1] if self.original else None)
+        return refreshed(self.replacement, headers)
+
+    def add(self, chunk: bytes) -> bool:
+        """Returns True if the chunk must be held back until the outcome is recorded."""
+        if self.capture:
+            self.capture.add(chunk)
+        return self.is_withheld or bool(self.capture and self.capture.is_full)
+
+    def patience(self) -> float:
+        """Returns for how many seconds the response is still worth producing although the client has gone."""
+        is_endless = self.capture and self.capture.is_oversized and self.capture.length is None
+        if not self._keeper or self._has_ended or is_endless:
+            return 0
+        return max(self._keeper.deadline - time.monotonic(), 0)
+
+    def end(self, error: BaseException | None = None) -> None:
+        """Call this when the application is done with the request. It does not block, and can be called again."""
+        with self._lock:
+            if error and not self._has_ended:
+                self.spoil(type(error).__name__)
+            self._has_ended = True
+            if self.report and not self.route:
+                self.report.end(500)
+            self._settle()
+
+    @property
+    def is_recording(self) -> bool:
+        return self._is_settled
+
+    async def recorded(self) -> None:
+        """Waits until a retry would find the outcome, unless the handler is still running or the database fails."""
+        if self._keeper and self._is_settled:
+            await self._keeper.recorded()
+
+    async def done(self) -> None:
+        if self._keeper:
+            await self._keeper.done()
+
+    def _settle(self) -> None:
+        if self._keeper and self._has_ended and not self._handlers and not self._is_settled:
+            self._is_settled = True
+            self._keeper.end(self._ending())
+
+    def _ending(self) -> Ending:
+        assert self.attempt and self.route
+        if self.is_withheld:
+            return Ending(str(self._fault), is_unknown=True)
+        if not self._has_run:
+            return Ending(NOT_STARTED, is_free=True)
+        if self.attempt._is_declared_idle and not self._has_acted:
+            return Ending("not performed", is_free=True)
+        capture = self.capture
+        if self._fault or not capture or (capture.length and not capture.is_full):
+            return Ending(self._fault or "no complete response")
+        status, note = capture.status, f"status {capture.status}"
+        if status >= 500 or status == 408:
+            return Ending(note)
+        if capture.is_oversized:
+            return Ending(note, not_stored(status), status)
+        response = capture.response()
+        if self.route.has_failed(response):
+            return Ending(f"is_failure with {note}")
+        return Ending(note, self.route.to_store(response), status)
+
+
+async def _reject_repeatable(store: Store, lease: Lease) -> None:
+    """Only a repeatable operation accepts retry_attempt, and the application's role cannot read the contract."""
+    with suppress(WrongStateError):
+        await store.call(lease.end("retry_attempt", note := f"{DEFAULT_OPERATION} must not be repeatable"))
+        lease.warn(note)
+        raise ConfigurationError(
+            f"the contract of {DEFAULT_OPERATION} is repeatable, which would run the handler of any route again; "
+            "give a route that can run again its own operation, and set repeatable only in that contract"
+        )

@@ -1,0 +1,180 @@
+"""The background work for a claimed key: it renews the lease, and then records the outcome."""
+
+import atexit
+import math
+import os
+import threading
+import time
+from typing import NamedTuple
+
+from .._core.lease import Lease
+from .._database.statements import Call, Result, Row
+from .._http.events import OutcomeName, Report
+from .._http.route import not_stored
+from .._support.log import logger
+from ..errors import (
+    InProgressError,
+    InvalidArgumentError,
+    TransientStatusError,
+    UnavailableError,
+    sqlstate,
+)
+from .store import BlockingStore, Store, run
+
+RETRY_SECONDS = 60.0
+"""How long an outcome is kept in memory while the database is unavailable."""
+HOLD_SECONDS = 10.0
+"""How long the end of a response waits for a database that does not respond."""
+# The cast fails after the function has run, which rolls the statement back without an explicit transaction.
+_ROLL_BACK, _INVALID_TEXT = "('expected rollback of a trial: ' || state)::integer", "22P02"
+_WITHOUT_RESULT: dict[str | None, OutcomeName] = {"freed": "freed", "released": "failed"}
+_recording: set["Keeper"] = set()
+
+
+class Ending(NamedTuple):
+    """How a request has ended. Without a result, the key is freed if `is_free`, and otherwise has no outcome."""
+
+    note: str
+    result: Result | None = None
+    status: int = 0
+    is_free: bool = False
+    is_unknown: bool = False
+    """Even a repeatable operation must not run again."""
+
+
+class Keeper:
+    def __init__(self, store: Store, lease: Lease, timeout: float, report: Report) -> None:
+        self._store, self._lease, self._report = store, lease, report
+        self._expiry = time.monotonic() + lease.seconds
+        self.deadline = time.monotonic() + timeout
+        self._ending: Ending | None = None
+        self._lock, self._has_stopped = threading.Lock(), False
+        self._ended, self._tried, self._done = store.signal(), store.signal(), store.signal()
+        store.spawn(self._keep)
+
+    def has_lost_lease(self) -> bool:
+        """Uses the clock, because a renewal that fails or hangs cannot report that another request has taken over."""
+        return time.monotonic() >= min(self._expiry, self.deadline)
+
+    def end(self, ending: Ending) -> None:
+        """Call this once, after the handler has stopped."""
+        with self._lock:
+            self._ending = ending
+            if isinstance(self._store, BlockingStore):
+                _recording.add(self)
+            if self._has_stopped:
+                self._store.spawn(self._record)
+        self._ended.set()
+
+    async def recorded(self) -> None:
+        """Waits until the outcome is recorded, or recording it has failed once."""
+        await self._tried.wait(HOLD_SECONDS)
+
+    async def done(self) -> None:
+        """Waits for the end of the background work."""
+        await self._done.wait(max(self.deadline - time.monotonic(), 0) + RETRY_SECONDS)
+
+    async def _keep(self) -> None:
+        is_owner = True
+        while not await self._ended.wait(min(self._lease.renewal_interval, self.deadline - time.monotonic())):
+            if time.monotonic() >= self.deadline:
+                await self._time_out()
+                break
+            is_owner = is_owner and await self._renew()
+        with self._lock:
+            self._has_stopped = self._ending is None
+        if not self._has_stopped:
+            await self._record()
+
+    async def _renew(self) -> bool:
+        expiry = time.monotonic() + self._lease.seconds
+        try:
+            if (await self._store.call(self._lease.renew()))[0] != "acquired":
+                self._expiry = -math.inf
+                return False
+            self._expiry = expiry
+        except Exception:
+            logger.warning("could not renew a lease", exc_info=True)
+        return True
+
+    async def _time_out(self) -> None:
+        """If the lease merely expired, a repeatable operation would start a second handler."""
+        try:
+            await self._lease.mark_unknown(self._persist, "attempt_timeout")
+        except Exception:
+            self._lease.warn_unrecorded("attempt_timeout")
+
+    async def _record(self) -> None:
+        assert self._ending
+        outcome: OutcomeName = "unknown"
+        try:
+            outcome = await self._write(self._ending)
+        except Exception:
+            self._lease.warn_unrecorded(self._ending.note)
+        finally:
+            self._report.send(outcome)
+            _recording.discard(self)
+            self._tried.set()
+            self._done.set()
+
+    async def _write(self, ending: Ending) -> OutcomeName:
+        lease, note = self._lease, ending.note
+        if ending.is_unknown:
+            await lease.mark_unknown(self._persist, note)
+            return "unknown"
+        state = None
+        if ending.result and not (state := await lease.fail_if_transient(self._persist, ending.status)):
+            try:
+                await self._complete(ending.result, ending.status)
+                return "executed"
+            except TransientStatusError:
+                note = f"transient {note}"
+        state = state or await lease.give_up(self._persist, note, is_free=ending.is_free)
+        return _WITHOUT_RESULT.get(state, "unknown")
+
+    async def _complete(self, result: Result, status: int) -> None:
+        try:
+            await self._store_result(result, status)
+        except InvalidArgumentError as error:
+            logger.warning("a response was not stored, so its retries get 410: %s", error)
+            await self._store_result(not_stored(status), status)
+
+    async def _store_result(self, result: Result, status: int) -> None:
+        if status >= 400 and result.http_status != status and not await self._lease.is_database_current(self._persist):
+            # Only the server knows the contract's transient statuses, and the stored status is not the real one.
+            try:
+                await self._persist(self._lease.finish(Result(None, status), _ROLL_BACK))
+            except Exception as error:
+                if sqlstate(error) != _INVALID_TEXT:
+                    raise
+        await self._persist(self._lease.finish(result, "state"))
+
+    async def _persist(self, call: Call) -> Row:
+        deadline, pause = time.monotonic() + RETRY_SECONDS, 0.1
+        while True:
+            try:
+                return await self._store.call(call)
+            except (UnavailableError, InProgressError) as error:
+                if time.monotonic() >= deadline:
+                    raise
+                logger.warning("%s failed and will be retried: %s", call.function, error.__cause__ or error)
+            if self._ending:
+                self._tried.set()
+            await self._store.signal().wait(pause)
+            pause = min(pause * 2, 3)
+
+    def await_at_exit(self, deadline: float) -> None:
+        if not run(self._done.wait(max(deadline - time.monotonic(), 0))):
+            self._lease.warn("the process exited before the outcome was recorded")
+
+
+@atexit.register
+def _finish_recording() -> None:
+    """A WSGI server waits for its requests, but a response does not wait for a slow or unavailable database."""
+    deadline = time.monotonic() + RETRY_SECONDS
+    for keeper in _recording.copy():
+        keeper.await_at_exit(deadline)
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_recording.clear)

@@ -1,0 +1,192 @@
+"""The package's own connections. Each is held for one statement, and never while a handler runs."""
+
+import asyncio
+import os
+import sys
+import threading
+import time
+import weakref
+from collections import deque
+from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Iterator
+from contextlib import asynccontextmanager, contextmanager, suppress
+from functools import partial
+from typing import Any, NamedTuple, Self, cast
+
+from .._database.drivers import async_driver, driver
+from .._database.statements import Call, Row
+from ..errors import ConfigurationError, UnavailableError
+from .store import is_temporary
+
+SIZE = 4
+WAIT_SECONDS = 10.0
+# A firewall may silently drop an idle connection, and a statement on it would then hang.
+_MAX_IDLE_SECONDS = 60
+_BUSY = "no connection of the attempts' pool became free; pass a larger pool as attempt_pool"
+_pools: weakref.WeakKeyDictionary[object, dict[Hashable, Any]] = weakref.WeakKeyDictionary()
+
+
+class Link(NamedTuple):
+    """A driver's connection in autocommit mode."""
+
+    execute: Callable[[Call], Any]
+    close: Callable[[], object]
+
+
+class _Pool:
+    def __init__(self, keeps_idle: bool) -> None:
+        self.keeps_idle, self._pid = keeps_idle, os.getpid()
+        self._idle: deque[tuple[Link, float]] = deque()
+
+    @classmethod
+    def of(cls, owner: object, settings: Hashable, keeps_idle: bool, created: Callable[[Self], object] = id) -> Self:
+        """Returns this process's pool, which is closed with `owner`. A forked child never uses inherited sockets."""
+        pools, key = _pools.setdefault(owner, {}), (cls.__name__, os.getpid(), settings)
+        if not (pool := pools.get(key)):
+            pool = pools.setdefault(key, cls(keeps_idle))
+            created(pool)
+            pool._register(owner, lambda: pools.pop(key, None))
+        return cast(Self, pool)
+
+    def _register(self, owner: object, forget: Callable[[], object]) -> None:
+        self._finalizer = weakref.finalize(owner, self.close)
+
+    def close(self) -> None:
+        self.keeps_idle = False
+        if self._pid == os.getpid():
+            self._close_idle()
+
+    def _close_idle(self) -> None:
+        with suppress(IndexError):
+            while True:
+                _close(self._idle.pop()[0])
+
+    def _take(self) -> Link | None:
+        with suppress(IndexError):
+            while True:
+                link, since = self._idle.pop()
+                if time.monotonic() - since < _MAX_IDLE_SECONDS:
+                    return link
+                _close(link)
+        return None
+
+    @contextmanager
+    def _using(self, link: Link) -> Iterator[None]:
+        is_usable = True
+        try:
+            yield
+        except BaseException as error:
+            # Only an error that the server has reported leaves the connection in a known state.
+            is_usable = bool(getattr(getattr(error, "diag", error), "sqlstate", None))
+            if is_temporary(error):
+                is_usable = False
+                self._close_idle()  # After a restart or a failover, the others are useless too.
+            raise
+        finally:
+            if is_usable and self.keeps_idle:
+                self._idle.append((link, time.monotonic()))
+            else:
+                _close(link)
+
+
+class Pool(_Pool):
+    def __init__(self, keeps_idle: bool) -> None:
+        super().__init__(keeps_idle)
+        self._slots = threading.Semaphore(SIZE)
+
+    def execute(self, connect: Callable[[], Link], call: Call) -> Row:
+        if not self._slots.acquire(timeout=WAIT_SECONDS):
+            raise UnavailableError(_BUSY)
+        try:
+            link = self._take() or connect()
+            with self._using(link):
+                return cast(Row, link.execute(call))
+        finally:
+            self._slots.release()
+
+
+class LoopPool(_Pool):
+    """Belongs to one event loop, as its connections do."""
+
+    def __init__(self, keeps_idle: bool) -> None:
+        super().__init__(keeps_idle)
+        self._slots, self._loop = asyncio.Semaphore(SIZE), asyncio.get_running_loop()
+
+    def _register(self, owner: object, forget: Callable[[], object]) -> None:
+        super()._register(owner, forget)
+
+        async def lifetime() -> AsyncIterator[None]:
+            try:
+                yield
+            finally:
+                forget()
+                self._finalizer()
+
+        # A loop closes its started generators when it shuts down. Test clients create a loop for each request.
+        self._lifetime = lifetime()
+        with suppress(StopIteration):
+            cast(Any, anext(self._lifetime)).send(None)
+
+    def close(self) -> None:
+        with suppress(RuntimeError):
+            if asyncio.get_running_loop() is self._loop:
+                return super().close()
+        with suppress(RuntimeError):  # The loop is closed.
+            if self._pid == os.getpid():
+                self._loop.call_soon_threadsafe(super().close)
+
+    @asynccontextmanager
+    async def slot(self) -> AsyncIterator[None]:
+        try:
+            async with asyncio.timeout(WAIT_SECONDS):
+                await self._slots.acquire()
+        except TimeoutError:
+            raise UnavailableError(_BUSY) from None
+        try:
+            yield
+        finally:
+            self._slots.release()
+
+    async def execute(self, connect: Callable[[], Awaitable[Link]], call: Call) -> Row:
+        async with self.slot():
+            link = self._take() or await connect()
+            with self._using(link):
+                return cast(Row, await link.execute(call))
+
+
+def _close(link: Link) -> None:
+    with suppress(Exception):
+        link.close()
+
+
+def link(connection: Any) -> Link:
+    """Takes over a new connection of psycopg or psycopg2."""
+    connection.autocommit = True
+    if hasattr(connection, "prepare_threshold"):
+        connection.prepare_threshold = None  # A pooler may send the next statement to another server connection.
+    try:
+        database = driver(connection)
+    except TypeError as error:
+        connection.close()
+        raise ConfigurationError("pass attempt_pool, because the driver is not psycopg, psycopg2 or asyncpg") from error
+    return Link(lambda call: database.execute(*call.render("%s")), connection.close)
+
+
+async def async_link(connection: Any) -> Link:
+    """Takes over a new connection of asyncpg or psycopg."""
+    if hasattr(connection, "pgconn"):
+        await connection.set_autocommit(True)
+        connection.prepare_threshold, database = None, async_driver(connection)
+        return Link(lambda call: database.execute(*call.render("%s")), connection.pgconn.finish)
+    record = sys.modules["asyncpg"].Record  # The connection's own class may change the values.
+    prepare = partial(connection.prepare, name="", record_class=record)
+    # A pooler announces a process ID of its own. Without one, a prepared statement saves asyncpg a round trip.
+    backend = await (await prepare("SELECT pg_catalog.pg_backend_pid()")).fetchval()
+    is_direct = backend == connection.get_server_pid()
+
+    async def execute(call: Call) -> Any:
+        sql, values = call.render("$n")
+        if is_direct:
+            return await connection.fetchrow(sql, *values, record_class=record)
+        return await (await prepare(sql)).fetchrow(*values)
+
+    return Link(execute, connection.terminate)

@@ -1,0 +1,283 @@
+"""Gives an outcome to the keys of mode="attempt" that have none: one by hand, or all of an operation in a job."""
+
+import json
+import math
+from collections import Counter
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from enum import Enum
+from inspect import iscoroutinefunction
+from typing import Any, Final, NamedTuple
+
+from .._core.callbacks import finished
+from .._core.guard.callback import guarded
+from .._core.lease import DEFAULT_ATTEMPT_TIMEOUT, is_lost
+from .._database.drivers import Driver, driver
+from .._database.statements import DEFAULT_SCHEMA, Call, Key, Result, integer, interval, text
+from .._http.stored import DEFAULT_OPERATION, Response, replayable
+from .._support.log import fields, logger
+from ..errors import (
+    ConfigurationError,
+    InProgressError,
+    InTransactionError,
+    InvalidArgumentError,
+    ScopeError,
+    StaleAttemptError,
+    WrongStateError,
+    sqlstate,
+)
+
+# A small page is still up to date when its last key is decided.
+_PAGE_SIZE = 100
+# One row for a whole page, as the drivers' common interface requires.
+_PAGE = """pg_catalog.json_agg(pg_catalog.json_build_array(
+    scope, request_key, provider_key, request ->> 'method', request ->> 'path', extract(epoch FROM created_at),
+    extract(epoch FROM last_run_at), expected_token, needs_decision, is_freed
+) ORDER BY scope COLLATE "C", request_key COLLATE "C")::text"""
+_INSUFFICIENT_PRIVILEGE = "42501"
+# Another worker holds its key for as long as its `record` takes.
+_LOCK_TIMEOUT = "1 s"
+_CONFLICTS = "55P03", "40001"
+
+
+class RunAgain(Enum):
+    """The type of `RUN_AGAIN`."""
+
+    RUN_AGAIN = "retry"
+
+
+RUN_AGAIN: Final = RunAgain.RUN_AGAIN
+"""The decision that the handler had no effect, so that the next retry runs it again."""
+
+
+class NotYet(Enum):
+    """The type of `NOT_YET`."""
+
+    NOT_YET = "not_yet"
+
+
+NOT_YET: Final = NotYet.NOT_YET
+"""Return this from `decide` to leave the key for a later call of `recover_attempts`."""
+
+
+@dataclass(frozen=True)
+class Recovered:
+    """The decision that a request has ended. It is final."""
+
+    response: Response | Result
+    """What retries get: a `Response` for a route, with a status from 200 to 599, or a `Result` for the core function
+    `attempt`. The status must not be one of the contract's transient statuses.
+    """
+    record: Callable[[Any], object] | None = None
+    """A function of the connection that writes the application's missing rows, in the transaction that stores the
+    response. It does not run if another worker was faster. The rules for the callback of `once` apply.
+    """
+
+
+@dataclass(frozen=True)
+class UnsettledAttempt:
+    """The argument of `decide`: a key whose handler may have acted."""
+
+    scope: str
+    """The owner of the key."""
+    key: str
+    """The client's key."""
+    provider_key: str
+    """The idempotency key that the handler was given for the provider."""
+    method: str | None
+    """The request's method. For the core function `attempt`, this member of its request, or None."""
+    path: str | None
+    """The request's path. For the core function `attempt`, this member of its request, or None."""
+    created_at: datetime
+    """When the first run began, in UTC."""
+    last_run_at: datetime
+    """When the latest run began, in UTC."""
+
+
+@dataclass(frozen=True)
+class RecoveryCounts:
+    """The result of `recover_attempts`. Each key is counted once."""
+
+    recovered: int = 0
+    """The response was stored."""
+    run_again: int = 0
+    """The next retry runs the handler."""
+    not_yet: int = 0
+    """`decide` returned `NOT_YET`."""
+    abandoned: int = 0
+    """The key was free, and its client did not return within the retention. Retries get 410."""
+    raced: int = 0
+    """A retry or another worker changed the key first, or held it for more than a second."""
+    failed: int = 0
+    """`decide` or `record` raised an exception, or the decision was invalid. The key is unchanged, and is logged."""
+
+
+class _Listed(NamedTuple):
+    attempt: UnsettledAttempt
+    expected_token: str | None
+    needs_decision: bool
+    is_freed: bool
+
+
+_Decide = Callable[[UnsettledAttempt], Recovered | RunAgain | NotYet]
+
+
+def resolve_attempt(
+    connection: object,
+    scope: str,
+    key: str,
+    response: Response | RunAgain,
+    *,
+    note: str,
+    operation: str = DEFAULT_OPERATION,
+    schema: str = DEFAULT_SCHEMA,
+) -> None:
+    """Records an operator's decision about a key of `mode="attempt"` whose outcome is unknown.
+
+    `scope` and `key` are the `scope` and `request_key` that the view `idempotency_attention` lists. Retries then get
+    `response`, whose status is 200 to 599; that decision is final. With `RUN_AGAIN`, the next retry runs the handler.
+    `note` gives the reason, for the attempt's history. The connection is synchronous, and its role needs `operate`
+    access. Commits unless a transaction is open.
+
+    Raises `InvalidArgumentError` if the response could not be replayed, and `WrongStateError` if the attempt is
+    running or has ended, or if no attempt has this scope, operation and key.
+    """
+    verdict, result = ("retry", None) if response is RUN_AGAIN else ("completed", replayable(response))
+    driver(connection).require_postgresql().commit(Key(schema, scope, operation, key).reconcile(verdict, note, result))
+
+
+def recover_attempts(
+    connection: object,
+    operation: str,
+    decide: _Decide,
+    older_than: float,
+    attempt_timeout: float = DEFAULT_ATTEMPT_TIMEOUT,
+    schema: str = DEFAULT_SCHEMA,
+) -> RecoveryCounts:
+    """Calls `decide` once for each key of `operation` that has no outcome, and commits each decision.
+
+    `decide(attempt)` asks the provider, and returns `Recovered`, `RUN_AGAIN` or `NOT_YET`. No transaction is open
+    meanwhile. It may read on the connection, but must leave its writes to `Recovered.record`, because several workers
+    can decide the same key. An exception or any other result counts as `failed`, and the remaining keys are visited.
+
+    `older_than` is the time in seconds since a key's latest run began. It must exceed `attempt_timeout`, which must be
+    that of the operation's routes. No age proves that a frozen handler has stopped, so make your rows unique on the
+    provider key. A key that was freed by `not_performed()` or `RUN_AGAIN`, and whose client has not returned within the
+    retention, is abandoned; after `RUN_AGAIN`, only if `decide` returns that again.
+
+    The connection is synchronous, and its role needs `operate` access. Raises `InvalidArgumentError` for an invalid
+    time, `InTransactionError` inside a transaction, `ConfigurationError` if the database objects are older than 0.6.0,
+    and the database's error if the role lacks that access or the connection is lost.
+    """
+    if not all(isinstance(each, int | float) for each in (older_than, attempt_timeout)) or not (
+        0 < attempt_timeout < older_than < math.inf
+    ):
+        raise InvalidArgumentError(
+            f"older_than ({older_than!r}) must be a finite number of seconds above attempt_timeout "
+            f"({attempt_timeout!r}), which must be positive, because a handler may be running until then"
+        )
+    if not callable(decide) or iscoroutinefunction(decide):
+        raise TypeError("decide must be a synchronous function")
+    database = driver(connection).require_postgresql()
+    if database.in_transaction():
+        raise InTransactionError(
+            "recover_attempts() cannot run inside a transaction, because it commits each decision; commit first"
+        )
+    counts: Counter[str] = Counter()
+    for listed in _list(database, schema, operation, older_than):
+        key = Key(schema, listed.attempt.scope, operation, listed.attempt.key)
+        counts[_recover(database, key, listed, decide)] += 1
+    return RecoveryCounts(**counts)
+
+
+def _list(database: Driver, schema: str, operation: str, older_than: float) -> Iterator[_Listed]:
+    scope = key = None
+    while True:
+        arguments = text(operation), interval(older_than), integer(_PAGE_SIZE), text(scope), text(key)
+        try:
+            rows = json.loads(database.commit(Call(schema, "find_recoverable_attempts", _PAGE, arguments))[0] or "[]")
+        except ConfigurationError as error:
+            if not error.__cause__:
+                raise
+            raise ConfigurationError(
+                f'recover_attempts needs version 0.6.0 or later of the database objects in schema "{schema}"; '
+                "update them"
+            ) from error.__cause__
+        for scope, key, provider_key, method, path, created, last_run, *rest in rows:
+            times = (datetime.fromtimestamp(seconds, UTC) for seconds in (created, last_run))
+            yield _Listed(UnsettledAttempt(scope, key, provider_key, method, path, *times), *rest)
+        if len(rows) < _PAGE_SIZE:
+            return
+
+
+def _recover(database: Driver, key: Key, listed: _Listed, decide: _Decide) -> str:
+    """Returns the name of the key's count."""
+    result = record = None
+    try:
+        decision = _ask(database, decide, listed.attempt) if listed.needs_decision else RUN_AGAIN
+        if decision is NOT_YET:
+            return "not_yet"
+        if isinstance(decision, Recovered):
+            result, record = _result(decision.response, listed.attempt), decision.record
+            verdict, count = "refused" if result.refused else "completed", "recovered"
+        elif decision is RUN_AGAIN:
+            verdict, count = ("abandoned", "abandoned") if listed.is_freed else ("retry", "run_again")
+        else:
+            raise TypeError(f"decide must return Recovered, RUN_AGAIN or NOT_YET, not {type(decision).__name__}")
+    except Exception:
+        return _failed(key)
+    has_verdict = has_recorded = False
+    try:
+        with database.transaction():
+            (lock_timeout,) = database.execute("SELECT pg_catalog.current_setting('lock_timeout')")
+            database.call(_set_lock_timeout(_LOCK_TIMEOUT))
+            if database.call(key.reconcile(verdict, "recover_attempts", result, listed.expected_token))[1]:
+                return "raced"
+            has_verdict = True
+            if record is not None:
+                database.call(_set_lock_timeout(lock_timeout))
+                with guarded(database):
+                    finished(record(database.connection))
+                database.execute("SELECT 1")  # Fails if record caught a database error; COMMIT would roll back.
+            has_recorded = True
+        if not has_recorded:  # The block has absorbed psycopg.Rollback.
+            raise RuntimeError("record has rolled back the transaction")
+        return count
+    except Exception as error:
+        if not has_verdict:
+            code = sqlstate(error)
+            if isinstance(error, StaleAttemptError | WrongStateError | InProgressError) or code in _CONFLICTS:
+                return "raced"
+            if isinstance(error, ScopeError) or code == _INSUFFICIENT_PRIVILEGE or is_lost(error):
+                raise
+        return _failed(key)
+
+
+def _result(response: Response | Result, attempt: UnsettledAttempt) -> Result:
+    if isinstance(response, Result):
+        return response
+    if attempt.method is None or attempt.path is None:  # Its caller would get the stored form of the response.
+        raise InvalidArgumentError("no route has stored this key, so pass a pg_idempotency.Result to Recovered")
+    return replayable(response)
+
+
+def _set_lock_timeout(value: str) -> Call:
+    return Call("pg_catalog", "set_config", "1", (text("lock_timeout"), text(value), ("true",)))
+
+
+def _ask(database: Driver, decide: _Decide, attempt: UnsettledAttempt) -> object:
+    """Ends a transaction that a query in `decide` has begun. The verdict would otherwise only be a savepoint in it."""
+    try:
+        decision = finished(decide(attempt))
+        if database.in_transaction():
+            database.connection.commit()
+        return decision
+    finally:
+        if database.in_transaction():
+            database.connection.rollback()
+
+
+def _failed(key: Key) -> str:
+    logger.exception("could not recover a key: %s", fields(operation=key.operation, scope=key.scope, key=key.key))
+    return "failed"

@@ -1,0 +1,130 @@
+"""Runs the core's statements and background work, with threads or with asyncio.
+
+The core is written once, as coroutines. With a `BlockingStore` they never suspend, and `run` completes them.
+"""
+
+import asyncio
+import threading
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import suppress
+from contextvars import copy_context
+from typing import Any, TypeVar, cast
+
+from .._core.lease import is_lost
+from .._database.statements import Call, Row
+from ..errors import UnavailableError, classify, translated
+
+T = TypeVar("T")
+# The event loop keeps only weak references to its tasks.
+_tasks: set[asyncio.Task[Any]] = set()
+
+
+def run(coroutine: Coroutine[Any, Any, T]) -> T:
+    try:
+        coroutine.send(None)
+    except StopIteration as stop:
+        return cast(T, stop.value)
+    coroutine.close()
+    raise RuntimeError("a blocking coroutine has suspended")
+
+
+def is_temporary(error: BaseException) -> bool:
+    # asyncpg does not wrap the errors of its socket.
+    return isinstance(error, OSError) or is_lost(error) or isinstance(classify(error), UnavailableError)
+
+
+def start_task(coroutine: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    task = asyncio.create_task(coroutine)
+    _tasks.add(task)
+    task.add_done_callback(_tasks.discard)
+    return task
+
+
+class Signal:
+    """An event that any thread can set. Waiting for it blocks the thread."""
+
+    def __init__(self) -> None:
+        self._event = threading.Event()
+
+    def is_set(self) -> bool:
+        return self._event.is_set()
+
+    def set(self) -> None:
+        self._event.set()
+
+    async def wait(self, seconds: float) -> bool:
+        return self._event.wait(min(seconds, threading.TIMEOUT_MAX))
+
+
+class LoopSignal(Signal):
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        super().__init__()
+        self._loop, self._woken = loop, asyncio.Event()
+
+    def set(self) -> None:
+        super().set()
+        with suppress(RuntimeError):  # The loop is closed.
+            self._loop.call_soon_threadsafe(self._woken.set)
+
+    async def wait(self, seconds: float) -> bool:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await self._woken.wait()
+        return self.is_set()
+
+
+class Store(ABC):
+    async def call(self, call: Call) -> Row:
+        """Commits one call. Each carries its owner's token, so it can be sent again on a new connection."""
+        for _ in range(2):
+            try:
+                with translated(call.schema, call.function):
+                    return await self._execute(call)
+            except UnavailableError:  # No connection became free.
+                raise
+            except Exception as error:
+                if not is_temporary(error):
+                    raise
+                cause = error
+        raise UnavailableError("the database could not complete the request; retry with the same key") from cause
+
+    @abstractmethod
+    async def _execute(self, call: Call) -> Row: ...
+
+    @abstractmethod
+    def signal(self) -> Signal: ...
+
+    @abstractmethod
+    def spawn(self, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        """Starts background work. Any thread can call this."""
+
+
+class BlockingStore(Store):
+    def __init__(self, execute: Callable[[Call], Row]) -> None:
+        self.execute = execute
+
+    async def _execute(self, call: Call) -> Row:
+        return self.execute(call)
+
+    def signal(self) -> Signal:
+        return Signal()
+
+    def spawn(self, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        context = copy_context()  # The application's connection hooks may read the request's variables.
+        threading.Thread(target=lambda: context.run(run, work()), name="pg-idempotency-lease", daemon=True).start()
+
+
+class LoopStore(Store):
+    def __init__(self, execute: Callable[[Call], Awaitable[Row]]) -> None:
+        self.execute, self._loop = execute, asyncio.get_running_loop()
+
+    async def _execute(self, call: Call) -> Row:
+        return await self.execute(call)
+
+    def signal(self) -> Signal:
+        return LoopSignal(self._loop)
+
+    def spawn(self, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        with suppress(RuntimeError):  # The loop is closed, and the lease expires.
+            self._loop.call_soon_threadsafe(lambda: start_task(work()))

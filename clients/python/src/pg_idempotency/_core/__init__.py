@@ -1,0 +1,1 @@
+"""`once`, `consume`, `attempt` and the installer, which know nothing of HTTP."""

@@ -1,0 +1,141 @@
+"""Guards the callback of `once` and `consume`, on each kind of connection."""
+
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from functools import cache, wraps
+from typing import Any
+
+from ..._database import drivers
+from ..._support.replaced import replaced
+from .rules import AFTER_THE_END, Guard, current, unfit
+
+_WATCHES = "_pg_idempotency_watches"
+_ASYNCPG_QUERIES = "execute executemany fetch fetchmany fetchrow fetchval prepare".split()
+_ASYNCPG_COPIES = "copy_to_table", "copy_records_to_table"
+# These connections have no attribute for it, and a weak reference to a pool's proxy is not possible.
+_guards: dict[int, list[Guard]] = {}
+
+
+@contextmanager
+def guarded(database: drivers.Driver | drivers.AsyncDriver) -> Iterator[None]:
+    """Raises the guard's rejection, even if the callback has caught it."""
+    with ExitStack() as cleanup:
+        if isinstance(database, drivers.SqlAlchemy | drivers.AsyncSqlAlchemy):
+            guard = _sqlalchemy(database, cleanup)
+        elif isinstance(database, drivers.Django):
+            from .django import DjangoGuard
+
+            guard = cleanup.enter_context(DjangoGuard(database.connection, None))
+        else:
+            guard = _driver(database, cleanup)
+        guard.enter()
+        cleanup.callback(guard.leave)
+        try:
+            yield
+            guard.check()
+        except BaseException:
+            guard.is_fenced = True
+            raise
+
+
+def _sqlalchemy(database: drivers.SqlAlchemy | drivers.AsyncSqlAlchemy, cleanup: ExitStack) -> Guard:
+    from sqlalchemy.orm import Session
+
+    from .sqlalchemy import SqlAlchemyGuard
+
+    target = database.synchronous()
+    if isinstance(target, Session):
+        guard = SqlAlchemyGuard(target, _keep_transaction_open(target, cleanup))
+        guard.emulates_commits = True
+        guard.attach(target.connection())
+    else:
+        guard = SqlAlchemyGuard(None, lambda: None)
+        guard.attach(target)
+    cleanup.callback(guard.detach)
+    return guard
+
+
+def _keep_transaction_open(session: Any, cleanup: ExitStack) -> Callable[[], object]:
+    """Makes session.begin() a savepoint and session.commit() a flush. The result identifies their transactions."""
+    begin, commits = session.begin, 0
+    blocks: list[Any] = []
+
+    def begin_block(nested: bool = False) -> Any:
+        block = begin(nested=True)
+        if not nested:
+            blocks.append(block)
+        return block
+
+    def commit() -> None:
+        nonlocal commits
+        session.flush()
+        if blocks and blocks[-1].is_active:
+            blocks[-1].commit()
+        commits += 1
+
+    cleanup.enter_context(replaced(session, "begin", begin_block))
+    cleanup.enter_context(replaced(session, "commit", commit))
+    return lambda: (commits, [block for block in blocks if block.is_active][:1])
+
+
+def _driver(database: drivers.Driver | drivers.AsyncDriver, cleanup: ExitStack) -> Guard:
+    connection, guard = database.connection, Guard()
+    guard.watch(connection)
+    name = "__class__" if isinstance(database, drivers.Asyncpg) else "cursor_factory"
+    if not hasattr(original := getattr(connection, name), _WATCHES):
+        # Without a factory, a connection of psycopg2 chooses the class, as RealDictConnection does.
+        base: Any = original or type(connection.cursor())
+        setattr(connection, name, _watching_class(base, type(database)))
+        # After a rollback, the class stays, to stop the tasks that the callback has left running. An asyncpg pool
+        # takes back only its own class of proxy, which it then disables.
+        is_proxy = isinstance(connection, getattr(sys.modules.get("asyncpg.pool"), "PoolConnectionProxy", ()))
+        cleanup.callback(lambda: None if guard.is_fenced and not is_proxy else setattr(connection, name, original))
+    if id(connection) not in _guards:
+        _guards[id(connection)] = []
+        cleanup.callback(_guards.pop, id(connection))
+    _guards[id(connection)].append(guard)
+    cleanup.callback(_guards[id(connection)].remove, guard)
+    return guard
+
+
+@cache
+def _watching_class(base: Any, driver: type) -> type:
+    """Derives from psycopg's cursor or asyncpg's connection, since neither driver has a hook before a statement."""
+    is_async = issubclass(driver, drivers.AsyncDriver)
+    if driver is drivers.Asyncpg:
+        methods = {name: _watching(base, name, id, is_async) for name in _ASYNCPG_QUERIES if hasattr(base, name)}
+        methods |= {name: _watching(base, name, id, is_async, "COPY") for name in _ASYNCPG_COPIES}
+    else:
+        names = "execute", "executemany"
+        methods = {name: _watching(base, name, lambda cursor: id(cursor.connection), is_async) for name in names}
+    return type(base)(base.__name__, (base,), {"__slots__": (), _WATCHES: True, **methods})  # type: ignore[no-any-return]
+
+
+def _watching(base: type, name: str, owner: Callable[[Any], int], is_async: bool, fixed: str = "") -> Any:
+    method = getattr(base, name)
+
+    @contextmanager
+    def statement(target: object, arguments: tuple[object, ...], options: dict[str, object]) -> Iterator[None]:
+        sql = fixed or (arguments[0] if arguments else options.get("query", options.get("command", "")))
+        if (running := current.get()) and running.is_fenced and id(running.driver_connection) == owner(target):
+            raise unfit(AFTER_THE_END)
+        guards = tuple(_guards.get(owner(target), ()))
+        for guard in guards:
+            guard.before(sql, None)
+        try:
+            yield
+        except Exception as error:
+            for guard in guards:
+                guard.failed(error)
+            raise
+
+    def call(self: object, /, *arguments: object, **options: object) -> object:
+        with statement(self, arguments, options):
+            return method(self, *arguments, **options)
+
+    async def call_async(self: object, /, *arguments: object, **options: object) -> object:
+        with statement(self, arguments, options):
+            return await method(self, *arguments, **options)
+
+    return wraps(method)(call_async if is_async else call)

@@ -1,0 +1,73 @@
+"""Reports the statements of Django's connections to the guard."""
+
+from collections.abc import Callable
+from typing import Any, Self
+
+from django.db.backends.signals import connection_created
+
+from ..._database.drivers import Django
+from ..._transaction.stalls import report_shared_pool
+from .rules import SECOND_CONNECTION, Guard, current
+
+
+class DjangoGuard(Guard):
+    """Watches the connection inside a `with` block."""
+
+    def __init__(self, connection: Any, transaction: Callable[[], object] | None) -> None:
+        """`transaction` is as in `Guard.before`, or None if the handler has only one."""
+        super().__init__()
+        self.connection, self.transaction = connection, transaction
+        self.is_undone = False
+
+    def __enter__(self) -> Self:
+        self.is_undone = False
+        self.watch(self.connection.connection, Django(self.connection).execute)
+        # execute_wrapper() removes the last wrapper, which may be the application's by then.
+        self.connection.execute_wrappers.insert(0, self._observe)
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.is_watching = False
+        self.connection.execute_wrappers.remove(self._observe)
+
+    def reservation_undone(self) -> None:
+        # For a view, this is the end of a block around the decorator, after which the view may be called again.
+        self.is_undone = True
+        if not self.transaction:
+            super().reservation_undone()
+
+    def _observe(
+        self, execute: Callable[..., object], sql: object, parameters: object, many: bool, context: Any
+    ) -> Any:
+        self.before(sql, parameters, self.transaction and self.transaction())
+        try:
+            result = execute(sql, parameters, many, context)
+        except Exception as error:
+            self.failed(error)
+            raise
+        self.after(sql, context["cursor"].rowcount)
+        return result
+
+
+def _check_second_connection(execute: Callable[..., object], sql: object, *arguments: Any) -> object:
+    guard, connection = current.get(), arguments[-1]["connection"]
+    if guard and _is_second(guard, connection):
+        if guard.writes_or_locks(sql):
+            guard.reject(SECOND_CONNECTION)
+        if guard.route_name and connection.settings_dict["OPTIONS"].get("pool"):
+            report_shared_pool(guard.route_name)
+    return execute(sql, *arguments)
+
+
+def _is_second(guard: Guard | None, connection: Any) -> bool:
+    if not isinstance(guard, DjangoGuard) or not guard.is_watching:
+        return False
+    return connection is not guard.connection and connection.alias == guard.connection.alias
+
+
+def _watch_second_connection(connection: Any, **_: object) -> None:
+    if _is_second(current.get(), connection) and _check_second_connection not in connection.execute_wrappers:
+        connection.execute_wrappers.insert(0, _check_second_connection)
+
+
+connection_created.connect(_watch_second_connection)

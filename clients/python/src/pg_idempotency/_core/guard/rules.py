@@ -1,0 +1,249 @@
+"""Watches the statements of a handler, and rejects those that do not fit the transaction of its key."""
+
+import re
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import Any, NamedTuple, NoReturn
+
+from ..._database.statements import literal
+from ...errors import ConfigurationError, UnavailableError, sqlstate
+from .statements import Kind, Statement, parse
+
+ENDS_TRANSACTION = "the handler committed or rolled back the transaction that holds its key; use a savepoint instead"
+SECOND_CONNECTION = (
+    "the handler wrote or locked rows on a second connection, which would commit without the key; use the connection "
+    "or session that holds the key, or a separate engine or database alias for writes that may be repeated"
+)
+AFTER_THE_END = "the transaction that held the key has been rolled back, so this statement would commit without the key"
+# libpq's transaction statuses.
+IDLE, ACTIVE, IN_TRANSACTION, ABORTED = range(4)
+# These settings, and those that an application defines, decide which rows a statement sees or whether a write lasts.
+_DECISIVE = re.compile(
+    r"role|session_authorization|row_security|search_path|session_replication_role|synchronous_commit"
+    r"|(?!(auto_explain|citus|hnsw|idempotency|ivfflat|pg_\w+|plpgsql)\.)[\w$]+(\.[\w$]+)+"
+)
+
+current: ContextVar["Guard | None"] = ContextVar("pg_idempotency_guard", default=None)
+"""The guard of the running handler. The tasks that it starts inherit it."""
+
+
+def unfit(problem: str) -> ConfigurationError:
+    """Returns the error for a handler that cannot run in the transaction of its key."""
+    return ConfigurationError(
+        f'{problem}. To run the handler unchanged and at most once, use mode="attempt" or, outside a route, attempt()'
+    )
+
+
+class Work(NamedTuple):
+    """Counts the successful statements that have not been rolled back."""
+
+    writes: int = 0
+    calls: int = 0
+    """Statements that may have written."""
+
+
+class Guard:
+    """Call `watch` once the key is reserved, then `before` and `after` or `failed` for each statement.
+
+    A rejection is final: later statements raise it again, and so does `check`, so catching it commits nothing.
+    """
+
+    def __init__(self) -> None:
+        self.failure: Exception | None = None
+        self.route_name: str | None = None
+        """Identifies the route in warnings. None for the callback of a core function."""
+        self.is_watching = self.is_used = False
+        self.is_aborted = False
+        """A statement has failed, and no savepoint has been rolled back since."""
+        self.is_fenced = False
+        """After the rollback, the threads and tasks that the handler has left running cannot use its connection."""
+        self.emulates_commits = False
+        """Some commits of the handler only release a savepoint, so its local settings need checking."""
+        self.may_be_read_only = False
+        """The handler has used SET TRANSACTION, whose effect lasts until its savepoint is released."""
+        self.has_just_written = False
+        """The latest statement, apart from plain reads, is a write."""
+        self.work = Work()
+        self.called: set[str | None] = set()
+        """The functions in the statements that `work.calls` counts, and None for a statement that is not a query."""
+        self.driver_connection: Any = None
+        self.before_write: Callable[[], None] | None = None
+        """Is called before a statement that a rollback would undo: a write, a lock, a setting or a function call."""
+        self._savepoints: list[tuple[str, Work]] = []
+        self._transaction: object = None
+        self._originals: dict[str | None, object] = {}
+        self._local: set[str | None] = set()
+        self._outliving: set[str | None] = set()
+        self._reserving_role: object = None
+
+    def watch(self, driver_connection: object, execute: Callable[[str], Any] | None = None) -> None:
+        """`execute` returns the first row of a query on that connection. Only a route's guard needs it."""
+        self.driver_connection, self._execute, self.is_watching = driver_connection, execute, True
+        self.is_aborted, self.work, self._savepoints = False, Work(), []
+
+    def enter(self) -> None:
+        """Makes this the guard of the current context, until `leave`."""
+        if (outer := current.get()) is not self:
+            self._outer = outer if outer and (outer.is_watching or outer is NO_HANDLER) else None
+            current.set(self)
+
+    def leave(self) -> None:
+        if current.get() is self:
+            current.set(self._outer)
+
+    @contextmanager
+    def paused(self) -> Iterator[None]:
+        """Encloses the package's own statements."""
+        was_watching, self.is_watching = self.is_watching, False
+        try:
+            yield
+        finally:
+            self.is_watching = was_watching
+
+    def status(self) -> int | None:
+        """Returns the driver's transaction status, which costs no round trip."""
+        connection = self.driver_connection
+        if hasattr(connection, "is_in_transaction"):  # asyncpg
+            return None if connection.is_closed() else IN_TRANSACTION if connection.is_in_transaction() else IDLE
+        # psycopg's `info` creates two objects for each call. psycopg2 has no `pgconn`.
+        source = getattr(connection, "pgconn", None) or getattr(connection, "info", None)
+        return getattr(source, "transaction_status", None)
+
+    def check(self) -> None:
+        if self.is_watching and not self.failure and self.status() == IDLE:
+            self.failure = unfit(ENDS_TRANSACTION)
+        if self.failure:
+            raise self.failure
+
+    def reject(self, problem: str) -> NoReturn:
+        self.failure = self.failure or unfit(problem)
+        raise self.failure
+
+    def before(self, sql: object, parameters: object, transaction: object = None) -> None:
+        """`transaction` identifies the transaction in which the statement would run without a key."""
+        if not self.is_watching:
+            return
+        if transaction != self._transaction:
+            self._transaction, self._outliving, self._local = transaction, self._outliving | self._local, set()
+        for statement in self.parse(sql):
+            if statement.kind in (Kind.RELEASE, Kind.ROLLBACK_TO):
+                continue
+            self.check()
+            self.is_used = True
+            if statement.kind is Kind.END:
+                self.reject(ENDS_TRANSACTION)
+            if self.before_write and statement.kind not in (Kind.READ, Kind.SAVEPOINT):
+                self.before_write()
+                if not self.is_watching:
+                    return
+            self._note_settings(statement, parameters)
+            if statement.kind not in (Kind.SET, Kind.SAVEPOINT):
+                self._check_settings()
+
+    def after(self, sql: object, row_count: int = -1) -> None:
+        if not self.is_watching:
+            return
+        statements, self.is_aborted = self.parse(sql), False
+        for kind, savepoint, _, functions in statements:
+            if kind is not Kind.READ:
+                self.has_just_written = kind is Kind.WRITE
+            if kind is Kind.SAVEPOINT:
+                self._savepoints.append((savepoint, self.work))
+            elif kind is Kind.RELEASE:
+                del self._savepoints[max(self._position(savepoint), 0) :]
+            elif kind is Kind.ROLLBACK_TO:
+                del self._savepoints[self._position(savepoint) + 1 :]
+                if not self._savepoints:
+                    self.reservation_undone()
+                self.work = self._savepoints[-1][1] if self._savepoints else Work()
+            elif kind is Kind.WRITE and (row_count or len(statements) > 1):
+                self.work = self.work._replace(writes=self.work.writes + 1)
+            elif kind in (Kind.WRITE, Kind.CALL):
+                self.work = self.work._replace(calls=self.work.calls + 1)
+                self.called.update(functions or [None])
+
+    def restart(self, execute: Callable[[str], object], open_savepoints: Sequence[str] = ()) -> str | None:
+        """Undoes the reservation and all later work, but keeps a transaction with the same savepoints open.
+
+        Returns the last of `open_savepoints` that precedes the reservation, or None if it has replaced the transaction.
+        """
+        self.before_write, self.is_aborted, self.work = None, False, Work()
+        self._savepoints = [(name, Work()) for name, _ in self._savepoints]
+        base = next((name for name in reversed(open_savepoints) if self._position(name) < 0), None)
+        with self.paused():
+            execute(f'ROLLBACK TO "{base}"' if base else "ROLLBACK AND CHAIN")
+            for name, _ in self._savepoints:
+                execute(f'SAVEPOINT "{name}"')
+        return base
+
+    @contextmanager
+    def in_reserving_role(self, set_role: Callable[[str], object]) -> Iterator[None]:
+        """Suspends a role that the handler has set. COMMIT needs that role again, for deferred triggers."""
+        if self._reserving_role is None or (role := self._setting("role")) == self._reserving_role:
+            yield
+            return
+        set_role(str(self._reserving_role))
+        yield
+        set_role(str(role))
+
+    def reservation_undone(self) -> None:
+        """The application has rolled back to a savepoint that precedes the reservation."""
+        self.failure = self.failure or unfit(ENDS_TRANSACTION)
+
+    def failed(self, error: BaseException) -> None:
+        self.is_aborted = self.is_aborted or bool(sqlstate(error))
+        # A savepoint keeps the snapshot, so the handler's retry would fail in the same way, indefinitely.
+        if self.is_watching and not self.failure and sqlstate(error) == "40001":
+            self.failure = UnavailableError("the transaction could not be serialized; retry with the same key")
+            self.failure.__cause__ = error
+
+    def writes_or_locks(self, sql: object) -> bool:
+        """Whether a second connection must not run the statement. Its locks could also wait for ours indefinitely."""
+        return any(statement.kind in (Kind.WRITE, Kind.LOCK) for statement in self.parse(sql))
+
+    def parse(self, sql: Any) -> tuple[Statement, ...]:
+        if hasattr(sql, "as_string"):
+            sql = sql.as_string(self.driver_connection)
+        return parse(sql.decode("latin-1") if isinstance(sql, bytes) else str(sql))
+
+    def _position(self, savepoint: str) -> int:
+        """Returns the index of the latest savepoint with the name, or -1 if that precedes the reservation."""
+        indexes = reversed(range(len(self._savepoints)))
+        return next((index for index in indexes if self._savepoints[index][0] == savepoint), -1)
+
+    def _note_settings(self, statement: Statement, parameters: object) -> None:
+        for name, is_local in statement.changed_settings(parameters):
+            if name == "role" and self.route_name and self._reserving_role is None:
+                self._reserving_role = self._originals[name] = self._setting(name)
+            if not self.emulates_commits:
+                continue
+            self.may_be_read_only |= name in (None, "transaction", "transaction_read_only")
+            if not is_local:
+                if name:
+                    self._outliving.discard(name)
+                    self._local.discard(name)
+                    self._originals.pop(name, None)
+            elif name is None or _DECISIVE.fullmatch(name):
+                if name and name not in self._originals:
+                    self._originals[name] = self._setting(name)
+                self._local.add(name)
+
+    def _check_settings(self) -> None:
+        """Rejects a statement that would see a local setting of a transaction that the handler has committed."""
+        for name in self._outliving - self._local:
+            if name is None or self._setting(name) != self._originals[name]:
+                self.reject(
+                    f"the transaction-local setting {name or 'of a set_config() call'} would outlive the handler's "
+                    "commit, which only releases a savepoint; set it in each transaction, or reset it before committing"
+                )
+            self._outliving.discard(name)
+
+    def _setting(self, name: str) -> object:
+        assert self._execute
+        with self.paused():
+            return self._execute(f"SELECT pg_catalog.current_setting({literal(name)}, true)")[0] or ""
+
+
+NO_HANDLER = Guard()
+"""The value of `current` while one of the package's functions runs, apart from its callback."""

@@ -1,0 +1,183 @@
+"""Reports SQLAlchemy's events to the guard. The listeners do nothing for connections that no guard concerns."""
+
+from collections.abc import Callable
+from typing import Any
+from weakref import WeakKeyDictionary, WeakSet
+
+from sqlalchemy import Connection, Engine, Pool, QueuePool, event
+from sqlalchemy.orm import Session
+
+from ..._database.drivers import is_postgresql_dialect
+from ..._transaction.stalls import report_shared_pool
+from ...errors import UnavailableError
+from .rules import AFTER_THE_END, ENDS_TRANSACTION, SECOND_CONNECTION, Guard, current, unfit
+from .statements import Kind
+
+UNPROTECTED_OPTION = "idempotency_unprotected"
+SEVERAL_ENGINES = (
+    "the session writes through an engine or connection other than the one that holds the key, so that write would "
+    "commit without the key; use one engine for this session, or give an engine whose writes may be repeated the "
+    f"execution option {UNPROTECTED_OPTION}=True"
+)
+_by_connection: WeakKeyDictionary[Connection, tuple["SqlAlchemyGuard", ...]] = WeakKeyDictionary()
+_by_session: WeakKeyDictionary[Session, "SqlAlchemyGuard"] = WeakKeyDictionary()
+_routed: WeakKeyDictionary[Connection, "SqlAlchemyGuard"] = WeakKeyDictionary()
+_has_called: WeakSet[Connection] = WeakSet()
+finders: list[Callable[[], Guard | None]] = [current.get]
+"""Each returns the guard of the running code, if it knows one."""
+
+
+class SqlAlchemyGuard(Guard):
+    def __init__(self, session: Session | None, transaction: Callable[[], object]) -> None:
+        """`transaction` is as in `Guard.before`."""
+        super().__init__()
+        self.session, self.transaction = session, transaction
+        self.connection: Connection | None = None
+        self.watches_pool = True
+        self.fences_pool = False
+        """Extends `is_fenced` to the other connections of the pool."""
+        self.may_commit = self.has_committed = False
+        self.yield_to_application: Callable[[bool], bool] = _never
+        """Is asked before the application's rollback or second connection is rejected. True permits it."""
+
+    def attach(self, connection: Connection) -> None:
+        self.connection = connection
+        self.watch(connection.connection.driver_connection, lambda sql: connection.exec_driver_sql(sql).first())
+        _by_connection[connection] = (*_by_connection.get(connection, ()), self)
+        if self.session:
+            _by_session.setdefault(self.session, self)
+
+    def detach(self) -> None:
+        # Without a reference cycle, the request's objects need no garbage collection.
+        self.is_watching, self.yield_to_application = False, _never
+        if self.connection and (guards := _by_connection.pop(self.connection, None)):
+            if others := tuple(guard for guard in guards if guard is not self):
+                _by_connection[self.connection] = others
+        if self.session and _by_session.get(self.session) is self:
+            del _by_session[self.session]
+
+    def abandon(self) -> None:
+        """Makes every later statement of a canceled handler fail. Its thread may still be running."""
+        self.failure, self.is_fenced, self.fences_pool = unfit(AFTER_THE_END), True, True
+        if self.session:
+            self.session.get_bind = lambda *_, **__: self.reject(AFTER_THE_END)  # type: ignore[method-assign]
+
+    def reservation_undone(self) -> None:
+        if not self.yield_to_application(True):
+            super().reservation_undone()
+
+    def note_routed(self, connection: Connection) -> None:
+        """Notes a connection that the session uses."""
+        if connection is not self.connection:
+            _routed[connection] = self
+
+    def shares_pool(self, connection: Connection) -> bool:
+        return self.connection is not None and connection.engine.pool is self.connection.engine.pool
+
+
+def pool_capacity(pool: Pool) -> int | None:
+    """Returns the number of connections above which a caller waits, or None if there is no limit."""
+    overflow: int = getattr(pool, "_max_overflow", -1)  # SQLAlchemy has no public name for it.
+    return pool.size() + overflow if isinstance(pool, QueuePool) and overflow >= 0 else None
+
+
+def _never(_is_rollback: bool) -> bool:
+    return False
+
+
+def _running() -> SqlAlchemyGuard | None:
+    for find in finders:
+        if guard := find():
+            return guard if isinstance(guard, SqlAlchemyGuard) else None
+    return None
+
+
+def _concerned(connection: Connection) -> SqlAlchemyGuard | None:
+    """Returns the guard for which this is a second connection."""
+    running, routed = _running(), _routed.get(connection)
+    if routed and (routed.is_watching or (routed.is_fenced and routed is running)):
+        return routed
+    if running and running.connection is connection:
+        return running if running.is_fenced else None
+    if running and ((running.is_watching and running.watches_pool) or running.fences_pool):
+        return running if running.shares_pool(connection) else None
+    return None
+
+
+def _reject_write(guard: SqlAlchemyGuard, connection: Connection) -> None:
+    if connection is not guard.connection and connection.get_execution_options().get(UNPROTECTED_OPTION):
+        return
+    if not guard.is_watching:
+        raise unfit(AFTER_THE_END)
+    if _routed.get(connection) is guard:
+        guard.reject(SEVERAL_ENGINES)
+    if not guard.yield_to_application(False):
+        guard.reject(SECOND_CONNECTION)
+
+
+@event.listens_for(Session, "after_begin")
+def _note_connection(session: Session, _transaction: object, connection: Connection) -> None:
+    running = _running()
+    if guard := _by_session.get(session) or (running if running and running.session is session else None):
+        guard.note_routed(connection)
+
+
+@event.listens_for(Engine, "before_cursor_execute")
+def _before(connection: Connection, _cursor: object, sql: str, parameters: object, *_: object) -> None:
+    if guards := _by_connection.get(connection):
+        for each in guards:
+            each.before(sql, parameters, each.transaction())
+    elif guard := _concerned(connection):
+        if guard.writes_or_locks(sql):
+            _reject_write(guard, connection)
+        elif any(statement.kind is Kind.CALL for statement in guard.parse(sql)):
+            _has_called.add(connection)
+        if guard.route_name and guard.is_watching and guard.shares_pool(connection):
+            if pool_capacity(connection.engine.pool):
+                report_shared_pool(guard.route_name)
+
+
+@event.listens_for(Engine, "after_cursor_execute")
+def _after(connection: Connection, cursor: Any, sql: str, *_: object) -> None:
+    for guard in _by_connection.get(connection, ()):
+        guard.after(sql, cursor.rowcount)
+
+
+@event.listens_for(Engine, "handle_error")
+def _failed(context: Any) -> None:
+    for guard in _by_connection.get(context.connection, ()) if context.connection else ():
+        guard.has_committed = False
+        guard.failed(context.original_exception)
+
+
+@event.listens_for(Engine, "commit")
+def _commit(connection: Connection) -> None:
+    try:
+        for guard in _by_connection.get(connection, ()):
+            if guard.is_watching:
+                guard.check()
+                if not guard.may_commit:
+                    guard.reject(ENDS_TRANSACTION)
+                guard.has_committed, guard.is_watching = not guard.is_aborted, False
+        if connection in _has_called and (other := _concerned(connection)) and _has_written(connection):
+            _reject_write(other, connection)
+    except Exception:
+        # SQLAlchemy assumes that a failed COMMIT has ended the transaction, and would return it to the pool.
+        if not connection.invalidated:
+            connection.connection.rollback()
+        raise
+
+
+@event.listens_for(Engine, "rollback")
+def _rollback(connection: Connection) -> None:
+    for guard in _by_connection.get(connection, ()):
+        if guard.is_watching and not guard.yield_to_application(True) and not guard.failure:
+            lost = UnavailableError("the connection was lost; retry with the same key")
+            guard.failure = lost if connection.invalidated else unfit(ENDS_TRANSACTION)
+
+
+def _has_written(connection: Connection) -> bool:
+    """Finds the writes of functions, which the text of a statement does not show."""
+    if not is_postgresql_dialect(connection.dialect):
+        return False
+    return connection.exec_driver_sql("SELECT pg_catalog.txid_current_if_assigned()").scalar() is not None

@@ -1,0 +1,376 @@
+"""A common interface to the supported connections. No driver is imported unless the application uses it."""
+
+import sys
+from abc import ABC, abstractmethod
+from collections.abc import AsyncIterator, Iterator
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager, closing, contextmanager
+from typing import Any, Self, cast
+
+from ..errors import ConfigurationError, InTransactionError, translated
+from .exclusive import depth, exclusive
+from .round_trips.django import send as send_through_django
+from .statements import Call, Placeholder, Row
+
+Values = tuple[str | None, ...]
+_NO_TRANSACTION = "commit=False needs a transaction, but the connection is in autocommit mode; begin one first"
+JOINED = "pg_idempotency.joined"
+"""Session.info has this entry while the session's transactions are savepoints in that of a request."""
+_IN_BLOCK = "cannot commit inside a transaction block; call this outside the block, or pass commit=False"
+
+
+class _Base(ABC):
+    def __init__(self, connection: Any) -> None:
+        self.connection = connection
+
+    def placeholder(self) -> Placeholder:
+        return "%s"
+
+    def is_postgresql(self) -> bool:
+        return True
+
+    def require_postgresql(self) -> Self:
+        if not self.is_postgresql():
+            raise ConfigurationError("this function needs PostgreSQL, but the connection is to another database")
+        return self
+
+    @abstractmethod
+    def in_transaction(self) -> bool: ...
+
+    def autocommits(self) -> bool:
+        """Whether a statement commits by itself. That saves round trips, and lets Citus delegate the call."""
+        return getattr(self.connection, "autocommit", False) is True and not self.in_transaction()
+
+    def in_block(self) -> bool:
+        """Whether the open transaction can be committed only by the block that began it."""
+        return False
+
+
+class Driver(_Base):
+    @abstractmethod
+    def begin(self) -> AbstractContextManager[object]:
+        """Begins a transaction, or a savepoint if one is open."""
+
+    @abstractmethod
+    def execute(self, sql: str, values: Values = ()) -> Any:
+        """Returns the first row, or None."""
+
+    @contextmanager
+    def transaction(self, commit: bool | None = None) -> Iterator[None]:
+        """With `commit` None, commits only a transaction that it has begun."""
+        with exclusive(self.connection):
+            if commit and self.in_block():
+                raise InTransactionError(_IN_BLOCK)
+            if commit is False and not self.in_transaction():
+                self.execute("SELECT 1")
+                if not self.in_transaction():
+                    raise ConfigurationError(_NO_TRANSACTION)
+            with self.begin():
+                yield
+            if commit and self.in_transaction():
+                self.commit_open_transaction()
+
+    def commit_open_transaction(self) -> None:
+        self.connection.commit()
+
+    def call(self, call: Call) -> Row:
+        with translated(call.schema, call.function):
+            return cast(Row, self.send(call))
+
+    def send(self, call: Call) -> Any:
+        return self.execute(*call.render(self.placeholder()))
+
+    def accept(self, call: Call) -> bool:
+        """Calls accept_message. If it returns True, call `accepted` after the callback."""
+        return bool(self.call(call)[0])
+
+    def accepted(self) -> None:
+        self.execute("SELECT 1")  # Fails if the callback caught a database error; COMMIT would roll back silently.
+
+    def commit(self, call: Call) -> Row:
+        with exclusive(self.connection) if self.autocommits() else self.transaction():
+            return self.call(call)
+
+    @contextmanager
+    def background(self) -> Iterator["Driver"]:
+        """Provides a second connection if the driver can open one, and otherwise this one."""
+        yield self
+
+
+class AsyncDriver(_Base):
+    @abstractmethod
+    def begin(self) -> AbstractAsyncContextManager[object]: ...
+
+    @abstractmethod
+    async def execute(self, sql: str, values: Values = ()) -> Any: ...
+
+    @asynccontextmanager
+    async def transaction(self, commit: bool | None = None) -> AsyncIterator[None]:
+        with exclusive(self.connection):
+            if commit and self.in_block():
+                raise InTransactionError(_IN_BLOCK)
+            if commit is False and not self.in_transaction():
+                await self.execute("SELECT 1")
+                if not self.in_transaction():
+                    raise ConfigurationError(_NO_TRANSACTION)
+            async with self.begin():
+                yield
+            if commit and self.in_transaction():
+                await self.connection.commit()
+
+    async def call(self, call: Call) -> Row:
+        with translated(call.schema, call.function):
+            return cast(Row, await self.execute(*call.render(self.placeholder())))
+
+    async def commit(self, call: Call) -> Row:
+        if self.autocommits():
+            with exclusive(self.connection):
+                return await self.call(call)
+        async with self.transaction():
+            return await self.call(call)
+
+    def background(self) -> "AsyncDriver":
+        return self
+
+
+class _PsycopgBase(_Base):
+    def in_transaction(self) -> bool:
+        return self.connection.info.transaction_status.name not in ("IDLE", "UNKNOWN")
+
+    def in_block(self) -> bool:
+        return bool(self.connection._num_transactions)
+
+    def begin(self) -> Any:
+        return self.connection.transaction()
+
+
+class Psycopg(_PsycopgBase, Driver):
+    def execute(self, sql: str, values: Values = ()) -> Any:
+        from psycopg import Cursor, rows
+
+        with Cursor(self.connection, row_factory=rows.tuple_row) as cursor:
+            cursor.execute(sql, values or None)
+            return cursor.fetchone() if cursor.description else None
+
+
+class AsyncPsycopg(_PsycopgBase, AsyncDriver):
+    async def execute(self, sql: str, values: Values = ()) -> Any:
+        from psycopg import AsyncCursor, rows
+
+        async with AsyncCursor(self.connection, row_factory=rows.tuple_row) as cursor:
+            await cursor.execute(sql, values or None)
+            return await cursor.fetchone() if cursor.description else None
+
+
+class Psycopg2(Driver):
+    def in_transaction(self) -> bool:
+        from psycopg2 import extensions  # type: ignore[import-untyped]
+
+        idle = extensions.TRANSACTION_STATUS_IDLE, extensions.TRANSACTION_STATUS_UNKNOWN
+        return self.connection.info.transaction_status not in idle
+
+    def in_block(self) -> bool:
+        return bool(self.connection.autocommit) and self.in_transaction()
+
+    @contextmanager
+    def begin(self) -> Iterator[None]:
+        if not self.in_transaction():
+            with self.connection:  # Since psycopg2 2.9, this begins a transaction in autocommit mode too.
+                self.execute("SELECT 1")  # Makes it visible to in_transaction().
+                yield
+            return
+        self.execute("SAVEPOINT pg_idempotency")
+        try:
+            yield
+        except BaseException:
+            if self.in_transaction():
+                self.execute("ROLLBACK TO pg_idempotency; RELEASE pg_idempotency")
+            raise
+        self.execute("RELEASE pg_idempotency")
+
+    def accept(self, call: Call) -> bool:
+        # psycopg2 cannot intercept the callback's commit(). COMMIT runs the query of this cursor, and so fails.
+        self.cursor = f"pg_idempotency_{depth(self.connection)}"
+        query = "SELECT ('the callback of consume() must not commit ' || pg_catalog.random())::integer"
+        sql, values = call.render(self.placeholder())
+        with translated(call.schema, call.function):
+            first = bool(self.execute(f"DECLARE {self.cursor} CURSOR WITH HOLD FOR {query}; {sql}", values)[0])
+        if not first:
+            self.accepted()
+        return first
+
+    def accepted(self) -> None:
+        self.execute(f"CLOSE {self.cursor}")
+
+    def execute(self, sql: str, values: Values = ()) -> Any:
+        from psycopg2 import extensions
+
+        with self.connection.cursor(cursor_factory=extensions.cursor) as cursor:
+            cursor.execute(sql, values or None)
+            return cursor.fetchone() if cursor.description else None
+
+
+class Asyncpg(AsyncDriver):
+    def placeholder(self) -> Placeholder:
+        return "$n"
+
+    def in_transaction(self) -> bool:
+        return bool(self.connection.is_in_transaction())
+
+    def in_block(self) -> bool:
+        return self.in_transaction()
+
+    def autocommits(self) -> bool:
+        return not self.in_transaction()
+
+    def begin(self) -> Any:
+        return self.connection.transaction()
+
+    async def execute(self, sql: str, values: Values = ()) -> Any:
+        return await self.connection.fetchrow(sql, *values, record_class=sys.modules["asyncpg"].Record)
+
+
+class Django(Driver):
+    def in_transaction(self) -> bool:
+        return not self.connection.get_autocommit()
+
+    def is_postgresql(self) -> bool:
+        return bool(self.connection.vendor == "postgresql")
+
+    def in_block(self) -> bool:
+        return bool(self.blocks())
+
+    def blocks(self) -> list[Any]:
+        # Django makes the same exception for atomic(durable=True).
+        return [block for block in self.connection.atomic_blocks if not block._from_testcase]
+
+    def commit_open_transaction(self) -> None:
+        if not self.connection.in_atomic_block:
+            self.connection.commit()
+
+    def begin(self) -> Any:
+        from django.db import transaction
+
+        return transaction.atomic(self.connection.alias)
+
+    def execute(self, sql: str, values: Values = ()) -> Any:
+        with self.connection.cursor() as cursor:
+            cursor.execute(sql, values or None)
+            return cursor.fetchone() if cursor.description else None
+
+    def send(self, call: Call) -> Any:
+        return send_through_django(self.connection, call, self.execute)
+
+    @contextmanager
+    def background(self) -> Iterator[Driver]:
+        from django.db import connections
+
+        with closing(connections[self.connection.alias]) as connection:  # Each thread has its own.
+            yield Django(connection)
+
+
+class _SqlAlchemyBase(_Base):
+    """A Connection or a Session."""
+
+    def bind(self) -> Any:
+        return self.connection.get_bind() if hasattr(self.connection, "get_bind") else self.connection
+
+    def is_postgresql(self) -> bool:
+        return is_postgresql_dialect(self.bind().dialect)
+
+    def placeholder(self) -> Placeholder:
+        return "$n" if self.bind().dialect.paramstyle == "numeric_dollar" else "%s"
+
+    def in_transaction(self) -> bool:
+        bind = self.bind()
+        if hasattr(self.connection, "get_bind") and JOINED in self.connection.info:
+            return True
+        return bool(self.connection.in_transaction() or (hasattr(bind, "in_transaction") and bind.in_transaction()))
+
+    def in_block(self) -> bool:
+        # SQLAlchemy lets commit() end the transaction of a "with" block, which then can no longer roll back.
+        return self.synchronous()._trans_context_manager is not None
+
+    def synchronous(self) -> Any:
+        return getattr(self.connection, "sync_session", getattr(self.connection, "sync_connection", self.connection))
+
+    def begin(self) -> Any:
+        return self.connection.begin_nested() if self.connection.in_transaction() else self.connection.begin()
+
+
+class SqlAlchemy(_SqlAlchemyBase, Driver):
+    def execute(self, sql: str, values: Values = ()) -> Any:
+        connection = self.connection.connection() if hasattr(self.connection, "get_bind") else self.connection
+        if connection.connection.dbapi_connection.autocommit:
+            raise ConfigurationError("with isolation_level AUTOCOMMIT, the key and the work cannot commit together")
+        result = connection.exec_driver_sql(sql, values)
+        return result.first() if result.returns_rows else None
+
+    @contextmanager
+    def background(self) -> Iterator[Driver]:
+        with self.bind().engine.connect() as connection:
+            yield SqlAlchemy(connection)
+
+
+class AsyncSqlAlchemy(_SqlAlchemyBase, AsyncDriver):
+    async def execute(self, sql: str, values: Values = ()) -> Any:
+        return await self.connection.run_sync(lambda connection: SqlAlchemy(connection).execute(sql, values))
+
+    def background(self) -> AsyncDriver:
+        from sqlalchemy.ext.asyncio import AsyncEngine, AsyncSession
+
+        bind = getattr(self.connection, "bind", self.connection)
+        # A session holds a connection only during a transaction.
+        return AsyncSqlAlchemy(AsyncSession(bind if isinstance(bind, AsyncEngine) else bind.engine))
+
+
+def _is(connection: object, module: str, name: str) -> bool:
+    return isinstance(connection, getattr(sys.modules.get(module), name, ()))
+
+
+def is_postgresql_dialect(dialect: object) -> bool:
+    """Includes derived SQLAlchemy dialects, which can have another name."""
+    return _is(dialect, "sqlalchemy.dialects.postgresql.base", "PGDialect")
+
+
+def current_session(session: Any) -> Any:
+    """Returns the session that a scoped_session or async_scoped_session stands for, and anything else unchanged."""
+    scoped = _is(session, "sqlalchemy.orm", "scoped_session")
+    return session() if scoped or _is(session, "sqlalchemy.ext.asyncio", "async_scoped_session") else session
+
+
+def is_offline(connection: object) -> bool:
+    """Recognizes the connection of "alembic upgrade --sql", which prints its statements."""
+    return _is(connection, "sqlalchemy.engine.mock", "MockConnection")
+
+
+def driver(connection: object) -> Driver:
+    connection = current_session(connection)
+    if _is(connection, "psycopg2.extensions", "connection"):
+        return Psycopg2(connection)
+    if _is(connection, "psycopg", "Connection"):
+        return Psycopg(connection)
+    if _is(connection, "sqlalchemy", "Connection") or _is(connection, "sqlalchemy.orm", "Session"):
+        return SqlAlchemy(connection)
+    if hasattr(connection, "in_atomic_block"):
+        from django.db import connections
+
+        # django.db.connection is a proxy that all threads share.
+        return Django(connections[cast(Any, connection).alias])
+    raise TypeError(
+        f"expected a psycopg, SQLAlchemy or Django connection or a Session, not {type(connection).__name__}; "
+        "for an asynchronous connection, use pg_idempotency.aio"
+    )
+
+
+def async_driver(connection: object) -> AsyncDriver:
+    connection = current_session(connection)
+    if _is(connection, "psycopg", "AsyncConnection"):
+        return AsyncPsycopg(connection)
+    if _is(connection, "asyncpg", "Connection"):
+        return Asyncpg(connection)
+    if any(_is(connection, "sqlalchemy.ext.asyncio", name) for name in ("AsyncConnection", "AsyncSession")):
+        return AsyncSqlAlchemy(connection)
+    raise TypeError(
+        "expected an asynchronous psycopg 3, asyncpg or SQLAlchemy connection or an AsyncSession, "
+        f"not {type(connection).__name__}"
+    )

@@ -1,0 +1,41 @@
+"""Rejects concurrent calls on one connection, where one call's COMMIT would also commit another's unfinished work."""
+
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+
+from .._core.guard.rules import NO_HANDLER, current
+from ..errors import ConfigurationError
+
+_enclosing: ContextVar[tuple[object, ...]] = ContextVar("pg_idempotency_calls", default=())
+_running: dict[int, list[object]] = {}
+_lock = threading.Lock()
+
+
+@contextmanager
+def exclusive(connection: object) -> Iterator[None]:
+    """Permits nested calls only."""
+    call = object()
+    with _lock:
+        calls = _running.setdefault(id(connection), [])
+        if calls and calls[-1] not in _enclosing.get():
+            raise ConfigurationError("the connection is in use by a concurrent call; use one connection per call")
+        calls.append(call)
+    token = _enclosing.set((*_enclosing.get(), call))
+    # A call has its own key, so it may use a second connection of an enclosing handler.
+    guard = current.set(NO_HANDLER)
+    try:
+        yield
+    finally:
+        with _lock:
+            calls.remove(call)
+            if not calls:
+                del _running[id(connection)]
+        current.reset(guard)
+        _enclosing.reset(token)
+
+
+def depth(connection: object) -> int:
+    """Returns the number of nested calls that are running on the connection."""
+    return len(_running.get(id(connection), ()))

@@ -1,0 +1,172 @@
+"""The statements that the package sends, and their results."""
+
+import json
+from collections.abc import Sequence
+from dataclasses import dataclass
+from datetime import date, timedelta
+from decimal import Decimal
+from functools import lru_cache
+from importlib.resources import files
+from typing import Any, Literal, NamedTuple
+from uuid import UUID
+
+from .._support.log import warn_once
+
+DEFAULT_SCHEMA = "idempotency"
+OUTCOME = "state, replayed, response::text, http_status"
+
+Row = Sequence[Any]
+Placeholder = Literal["%s", "$n"]
+# An SQL expression with "?" for each value. Values are sent as text, so custom driver codecs cannot change them.
+Argument = tuple[str, *tuple[str | None, ...]]
+
+
+@dataclass(frozen=True)
+class Result:
+    """Return this instead of a plain response to set the status (100 to 599) or to store a refusal."""
+
+    response: Any
+    http_status: int = 200
+    refused: bool = False
+
+    @staticmethod
+    def of(value: object) -> "Result":
+        return value if isinstance(value, Result) else Result(value)
+
+
+@dataclass(frozen=True)
+class Outcome:
+    """A finished request. `response` is decoded from JSON, on the first call as well as on a replay."""
+
+    state: Literal["completed", "refused"]
+    replayed: bool
+    response: Any
+    http_status: int
+
+    @staticmethod
+    def of(row: Row) -> "Outcome":
+        return Outcome(row[0], row[1], json.loads(row[2] or "null"), row[3])
+
+
+class Call(NamedTuple):
+    schema: str
+    function: str
+    columns: str
+    arguments: Sequence[Argument]
+
+    def render(self, placeholder: Placeholder) -> tuple[str, tuple[str | None, ...]]:
+        arguments = ", ".join(argument[0] for argument in self.arguments)
+        values = tuple(value for argument in self.arguments for value in argument[1:])
+        return _select(self.schema, self.function, self.columns, arguments, placeholder), values
+
+    def inline(self) -> str:
+        """Returns the statement with its values as literals, for a script."""
+        arguments = ", ".join(sql.replace("?", "{}").format(*map(literal, values)) for sql, *values in self.arguments)
+        schema = self.schema.replace('"', '""')
+        return f'SELECT {self.columns} FROM "{schema}".{self.function}({arguments})'
+
+
+@lru_cache(256)
+def _select(schema: str, function: str, columns: str, arguments: str, placeholder: Placeholder) -> str:
+    schema = schema.replace('"', '""')
+    if placeholder == "%s":
+        schema, arguments = schema.replace("%", "%%"), arguments.replace("?", "%s")
+    for index in range(arguments.count("?")):
+        arguments = arguments.replace("?", f"${index + 1}", 1)
+    return f'SELECT {columns} FROM "{schema}".{function}({arguments})'
+
+
+def literal(value: str | None) -> str:
+    return "NULL" if value is None else "E'" + value.replace("\\", "\\\\").replace("'", "''") + "'"
+
+
+def text(value: str | None) -> Argument:
+    if isinstance(value, bytes | bytearray | memoryview):
+        warn_once(
+            "a scope, key or message ID was passed as bytes, and is stored in hexadecimal as \\x...; "
+            "decoding it changes the key, so records that are already stored would no longer match"
+        )
+    return "?::text", value
+
+
+def jsonb(value: object) -> Argument:
+    return "?::text::jsonb", _ENCODER.encode(value)
+
+
+def integer(value: int) -> Argument:
+    return "?::text::integer", f"{value:d}"
+
+
+def interval(seconds: float | None) -> Argument:
+    return "?::text::interval", None if seconds is None else f"{seconds:f} seconds"
+
+
+def _json_string(value: object) -> str:
+    if isinstance(value, Decimal | UUID):
+        return str(value)
+    if isinstance(value, date):
+        return value.isoformat()
+    raise TypeError(f"a value of type {type(value).__name__} cannot be stored as JSON")
+
+
+_ENCODER = json.JSONEncoder(allow_nan=False, default=_json_string)
+
+
+class Key(NamedTuple):
+    """Builds the calls for one record."""
+
+    schema: str
+    scope: str
+    operation: str
+    key: str
+    scope_setting: str | None = None
+
+    def call(self, function: str, columns: str, *arguments: Argument) -> Call:
+        scope = text(self.scope)
+        if self.scope_setting:
+            scope = "pg_catalog.set_config(?::text, ?::text, true)", self.scope_setting, self.scope
+        return Call(self.schema, function, columns, (scope, text(self.operation), text(self.key), *arguments))
+
+    def reserve(self, request: object, wait_timeout: float | None) -> Call:
+        return self.call("reserve_request", OUTCOME, jsonb(request), interval(wait_timeout))
+
+    def finish(self, result: Result, *, token: Argument | None = None, columns: str = OUTCOME) -> Call:
+        verb = "refuse" if result.refused else "complete"
+        if token:
+            return self.call(f"{verb}_attempt", columns, token, *_stored(result))
+        return self.call(f"{verb}_request", columns, *_stored(result))
+
+    def reconcile(self, verdict: str, note: str, result: Result | None, expected_token: str | None = None) -> Call:
+        stored = _stored(result) if result else (("NULL::jsonb",), ("NULL::integer",))
+        arguments = text(verdict), text(note), *stored, ("?::text::uuid", expected_token)
+        return self.call("reconcile_attempt", "state, replayed", *arguments)
+
+
+def _stored(result: Result) -> tuple[Argument, Argument]:
+    return jsonb(result.response), integer(result.http_status)
+
+
+def accept(schema: str, subscriber: str, message_id: str, message: object, wait_timeout: float | None) -> Call:
+    content = ("NULL",) if message is None else jsonb(message)
+    return Call(schema, "accept_message", "*", (text(subscriber), text(message_id), content, interval(wait_timeout)))
+
+
+def retention(schema: str, operation: str, duration: timedelta | None) -> Call:
+    if not isinstance(duration, timedelta | None):
+        raise TypeError(f"retention must be a timedelta or None, not {type(duration).__name__}")
+    settings = {"retention": None if duration is None else f"{duration.total_seconds():f} seconds"}
+    return Call(schema, "configure_operation", "1", (text(operation), jsonb(settings)))
+
+
+def purge_batch(schema: str, size: int) -> Call:
+    return Call(schema, "purge_idempotency_batch", "*", (integer(size),))
+
+
+def install_script(schema: str) -> str:
+    """Returns the single statement that installs or updates the SQL edition, unless the schema needs neither."""
+    script = files("pg_idempotency").joinpath("install.sql").read_text(encoding="utf-8")
+    return script.replace("@schema@", schema.encode().hex()).replace("@edition@", _sql_edition())
+
+
+def _sql_edition() -> str:
+    return files("pg_idempotency").joinpath("idempotency.sql").read_text(encoding="utf-8")

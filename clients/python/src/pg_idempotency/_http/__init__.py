@@ -1,0 +1,1 @@
+"""What both modes and all frameworks share about requests, responses and routes."""

@@ -1,0 +1,114 @@
+"""Tells the option on_outcome what became of a keyed request."""
+
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from contextvars import Context
+from dataclasses import dataclass
+from typing import Literal
+
+from .._core.callbacks import finished
+from .._database.statements import Key
+from .._support.log import logger
+from ..errors import (
+    AbandonedError,
+    GoneError,
+    IdempotencyError,
+    InProgressError,
+    OutcomeUnknownError,
+    RequestMismatchError,
+    classify,
+)
+from .stored import Response
+
+Mode = Literal["transaction", "attempt"]
+OutcomeName = Literal[
+    "executed", "replayed", "in_progress", "mismatch", "gone", "unknown", "freed", "failed", "rejected"
+]
+_BY_ERROR: dict[type[IdempotencyError], OutcomeName] = {
+    InProgressError: "in_progress",
+    RequestMismatchError: "mismatch",
+    GoneError: "gone",
+    AbandonedError: "gone",
+    OutcomeUnknownError: "unknown",
+}
+
+
+@dataclass(frozen=True)
+class OutcomeEvent:
+    """The argument of `on_outcome`."""
+
+    outcome: OutcomeName
+    """One of these:
+
+    - `executed`: the handler ran, and the key is completed.
+    - `replayed`: a stored response was sent.
+    - `in_progress`: another request holds the key (409).
+    - `mismatch`: the key was used for another request (422).
+    - `gone`: the key was used or abandoned, and has no stored response (410).
+    - `unknown`: the request left the key `unknown`, could not record its outcome, or found the key `unknown` (409).
+    - `freed`: the handler called `not_performed()`, or its transaction rolled back with a status below 500.
+    - `failed`: another failure that a retry may resolve, such as a rollback with a 5xx status, a failed run of a
+      repeatable route, or an unavailable database.
+    - `rejected`: the key or the request was not acceptable, so the key was not reserved.
+    """
+    operation: str
+    """The route's operation."""
+    scope: str | None
+    """The owner of the key, or None if the key is None."""
+    key: str | None
+    """The client's key, or None if it or the scope is invalid. Do not use it or the scope as a metric's label."""
+    mode: Mode
+    """The route's mode."""
+
+
+class Report:
+    """Collects one request's outcome, and sends it at most once. Any thread can send it."""
+
+    def __init__(self, callback: Callable[[OutcomeEvent], object] | None, operation: str, mode: Mode) -> None:
+        self._callback, self._operation, self._mode = callback, operation, mode
+        self.key: Key | None = None
+        self.outcome: OutcomeName = "rejected"
+        """What to send if nothing else happens."""
+        self.context: Context | None = None
+        """Replaces the sender's context, whose span may be that of a finished part of the request."""
+        self._unsent = threading.Lock()
+
+    @property
+    def is_sent(self) -> bool:
+        return self._unsent.locked()
+
+    def note_replay(self, response: Response) -> None:
+        # A response that must not or cannot be stored is replaced by a stored error.
+        is_gone = response.status == GoneError.http_status and GoneError.reason.encode() in response.body
+        self.outcome = "gone" if is_gone else "replayed"
+
+    def note_error(self, error: Exception) -> None:
+        """For an error before the handler."""
+        if known := classify(error):
+            self.outcome = _BY_ERROR.get(type(known), "rejected" if known.http_status < 500 else "failed")
+
+    @contextmanager
+    def sending_errors(self) -> Iterator[None]:
+        """Encloses work before the handler. Another error than the package's is left to `end`, which has its status."""
+        try:
+            yield
+        except Exception as error:
+            if self.outcome != "rejected" or classify(error):
+                self.note_error(error)
+                self.send()
+            raise
+
+    def end(self, status: int) -> None:
+        """Sends the outcome of a request whose response has this status."""
+        self.send("failed" if status >= 500 and self.outcome in ("freed", "rejected") else None)
+
+    def send(self, outcome: OutcomeName | None = None) -> None:
+        if not self._unsent.acquire(blocking=False) or self._callback is None:
+            return
+        scope, key = (self.key.scope, self.key.key) if self.key else (None, None)
+        event = OutcomeEvent(outcome or self.outcome, self._operation, scope, key, self._mode)
+        try:
+            finished(self._callback(event) if self.context is None else self.context.run(self._callback, event))
+        except Exception:
+            logger.exception("on_outcome raised an error, which does not affect the request")

@@ -1,0 +1,108 @@
+"""A complete HTTP response, and its stored form."""
+
+import base64
+import json
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import NamedTuple
+
+from .._database.statements import Result
+from ..errors import ConfigurationError, InvalidArgumentError
+
+DEFAULT_OPERATION = "http:v1"
+HEADER_NAME = re.compile(r"[-!#$%&'*+.^_`|~0-9A-Za-z]+")
+WITHOUT_BODY = (204, 304)
+
+_HEADER = re.compile(r"[^\s:]+: [^\r\n]*")
+_HEADER_VALUE = re.compile(r"([!-~\x80-\xff]([\t -~\x80-\xff]*[!-~\x80-\xff])?)?")
+# clients/cases.json lists the headers that carry a cookie or credential.
+_NOT_STORED_PREFIX = "x-middleware-request-"
+_NOT_STORED = {
+    "authorization",
+    "connection",
+    "content-length",
+    "cookie",
+    "date",
+    "idempotent-replayed",
+    "keep-alive",
+    "proxy-authenticate",
+    "proxy-authorization",
+    "proxy-connection",
+    "set-cookie",
+    "set-cookie2",
+    "te",
+    "trailer",
+    "transfer-encoding",
+    "upgrade",
+    "x-middleware-set-cookie",
+}
+
+
+def _storable(headers: Sequence[tuple[str, str]]) -> list[tuple[str, str]]:
+    connection = ",".join(value for name, value in headers if name.lower() == "connection")
+    omitted = _NOT_STORED | {name.strip() for name in connection.lower().split(",")}
+    return [
+        (name, value)
+        for name, value in headers
+        if name.lower() not in omitted and not name.lower().startswith(_NOT_STORED_PREFIX)
+    ]
+
+
+class Response(NamedTuple):
+    """A complete HTTP response."""
+
+    status: int
+    """The HTTP status code."""
+    headers: Sequence[tuple[str, str]]
+    """Pairs of a name and a value. A value has one character per byte (ISO 8859-1)."""
+    body: bytes
+    """The exact bytes of the body."""
+
+    def stored(self) -> dict[str, object]:
+        """Returns the stored form, without cookies and credential headers. The status is stored separately."""
+        lines = [f"{name.lower()}: {value}" for name, value in _storable(list(self.headers))]
+        return {"version": 1, "headers": lines, "body": base64.b64encode(self.body).decode()}
+
+    @staticmethod
+    def replay(status: int, stored: object, text: str | None = None) -> "Response":
+        """Restores a stored response. Raises `ConfigurationError` unless it was kept whole.
+
+        A value in no form of the adapters is sent as JSON. Pass its `text` from the database to keep numbers exact.
+        """
+        with suppress(TypeError, ValueError):
+            match stored:
+                case {"version": 1, "headers": [*lines], "body": body} if all(map(_HEADER.fullmatch, lines)):
+                    # Earlier releases stored more headers.
+                    headers = _storable([line.partition(": ")[::2] for line in lines])
+                    headers.append(("idempotent-replayed", "true"))
+                    # PostgreSQL's encode() breaks lines.
+                    return Response(status, headers, base64.b64decode(re.sub("[\r\n]", "", body), validate=True))
+        members = set(stored) if isinstance(stored, dict) else set()
+        is_damaged = len(members & {"version", "headers", "body"}) > 1
+        if is_damaged or members == {"sha256"} or (stored is None and text is None):
+            raise ConfigurationError(
+                "the stored response cannot be replayed; "
+                "the operation must have keep_response = 'whole', and the response must have version 1"
+            )
+        content = b"" if status in WITHOUT_BODY else (text or json.dumps(stored)).encode()
+        return Response(status, [("content-type", "application/json"), ("idempotent-replayed", "true")], content)
+
+
+def replayable(response: object) -> Result:
+    """Checks a response that no framework has produced."""
+    if not isinstance(response, Response) or not isinstance(response.body, bytes):
+        raise InvalidArgumentError("response must be a pg_idempotency.http.Response with a body of bytes")
+    if not isinstance(response.status, int) or not 200 <= response.status <= 599:
+        raise InvalidArgumentError(f"the response's status must be an integer from 200 to 599, not {response.status!r}")
+    if response.body and response.status in WITHOUT_BODY:
+        raise InvalidArgumentError(f"a response with status {response.status} must have an empty body")
+    for header in response.headers:
+        match header:
+            case [str(name), str(value)] if HEADER_NAME.fullmatch(name) and _HEADER_VALUE.fullmatch(value):
+                continue
+        raise InvalidArgumentError(
+            f"the response's header {header!r} must be a pair of a name and a value in ISO 8859-1, "
+            "without control characters and surrounding white space"
+        )
+    return Result(response.stored(), response.status)

@@ -1,0 +1,1 @@
+"""What every room uses: the log, and all that depends on the release of a library."""

@@ -1,0 +1,1 @@
+"""The core of mode="transaction", which all adapters share."""

@@ -1,0 +1,213 @@
+"""Decides whether a protected request commits. Subclasses provide the transaction."""
+
+from abc import ABC, abstractmethod
+from contextlib import suppress
+
+from .._core.guard.rules import Guard, Work, unfit
+from .._database.drivers import Driver
+from .._database.statements import Call, Result, text
+from .._http.events import Report
+from .._http.route import Route
+from .._support.log import has_warned, warn_once
+from ..errors import (
+    ConfigurationError,
+    InvalidArgumentError,
+    ResponseNotStoredError,
+    TransientStatusError,
+    WrongStateError,
+    sqlstate,
+)
+from ..http import Response
+
+IN_FAILED_TRANSACTION = "25P02"
+# The COMMIT after this statement waits until all earlier commits are durable. A standby cannot write the message.
+AWAIT_DURABILITY = (
+    "SELECT pg_catalog.pg_logical_emit_message(true, 'idempotency', '')::text WHERE NOT pg_catalog.pg_is_in_recovery()"
+)
+# Rolling back a savepoint releases its locks, so these locks belong to writes that COMMIT would keep.
+_HAS_WRITES = """SELECT EXISTS (
+    SELECT FROM pg_catalog.pg_locks AS l
+      JOIN pg_catalog.pg_class AS c ON c.oid = coalesce(pg_catalog.pg_partition_root(l.relation), l.relation)
+     WHERE l.pid = pg_catalog.pg_backend_pid() AND l.mode IN ('RowExclusiveLock', 'AccessExclusiveLock')
+       AND c.relkind IN ('r', 'p', 'f') AND c.relname NOT IN ('idempotency_record', 'idempotency_late_transaction'))"""
+_INTEGRITY_VIOLATION = "23"
+
+
+class Reservation(ABC):
+    """One request's key. `name` identifies the route in warnings."""
+
+    database: Driver
+    guard: Guard
+
+    def __init__(self, route: Route, report: Report, name: str) -> None:
+        assert report.key
+        self.route, self.report, self.key, self.name = route, report, report.key, name
+        self.is_open = self.raised = False
+        self.is_settled = False
+        """The rules have been followed for the response, whether they commit or roll back."""
+        self.lost_writes = False
+        """A rollback has discarded writes that would have been committed without a key."""
+        self._discarded_writes = False
+        self._failure: tuple[Response, bool] | None = None
+
+    @abstractmethod
+    def close(self) -> None:
+        """Rolls back unless committed. Can be called repeatedly."""
+
+    def committed_work(self) -> Work:
+        """Returns the statements that the application has committed."""
+        return self.guard.work
+
+    def drop_uncommitted_work(self) -> None:  # noqa: B027
+        """Rolls back a transaction that the handler has left open."""
+
+    def reserve(self, request: dict[str, str], accept_encoding: str | None) -> Response | None:
+        """Returns the stored response, or None if this transaction has reserved the key."""
+        self.guard.route_name, self.report.outcome = self.name, "failed"
+        call = self.key.reserve(self.route.stored_fingerprint(request), self.route.wait_timeout)
+        try:
+            with self.guard.paused():
+                row = self.database.call(call)
+            if row[0] == "acquired":
+                self.report.outcome = "freed"
+                return None
+            self.report.note_replay(replay := self.route.replay(row, accept_encoding))
+            return replay
+        except Exception as error:
+            self.report.note_error(error)
+            raise
+
+    def close_unless_written(self, status: int | None) -> None:
+        """Call this when an exception reaches the framework, with its status if that is known.
+
+        If the application has committed writes, the response decides about them, since an error handler can still turn
+        the exception into a redirect. Otherwise the transaction ends now, so that the error handler runs outside it.
+        In the first case, `guard.before_write` gives up the key and the handler's work if the error handler writes.
+        """
+        self.raised = True
+        if self.route.keep_committed_writes or (status or 400) < 400:
+            self.guard.before_write = None
+            return
+        try:
+            if status:
+                self.drop_uncommitted_work()
+            if self.committed_work().writes:
+                return
+            # Only an error status is trusted without the query, which also finds the writes of COPY and callproc().
+            if (status and not self.committed_work().calls) or not self._has_writes():
+                self.close()
+                self.lost_writes = False
+        except Exception:  # The transaction is aborted, and the handler's error must not be replaced.
+            self.close()
+
+    def has_failed(self, response: Response) -> bool:
+        """Calls `is_failure` only once for a response."""
+        if not self._failure or self._failure[0] is not response:
+            self._failure = response, self.route.has_failed(response)
+        if self._failure[1] and self.report.outcome == "freed":
+            self.report.outcome = "failed"
+        return self._failure[1]
+
+    def may_store(self, status: int) -> bool:
+        return status < 400 or self.route.keep_committed_writes or (self.route.is_final(status) and not self.raised)
+
+    def settle(self, response: Response) -> bool:
+        """Stores the response if the rules allow it. Returns False if the transaction must roll back."""
+        self.guard.check()
+        try:
+            if self.raised and response.status < 400:
+                if not self._has_writes():
+                    self.is_settled = True
+                    return False
+            elif self.raised or not self.route.is_final(response.status):
+                if not self.keeps_writes():
+                    self.note_discarded_writes()
+                    return False
+            elif response.status < 400 and not self.guard.is_used:
+                self._report_unused_transaction()
+            return self._store(response)
+        except Exception as error:
+            # The reservation is gone if the application has rolled back a block that encloses it.
+            if sqlstate(error) != IN_FAILED_TRANSACTION and not isinstance(error, WrongStateError):
+                raise
+            return False
+
+    def acknowledge(self, status: int) -> None:
+        """Call this after the transaction has ended, before any response of the application is sent.
+
+        Raises an error if the response would report a success whose writes were not committed.
+        """
+        if self.is_settled or status >= 500:
+            return
+        if self.guard.failure:
+            raise self.guard.failure
+        if status < 400 and not self.raised:
+            raise ResponseNotStoredError(
+                "the handler reported success in an aborted transaction; catch database errors outside a savepoint "
+                'block, or use mode="attempt"'
+            )
+        if status < 400 and self.lost_writes:
+            raise unfit(f"an exception became a response with status {status} after its writes had been rolled back")
+        if self._discarded_writes:
+            warn_once(self._discard_warning())
+
+    def keeps_writes(self) -> bool:
+        """Whether keep_committed_writes has anything to keep."""
+        return self.route.keep_committed_writes and self.guard.is_used and self._has_writes()
+
+    def note_discarded_writes(self) -> None:
+        # Reading pg_locks is too expensive for every rejected request.
+        chosen = self.route.keep_committed_writes or self.route.rollback_client_errors
+        if any(self.committed_work()) and not chosen and not has_warned(self._discard_warning()):
+            with suppress(Exception):  # Only a warning depends on it.
+                self._discarded_writes = self._has_writes()
+
+    def explain_failed_commit(self, error: Exception) -> None:
+        """Raises a clearer error if the handler might have caught this one at its own commit."""
+        if sqlstate(error).startswith(_INTEGRITY_VIOLATION):
+            raise unfit(
+                "a deferred constraint, such as a foreign key of Django, failed when the request committed; to catch "
+                "that error in the handler, run SET CONSTRAINTS ALL IMMEDIATE at the end of its transaction"
+            ) from error
+
+    def _store(self, response: Response) -> bool:
+        try:
+            result = self.route.to_store(response)
+            with self.guard.paused(), self.guard.in_reserving_role(self._set_role):
+                if result.http_status != response.status and response.status >= 400:
+                    # The contract's transient statuses apply to the real status, which will not be stored.
+                    self.database.execute("SAVEPOINT pg_idempotency_status")
+                    self.database.call(self.key.finish(Result(result.response, response.status), columns="state"))
+                    self.database.execute("ROLLBACK TO pg_idempotency_status")
+                self.database.call(self.key.finish(result, columns="state"))
+        except TransientStatusError:
+            return False
+        except InvalidArgumentError as error:
+            raise ResponseNotStoredError(str(error)) from error
+        return True
+
+    def _set_role(self, role: str) -> None:
+        self.database.call(Call("pg_catalog", "set_config", "1", (("'role'",), text(role), ("true",))))
+
+    def _has_writes(self) -> bool:
+        with self.guard.paused():
+            return bool(self.database.execute(_HAS_WRITES)[0])
+
+    def _discard_warning(self) -> str:
+        return (
+            f"{self.name}: a request with an Idempotency-Key rolled back writes that the handler had committed; "
+            'if they must survive, like a count of wrong PIN entries, use mode="attempt" or keep_committed_writes=True'
+        )
+
+    def _report_unused_transaction(self) -> None:
+        message = (
+            f"{self.name}: the handler succeeded without using the request's transaction, so a retry can repeat "
+            'writes on other connections; use that transaction or mode="attempt", or pass unused_transaction="ignore"'
+        )
+        action = self.route.unused_transaction
+        # Statements on the driver's own connection, such as COPY, are not observed.
+        if action == "ignore" or (action == "warn" and has_warned(message)) or self._has_writes():
+            return
+        if action == "error":
+            raise ConfigurationError(message)
+        warn_once(message)

@@ -1,0 +1,97 @@
+"""Sends a request's statements through SQLAlchemy, in fewer round trips.
+
+The event do_execute replaces only the driver's execute(), so SQLAlchemy still logs each statement, reports it to other
+listeners and handles its errors. COMMIT keeps its own round trip, because a "commit" listener may still prevent it.
+"""
+
+from contextlib import suppress
+from typing import Any
+
+from sqlalchemy import Connection, Engine, event, text
+from sqlalchemy.sql.expression import ReleaseSavepointClause, SavepointClause
+
+from .._core.guard.rules import IDLE, IN_TRANSACTION, Guard
+from .._database.drivers import SqlAlchemy
+from .._database.round_trips import pipeline
+from .._database.statements import Call, Row
+
+# SQLAlchemy's first savepoint on a connection. If it chooses another name, both statements are sent as usual.
+_NAME = "sa_savepoint_1"
+_SAVEPOINT = f"SAVEPOINT {_NAME}"
+_RELEASE = f"RELEASE {_SAVEPOINT}"
+_CACHEABLE = {SavepointClause: text(_SAVEPOINT), ReleaseSavepointClause: text(_RELEASE)}
+_requests: dict[Connection, "RequestConnection"] = {}
+
+
+class RequestConnection(SqlAlchemy):
+    """The first call must be the reservation. Call `detach` before the connection is used for anything else."""
+
+    def __init__(self, connection: Connection, guard: Guard, *, is_private: bool) -> None:
+        """`is_private` says that the handler can reach the connection only after its session has begun a savepoint."""
+        super().__init__(connection)
+        self.guard, self.is_private = guard, is_private
+        self._is_first = True
+        self._reserving: Call | None = None
+        self._row: Row | None = None
+        self._has_savepoint = False
+        """The latest statement has created the savepoint that the session is about to ask for."""
+        _requests[connection] = self
+
+    def detach(self) -> None:
+        _requests.pop(self.connection, None)
+
+    def send(self, call: Call) -> Any:
+        self._reserving, self._is_first, self._row = call if self._is_first else None, False, None
+        try:
+            return super().send(call) or self._row
+        finally:
+            self._reserving = None
+
+    def roll_back_reservation(self) -> None:
+        """Ends a transaction in which the handler has not run. psycopg's rollback() would add DEALLOCATE ALL."""
+        is_usable = not self.connection.closed and not self.connection.invalidated
+        if is_usable and self.guard.status() != IDLE and pipeline.is_available(self.guard.driver_connection):
+            with suppress(Exception):  # SQLAlchemy's own rollback follows, and discards a lost connection.
+                self._run(("ROLLBACK", ()))
+
+    def replaces(self, sql: str, values: Any) -> bool:
+        """Returns True if the driver need not execute the statement."""
+        has_savepoint, self._has_savepoint = self._has_savepoint, False
+        if sql == _SAVEPOINT:
+            return has_savepoint
+        if sql == _RELEASE:
+            # COMMIT releases it. Later savepoints are released, because each open one holds a lock.
+            guard = self.guard
+            is_intact = not guard.is_aborted and guard.status() == IN_TRANSACTION
+            # Only RELEASE ends read-only mode, which a function can also set. A later write shows that none has.
+            return self.is_private and is_intact and guard.has_just_written and not guard.may_be_read_only
+        call = self._reserving
+        # A listener may have changed the statement, and a second do_execute listener would be skipped.
+        if not call or (sql, values) != call.render("%s") or len(self.connection.dialect.dispatch.do_execute) > 1:
+            return False
+        if pipeline.can_replace_cursor(self.guard.driver_connection, values):
+            self._row = self._run(call.render("$n"), *[(_SAVEPOINT, ())] * self.is_private)
+            self._has_savepoint = self.is_private
+            return True
+        return False
+
+    def _run(self, *statements: pipeline.Statement) -> Row | None:
+        batch = pipeline.Batch(self.guard.driver_connection, *statements)
+        if self.connection.dialect.is_async:
+            row: Row | None = self.connection.connection.dbapi_connection.run_async(lambda _: batch.run_async())
+            return row
+        return batch.run()
+
+
+@event.listens_for(Engine, "before_execute", retval=True)
+def _avoid_compiling(connection: Connection, clause: Any, many: object, values: object, _options: object) -> object:
+    """SQLAlchemy does not cache its savepoint statements, and compiling them takes a twentieth of a request's time."""
+    if type(clause) in _CACHEABLE and connection in _requests and clause.ident == _NAME:
+        clause = _CACHEABLE[type(clause)]
+    return clause, many, values
+
+
+@event.listens_for(Engine, "do_execute")
+def _execute(_cursor: object, sql: str, values: object, context: Any) -> bool:
+    request = _requests.get(context.root_connection) if context else None
+    return request is not None and request.replaces(sql, values)

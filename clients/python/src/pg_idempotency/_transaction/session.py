@@ -1,0 +1,394 @@
+"""Runs an application's SQLAlchemy session in the reservation's transaction."""
+
+from contextlib import ExitStack, suppress
+from contextvars import ContextVar
+from functools import partial
+from threading import Thread, current_thread
+
+from sqlalchemy import Connection, Engine, Transaction
+from sqlalchemy.exc import SQLAlchemyError
+from sqlalchemy.orm import Session, SessionTransaction, SessionTransactionOrigin
+
+from .._core.guard.rules import ACTIVE, Work, unfit
+from .._core.guard.sqlalchemy import SqlAlchemyGuard
+from .._database.statements import literal
+from .._http.events import Report
+from .._http.route import Route
+from .._support.log import warn_once
+from ..errors import ConfigurationError, UnavailableError, sqlstate
+from ..http import Response
+from .after_commit import DEFERRED, Callback, defer_callbacks, has_callbacks, run_callbacks
+from .reservation import AWAIT_DURABILITY, IN_FAILED_TRANSACTION, Reservation
+from .round_trips import RequestConnection
+from .session_binding import Binding
+from .session_events import listen
+from .stalls import check_gevent
+
+_handling: ContextVar[object] = ContextVar("pg_idempotency_handling", default=None)
+
+
+class SessionReservation(Reservation):
+    """Call `begin`, then `finish` if it returned None, and always `close`. Call `confirm` before responding.
+
+    If the reservation is still open after `finish`, hold the response, and call `conclude` after the clean-up.
+    """
+
+    transaction: Transaction | SessionTransaction
+    database: RequestConnection
+    guard: SqlAlchemyGuard
+
+    def __init__(self, session: Session, route: Route, report: Report, name: str, *, joins_block: bool = True) -> None:
+        """`joins_block` is False if a "with session.begin()" block ends before the response is known."""
+        super().__init__(route, report, name)
+        self.session, self.bind = session, session.get_bind()
+        self.cleanup, self._listeners = ExitStack(), ExitStack()
+        # In a "with session.begin()" block the handler does not commit, so no savepoint is needed.
+        current = session.get_transaction()
+        self.block = current if joins_block and current and current.origin is SessionTransactionOrigin.BEGIN else None
+        self.owns_transaction = False
+        """Otherwise, the application commits the transaction."""
+        self.is_stored = False
+        self.committing_thread: Thread | None = None
+        """The thread of the application's latest commit that only released a savepoint."""
+        self._has_only_reserved = False
+        """The handler has not run, and `close` is going to end the connection's whole transaction."""
+        self._binding: Binding | None = None
+        self.callbacks: list[Callback] = []
+        self.guard = SqlAlchemyGuard(session, session.get_transaction)
+        self._committed, self._token = Work(), object()
+        self._held: Response | None = None
+        self._unsaved: SessionTransaction | None = None
+        """The transaction whose writes the handler has not committed."""
+        # In that mode, the session leaves its flushed work in a transaction that the application has begun.
+        self._flush_suffices = session.join_transaction_mode != "create_savepoint"
+
+    @property
+    def holds_response(self) -> bool:
+        return self._held is not None
+
+    def can_end_in_this_thread(self) -> bool:
+        """Whether ending the transaction waits for no lock that the application's commit here would not have needed."""
+        return self.is_open and self.committing_thread is current_thread() and not self._has_pending()
+
+    def begin(self, request: dict[str, str], accept_encoding: str | None) -> Response | None:
+        """Returns the stored response, or None if the key is now reserved."""
+        self.guard.check()  # The request may have been canceled while this call waited for a thread.
+        self.is_open = True
+        try:
+            if self.block:
+                self.connection, self.transaction = self.session.connection(), self.block
+            else:
+                binding = self._binding = Binding(self.session, self.guard, self.cleanup, flush=not self.route.mode)
+                self.connection, self.transaction = binding.connection, binding.transaction
+        except OSError as error:  # asyncpg does not wrap these.
+            raise UnavailableError("could not connect to the database") from error
+        self.owns_transaction = self.transaction is self.connection.get_transaction()
+        if self.route.keep_committed_writes and self.owns_transaction and self.bind is self.connection:
+            raise ConfigurationError(
+                "keep_committed_writes needs a session that is bound to an engine, "
+                "because the application closes a connection before the response to an exception is known"
+            )
+        has_engine = isinstance(self.bind, Engine)
+        self.database = RequestConnection(self.connection, self.guard, is_private=has_engine and self.owns_transaction)
+        self.cleanup.callback(self.database.detach)
+        self._has_only_reserved = self.owns_transaction or (has_engine and bool(self.block))
+        self.guard.driver_connection = self.connection.connection.driver_connection
+        if replay := self.reserve(request, accept_encoding):
+            if self.route.durable_replays:
+                self._await_durability()
+            return replay
+        self._has_only_reserved = False
+        self.guard.emulates_commits = self.owns_transaction
+        self.guard.yield_to_application = self._yield_to_application
+        self.guard.attach(self.connection)
+        check_gevent(self.name, self.guard.driver_connection)
+        if self._binding:
+            self._binding.join()
+        self.guard.is_used = False
+        self.session.info[DEFERRED] = self._due = list[Callback]()
+        self.cleanup.callback(self.session.info.pop, DEFERRED)
+        listen(self.session, "after_commit", self._note_commit, self._listeners)
+        listen(self.session, "after_transaction_end", self._note_end, self._listeners)
+        return None
+
+    def note_exception(self) -> None:
+        """Call this in the context that will handle the exception. Threads that the handler has started lack it."""
+        self.raised = True
+        _handling.set(self._token)
+
+    def fail(self, error: Exception, status: int | None) -> None:
+        """Call this when an exception reaches the framework, with its status if that is known."""
+        if not self.is_open:
+            return
+        status = status or (500 if isinstance(error, SQLAlchemyError) else None)
+        is_error, self.raised = (status or 0) >= 400, True
+        if self.block and is_error:
+            self.close()
+        elif is_error and isinstance(self.bind, Connection) and not self.route.keep_committed_writes:
+            # The application may close the connection before the response is known.
+            if self.owns_transaction:
+                with suppress(SQLAlchemyError):
+                    self.drop_uncommitted_work()
+                    self.note_discarded_writes()
+            self.close()
+        elif not self.block:
+            if self.owns_transaction and not self.route.keep_committed_writes:
+                is_unsaved = self._has_pending() or self.guard.work != self._committed
+                self.guard.before_write = partial(
+                    self._give_way, self.session.get_transaction() if is_unsaved else None
+                )
+            if status or not self._has_pending():  # The application's clean-up may yet commit those changes.
+                self.close_unless_written(status)
+        self.guard.is_fenced = True
+
+    def finish(self, response: Response, *, expects_work: bool = False) -> None:
+        """Stores the response and commits, if the rules allow it.
+
+        `expects_work` says that the application's clean-up may write, even though the session has nothing to commit.
+        """
+        self.guard.before_write = None
+        try:
+            if self.has_failed(response):
+                self.is_settled = True
+            elif self.is_open and self.transaction.is_active:
+                self.guard.check()
+                self._finish(response, expects_work)
+        except BaseException:
+            self._held = None
+            raise
+        finally:
+            if not self._held:
+                self.close()
+        if not self._held:
+            self.acknowledge(response.status)
+
+    def conclude(self, *, cleanup_is_over: bool = True) -> None:
+        """Commits after the application's clean-up, or confirms that the application has committed."""
+        response, self._held = self._held, None
+        if not response:
+            return
+        try:
+            if self.is_open and not self.is_stored:
+                self.guard.check()
+                self._check_unsaved(response, cleanup_is_over)
+                self._commit(response, commits_session=False)
+            if self.is_open and self.is_stored and not self.is_settled:
+                self._confirm_outer_commit(response)
+        finally:
+            self._held = None
+            self.close()
+        self.acknowledge(response.status)
+
+    def confirm(self) -> None:
+        run_callbacks(self.callbacks)
+
+    def close(self) -> None:
+        """Rolls back unless committed, and returns the session to its engine for background tasks."""
+        self._listeners.close()
+        if self.is_open:
+            self._detach()
+            # The server rolls back the transaction of a lost connection.
+            with suppress(SQLAlchemyError), self.cleanup:
+                if self._has_only_reserved:
+                    self.database.roll_back_reservation()
+                if not self.is_settled or not self.is_stored:
+                    self.session.rollback()
+
+    def interrupt(self) -> None:
+        """Cancels a statement of another thread, for which the rollback would otherwise wait."""
+        driver = self.guard.driver_connection
+        # Once the application has closed the connection, the pool may have given it to another request.
+        if not self.is_open or driver is None or self.connection.closed:
+            return
+        # libpq reports ACTIVE only some time after it has sent the statement. psycopg 3 holds its lock throughout.
+        lock = getattr(driver, "lock", None)
+        if self.guard.status() == ACTIVE or (lock and lock.locked()):
+            with suppress(Exception):
+                driver.cancel()
+
+    def committed_work(self) -> Work:
+        return self.guard.work if self.block else self._committed
+
+    def drop_uncommitted_work(self) -> None:
+        self.session.rollback()
+
+    def _detach(self) -> None:
+        self.is_open, self.lost_writes = False, self.owns_transaction and any(self._committed)
+        self.guard.detach()
+
+    def _give_way(self, unsaved: SessionTransaction | None) -> None:
+        """Rolls back the request, so that an error handler's write commits as it does without a key.
+
+        A commit of the transaction `unsaved` would include writes of the handler, so it must share the key's outcome.
+        """
+        is_separate = _handling.get() is self._token and self.session.get_transaction() is not unsaved
+        if is_separate and self._binding and self._binding.hand_over():
+            self.note_discarded_writes()
+            self._detach()
+            self.guard.leave()
+            with self.cleanup:
+                self.guard.restart(self.database.execute)
+
+    def _note_commit(self, session: Session) -> None:
+        if not session.get_nested_transaction():
+            self._committed = self.guard.work
+            self.committing_thread = current_thread() if self.owns_transaction else None
+            self.guard.called.clear()
+            if session.get_transaction() is self._unsaved:
+                self._unsaved = None
+
+    def _yield_to_application(self, is_rollback: bool) -> bool:
+        """After an exception, the application's clean-up and error handlers behave as they do without a key."""
+        if is_rollback and (self.raised or self._held):
+            self.guard.is_watching = False
+            return True
+        if is_rollback or not self.raised or _handling.get() is not self._token:
+            return False
+        if not self.route.keep_committed_writes:
+            self.close()  # An error handler's own session could wait for our locks indefinitely.
+        return True
+
+    def _finish(self, response: Response, expects_work: bool) -> None:
+        session, status = self.session, response.status
+        has_pending = self._has_pending()
+        has_written = has_pending or self.guard.work.writes > self._committed.writes
+
+        def is_undecided() -> bool:
+            return has_written or has_callbacks(session) or self._may_have_written()
+
+        if self.block or (not self.owns_transaction and self._flush_suffices and not has_pending and not self.raised):
+            waits = False
+        elif self.route.mode or (self.raised and status < 400):
+            waits = is_undecided() or (expects_work and isinstance(self.bind, Engine))
+        else:
+            keeps = self.route.keep_committed_writes and status >= 400
+            waits = keeps and isinstance(self.bind, Engine) and (expects_work or is_undecided())
+            if has_written and status < 400:
+                warn_once(
+                    f"{self.name}: a request with an Idempotency-Key committed writes that the handler had not "
+                    'committed; pass mode="transaction" to commit only what the application commits'
+                )
+        if waits and self.may_store(status) and self._is_usable():
+            self._held, self._unsaved = response, session.get_transaction() if has_written else None
+        else:
+            self._commit(response, commits_session=status < 400 and not self.raised)
+        # Background tasks may have their own sessions, unless those could wait for locks that only a key prolongs.
+        self.guard.watches_pool = self.owns_transaction and any(self._committed)
+
+    def _may_have_written(self) -> bool:
+        """Whether a function may have written since the last commit. Only a volatile one can."""
+        if self.guard.work == self._committed:
+            return False
+        if not all(name and name.isidentifier() for name in self.guard.called) or not self._is_usable():
+            return True
+        with self.guard.paused():
+            names = ", ".join(literal(name) for name in self.guard.called if name)
+            query = f"SELECT FROM pg_catalog.pg_proc WHERE provolatile = 'v' AND proname = ANY (ARRAY[{names}]::name[])"
+            return bool(self.database.execute(f"SELECT EXISTS ({query})")[0])
+
+    def _has_pending(self) -> bool:
+        session = self.session
+        return bool(session.new or session.deleted or any(map(session.is_modified, session.dirty)))
+
+    def _is_usable(self) -> bool:
+        return self.session.is_active and not self.guard.is_aborted
+
+    def _note_end(self, _session: Session, transaction: SessionTransaction) -> None:
+        if transaction.parent or not self.is_open or self.is_stored:
+            return
+        if self._held and isinstance(self.bind, Connection):
+            # The application's own connection is about to be closed, so the response cannot wait any longer.
+            response, self._held = self._held, None
+            defer_callbacks(self.session, transaction)
+            try:
+                self._check_unsaved(response, True)
+                self._commit(response, commits_session=False)
+            except Exception as error:
+                self.guard.failure = error
+            self._held = response
+
+    def _check_unsaved(self, response: Response, cleanup_is_over: bool) -> None:
+        if not self._unsaved or self.raised or response.status >= 400:
+            return
+        # Middleware may yet commit an open session, and the application's transaction would have kept a flush.
+        is_ambiguous = self._unsaved.is_active and cleanup_is_over
+        if response.status < 300 or is_ambiguous or (not self.owns_transaction and self._flush_suffices):
+            raise unfit(
+                f"the handler returned status {response.status} with writes that the application had not committed by "
+                "the end of the request; call commit() or rollback() in the handler, a dependency or a teardown"
+            )
+
+    def _commit(self, response: Response, *, commits_session: bool) -> None:
+        self.guard.check()
+        if not self.transaction.is_active:
+            return
+        if not self._end_session_work(commits_session):
+            if self.block or (response.status < 400 and not self.raised):
+                return
+            # The handler's earlier commits are intact, so this is like an exception after them.
+            self.raised = True
+            self.session.rollback()
+        if not self.settle(response):
+            return
+        self.is_stored = self.guard.may_commit = True
+        if not self.block:
+            self._commit_transaction()
+        if self.owns_transaction:
+            self._note_completion()
+        else:
+            self._held = response
+            if not self.block:
+                self.cleanup.close()  # The session's later work belongs to the application's transaction.
+
+    def _note_completion(self) -> None:
+        self.is_settled, self.callbacks, self.report.outcome = True, self._due, "executed"
+
+    def _commit_transaction(self) -> None:
+        try:
+            self.transaction.commit()
+        except Exception as error:
+            self.explain_failed_commit(error)
+            raise
+
+    def _confirm_outer_commit(self, response: Response) -> None:
+        if self.block and self.block.is_active:  # Middleware has begun it, and would commit after the response.
+            self._commit_transaction()
+        self.guard.check()
+        # A transaction that outlasts the request is that of a test fixture.
+        if self.guard.has_committed or self.guard.is_watching:
+            self._note_completion()
+        elif response.status < 400:
+            raise unfit("the application did not commit the transaction that it had begun for the request")
+
+    def _await_durability(self) -> None:
+        self.database.execute(AWAIT_DURABILITY)
+        self.transaction.commit()
+        if self.connection.in_transaction():  # A replay makes the application roll back its transaction.
+            with self.connection.engine.begin() as other:
+                other.exec_driver_sql(AWAIT_DURABILITY)
+
+    def _end_session_work(self, commits: bool) -> bool:
+        """Handles work that the handler has not committed. Returns False if the session's transaction is aborted."""
+        if not self._is_usable():
+            return False
+        try:
+            if self.block:
+                self.session.flush()
+            elif commits:
+                self._commit_session()
+            else:
+                self.session.rollback()
+        except Exception as error:
+            if sqlstate(error) != IN_FAILED_TRANSACTION:
+                raise
+            return False
+        return True
+
+    def _commit_session(self) -> None:
+        """Commits without expiring loaded objects, which an asynchronous handler could not reload."""
+        if self.session.in_transaction():
+            expire, self.session.expire_on_commit = self.session.expire_on_commit, False
+            try:
+                self.session.commit()
+            finally:
+                self.session.expire_on_commit = expire

@@ -1,0 +1,115 @@
+"""Makes the transactions of a SQLAlchemy session savepoints on one connection.
+
+SQLAlchemy can do that publicly only by changing the session's bind, which applications expect to remain an engine.
+This module therefore uses two private names of SessionTransaction, and fails if either is missing.
+"""
+
+from contextlib import ExitStack, suppress
+from typing import Any
+from weakref import WeakMethod
+
+from sqlalchemy import Connection, Engine, Transaction, table, update
+from sqlalchemy.orm import Session, SessionTransaction
+
+from .._core.guard.rules import unfit
+from .._core.guard.sqlalchemy import SEVERAL_ENGINES, SqlAlchemyGuard
+from .._database.drivers import JOINED
+from .._support.replaced import replaced
+from .session_events import listen
+
+_ANY_WRITE = update(table("pg_idempotency"))
+
+
+class Binding:
+    """`cleanup` rolls back `transaction` and restores the session."""
+
+    connection: Connection
+    transaction: Transaction
+
+    def __init__(self, session: Session, guard: SqlAlchemyGuard, cleanup: ExitStack, *, flush: bool) -> None:
+        """`flush` sends the session's pending changes first, so that they commit with the key in any case."""
+        self.session, self.guard, self.cleanup, self.bind = session, guard, cleanup, session.get_bind()
+        self._ending = cleanup.enter_context(ExitStack())
+        self._reject_routing()
+        if current := session.get_transaction():
+            self._take_over(current, flush)
+        elif isinstance(self.bind, Connection):
+            self.connection = self.bind
+            self._begin()
+        else:
+            self._own(self.bind.connect())
+            self._begin()
+
+    def join(self) -> None:
+        """Call this after the reservation, so that the handler's rollback() cannot undo that."""
+        session = self.session
+        self.cleanup.enter_context(replaced(session, "join_transaction_mode", "create_savepoint"))
+        session.info[JOINED] = True
+        self.cleanup.callback(session.info.pop, JOINED)
+        listen(session, "after_transaction_create", self._redirect, self.cleanup)
+        if current := session.get_transaction():
+            entry = self.connection, self.connection.begin_nested(), True, False
+            current._connections[self.connection] = current._connections[self.connection.engine] = entry
+            self._redirect(session, current)
+
+    def hand_over(self) -> bool:
+        """Makes the connection's transaction that of the session. Returns False if the session does not use it."""
+        current = self.session.get_transaction()
+        if not current or self.connection not in current._connections:
+            return False
+        entry = self.connection, self.transaction, True, self.connection is not self.bind
+        current._connections[self.connection] = current._connections[self.connection.engine] = entry
+        self._ending.pop_all()
+        return True
+
+    def _redirect(self, _session: Session, transaction: Any) -> None:
+        if transaction.parent is None:
+            # A reference to the transaction or to this object would be a cycle.
+            find: Any = WeakMethod(transaction._connection_for_bind)
+            connection, own_bind = self.connection, self.bind
+
+            def connection_for_bind(bind: Engine | Connection, *arguments: object) -> object:
+                return find()(connection if bind is own_bind else bind, *arguments)
+
+            transaction._connection_for_bind = connection_for_bind
+
+    def _reject_routing(self) -> None:
+        """Otherwise the key would be reserved on a read replica, and every retry would get 503."""
+        writer = self.bind
+        with suppress(Exception):  # A custom get_bind() may know only the application's tables.
+            writer = self.session.get_bind(mapper=None, clause=_ANY_WRITE)
+        if writer is not self.bind:
+            raise unfit(SEVERAL_ENGINES)
+
+    def _own(self, connection: Connection) -> None:
+        self.connection = self._ending.enter_context(connection)
+
+        @self._ending.callback
+        def keep_from_pool() -> None:
+            if self.guard.fences_pool and not connection.closed:  # A canceled handler may be about to use it.
+                connection.invalidate()
+
+    def _begin(self) -> None:
+        """Only the application may end a transaction that it has begun on the connection."""
+        connection = self.connection
+        self.transaction = connection.begin_nested() if connection.in_transaction() else connection.begin()
+        self._ending.callback(self.transaction.close)
+
+    def _take_over(self, current: SessionTransaction, flush: bool) -> None:
+        """Continues a transaction that authentication has begun, with its writes and its SET LOCAL ROLE."""
+        if savepoint := self.session.get_nested_transaction():
+            savepoint.commit()
+        if flush:
+            self.session.flush()
+        connection = self.connection = self.session.connection()
+        _, transaction, session_commits, session_closes = current._connections.pop(connection)
+        del current._connections[connection.engine]
+        for other, *_ in current._connections.values():
+            self.guard.note_routed(other)
+        if session_closes:
+            self._own(connection)
+        if session_commits:
+            self.transaction = transaction
+            self._ending.callback(transaction.close)
+        else:
+            self._begin()

@@ -1,0 +1,147 @@
+"""mode="attempt" for Django: the decorator that claims the key."""
+
+import inspect
+import sys
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial, wraps
+from typing import Any
+
+from asgiref.sync import async_to_sync, iscoroutinefunction, markcoroutinefunction, sync_to_async
+from django.conf import settings
+from django.http import HttpResponse
+
+from ..._attempt.exchange import NAME, Exchange, RouteAttempt, Skipped, mapping_errors
+from ..._attempt.store import run
+from ..._http.route import SAFE_METHODS, Owner, Route
+from ...errors import ConfigurationError
+from .._openapi import describe
+from .._request import fingerprint, header, is_from_ninja_test_client
+from .._transaction.exchange import django_response
+from .middleware import IdempotencyMiddleware
+from .store import AliasSource
+
+_NO_MIDDLEWARE = (
+    'mode="attempt" needs "pg_idempotency.django.IdempotencyMiddleware" as the first entry of MIDDLEWARE; '
+    "a test that calls the view directly must call IdempotencyMiddleware(view)(request)"
+)
+
+
+def current_attempt(request: Any) -> RouteAttempt | None:
+    """Returns the attempt of a request, or None unless it has a key and a view with `mode="attempt"`."""
+    exchange: Exchange | None = request.META.get(NAME)
+    return exchange.attempt if exchange else None
+
+
+def protect(view: Callable[..., Any], route: Route, scope: Callable[[Any], Owner], using: str) -> Callable[..., Any]:
+    if route.attempt_pool is not None:
+        from ..._attempt.engines import check_source
+
+        check_source(None, route.attempt_pool, allows_async=False)
+    route = replace(route, key_from=route.key_from and _blocking(route.key_from))
+    claim = partial(_claim, route, _blocking(scope), using)
+
+    @wraps(view)
+    def wrapper(*args: Any, **kwargs: Any) -> Any:
+        request = _request(args)
+        try:
+            if not (exchange := claim(request)):
+                return view(*args, **kwargs)
+            with exchange.running():
+                return view(*args, **kwargs)
+        except Skipped as skipped:
+            return _respond(request, skipped)
+
+    @wraps(view)
+    async def async_wrapper(*args: Any, **kwargs: Any) -> Any:
+        request = _request(args)
+        try:
+            may_have_key = route.required or route.key_from or header(request, route.key_header) is not None
+            # In the request's own thread, scope can load request.user.
+            if not (may_have_key and request.method not in SAFE_METHODS) or not (
+                exchange := await sync_to_async(claim)(request)
+            ):
+                return await view(*args, **kwargs)
+            with exchange.running():
+                return await view(*args, **kwargs)
+        except Skipped as skipped:
+            return _respond(request, skipped)
+
+    # method_decorator passes a new partial for every request.
+    is_method = isinstance(view, partial)
+    protected = async_wrapper if iscoroutinefunction(view.func if isinstance(view, partial) else view) else wrapper
+    if "ninja" in sys.modules and not is_method:
+        from ninja.decorators import decorate_view
+
+        describe(protected, route)
+        decorate_view(_with_test_middleware)(protected)
+    return protected
+
+
+def _request(args: tuple[Any, ...]) -> Any:
+    return args[0] if hasattr(args[0], "META") else args[1]
+
+
+def _blocking(function: Callable[..., Any]) -> Callable[..., Any]:
+    return async_to_sync(function) if iscoroutinefunction(function) else function
+
+
+def _claim(route: Route, scope: Callable[[Any], Owner], using: str, request: Any) -> Exchange | None:
+    """Returns None if the request is to run as it would without a key."""
+    exchange: Exchange | None = request.META.get(NAME)
+    if exchange and exchange.route:
+        return exchange
+    with mapping_errors(exchange):
+        sent = route.sent_key(request.method, partial(header, request), request)
+        if not route.applies(request.method, sent):
+            return None
+        with (report := route.report(sent)).sending_errors():
+            if not exchange:
+                raise ConfigurationError(_NO_MIDDLEWARE)
+            report.key = route.key(scope(request), sent)
+            if not report.key:
+                return None
+            exchange.report = report
+            source = _source(route, using)
+            if not route.supports(source, getattr(settings, "IDEMPOTENCY_REQUIRE_POSTGRESQL", True)):
+                exchange.report = None
+                return None
+            identity = fingerprint(request, route.max_request_bytes)
+            run(exchange.claim(source.blocking_store(), route, report, identity, header(request, "Accept-Encoding")))
+    return exchange
+
+
+def _source(route: Route, using: str) -> Any:
+    if route.attempt_pool is None:
+        return AliasSource(using)
+    from ..._attempt.engines import EngineSource
+
+    return EngineSource(object, route.attempt_pool)
+
+
+def _respond(request: Any, skipped: Skipped) -> HttpResponse:
+    response = django_response(skipped.response)
+    if view := getattr(request, "parser_context", {}).get("view"):
+        # The hooks of a REST framework view, and the callers of a decorated method, expect the handler's response.
+        # The view instance serves only this request. If its dispatch() is custom, the middleware gets the exception.
+        view.handle_exception = view.finalize_response = lambda *_, **__: response
+        raise skipped
+    return response
+
+
+def _with_test_middleware(run_operation: Callable[..., Any]) -> Callable[..., Any]:
+    """django-ninja's test clients run no middleware."""
+
+    @wraps(run_operation)
+    def wrapper(request: Any, *args: Any, **kwargs: Any) -> Any:
+        if not is_from_ninja_test_client(request):
+            return run_operation(request, *args, **kwargs)
+        is_async = iscoroutinefunction(inspect.unwrap(run_operation))
+        operation = partial(_call, run_operation, args, kwargs)
+        return IdempotencyMiddleware(markcoroutinefunction(operation) if is_async else operation)(request)
+
+    return markcoroutinefunction(wrapper) if iscoroutinefunction(run_operation) else wrapper
+
+
+def _call(function: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any], request: Any) -> Any:
+    return function(request, *args, **kwargs)

@@ -1,0 +1,153 @@
+"""mode="attempt" for Django: the middleware that stores the response."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Any
+
+from asgiref.sync import async_to_sync, iscoroutinefunction, markcoroutinefunction, sync_to_async
+from django.core.handlers.asgi import ASGIRequest
+from django.http import HttpRequest, HttpResponse
+
+from ..._attempt.exchange import NAME, Exchange, Skipped, is_enclosed
+from ..._attempt.relay import DISCONNECTED, AsyncRelay, Relay
+from ..._attempt.store import run
+from ..._http.route import SAFE_METHODS
+from .._transaction.exchange import django_response
+
+
+class IdempotencyMiddleware:
+    """Stores the responses of views with `mode="attempt"`. List it first in MIDDLEWARE.
+
+    Without it, a keyed request to such a view gets 500, and the view does not run. A test that calls a view with a
+    request from `RequestFactory` must call `IdempotencyMiddleware(view)(request)`.
+
+    Give timeout middleware the status 408 or 5xx. Any other response is stored if it is sent after the view has
+    returned, even if ATOMIC_REQUESTS is still committing the view's writes.
+    """
+
+    sync_capable = async_capable = True
+
+    def __init__(self, get_response: Callable[[Any], Any]) -> None:
+        self.get_response, self._is_async = get_response, iscoroutinefunction(get_response)
+        if self._is_async:
+            markcoroutinefunction(self)
+
+    def __call__(self, request: HttpRequest) -> Any:
+        if request.method in SAFE_METHODS or is_enclosed(request.META):
+            return self.get_response(request)
+        if self._is_async:
+            return _respond_async(self.get_response, request)
+        if isinstance(request, ASGIRequest):
+            # Below synchronous middleware, asgiref still passes a disconnect's cancellation on to the view.
+            return async_to_sync(_respond_async)(sync_to_async(self.get_response), request)
+        exchange = request.META[NAME] = Exchange()
+        try:
+            return _copy(exchange, self.get_response(request))
+        except BaseException as error:
+            exchange.end(error)
+            raise
+        finally:
+            run(exchange.recorded())
+
+    def process_exception(self, _request: HttpRequest, error: Exception) -> HttpResponse | None:
+        return django_response(error.response) if isinstance(error, Skipped) else None
+
+
+async def _respond_async(get_response: Callable[[Any], Awaitable[Any]], request: HttpRequest) -> Any:
+    """Django cancels this task when the client disconnects, so the view runs in another."""
+    exchange = request.META[NAME] = Exchange()
+    inner, cancellation = asyncio.ensure_future(get_response(request)), None
+    while not inner.done():
+        try:
+            await asyncio.wait([inner])
+        except asyncio.CancelledError as error:
+            cancellation = error
+            if not exchange.attempt:
+                exchange.end(error)
+                inner.cancel()
+    try:
+        response = _copy(exchange, inner.result())
+    except BaseException as error:
+        exchange.end(error)
+        raise
+    finally:
+        await _recorded(exchange)
+    if exchange.attempt:
+        response._resource_closers.append(partial(_await_outcome, exchange))
+    if cancellation:
+        await sync_to_async(response.close)()
+        raise cancellation
+    return response
+
+
+def _await_outcome(exchange: Exchange) -> None:
+    """Runs in the request's thread, after the response. Uvicorn waits for requests, but runs no atexit function."""
+    if exchange.is_recording and not _is_in_event_loop():
+        run(exchange.done())
+
+
+def _is_in_event_loop() -> bool:
+    """The asynchronous test client closes a response there."""
+    try:
+        return bool(asyncio.get_running_loop())
+    except RuntimeError:
+        return False
+
+
+async def _recorded(exchange: Exchange, *, in_own_thread: bool = True) -> None:
+    if exchange.is_recording:  # Otherwise, the view may still occupy the request's thread.
+        await sync_to_async(lambda: run(exchange.recorded()), thread_sensitive=in_own_thread)()
+
+
+def _copy(exchange: Exchange, response: Any) -> Any:
+    """Returns the response to send. Ends the exchange, unless a stream does that later."""
+    if not (exchange.route or exchange.replacement):
+        exchange.start(response.status_code, ())
+        exchange.end()
+        return response
+    if hasattr(response, "render"):  # A test has called the view without Django's handler.
+        response = response.render()
+    exchange.start(response.status_code, response.items())
+    if exchange.replacement:
+        original, response = response, django_response(exchange.substitute(response.items()))
+        response._resource_closers += original._resource_closers  # They close a stream's file or generator.
+        if not exchange.is_withheld:
+            response.cookies = original.cookies
+    elif not response.streaming:
+        exchange.add(response.content)
+    elif exchange.capture:
+        _copy_stream(exchange, response)
+        return response
+    exchange.end()
+    return response
+
+
+def _copy_stream(exchange: Exchange, response: Any) -> None:
+    drain: Callable[[], None]
+    if response.is_async:
+        recorded = partial(_recorded, exchange, in_own_thread=False)  # close() may be waiting in that thread.
+        async_relay = AsyncRelay(exchange, response.streaming_content, recorded)
+        response.streaming_content, drain = async_relay.chunks(), partial(_drain_async, exchange, async_relay)
+    else:
+        relay = Relay(exchange, response.streaming_content)
+        response.streaming_content, drain = relay.chunks, relay.drain
+    close = response.close
+
+    # Django calls this whether or not the client has read the stream.
+    def drain_and_close() -> None:
+        try:
+            drain()
+        finally:
+            close()
+
+    response.close = drain_and_close
+
+
+def _drain_async(exchange: Exchange, relay: AsyncRelay) -> None:
+    if not _is_in_event_loop():
+        if not relay.is_done:
+            async_to_sync(relay.drain)()
+    elif not relay.has_ended:
+        exchange.spoil(DISCONNECTED)
+        exchange.end()

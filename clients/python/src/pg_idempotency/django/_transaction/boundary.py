@@ -1,0 +1,123 @@
+"""Finishes the transaction of a view that has raised an exception, once Django has turned that into a response.
+
+An outer decorator or process_exception middleware can make a redirect of an exception, and Django has no hook at which
+a view decorator could see that. This module therefore extends BaseHandler.make_view_atomic, as tracing libraries do.
+"""
+
+from collections.abc import Callable
+from contextvars import ContextVar
+from functools import cache, partial, update_wrapper, wraps
+from typing import Any
+
+from asgiref.sync import iscoroutinefunction
+from django.core.handlers.base import BaseHandler
+from django.core.handlers.exception import response_for_exception
+
+from .exchange import CLIENT_ERRORS, Exchange, roll_back_request_transactions, status_of
+
+_current: ContextVar[tuple[Any, list[Exchange]] | None] = ContextVar("pg_idempotency_view", default=None)
+# An attribute of the request: its exchanges, for `_report`.
+_ADOPTED = "_idempotency_adopted"
+
+
+class Replaced(Exception):
+    """Skips the code between the decorator and dispatch(), whose changes a stored response already contains."""
+
+    def __init__(self, response: Any) -> None:
+        self.response = response
+
+
+@cache
+def install() -> None:
+    make_view_atomic = BaseHandler.make_view_atomic
+
+    @wraps(make_view_atomic)
+    def with_boundary(handler: BaseHandler, view: Any) -> Any:
+        if iscoroutinefunction(view):
+            return make_view_atomic(handler, view)
+        return _Wrapper(_report, make_view_atomic(handler, _Wrapper(partial(_call, handler), view)))
+
+    BaseHandler.make_view_atomic = with_boundary  # type: ignore[assignment,method-assign]
+
+
+class _Wrapper:
+    """Has every attribute of the view, including those of its class, such as the mark of non_atomic_requests."""
+
+    def __init__(self, call: Callable[..., Any], view: Any) -> None:
+        update_wrapper(self, view)
+        self.__call, self.__view = call, view
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.__view, name)
+
+    def __call__(self, request: Any, /, *args: Any, **kwargs: Any) -> Any:
+        return self.__call(self.__view, request, *args, **kwargs)
+
+
+def adopt(exchange: Exchange) -> bool:
+    """Returns False if no handler of Django is running the view, as when a test calls it directly."""
+    running = _current.get()
+    if not running or running[0].META is not exchange.request.META:
+        return False
+    if exchange not in running[1]:
+        running[1].append(exchange)
+    exchange.is_adopted = True
+    return True
+
+
+def respond(exchange: Exchange, error: Exception, middleware: Callable[..., Any] | None = None) -> Any:
+    """Returns Django's response to an exception, or raises it again if there is nothing to keep or to check."""
+    if exchange.in_request_transaction or exchange.guard.is_undone:
+        raise error
+    exchange.handler_raised(error)
+    if not exchange.is_open and not exchange.lost_writes:
+        raise error
+    if middleware and (response := middleware(error, exchange.request)):
+        roll_back_request_transactions(keep=exchange.using)
+        return response
+    if not middleware and not (isinstance(error, CLIENT_ERRORS) and exchange.is_open and exchange.keeps_writes()):
+        raise error
+    if not isinstance(error, CLIENT_ERRORS):
+        exchange.close()
+    roll_back_request_transactions(keep=exchange.using)
+    return response_for_exception(exchange.request, error)
+
+
+def _report(view: Callable[..., Any], request: Any, /, *args: Any, **kwargs: Any) -> Any:
+    """Runs outside the transaction of ATOMIC_REQUESTS, which decides the outcome."""
+    status = 500
+    try:
+        response = view(request, *args, **kwargs)
+        status = getattr(response, "status_code", status)
+        return response
+    except Exception as error:
+        status = status_of(error)
+        raise
+    finally:
+        for exchange in vars(request).pop(_ADOPTED, ()):
+            exchange.report.end(status)
+
+
+def _call(handler: BaseHandler, view: Callable[..., Any], request: Any, /, *args: Any, **kwargs: Any) -> Any:
+    exchanges: list[Exchange] = []
+    vars(request)[_ADOPTED] = exchanges
+    token = _current.set((request, exchanges))
+    try:
+        try:
+            response = view(request, *args, **kwargs)
+        except Replaced as replaced:  # A custom dispatch() has not caught it.
+            response = replaced.response
+        except Exception as error:
+            if not (unfinished := [each for each in exchanges if not each.is_finished]):
+                raise
+            response = unfinished[-1].replacement
+            if response is None:
+                response = respond(unfinished[-1], error, handler.process_exception_by_middleware)
+        for exchange in reversed(exchanges):
+            if not exchange.is_finished and response is not None:
+                response = exchange.finish(response)
+        return response
+    finally:
+        _current.reset(token)
+        for exchange in reversed(exchanges):
+            exchange.close()

@@ -1,0 +1,88 @@
+"""Runs a Django view in the transaction that stores its key."""
+
+import sys
+from collections.abc import Callable
+from functools import partial, wraps
+from typing import Any, cast
+
+from asgiref.sync import iscoroutinefunction
+from django.conf import settings
+from django.db import connections
+
+from ... import http
+from ..._database.drivers import Django
+from ..._http.route import Owner, Route
+from ...errors import ConfigurationError
+from .._request import header
+from . import boundary, ninja, rest_framework
+from .exchange import Exchange, problem_response
+
+
+def protect(view: Callable[..., Any], route: Route, scope: Callable[[Any], Owner], using: str) -> Callable[..., Any]:
+    if iscoroutinefunction(view):
+        raise ConfigurationError('transactions require a synchronous view in Django; use mode="attempt"')
+    boundary.install()
+
+    def prepare(request: Any) -> Exchange | None:
+        sent, connection = route.sent_key(request.method, partial(header, request), request), connections[using]
+        if not route.applies(request.method, sent):
+            return None
+        started = vars(request._request if rest_framework.is_request(request) else request).setdefault(
+            "_idempotency", {}
+        )
+        if (earlier := started.get(using)) and not earlier.is_finished:
+            # A decorated method may call another, as with super(), and a retry decorator calls it again.
+            return None if earlier.is_running else cast(Exchange, earlier)
+        report = earlier.report if earlier and not earlier.report.is_sent else route.report(sent)
+        with report.sending_errors():
+            report.key = route.key(scope(request), sent)
+            is_required = getattr(settings, "IDEMPOTENCY_REQUIRE_POSTGRESQL", True)
+            if not report.key or not route.supports(Django(connection), is_required):
+                return None
+        exchange = started[using] = Exchange(route, report, request, using)
+        return exchange
+
+    @wraps(view)
+    def wrapper(*args: Any, **kwargs: Any) -> Any:
+        request, handler = args[0] if hasattr(args[0], "META") else args[1], partial(view, *args, **kwargs)
+        api_view = partial(rest_framework.dispatching_view, request)
+        try:
+            exchange = prepare(request)
+        except Exception as error:
+            if not (problem := http.problem(error)):
+                raise
+            return rest_framework.replace(api_view(), problem_response(problem))
+        if not exchange:
+            return handler()
+        is_adopted = boundary.adopt(exchange)
+        if instance := api_view():
+            return rest_framework.run(exchange, instance, handler)
+        if ninja.is_running(request):
+            return ninja.run(exchange, handler, wrapper)
+        return _run(exchange, handler, is_adopted)
+
+    # method_decorator passes a new partial for every request.
+    if "ninja" in sys.modules and not isinstance(view, partial):
+        ninja.prepare(wrapper, route)
+    return wrapper
+
+
+def _run(exchange: Exchange, handler: Callable[[], Any], is_adopted: bool) -> Any:
+    """Runs a view whose result is its complete response. After an exception, `_boundary` finishes the transaction."""
+    request = exchange.request
+    try:
+        try:
+            response = exchange.run(handler)
+        except Exception as error:
+            if is_adopted:
+                raise
+            response = boundary.respond(exchange, error)
+        context = getattr(request, "parser_context", {})
+        if exchange.is_open and "view" in context:  # A custom dispatch() assigns the renderer too late.
+            response = context["view"].finalize_response(request, response, *context["args"], **context["kwargs"])
+        # After a retry, the transaction may have begun outside a block that is still open.
+        return response if is_adopted and exchange.is_open and exchange.runs > 1 else exchange.finish(response)
+    except BaseException as error:
+        exchange.is_finished |= not is_adopted
+        exchange.abort(error)
+        raise

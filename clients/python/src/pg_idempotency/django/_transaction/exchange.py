@@ -1,0 +1,281 @@
+"""A protected request's transaction, from the decorator until the response is complete."""
+
+import time
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
+from io import BytesIO
+from typing import Any
+
+from django.core.exceptions import BadRequest, PermissionDenied, SuspiciousOperation
+from django.db import Error, connections, transaction
+from django.http import Http404, HttpResponse
+from django.http.multipartparser import MultiPartParserError
+
+from ... import http
+from ..._core.guard.django import DjangoGuard
+from ..._core.guard.rules import unfit
+from ..._database.drivers import Django
+from ..._http.events import Report
+from ..._http.route import Route
+from ..._transaction.reservation import AWAIT_DURABILITY, Reservation
+from ..._transaction.stalls import check_gevent
+from ...errors import InProgressError
+from .._request import fingerprint
+
+CLIENT_ERRORS = Http404, PermissionDenied, BadRequest, SuspiciousOperation
+
+
+class Exchange(Reservation):
+    """Call `run`, then `handler_raised` if an exception reaches the framework, then `finish` or `close`.
+
+    The atomic block may outlast one that the application has opened around the decorator. Django keeps the blocks'
+    state in a stack on the connection, so that block then ends this one's savepoint, and this one ends the transaction.
+    """
+
+    database: Django
+    guard: DjangoGuard
+
+    def __init__(self, route: Route, report: Report, request: Any, using: str) -> None:
+        match = getattr(request, "resolver_match", None)
+        super().__init__(route, report, f"/{match.route} ({match.view_name})" if match else "a view")
+        self.request, self.using, self.connection = request, using, connections[using]
+        self.database = Django(self.connection)
+        self.guard = DjangoGuard(self.connection, self._handlers_transaction)
+        self.is_running = self.is_finished = self.has_committed = self.is_replay = False
+        self.is_enclosed = self.in_request_transaction = False
+        self.is_adopted = False
+        """`_boundary` finishes the exchange after an exception, and sends the report."""
+        self.is_forfeited = False
+        """The key and the view's work are undone. The transaction has only the writes of error handlers."""
+        self.replacement: HttpResponse | None = None
+        self.cleanup, self.watching = ExitStack(), ExitStack()
+        self.runs = 0
+        self._identity: dict[str, str] = {}
+
+    def run(self, view: Callable[[], Any]) -> Any:
+        """Returns the view's result, or else `replacement`. A retry decorator may call this again."""
+        self.raised, self.is_running, self.replacement = False, True, None
+        self.runs, self.guard.before_write = self.runs + 1, None
+        try:
+            if replay := self._begin():
+                self._end(commit=True)
+                self.is_replay, self.replacement = True, django_response(replay)
+            else:
+                return view()
+        except BaseException as error:
+            self.raised = True
+            if not isinstance(error, Exception):
+                self.close()
+                raise
+            if not self._identity or self.report.outcome == "failed":  # The view has not run.
+                self.report.note_error(error)
+            if problem := http.problem(self.guard.failure or error):
+                self._roll_back()
+                self.replacement = problem_response(problem)
+            else:
+                self._expect_error_handler()
+                raise
+        finally:
+            self.is_running = False
+        return self.replacement
+
+    def handler_raised(self, error: Exception) -> None:
+        """Call this before the framework's exception handler."""
+        self.raised = True
+        if self.is_forfeited:
+            self._roll_back()
+        # The handler's queries would fail in a transaction that is marked for rollback.
+        elif self.is_open and not self.in_request_transaction:
+            status = getattr(error, "status_code", 400 if isinstance(error, CLIENT_ERRORS) else None)
+            self.close_unless_written(status if isinstance(status, int) else None)
+
+    def finish(self, response: Any) -> Any:
+        """Stores the response and commits, if the rules allow it. Returns the response to send."""
+        try:
+            response = self._finish(response)
+        except BaseException as error:
+            self.abort(error)
+            raise
+        if not self.is_adopted:
+            self.report.end(response.status_code)
+        return response
+
+    def abort(self, error: BaseException) -> None:
+        """Call this if the exception leaves the view. Unless it is adopted, the request ends with that."""
+        if not self.is_adopted:
+            self.close()
+            self.report.end(status_of(error))
+
+    def _finish(self, response: Any) -> Any:
+        self.is_finished, self.guard.before_write = True, None
+        try:
+            if self.replacement is not None:
+                if self.is_replay and self.route.durable_replays:
+                    outcome, self.report.outcome = self.report.outcome, "failed"
+                    self.database.execute(AWAIT_DURABILITY)
+                    self.report.outcome = outcome
+                return self.replacement
+            if self.is_open:
+                if hasattr(response, "render"):
+                    response = response.render()
+                self._settle(_read(self.route, response))
+            self.acknowledge(response.status_code)
+            return response
+        except Exception as error:
+            self.close()
+            # After COMMIT, the error comes from an on_commit callback.
+            if self.has_committed or not (problem := http.problem(error)):
+                raise
+            return problem_response(problem)
+        finally:
+            self.close()
+
+    def close(self) -> None:
+        self._roll_back()
+        self.watching.close()
+
+    def _begin(self) -> http.Response | None:
+        if self.is_open and not self.guard.is_undone and not self.is_forfeited:
+            return None
+        if not self._identity:  # The body is read before a transaction begins.
+            self._identity = fingerprint(self.request, self.route.max_request_bytes)
+        self.watching.close()
+        self.is_forfeited = self.lost_writes = False
+        if not self.is_open:
+            is_outermost = not self.database.in_transaction()
+            self.is_enclosed = self.database.in_block()
+            self.in_request_transaction = self.is_enclosed and self.connection.settings_dict["ATOMIC_REQUESTS"]
+            self.cleanup.enter_context(transaction.atomic(self.using, savepoint=not self.in_request_transaction))
+            self.is_open = True
+            if is_outermost:
+                self._note_commit()
+        replay = self.reserve(self._identity, self.request.META.get("HTTP_ACCEPT_ENCODING"))
+        if not replay:
+            self.guard.failure, self.guard.emulates_commits = None, not self.in_request_transaction
+            self.watching.enter_context(self.guard).enter()
+            self.watching.callback(self.guard.leave)
+            check_gevent(self.name, self.guard.driver_connection)
+        return replay
+
+    def _note_commit(self) -> None:
+        self.connection.on_commit(lambda: setattr(self, "has_committed", True))
+
+    def _expect_error_handler(self) -> None:
+        if not self.is_open or self.in_request_transaction:
+            return
+        if not self.is_enclosed and (self.guard.is_aborted or self.connection.needs_rollback):
+            self._forfeit()  # Every query would fail.
+        elif self.is_enclosed or not self.route.keep_committed_writes:
+            self.guard.before_write = self._forfeit
+
+    def _forfeit(self) -> None:
+        connection = self.connection
+        if self.is_enclosed and not self.guard.is_undone:  # The statement belongs to the application's block.
+            return
+        if not self.guard.is_aborted and not connection.needs_rollback:
+            self.note_discarded_writes()
+        self.lost_writes, connection.needs_rollback = any(self.guard.work), False
+        try:
+            base = self.guard.restart(self.database.execute, [*filter(None, connection.savepoint_ids)])
+        except Error:  # The connection is lost.
+            return self._roll_back()
+        self.is_forfeited = True
+        connection.run_on_commit[:] = [hook for hook in connection.run_on_commit if base and base not in hook[0]]
+        if not base:
+            self._note_commit()
+
+    def _handlers_transaction(self) -> object:
+        """Without a key, there would be one block fewer, and a statement outside any block would commit by itself."""
+        blocks = self.database.blocks()
+        return object() if len(blocks) < 2 else blocks[0] if self.is_enclosed else blocks[1]
+
+    def _settle(self, response: http.Response) -> None:
+        if self.has_failed(response):
+            self.is_settled = True
+        elif not self.connection.needs_rollback and self._holds_key(response) and self.settle(response):
+            self.watching.close()
+            try:
+                self._end(commit=True)
+            except Exception as error:
+                if self.has_committed:
+                    self._note_completion()
+                else:
+                    self.explain_failed_commit(error)
+                raise
+            self.is_settled = True
+            self._note_completion()
+        self._roll_back()
+
+    def _note_completion(self) -> None:
+        """An enclosing block, such as that of ATOMIC_REQUESTS, can still roll back. That of a test never commits."""
+        connection, self.report.outcome = self.connection, "executed"
+        is_pending = connection.in_atomic_block and self.database.blocks() == connection.atomic_blocks
+        if self.route.on_outcome is not None and self.is_adopted and is_pending:
+            self.report.outcome = "freed"
+            connection.on_commit(lambda: setattr(self.report, "outcome", "executed"))
+            connection.run_on_commit.insert(0, connection.run_on_commit.pop())  # The view's callbacks may fail.
+
+    def _holds_key(self, response: http.Response) -> bool:
+        """Reserves a forfeited key again if a decorator's writes have turned the exception into a success."""
+        if self.is_forfeited and response.status < 400:
+            self.is_forfeited = False
+            if not self.lost_writes and self.reserve(self._identity, None):
+                raise InProgressError("a concurrent request has used the key; retry with the same key")
+            return not self.lost_writes
+        return not self.is_forfeited
+
+    def _roll_back(self) -> None:
+        """Keeps the writes of error handlers."""
+        if self.is_open:
+            is_aborted, self.guard.is_watching = self.guard.is_aborted or self.connection.needs_rollback, False
+            # An application's own block that is aborted would have been rolled back as well.
+            if any(self.guard.work) and not self.is_forfeited and not (self.is_enclosed and is_aborted):
+                self.lost_writes = True
+            with suppress(Error):  # The server rolls back the transaction of a lost connection.
+                self._end(commit=self.is_forfeited and not is_aborted and not self.guard.failure)
+            self.has_committed = self.is_forfeited = False
+
+    def _end(self, *, commit: bool) -> None:
+        self.is_open = False
+        if not commit:
+            self.connection.needs_rollback = True
+        self.cleanup.close()
+
+
+def status_of(error: BaseException) -> int:
+    """Returns the class of the status that Django sends for an exception."""
+    return 400 if isinstance(error, (*CLIENT_ERRORS, MultiPartParserError)) else 500
+
+
+def problem_response(problem: http.Response) -> HttpResponse:
+    roll_back_request_transactions()
+    return django_response(problem)
+
+
+def roll_back_request_transactions(*, keep: str | None = None) -> None:
+    """ATOMIC_REQUESTS would commit, because it no longer sees the exception."""
+    for connection in connections.all(initialized_only=True):
+        if connection.alias != keep and connection.settings_dict["ATOMIC_REQUESTS"] and Django(connection).in_block():
+            connection.set_rollback(True)
+
+
+def django_response(source: http.Response) -> HttpResponse:
+    response = HttpResponse(source.body, status=source.status)
+    del response["Content-Type"]
+    for name, value in source.headers:
+        response[name] = f"{response[name]}, {value}" if name in response else value
+    return response
+
+
+def _read(route: Route, response: Any) -> http.Response:
+    if getattr(response, "is_async", False):
+        raise unfit("an asynchronous streaming response cannot be read in the view's transaction")
+    body, deadline = BytesIO(), time.monotonic() + route.response_timeout
+    for chunk in response:
+        route.check_response_size(body.tell() + len(chunk))
+        if time.monotonic() > deadline:
+            raise route.timeout_error()
+        body.write(chunk)
+    if response.streaming:
+        response.streaming_content = [body.getvalue()]
+    return http.Response(response.status_code, list(response.items()), body.getvalue())

@@ -1,0 +1,71 @@
+"""Keeps the transaction open until django-ninja has serialized the view's result."""
+
+from collections.abc import Callable
+from functools import wraps
+from typing import Any
+from weakref import WeakSet
+
+from ..._http.route import Route
+from ..._support.log import warn_once
+from .._openapi import describe
+from . import boundary
+from .exchange import CLIENT_ERRORS, Exchange
+
+# An attribute of the request while an operation runs: the exchanges that it must finish.
+_EXCHANGES = "_idempotency_ninja"
+_outermost: WeakSet[object] = WeakSet()
+
+
+def prepare(wrapper: Any, route: Route) -> None:
+    """Takes effect only if the view is later registered as an operation."""
+    from ninja.decorators import decorate_view
+    from ninja.utils import contribute_operation_callback
+
+    describe(wrapper, route)
+    decorate_view(_finishing)(wrapper)
+    contribute_operation_callback(wrapper, lambda operation: _outermost.add(operation.view_func))
+
+
+def is_running(request: Any) -> bool:
+    return hasattr(request, _EXCHANGES)
+
+
+def run(exchange: Exchange, handler: Callable[[], Any], wrapper: object) -> Any:
+    if wrapper in _outermost and not hasattr(wrapper, "_ninja_operation"):
+        warn_once("with this django-ninja, @idempotent is silently ignored above @api.post; upgrade pg-idempotency")
+    if exchange.runs == 0:
+        getattr(exchange.request, _EXCHANGES).append(exchange)
+    try:
+        return exchange.run(handler)
+    except Exception as error:
+        # Another decorator may catch the exception before django-ninja does.
+        if wrapper in _outermost or isinstance(error, CLIENT_ERRORS) or hasattr(error, "status_code"):
+            exchange.handler_raised(error)
+        raise
+
+
+def _finishing(run_operation: Callable[..., Any]) -> Callable[..., Any]:
+    @wraps(run_operation)
+    def run_and_finish(request: Any, *args: Any, **kwargs: Any) -> Any:
+        if is_running(request):
+            return run_operation(request, *args, **kwargs)
+        exchanges: list[Exchange] = []
+        setattr(request, _EXCHANGES, exchanges)
+        try:
+            try:
+                response = run_operation(request, *args, **kwargs)
+            except Exception as error:
+                if not exchanges or boundary.adopt(exchanges[-1]):
+                    raise
+                response = boundary.respond(exchanges[-1], error)
+            for exchange in reversed(exchanges):
+                response = exchange.finish(response)
+            return response
+        except BaseException as error:
+            for exchange in reversed(exchanges):
+                exchange.abort(error)
+            raise
+        finally:
+            delattr(request, _EXCHANGES)
+
+    return run_and_finish

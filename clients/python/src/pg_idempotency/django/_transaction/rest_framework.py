@@ -1,0 +1,100 @@
+"""Keeps the transaction open until REST framework has finalized the response."""
+
+import sys
+from collections.abc import Callable
+from contextlib import ExitStack
+from inspect import unwrap
+from types import CodeType
+from typing import Any
+
+from ..._support.replaced import replaced
+from . import boundary
+from .exchange import Exchange
+
+
+def is_request(request: object) -> bool:
+    return isinstance(request, getattr(sys.modules.get("rest_framework.request"), "Request", ()))
+
+
+def dispatching_view(request: Any) -> Any:
+    """Returns the request's APIView if its own dispatch() is running, and will therefore call finalize_response."""
+    view = request.parser_context.get("view") if is_request(request) else None
+    # APIView.dispatch() sets these two attributes first and last.
+    is_dispatching = hasattr(view, "headers") and "response" not in vars(view)
+    return view if is_dispatching and _reaches_api_view(type(view)) else None
+
+
+def _reaches_api_view(view: type) -> bool:
+    """Whether every override of dispatch() refers to another dispatch()."""
+    for base in view.__mro__:
+        if base.__module__ == "rest_framework.views":
+            return True
+        if "dispatch" in vars(base):
+            code = getattr(unwrap(vars(base)["dispatch"]), "__code__", None)
+            if code and code is not _api_dispatch().__code__ and not _mentions_dispatch(code):
+                return False
+    return False
+
+
+def _api_dispatch() -> Any:
+    return unwrap(sys.modules["rest_framework.views"].APIView.dispatch)
+
+
+def _mentions_dispatch(code: CodeType) -> bool:
+    inner = (each for each in code.co_consts if isinstance(each, CodeType))
+    return "dispatch" in code.co_names or any(map(_mentions_dispatch, inner))
+
+
+def replace(view: Any, response: Any) -> Any:
+    """Responds without running the hooks of the view, if there is one. They expect a response of the handler."""
+    if view is None:
+        return response
+    view.handle_exception = view.finalize_response = lambda *_, **__: response
+    raise boundary.Replaced(response)
+
+
+def run(exchange: Exchange, view: Any, handler: Callable[[], Any]) -> Any:
+    if exchange.runs == 0:
+        _override(exchange, view)
+    response = exchange.run(handler)
+    if exchange.replacement is not None:
+        raise boundary.Replaced(exchange.replacement)
+    return response
+
+
+def _override(exchange: Exchange, view: Any) -> None:
+    """Overrides two methods on the view instance, which serves only this request."""
+    handle_exception, finalize_response = view.handle_exception, view.finalize_response
+
+    def handle(error: Exception) -> Any:
+        if exchange.replacement is not None:
+            return exchange.replacement
+        try:
+            exchange.handler_raised(error)
+            with ExitStack() as stack:
+                if exchange.is_open and not exchange.in_request_transaction:
+                    # Under non_atomic_requests, REST framework would mistake our block for that of ATOMIC_REQUESTS.
+                    stack.enter_context(replaced(exchange.connection, "set_rollback", _within_own_block(exchange)))
+                return handle_exception(error)
+        except BaseException as unhandled:
+            if not isinstance(unhandled, Exception):
+                exchange.close()
+            exchange.abort(unhandled)
+            raise
+
+    def finalize(request: Any, response: Any, *args: Any, **kwargs: Any) -> Any:
+        try:
+            if exchange.replacement is None:
+                response = finalize_response(request, response, *args, **kwargs)
+            return exchange.finish(response)
+        finally:
+            exchange.close()
+
+    view.handle_exception, view.finalize_response = handle, finalize
+
+
+def _within_own_block(exchange: Exchange) -> Callable[[bool], None]:
+    """Returns a set_rollback() that affects only blocks that the exception handler opens itself."""
+    connection = exchange.connection
+    set_rollback, depth = connection.set_rollback, len(connection.atomic_blocks)
+    return lambda rollback: set_rollback(rollback) if len(connection.atomic_blocks) > depth else None

@@ -1,0 +1,185 @@
+"""mode="attempt" for FastAPI: the decorator that claims the key."""
+
+import asyncio
+import inspect
+import threading
+from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import AbstractContextManager, nullcontext
+from functools import partial, wraps
+from typing import Annotated, Any, NoReturn, TypeVar, cast
+
+from fastapi import BackgroundTasks, Depends, Request, Response, params
+
+from ..._attempt.engines import EngineSource, check_source
+from ..._attempt.exchange import NAME, RouteAttempt, Skipped, mapping_errors
+from ..._attempt.store import start_task
+from ..._http.events import Report
+from ..._http.route import Route, check_request_size
+from ...errors import ConfigurationError
+from .._request import header, identify, sent_key
+from .._transaction.route_dependencies import is_async
+from .middleware import AsgiExchange, SkippedHandler, starlette_response
+
+Endpoint = TypeVar("Endpoint", bound=Callable[..., Any])
+_Claim = Callable[[], Coroutine[Any, Any, None]]
+_BY_PATH = ("http.response.pathsend", "http.response.zerocopysend")
+
+
+def current_attempt(request: Request) -> RouteAttempt | None:
+    """Returns the attempt of a request, or None unless it has a key and a route with `mode="attempt"`.
+
+    Call it in the handler. Dependencies run before the key is claimed.
+    """
+    exchange: AsgiExchange | None = request.scope.get(NAME)
+    return exchange.attempt if exchange else None
+
+
+class _Context:
+    """`claim` is the result or the error of `_prepare`. FastAPI's own validation errors take precedence over it."""
+
+    def __init__(self, request: Request, tasks: BackgroundTasks, report: Report, claim: _Claim | Exception | None):
+        self.exchange: AsgiExchange | None = request.scope.get(NAME)
+        self.loop, self.thread = asyncio.get_running_loop(), threading.get_ident()
+        self._tasks, self._report, self._claim = tasks, report, claim
+
+    def pending_claim(self) -> _Claim | None:
+        if self.exchange and self.exchange.route:
+            return None
+        if isinstance(self._claim, Exception):
+            with self._report.sending_errors():
+                raise self._claim
+        return self._claim
+
+    def running(self) -> AbstractContextManager[None]:
+        return self.exchange.running() if self.exchange and self.exchange.route else nullcontext()
+
+    def returned(self, result: Any) -> Any:
+        if self.exchange:
+            self.exchange.has_background_tasks = bool(
+                self._tasks.tasks or isinstance(result, Response) and result.background
+            )
+        return result
+
+    def skip(self, skipped: Skipped) -> Response:
+        if self.exchange:
+            raise SkippedHandler(skipped.response) from None
+        return starlette_response(skipped.response)
+
+
+class Protection(params.Depends):
+    """What `Idempotency()` returns: a decorator with `mode="attempt"`, and otherwise a dependency.
+
+    Only the endpoint runs after every dependency and after validation. As a subclass of Depends, a misplaced decorator
+    fails instead of becoming the default value of a query parameter.
+    """
+
+    def __init__(self, route: Route, session: Callable[..., object] | None, scope: Callable[..., object]) -> None:
+        check_source(session, route.attempt_pool, allows_async=True)
+
+        async def context(
+            request: Request,
+            tasks: BackgroundTasks,
+            owner: Annotated[object, Depends(scope)],
+            sent: Annotated[str | None, Depends(sent_key(route))],
+            session: Annotated[object, Depends(session if route.attempt_pool is None else _nothing)],
+        ) -> _Context:
+            # Reading the body can need a thread, for which a handler that already occupies one must not wait.
+            report = route.report(sent)
+            try:
+                return _Context(request, tasks, report, await _prepare(route, report, request, owner, sent, session))
+            except Exception as error:
+                return _Context(request, tasks, report, error)
+
+        self._context = context
+
+    @property
+    def dependency(self) -> NoReturn:
+        raise ConfigurationError(
+            'with mode="attempt", idempotent() is a decorator and not a dependency; place @idempotent() below @app.post'
+        )
+
+    def __call__(self, endpoint: Endpoint) -> Endpoint:
+        if inspect.isgeneratorfunction(endpoint) or inspect.isasyncgenfunction(endpoint):
+            raise ConfigurationError("a generator runs after its response has started; return a StreamingResponse")
+        try:  # Older releases of FastAPI would look up postponed annotations in the wrapper's module.
+            signature = inspect.signature(endpoint, eval_str=True)
+        except NameError:
+            signature = inspect.signature(endpoint)
+        name = f"idempotency_{len(signature.parameters)}"
+
+        def call(run: Callable[..., Any], args: tuple[Any, ...], values: dict[str, Any]) -> Any:
+            context = values.pop(name, None)  # It is missing if other code calls the function.
+            return run(context, partial(endpoint, *args, **values)) if context else endpoint(*args, **values)
+
+        def sync_wrapper(*args: Any, **values: Any) -> Any:
+            return call(_run, args, values)
+
+        async def async_wrapper(*args: Any, **values: Any) -> Any:
+            return await call(_run_async, args, values)
+
+        # FastAPI serializes the result of a synchronous handler in a thread, where an ORM may load attributes.
+        wrapper = wraps(endpoint)(async_wrapper if is_async(endpoint) else sync_wrapper)
+        extra = inspect.Parameter(name, inspect.Parameter.KEYWORD_ONLY, default=Depends(self._context))
+        parameters = sorted([*signature.parameters.values(), extra], key=lambda parameter: parameter.kind)
+        cast(Any, wrapper).__signature__ = signature.replace(parameters=parameters)
+        return cast(Endpoint, wrapper)
+
+
+async def _nothing() -> None:
+    return None
+
+
+async def _prepare(
+    route: Route, report: Report, request: Request, owner: object, sent: str | None, session: object
+) -> _Claim | None:
+    """Returns None if the request is to run as it would without a key."""
+    if not route.applies(request.method, sent):
+        return None
+    exchange: AsgiExchange | None = request.scope.get(NAME)
+    if not exchange:
+        raise ConfigurationError("call Idempotency.init_app(app) before the application starts")
+    exchange.report = report  # An invalid key is reported even if FastAPI rejects the request first.
+    report.context = exchange.context
+    report.key = route.key(owner, sent)
+    if not report.key or not route.supports(source := EngineSource(lambda: session, route.attempt_pool)):
+        exchange.report = None
+        return None
+    exchange.max_request_bytes = route.max_request_bytes
+    check_request_size(exchange.received, route.max_request_bytes)
+    identity = await identify(request, route.max_request_bytes)
+    # A file that the server sends by path could not be stored.
+    extensions = request.scope.get("extensions") or {}
+    request.scope["extensions"] = {name: extensions[name] for name in extensions if name not in _BY_PATH}
+    return partial(exchange.claim, source.loop_store(), route, report, identity, header(request, "accept-encoding"))
+
+
+def _run(context: _Context, handler: Callable[[], Any]) -> Any:
+    """Runs in the handler's thread, which a timeout cannot cancel."""
+    try:
+        with mapping_errors(context.exchange):
+            if claim := context.pending_claim():
+                if threading.get_ident() == context.thread:
+                    raise ConfigurationError("a decorator calls the handler in the event loop; make it an async def")
+                asyncio.run_coroutine_threadsafe(claim(), context.loop).result()
+        with context.running():
+            return context.returned(handler())
+    except Skipped as skipped:
+        return context.skip(skipped)
+
+
+async def _run_async(context: _Context, handler: Callable[[], Awaitable[Any]]) -> Any:
+    try:
+        with mapping_errors(context.exchange):
+            if claim := context.pending_claim():
+                await _uninterrupted(claim())
+        with context.running():
+            return context.returned(await handler())
+    except Skipped as skipped:
+        return context.skip(skipped)
+
+
+async def _uninterrupted(claim: Coroutine[Any, Any, None]) -> None:
+    """A canceled statement may still commit. A claim that finishes can instead free the key again."""
+    task = start_task(claim)
+    task.add_done_callback(lambda _: task.cancelled() or task.exception())  # Nobody may be left to read it.
+    await asyncio.shield(task)

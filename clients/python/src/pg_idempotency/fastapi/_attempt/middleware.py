@@ -1,0 +1,261 @@
+"""mode="attempt" for FastAPI: the outermost middleware, which stores the response."""
+
+import asyncio
+import math
+from collections.abc import Callable
+from contextlib import suppress
+from contextvars import Context, copy_context
+from typing import Any
+
+from fastapi import FastAPI, HTTPException, Request, Response
+from starlette.concurrency import run_in_threadpool
+from starlette.middleware import Middleware
+from starlette.types import ASGIApp, Message, Receive, Scope, Send
+
+from ... import http
+from ..._attempt.exchange import NAME, Exchange, is_enclosed
+from ..._attempt.relay import DISCONNECTED
+from ..._attempt.responses import Headers
+from ..._attempt.store import start_task
+from ..._http.route import SAFE_METHODS, check_request_size
+from ..._support.replaced import replaced
+from .._transaction.route_dependencies import is_async
+
+# The outcome is known only when the dependencies have exited, which is after the background tasks.
+# The end of the response waits this long for that, in seconds, with and without background tasks.
+_TASKS_GRACE, _EXIT_GRACE = 0.25, 10.0
+
+
+class SkippedHandler(HTTPException):
+    """Tracing does not count an HTTPException with status 200 as an error."""
+
+    def __init__(self, response: http.Response) -> None:
+        super().__init__(response.status if response.status >= 500 else 200, "the handler was skipped")
+        self.response = response
+
+
+def init_app(app: FastAPI) -> None:
+    build = app.build_middleware_stack
+
+    def build_with_middleware() -> ASGIApp:
+        # At this point, the application has added all of its middleware.
+        handlers, catch_all = dict(app.exception_handlers), None
+        for key in handlers:
+            if key in (500, Exception) and not app.debug:  # Starlette uses the last of them, except in debug mode.
+                handlers[key] = catch_all = _CatchAll(handlers[key]).handle
+        app.user_middleware.insert(0, Middleware(StoreResponses, catch_all=catch_all))
+        app.user_middleware.append(Middleware(ObserveRoute))
+        with replaced(app, "exception_handlers", handlers):
+            return build()
+
+    app.build_middleware_stack = build_with_middleware  # type: ignore[method-assign]
+    app.add_exception_handler(SkippedHandler, _placeholder)
+
+
+class _CatchAll:
+    """Starlette calls the handler for all exceptions outside any middleware, but an exchange may need its status."""
+
+    def __init__(self, handler: Callable[..., Any]) -> None:
+        self._handler = handler
+
+    async def handle(self, request: Request, error: Exception) -> Any:
+        exchange = request.scope.get(NAME)
+        if exchange and exchange.error_response:
+            return exchange.error_response
+        if is_async(getattr(self._handler, "func", self._handler)):
+            return await self._handler(request, error)
+        return await run_in_threadpool(self._handler, request, error)
+
+
+async def _placeholder(_request: Request, skipped: Any) -> Response:
+    return starlette_response(skipped.response)
+
+
+def starlette_response(source: http.Response) -> Response:
+    response = Response(source.body, source.status)
+    response.raw_headers += _encoded(source.headers)
+    return response
+
+
+class ObserveRoute:
+    """The innermost middleware, which sees the route's own request and response."""
+
+    def __init__(self, app: ASGIApp) -> None:
+        self.app = app
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        exchange, size = scope.get(NAME), 0
+        if not isinstance(exchange, AsgiExchange):
+            return await self.app(scope, receive, send)
+
+        async def limited() -> Message:
+            nonlocal size
+            message = await receive()
+            exchange.received = size = size + len(message.get("body", b""))
+            check_request_size(size, exchange.max_request_bytes)
+            return message
+
+        async def noted(message: Message) -> None:
+            if message["type"] == "http.response.start":
+                exchange.awaits_route = False
+                if exchange.attempt and not exchange.original:
+                    message = {**message, "headers": list(message.get("headers", ()))}
+                    exchange.original = message["status"], [name.decode("latin-1") for name, _ in message["headers"]]
+            await send(message)
+
+        exchange.awaits_route, exchange.context = True, copy_context()
+        try:
+            await self.app(scope, limited, noted)
+        except Exception:
+            exchange.awaits_route = False
+            raise
+
+
+class StoreResponses:
+    def __init__(self, app: ASGIApp, catch_all: Callable[..., Any] | None) -> None:
+        self.app, self.catch_all = app, catch_all
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        if scope["type"] != "http" or scope["method"] in SAFE_METHODS or is_enclosed(scope):
+            return await self.app(scope, receive, send)
+        exchange = scope[NAME] = AsgiExchange(receive, send)
+        try:
+            await self.app(scope, exchange.receive, exchange.send)
+        except Exception as error:
+            try:
+                if self.catch_all and exchange.is_open and exchange.attempt and exchange.attempt.may_have_acted:
+                    exchange.expect(await self.catch_all(Request(scope), error))
+            finally:
+                await exchange.finish(error)
+            if exchange.is_recording:  # A server that shuts down waits only for the request.
+                await exchange.done()
+            raise
+        except BaseException as error:
+            exchange.abort(error)
+            raise
+        await exchange.finish(None)
+        await exchange.done()
+
+
+class AsgiExchange(Exchange):
+    """Messages pass through unchanged unless a route claims the key."""
+
+    def __init__(self, receive: Receive, send: Send) -> None:
+        super().__init__()
+        self._receive, self._send = receive, send
+        self.received, self.max_request_bytes = 0, math.inf
+        self.has_background_tasks = self.awaits_route = self._is_complete = self._is_gone = False
+        self.context: Context | None = None
+        """Has the variables of the application's middleware, and the span of the whole request."""
+        self.error_response: Response | None = None
+        self._held: list[Message] = []
+        self._sender: asyncio.Task[None] | None = None
+        self._may_disconnect, self._may_send = asyncio.Event(), asyncio.Event()
+
+    async def receive(self) -> Message:
+        message = {"type": "http.disconnect"} if self._is_gone else await self._receive()
+        if message["type"] == "http.disconnect":
+            self._is_gone = True
+            if self.attempt:  # Starlette would cancel a streaming response.
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(self.patience()):
+                        await self._may_disconnect.wait()
+            if not self._is_complete:
+                self.spoil(DISCONNECTED)
+        return message
+
+    async def send(self, message: Message) -> None:
+        is_start, is_body = (message["type"] == f"http.response.{kind}" for kind in ("start", "body"))
+        if is_start and not (self.route or self.replacement):
+            self.start(message["status"], ())
+        elif is_start:
+            raw = list(message.get("headers", ()))
+            headers = [(name.decode("latin-1"), value.decode("latin-1")) for name, value in raw]
+            message = {**message, "headers": raw}
+            self.start(message["status"], headers)
+            if self.awaits_route:  # The handler has returned, but a dependency may still be committing.
+                self.spoil(f"status {message['status']} was sent before the route's response")
+            if self.replacement:
+                return await self._replace(self.substitute(headers))
+        if self.replacement:
+            if self.is_withheld and message.get("more_body"):
+                await self._discard_chunk()
+            return
+        if not self.capture:
+            return await self._send(message)
+        is_full = self.add(message.get("body", b""))
+        if is_body and not message.get("more_body"):
+            self._is_complete, self._sender = True, start_task(self._send_held())
+        if self._is_complete or not self.patience():
+            self._may_disconnect.set()
+        if is_full or self._is_complete:
+            self._held.append(message)
+            if self._sender and self._sender.done():  # These are trailers.
+                await self._flush()
+        else:
+            await self._forward(message)
+
+    def expect(self, response: Response) -> None:
+        """Applies the rules to a response that Starlette is going to send outside the middleware."""
+        self.start(response.status_code, ())
+        self.error_response = response
+        if self.is_withheld:
+            status, headers, body = self.substitute(response.headers.items())
+            self.error_response = Response(body, status, dict(headers))
+
+    async def _replace(self, response: http.Response) -> None:
+        self._held.append(
+            {"type": "http.response.start", "status": response.status, "headers": _encoded(response.headers)}
+        )
+        self._held.append({"type": "http.response.body", "body": response.body})
+        if self.is_withheld:
+            self._is_complete, self._sender = True, start_task(self._send_held())
+            self._may_disconnect.set()
+        else:
+            await self._flush()
+
+    async def _discard_chunk(self) -> None:
+        """Ends an endless stream, as a disconnect would, once the replacement has been sent."""
+        if self._sender and self._sender.done():
+            raise ConnectionAbortedError("the response was replaced, because an earlier run may have acted")
+        await asyncio.sleep(0)
+
+    async def finish(self, error: Exception | None) -> None:
+        if not (error or self._is_complete):
+            self.spoil("no complete response")
+        self.end(error)
+        try:
+            await self.recorded()
+        finally:
+            self._may_send.set()
+        await (self._sender or self._flush())
+
+    def abort(self, error: BaseException) -> None:
+        self.end(error)
+        self._may_send.set()
+
+    async def _send_held(self) -> None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_TASKS_GRACE if self.has_background_tasks else _EXIT_GRACE):
+                await self._may_send.wait()
+        if self.is_recording:
+            await self._may_send.wait()
+        await self._flush()
+
+    async def _flush(self) -> None:
+        while self._held:
+            with suppress(OSError):
+                await self._send(self._held.pop(0))
+
+    async def _forward(self, message: Message) -> None:
+        try:
+            await self._send(message)
+        except OSError:  # The client has gone, but its retry needs the response.
+            if not self.patience():
+                self.spoil(DISCONNECTED)
+                raise
+            await asyncio.sleep(0)
+
+
+def _encoded(headers: Headers) -> list[tuple[bytes, bytes]]:
+    return [(name.lower().encode("latin-1"), value.encode("latin-1")) for name, value in headers]

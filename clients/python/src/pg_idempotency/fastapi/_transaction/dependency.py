@@ -1,0 +1,123 @@
+"""Runs a FastAPI route in the transaction that stores its key."""
+
+from collections.abc import AsyncIterator, Callable
+from functools import partial
+from typing import Annotated, Any
+
+import anyio
+from fastapi import BackgroundTasks, Depends, FastAPI, Request, Response, params
+from fastapi.exceptions import RequestValidationError
+from sqlalchemy import Engine
+from sqlalchemy.util import ThreadLocalRegistry
+from starlette.middleware import Middleware
+
+from ..._core.guard.rules import unfit
+from ..._database.drivers import SqlAlchemy, current_session
+from ..._http.events import Report
+from ..._http.route import Route
+from ..._transaction.session import SessionReservation
+from ...errors import ConfigurationError
+from .._request import fingerprint, header, sent_key
+from . import scheduling
+from .middleware import Exchange, HoldResponses, Replayed
+from .route_dependencies import Dependencies, Inspected, is_async
+
+
+def init_app(app: FastAPI) -> None:
+    # Innermost, so that compression, CORS and request IDs apply to each replay and are not stored.
+    app.user_middleware.append(Middleware(HoldResponses))
+    app.add_exception_handler(Replayed, _discarded_response)
+
+
+def dependency(route: Route, get_session: Callable[..., object], scope: Callable[..., object]) -> params.Depends:
+    scheduling.install()
+    # Threads that wait for a connection must not occupy those that the connections' handlers need.
+    connecting = anyio.CapacityLimiter(40)
+    inspected: Inspected = {}
+
+    async def idempotent(
+        request: Request,
+        owner: Annotated[object, Depends(scope)],
+        session: Annotated[Any, Depends(get_session)],
+        sent: Annotated[str | None, Depends(sent_key(route))],
+        tasks: BackgroundTasks,
+    ) -> AsyncIterator[None]:
+        exchange = Exchange.of(request)
+        if not route.applies(request.method, sent):
+            yield
+            return
+        dependencies = Dependencies(request, idempotent)
+        report = route.report(sent)
+        try:
+            if reservation := _prepare(route, report, request, owner, sent, session):
+                has_exit_code = dependencies.inspect(get_session, inspected)
+                exchange.tasks, exchange.has_exit_code = tasks, has_exit_code and bool(route.mode)
+                identity = await fingerprint(request, route.max_request_bytes)
+                await _await_turn(request, exchange, reservation)
+                begin = partial(reservation.begin, identity, header(request, "accept-encoding"))
+                if replay := await exchange.run(begin, connecting):
+                    # FastAPI calls this dependency even if it has skipped a permission check before it.
+                    dependencies.check_earlier()
+                    exchange.replacement = replay
+                    raise Replayed
+        except Exception as error:
+            await exchange.close()
+            exchange.report = exchange.report or report
+            if not isinstance(error, Replayed):
+                report.outcome = "rejected"
+            if not isinstance(error, Replayed | RequestValidationError):
+                dependencies.check_earlier()
+            report.note_error(error)
+            exchange.map_error(error)
+            raise
+        except BaseException:
+            await exchange.cancel()
+            raise
+        if not reservation:
+            yield
+            return
+        reservation.guard.enter()
+        try:
+            yield
+        except BaseException as error:
+            await exchange.handler_raised(error)
+            raise
+        await exchange.handler_returned()
+
+    return params.Depends(idempotent)
+
+
+def _prepare(
+    route: Route, report: Report, request: Request, owner: object, sent: str | None, session: Any
+) -> SessionReservation | None:
+    """Returns None if the request is to run as it would without a key."""
+    report.key = route.key(owner, sent)
+    if not report.key:
+        return None
+    if isinstance(getattr(session, "registry", None), ThreadLocalRegistry):
+        raise ConfigurationError("a request uses several threads; yield a Session instead of a scoped_session")
+    session = current_session(session)
+    inner = getattr(session, "sync_session", session)
+    if inner.bind is None or getattr(inner, "binds", None) or inner.get_bind() is not inner.bind:
+        raise unfit("the session must be bound to a single engine, and must not override get_bind()")
+    if not route.supports(SqlAlchemy(inner)):
+        return None
+    reservation = SessionReservation(inner, route, report, scheduling.route_name(request.scope))
+    Exchange.of(request).hold(request, session, reservation)
+    return reservation
+
+
+async def _await_turn(request: Request, exchange: Exchange, reservation: SessionReservation) -> None:
+    bind = reservation.bind
+    if bind.dialect.is_async:
+        return
+    if loop := exchange.schedule.loop:
+        loop.note_protected(reservation.name)
+    needs_connection = isinstance(bind, Engine) and not reservation.session.in_transaction()
+    if needs_connection and is_async(request.scope["route"].endpoint):
+        await exchange.turn.enter_async_context(scheduling.leaving_a_connection(bind.engine.pool))
+
+
+async def _discarded_response(_request: Request, _error: Exception) -> Response:
+    """Keeps a replay from the application's handlers for HTTPException."""
+    return Response()

@@ -1,0 +1,271 @@
+"""The middleware that holds a response back until COMMIT."""
+
+import math
+import threading
+from collections.abc import Callable
+from contextlib import AsyncExitStack
+from functools import partial
+from typing import Any, TypeVar
+
+import anyio
+from fastapi import BackgroundTasks, HTTPException, Request
+from fastapi.exceptions import RequestValidationError
+from starlette.exceptions import HTTPException as StarletteException
+from starlette.types import ASGIApp, Message, Receive, Scope, Send
+
+from ... import http
+from ..._http.events import Report
+from ..._http.route import check_request_size
+from ..._transaction.session import SessionReservation
+from ...errors import ConfigurationError, UnavailableError, classify
+from . import scheduling
+from .scheduling import Schedule
+
+T = TypeVar("T")
+_SCOPE_KEY = "pg_idempotency"
+_NOT_FINAL = UnavailableError, ConfigurationError
+_MOUNTED = (
+    "middleware of a mounted application stands between the route and Idempotency.init_app; "
+    "call init_app on the mounted application"
+)
+
+
+class Replayed(HTTPException):
+    """Skips the handler. Tracing does not count an HTTPException with this status as an error."""
+
+    def __init__(self) -> None:
+        super().__init__(200, "replayed")
+
+
+class Exchange:
+    """One request and its response. Messages pass through unchanged unless a reservation is open."""
+
+    def __init__(self, scope: Scope, receive: Receive, send: Send, schedule: Schedule) -> None:
+        self.scope, self.server_receive, self._send, self.schedule = scope, receive, send, schedule
+        self.app, self.task = scope.get("app"), anyio.get_current_task()
+        self.received, self.max_request_bytes = 0, math.inf
+        self.maps_errors = self.started = False
+        self.reservation: SessionReservation | None = None
+        self.report: Report | None = None
+        self.replacement: http.Response | None = None
+        self.head: Message = {}
+        self.body = bytearray()
+        self.held: http.Response | None = None
+        """A complete response that waits for the application's dependencies to exit."""
+        self.timeout = anyio.CancelScope()
+        self.is_canceled, self.lock = False, threading.Lock()
+        self.tasks: BackgroundTasks | None = None
+        self.has_exit_code = False
+        """Whether a dependency may write after its `yield`, so that the response should wait for it."""
+        self.turn = AsyncExitStack()
+        """Is closed when the request no longer needs its connection."""
+
+    @staticmethod
+    def of(request: Request) -> "Exchange":
+        exchange = request.scope.get(_SCOPE_KEY)
+        if not isinstance(exchange, Exchange):
+            raise ConfigurationError("call Idempotency.init_app(app) before the application starts")
+        return exchange
+
+    def hold(self, request: Request, session: Any, reservation: SessionReservation) -> None:
+        if self.reservation:
+            raise ConfigurationError("the route has more than one idempotency dependency")
+        # @app.middleware runs the route in another task, which can end before its response arrives here.
+        if request.scope.get("app") is not self.app and anyio.get_current_task() != self.task:
+            raise ConfigurationError(_MOUNTED)
+        self.session, self.reservation, self.schedule.reservation = session, reservation, reservation
+        self.report = reservation.report
+        # A file that the server sends by path could not be stored.
+        extensions = self.scope.get("extensions") or {}
+        self.scope["extensions"] = {name: extensions[name] for name in extensions if name != "http.response.pathsend"}
+
+    async def run(self, work: Callable[[], T], limiter: anyio.CapacityLimiter | None = None) -> T:
+        """Runs database work. Only work that waits for `limiter` can be canceled by a cancel scope."""
+        with anyio.CancelScope(shield=not limiter):
+            if hasattr(self.session, "run_sync"):
+                result: T = await self.session.run_sync(lambda _: work())
+            elif self.reservation and self.reservation.can_end_in_this_thread():
+                # Any await would let the next request block the loop on this transaction's locks.
+                result = self._locked(work)
+            else:
+                limiter = limiter or anyio.CapacityLimiter(1)
+                result = await anyio.to_thread.run_sync(self._locked, work, limiter=limiter, abandon_on_cancel=True)
+        return result
+
+    def _locked(self, work: Callable[[], T]) -> T:
+        with self.lock:
+            return work()
+
+    async def close(self) -> None:
+        self.timeout.deadline = math.inf
+        if self.reservation:
+            self.reservation.guard.leave()
+            if self.reservation.is_open and not self.is_canceled:
+                await self.run(self.reservation.close)
+            elif not self.is_canceled:
+                self.reservation.close()  # This only removes listeners.
+            await self.turn.aclose()
+
+    async def cancel(self) -> None:
+        """Rolls back without waiting for the handler, whose thread cannot be stopped."""
+        reservation = self.reservation
+        if not reservation or self.is_canceled or reservation.is_settled:
+            return await self.close()
+        self.is_canceled, self.timeout.deadline = True, math.inf
+        reservation.guard.abandon()
+        reservation.guard.leave()
+
+        def end_after_work() -> None:
+            reservation.interrupt()
+            self._locked(reservation.close)
+
+        if self.lock.locked():  # The thread may be waiting for a connection.
+            threading.Thread(target=end_after_work, name="pg-idempotency-rollback", daemon=True).start()
+        else:
+            await self.run(partial(_interrupt_and_close, reservation))
+
+    async def handler_raised(self, error: BaseException) -> None:
+        if not isinstance(error, Exception):
+            return await self.cancel()
+        reservation = self.reservation
+        if not self.held:
+            self.map_error((reservation and reservation.guard.failure) or error)
+            if reservation and not self.replacement and not self.head:
+                reservation.note_exception()
+                await self.run(partial(reservation.fail, error, _status(error)))
+                if reservation.is_open:
+                    return
+            elif reservation and not self.head:
+                reservation.guard.is_fenced = True
+        await self.close()
+
+    async def handler_returned(self) -> None:
+        if self.reservation and self.reservation.is_open and not self.held:
+            await self.close()
+            if not self.head:
+                self.map_error(ConfigurationError(_MOUNTED))
+
+    def map_error(self, error: Exception) -> None:
+        if not self.started:
+            self.replacement = self.replacement or http.problem(error)
+
+    async def receive(self) -> Message:
+        message = await self.server_receive()
+        self.received += len(message.get("body", b""))
+        check_request_size(self.received, self.max_request_bytes)
+        return message
+
+    async def send(self, message: Message) -> None:
+        if self.replacement:
+            return
+        reservation, is_start = self.reservation, message["type"] == "http.response.start"
+        if reservation and reservation.is_open and is_start:
+            self.head = message
+            self.timeout.deadline = anyio.current_time() + reservation.route.response_timeout
+        elif reservation and reservation.is_open and message["type"] == "http.response.body":
+            self.body += message.get("body", b"")
+            reservation.route.check_response_size(len(self.body))
+            if message.get("more_body"):
+                await anyio.lowlevel.checkpoint()
+            else:
+                await self._complete(reservation)
+        else:
+            if reservation and reservation.guard.connection and is_start:
+                try:
+                    reservation.acknowledge(message["status"])
+                except Exception as error:
+                    return self.map_error(error)
+            self.started = True
+            await self.server_send(message)
+
+    async def server_send(self, message: Message) -> None:
+        if self.report and message["type"] == "http.response.start":
+            self.report.end(message["status"])
+        await self._send(message)
+
+    async def release(self) -> None:
+        """Sends a held response."""
+        if not (self.held and self.reservation):
+            return
+        if self.reservation.is_open:
+            await self._finish(self.reservation.conclude)
+        self.reservation.guard.leave()
+        await self.turn.aclose()
+        response, self.held, self.started = self.held, None, True
+        if self.reservation.callbacks:
+            await self.run(self.reservation.confirm)
+        await self.server_send(self.head)
+        await self.server_send({"type": "http.response.body", "body": response.body})
+
+    async def _complete(self, reservation: SessionReservation) -> None:
+        self.timeout.deadline = math.inf
+        self.schedule.check_committing_thread()
+        headers = [(name.decode("latin-1"), value.decode("latin-1")) for name, value in self.head.get("headers", ())]
+        response = http.Response(self.head["status"], headers, bytes(self.body))
+        # The session's dependency decides whether uncommitted writes would have survived without a key.
+        keeps = reservation.route.keep_committed_writes and response.status >= 400
+        # Background tasks precede the exit code, and should not run before the commit unless they must.
+        tasks = self.tasks
+        expects_work = not reservation.raised and (keeps or (self.has_exit_code and not (tasks and tasks.tasks)))
+        await self._finish(partial(reservation.finish, response, expects_work=expects_work))
+        self.held = response
+        if not reservation.is_open:
+            await self.release()
+
+    async def _finish(self, work: Callable[[], None]) -> None:
+        try:
+            await self.run(work)
+        except Exception as error:
+            self.map_error(error)
+            raise
+
+
+def _status(error: Exception) -> int | None:
+    if isinstance(error, StarletteException):
+        return error.status_code
+    return 422 if isinstance(error, RequestValidationError) else None
+
+
+def _interrupt_and_close(reservation: SessionReservation) -> None:
+    reservation.interrupt()
+    reservation.close()
+
+
+class HoldResponses:
+    def __init__(self, app: ASGIApp) -> None:
+        self.app = app
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        loop = scheduling.watch_loop(scope)
+        if scope["type"] != "http":
+            return await self.app(scope, receive, send)
+        schedule = Schedule(scope, loop)
+        exchange, token = Exchange(scope, receive, send, schedule), scheduling.current.set(schedule)
+        scope[_SCOPE_KEY] = exchange
+        try:
+            with exchange.timeout:
+                await self.app(scope, exchange.receive, exchange.send)
+            if exchange.timeout.cancelled_caught and exchange.reservation:
+                raise exchange.reservation.route.timeout_error()
+            await exchange.release()
+        except Exception as error:
+            # A held response may have committed, so only a request to retry can replace it.
+            if isinstance(classify(error), _NOT_FINAL) if exchange.held else exchange.maps_errors:
+                exchange.map_error(error)
+            if not exchange.replacement:
+                raise
+        except BaseException:
+            await exchange.cancel()
+            raise
+        finally:
+            scope.pop(_SCOPE_KEY, None)
+            await exchange.close()
+            scheduling.current.reset(token)
+            if exchange.report and not exchange.replacement:  # Does nothing if a response has started.
+                exchange.report.end(500)
+        if response := exchange.replacement:
+            headers = [(name.encode("latin-1"), value.encode("latin-1")) for name, value in response.headers]
+            if response.status not in (204, 304):
+                headers.append((b"content-length", b"%d" % len(response.body)))
+            await exchange.server_send({"type": "http.response.start", "status": response.status, "headers": headers})
+            await send({"type": "http.response.body", "body": response.body})

@@ -1,0 +1,133 @@
+"""The dependencies of the current route, which FastAPI does not reveal to a dependency."""
+
+from collections.abc import Callable, Iterator
+from functools import cached_property
+from inspect import isasyncgenfunction, iscoroutinefunction, isgeneratorfunction, unwrap
+from types import CodeType
+from typing import Any, cast
+
+from fastapi import Request, routing
+from fastapi.dependencies import models
+from fastapi.dependencies.models import Dependant
+from fastapi.dependencies.utils import get_dependant, request_params_to_args
+from fastapi.exceptions import RequestValidationError
+
+from ..._core.guard.rules import unfit
+from ...errors import ConfigurationError
+
+# By the id() of a route's dependencies, which are not hashable. The entry keeps them alive, so the id() is not reused.
+Inspected = dict[int, tuple[Dependant, bool]]
+_MAX_INSPECTED = 4096
+
+
+class Dependencies:
+    """`own` is the function of the calling dependency."""
+
+    def __init__(self, request: Request, own: Callable[..., object]) -> None:
+        self.request, self.own = request, own
+        self.overrides = getattr(request.app, "dependency_overrides", {})
+
+    def check_earlier(self) -> None:
+        """Raises FastAPI's validation error if it has skipped an earlier dependency for an invalid parameter.
+
+        Body parameters are not checked. The body is in the fingerprint, so a replay has one that FastAPI has accepted.
+        """
+        order = list(self._walk(self._tree))
+        position = [each.call for each in order].index(self.own)
+        if any(map(self._errors, order[:position])):
+            raise RequestValidationError([error for each in order for error in self._errors(each)])
+
+    def inspect(self, session: object, known: Inspected) -> bool:
+        """Calls `_check_single_session` and returns `_have_exit_code`, once for each route without overrides."""
+        route = self._route_dependant()
+        if not self.overrides and id(route) in known:
+            return known[id(route)][1]
+        self._check_single_session(session)
+        have_exit_code = self._have_exit_code(session)
+        if not self.overrides and len(known) < _MAX_INSPECTED:
+            known[id(route)] = route, have_exit_code
+        return have_exit_code
+
+    def _check_single_session(self, session: object) -> None:
+        """Rejects a second session for the handler or a later dependency, whose work would commit without the key."""
+        own = next(each for each in self._walk(self._tree) if each.call is self.own)
+        shared = {_cache_key(child) for child in own.dependencies if child.call == session}
+        is_later = False
+        for branch in self._tree.dependencies:
+            children = list(self._walk(branch))
+            for child in children if is_later or branch.name is not None else ():
+                if child.call == session and (not child.use_cache or _cache_key(child) not in shared):
+                    raise unfit(
+                        "FastAPI would create a second session, whose work would commit without the key; depend "
+                        'on the session without scope="function" and use_cache=False, and move Security(..., '
+                        "scopes=...) from the handler's parameters to dependencies=[...], before idempotent()"
+                    )
+            is_later = is_later or any(child.call is self.own for child in children)
+
+    def _have_exit_code(self, session: object) -> bool:
+        """Whether a dependency may write to the session after its `yield`.
+
+        If this misses a commit, the response still waits for it whenever the session has uncommitted writes.
+        """
+        for each in list(self._walk(self._tree))[:-1]:
+            code = _generator_code(self.overrides.get(each.call, each.call))
+            if not code or each.call is self.own:
+                continue
+            if each.call == session:
+                if "commit" in code.co_names:
+                    return True
+            elif any(child.call == session for child in self._walk(each)):
+                return True
+        return False
+
+    @cached_property
+    def _tree(self) -> Dependant:
+        tree = self._route_dependant()
+        if not any(each.call is self.own for each in self._walk(tree)):
+            raise ConfigurationError("this version of FastAPI is not supported; upgrade pg-idempotency")
+        return tree
+
+    def _route_dependant(self) -> Dependant:
+        """Includes the dependencies of enclosing routers. Older releases of FastAPI copy those into the route."""
+        route = self.request.scope["route"]
+        if hasattr(routing, "iter_route_contexts") or hasattr(routing, "_IncludedRouter"):
+            included = routing._get_scope_effective_route_context(self.request.scope)
+            route = included if included and included.original_route is route else route
+        return cast(Dependant, route.dependant)
+
+    def _walk(self, dependant: Dependant) -> Iterator[Dependant]:
+        """Yields the dependencies in the order in which FastAPI calls them, and then `dependant`."""
+        for child in self._effective(dependant).dependencies:
+            yield from self._walk(child)
+        yield dependant
+
+    def _effective(self, dependant: Dependant) -> Dependant:
+        if self.overrides and dependant.call in self.overrides:
+            return get_dependant(path=dependant.path or "", call=self.overrides[dependant.call])
+        return dependant
+
+    def _errors(self, dependant: Dependant) -> list[Any]:
+        request, effective = self.request, self._effective(dependant)
+        sources: Any = (
+            (effective.path_params, request.path_params),
+            (effective.query_params, request.query_params),
+            (effective.header_params, request.headers),
+            (effective.cookie_params, request.cookies),
+        )
+        return [error for fields, received in sources for error in request_params_to_args(fields, received)[1]]
+
+
+def is_async(endpoint: Callable[..., Any]) -> bool:
+    inner = unwrap(endpoint)
+    return any(map(iscoroutinefunction, (endpoint, inner, type(inner).__call__)))
+
+
+def _generator_code(call: Any) -> CodeType | None:
+    for function in unwrap(getattr(call, "func", call)), type(call).__call__:
+        if isgeneratorfunction(function) or isasyncgenfunction(function):
+            return function.__code__
+    return None
+
+
+def _cache_key(dependant: Any) -> object:
+    return dependant.cache_key if hasattr(dependant, "cache_key") else models._get_cache_key(dependant=dependant)

@@ -1,0 +1,145 @@
+"""Keeps a request with an open transaction from waiting for a thread or the event loop that a blocked request holds.
+
+FastAPI runs handlers, response models, error handlers and iterators on AnyIO's default threads, and has no option to
+choose others. This module therefore wraps anyio.to_thread.run_sync, which changes nothing for other requests.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from contextvars import ContextVar
+from functools import cache, wraps
+from threading import current_thread
+from typing import Any
+from weakref import WeakKeyDictionary, WeakSet
+
+import anyio
+from anyio import to_thread
+from anyio.lowlevel import RunVar
+from sqlalchemy import Connection, Engine, QueuePool, event
+from starlette.types import Scope
+
+from ..._core.guard.sqlalchemy import pool_capacity
+from ..._database.drivers import is_postgresql_dialect
+from ..._transaction.session import SessionReservation
+from ..._transaction.stalls import report_event_loop, report_shared_threads
+
+_OUTSIDE = "code outside a route, such as middleware"
+_turns: RunVar[WeakKeyDictionary[QueuePool, anyio.Semaphore]] = RunVar("pg_idempotency_turns")
+
+
+def route_name(scope: Scope) -> str:
+    route = scope.get("route")
+    return f"{route.path} ({route.name})" if route and hasattr(route, "path") else _OUTSIDE
+
+
+class BlockedLoop:
+    """Reports the routes whose COMMIT can wait for an event loop that any code on it blocks."""
+
+    def __init__(self) -> None:
+        self.lifespans: WeakSet[object] = WeakSet()
+        """The tasks that run an application's start-up and shutdown, when it has no requests."""
+        self._blocker: str | None = None
+        self._protected: set[str] = set()
+
+    def note_blocker(self, name: str) -> None:
+        if not self._blocker and asyncio.current_task() not in self.lifespans:
+            self._blocker = name
+            for protected in sorted(self._protected):
+                report_event_loop(protected, name)
+
+    def note_protected(self, name: str) -> None:
+        if self._blocker and name not in self._protected:
+            report_event_loop(name, self._blocker)
+        self._protected.add(name)
+
+
+_loops: WeakKeyDictionary[asyncio.AbstractEventLoop, BlockedLoop] = WeakKeyDictionary()
+
+
+def _running_loop() -> asyncio.AbstractEventLoop | None:
+    try:
+        return asyncio.get_running_loop()
+    except RuntimeError:
+        return None
+
+
+def watch_loop(scope: Scope) -> BlockedLoop | None:
+    """Call this for each ASGI scope. Earlier statements, as during the import, do not count. Returns None in Trio."""
+    if not (loop := _running_loop()):
+        return None
+    watched = _loops.get(loop) or _loops.setdefault(loop, BlockedLoop())
+    if scope["type"] == "lifespan":
+        watched.lifespans.add(asyncio.current_task())
+    return watched
+
+
+class Schedule:
+    """The state of one request, with or without a key."""
+
+    def __init__(self, scope: Scope, loop: BlockedLoop | None) -> None:
+        self.scope, self.loop = scope, loop
+        self.reservation: SessionReservation | None = None
+        self._threads: anyio.CapacityLimiter | None = None
+
+    def check_committing_thread(self) -> None:
+        """Call this on the loop. The handler's next call of another thread pool could wait for blocked requests."""
+        if self.loop and self.reservation and (thread := self.reservation.committing_thread):
+            if thread is not current_thread() and not type(thread).__module__.startswith("anyio."):
+                report_shared_threads(self.reservation.name)
+
+    @property
+    def in_transaction(self) -> bool:
+        return bool(self.reservation and self.reservation.is_open)
+
+    def threads(self) -> anyio.CapacityLimiter:
+        """Each open transaction has a connection, so the pool limits how many requests use such threads."""
+        if not self._threads:
+            self._threads = anyio.CapacityLimiter(to_thread.current_default_thread_limiter().total_tokens)
+        return self._threads
+
+
+current: ContextVar[Schedule | None] = ContextVar("pg_idempotency_schedule", default=None)
+
+
+@cache
+def install() -> None:
+    run_sync = to_thread.run_sync
+
+    @wraps(run_sync)
+    async def run_in_own_thread(func: Callable[..., Any], *args: Any, **options: Any) -> Any:
+        if (schedule := current.get()) and schedule.in_transaction and options.get("limiter") is None:
+            options["limiter"] = schedule.threads()
+        return await run_sync(func, *args, **options)
+
+    to_thread.run_sync = run_in_own_thread  # type: ignore[assignment]
+
+
+@event.listens_for(Engine, "before_cursor_execute")
+def _note_blocking(connection: Connection, *_: object) -> None:
+    if not connection.dialect.is_async and (loop := _running_loop()) and (watched := _loops.get(loop)):
+        if is_postgresql_dialect(connection.dialect):
+            watched.note_blocker(route_name(schedule.scope) if (schedule := current.get()) else _OUTSIDE)
+
+
+@asynccontextmanager
+async def leaving_a_connection(pool: Any) -> AsyncIterator[None]:
+    """Admits one request fewer than the pool has connections, for handlers that may use it on the event loop.
+
+    A reservation takes its connection in a thread, and then needs the loop. If reservations had every connection, a
+    request without a key would block the loop until the pool's timeout.
+    """
+    if not (capacity := pool_capacity(pool)):
+        yield
+        return
+    if (turns := _turns.get(None)) is None:
+        _turns.set(turns := WeakKeyDictionary())
+    semaphore = turns.setdefault(pool, anyio.Semaphore(max(capacity - 1, 1)))
+    # A handler may be waiting for this request, so the wait must end, as that for a connection does.
+    with anyio.move_on_after(pool.timeout()) as waiting:
+        await semaphore.acquire()
+    try:
+        yield
+    finally:
+        if not waiting.cancelled_caught:
+            semaphore.release()

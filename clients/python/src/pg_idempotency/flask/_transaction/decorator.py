@@ -1,0 +1,248 @@
+"""Runs a Flask view in the transaction that stores its key."""
+
+import time
+from collections.abc import Callable
+from functools import partial, wraps
+from io import BytesIO
+from threading import get_ident
+from typing import Any, NoReturn
+
+from flask import (
+    Flask,
+    Response,
+    abort,
+    after_this_request,
+    current_app,
+    got_request_exception,
+    has_request_context,
+    request,
+    request_finished,
+    request_tearing_down,
+)
+from sqlalchemy.orm import Session
+from werkzeug.exceptions import HTTPException
+
+from ... import http
+from ..._core.guard.rules import Guard
+from ..._core.guard.sqlalchemy import finders
+from ..._database.drivers import SqlAlchemy
+from ..._http.events import Report
+from ..._http.route import Owner, Route
+from ..._transaction.session import SessionReservation
+from ...errors import ConfigurationError
+from .._request import fingerprint
+from .teardown import send_after_teardown
+
+_RESERVATION = "pg_idempotency.reservation"
+_REPORT = "pg_idempotency.report"
+_IDENTITY = "pg_idempotency.fingerprint"
+_THREAD = "pg_idempotency.thread"
+_RUNNING = "pg_idempotency.running"
+
+
+def protect(
+    view: Callable[..., Any], route: Route, session: Callable[[], Session], scope: Callable[[], Owner]
+) -> Callable[..., Any]:
+    @wraps(view)
+    def wrapper(*args: Any, **kwargs: Any) -> Any:
+        handler = partial(current_app.ensure_sync(view), *args, **kwargs)
+        # A decorated method may call another, as with super().
+        if _RUNNING in request.environ:
+            return handler()
+        # A retry decorator calls the view again, in the same transaction.
+        reservation, replay = _open_reservation(), None
+        try:
+            if not reservation and (reservation := _prepare(route, session, scope)):
+                replay = _begin(reservation)
+        except Exception as error:
+            _discard()
+            if report := request.environ.get(_REPORT):
+                report.note_error(error)
+            raise_mapped(error)
+        if replay:
+            _discard()
+            _respond(replay)
+        return _run(reservation, handler) if reservation else handler()
+
+    return wrapper
+
+
+def _prepare(route: Route, get_session: Callable[[], Session], scope: Callable[[], Owner]) -> SessionReservation | None:
+    sent = route.sent_key(request.method, request.headers.get)
+    if not route.applies(request.method, sent):
+        return None
+    # A retry decorator can begin a second reservation.
+    report: Report = request.environ.get(_REPORT) or route.report(sent)
+    with report.sending_errors():
+        report.key = route.key(scope(), sent)
+        if not report.key:
+            return None
+        request.environ[_REPORT], request.environ[_THREAD] = report, get_ident()
+        session = get_session()
+        database = SqlAlchemy(session)
+        if not route.supports(database, current_app.config.get("IDEMPOTENCY_REQUIRE_POSTGRESQL", True)):
+            del request.environ[_REPORT], request.environ[_THREAD]
+            return None
+    if session is not get_session():
+        raise ConfigurationError("session must return the request's session, as a scoped_session does")
+    name = f"{request.url_rule} ({request.endpoint})"
+    return SessionReservation(session, route, report, name, joins_block=not database.in_block())
+
+
+def _begin(reservation: SessionReservation) -> http.Response | None:
+    _notice_error_handlers(current_app)
+    if _IDENTITY not in request.environ:  # The body is read before a connection is taken.
+        request.environ[_IDENTITY] = fingerprint(reservation.route.max_request_bytes)
+    request.environ[_RESERVATION] = reservation
+    replay = reservation.begin(request.environ[_IDENTITY], request.headers.get("Accept-Encoding"))
+    if not replay:
+        reservation.guard.enter()
+        # This runs after outer decorators and error handlers, and before the after_request functions.
+        after_this_request(partial(_finish, reservation))
+    return replay
+
+
+def _run(reservation: SessionReservation, handler: Callable[[], Any]) -> Any:
+    reservation.raised, request.environ[_RUNNING] = False, True
+    try:
+        return handler()
+    except BaseException as error:
+        reservation.note_exception()
+        if not isinstance(error, Exception):
+            _discard()
+        elif problem := http.problem(reservation.guard.failure or error):
+            _discard()
+            _respond(problem)
+        raise
+    finally:
+        del request.environ[_RUNNING]
+
+
+def _finish(reservation: SessionReservation, response: Any) -> Any:
+    if request.environ.get(_RESERVATION) is not reservation:
+        return response
+    try:
+        if reservation.is_open:
+            reservation.finish(_read(reservation.route, response))
+        else:
+            reservation.acknowledge(response.status_code)
+    except Exception as error:
+        _discard()
+        if not (problem := http.problem(error)):
+            raise
+        return _flask_response(problem)
+    if not reservation.is_open:
+        _discard()
+        reservation.confirm()
+    return response
+
+
+def _open_reservation() -> SessionReservation | None:
+    reservation = request.environ.get(_RESERVATION) if has_request_context() else None
+    return reservation if reservation and reservation.is_open else None
+
+
+def _close() -> None:
+    if reservation := request.environ.get(_RESERVATION):
+        reservation.close()
+        reservation.guard.leave()
+
+
+def _discard() -> None:
+    """Ends the reservation, when it has no more say in the response."""
+    _close()
+    request.environ.pop(_RESERVATION, None)
+
+
+def _guard_of_request() -> Guard | None:
+    """Finds the guard in a thread that runs under copy_current_request_context."""
+    reservation = _open_reservation()
+    return reservation.guard if reservation else None
+
+
+finders.append(_guard_of_request)
+
+
+def _notice_error_handlers(app: Flask) -> None:
+    """Flask has no signal for an exception that it passes to an error handler."""
+    if app.extensions.setdefault(__name__, first := object()) is not first:
+        return
+    handle = app.handle_user_exception
+
+    def handle_user_exception(error: Exception) -> Any:
+        if reservation := _open_reservation():
+            status = None
+            if isinstance(error, HTTPException):
+                status = getattr(error.response, "status_code", error.code)
+            reservation.note_exception()
+            reservation.fail(error, status)
+            if not reservation.is_open:
+                _close()
+        return handle(error)
+
+    app.handle_user_exception = handle_user_exception  # type: ignore[assignment,method-assign]
+
+
+@got_request_exception.connect
+def _unhandled_exception(_app: object, **_: object) -> None:
+    """Flask skips after_this_request when it propagates an exception."""
+    if reservation := _open_reservation():
+        reservation.raised = True
+        _close()
+
+
+@request_tearing_down.connect
+def _torn_down(_app: object, exc: object = None, **_: object) -> None:
+    """Ends a request that has no response. The teardown of a copied request context must not end it."""
+    environ = request.environ if has_request_context() else {}
+    if environ.get(_THREAD) == get_ident() and _RUNNING not in environ:
+        reservation = _open_reservation()
+        if reservation and (exc is not None or not reservation.holds_response):
+            _close()
+        if not _open_reservation():
+            environ[_REPORT].end(500)
+
+
+@request_finished.connect
+def _hold(app: Flask, response: Response, **_: object) -> None:
+    if reservation := _open_reservation():
+        send_after_teardown(app, response, reservation)
+    elif report := request.environ.get(_REPORT):
+        report.end(response.status_code)
+
+
+def _read(route: Route, response: Response) -> http.Response:
+    body, deadline = BytesIO(), time.monotonic() + route.response_timeout
+    try:
+        for chunk in response.iter_encoded():
+            route.check_response_size(body.tell() + len(chunk))
+            if time.monotonic() > deadline:
+                raise route.timeout_error()
+            body.write(chunk)
+    finally:
+        if hasattr(response.response, "close"):
+            response.response.close()
+    response.response, response.direct_passthrough = [body.getvalue()], False
+    if "Transfer-Encoding" in response.headers:  # Werkzeug would now add Content-Length, which contradicts it.
+        response.automatically_set_content_length = False
+    return http.Response(response.status_code, list(response.headers), body.getvalue())
+
+
+def raise_mapped(error: Exception) -> NoReturn:
+    if problem := http.problem(error):
+        _respond(problem)
+    raise error
+
+
+def _respond(source: http.Response) -> NoReturn:
+    """Skips outer decorators, whose changes a stored response already contains, and overrides error handlers."""
+    response = _flask_response(source)
+    after_this_request(lambda _: response)
+    abort(response)
+
+
+def _flask_response(source: http.Response) -> Response:
+    response = Response(source.body, source.status)
+    del response.headers["Content-Type"]
+    response.headers.extend(source.headers)
+    return response
