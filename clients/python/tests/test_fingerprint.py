@@ -45,6 +45,7 @@ def reference(media, body):
 @pytest.fixture(params=["default steps", "small steps"])
 def generator(request, monkeypatch):
     if request.param == "small steps":
+        monkeypatch.setattr(_canonical_json, "_SMALL_BYTES", -1)
         for module, name in [(_canonical_json, "MEMBERS"), (_canonical_json, "BYTES"), (_canonical_form, "BYTES")]:
             monkeypatch.setattr(module, f"_STEP_{name}", 3)
     return random.Random(request.param)
@@ -88,6 +89,50 @@ def test_limits_of_json():
             bodies += [nested, b'{"a":%b,"a":1}' % nested]
     for body in bodies:
         assert body_digest(JSON, body) == reference(JSON, body), body[:300]
+
+
+def test_small_documents_agree_with_the_incremental_parser(monkeypatch):
+    """That parser is the one of release 0.5.0, and still hashes the documents above 256 kB."""
+    generator = random.Random(64)
+    usual = [*"abAB_", "id", "é"]
+    unusual = [*" !#[]{}:,~\x7fé\uffff😀", "-0", "u0001", *r"\" \\ \n \u0001 \u005c \u0061 \ud83d \uDE00".split()]
+    numbers = [
+        "9" * 30,
+        "9" * 5000,
+        *"0 -0 -0.0 -0e0 7 -7 1.0 1.50 0.1 1e2 1E+2 1e999 1e-999 NaN 01 1. true null".split(),
+    ]
+
+    def string(characters):
+        return '"' + "".join(generator.choices(characters, k=generator.randrange(4))) + '"'
+
+    def value(depth, names):
+        kind, count = generator.randrange(5 if depth else 2), generator.randrange(4)
+        if kind < 2:
+            return string(usual + unusual) if kind else generator.choice(numbers)
+        if kind == 2:
+            return f"[{', '.join(value(depth - 1, names) for _ in range(count))}]"
+        return "{" + ",".join(f"{string(names)} :\n{value(depth - 1, names)}" for _ in range(count)) + "}"
+
+    bodies = []
+    for _ in range(3000):
+        text = value(3, generator.choice([usual[:-1], usual, ["a", generator.choice(unusual)], usual + unusual]))
+        if not generator.randrange(30):  # Brackets in a string must not hide the depth.
+            depth = generator.randrange(196, 202)
+            text = f'[{string(unusual)},"]]]]\\"]]\\\\",{"[" * depth}{text}{"]" * depth}]'
+        bodies.append(text.encode())
+    bodies += [b'{"b":1.50,"a":"%b"}' % (b"x" * (256 * 1024 - 17 + extra)) for extra in (0, 1)]
+    digests = [body_digest(JSON, body) for body in bodies]
+    monkeypatch.setattr(_canonical_json, "_SMALL_BYTES", -1)
+    for body, digest in zip(bodies, digests, strict=True):
+        assert digest == body_digest(JSON, body) == reference(JSON, body), body[:1000]
+
+
+@pytest.mark.parametrize(("size", "is_incremental"), [(256 * 1024, False), (256 * 1024 + 1, True)])
+def test_only_a_large_document_needs_the_incremental_parser(monkeypatch, size, is_incremental):
+    calls, copy = [], _canonical_json._copy_value
+    monkeypatch.setattr(_canonical_json, "_copy_value", lambda *arguments: calls.append(None) or copy(*arguments))
+    body = ('[%s{"first name": "Zoë", "größe": 1.50, "a": -0}]' % ('{"a": [{}]}, ' * 300)).encode().ljust(size)
+    assert (body_digest(JSON, body), bool(calls)) == (reference(JSON, body), is_incremental)
 
 
 def test_generated_forms(generator):

@@ -1,7 +1,7 @@
 """The canonical form of a JSON document, as docs/http-reference.md defines it.
 
-json.loads needs up to 70 times the document's size and holds the GIL until it returns. This parser copies tokens into
-one buffer instead, and each of its steps is short.
+json.loads needs up to 70 times the document's size and holds the GIL until it returns, so only a small document uses
+it. This parser copies tokens into one buffer instead, and each of its steps is short.
 """
 
 import codecs
@@ -10,9 +10,13 @@ import json
 import re
 from array import array
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from itertools import groupby
 
+from .json_small import canonical_small
+
 _MAX_DEPTH = 200
+_SMALL_BYTES = 256 * 1024
 _STEP_BYTES = 65536
 _STEP_MEMBERS = 4096
 # Valid JSON cannot contain this byte. It marks a value that is too deep, which a duplicate name may still replace.
@@ -33,6 +37,9 @@ _UNESCAPED = re.compile(r"[^\0-~]+")
 
 def canonical_json(document: bytes) -> Iterator[bytes]:
     """Yields the canonical form in chunks. Raises ValueError or RecursionError if there is none."""
+    if len(document) <= _SMALL_BYTES:
+        with suppress(ValueError, RecursionError):
+            return iter([canonical_small(document, _MAX_DEPTH)])
     for _ in _decoded(document):
         pass
     output = bytearray()
