@@ -95,7 +95,7 @@ class Case:
         if prepare:
             prepare(app)
         idempotent.init_app(app)
-        self.app = app
+        self.app, self.session = app, session
 
         def post(url, headers, body):
             response = app.test_client().post(url, headers=headers, data=body, buffered=True)

@@ -181,3 +181,34 @@ def test_conversion_that_changes_the_provider_key(case):
         with pytest.raises(package.ConfigurationError, match="provider key"):
             package.attempt(connection, case.scope, "book:v1", "k", {}, never)
     assert case.find("token") is None
+
+
+@pytest.mark.parametrize("subject", ["asyncpg"], indirect=True)
+def test_canceled_scope_waits_for_a_statement_without_spinning(subject, monkeypatch):
+    async def slow_call(database, call):
+        if call.function == "complete_attempt":
+            scope.cancel()
+            polls.clear()
+            await asyncio.sleep(0.1)
+            counts.append(len(polls))
+        return await original(database, call)
+
+    async def call():
+        nonlocal scope
+        with anyio.CancelScope() as scope:
+            await aio.attempt(subject.connection, subject.scope, "book:v1", "k", {}, lambda _: asyncio.sleep(0))
+
+    original, scope, polls, counts = AsyncDriver.call, None, [], []
+    selector = subject.runner.get_loop()._selector
+    monkeypatch.setattr(selector, "select", lambda wait, select=selector.select: polls.append(None) or select(wait))
+    monkeypatch.setattr(AsyncDriver, "call", slow_call)
+    subject.wait(call())
+    assert (scope.cancelled_caught, state(subject, "book:v1")) == (True, "completed") and counts[0] < 20
+
+
+@pytest.mark.parametrize("where", ["fn", "record"])
+def test_stop_iteration_of_a_callback_passes_through(case, where):
+    callbacks = {"fn": lambda _: None, where: lambda *_: next(iter(()))}
+    with psycopg.connect(user="shop") as connection, pytest.raises(StopIteration):
+        package.attempt(connection, case.scope, "book:v1", "k", {}, **callbacks)
+    assert case.find() == "unknown"

@@ -200,3 +200,8 @@ def test_operator_cannot_store_what_would_not_replay(case, database, response):
     with pytest.raises(package.InvalidArgumentError, match="response"):
         resolve_attempt(database, case.scope, "k", response, note="checked")
     assert case.find() == "unknown"
+
+
+def test_stored_client_error_needs_one_more_statement(case, statements):
+    case.respond = lambda _: (402, {}, b"declined")
+    assert (case.serve("flask")().status, statements) == (402, ["begin_attempt", "fail_attempt", "complete_attempt"])

@@ -12,7 +12,7 @@ import psycopg
 import pytest
 from attempt_support import UNKNOWN
 from pg_idempotency._http.route import Route
-from pg_idempotency.errors import classify
+from pg_idempotency.errors import classify, differing_paths
 from pg_idempotency.flask import fingerprint
 from pg_idempotency.http import Response, parse_key, problem
 from psycopg import sql
@@ -108,6 +108,16 @@ def test_mismatch(item):
     message = "idempotency key reused with different request"
     error = asyncpg.PostgresError.new({"C": "22023", "M": message, "D": item["detail"]})
     assert (json.loads(problem(error).body)["detail"], str(classify(error))) == (item["message"], message)
+    assert differing_paths(item["detail"]) == item["paths"]
+
+
+def test_mismatch_that_the_server_reports(case, database):
+    names = ["a. b", "body, soul", "path", "z."]
+    package.once(database, case.scope, "order:v1", "k", dict.fromkeys(names, 1), lambda _: None)
+    with pytest.raises(package.RequestMismatchError) as raised:
+        package.once(database, case.scope, "order:v1", "k", dict.fromkeys(names, 2), pytest.fail)
+    assert differing_paths(raised.value.detail) == [f"/{name}" for name in names]
+    assert json.loads(problem(raised.value).body)["detail"].endswith(": the path differs")
 
 
 def test_every_section_is_run():

@@ -11,7 +11,8 @@ from fastapi import APIRouter, BackgroundTasks, Depends, FastAPI, Header, HTTPEx
 from fastapi.middleware.gzip import GZipMiddleware
 from fastapi.responses import StreamingResponse
 from fastapi.testclient import TestClient
-from pg_idempotency._core.guard.rules import ACTIVE, IN_TRANSACTION, Guard
+from pg_idempotency._core.guard.rules import Guard
+from pg_idempotency._database.statements import ACTIVE, IN_TRANSACTION
 from pg_idempotency.fastapi import Idempotency, after_commit
 from rules_support import Redirect, call_asgi, fastapi_app, in_transaction, until
 from sqlalchemy import create_engine, func, select, text

@@ -13,13 +13,16 @@ through unchanged. Concurrent calls on one connection and SQLAlchemy's AUTOCOMMI
 do nothing. A callback that is a generator, or returns a coroutine that it has not awaited, raises `TypeError`.
 """
 
+import sys
+
+from . import http as http
 from ._attempt.exchange import RouteAttempt
-from ._core.attempt import attempt
-from ._core.lease import Attempt
-from ._core.once import consume, install, once, purge, set_retention
+from ._core.attempt import Attempt, attempt
+from ._core.install import install, purge, set_retention
+from ._core.once import consume, once
 from ._database.statements import Outcome, Result
 from ._http.events import OutcomeEvent
-from ._http.route import UNPROTECTED, Unprotected
+from ._http.options import UNPROTECTED, Options, Unprotected
 from .errors import (
     AbandonedError,
     ConfigurationError,
@@ -45,6 +48,9 @@ from .errors import (
     WrongStateError,
 )
 
+# A cache or a job queue can hold an Outcome or a Result that an earlier release has pickled under this name.
+sys.modules[f"{__name__}._sql"] = sys.modules[Outcome.__module__]
+
 __all__ = [
     "UNPROTECTED",
     "AbandonedError",
@@ -59,6 +65,7 @@ __all__ = [
     "InvalidKeyError",
     "NotAcceptableError",
     "NotPerformedError",
+    "Options",
     "Outcome",
     "OutcomeEvent",
     "OutcomeUnknownError",

@@ -3,7 +3,19 @@
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Any, ClassVar
+from typing import Any, ClassVar, Literal
+
+Entry = Literal[
+    "a-function-is-not-found",
+    "a-route-is-not-set-up",
+    "the-request-body-was-already-read",
+    "a-scope-is-rejected",
+    "a-handler-cannot-run-in-the-transaction",
+    "a-write-bypasses-the-transaction",
+    "concurrent-requests-can-stall",
+    "a-response-is-not-stored",
+    "an-attempt-cannot-start",
+]
 
 
 class IdempotencyError(Exception):
@@ -227,9 +239,36 @@ def translated(schema: str, function: str) -> Iterator[None]:
         if known := _by_reason(error):
             raise known from error
         if _names_missing_function(error):
-            raise ConfigurationError(
+            raise setup_error(
                 f'schema "{schema}" has no function {function}, so "idempotency" is not installed there or is too old; '
                 "run pg_idempotency.install(connection) or, in Django, pg_idempotency.django.migration() "
-                "in a migration, or pass the schema of an existing installation as schema="
+                "in a migration, or pass the schema of an existing installation as schema=",
+                "a-function-is-not-found",
             ) from error
         raise
+
+
+def is_lost(error: BaseException) -> bool:
+    """Whether the error has ended the connection."""
+    # psycopg2 and asyncpg report a closed connection without a SQLSTATE. Between the server's last message and the end
+    # of the stream, asyncpg reports an internal error.
+    name = type(error).__name__
+    if name == "InternalClientError" or (name == "InterfaceError" and "closed" in str(error)):
+        return True
+    code = sqlstate(error)
+    return isinstance(classify(error), UnavailableError) and (not code or code.startswith(("08", "57P", "25P03")))
+
+
+def differing_paths(detail: str) -> list[str]:
+    """Returns the paths in the DETAIL of a mismatch, whose format docs/reference.md defines."""
+    paths = detail.partition("Differing paths: ")[2].removesuffix(".").removesuffix(", and possibly more")
+    return re.split(r", (?=/|…|\.\.\.)", paths) if paths else []
+
+
+def setup_error(message: str, entry: Entry = "a-route-is-not-set-up") -> ConfigurationError:
+    return ConfigurationError(with_entry(message, entry))
+
+
+def with_entry(message: str, entry: Entry) -> str:
+    """Completes the message for a mistake in the application's set-up. Never use it for a response to the client."""
+    return f"{message}. See troubleshooting.md#{entry} in the manual."

@@ -2,10 +2,10 @@
 
 from contextlib import closing
 
-from ._core.lease import best_effort
-from ._core.once import install
+from ._core.install import install
 from ._database.drivers import Django, Driver, SqlAlchemy, driver
 from ._database.statements import DEFAULT_SCHEMA, Call, text
+from ._support.log import best_effort
 
 __all__ = ["reset"]
 

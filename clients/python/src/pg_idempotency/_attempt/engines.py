@@ -11,7 +11,7 @@ from sqlalchemy.exc import UnboundExecutionError
 
 from .._database.drivers import current_session, is_postgresql_dialect
 from .._database.statements import Call, Row
-from ..errors import ConfigurationError
+from ..errors import ConfigurationError, setup_error
 from .pool import Link, LoopPool, Pool, async_link, link
 from .store import BlockingStore, LoopStore
 
@@ -93,7 +93,7 @@ def _engine(source: Any) -> Engine:
             # A custom get_bind() may choose a replica, or another shard for each call.
             source = source.bind or source.get_bind()
         except UnboundExecutionError as error:
-            raise ConfigurationError("the session has no default engine; pass attempt_pool") from error
+            raise setup_error("the session has no default engine; pass attempt_pool") from error
     source = getattr(source, "sync_engine", source)
     if not isinstance(source, Engine | Connection):
         raise ConfigurationError(f"session must provide a SQLAlchemy session or engine, not {type(source).__name__}")

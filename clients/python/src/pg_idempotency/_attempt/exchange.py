@@ -8,27 +8,26 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from .._core.lease import NOT_STARTED, OUTCOME_UNKNOWN, STATEMENT_WAIT, Lease, require_finished
-from .._database.statements import Call, Row
+from .._database.statements import AWAIT_DURABILITY, Row
 from .._http.events import Report
-from .._http.route import Route, not_stored
+from .._http.problem import not_stored, problem
+from .._http.route import Route
+from .._http.status import is_success, rule
+from .._http.stored import DEFAULT_OPERATION, Response
 from ..errors import (
-    ConfigurationError,
     GoneError,
     InProgressError,
     OutcomeUnknownError,
     UnavailableError,
     WrongStateError,
+    setup_error,
 )
-from ..http import DEFAULT_OPERATION, Response, problem
 from .keeper import Ending, Keeper
 from .responses import Capture, Headers, of_middleware, placeholder, refreshed, without_added
 from .store import Store
 
 NAME = "pg_idempotency.attempt"
 """The exchange's name in the WSGI environment or ASGI scope."""
-# The commit of this statement waits until all earlier commits are durable. A standby cannot write the message.
-_EMIT = "CASE WHEN NOT pg_is_in_recovery THEN pg_catalog.pg_logical_emit_message(true, 'idempotency', '')::text END"
-_AWAIT_DURABILITY = Call("pg_catalog", "pg_is_in_recovery", _EMIT, ())
 
 
 @dataclass
@@ -135,7 +134,7 @@ class Exchange:
                 if row[2] is None:
                     raise GoneError("the response for this idempotency key is no longer stored")
                 if route.durable_replays:
-                    await store.call(_AWAIT_DURABILITY)
+                    await store.call(AWAIT_DURABILITY)
                 report.note_replay(replay := route.replay(row, accept_encoding))
                 raise self.replace(replay)
             await lease.prepare(store.call, row)
@@ -225,7 +224,7 @@ class Exchange:
 
     def _hides_earlier_run(self, status: int) -> bool:
         """The client would take the status as final, and pay again with a new key."""
-        if not self.attempt or self.replacement or not 400 <= status < 500 or status == 408:
+        if not self.attempt or self.replacement or is_success(status) or rule(status).attempt != "store":
             return False
         return self.attempt.may_have_acted and not self.attempt._has_provider_responded
 
@@ -289,7 +288,7 @@ class Exchange:
         if self._fault or not capture or (capture.length and not capture.is_full):
             return Ending(self._fault or "no complete response")
         status, note = capture.status, f"status {capture.status}"
-        if status >= 500 or status == 408:
+        if rule(status).attempt == "no outcome":
             return Ending(note)
         if capture.is_oversized:
             return Ending(note, not_stored(status), status)
@@ -304,7 +303,8 @@ async def _reject_repeatable(store: Store, lease: Lease) -> None:
     with suppress(WrongStateError):
         await store.call(lease.end("retry_attempt", note := f"{DEFAULT_OPERATION} must not be repeatable"))
         lease.warn(note)
-        raise ConfigurationError(
+        raise setup_error(
             f"the contract of {DEFAULT_OPERATION} is repeatable, which would run the handler of any route again; "
-            "give a route that can run again its own operation, and set repeatable only in that contract"
+            "give a route that can run again its own operation, and set repeatable only in that contract",
+            "an-attempt-cannot-start",
         )

@@ -10,7 +10,9 @@ from typing import NamedTuple
 from .._core.lease import Lease
 from .._database.statements import Call, Result, Row
 from .._http.events import OutcomeName, Report
-from .._http.route import not_stored
+from .._http.problem import not_stored
+from .._http.status import is_success
+from .._support.blocking import run
 from .._support.log import logger
 from ..errors import (
     InProgressError,
@@ -19,7 +21,7 @@ from ..errors import (
     UnavailableError,
     sqlstate,
 )
-from .store import BlockingStore, Store, run
+from .store import BlockingStore, Store
 
 RETRY_SECONDS = 60.0
 """How long an outcome is kept in memory while the database is unavailable."""
@@ -140,7 +142,7 @@ class Keeper:
             await self._store_result(not_stored(status), status)
 
     async def _store_result(self, result: Result, status: int) -> None:
-        if status >= 400 and result.http_status != status and not await self._lease.is_database_current(self._persist):
+        if not is_success(status) and result.http_status != status and not self._lease.is_database_current:
             # Only the server knows the contract's transient statuses, and the stored status is not the real one.
             try:
                 await self._persist(self._lease.finish(Result(None, status), _ROLL_BACK))

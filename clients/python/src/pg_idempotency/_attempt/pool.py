@@ -14,7 +14,7 @@ from typing import Any, NamedTuple, Self, cast
 
 from .._database.drivers import async_driver, driver
 from .._database.statements import Call, Row
-from ..errors import ConfigurationError, UnavailableError
+from ..errors import UnavailableError, setup_error
 from .store import is_temporary
 
 SIZE = 4
@@ -167,7 +167,7 @@ def link(connection: Any) -> Link:
         database = driver(connection)
     except TypeError as error:
         connection.close()
-        raise ConfigurationError("pass attempt_pool, because the driver is not psycopg, psycopg2 or asyncpg") from error
+        raise setup_error("pass attempt_pool, because the driver is not psycopg, psycopg2 or asyncpg") from error
     return Link(lambda call: database.execute(*call.render("%s")), connection.close)
 
 

@@ -1,4 +1,4 @@
-"""Gives an outcome to the keys of mode="attempt" that have none: one by hand, or all of an operation in a job."""
+"""The job that gives an outcome to the attempts of an operation that have none."""
 
 import json
 import math
@@ -12,10 +12,10 @@ from typing import Any, Final, NamedTuple
 
 from .._core.callbacks import finished
 from .._core.guard.callback import guarded
-from .._core.lease import DEFAULT_ATTEMPT_TIMEOUT, is_lost
+from .._core.lease import DEFAULT_ATTEMPT_TIMEOUT
 from .._database.drivers import Driver, driver
 from .._database.statements import DEFAULT_SCHEMA, Call, Key, Result, integer, interval, text
-from .._http.stored import DEFAULT_OPERATION, Response, replayable
+from .._http.stored import Response, replayable
 from .._support.log import fields, logger
 from ..errors import (
     ConfigurationError,
@@ -25,8 +25,12 @@ from ..errors import (
     ScopeError,
     StaleAttemptError,
     WrongStateError,
+    is_lost,
+    setup_error,
     sqlstate,
+    with_entry,
 )
+from .resolve import RUN_AGAIN, RunAgain
 
 # A small page is still up to date when its last key is decided.
 _PAGE_SIZE = 100
@@ -39,16 +43,6 @@ _INSUFFICIENT_PRIVILEGE = "42501"
 # Another worker holds its key for as long as its `record` takes.
 _LOCK_TIMEOUT = "1 s"
 _CONFLICTS = "55P03", "40001"
-
-
-class RunAgain(Enum):
-    """The type of `RUN_AGAIN`."""
-
-    RUN_AGAIN = "retry"
-
-
-RUN_AGAIN: Final = RunAgain.RUN_AGAIN
-"""The decision that the handler had no effect, so that the next retry runs it again."""
 
 
 class NotYet(Enum):
@@ -123,30 +117,6 @@ class _Listed(NamedTuple):
 _Decide = Callable[[UnsettledAttempt], Recovered | RunAgain | NotYet]
 
 
-def resolve_attempt(
-    connection: object,
-    scope: str,
-    key: str,
-    response: Response | RunAgain,
-    *,
-    note: str,
-    operation: str = DEFAULT_OPERATION,
-    schema: str = DEFAULT_SCHEMA,
-) -> None:
-    """Records an operator's decision about a key of `mode="attempt"` whose outcome is unknown.
-
-    `scope` and `key` are the `scope` and `request_key` that the view `idempotency_attention` lists. Retries then get
-    `response`, whose status is 200 to 599; that decision is final. With `RUN_AGAIN`, the next retry runs the handler.
-    `note` gives the reason, for the attempt's history. The connection is synchronous, and its role needs `operate`
-    access. Commits unless a transaction is open.
-
-    Raises `InvalidArgumentError` if the response could not be replayed, and `WrongStateError` if the attempt is
-    running or has ended, or if no attempt has this scope, operation and key.
-    """
-    verdict, result = ("retry", None) if response is RUN_AGAIN else ("completed", replayable(response))
-    driver(connection).require_postgresql().commit(Key(schema, scope, operation, key).reconcile(verdict, note, result))
-
-
 def recover_attempts(
     connection: object,
     operation: str,
@@ -174,15 +144,21 @@ def recover_attempts(
         0 < attempt_timeout < older_than < math.inf
     ):
         raise InvalidArgumentError(
-            f"older_than ({older_than!r}) must be a finite number of seconds above attempt_timeout "
-            f"({attempt_timeout!r}), which must be positive, because a handler may be running until then"
+            with_entry(
+                f"older_than ({older_than!r}) must be a finite number of seconds above attempt_timeout "
+                f"({attempt_timeout!r}), which must be positive, because a handler may be running until then",
+                "an-attempt-cannot-start",
+            )
         )
     if not callable(decide) or iscoroutinefunction(decide):
         raise TypeError("decide must be a synchronous function")
     database = driver(connection).require_postgresql()
     if database.in_transaction():
         raise InTransactionError(
-            "recover_attempts() cannot run inside a transaction, because it commits each decision; commit first"
+            with_entry(
+                "recover_attempts() cannot run inside a transaction, because it commits each decision; commit first",
+                "an-attempt-cannot-start",
+            )
         )
     counts: Counter[str] = Counter()
     for listed in _list(database, schema, operation, older_than):
@@ -200,9 +176,10 @@ def _list(database: Driver, schema: str, operation: str, older_than: float) -> I
         except ConfigurationError as error:
             if not error.__cause__:
                 raise
-            raise ConfigurationError(
+            raise setup_error(
                 f'recover_attempts needs version 0.6.0 or later of the database objects in schema "{schema}"; '
-                "update them"
+                "update them",
+                "a-function-is-not-found",
             ) from error.__cause__
         for scope, key, provider_key, method, path, created, last_run, *rest in rows:
             times = (datetime.fromtimestamp(seconds, UTC) for seconds in (created, last_run))

@@ -1,40 +1,32 @@
 """Passes the body of a response on while copying it, and reads it to its end after the client has gone."""
 
 import asyncio
-from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable, Iterator
+from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable, Iterator
+from contextlib import aclosing
+from typing import Any
 
+from .._support.blocking import run
 from .._support.log import logger
 from .exchange import Exchange
-from .store import run, start_task
+from .store import start_task
 
 DISCONNECTED = "the client disconnected from a response that did not end"
-_FAILED = "a response failed after its client had disconnected"
+_Wait = Callable[[], Awaitable[None]]
 
 
-class Relay:
-    """For a blocking store. Call `drain` before closing the source."""
+class _Relay:
+    def __init__(self, exchange: Exchange) -> None:
+        self._exchange, self._is_gone, self.has_ended = exchange, False, False
 
-    def __init__(self, exchange: Exchange, source: Iterable[bytes]) -> None:
-        self._exchange, self._is_gone = exchange, False
-        self.chunks = self._copy(source)
-
-    def drain(self) -> None:
-        self._is_gone = True
-        try:
-            for _ in self.chunks:
-                pass
-        except Exception:
-            logger.exception(_FAILED)
-
-    def _copy(self, source: Iterable[bytes]) -> Iterator[bytes]:
+    async def _copy(self, source: AsyncIterable[bytes], recorded: _Wait) -> AsyncGenerator[bytes, None]:
         exchange, held, failure = self._exchange, [], None
         try:
-            for chunk in source:
+            async for chunk in source:
                 if exchange.add(chunk):
                     held.append(chunk)
-                elif not self._is_gone:
+                elif not self._is_gone or exchange.patience():
                     yield chunk
-                elif not exchange.patience():
+                else:
                     exchange.spoil(DISCONNECTED)
                     break
         except Exception as error:
@@ -42,21 +34,44 @@ class Relay:
         except BaseException as error:
             exchange.end(error)
             raise
+        finally:
+            self.has_ended = True
         exchange.end(failure)
-        run(exchange.recorded())
-        yield from held
-        if failure:
+        await recorded()
+        for chunk in held:
+            yield chunk
+        if failure and self._is_gone:
+            logger.error("a response failed after its client had disconnected", exc_info=failure)
+        elif failure:
             raise failure
 
 
-class AsyncRelay:
+class Relay(_Relay):
+    """For a blocking store. Call `drain` before closing the source."""
+
+    def __init__(self, exchange: Exchange, source: Iterable[bytes]) -> None:
+        async def read() -> AsyncIterator[bytes]:
+            for chunk in source:
+                yield chunk
+
+        super().__init__(exchange)
+        copy: Any = self._copy(read(), exchange.recorded)
+        self.chunks: Iterator[bytes] = iter(lambda: run(anext(copy, None)), None)
+
+    def drain(self) -> None:
+        self._is_gone = True
+        for _ in self.chunks:
+            pass
+
+
+class AsyncRelay(_Relay):
     """Reads the source in a task of its own, because the server cancels the task that sends."""
 
-    def __init__(self, exchange: Exchange, source: AsyncIterable[bytes], recorded: Callable[[], Awaitable[None]]):
-        self._exchange, self._source, self._recorded = exchange, source, recorded
+    def __init__(self, exchange: Exchange, source: AsyncIterable[bytes], recorded: _Wait) -> None:
+        super().__init__(exchange)
+        self._copied = self._copy(source, recorded)
         self._queue: asyncio.Queue[bytes | Exception | None] = asyncio.Queue(1)
         self._reader: asyncio.Task[None] | None = None
-        self._is_gone = self.has_ended = False
 
     @property
     def is_done(self) -> bool:
@@ -81,29 +96,13 @@ class AsyncRelay:
         self._exchange.end()
 
     async def _read(self) -> None:
-        exchange, held, failure = self._exchange, [], None
         try:
-            async for chunk in self._source:
-                if exchange.add(chunk):
-                    held.append(chunk)
-                elif not self._is_gone:
-                    await self._queue.put(chunk)
-                elif exchange.patience():
-                    await asyncio.sleep(0)  # The source itself may never suspend.
-                else:
-                    exchange.spoil(DISCONNECTED)
-                    break
+            async with aclosing(self._copied):
+                async for chunk in self._copied:
+                    await self._pass(chunk)
+            await self._pass(None)
         except Exception as error:
-            failure = error
-        except BaseException as error:
-            exchange.end(error)
-            raise
-        finally:
-            self.has_ended = True
-        exchange.end(failure)
-        await self._recorded()
-        if failure and self._is_gone:
-            logger.error(_FAILED, exc_info=failure)
-        for item in (*held, failure):
-            if not self._is_gone:
-                await self._queue.put(item)
+            await self._pass(error)
+
+    async def _pass(self, item: bytes | Exception | None) -> None:
+        await (asyncio.sleep(0) if self._is_gone else self._queue.put(item))  # The source itself may never suspend.

@@ -4,8 +4,9 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 
 from .._http.encoding import DESCRIBE_ENCODED_BODY, acceptable
+from .._http.status import WITHOUT_BODY
+from .._http.stored import Response
 from ..errors import NotAcceptableError
-from ..http import WITHOUT_BODY, Response
 
 Headers = Iterable[tuple[str, str]]
 _DESCRIBE_BODY = DESCRIBE_ENCODED_BODY | {"content-length", "content-type", "transfer-encoding"}

@@ -9,24 +9,15 @@ from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from contextvars import copy_context
-from typing import Any, TypeVar, cast
+from typing import Any, TypeVar
 
-from .._core.lease import is_lost
 from .._database.statements import Call, Row
-from ..errors import UnavailableError, classify, translated
+from .._support.blocking import run
+from ..errors import UnavailableError, classify, is_lost, translated
 
 T = TypeVar("T")
 # The event loop keeps only weak references to its tasks.
 _tasks: set[asyncio.Task[Any]] = set()
-
-
-def run(coroutine: Coroutine[Any, Any, T]) -> T:
-    try:
-        coroutine.send(None)
-    except StopIteration as stop:
-        return cast(T, stop.value)
-    coroutine.close()
-    raise RuntimeError("a blocking coroutine has suspended")
 
 
 def is_temporary(error: BaseException) -> bool:

@@ -1,13 +1,13 @@
-"""attempt() for synchronous connections."""
+"""attempt(). The version in `aio` shares its steps, and adds the handling of cancellation."""
 
+import json
 import threading
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from functools import partial
-from typing import Any, TypeVar
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager
+from dataclasses import dataclass, field
+from typing import Any, TypeVar, cast
 
-from .._attempt.store import run
-from .._database.drivers import Django, Driver, SqlAlchemy, driver
+from .._database.drivers import AsyncDriver, AsyncSqlAlchemy, Django, Driver, SqlAlchemy, driver
 from .._database.statements import (
     DEFAULT_SCHEMA,
     Call,
@@ -16,25 +16,54 @@ from .._database.statements import (
     Result,
     Row,
 )
-from ..errors import InTransactionError
-from .callbacks import check_callback, finished
-from .lease import (
-    DEFAULT_LEASE,
-    OPEN_TRANSACTION,
-    STATEMENT_WAIT,
-    TRANSACTIONAL_TESTS,
-    Attempt,
-    Lease,
-    Send,
-    begun,
-    best_effort,
-    completion,
-    failure,
-    give_up_after,
+from .._support.blocking import resolved, run
+from .._support.log import best_effort
+from ..errors import (
+    IdempotencyError,
+    InTransactionError,
+    NotPerformedError,
+    ResponseNotStoredError,
+    TransientStatusError,
+    classify,
     is_lost,
+    with_entry,
 )
+from .callbacks import check_callback, finished
+from .lease import DEFAULT_LEASE, STATEMENT_WAIT, Lease, require_finished
 
 C = TypeVar("C")
+_TRANSACTIONAL_TESTS = "SELECT nullif(current_setting('idempotency.transactional_tests', true), '')::boolean"
+_CALLED = "the provider was called, but its response was not stored"
+_LOST = "the provider was called, but the database connection was lost, so its response may not have been stored"
+_OPEN_TRANSACTION = (
+    "attempt() cannot run inside a transaction, because its record must commit before the provider is called; "
+    "commit immediately before the call, under ATOMIC_REQUESTS use transaction.non_atomic_requests, "
+    'or protect the route with mode="attempt" instead'
+)
+
+
+@dataclass
+class Attempt:
+    """The argument of the function that calls the provider."""
+
+    provider_key: str
+    """The idempotency key to send to the provider. It is the same on every retry."""
+    request: Any
+    """The request as the first caller passed it."""
+    number: int
+    """Counts the owners of this key, from 1."""
+    lease_lost: bool = False
+    """Becomes true if a renewal finds that the lease was lost. Start no further provider calls then."""
+    _may_have_acted: bool = field(default=False, compare=False, repr=False)
+
+    @property
+    def may_have_acted(self) -> bool:
+        """Whether an earlier run of this key may have reached the provider. If so, store only the provider's refusal.
+
+        A refusal by your own check would hide what that run did. With a 0.5.0 database, this is true for every run
+        after the first.
+        """
+        return self._may_have_acted
 
 
 def attempt(
@@ -71,78 +100,143 @@ def attempt(
     """
     check_callback(fn)
     check_callback(record)
-    database, owner = driver(connection).require_postgresql(), Lease(Key(schema, scope, operation, key), lease)
-    if database.in_transaction() and not database.execute(TRANSACTIONAL_TESTS)[0]:
-        raise InTransactionError(OPEN_TRANSACTION)
-    send = _sender(database)
-    current = run(begun(owner, send, request, wait_timeout))
+    steps = Run(driver(connection).require_postgresql(), Lease(Key(schema, scope, operation, key), lease))
+    current = run(steps.begin(request, wait_timeout))
     if isinstance(current, Outcome):
         return current
-    result, testing = None, database.in_transaction()
+
+    async def store(response: object) -> object:
+        return record and record(connection, response)
+
     try:
-        with _renewing(database, owner, current):
-            result = Result.of(finished(fn(current)))
-        store = partial(record, connection, result.response) if record and not result.refused else None
-        row = _complete(database, owner, result, store)
-        if database.in_transaction() and not testing:  # fn began one implicitly, for example by a lazy load.
-            database.connection.commit()
-        return Outcome.of(row)
+        with _renewing(steps, current):
+            steps.result = Result.of(finished(fn(current)))
+        return run(steps.finish(store if record else None))
     except BaseException as error:
-        with best_effort("roll back after a failed attempt"):
-            if database.in_transaction() and not testing:
-                database.connection.rollback()
-        run(give_up_after(owner, send, error, result))
-        if (raised := failure(error, result)) is not error:
-            raise raised from error
+        run(steps.give_up(error))
+        steps.explain(error)
         raise
 
 
-def _sender(database: Driver) -> Send:
-    async def send(call: Call) -> Row:
-        return database.commit(call)
+class Run:
+    """The steps of both versions of attempt(). With a synchronous connection, they never suspend.
 
-    return send
+    Call `begin`. If it returns an `Attempt`, call `renew` until the callback ends, and then `finish` or `give_up`.
+    """
 
+    def __init__(self, database: Driver | AsyncDriver, lease: Lease) -> None:
+        self.database, self.lease = database, lease
+        self.result: Result | None = None
+        """Set this to what the callback has returned."""
 
-def _complete(database: Driver, owner: Lease, result: Result, store: Callable[[], object] | None) -> Row:
-    call = completion(owner, result)
-    # A new connection would complete the attempt without the writes of a transaction that the callback has left open.
-    may_retry = not database.in_transaction()
-    try:
-        run(owner.require_final(_sender(database), result.http_status))
-        if not store:
-            return database.commit(call)
-        with database.transaction():
-            finished(store())
-            return database.call(call)
-    except Exception as error:
-        if not (may_retry and is_lost(error) and _reconnect(database)):
-            raise
-    with database.transaction():
-        state, has_committed, *stored = database.call(call)
-        if store and not has_committed:  # Otherwise, only the confirmation of COMMIT was lost.
-            finished(store())
-        return state, False, *stored
+    async def send(self, call: Call) -> Row:
+        return cast(Row, await resolved(self.database.commit(call)))
 
+    async def begin(self, request: object, wait_timeout: float | None) -> Attempt | Outcome:
+        database, lease = self.database, self.lease
+        if database.in_transaction() and not (await resolved(database.execute(_TRANSACTIONAL_TESTS)))[0]:
+            raise InTransactionError(with_entry(_OPEN_TRANSACTION, "an-attempt-cannot-start"))
+        row = await self.send(lease.begin(request, wait_timeout))
+        if row[0] != "acquired":
+            require_finished(row[0], row[7])
+            return Outcome.of(row)
+        await lease.prepare(self.send, row)
+        self._is_in_test = database.in_transaction()
+        return Attempt(row[4], json.loads(row[5]), row[6], _may_have_acted=lease.may_have_acted)
 
-def _reconnect(database: Driver) -> bool:
-    """Returns False for a driver's own connection, which cannot be replaced."""
-    if isinstance(database, Django):
-        database.connection.close()
-    elif isinstance(database, SqlAlchemy):
-        database.connection.rollback()
-    return isinstance(database, Django | SqlAlchemy)
+    async def renew(self, current: Attempt) -> None:
+        with best_effort("renew a lease"), self.database.background() as background:
+            if not background.in_transaction():
+                current.lease_lost = (await resolved(background.commit(self.lease.renew())))[0] != "acquired"
+
+    async def finish(self, record: Callable[[Any], Awaitable[object]] | None) -> Outcome:
+        assert self.result
+        row = await self._complete(self.result, None if self.result.refused else record)
+        await self._end_transaction("commit")
+        return Outcome.of(row)
+
+    async def give_up(self, error: BaseException) -> None:
+        with best_effort("roll back after a failed attempt"):
+            await self._end_transaction("rollback")
+        is_free = isinstance(error, NotPerformedError) and self.result is None
+        # The note omits the message, which may contain request data.
+        await self.lease.give_up(self.send, type(error).__name__, is_free=is_free)
+
+    def explain(self, error: BaseException) -> None:
+        """Raises another error if this one would not tell the caller that the provider may have acted."""
+        known, raised = classify(error), error
+        # A 4xx response would tell the client that nothing has happened.
+        is_misleading = known and known.http_status < 500 and known.http_status != 409
+        if self.result is None:
+            if is_misleading:
+                raised = ResponseNotStoredError("the provider may have been called, but the result was not stored")
+        elif is_lost(error):
+            raised = ResponseNotStoredError(_LOST)
+        elif is_misleading:
+            raised = ResponseNotStoredError(_CALLED)
+        elif not str(error).startswith(_CALLED):
+            error.add_note(_CALLED)
+        if self.result and isinstance(raised, IdempotencyError):
+            raised.response = self.result.response
+        if raised is not error:
+            raise raised from error
+
+    async def _end_transaction(self, method: str) -> None:
+        """The callback may have begun one implicitly, for example by a lazy load."""
+        if self.database.in_transaction() and not self._is_in_test:
+            await resolved(getattr(self.database.connection, method)())
+
+    async def _complete(self, result: Result, record: Callable[[Any], Awaitable[object]] | None) -> Row:
+        database = self.database
+        try:
+            call = self.lease.finish(result)
+        except (TypeError, ValueError, RecursionError) as error:
+            raise ResponseNotStoredError(f"{_CALLED}: {error}; return plain JSON values from the callback") from error
+        # A new connection would complete the attempt without the writes of a transaction that the callback left open.
+        may_retry = not database.in_transaction()
+        try:
+            # Completing the attempt would raise the same error, but with an entry in the server's log.
+            if await self.lease.fail_if_transient(self.send, result.http_status):
+                raise TransientStatusError(f"a response with status {result.http_status} is not final")
+            if not record:
+                return await self.send(call)
+            async with self._transaction():
+                finished(await record(result.response))
+                return cast(Row, await resolved(database.call(call)))
+        except Exception as error:
+            if not (may_retry and is_lost(error) and await self._reconnect()):
+                raise
+        async with self._transaction():
+            state, has_committed, *stored = await resolved(database.call(call))
+            if record and not has_committed:  # Otherwise, only the confirmation of COMMIT was lost.
+                finished(await record(result.response))
+            return state, False, *stored
+
+    @asynccontextmanager
+    async def _transaction(self) -> AsyncIterator[None]:
+        if isinstance(self.database, Driver):
+            with self.database.transaction():
+                yield
+        else:
+            async with self.database.transaction():
+                yield
+
+    async def _reconnect(self) -> bool:
+        """Returns False for a driver's own connection, which cannot be replaced."""
+        if isinstance(self.database, Django):
+            self.database.connection.close()
+        elif isinstance(self.database, SqlAlchemy | AsyncSqlAlchemy):
+            await resolved(self.database.connection.rollback())
+        return isinstance(self.database, Django | SqlAlchemy | AsyncSqlAlchemy)
 
 
 @contextmanager
-def _renewing(database: Driver, owner: Lease, current: Attempt) -> Iterator[None]:
+def _renewing(steps: Run, current: Attempt) -> Iterator[None]:
     stop = threading.Event()
 
     def renew() -> None:
-        while not current.lease_lost and not stop.wait(owner.renewal_interval):
-            with best_effort("renew a lease"), database.background() as background:
-                if not background.in_transaction():
-                    current.lease_lost = background.commit(owner.renew())[0] != "acquired"
+        while not current.lease_lost and not stop.wait(steps.lease.renewal_interval):
+            run(steps.renew(current))
 
     thread = threading.Thread(target=renew, name="pg-idempotency-lease", daemon=True)
     thread.start()

@@ -1,25 +1,16 @@
-"""The parts of an attempt that both versions of attempt() and mode="attempt" share."""
+"""The statements of one owner of an attempt, which attempt() and mode="attempt" share."""
 
-import json
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field
-from typing import Any
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from uuid import uuid4
 
-from .._database.statements import OUTCOME, Argument, Call, Key, Outcome, Result, Row, integer, interval, jsonb, text
+from .._database.statements import OUTCOME, Argument, Call, Key, Result, Row, integer, interval, jsonb, text
 from .._support.log import fields, logger
 from ..errors import (
     ConfigurationError,
-    IdempotencyError,
     InProgressError,
-    NotPerformedError,
     OutcomeUnknownError,
-    ResponseNotStoredError,
-    TransientStatusError,
-    UnavailableError,
     WrongStateError,
-    classify,
     sqlstate,
 )
 
@@ -31,43 +22,17 @@ STATEMENT_WAIT = 0.1
 """How long a duplicate waits for a statement of the key's owner. Giving up writes an error to the server's log."""
 NOT_STARTED = "the handler did not start"
 OUTCOME_UNKNOWN = "the outcome of the request with this idempotency key is not known yet"
-TRANSACTIONAL_TESTS = "SELECT nullif(current_setting('idempotency.transactional_tests', true), '')::boolean"
-_FAIL_ATTEMPT = "pg_catalog.to_regproc(pg_catalog.quote_ident(?::text) || '.fail_attempt')::pg_catalog.oid"
+_BEGUN = (
+    f"{OUTCOME}, provider_key, request::text, attempt, extract(epoch FROM retry_after)::float8, "
+    "pg_catalog.has_function_privilege("
+    "pg_catalog.to_regproc(pg_catalog.quote_ident(?::text) || '.fail_attempt')::pg_catalog.oid, 'EXECUTE'::text)"
+)
+_LOWEST_TRANSIENT_STATUS = 400
 _UNDEFINED_FUNCTION = "42883"
-_CALLED = "the provider was called, but its response was not stored"
 _CONVERTED = (
     "the connection did not return the provider key as a string and the attempt's number as an integer; "
     "use a connection without custom conversions for the types text and integer"
 )
-OPEN_TRANSACTION = (
-    "attempt() cannot run inside a transaction, because its record must commit before the provider is called; "
-    "commit immediately before the call, under ATOMIC_REQUESTS use transaction.non_atomic_requests, "
-    'or protect the route with mode="attempt" instead'
-)
-
-
-@dataclass
-class Attempt:
-    """The argument of the function that calls the provider."""
-
-    provider_key: str
-    """The idempotency key to send to the provider. It is the same on every retry."""
-    request: Any
-    """The request as the first caller passed it."""
-    number: int
-    """Counts the owners of this key, from 1."""
-    lease_lost: bool = False
-    """Becomes true if a renewal finds that the lease was lost. Start no further provider calls then."""
-    _may_have_acted: bool = field(default=False, compare=False, repr=False)
-
-    @property
-    def may_have_acted(self) -> bool:
-        """Whether an earlier run of this key may have reached the provider. If so, store only the provider's refusal.
-
-        A refusal by your own check would hide what that run did. With a 0.5.0 database, this is true for every run
-        after the first.
-        """
-        return self._may_have_acted
 
 
 class Lease:
@@ -82,12 +47,12 @@ class Lease:
         # The lease survives one failed renewal.
         self.renewal_interval = seconds / 3
         self.may_have_acted = self._has_warned = self._has_marked = False
-        self._is_database_current: bool | None = None
+        self.is_database_current = False
+        """Whether the database has the functions of 0.6.0. Calling a missing one would log an error on the server."""
 
     def begin(self, request: object, wait_timeout: float | None) -> Call:
         arguments = jsonb(request), self.duration, self.token, interval(wait_timeout)
-        columns = f"{OUTCOME}, provider_key, request::text, attempt, extract(epoch FROM retry_after)::float8"
-        return self.key.call("begin_attempt", columns, *arguments)
+        return self.key.call("begin_attempt", _BEGUN, *arguments)._replace(column_values=(self.key.schema,))
 
     def renew(self) -> Call:
         return self.key.call("renew_attempt", "state", self.token, self.duration)
@@ -99,29 +64,21 @@ class Lease:
         """Ends the ownership without a result."""
         return self.key.call(function, "state", self.token, text(note), *arguments)
 
-    async def is_database_current(self, send: Send) -> bool:
-        """Whether the database has the functions of 0.6.0. Calling a missing one would log an error on the server."""
-        if self._is_database_current is None:
-            arguments = (_FAIL_ATTEMPT, self.key.schema), text("EXECUTE")
-            row = await send(Call("pg_catalog", "has_function_privilege", "*", arguments))
-            self._is_database_current = row[0] is True
-        return self._is_database_current
-
     async def _send_if_current(self, send: Send, call: Call) -> Row | None:
         """Returns None if the database does not have the function."""
         try:
-            return await send(call) if await self.is_database_current(send) else None
+            return await send(call) if self.is_database_current else None
         except Exception as error:
             # After an update of the extension, a session can still have the old library.
             if _UNDEFINED_FUNCTION not in (sqlstate(error), sqlstate(error.__cause__ or error)):
                 raise
-            self._is_database_current = False
+            self.is_database_current = False
             return None
 
     async def prepare(self, send: Send, acquired: Row) -> None:
         """Sets `may_have_acted`. If this raises an error, the key has been given up, and the handler must not run."""
         try:
-            provider_key, number = acquired[4], acquired[6]
+            provider_key, number, self.is_database_current = acquired[4], acquired[6], acquired[8] is True
             if not (isinstance(provider_key, str) and provider_key and isinstance(number, int)):
                 raise ConfigurationError(_CONVERTED)
             self.may_have_acted = number > 1
@@ -134,7 +91,7 @@ class Lease:
 
     async def fail_if_transient(self, send: Send, status: int) -> str | None:
         """Ends the attempt if the contract lists the status, and returns its state. A 0.5.0 database gives None."""
-        if status < 400:
+        if status < _LOWEST_TRANSIENT_STATUS:
             return None
         note = f"transient status {status}"
         row = await self._send_if_current(send, self.end("fail_attempt", note, integer(status)))
@@ -142,11 +99,6 @@ class Lease:
             return None
         self.warn(note)
         return str(row[0])
-
-    async def require_final(self, send: Send, status: int) -> None:
-        """Raises the error that completing the attempt would raise, but without an entry in the server's log."""
-        if await self.fail_if_transient(send, status):
-            raise TransientStatusError(f"a response with status {status} is not final")
 
     async def mark_unknown(self, send: Send, note: str) -> None:
         """Prevents another run, even of a repeatable operation."""
@@ -197,20 +149,6 @@ class Lease:
         self.warn(f"the outcome could not be recorded ({note})")
 
 
-async def begun(owner: Lease, send: Send, request: object, wait_timeout: float | None) -> Attempt | Outcome:
-    row = await send(owner.begin(request, wait_timeout))
-    if row[0] == "acquired":
-        await owner.prepare(send, row)
-        return Attempt(row[4], json.loads(row[5]), row[6], _may_have_acted=owner.may_have_acted)
-    require_finished(row[0], row[7])
-    return Outcome.of(row)
-
-
-async def give_up_after(owner: Lease, send: Send, error: BaseException, result: Result | None) -> None:
-    """`result` is what the callback has returned. The note omits the message, which may contain request data."""
-    await owner.give_up(send, type(error).__name__, is_free=isinstance(error, NotPerformedError) and result is None)
-
-
 def require_finished(state: str, retry_after: float | None = None) -> None:
     """Raises the error for a key that has no stored response and that the caller does not own."""
     if state == "in_progress":
@@ -219,51 +157,3 @@ def require_finished(state: str, retry_after: float | None = None) -> None:
         raise error
     if state not in ("completed", "refused"):
         raise OutcomeUnknownError(OUTCOME_UNKNOWN)
-
-
-def completion(owner: Lease, result: Result) -> Call:
-    try:
-        return owner.finish(result)
-    except (TypeError, ValueError, RecursionError) as error:
-        raise ResponseNotStoredError(f"{_CALLED}: {error}; return plain JSON values from the callback") from error
-
-
-def is_lost(error: BaseException) -> bool:
-    """Whether the error has ended the connection."""
-    # psycopg2 and asyncpg report a closed connection without a SQLSTATE. Between the server's last message and the end
-    # of the stream, asyncpg reports an internal error.
-    name = type(error).__name__
-    if name == "InternalClientError" or (name == "InterfaceError" and "closed" in str(error)):
-        return True
-    code = sqlstate(error)
-    return isinstance(classify(error), UnavailableError) and (not code or code.startswith(("08", "57P", "25P03")))
-
-
-def failure(error: BaseException, result: Result | None) -> BaseException:
-    """Returns the error to raise once the callback has started. `result` is what the callback has returned."""
-    known, raised = classify(error), error
-    # A 4xx response would tell the client that nothing has happened.
-    is_misleading = known and known.http_status < 500 and known.http_status != 409
-    if result is None:
-        if is_misleading:
-            raised = ResponseNotStoredError("the provider may have been called, but the result was not stored")
-    elif is_lost(error):
-        raised = ResponseNotStoredError(
-            "the provider was called, but the database connection was lost, so its response may not have been stored"
-        )
-    elif is_misleading:
-        raised = ResponseNotStoredError(_CALLED)
-    elif not str(error).startswith(_CALLED):
-        error.add_note(_CALLED)
-    if result and isinstance(raised, IdempotencyError):
-        raised.response = result.response
-    return raised
-
-
-@contextmanager
-def best_effort(action: str) -> Iterator[None]:
-    """Logs a failure. At worst the lease expires, which is safe."""
-    try:
-        yield
-    except Exception:
-        logger.warning("could not %s", action, exc_info=True)

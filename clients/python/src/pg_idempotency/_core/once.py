@@ -1,20 +1,15 @@
-"""The core functions for synchronous connections."""
+"""once() and consume() for synchronous connections."""
 
-import time
 from collections.abc import Callable
-from datetime import timedelta
-from typing import Any, TypeVar
+from typing import TypeVar
 
-from .._database.drivers import driver, is_offline, is_postgresql_dialect
+from .._database.drivers import driver
 from .._database.statements import (
     DEFAULT_SCHEMA,
     Key,
     Outcome,
     Result,
     accept,
-    install_script,
-    purge_batch,
-    retention,
 )
 from .callbacks import finished
 from .guard.callback import guarded
@@ -87,60 +82,3 @@ def consume(
                 finished(fn(connection))
             database.accepted()
         return first
-
-
-def install(connection: object, *, schema: str = DEFAULT_SCHEMA) -> None:
-    """Installs or updates the SQL edition, creating the schema if necessary.
-
-    Changes nothing if the schema contains the extension or a newer edition, or on other databases.
-    Fails if the extension is too old for this package.
-    """
-    if is_offline(connection):
-        _print(connection, install_script(schema))
-    elif (database := driver(connection)).is_postgresql():
-        with database.transaction():
-            database.execute(install_script(schema))
-
-
-def set_retention(
-    connection: object,
-    operation: str,
-    duration: timedelta | None,
-    *,
-    commit: bool | None = None,
-    schema: str = DEFAULT_SCHEMA,
-) -> None:
-    """Sets how long the operation's records are kept; None keeps them indefinitely. `commit` is as in `once`.
-
-    Call it in a migration, as the owner of the tables. It also works with `alembic upgrade --sql`, and does nothing on
-    other databases.
-    """
-    if is_offline(connection):
-        _print(connection, retention(schema, operation, duration).inline())
-    elif (database := driver(connection)).is_postgresql():
-        with database.transaction(commit):
-            database.call(retention(schema, operation, duration))
-
-
-def purge(
-    connection: object, *, batch_size: int = 1000, time_limit: float | None = None, schema: str = DEFAULT_SCHEMA
-) -> int:
-    """Deletes records whose retention has ended, committing after each batch, and returns their number.
-
-    No batch starts after `time_limit` seconds. Raises `InTransactionError` inside a transaction block.
-    """
-    database, started, total = driver(connection).require_postgresql(), time.monotonic(), 0
-    while True:
-        with database.transaction(commit=True):
-            count: int = database.call(purge_batch(schema, batch_size))[0]
-        total += count
-        if count < batch_size or (time_limit is not None and time.monotonic() - started >= time_limit):
-            return total
-
-
-def _print(connection: Any, statement: str) -> None:
-    """Adds a statement to the script of "alembic upgrade --sql", unless it is for another database."""
-    from sqlalchemy import DDL
-
-    if is_postgresql_dialect(connection.dialect):
-        connection.execute(DDL(statement.replace("%", "%%")))  # type: ignore[no-untyped-call]

@@ -6,7 +6,8 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager, closing, contextmanager
 from typing import Any, Self, cast
 
-from ..errors import ConfigurationError, InTransactionError, translated
+from .._support.private_names import in_psycopg_block, in_sqlalchemy_block, is_block_of_test
+from ..errors import ConfigurationError, InTransactionError, setup_error, translated
 from .exclusive import depth, exclusive
 from .round_trips.django import send as send_through_django
 from .statements import Call, Placeholder, Row
@@ -43,6 +44,11 @@ class _Base(ABC):
     def in_block(self) -> bool:
         """Whether the open transaction can be committed only by the block that began it."""
         return False
+
+    @contextmanager
+    def background(self) -> Iterator[Any]:
+        """Provides the driver of a second connection if this one can open one, and otherwise itself."""
+        yield self
 
 
 class Driver(_Base):
@@ -90,11 +96,6 @@ class Driver(_Base):
         with exclusive(self.connection) if self.autocommits() else self.transaction():
             return self.call(call)
 
-    @contextmanager
-    def background(self) -> Iterator["Driver"]:
-        """Provides a second connection if the driver can open one, and otherwise this one."""
-        yield self
-
 
 class AsyncDriver(_Base):
     @abstractmethod
@@ -128,16 +129,13 @@ class AsyncDriver(_Base):
         async with self.transaction():
             return await self.call(call)
 
-    def background(self) -> "AsyncDriver":
-        return self
-
 
 class _PsycopgBase(_Base):
     def in_transaction(self) -> bool:
         return self.connection.info.transaction_status.name not in ("IDLE", "UNKNOWN")
 
     def in_block(self) -> bool:
-        return bool(self.connection._num_transactions)
+        return in_psycopg_block(self.connection)
 
     def begin(self) -> Any:
         return self.connection.transaction()
@@ -241,7 +239,7 @@ class Django(Driver):
 
     def blocks(self) -> list[Any]:
         # Django makes the same exception for atomic(durable=True).
-        return [block for block in self.connection.atomic_blocks if not block._from_testcase]
+        return [block for block in self.connection.atomic_blocks if not is_block_of_test(block)]
 
     def commit_open_transaction(self) -> None:
         if not self.connection.in_atomic_block:
@@ -288,7 +286,7 @@ class _SqlAlchemyBase(_Base):
 
     def in_block(self) -> bool:
         # SQLAlchemy lets commit() end the transaction of a "with" block, which then can no longer roll back.
-        return self.synchronous()._trans_context_manager is not None
+        return in_sqlalchemy_block(self.synchronous())
 
     def synchronous(self) -> Any:
         return getattr(self.connection, "sync_session", getattr(self.connection, "sync_connection", self.connection))
@@ -301,7 +299,10 @@ class SqlAlchemy(_SqlAlchemyBase, Driver):
     def execute(self, sql: str, values: Values = ()) -> Any:
         connection = self.connection.connection() if hasattr(self.connection, "get_bind") else self.connection
         if connection.connection.dbapi_connection.autocommit:
-            raise ConfigurationError("with isolation_level AUTOCOMMIT, the key and the work cannot commit together")
+            raise setup_error(
+                "with isolation_level AUTOCOMMIT, the key and the work cannot commit together",
+                "a-handler-cannot-run-in-the-transaction",
+            )
         result = connection.exec_driver_sql(sql, values)
         return result.first() if result.returns_rows else None
 
@@ -315,41 +316,38 @@ class AsyncSqlAlchemy(_SqlAlchemyBase, AsyncDriver):
     async def execute(self, sql: str, values: Values = ()) -> Any:
         return await self.connection.run_sync(lambda connection: SqlAlchemy(connection).execute(sql, values))
 
-    def background(self) -> AsyncDriver:
+    @contextmanager
+    def background(self) -> Iterator[AsyncDriver]:
         from sqlalchemy.ext.asyncio import AsyncEngine, AsyncSession
 
         bind = getattr(self.connection, "bind", self.connection)
         # A session holds a connection only during a transaction.
-        return AsyncSqlAlchemy(AsyncSession(bind if isinstance(bind, AsyncEngine) else bind.engine))
+        yield AsyncSqlAlchemy(AsyncSession(bind if isinstance(bind, AsyncEngine) else bind.engine))
 
 
-def _is(connection: object, module: str, name: str) -> bool:
-    return isinstance(connection, getattr(sys.modules.get(module), name, ()))
+def is_instance(value: object, module: str, name: str) -> bool:
+    """Does not import the module."""
+    return isinstance(value, getattr(sys.modules.get(module), name, ()))
 
 
 def is_postgresql_dialect(dialect: object) -> bool:
     """Includes derived SQLAlchemy dialects, which can have another name."""
-    return _is(dialect, "sqlalchemy.dialects.postgresql.base", "PGDialect")
+    return is_instance(dialect, "sqlalchemy.dialects.postgresql.base", "PGDialect")
 
 
 def current_session(session: Any) -> Any:
     """Returns the session that a scoped_session or async_scoped_session stands for, and anything else unchanged."""
-    scoped = _is(session, "sqlalchemy.orm", "scoped_session")
-    return session() if scoped or _is(session, "sqlalchemy.ext.asyncio", "async_scoped_session") else session
-
-
-def is_offline(connection: object) -> bool:
-    """Recognizes the connection of "alembic upgrade --sql", which prints its statements."""
-    return _is(connection, "sqlalchemy.engine.mock", "MockConnection")
+    scoped = is_instance(session, "sqlalchemy.orm", "scoped_session")
+    return session() if scoped or is_instance(session, "sqlalchemy.ext.asyncio", "async_scoped_session") else session
 
 
 def driver(connection: object) -> Driver:
     connection = current_session(connection)
-    if _is(connection, "psycopg2.extensions", "connection"):
+    if is_instance(connection, "psycopg2.extensions", "connection"):
         return Psycopg2(connection)
-    if _is(connection, "psycopg", "Connection"):
+    if is_instance(connection, "psycopg", "Connection"):
         return Psycopg(connection)
-    if _is(connection, "sqlalchemy", "Connection") or _is(connection, "sqlalchemy.orm", "Session"):
+    if is_instance(connection, "sqlalchemy", "Connection") or is_instance(connection, "sqlalchemy.orm", "Session"):
         return SqlAlchemy(connection)
     if hasattr(connection, "in_atomic_block"):
         from django.db import connections
@@ -364,11 +362,11 @@ def driver(connection: object) -> Driver:
 
 def async_driver(connection: object) -> AsyncDriver:
     connection = current_session(connection)
-    if _is(connection, "psycopg", "AsyncConnection"):
+    if is_instance(connection, "psycopg", "AsyncConnection"):
         return AsyncPsycopg(connection)
-    if _is(connection, "asyncpg", "Connection"):
+    if is_instance(connection, "asyncpg", "Connection"):
         return Asyncpg(connection)
-    if any(_is(connection, "sqlalchemy.ext.asyncio", name) for name in ("AsyncConnection", "AsyncSession")):
+    if any(is_instance(connection, "sqlalchemy.ext.asyncio", name) for name in ("AsyncConnection", "AsyncSession")):
         return AsyncSqlAlchemy(connection)
     raise TypeError(
         "expected an asynchronous psycopg 3, asyncpg or SQLAlchemy connection or an AsyncSession, "

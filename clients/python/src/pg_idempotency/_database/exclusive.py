@@ -5,9 +5,12 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 
-from .._core.guard.rules import NO_HANDLER, current
 from ..errors import ConfigurationError
 
+current_guard: ContextVar[object] = ContextVar("pg_idempotency_guard", default=None)
+"""The guard of the running handler. The tasks that it starts inherit it."""
+NO_HANDLER = object()
+"""The value of `current_guard` while one of the package's functions runs, apart from its callback."""
 _enclosing: ContextVar[tuple[object, ...]] = ContextVar("pg_idempotency_calls", default=())
 _running: dict[int, list[object]] = {}
 _lock = threading.Lock()
@@ -24,7 +27,7 @@ def exclusive(connection: object) -> Iterator[None]:
         calls.append(call)
     token = _enclosing.set((*_enclosing.get(), call))
     # A call has its own key, so it may use a second connection of an enclosing handler.
-    guard = current.set(NO_HANDLER)
+    guard = current_guard.set(NO_HANDLER)
     try:
         yield
     finally:
@@ -32,7 +35,7 @@ def exclusive(connection: object) -> Iterator[None]:
             calls.remove(call)
             if not calls:
                 del _running[id(connection)]
-        current.reset(guard)
+        current_guard.reset(guard)
         _enclosing.reset(token)
 
 

@@ -1,12 +1,14 @@
 """The statements that the package sends, and their results."""
 
 import json
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import date, timedelta
 from decimal import Decimal
 from functools import lru_cache
 from importlib.resources import files
+from itertools import count, repeat
 from typing import Any, Literal, NamedTuple
 from uuid import UUID
 
@@ -14,6 +16,9 @@ from .._support.log import warn_once
 
 DEFAULT_SCHEMA = "idempotency"
 OUTCOME = "state, replayed, response::text, http_status"
+
+# libpq's transaction statuses.
+IDLE, ACTIVE, IN_TRANSACTION, ABORTED = range(4)
 
 Row = Sequence[Any]
 Placeholder = Literal["%s", "$n"]
@@ -53,11 +58,13 @@ class Call(NamedTuple):
     function: str
     columns: str
     arguments: Sequence[Argument]
+    column_values: tuple[str, ...] = ()
+    """The value of each "?" in `columns`. Only `render` supports them."""
 
     def render(self, placeholder: Placeholder) -> tuple[str, tuple[str | None, ...]]:
         arguments = ", ".join(argument[0] for argument in self.arguments)
         values = tuple(value for argument in self.arguments for value in argument[1:])
-        return _select(self.schema, self.function, self.columns, arguments, placeholder), values
+        return _select(self.schema, self.function, self.columns, arguments, placeholder), self.column_values + values
 
     def inline(self) -> str:
         """Returns the statement with its values as literals, for a script."""
@@ -66,13 +73,18 @@ class Call(NamedTuple):
         return f'SELECT {self.columns} FROM "{schema}".{self.function}({arguments})'
 
 
+# The commit of this statement waits until all earlier commits are durable. A standby cannot write the message.
+_EMIT = "CASE WHEN NOT pg_is_in_recovery THEN pg_catalog.pg_logical_emit_message(true, 'idempotency', '')::text END"
+AWAIT_DURABILITY = Call("pg_catalog", "pg_is_in_recovery", _EMIT, ())
+
+
 @lru_cache(256)
 def _select(schema: str, function: str, columns: str, arguments: str, placeholder: Placeholder) -> str:
     schema = schema.replace('"', '""')
     if placeholder == "%s":
-        schema, arguments = schema.replace("%", "%%"), arguments.replace("?", "%s")
-    for index in range(arguments.count("?")):
-        arguments = arguments.replace("?", f"${index + 1}", 1)
+        schema = schema.replace("%", "%%")
+    marks = repeat("%s") if placeholder == "%s" else map("${}".format, count(1))
+    columns, arguments = (re.sub(r"\?", lambda _: next(marks), part) for part in (columns, arguments))
     return f'SELECT {columns} FROM "{schema}".{function}({arguments})'
 
 

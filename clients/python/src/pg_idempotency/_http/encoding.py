@@ -6,7 +6,7 @@ import zlib
 from io import BytesIO
 
 from ..errors import NotAcceptableError
-from ..http import Response
+from .stored import Response
 
 DESCRIBE_ENCODED_BODY = {"content-encoding", "content-digest", "content-md5", "digest", "etag", "repr-digest"}
 _REFUSED = re.compile(r"\s*q\s*=\s*0(\.0*)?\s*")

@@ -19,6 +19,7 @@ from ..errors import (
     RequestMismatchError,
     classify,
 )
+from .status import is_server_error
 from .stored import Response
 
 Mode = Literal["transaction", "attempt"]
@@ -86,7 +87,7 @@ class Report:
     def note_error(self, error: Exception) -> None:
         """For an error before the handler."""
         if known := classify(error):
-            self.outcome = _BY_ERROR.get(type(known), "rejected" if known.http_status < 500 else "failed")
+            self.outcome = _BY_ERROR.get(type(known), "failed" if is_server_error(known.http_status) else "rejected")
 
     @contextmanager
     def sending_errors(self) -> Iterator[None]:
@@ -101,7 +102,7 @@ class Report:
 
     def end(self, status: int) -> None:
         """Sends the outcome of a request whose response has this status."""
-        self.send("failed" if status >= 500 and self.outcome in ("freed", "rejected") else None)
+        self.send("failed" if is_server_error(status) and self.outcome in ("freed", "rejected") else None)
 
     def send(self, outcome: OutcomeName | None = None) -> None:
         if not self._unsent.acquire(blocking=False) or self._callback is None:

@@ -8,11 +8,12 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from .._database.statements import Result
-from ..errors import ConfigurationError, InvalidArgumentError
+from ..errors import InvalidArgumentError, setup_error
+from .status import FINAL_STATUSES, WITHOUT_BODY
 
 DEFAULT_OPERATION = "http:v1"
 HEADER_NAME = re.compile(r"[-!#$%&'*+.^_`|~0-9A-Za-z]+")
-WITHOUT_BODY = (204, 304)
+
 
 _HEADER = re.compile(r"[^\s:]+: [^\r\n]*")
 _HEADER_VALUE = re.compile(r"([!-~\x80-\xff]([\t -~\x80-\xff]*[!-~\x80-\xff])?)?")
@@ -81,9 +82,10 @@ class Response(NamedTuple):
         members = set(stored) if isinstance(stored, dict) else set()
         is_damaged = len(members & {"version", "headers", "body"}) > 1
         if is_damaged or members == {"sha256"} or (stored is None and text is None):
-            raise ConfigurationError(
+            raise setup_error(
                 "the stored response cannot be replayed; "
-                "the operation must have keep_response = 'whole', and the response must have version 1"
+                "the operation must have keep_response = 'whole', and the response must have version 1",
+                "a-response-is-not-stored",
             )
         content = b"" if status in WITHOUT_BODY else (text or json.dumps(stored)).encode()
         return Response(status, [("content-type", "application/json"), ("idempotent-replayed", "true")], content)
@@ -93,7 +95,7 @@ def replayable(response: object) -> Result:
     """Checks a response that no framework has produced."""
     if not isinstance(response, Response) or not isinstance(response.body, bytes):
         raise InvalidArgumentError("response must be a pg_idempotency.http.Response with a body of bytes")
-    if not isinstance(response.status, int) or not 200 <= response.status <= 599:
+    if not isinstance(response.status, int) or response.status not in FINAL_STATUSES:
         raise InvalidArgumentError(f"the response's status must be an integer from 200 to 599, not {response.status!r}")
     if response.body and response.status in WITHOUT_BODY:
         raise InvalidArgumentError(f"a response with status {response.status} must have an empty body")

@@ -2,16 +2,20 @@
 
 import json
 import logging
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from ..errors import Entry, with_entry
 
 logger = logging.getLogger("pg_idempotency")
 _warned: set[str] = set()
 
 
-def warn_once(message: str) -> None:
+def warn_once(message: str, entry: Entry | None = None) -> None:
     """Logs the message once per process. It must not contain request data, so that the set stays small."""
     if not has_warned(message):
         _warned.add(message)
-        logger.warning("%s", message)
+        logger.warning("%s", with_entry(message, entry) if entry else message)
 
 
 def fields(**values: object) -> str:
@@ -21,3 +25,12 @@ def fields(**values: object) -> str:
 
 def has_warned(message: str) -> bool:
     return message in _warned
+
+
+@contextmanager
+def best_effort(action: str) -> Iterator[None]:
+    """Logs a failure. At worst the lease expires, which is safe."""
+    try:
+        yield
+    except Exception:
+        logger.warning("could not %s", action, exc_info=True)

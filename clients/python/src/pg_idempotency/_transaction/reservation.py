@@ -8,22 +8,20 @@ from .._database.drivers import Driver
 from .._database.statements import Call, Result, text
 from .._http.events import Report
 from .._http.route import Route
+from .._http.status import is_server_error, is_success
+from .._http.stored import Response
 from .._support.log import has_warned, warn_once
 from ..errors import (
-    ConfigurationError,
     InvalidArgumentError,
     ResponseNotStoredError,
     TransientStatusError,
     WrongStateError,
+    setup_error,
     sqlstate,
+    with_entry,
 )
-from ..http import Response
 
 IN_FAILED_TRANSACTION = "25P02"
-# The COMMIT after this statement waits until all earlier commits are durable. A standby cannot write the message.
-AWAIT_DURABILITY = (
-    "SELECT pg_catalog.pg_logical_emit_message(true, 'idempotency', '')::text WHERE NOT pg_catalog.pg_is_in_recovery()"
-)
 # Rolling back a savepoint releases its locks, so these locks belong to writes that COMMIT would keep.
 _HAS_WRITES = """SELECT EXISTS (
     SELECT FROM pg_catalog.pg_locks AS l
@@ -85,7 +83,7 @@ class Reservation(ABC):
         In the first case, `guard.before_write` gives up the key and the handler's work if the error handler writes.
         """
         self.raised = True
-        if self.route.keep_committed_writes or (status or 400) < 400:
+        if self.route.keep_committed_writes or (status and is_success(status)):
             self.guard.before_write = None
             return
         try:
@@ -109,21 +107,23 @@ class Reservation(ABC):
         return self._failure[1]
 
     def may_store(self, status: int) -> bool:
-        return status < 400 or self.route.keep_committed_writes or (self.route.is_final(status) and not self.raised)
+        return (
+            is_success(status) or self.route.keep_committed_writes or (self.route.commits(status) and not self.raised)
+        )
 
     def settle(self, response: Response) -> bool:
         """Stores the response if the rules allow it. Returns False if the transaction must roll back."""
         self.guard.check()
         try:
-            if self.raised and response.status < 400:
+            if self.raised and is_success(response.status):
                 if not self._has_writes():
                     self.is_settled = True
                     return False
-            elif self.raised or not self.route.is_final(response.status):
+            elif self.raised or not self.route.commits(response.status):
                 if not self.keeps_writes():
                     self.note_discarded_writes()
                     return False
-            elif response.status < 400 and not self.guard.is_used:
+            elif is_success(response.status) and not self.guard.is_used:
                 self._report_unused_transaction()
             return self._store(response)
         except Exception as error:
@@ -137,19 +137,22 @@ class Reservation(ABC):
 
         Raises an error if the response would report a success whose writes were not committed.
         """
-        if self.is_settled or status >= 500:
+        if self.is_settled or is_server_error(status):
             return
         if self.guard.failure:
             raise self.guard.failure
-        if status < 400 and not self.raised:
+        if is_success(status) and not self.raised:
             raise ResponseNotStoredError(
-                "the handler reported success in an aborted transaction; catch database errors outside a savepoint "
-                'block, or use mode="attempt"'
+                with_entry(
+                    "the handler reported success in an aborted transaction; catch database errors outside a savepoint "
+                    'block, or use mode="attempt"',
+                    "a-handler-cannot-run-in-the-transaction",
+                )
             )
-        if status < 400 and self.lost_writes:
+        if is_success(status) and self.lost_writes:
             raise unfit(f"an exception became a response with status {status} after its writes had been rolled back")
         if self._discarded_writes:
-            warn_once(self._discard_warning())
+            warn_once(self._discard_warning(), "a-handler-cannot-run-in-the-transaction")
 
     def keeps_writes(self) -> bool:
         """Whether keep_committed_writes has anything to keep."""
@@ -174,7 +177,7 @@ class Reservation(ABC):
         try:
             result = self.route.to_store(response)
             with self.guard.paused(), self.guard.in_reserving_role(self._set_role):
-                if result.http_status != response.status and response.status >= 400:
+                if result.http_status != response.status and not is_success(response.status):
                     # The contract's transient statuses apply to the real status, which will not be stored.
                     self.database.execute("SAVEPOINT pg_idempotency_status")
                     self.database.call(self.key.finish(Result(result.response, response.status), columns="state"))
@@ -209,5 +212,5 @@ class Reservation(ABC):
         if action == "ignore" or (action == "warn" and has_warned(message)) or self._has_writes():
             return
         if action == "error":
-            raise ConfigurationError(message)
-        warn_once(message)
+            raise setup_error(message, "a-write-bypasses-the-transaction")
+        warn_once(message, "a-write-bypasses-the-transaction")

@@ -10,10 +10,10 @@ from typing import Any
 from sqlalchemy import Connection, Engine, event, text
 from sqlalchemy.sql.expression import ReleaseSavepointClause, SavepointClause
 
-from .._core.guard.rules import IDLE, IN_TRANSACTION, Guard
+from .._core.guard.rules import Guard
 from .._database.drivers import SqlAlchemy
 from .._database.round_trips import pipeline
-from .._database.statements import Call, Row
+from .._database.statements import IDLE, IN_TRANSACTION, Call, Row
 
 # SQLAlchemy's first savepoint on a connection. If it chooses another name, both statements are sent as usual.
 _NAME = "sa_savepoint_1"

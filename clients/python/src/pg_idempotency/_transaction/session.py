@@ -9,16 +9,17 @@ from sqlalchemy import Connection, Engine, Transaction
 from sqlalchemy.exc import SQLAlchemyError
 from sqlalchemy.orm import Session, SessionTransaction, SessionTransactionOrigin
 
-from .._core.guard.rules import ACTIVE, Work, unfit
+from .._core.guard.rules import Work, unfit
 from .._core.guard.sqlalchemy import SqlAlchemyGuard
-from .._database.statements import literal
+from .._database.statements import ACTIVE, AWAIT_DURABILITY, literal
 from .._http.events import Report
 from .._http.route import Route
-from .._support.log import warn_once
+from .._http.status import is_redirect, is_success
+from .._http.stored import Response
+from .._legacy.routes import keeps_writes_after, warn_of_implicit_commit
 from ..errors import ConfigurationError, UnavailableError, sqlstate
-from ..http import Response
 from .after_commit import DEFERRED, Callback, defer_callbacks, has_callbacks, run_callbacks
-from .reservation import AWAIT_DURABILITY, IN_FAILED_TRANSACTION, Reservation
+from .reservation import IN_FAILED_TRANSACTION, Reservation
 from .round_trips import RequestConnection
 from .session_binding import Binding
 from .session_events import listen
@@ -121,7 +122,7 @@ class SessionReservation(Reservation):
         if not self.is_open:
             return
         status = status or (500 if isinstance(error, SQLAlchemyError) else None)
-        is_error, self.raised = (status or 0) >= 400, True
+        is_error, self.raised = bool(status and not is_success(status)), True
         if self.block and is_error:
             self.close()
         elif is_error and isinstance(self.bind, Connection) and not self.route.keep_committed_writes:
@@ -258,20 +259,17 @@ class SessionReservation(Reservation):
 
         if self.block or (not self.owns_transaction and self._flush_suffices and not has_pending and not self.raised):
             waits = False
-        elif self.route.mode or (self.raised and status < 400):
+        elif self.route.mode or (self.raised and is_success(status)):
             waits = is_undecided() or (expects_work and isinstance(self.bind, Engine))
         else:
-            keeps = self.route.keep_committed_writes and status >= 400
+            keeps = keeps_writes_after(self.route, status)
             waits = keeps and isinstance(self.bind, Engine) and (expects_work or is_undecided())
-            if has_written and status < 400:
-                warn_once(
-                    f"{self.name}: a request with an Idempotency-Key committed writes that the handler had not "
-                    'committed; pass mode="transaction" to commit only what the application commits'
-                )
+            if has_written and is_success(status):
+                warn_of_implicit_commit(self.name)
         if waits and self.may_store(status) and self._is_usable():
             self._held, self._unsaved = response, session.get_transaction() if has_written else None
         else:
-            self._commit(response, commits_session=status < 400 and not self.raised)
+            self._commit(response, commits_session=is_success(status) and not self.raised)
         # Background tasks may have their own sessions, unless those could wait for locks that only a key prolongs.
         self.guard.watches_pool = self.owns_transaction and any(self._committed)
 
@@ -308,11 +306,11 @@ class SessionReservation(Reservation):
             self._held = response
 
     def _check_unsaved(self, response: Response, cleanup_is_over: bool) -> None:
-        if not self._unsaved or self.raised or response.status >= 400:
+        if not self._unsaved or self.raised or not is_success(response.status):
             return
         # Middleware may yet commit an open session, and the application's transaction would have kept a flush.
         is_ambiguous = self._unsaved.is_active and cleanup_is_over
-        if response.status < 300 or is_ambiguous or (not self.owns_transaction and self._flush_suffices):
+        if not is_redirect(response.status) or is_ambiguous or (not self.owns_transaction and self._flush_suffices):
             raise unfit(
                 f"the handler returned status {response.status} with writes that the application had not committed by "
                 "the end of the request; call commit() or rollback() in the handler, a dependency or a teardown"
@@ -323,7 +321,7 @@ class SessionReservation(Reservation):
         if not self.transaction.is_active:
             return
         if not self._end_session_work(commits_session):
-            if self.block or (response.status < 400 and not self.raised):
+            if self.block or (is_success(response.status) and not self.raised):
                 return
             # The handler's earlier commits are intact, so this is like an exception after them.
             self.raised = True
@@ -357,15 +355,15 @@ class SessionReservation(Reservation):
         # A transaction that outlasts the request is that of a test fixture.
         if self.guard.has_committed or self.guard.is_watching:
             self._note_completion()
-        elif response.status < 400:
+        elif is_success(response.status):
             raise unfit("the application did not commit the transaction that it had begun for the request")
 
     def _await_durability(self) -> None:
-        self.database.execute(AWAIT_DURABILITY)
+        self.database.execute(AWAIT_DURABILITY.inline())
         self.transaction.commit()
         if self.connection.in_transaction():  # A replay makes the application roll back its transaction.
             with self.connection.engine.begin() as other:
-                other.exec_driver_sql(AWAIT_DURABILITY)
+                other.exec_driver_sql(AWAIT_DURABILITY.inline())
 
     def _end_session_work(self, commits: bool) -> bool:
         """Handles work that the handler has not committed. Returns False if the session's transaction is aborted."""

@@ -1,19 +1,18 @@
 """Makes the transactions of a SQLAlchemy session savepoints on one connection.
 
 SQLAlchemy can do that publicly only by changing the session's bind, which applications expect to remain an engine.
-This module therefore uses two private names of SessionTransaction, and fails if either is missing.
+This module therefore uses two private names of SessionTransaction.
 """
 
 from contextlib import ExitStack, suppress
-from typing import Any
-from weakref import WeakMethod
 
-from sqlalchemy import Connection, Engine, Transaction, table, update
+from sqlalchemy import Connection, Transaction, table, update
 from sqlalchemy.orm import Session, SessionTransaction
 
 from .._core.guard.rules import unfit
 from .._core.guard.sqlalchemy import SEVERAL_ENGINES, SqlAlchemyGuard
 from .._database.drivers import JOINED
+from .._support.private_names import redirect_bind, session_connections
 from .._support.replaced import replaced
 from .session_events import listen
 
@@ -48,30 +47,25 @@ class Binding:
         self.cleanup.callback(session.info.pop, JOINED)
         listen(session, "after_transaction_create", self._redirect, self.cleanup)
         if current := session.get_transaction():
-            entry = self.connection, self.connection.begin_nested(), True, False
-            current._connections[self.connection] = current._connections[self.connection.engine] = entry
+            self._enlist(current, self.connection.begin_nested(), closes=False)
             self._redirect(session, current)
 
     def hand_over(self) -> bool:
         """Makes the connection's transaction that of the session. Returns False if the session does not use it."""
         current = self.session.get_transaction()
-        if not current or self.connection not in current._connections:
+        if not current or self.connection not in session_connections(current):
             return False
-        entry = self.connection, self.transaction, True, self.connection is not self.bind
-        current._connections[self.connection] = current._connections[self.connection.engine] = entry
+        self._enlist(current, self.transaction, closes=self.connection is not self.bind)
         self._ending.pop_all()
         return True
 
-    def _redirect(self, _session: Session, transaction: Any) -> None:
+    def _enlist(self, current: SessionTransaction, transaction: Transaction, *, closes: bool) -> None:
+        entries, connection = session_connections(current), self.connection
+        entries[connection] = entries[connection.engine] = connection, transaction, True, closes
+
+    def _redirect(self, _session: Session, transaction: SessionTransaction) -> None:
         if transaction.parent is None:
-            # A reference to the transaction or to this object would be a cycle.
-            find: Any = WeakMethod(transaction._connection_for_bind)
-            connection, own_bind = self.connection, self.bind
-
-            def connection_for_bind(bind: Engine | Connection, *arguments: object) -> object:
-                return find()(connection if bind is own_bind else bind, *arguments)
-
-            transaction._connection_for_bind = connection_for_bind
+            redirect_bind(transaction, self.bind, self.connection)
 
     def _reject_routing(self) -> None:
         """Otherwise the key would be reserved on a read replica, and every retry would get 503."""
@@ -79,7 +73,7 @@ class Binding:
         with suppress(Exception):  # A custom get_bind() may know only the application's tables.
             writer = self.session.get_bind(mapper=None, clause=_ANY_WRITE)
         if writer is not self.bind:
-            raise unfit(SEVERAL_ENGINES)
+            raise unfit(SEVERAL_ENGINES, "a-write-bypasses-the-transaction")
 
     def _own(self, connection: Connection) -> None:
         self.connection = self._ending.enter_context(connection)
@@ -102,9 +96,10 @@ class Binding:
         if flush:
             self.session.flush()
         connection = self.connection = self.session.connection()
-        _, transaction, session_commits, session_closes = current._connections.pop(connection)
-        del current._connections[connection.engine]
-        for other, *_ in current._connections.values():
+        entries = session_connections(current)
+        _, transaction, session_commits, session_closes = entries.pop(connection)
+        del entries[connection.engine]
+        for other, *_ in entries.values():
             self.guard.note_routed(other)
         if session_closes:
             self._own(connection)

@@ -10,22 +10,16 @@ _LOCKS_LAST = "in transaction mode, locks outlast the handler's commit, so concu
 def report_event_loop(route: str, blocker: str) -> None:
     warn_once(
         f"{route}: a synchronous session runs on the event loop in {blocker}; {_LOCKS_LAST} freeze the process if "
-        'anything is awaited before the real COMMIT; use that session only in def functions, or use mode="attempt"'
+        'anything is awaited before the real COMMIT; use that session only in def functions, or use mode="attempt"',
+        "concurrent-requests-can-stall",
     )
 
 
 def report_shared_threads(route: str) -> None:
     warn_once(
         f"{route}: the handler committed in a thread pool that requests share, as that of asyncio.to_thread; "
-        f'{_LOCKS_LAST} hold every thread while it needs another; use run_in_threadpool or mode="attempt"'
-    )
-
-
-def report_shared_pool(route: str) -> None:
-    warn_once(
-        f"{route}: the request took another connection from the pool that holds its transaction, so concurrent "
-        "requests can exhaust the pool and wait for each other; use the request's connection, a separate pool, or "
-        'mode="attempt"'
+        f'{_LOCKS_LAST} hold every thread while it needs another; use run_in_threadpool or mode="attempt"',
+        "concurrent-requests-can-stall",
     )
 
 
@@ -43,5 +37,6 @@ def check_gevent(route: str, driver_connection: object) -> None:
         return
     warn_once(
         f"{route}: {driver} blocks every greenlet under gevent; {_LOCKS_LAST} freeze the process if the handler yields "
-        f'after its commit; {remedy}, or use mode="attempt"'
+        f'after its commit; {remedy}, or use mode="attempt"',
+        "concurrent-requests-can-stall",
     )

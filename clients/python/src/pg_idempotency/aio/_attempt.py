@@ -7,25 +7,11 @@ from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from typing import Any, TypeVar
 
+from .._core.attempt import Attempt, Run
 from .._core.callbacks import check_callback, finished
-from .._core.lease import (
-    DEFAULT_LEASE,
-    NOT_STARTED,
-    OPEN_TRANSACTION,
-    STATEMENT_WAIT,
-    TRANSACTIONAL_TESTS,
-    Attempt,
-    Lease,
-    begun,
-    best_effort,
-    completion,
-    failure,
-    give_up_after,
-    is_lost,
-)
-from .._database.drivers import AsyncDriver, AsyncSqlAlchemy, async_driver
-from .._database.statements import DEFAULT_SCHEMA, Key, Outcome, Result, Row
-from ..errors import InTransactionError
+from .._core.lease import DEFAULT_LEASE, NOT_STARTED, STATEMENT_WAIT, Lease
+from .._database.drivers import async_driver
+from .._database.statements import DEFAULT_SCHEMA, Key, Outcome, Result
 
 C = TypeVar("C")
 T = TypeVar("T")
@@ -55,42 +41,51 @@ async def attempt(
     """
     check_callback(fn)
     check_callback(record)
-    database, owner = async_driver(connection).require_postgresql(), Lease(Key(schema, scope, operation, key), lease)
-    if database.in_transaction() and not (await database.execute(TRANSACTIONAL_TESTS))[0]:
-        raise InTransactionError(OPEN_TRANSACTION)
-    current = await _begin(database, owner, request, wait_timeout)
+    steps = Run(async_driver(connection).require_postgresql(), Lease(Key(schema, scope, operation, key), lease))
+    current = await _begin(steps, request, wait_timeout)
     if isinstance(current, Outcome):
         return current
-    result, testing, renewal = None, database.in_transaction(), _Renewal(database, owner, current)
+    # Canceling the task could interrupt a statement on the caller's connection.
+    stop = asyncio.get_running_loop().create_future()
+    renewal = asyncio.create_task(_renew(steps, current, stop))
 
-    async def finish(result: Result, store: Callable[[], Awaitable[object]] | None) -> Outcome:
-        await renewal.stopped()
-        row = await _complete(database, owner, result, store)
-        if database.in_transaction() and not testing:  # fn began one implicitly, for example by a lazy load.
-            await database.connection.commit()
-        return Outcome.of(row)
-
-    async def give_up(error: BaseException) -> None:
-        await renewal.stopped()
-        with best_effort("roll back after a failed attempt"):
-            if database.in_transaction() and not testing:
-                await database.connection.rollback()
-        await give_up_after(owner, database.commit, error, result)
+    async def after_renewals(step: Callable[..., Awaitable[T]], argument: object) -> T:
+        stop.cancel()
+        await asyncio.wait([renewal])
+        return await step(argument)
 
     try:
-        result = Result.of(finished(await fn(current)))
-        if not record or result.refused:
-            return await _uninterrupted(finish(result, None))
+        steps.result = Result.of(finished(await fn(current)))
+        if not record or steps.result.refused:
+            return await _uninterrupted(after_renewals(steps.finish, None))
         # This stays in the caller's task, on which the session of an async_scoped_session depends.
+        # AnyIO would also cancel the rollback of the transaction, and leave the connection unusable.
         with _shielded_from_anyio():
-            return await finish(result, partial(record, connection, result.response))
+            return await after_renewals(steps.finish, partial(record, connection))
     except (Exception, asyncio.CancelledError) as error:
-        await _uninterrupted(give_up(error))
-        if (raised := failure(error, result)) is not error:
-            raise raised from error
+        await _uninterrupted(after_renewals(steps.give_up, error))
+        steps.explain(error)
         raise
     finally:
-        renewal.stop()
+        stop.cancel()
+
+
+async def _begin(steps: Run, request: object, wait_timeout: float | None) -> Attempt | Outcome:
+    task = asyncio.create_task(steps.begin(request, wait_timeout))
+    try:
+        return await _uninterrupted(task)
+    except asyncio.CancelledError:
+        if not task.cancelled() and not task.exception() and isinstance(task.result(), Attempt):
+            await _uninterrupted(steps.lease.give_up(steps.send, NOT_STARTED, is_free=True))
+        raise
+
+
+async def _renew(steps: Run, current: Attempt, stop: asyncio.Future[None]) -> None:
+    while not current.lease_lost:
+        await asyncio.wait([stop], timeout=steps.lease.renewal_interval)
+        if stop.done():
+            return
+        await steps.renew(current)
 
 
 async def _uninterrupted(work: Coroutine[Any, Any, T] | asyncio.Task[T]) -> T:
@@ -98,8 +93,10 @@ async def _uninterrupted(work: Coroutine[Any, Any, T] | asyncio.Task[T]) -> T:
     task, cancellation = asyncio.ensure_future(work), None
     while not task.done():
         try:
-            await asyncio.wait([task])
-        except asyncio.CancelledError as error:  # AnyIO repeats it at every await.
+            # AnyIO would repeat its cancellation at every await, and this loop would spin.
+            with _shielded_from_anyio() if cancellation else nullcontext():
+                await asyncio.wait([task])
+        except asyncio.CancelledError as error:
             if not cancellation:
                 limit = asyncio.get_running_loop().call_later(_GRACE, task.cancel)
             cancellation = error
@@ -110,71 +107,5 @@ async def _uninterrupted(work: Coroutine[Any, Any, T] | asyncio.Task[T]) -> T:
 
 
 def _shielded_from_anyio() -> AbstractContextManager[object]:
-    """AnyIO would also cancel the rollback of the transaction, and leave the connection unusable."""
     anyio = sys.modules.get("anyio")
     return anyio.CancelScope(shield=True) if anyio else nullcontext()
-
-
-async def _begin(database: AsyncDriver, owner: Lease, request: object, wait_timeout: float | None) -> Attempt | Outcome:
-    task = asyncio.create_task(begun(owner, database.commit, request, wait_timeout))
-    try:
-        return await _uninterrupted(task)
-    except asyncio.CancelledError:
-        if not task.cancelled() and not task.exception() and isinstance(task.result(), Attempt):
-            await _uninterrupted(owner.give_up(database.commit, NOT_STARTED, is_free=True))
-        raise
-
-
-async def _complete(
-    database: AsyncDriver, owner: Lease, result: Result, store: Callable[[], Awaitable[object]] | None
-) -> Row:
-    call = completion(owner, result)
-    # A new connection would complete the attempt without the writes of a transaction that the callback has left open.
-    may_retry = not database.in_transaction()
-    try:
-        await owner.require_final(database.commit, result.http_status)
-        if not store:
-            return await database.commit(call)
-        async with database.transaction():
-            finished(await store())
-            return await database.call(call)
-    except Exception as error:
-        if not (may_retry and is_lost(error) and await _reconnect(database)):
-            raise
-    async with database.transaction():
-        state, has_committed, *stored = await database.call(call)
-        if store and not has_committed:  # Otherwise, only the confirmation of COMMIT was lost.
-            finished(await store())
-        return state, False, *stored
-
-
-async def _reconnect(database: AsyncDriver) -> bool:
-    """Returns False for a driver's own connection, which cannot be replaced."""
-    if isinstance(database, AsyncSqlAlchemy):
-        await database.connection.rollback()
-    return isinstance(database, AsyncSqlAlchemy)
-
-
-class _Renewal:
-    """Renews the lease in a task. Canceling that task could interrupt a statement on the caller's connection."""
-
-    def __init__(self, database: AsyncDriver, owner: Lease, current: Attempt) -> None:
-        self._stop = asyncio.get_running_loop().create_future()
-        self._task = asyncio.create_task(self._renew(database, owner, current))
-
-    def stop(self) -> None:
-        self._stop.cancel()
-
-    async def stopped(self) -> None:
-        self.stop()
-        await asyncio.wait([self._task])
-
-    async def _renew(self, database: AsyncDriver, owner: Lease, current: Attempt) -> None:
-        while not current.lease_lost:
-            await asyncio.wait([self._stop], timeout=owner.renewal_interval)
-            if self._stop.done():
-                return
-            with best_effort("renew a lease"):
-                background = database.background()
-                if not background.in_transaction():
-                    current.lease_lost = (await background.commit(owner.renew()))[0] != "acquired"

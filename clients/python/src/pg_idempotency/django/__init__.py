@@ -9,17 +9,19 @@ from django.db import DEFAULT_DB_ALIAS, migrations
 from django.http import HttpResponseBase
 
 from .. import http
-from .._core.once import install, set_retention
+from .._core.install import install, set_retention
 from .._database.statements import DEFAULT_SCHEMA
-from .._http.route import Options, Owner, declared
+from .._http.options import Options, Owner
+from .._legacy.routes import declared
+from .._support.private_names import check_private_names, is_ninja_operation
 from .._support.versions import check_versions
-from ..errors import ConfigurationError
-from ._attempt import decorator as _attempt
+from ..errors import setup_error
 from ._attempt.decorator import current_attempt
+from ._attempt.decorator import protect as in_attempt
 from ._attempt.middleware import IdempotencyMiddleware
 from ._request import fingerprint, request_key
-from ._transaction import decorator as _transaction
-from ._transaction.exchange import problem_response
+from ._response import problem_response
+from ._transaction.decorator import protect as in_transaction
 
 __all__ = [
     "IdempotencyMiddleware",
@@ -64,14 +66,15 @@ def idempotent(
     """
     check_versions("django")
     route = declared(options)
+    check_private_names("django", route.mode)
 
     def decorate(view: View) -> View:
-        is_outer = hasattr(view, "cls") or hasattr(view, "_ninja_operation")
+        is_outer = hasattr(view, "cls") or is_ninja_operation(view)
         if isinstance(view, type) or is_outer or getattr(view, "__name__", "") == "dispatch":
-            raise ConfigurationError(
+            raise setup_error(
                 "place @idempotent below @api_view or @api.post, or on a method such as post() or create()"
             )
-        protect = _attempt.protect if route.mode == "attempt" else _transaction.protect
+        protect = in_attempt if route.mode == "attempt" else in_transaction
         return cast(View, protect(view, route, scope, using))
 
     return decorate

@@ -14,7 +14,12 @@ from django.utils.encoding import force_bytes
 from .. import http
 from .._http.fingerprint import MULTIPART, media_type
 from .._http.route import MAX_REQUEST_BYTES, check_request_size
-from ..errors import ConfigurationError, InvalidArgumentError, RequestTooLargeError
+from ..errors import InvalidArgumentError, RequestTooLargeError, setup_error
+
+
+def request_of(arguments: tuple[Any, ...]) -> Any:
+    """`arguments` are those of a view function or method."""
+    return arguments[0] if hasattr(arguments[0], "META") else arguments[1]
 
 
 def header(request: HttpRequest, name: str) -> str | None:
@@ -58,7 +63,9 @@ def fingerprint(request: HttpRequest, max_request_bytes: int = MAX_REQUEST_BYTES
     except RequestDataTooBig as error:
         raise RequestTooLargeError("the request body is too large") from error
     except RawPostDataException as error:
-        raise ConfigurationError("the request stream was already read; access request.body before that") from error
+        raise setup_error(
+            "the request stream was already read; access request.body before that", "the-request-body-was-already-read"
+        ) from error
     query = request.META.get("QUERY_STRING", "").encode()
     return http.fingerprint(request.method or "", request.path, query, body)
 

@@ -6,14 +6,18 @@ from typing import Any, Unpack, cast
 from fastapi import FastAPI
 
 from .._http import openapi
-from .._http.route import SAFE_METHODS, Options, declared
+from .._http.options import Options
+from .._http.route import SAFE_METHODS
+from .._legacy.routes import declared
+from .._support.private_names import check_private_names
 from .._support.versions import check_versions
 from .._transaction.after_commit import after_commit
 from ..errors import ConfigurationError
-from ._attempt import middleware as _attempt_middleware
 from ._attempt.decorator import Protection, current_attempt
-from ._request import MARKER, fingerprint, request_key
-from ._transaction import dependency as _transaction
+from ._attempt.middleware import init_app as init_attempt_mode
+from ._request import MARKER
+from ._transaction.dependency import dependency, fingerprint, request_key
+from ._transaction.dependency import init_app as init_transaction_mode
 
 __all__ = ["Idempotency", "after_commit", "current_attempt", "fingerprint", "request_key"]
 
@@ -40,8 +44,8 @@ class Idempotency:
         Call it before or after adding other middleware, and on each mounted application too. A keyed request gets 500
         if middleware of a mounted application would separate the response from the transaction.
         """
-        _transaction.init_app(app)
-        _attempt_middleware.init_app(app)
+        init_transaction_mode(app)
+        init_attempt_mode(app)
         generate = app.openapi
         app.openapi = lambda: _describe(generate())  # type: ignore[method-assign]
 
@@ -82,11 +86,12 @@ class Idempotency:
         Raises `ConfigurationError` if there is no `session`, except in attempt mode with `attempt_pool`.
         """
         route = declared(self._options | options)
+        check_private_names("fastapi", route.mode)
         if route.mode == "attempt":
             return Protection(route, self._session, self._scope)
         if self._session is None:
             raise ConfigurationError('pass session, which is optional only with mode="attempt" and attempt_pool')
-        return cast(Protection, _transaction.dependency(route, self._session, self._scope))
+        return cast(Protection, dependency(route, self._session, self._scope))
 
 
 def _describe(schema: dict[str, Any]) -> dict[str, Any]:

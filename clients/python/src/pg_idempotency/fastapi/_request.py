@@ -1,9 +1,10 @@
-"""The key and the fingerprint of a Starlette request."""
+"""The key and the fingerprint of a Starlette request, and the kind of its endpoint."""
 
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
-from typing import Annotated
+from inspect import iscoroutinefunction, unwrap
+from typing import Annotated, Any
 from urllib.parse import unquote_to_bytes
 
 from anyio import to_thread
@@ -13,8 +14,7 @@ from starlette.datastructures import FormData
 from .. import http
 from .._http.fingerprint import FORM, MULTIPART, form_digest, media_type
 from .._http.route import MAX_REQUEST_BYTES, Route, check_request_size
-from ..errors import ConfigurationError
-from ._transaction.middleware import Exchange
+from ..errors import setup_error
 
 # Marks the header in the OpenAPI schema. If FastAPI itself required it, GET would need it and its absence would be 422.
 MARKER = "x-idempotency-key"
@@ -40,26 +40,6 @@ def sent_key(route: Route) -> Callable[..., object]:
     return route.key_from or from_header
 
 
-def request_key(request: Request) -> str:
-    """Returns the request's Idempotency-Key, or raises `InvalidKeyError`. Enables error mapping for the request."""
-    Exchange.of(request).maps_errors = True
-    return http.parse_key(header(request, "idempotency-key"))
-
-
-async def fingerprint(request: Request, max_request_bytes: int = MAX_REQUEST_BYTES) -> dict[str, str]:
-    """Returns the request's fingerprint. Call it before reading `request.stream()`.
-
-    Its digests are plain SHA-256; only a route applies `fingerprint_secret`.
-
-    Raises `ConfigurationError` if the stream was already read, and `RequestTooLargeError` for a body above
-    `max_request_bytes`.
-    """
-    exchange = Exchange.of(request)
-    exchange.maps_errors, exchange.max_request_bytes = True, max_request_bytes
-    check_request_size(exchange.received, max_request_bytes)
-    return await identify(request, max_request_bytes)
-
-
 async def identify(request: Request, max_request_bytes: int) -> dict[str, str]:
     """The caller's middleware must apply the limit to a body without Content-Length."""
     length = int(request.headers.get("content-length", 0))
@@ -74,7 +54,9 @@ async def identify(request: Request, max_request_bytes: int) -> dict[str, str]:
         else:
             body = await _body_digest(request, media)
     except RuntimeError as error:
-        raise ConfigurationError("the request stream was already read; await request.body() before that") from error
+        raise setup_error(
+            "the request stream was already read; await request.body() before that", "the-request-body-was-already-read"
+        ) from error
     raw_path = request.scope.get("raw_path")
     path = unquote_to_bytes(raw_path) if raw_path else request.scope["path"]
     return http.fingerprint(request.method, path, request.scope["query_string"], body)
@@ -102,3 +84,8 @@ def _parts(form: FormData) -> Iterator[http.Part]:
             value.file.seek(0)
             yield http.Part(name, iter(partial(value.file.read, 65536), b""), value.filename, value.content_type)
             value.file.seek(0)
+
+
+def is_async(endpoint: Callable[..., Any]) -> bool:
+    inner = unwrap(endpoint)
+    return any(map(iscoroutinefunction, (endpoint, inner, type(inner).__call__)))

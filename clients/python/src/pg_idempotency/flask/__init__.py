@@ -7,14 +7,16 @@ from typing import Any, TypeVar, Unpack, cast
 from flask import Flask, current_app
 from sqlalchemy.orm import Session
 
-from .._http.route import Options, Owner, declared
+from .._http.options import Options, Owner
+from .._legacy.routes import declared
+from .._support.private_names import check_private_names
 from .._support.versions import check_versions
 from .._transaction.after_commit import after_commit
 from ..errors import ConfigurationError
 from . import _attempt
 from ._attempt import current_attempt
 from ._request import fingerprint, request_key
-from ._transaction import decorator as _transaction
+from ._transaction.decorator import protect, raise_mapped
 
 __all__ = ["Idempotency", "after_commit", "current_attempt", "fingerprint", "map_errors", "request_key"]
 
@@ -50,13 +52,14 @@ class Idempotency:
         there is no `session`, except in attempt mode with `attempt_pool`.
         """
         route = declared(self._options | options)
+        check_private_names("flask", route.mode)
 
         def decorate(view: View) -> View:
             if route.mode == "attempt":
                 return cast(View, _attempt.protect(view, route, self._session, self._scope))
             if self._session is None:
                 raise ConfigurationError('pass session, which is optional only with mode="attempt" and attempt_pool')
-            return cast(View, _transaction.protect(view, route, self._session, self._scope))
+            return cast(View, protect(view, route, self._session, self._scope))
 
         return decorate
 
@@ -69,6 +72,6 @@ def map_errors(view: View) -> View:
         try:
             return current_app.ensure_sync(view)(*args, **kwargs)
         except Exception as error:
-            _transaction.raise_mapped(error)
+            raise_mapped(error)
 
     return cast(View, wrapper)

@@ -11,9 +11,10 @@ from flask import Response, abort, after_this_request, current_app, request
 from .._attempt.engines import EngineSource, check_source
 from .._attempt.exchange import NAME, Exchange, RouteAttempt, Skipped, is_enclosed, mapping_errors
 from .._attempt.relay import Relay
-from .._attempt.store import run
-from .._http.route import Owner, Route
-from ..errors import ConfigurationError
+from .._http.options import Owner
+from .._http.route import Route
+from .._support.blocking import run
+from ..errors import setup_error
 from ._request import fingerprint
 
 _PHRASES = {status.value: status.phrase for status in HTTPStatus}
@@ -41,7 +42,7 @@ def protect(
                 return None
             with (report := route.report(sent)).sending_errors():
                 if not exchange:
-                    raise ConfigurationError('mode="attempt" needs Idempotency.init_app(app)')
+                    raise setup_error('mode="attempt" needs Idempotency.init_app(app)')
                 report.key = route.key(scope(), sent)
                 if not report.key:
                     return None

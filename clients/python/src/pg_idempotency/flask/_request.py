@@ -9,7 +9,8 @@ from flask import request
 from .. import http
 from .._http.fingerprint import MULTIPART, form_digest
 from .._http.route import MAX_REQUEST_BYTES, check_request_size
-from ..errors import ConfigurationError, InvalidArgumentError
+from .._support.private_names import has_cached_data
+from ..errors import InvalidArgumentError, setup_error
 
 _ALREADY_READ = "the request stream was already read; call request.get_data() before that"
 
@@ -34,8 +35,8 @@ def fingerprint(max_request_bytes: int = MAX_REQUEST_BYTES) -> dict[str, str]:
     was_opened, has_form = "stream" in state, "form" in state
     # A chunked body has no length that would reveal missing bytes.
     is_opened_chunked = was_opened and "Transfer-Encoding" in request.headers
-    if is_opened_chunked and not has_form and "_cached_data" not in state:
-        raise ConfigurationError(_ALREADY_READ)
+    if is_opened_chunked and not has_form and not has_cached_data(request):
+        raise setup_error(_ALREADY_READ, "the-request-body-was-already-read")
     if length is None:
         _buffer_chunked_body(max_request_bytes)
     is_large_upload = request.mimetype == MULTIPART and (length or 0) > MAX_REQUEST_BYTES
@@ -44,7 +45,7 @@ def fingerprint(max_request_bytes: int = MAX_REQUEST_BYTES) -> dict[str, str]:
     is_parsed = (has_form or is_large_upload) and not data and _form_accounts_for(length)
     is_missing = len(data) < length if length else is_opened_chunked and bool(request.mimetype) and not data
     if is_missing and not is_parsed and (was_opened or not is_large_upload):
-        raise ConfigurationError(_ALREADY_READ)
+        raise setup_error(_ALREADY_READ, "the-request-body-was-already-read")
     if data:
         request.stream = BytesIO(data)
     if request.mimetype == MULTIPART:

@@ -1,14 +1,14 @@
 """Guards the callback of `once` and `consume`, on each kind of connection."""
 
-import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import cache, wraps
 from typing import Any
 
-from ..._database import drivers
+from ..._database.drivers import AsyncDriver, Asyncpg, AsyncSqlAlchemy, Django, Driver, SqlAlchemy, is_instance
+from ..._database.exclusive import current_guard
 from ..._support.replaced import replaced
-from .rules import AFTER_THE_END, Guard, current, unfit
+from .rules import AFTER_THE_END, Guard, unfit
 
 _WATCHES = "_pg_idempotency_watches"
 _ASYNCPG_QUERIES = "execute executemany fetch fetchmany fetchrow fetchval prepare".split()
@@ -18,12 +18,12 @@ _guards: dict[int, list[Guard]] = {}
 
 
 @contextmanager
-def guarded(database: drivers.Driver | drivers.AsyncDriver) -> Iterator[None]:
+def guarded(database: Driver | AsyncDriver) -> Iterator[None]:
     """Raises the guard's rejection, even if the callback has caught it."""
     with ExitStack() as cleanup:
-        if isinstance(database, drivers.SqlAlchemy | drivers.AsyncSqlAlchemy):
+        if isinstance(database, SqlAlchemy | AsyncSqlAlchemy):
             guard = _sqlalchemy(database, cleanup)
-        elif isinstance(database, drivers.Django):
+        elif isinstance(database, Django):
             from .django import DjangoGuard
 
             guard = cleanup.enter_context(DjangoGuard(database.connection, None))
@@ -39,7 +39,7 @@ def guarded(database: drivers.Driver | drivers.AsyncDriver) -> Iterator[None]:
             raise
 
 
-def _sqlalchemy(database: drivers.SqlAlchemy | drivers.AsyncSqlAlchemy, cleanup: ExitStack) -> Guard:
+def _sqlalchemy(database: SqlAlchemy | AsyncSqlAlchemy, cleanup: ExitStack) -> Guard:
     from sqlalchemy.orm import Session
 
     from .sqlalchemy import SqlAlchemyGuard
@@ -79,17 +79,17 @@ def _keep_transaction_open(session: Any, cleanup: ExitStack) -> Callable[[], obj
     return lambda: (commits, [block for block in blocks if block.is_active][:1])
 
 
-def _driver(database: drivers.Driver | drivers.AsyncDriver, cleanup: ExitStack) -> Guard:
+def _driver(database: Driver | AsyncDriver, cleanup: ExitStack) -> Guard:
     connection, guard = database.connection, Guard()
     guard.watch(connection)
-    name = "__class__" if isinstance(database, drivers.Asyncpg) else "cursor_factory"
+    name = "__class__" if isinstance(database, Asyncpg) else "cursor_factory"
     if not hasattr(original := getattr(connection, name), _WATCHES):
         # Without a factory, a connection of psycopg2 chooses the class, as RealDictConnection does.
         base: Any = original or type(connection.cursor())
         setattr(connection, name, _watching_class(base, type(database)))
         # After a rollback, the class stays, to stop the tasks that the callback has left running. An asyncpg pool
         # takes back only its own class of proxy, which it then disables.
-        is_proxy = isinstance(connection, getattr(sys.modules.get("asyncpg.pool"), "PoolConnectionProxy", ()))
+        is_proxy = is_instance(connection, "asyncpg.pool", "PoolConnectionProxy")
         cleanup.callback(lambda: None if guard.is_fenced and not is_proxy else setattr(connection, name, original))
     if id(connection) not in _guards:
         _guards[id(connection)] = []
@@ -102,8 +102,8 @@ def _driver(database: drivers.Driver | drivers.AsyncDriver, cleanup: ExitStack) 
 @cache
 def _watching_class(base: Any, driver: type) -> type:
     """Derives from psycopg's cursor or asyncpg's connection, since neither driver has a hook before a statement."""
-    is_async = issubclass(driver, drivers.AsyncDriver)
-    if driver is drivers.Asyncpg:
+    is_async = issubclass(driver, AsyncDriver)
+    if driver is Asyncpg:
         methods = {name: _watching(base, name, id, is_async) for name in _ASYNCPG_QUERIES if hasattr(base, name)}
         methods |= {name: _watching(base, name, id, is_async, "COPY") for name in _ASYNCPG_COPIES}
     else:
@@ -118,7 +118,8 @@ def _watching(base: type, name: str, owner: Callable[[Any], int], is_async: bool
     @contextmanager
     def statement(target: object, arguments: tuple[object, ...], options: dict[str, object]) -> Iterator[None]:
         sql = fixed or (arguments[0] if arguments else options.get("query", options.get("command", "")))
-        if (running := current.get()) and running.is_fenced and id(running.driver_connection) == owner(target):
+        running = current_guard.get()
+        if isinstance(running, Guard) and running.is_fenced and id(running.driver_connection) == owner(target):
             raise unfit(AFTER_THE_END)
         guards = tuple(_guards.get(owner(target), ()))
         for guard in guards:

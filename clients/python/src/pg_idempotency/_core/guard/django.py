@@ -1,13 +1,13 @@
 """Reports the statements of Django's connections to the guard."""
 
 from collections.abc import Callable
-from typing import Any, Self
+from typing import Any, Self, TypeGuard
 
 from django.db.backends.signals import connection_created
 
 from ..._database.drivers import Django
-from ..._transaction.stalls import report_shared_pool
-from .rules import SECOND_CONNECTION, Guard, current
+from ..._database.exclusive import current_guard
+from .rules import SECOND_CONNECTION, Guard, report_shared_pool
 
 
 class DjangoGuard(Guard):
@@ -50,23 +50,23 @@ class DjangoGuard(Guard):
 
 
 def _check_second_connection(execute: Callable[..., object], sql: object, *arguments: Any) -> object:
-    guard, connection = current.get(), arguments[-1]["connection"]
-    if guard and _is_second(guard, connection):
+    guard, connection = current_guard.get(), arguments[-1]["connection"]
+    if _is_second(guard, connection):
         if guard.writes_or_locks(sql):
-            guard.reject(SECOND_CONNECTION)
+            guard.reject(SECOND_CONNECTION, "a-write-bypasses-the-transaction")
         if guard.route_name and connection.settings_dict["OPTIONS"].get("pool"):
             report_shared_pool(guard.route_name)
     return execute(sql, *arguments)
 
 
-def _is_second(guard: Guard | None, connection: Any) -> bool:
+def _is_second(guard: object, connection: Any) -> TypeGuard[DjangoGuard]:
     if not isinstance(guard, DjangoGuard) or not guard.is_watching:
         return False
     return connection is not guard.connection and connection.alias == guard.connection.alias
 
 
 def _watch_second_connection(connection: Any, **_: object) -> None:
-    if _is_second(current.get(), connection) and _check_second_connection not in connection.execute_wrappers:
+    if _is_second(current_guard.get(), connection) and _check_second_connection not in connection.execute_wrappers:
         connection.execute_wrappers.insert(0, _check_second_connection)
 
 

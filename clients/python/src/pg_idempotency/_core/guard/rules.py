@@ -3,11 +3,12 @@
 import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from contextvars import ContextVar
 from typing import Any, NamedTuple, NoReturn
 
-from ..._database.statements import literal
-from ...errors import ConfigurationError, UnavailableError, sqlstate
+from ..._database.exclusive import NO_HANDLER, current_guard
+from ..._database.statements import IDLE, IN_TRANSACTION, literal
+from ..._support.log import warn_once
+from ...errors import ConfigurationError, Entry, UnavailableError, setup_error, sqlstate
 from .statements import Kind, Statement, parse
 
 ENDS_TRANSACTION = "the handler committed or rolled back the transaction that holds its key; use a savepoint instead"
@@ -16,23 +17,17 @@ SECOND_CONNECTION = (
     "or session that holds the key, or a separate engine or database alias for writes that may be repeated"
 )
 AFTER_THE_END = "the transaction that held the key has been rolled back, so this statement would commit without the key"
-# libpq's transaction statuses.
-IDLE, ACTIVE, IN_TRANSACTION, ABORTED = range(4)
 # These settings, and those that an application defines, decide which rows a statement sees or whether a write lasts.
 _DECISIVE = re.compile(
     r"role|session_authorization|row_security|search_path|session_replication_role|synchronous_commit"
     r"|(?!(auto_explain|citus|hnsw|idempotency|ivfflat|pg_\w+|plpgsql)\.)[\w$]+(\.[\w$]+)+"
 )
 
-current: ContextVar["Guard | None"] = ContextVar("pg_idempotency_guard", default=None)
-"""The guard of the running handler. The tasks that it starts inherit it."""
 
-
-def unfit(problem: str) -> ConfigurationError:
+def unfit(problem: str, entry: Entry = "a-handler-cannot-run-in-the-transaction") -> ConfigurationError:
     """Returns the error for a handler that cannot run in the transaction of its key."""
-    return ConfigurationError(
-        f'{problem}. To run the handler unchanged and at most once, use mode="attempt" or, outside a route, attempt()'
-    )
+    remedy = 'To run the handler unchanged and at most once, use mode="attempt" or, outside a route, attempt()'
+    return setup_error(f"{problem}. {remedy}", entry)
 
 
 class Work(NamedTuple):
@@ -84,13 +79,13 @@ class Guard:
 
     def enter(self) -> None:
         """Makes this the guard of the current context, until `leave`."""
-        if (outer := current.get()) is not self:
-            self._outer = outer if outer and (outer.is_watching or outer is NO_HANDLER) else None
-            current.set(self)
+        if (outer := current_guard.get()) is not self:
+            self._outer = outer if outer is NO_HANDLER or (isinstance(outer, Guard) and outer.is_watching) else None
+            current_guard.set(self)
 
     def leave(self) -> None:
-        if current.get() is self:
-            current.set(self._outer)
+        if current_guard.get() is self:
+            current_guard.set(self._outer)
 
     @contextmanager
     def paused(self) -> Iterator[None]:
@@ -116,8 +111,8 @@ class Guard:
         if self.failure:
             raise self.failure
 
-    def reject(self, problem: str) -> NoReturn:
-        self.failure = self.failure or unfit(problem)
+    def reject(self, problem: str, entry: Entry = "a-handler-cannot-run-in-the-transaction") -> NoReturn:
+        self.failure = self.failure or unfit(problem, entry)
         raise self.failure
 
     def before(self, sql: object, parameters: object, transaction: object = None) -> None:
@@ -245,5 +240,10 @@ class Guard:
             return self._execute(f"SELECT pg_catalog.current_setting({literal(name)}, true)")[0] or ""
 
 
-NO_HANDLER = Guard()
-"""The value of `current` while one of the package's functions runs, apart from its callback."""
+def report_shared_pool(route: str) -> None:
+    warn_once(
+        f"{route}: the request took another connection from the pool that holds its transaction, so concurrent "
+        "requests can exhaust the pool and wait for each other; use the request's connection, a separate pool, or "
+        'mode="attempt"',
+        "concurrent-requests-can-stall",
+    )

@@ -8,9 +8,10 @@ from sqlalchemy import Connection, Engine, Pool, QueuePool, event
 from sqlalchemy.orm import Session
 
 from ..._database.drivers import is_postgresql_dialect
-from ..._transaction.stalls import report_shared_pool
+from ..._database.exclusive import current_guard
+from ..._support.private_names import max_overflow
 from ...errors import UnavailableError
-from .rules import AFTER_THE_END, ENDS_TRANSACTION, SECOND_CONNECTION, Guard, current, unfit
+from .rules import AFTER_THE_END, ENDS_TRANSACTION, SECOND_CONNECTION, Guard, report_shared_pool, unfit
 from .statements import Kind
 
 UNPROTECTED_OPTION = "idempotency_unprotected"
@@ -23,7 +24,7 @@ _by_connection: WeakKeyDictionary[Connection, tuple["SqlAlchemyGuard", ...]] = W
 _by_session: WeakKeyDictionary[Session, "SqlAlchemyGuard"] = WeakKeyDictionary()
 _routed: WeakKeyDictionary[Connection, "SqlAlchemyGuard"] = WeakKeyDictionary()
 _has_called: WeakSet[Connection] = WeakSet()
-finders: list[Callable[[], Guard | None]] = [current.get]
+finders: list[Callable[[], object]] = [current_guard.get]
 """Each returns the guard of the running code, if it knows one."""
 
 
@@ -77,7 +78,7 @@ class SqlAlchemyGuard(Guard):
 
 def pool_capacity(pool: Pool) -> int | None:
     """Returns the number of connections above which a caller waits, or None if there is no limit."""
-    overflow: int = getattr(pool, "_max_overflow", -1)  # SQLAlchemy has no public name for it.
+    overflow = max_overflow(pool)
     return pool.size() + overflow if isinstance(pool, QueuePool) and overflow >= 0 else None
 
 
@@ -110,9 +111,9 @@ def _reject_write(guard: SqlAlchemyGuard, connection: Connection) -> None:
     if not guard.is_watching:
         raise unfit(AFTER_THE_END)
     if _routed.get(connection) is guard:
-        guard.reject(SEVERAL_ENGINES)
+        guard.reject(SEVERAL_ENGINES, "a-write-bypasses-the-transaction")
     if not guard.yield_to_application(False):
-        guard.reject(SECOND_CONNECTION)
+        guard.reject(SECOND_CONNECTION, "a-write-bypasses-the-transaction")
 
 
 @event.listens_for(Session, "after_begin")

@@ -12,9 +12,8 @@ from collections.abc import Generator, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any
 
-from ..._core.guard.rules import IDLE
 from ...errors import sqlstate
-from ..statements import Row
+from ..statements import IDLE, Row
 
 Statement = tuple[str, Sequence[str | None]]
 """The text has the placeholders $1, $2 and so on."""

@@ -12,12 +12,13 @@ from django.conf import settings
 from django.http import HttpResponse
 
 from ..._attempt.exchange import NAME, Exchange, RouteAttempt, Skipped, mapping_errors
-from ..._attempt.store import run
-from ..._http.route import SAFE_METHODS, Owner, Route
-from ...errors import ConfigurationError
+from ..._http.options import Owner
+from ..._http.route import SAFE_METHODS, Route
+from ..._support.blocking import run
+from ...errors import setup_error
 from .._openapi import describe
-from .._request import fingerprint, header, is_from_ninja_test_client
-from .._transaction.exchange import django_response
+from .._request import fingerprint, header, is_from_ninja_test_client, request_of
+from .._response import django_response
 from .middleware import IdempotencyMiddleware
 from .store import AliasSource
 
@@ -43,7 +44,7 @@ def protect(view: Callable[..., Any], route: Route, scope: Callable[[Any], Owner
 
     @wraps(view)
     def wrapper(*args: Any, **kwargs: Any) -> Any:
-        request = _request(args)
+        request = request_of(args)
         try:
             if not (exchange := claim(request)):
                 return view(*args, **kwargs)
@@ -54,7 +55,7 @@ def protect(view: Callable[..., Any], route: Route, scope: Callable[[Any], Owner
 
     @wraps(view)
     async def async_wrapper(*args: Any, **kwargs: Any) -> Any:
-        request = _request(args)
+        request = request_of(args)
         try:
             may_have_key = route.required or route.key_from or header(request, route.key_header) is not None
             # In the request's own thread, scope can load request.user.
@@ -78,10 +79,6 @@ def protect(view: Callable[..., Any], route: Route, scope: Callable[[Any], Owner
     return protected
 
 
-def _request(args: tuple[Any, ...]) -> Any:
-    return args[0] if hasattr(args[0], "META") else args[1]
-
-
 def _blocking(function: Callable[..., Any]) -> Callable[..., Any]:
     return async_to_sync(function) if iscoroutinefunction(function) else function
 
@@ -97,7 +94,7 @@ def _claim(route: Route, scope: Callable[[Any], Owner], using: str, request: Any
             return None
         with (report := route.report(sent)).sending_errors():
             if not exchange:
-                raise ConfigurationError(_NO_MIDDLEWARE)
+                raise setup_error(_NO_MIDDLEWARE)
             report.key = route.key(scope(request), sent)
             if not report.key:
                 return None

@@ -11,9 +11,10 @@ from django.http import HttpRequest, HttpResponse
 
 from ..._attempt.exchange import NAME, Exchange, Skipped, is_enclosed
 from ..._attempt.relay import DISCONNECTED, AsyncRelay, Relay
-from ..._attempt.store import run
 from ..._http.route import SAFE_METHODS
-from .._transaction.exchange import django_response
+from ..._support.blocking import run
+from ..._support.private_names import resource_closers
+from .._response import django_response
 
 
 class IdempotencyMiddleware:
@@ -74,7 +75,7 @@ async def _respond_async(get_response: Callable[[Any], Awaitable[Any]], request:
     finally:
         await _recorded(exchange)
     if exchange.attempt:
-        response._resource_closers.append(partial(_await_outcome, exchange))
+        resource_closers(response).append(partial(_await_outcome, exchange))
     if cancellation:
         await sync_to_async(response.close)()
         raise cancellation
@@ -111,7 +112,7 @@ def _copy(exchange: Exchange, response: Any) -> Any:
     exchange.start(response.status_code, response.items())
     if exchange.replacement:
         original, response = response, django_response(exchange.substitute(response.items()))
-        response._resource_closers += original._resource_closers  # They close a stream's file or generator.
+        resource_closers(response).extend(resource_closers(original))  # They close a stream's file or generator.
         if not exchange.is_withheld:
             response.cookies = original.cookies
     elif not response.streaming:

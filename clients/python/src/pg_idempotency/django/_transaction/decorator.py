@@ -11,25 +11,30 @@ from django.db import connections
 
 from ... import http
 from ..._database.drivers import Django
-from ..._http.route import Owner, Route
-from ...errors import ConfigurationError
-from .._request import header
+from ..._http.options import Owner
+from ..._http.route import Route
+from ..._support.private_names import wrapped_request
+from ...errors import setup_error
+from .._request import header, request_of
+from .._response import problem_response
 from . import boundary, ninja, rest_framework
-from .exchange import Exchange, problem_response
+from .exchange import Exchange
 
 
 def protect(view: Callable[..., Any], route: Route, scope: Callable[[Any], Owner], using: str) -> Callable[..., Any]:
     if iscoroutinefunction(view):
-        raise ConfigurationError('transactions require a synchronous view in Django; use mode="attempt"')
+        raise setup_error(
+            'transactions require a synchronous view in Django; use mode="attempt"',
+            "a-handler-cannot-run-in-the-transaction",
+        )
     boundary.install()
 
     def prepare(request: Any) -> Exchange | None:
         sent, connection = route.sent_key(request.method, partial(header, request), request), connections[using]
         if not route.applies(request.method, sent):
             return None
-        started = vars(request._request if rest_framework.is_request(request) else request).setdefault(
-            "_idempotency", {}
-        )
+        original = wrapped_request(request) if rest_framework.is_request(request) else request
+        started = vars(original).setdefault("_idempotency", {})
         if (earlier := started.get(using)) and not earlier.is_finished:
             # A decorated method may call another, as with super(), and a retry decorator calls it again.
             return None if earlier.is_running else cast(Exchange, earlier)
@@ -44,7 +49,7 @@ def protect(view: Callable[..., Any], route: Route, scope: Callable[[Any], Owner
 
     @wraps(view)
     def wrapper(*args: Any, **kwargs: Any) -> Any:
-        request, handler = args[0] if hasattr(args[0], "META") else args[1], partial(view, *args, **kwargs)
+        request, handler = request_of(args), partial(view, *args, **kwargs)
         api_view = partial(rest_framework.dispatching_view, request)
         try:
             exchange = prepare(request)

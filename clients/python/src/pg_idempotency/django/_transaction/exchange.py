@@ -1,9 +1,7 @@
 """A protected request's transaction, from the decorator until the response is complete."""
 
-import time
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
-from io import BytesIO
 from typing import Any
 
 from django.core.exceptions import BadRequest, PermissionDenied, SuspiciousOperation
@@ -15,12 +13,15 @@ from ... import http
 from ..._core.guard.django import DjangoGuard
 from ..._core.guard.rules import unfit
 from ..._database.drivers import Django
+from ..._database.statements import AWAIT_DURABILITY
 from ..._http.events import Report
 from ..._http.route import Route
-from ..._transaction.reservation import AWAIT_DURABILITY, Reservation
+from ..._http.status import is_success
+from ..._transaction.reservation import Reservation
 from ..._transaction.stalls import check_gevent
 from ...errors import InProgressError
 from .._request import fingerprint
+from .._response import django_response, problem_response
 
 CLIENT_ERRORS = Http404, PermissionDenied, BadRequest, SuspiciousOperation
 
@@ -112,7 +113,7 @@ class Exchange(Reservation):
             if self.replacement is not None:
                 if self.is_replay and self.route.durable_replays:
                     outcome, self.report.outcome = self.report.outcome, "failed"
-                    self.database.execute(AWAIT_DURABILITY)
+                    self.database.execute(AWAIT_DURABILITY.inline())
                     self.report.outcome = outcome
                 return self.replacement
             if self.is_open:
@@ -217,7 +218,7 @@ class Exchange(Reservation):
 
     def _holds_key(self, response: http.Response) -> bool:
         """Reserves a forfeited key again if a decorator's writes have turned the exception into a success."""
-        if self.is_forfeited and response.status < 400:
+        if self.is_forfeited and is_success(response.status):
             self.is_forfeited = False
             if not self.lost_writes and self.reserve(self._identity, None):
                 raise InProgressError("a concurrent request has used the key; retry with the same key")
@@ -247,35 +248,10 @@ def status_of(error: BaseException) -> int:
     return 400 if isinstance(error, (*CLIENT_ERRORS, MultiPartParserError)) else 500
 
 
-def problem_response(problem: http.Response) -> HttpResponse:
-    roll_back_request_transactions()
-    return django_response(problem)
-
-
-def roll_back_request_transactions(*, keep: str | None = None) -> None:
-    """ATOMIC_REQUESTS would commit, because it no longer sees the exception."""
-    for connection in connections.all(initialized_only=True):
-        if connection.alias != keep and connection.settings_dict["ATOMIC_REQUESTS"] and Django(connection).in_block():
-            connection.set_rollback(True)
-
-
-def django_response(source: http.Response) -> HttpResponse:
-    response = HttpResponse(source.body, status=source.status)
-    del response["Content-Type"]
-    for name, value in source.headers:
-        response[name] = f"{response[name]}, {value}" if name in response else value
-    return response
-
-
 def _read(route: Route, response: Any) -> http.Response:
     if getattr(response, "is_async", False):
         raise unfit("an asynchronous streaming response cannot be read in the view's transaction")
-    body, deadline = BytesIO(), time.monotonic() + route.response_timeout
-    for chunk in response:
-        route.check_response_size(body.tell() + len(chunk))
-        if time.monotonic() > deadline:
-            raise route.timeout_error()
-        body.write(chunk)
+    body = route.read_body(response)
     if response.streaming:
-        response.streaming_content = [body.getvalue()]
-    return http.Response(response.status_code, list(response.items()), body.getvalue())
+        response.streaming_content = [body]
+    return http.Response(response.status_code, list(response.items()), body)

@@ -6,7 +6,6 @@ from typing import Any
 from weakref import WeakSet
 
 from ..._http.route import Route
-from ..._support.log import warn_once
 from .._openapi import describe
 from . import boundary
 from .exchange import CLIENT_ERRORS, Exchange
@@ -31,8 +30,6 @@ def is_running(request: Any) -> bool:
 
 
 def run(exchange: Exchange, handler: Callable[[], Any], wrapper: object) -> Any:
-    if wrapper in _outermost and not hasattr(wrapper, "_ninja_operation"):
-        warn_once("with this django-ninja, @idempotent is silently ignored above @api.post; upgrade pg-idempotency")
     if exchange.runs == 0:
         getattr(exchange.request, _EXCHANGES).append(exchange)
     try:

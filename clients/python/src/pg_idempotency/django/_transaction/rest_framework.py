@@ -7,13 +7,14 @@ from inspect import unwrap
 from types import CodeType
 from typing import Any
 
+from ..._database.drivers import is_instance
 from ..._support.replaced import replaced
 from . import boundary
 from .exchange import Exchange
 
 
 def is_request(request: object) -> bool:
-    return isinstance(request, getattr(sys.modules.get("rest_framework.request"), "Request", ()))
+    return is_instance(request, "rest_framework.request", "Request")
 
 
 def dispatching_view(request: Any) -> Any:

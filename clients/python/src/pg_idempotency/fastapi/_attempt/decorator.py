@@ -15,10 +15,10 @@ from ..._attempt.exchange import NAME, RouteAttempt, Skipped, mapping_errors
 from ..._attempt.store import start_task
 from ..._http.events import Report
 from ..._http.route import Route, check_request_size
-from ...errors import ConfigurationError
-from .._request import header, identify, sent_key
-from .._transaction.route_dependencies import is_async
-from .middleware import AsgiExchange, SkippedHandler, starlette_response
+from ...errors import setup_error
+from .._request import header, identify, is_async, sent_key
+from .._response import starlette_response
+from .middleware import AsgiExchange, SkippedHandler
 
 Endpoint = TypeVar("Endpoint", bound=Callable[..., Any])
 _Claim = Callable[[], Coroutine[Any, Any, None]]
@@ -94,13 +94,13 @@ class Protection(params.Depends):
 
     @property
     def dependency(self) -> NoReturn:
-        raise ConfigurationError(
+        raise setup_error(
             'with mode="attempt", idempotent() is a decorator and not a dependency; place @idempotent() below @app.post'
         )
 
     def __call__(self, endpoint: Endpoint) -> Endpoint:
         if inspect.isgeneratorfunction(endpoint) or inspect.isasyncgenfunction(endpoint):
-            raise ConfigurationError("a generator runs after its response has started; return a StreamingResponse")
+            raise setup_error("a generator runs after its response has started; return a StreamingResponse")
         try:  # Older releases of FastAPI would look up postponed annotations in the wrapper's module.
             signature = inspect.signature(endpoint, eval_str=True)
         except NameError:
@@ -137,7 +137,7 @@ async def _prepare(
         return None
     exchange: AsgiExchange | None = request.scope.get(NAME)
     if not exchange:
-        raise ConfigurationError("call Idempotency.init_app(app) before the application starts")
+        raise setup_error("call Idempotency.init_app(app) before the application starts")
     exchange.report = report  # An invalid key is reported even if FastAPI rejects the request first.
     report.context = exchange.context
     report.key = route.key(owner, sent)
@@ -159,7 +159,7 @@ def _run(context: _Context, handler: Callable[[], Any]) -> Any:
         with mapping_errors(context.exchange):
             if claim := context.pending_claim():
                 if threading.get_ident() == context.thread:
-                    raise ConfigurationError("a decorator calls the handler in the event loop; make it an async def")
+                    raise setup_error("a decorator calls the handler in the event loop; make it an async def")
                 asyncio.run_coroutine_threadsafe(claim(), context.loop).result()
         with context.running():
             return context.returned(handler())

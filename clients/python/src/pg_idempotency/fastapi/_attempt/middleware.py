@@ -15,11 +15,12 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 from ... import http
 from ..._attempt.exchange import NAME, Exchange, is_enclosed
 from ..._attempt.relay import DISCONNECTED
-from ..._attempt.responses import Headers
 from ..._attempt.store import start_task
 from ..._http.route import SAFE_METHODS, check_request_size
+from ..._http.status import is_server_error
 from ..._support.replaced import replaced
-from .._transaction.route_dependencies import is_async
+from .._request import is_async
+from .._response import decoded, encoded, starlette_response
 
 # The outcome is known only when the dependencies have exited, which is after the background tasks.
 # The end of the response waits this long for that, in seconds, with and without background tasks.
@@ -30,7 +31,7 @@ class SkippedHandler(HTTPException):
     """Tracing does not count an HTTPException with status 200 as an error."""
 
     def __init__(self, response: http.Response) -> None:
-        super().__init__(response.status if response.status >= 500 else 200, "the handler was skipped")
+        super().__init__(response.status if is_server_error(response.status) else 200, "the handler was skipped")
         self.response = response
 
 
@@ -69,12 +70,6 @@ class _CatchAll:
 
 async def _placeholder(_request: Request, skipped: Any) -> Response:
     return starlette_response(skipped.response)
-
-
-def starlette_response(source: http.Response) -> Response:
-    response = Response(source.body, source.status)
-    response.raw_headers += _encoded(source.headers)
-    return response
 
 
 class ObserveRoute:
@@ -169,9 +164,8 @@ class AsgiExchange(Exchange):
         if is_start and not (self.route or self.replacement):
             self.start(message["status"], ())
         elif is_start:
-            raw = list(message.get("headers", ()))
-            headers = [(name.decode("latin-1"), value.decode("latin-1")) for name, value in raw]
-            message = {**message, "headers": raw}
+            message = {**message, "headers": list(message.get("headers", ()))}
+            headers = decoded(message["headers"])
             self.start(message["status"], headers)
             if self.awaits_route:  # The handler has returned, but a dependency may still be committing.
                 self.spoil(f"status {message['status']} was sent before the route's response")
@@ -204,10 +198,8 @@ class AsgiExchange(Exchange):
             self.error_response = Response(body, status, dict(headers))
 
     async def _replace(self, response: http.Response) -> None:
-        self._held.append(
-            {"type": "http.response.start", "status": response.status, "headers": _encoded(response.headers)}
-        )
-        self._held.append({"type": "http.response.body", "body": response.body})
+        head = {"type": "http.response.start", "status": response.status, "headers": encoded(response.headers)}
+        self._held += head, {"type": "http.response.body", "body": response.body}
         if self.is_withheld:
             self._is_complete, self._sender = True, start_task(self._send_held())
             self._may_disconnect.set()
@@ -255,7 +247,3 @@ class AsgiExchange(Exchange):
                 self.spoil(DISCONNECTED)
                 raise
             await asyncio.sleep(0)
-
-
-def _encoded(headers: Headers) -> list[tuple[bytes, bytes]]:
-    return [(name.lower().encode("latin-1"), value.encode("latin-1")) for name, value in headers]

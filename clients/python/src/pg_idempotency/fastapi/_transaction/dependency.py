@@ -14,13 +14,14 @@ from starlette.middleware import Middleware
 from ..._core.guard.rules import unfit
 from ..._database.drivers import SqlAlchemy, current_session
 from ..._http.events import Report
-from ..._http.route import Route
+from ..._http.key import parse_key
+from ..._http.route import MAX_REQUEST_BYTES, Route, check_request_size
 from ..._transaction.session import SessionReservation
-from ...errors import ConfigurationError
-from .._request import fingerprint, header, sent_key
+from ...errors import setup_error
+from .._request import header, identify, is_async, sent_key
 from . import scheduling
 from .middleware import Exchange, HoldResponses, Replayed
-from .route_dependencies import Dependencies, Inspected, is_async
+from .route_dependencies import Dependencies, Inspected
 
 
 def init_app(app: FastAPI) -> None:
@@ -95,11 +96,17 @@ def _prepare(
     if not report.key:
         return None
     if isinstance(getattr(session, "registry", None), ThreadLocalRegistry):
-        raise ConfigurationError("a request uses several threads; yield a Session instead of a scoped_session")
+        raise setup_error(
+            "a request uses several threads; yield a Session instead of a scoped_session",
+            "a-handler-cannot-run-in-the-transaction",
+        )
     session = current_session(session)
     inner = getattr(session, "sync_session", session)
     if inner.bind is None or getattr(inner, "binds", None) or inner.get_bind() is not inner.bind:
-        raise unfit("the session must be bound to a single engine, and must not override get_bind()")
+        raise unfit(
+            "the session must be bound to a single engine, and must not override get_bind()",
+            "a-write-bypasses-the-transaction",
+        )
     if not route.supports(SqlAlchemy(inner)):
         return None
     reservation = SessionReservation(inner, route, report, scheduling.route_name(request.scope))
@@ -121,3 +128,23 @@ async def _await_turn(request: Request, exchange: Exchange, reservation: Session
 async def _discarded_response(_request: Request, _error: Exception) -> Response:
     """Keeps a replay from the application's handlers for HTTPException."""
     return Response()
+
+
+def request_key(request: Request) -> str:
+    """Returns the request's Idempotency-Key, or raises `InvalidKeyError`. Enables error mapping for the request."""
+    Exchange.of(request).maps_errors = True
+    return parse_key(header(request, "idempotency-key"))
+
+
+async def fingerprint(request: Request, max_request_bytes: int = MAX_REQUEST_BYTES) -> dict[str, str]:
+    """Returns the request's fingerprint. Call it before reading `request.stream()`.
+
+    Its digests are plain SHA-256; only a route applies `fingerprint_secret`.
+
+    Raises `ConfigurationError` if the stream was already read, and `RequestTooLargeError` for a body above
+    `max_request_bytes`.
+    """
+    exchange = Exchange.of(request)
+    exchange.maps_errors, exchange.max_request_bytes = True, max_request_bytes
+    check_request_size(exchange.received, max_request_bytes)
+    return await identify(request, max_request_bytes)

@@ -16,8 +16,11 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 from ... import http
 from ..._http.events import Report
 from ..._http.route import check_request_size
+from ..._http.status import WITHOUT_BODY
+from ..._legacy.routes import keeps_writes_after
 from ..._transaction.session import SessionReservation
-from ...errors import ConfigurationError, UnavailableError, classify
+from ...errors import ConfigurationError, UnavailableError, classify, setup_error
+from .._response import decoded, encoded
 from . import scheduling
 from .scheduling import Schedule
 
@@ -64,15 +67,15 @@ class Exchange:
     def of(request: Request) -> "Exchange":
         exchange = request.scope.get(_SCOPE_KEY)
         if not isinstance(exchange, Exchange):
-            raise ConfigurationError("call Idempotency.init_app(app) before the application starts")
+            raise setup_error("call Idempotency.init_app(app) before the application starts")
         return exchange
 
     def hold(self, request: Request, session: Any, reservation: SessionReservation) -> None:
         if self.reservation:
-            raise ConfigurationError("the route has more than one idempotency dependency")
+            raise setup_error("the route has more than one idempotency dependency")
         # @app.middleware runs the route in another task, which can end before its response arrives here.
         if request.scope.get("app") is not self.app and anyio.get_current_task() != self.task:
-            raise ConfigurationError(_MOUNTED)
+            raise setup_error(_MOUNTED)
         self.session, self.reservation, self.schedule.reservation = session, reservation, reservation
         self.report = reservation.report
         # A file that the server sends by path could not be stored.
@@ -143,7 +146,7 @@ class Exchange:
         if self.reservation and self.reservation.is_open and not self.held:
             await self.close()
             if not self.head:
-                self.map_error(ConfigurationError(_MOUNTED))
+                self.map_error(setup_error(_MOUNTED))
 
     def map_error(self, error: Exception) -> None:
         if not self.started:
@@ -200,10 +203,9 @@ class Exchange:
     async def _complete(self, reservation: SessionReservation) -> None:
         self.timeout.deadline = math.inf
         self.schedule.check_committing_thread()
-        headers = [(name.decode("latin-1"), value.decode("latin-1")) for name, value in self.head.get("headers", ())]
-        response = http.Response(self.head["status"], headers, bytes(self.body))
+        response = http.Response(self.head["status"], decoded(self.head.get("headers", ())), bytes(self.body))
         # The session's dependency decides whether uncommitted writes would have survived without a key.
-        keeps = reservation.route.keep_committed_writes and response.status >= 400
+        keeps = keeps_writes_after(reservation.route, response.status)
         # Background tasks precede the exit code, and should not run before the commit unless they must.
         tasks = self.tasks
         expects_work = not reservation.raised and (keeps or (self.has_exit_code and not (tasks and tasks.tasks)))
@@ -264,8 +266,8 @@ class HoldResponses:
             if exchange.report and not exchange.replacement:  # Does nothing if a response has started.
                 exchange.report.end(500)
         if response := exchange.replacement:
-            headers = [(name.encode("latin-1"), value.encode("latin-1")) for name, value in response.headers]
-            if response.status not in (204, 304):
+            headers = encoded(response.headers)
+            if response.status not in WITHOUT_BODY:
                 headers.append((b"content-length", b"%d" % len(response.body)))
             await exchange.server_send({"type": "http.response.start", "status": response.status, "headers": headers})
             await send({"type": "http.response.body", "body": response.body})

@@ -2,17 +2,17 @@
 
 from collections.abc import Callable, Iterator
 from functools import cached_property
-from inspect import isasyncgenfunction, iscoroutinefunction, isgeneratorfunction, unwrap
+from inspect import isasyncgenfunction, isgeneratorfunction, unwrap
 from types import CodeType
-from typing import Any, cast
+from typing import Any
 
-from fastapi import Request, routing
-from fastapi.dependencies import models
+from fastapi import Request
+from fastapi.dependencies import utils
 from fastapi.dependencies.models import Dependant
-from fastapi.dependencies.utils import get_dependant, request_params_to_args
 from fastapi.exceptions import RequestValidationError
 
 from ..._core.guard.rules import unfit
+from ..._support.private_names import dependency_cache_key, route_dependant
 from ...errors import ConfigurationError
 
 # By the id() of a route's dependencies, which are not hashable. The entry keeps them alive, so the id() is not reused.
@@ -39,7 +39,7 @@ class Dependencies:
 
     def inspect(self, session: object, known: Inspected) -> bool:
         """Calls `_check_single_session` and returns `_have_exit_code`, once for each route without overrides."""
-        route = self._route_dependant()
+        route = route_dependant(self.request.scope)
         if not self.overrides and id(route) in known:
             return known[id(route)][1]
         self._check_single_session(session)
@@ -51,16 +51,17 @@ class Dependencies:
     def _check_single_session(self, session: object) -> None:
         """Rejects a second session for the handler or a later dependency, whose work would commit without the key."""
         own = next(each for each in self._walk(self._tree) if each.call is self.own)
-        shared = {_cache_key(child) for child in own.dependencies if child.call == session}
+        shared = {dependency_cache_key(child) for child in own.dependencies if child.call == session}
         is_later = False
         for branch in self._tree.dependencies:
             children = list(self._walk(branch))
             for child in children if is_later or branch.name is not None else ():
-                if child.call == session and (not child.use_cache or _cache_key(child) not in shared):
+                if child.call == session and (not child.use_cache or dependency_cache_key(child) not in shared):
                     raise unfit(
                         "FastAPI would create a second session, whose work would commit without the key; depend "
                         'on the session without scope="function" and use_cache=False, and move Security(..., '
-                        "scopes=...) from the handler's parameters to dependencies=[...], before idempotent()"
+                        "scopes=...) from the handler's parameters to dependencies=[...], before idempotent()",
+                        "a-write-bypasses-the-transaction",
                     )
             is_later = is_later or any(child.call is self.own for child in children)
 
@@ -82,18 +83,10 @@ class Dependencies:
 
     @cached_property
     def _tree(self) -> Dependant:
-        tree = self._route_dependant()
+        tree: Dependant = route_dependant(self.request.scope)
         if not any(each.call is self.own for each in self._walk(tree)):
             raise ConfigurationError("this version of FastAPI is not supported; upgrade pg-idempotency")
         return tree
-
-    def _route_dependant(self) -> Dependant:
-        """Includes the dependencies of enclosing routers. Older releases of FastAPI copy those into the route."""
-        route = self.request.scope["route"]
-        if hasattr(routing, "iter_route_contexts") or hasattr(routing, "_IncludedRouter"):
-            included = routing._get_scope_effective_route_context(self.request.scope)
-            route = included if included and included.original_route is route else route
-        return cast(Dependant, route.dependant)
 
     def _walk(self, dependant: Dependant) -> Iterator[Dependant]:
         """Yields the dependencies in the order in which FastAPI calls them, and then `dependant`."""
@@ -103,7 +96,7 @@ class Dependencies:
 
     def _effective(self, dependant: Dependant) -> Dependant:
         if self.overrides and dependant.call in self.overrides:
-            return get_dependant(path=dependant.path or "", call=self.overrides[dependant.call])
+            return utils.get_dependant(path=dependant.path or "", call=self.overrides[dependant.call])
         return dependant
 
     def _errors(self, dependant: Dependant) -> list[Any]:
@@ -114,12 +107,7 @@ class Dependencies:
             (effective.header_params, request.headers),
             (effective.cookie_params, request.cookies),
         )
-        return [error for fields, received in sources for error in request_params_to_args(fields, received)[1]]
-
-
-def is_async(endpoint: Callable[..., Any]) -> bool:
-    inner = unwrap(endpoint)
-    return any(map(iscoroutinefunction, (endpoint, inner, type(inner).__call__)))
+        return [error for fields, received in sources for error in utils.request_params_to_args(fields, received)[1]]
 
 
 def _generator_code(call: Any) -> CodeType | None:
@@ -127,7 +115,3 @@ def _generator_code(call: Any) -> CodeType | None:
         if isgeneratorfunction(function) or isasyncgenfunction(function):
             return function.__code__
     return None
-
-
-def _cache_key(dependant: Any) -> object:
-    return dependant.cache_key if hasattr(dependant, "cache_key") else models._get_cache_key(dependant=dependant)

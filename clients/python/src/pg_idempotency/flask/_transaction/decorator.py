@@ -1,9 +1,7 @@
 """Runs a Flask view in the transaction that stores its key."""
 
-import time
 from collections.abc import Callable
 from functools import partial, wraps
-from io import BytesIO
 from threading import get_ident
 from typing import Any, NoReturn
 
@@ -27,7 +25,8 @@ from ..._core.guard.rules import Guard
 from ..._core.guard.sqlalchemy import finders
 from ..._database.drivers import SqlAlchemy
 from ..._http.events import Report
-from ..._http.route import Owner, Route
+from ..._http.options import Owner
+from ..._http.route import Route
 from ..._transaction.session import SessionReservation
 from ...errors import ConfigurationError
 from .._request import fingerprint
@@ -212,20 +211,15 @@ def _hold(app: Flask, response: Response, **_: object) -> None:
 
 
 def _read(route: Route, response: Response) -> http.Response:
-    body, deadline = BytesIO(), time.monotonic() + route.response_timeout
     try:
-        for chunk in response.iter_encoded():
-            route.check_response_size(body.tell() + len(chunk))
-            if time.monotonic() > deadline:
-                raise route.timeout_error()
-            body.write(chunk)
+        body = route.read_body(response.iter_encoded())
     finally:
         if hasattr(response.response, "close"):
             response.response.close()
-    response.response, response.direct_passthrough = [body.getvalue()], False
+    response.response, response.direct_passthrough = [body], False
     if "Transfer-Encoding" in response.headers:  # Werkzeug would now add Content-Length, which contradicts it.
         response.automatically_set_content_length = False
-    return http.Response(response.status_code, list(response.headers), body.getvalue())
+    return http.Response(response.status_code, list(response.headers), body)
 
 
 def raise_mapped(error: Exception) -> NoReturn:

@@ -6,7 +6,7 @@ from typing import Any
 from django.core.management.base import BaseCommand
 from django.db import DEFAULT_DB_ALIAS, connections
 
-from ..._core.once import purge
+from ..._core.install import purge
 from ..._database.statements import DEFAULT_SCHEMA
 
 

@@ -1,0 +1,44 @@
+"""Records an operator's decision about one key of mode="attempt" that has no outcome."""
+
+from enum import Enum
+from typing import Final
+
+from flask import Response
+
+from .._database.drivers import driver
+from .._database.statements import DEFAULT_SCHEMA, Key
+from .._http.stored import DEFAULT_OPERATION, replayable
+
+
+class RunAgain(Enum):
+    """The type of `RUN_AGAIN`."""
+
+    RUN_AGAIN = "retry"
+
+
+RUN_AGAIN: Final = RunAgain.RUN_AGAIN
+"""The decision that the handler had no effect, so that the next retry runs it again."""
+
+
+def resolve_attempt(
+    connection: object,
+    scope: str,
+    key: str,
+    response: Response | RunAgain,
+    *,
+    note: str,
+    operation: str = DEFAULT_OPERATION,
+    schema: str = DEFAULT_SCHEMA,
+) -> None:
+    """Records an operator's decision about a key of `mode="attempt"` whose outcome is unknown.
+
+    `scope` and `key` are the `scope` and `request_key` that the view `idempotency_attention` lists. Retries then get
+    `response`, whose status is 200 to 599; that decision is final. With `RUN_AGAIN`, the next retry runs the handler.
+    `note` gives the reason, for the attempt's history. The connection is synchronous, and its role needs `operate`
+    access. Commits unless a transaction is open.
+
+    Raises `InvalidArgumentError` if the response could not be replayed, and `WrongStateError` if the attempt is
+    running or has ended, or if no attempt has this scope, operation and key.
+    """
+    verdict, result = ("retry", None) if response is RUN_AGAIN else ("completed", replayable(response))
+    driver(connection).require_postgresql().commit(Key(schema, scope, operation, key).reconcile(verdict, note, result))

@@ -1,0 +1,70 @@
+"""Installs the SQL edition, sets retentions and purges, on synchronous connections."""
+
+import time
+from datetime import timedelta
+from typing import Any
+
+from .._database.drivers import driver, is_instance, is_postgresql_dialect
+from .._database.statements import DEFAULT_SCHEMA, install_script, purge_batch, retention
+
+
+def install(connection: object, *, schema: str = DEFAULT_SCHEMA) -> None:
+    """Installs or updates the SQL edition, creating the schema if necessary.
+
+    Changes nothing if the schema contains the extension or a newer edition, or on other databases.
+    Fails if the extension is too old for this package.
+    """
+    if _is_offline(connection):
+        _print(connection, install_script(schema))
+    elif (database := driver(connection)).is_postgresql():
+        with database.transaction():
+            database.execute(install_script(schema))
+
+
+def set_retention(
+    connection: object,
+    operation: str,
+    duration: timedelta | None,
+    *,
+    commit: bool | None = None,
+    schema: str = DEFAULT_SCHEMA,
+) -> None:
+    """Sets how long the operation's records are kept; None keeps them indefinitely. `commit` is as in `once`.
+
+    Call it in a migration, as the owner of the tables. It also works with `alembic upgrade --sql`, and does nothing on
+    other databases.
+    """
+    if _is_offline(connection):
+        _print(connection, retention(schema, operation, duration).inline())
+    elif (database := driver(connection)).is_postgresql():
+        with database.transaction(commit):
+            database.call(retention(schema, operation, duration))
+
+
+def purge(
+    connection: object, *, batch_size: int = 1000, time_limit: float | None = None, schema: str = DEFAULT_SCHEMA
+) -> int:
+    """Deletes records whose retention has ended, committing after each batch, and returns their number.
+
+    No batch starts after `time_limit` seconds. Raises `InTransactionError` inside a transaction block.
+    """
+    database, started, total = driver(connection).require_postgresql(), time.monotonic(), 0
+    while True:
+        with database.transaction(commit=True):
+            count: int = database.call(purge_batch(schema, batch_size))[0]
+        total += count
+        if count < batch_size or (time_limit is not None and time.monotonic() - started >= time_limit):
+            return total
+
+
+def _print(connection: Any, statement: str) -> None:
+    """Adds a statement to the script of "alembic upgrade --sql", unless it is for another database."""
+    from sqlalchemy import DDL
+
+    if is_postgresql_dialect(connection.dialect):
+        connection.execute(DDL(statement.replace("%", "%%")))  # type: ignore[no-untyped-call]
+
+
+def _is_offline(connection: object) -> bool:
+    """Recognizes the connection of "alembic upgrade --sql", which prints its statements."""
+    return is_instance(connection, "sqlalchemy.engine.mock", "MockConnection")

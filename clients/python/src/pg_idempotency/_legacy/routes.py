@@ -1,0 +1,34 @@
+"""Routes without a mode, and keep_committed_writes. The reservations of transaction mode have further branches."""
+
+from traceback import extract_stack
+
+from .._http.options import Options
+from .._http.route import Route
+from .._http.status import is_success
+from .._support.log import warn_once
+
+
+def declared(options: Options) -> Route:
+    """Call this directly from the function that the application calls, so that a warning names the right line."""
+    route = Route(**options)
+    if route.mode is None:
+        caller = extract_stack(limit=3)[0]
+        warn_once(
+            f"{caller.filename}:{caller.lineno}: the route has no mode, so it gets older defaults, which "
+            'can commit writes that the handler has left uncommitted; choose mode="attempt" for an existing handler, '
+            'or mode="transaction" for a short one that only works in the database and commits last',
+            "a-route-is-not-set-up",
+        )
+    return route
+
+
+def warn_of_implicit_commit(route_name: str) -> None:
+    warn_once(
+        f"{route_name}: a request with an Idempotency-Key committed writes that the handler had not "
+        'committed; pass mode="transaction" to commit only what the application commits',
+        "a-handler-cannot-run-in-the-transaction",
+    )
+
+
+def keeps_writes_after(route: Route, status: int) -> bool:
+    return route.keep_committed_writes and not is_success(status)

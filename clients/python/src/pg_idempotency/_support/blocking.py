@@ -1,0 +1,24 @@
+"""Lets logic that is written once, as coroutines, use a synchronous connection. Such a coroutine never suspends."""
+
+from collections.abc import Awaitable, Coroutine
+from typing import Any, TypeVar, cast
+
+T = TypeVar("T")
+
+
+def run(coroutine: Coroutine[Any, Any, T]) -> T:
+    try:
+        coroutine.send(None)
+    except StopIteration as stop:
+        return cast(T, stop.value)
+    except RuntimeError as error:
+        if str(error) != "coroutine raised StopIteration" or not error.__cause__:
+            raise
+        raise error.__cause__ from None  # The exception of a callback must pass through unchanged.
+    coroutine.close()
+    raise RuntimeError("a blocking coroutine has suspended")
+
+
+async def resolved(result: Any) -> Any:
+    """Takes the result of a method of either kind of connection."""
+    return await result if isinstance(result, Awaitable) else result

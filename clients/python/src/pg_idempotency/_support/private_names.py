@@ -1,0 +1,154 @@
+"""Every use of a name that its library does not document, and for which it has no public replacement.
+
+`check_private_names` reports a missing name when a route is defined, and `_get` when a feature needs it.
+"""
+
+import sys
+from functools import cache
+from importlib import import_module
+from inspect import isfunction, unwrap
+from typing import Any
+from weakref import WeakMethod
+
+from ..errors import ConfigurationError
+from .log import warn_once
+
+# Each entry is "module:Class names", or "module names". Without these, the adapter can protect no request.
+NEEDED = {
+    ("django", "transaction"): [
+        "django.core.handlers.base:BaseHandler make_view_atomic process_exception_by_middleware",
+        "django.db.backends.base.base:BaseDatabaseWrapper atomic_blocks execute_wrappers needs_rollback",
+        "django.db.transaction:Atomic _from_testcase",
+    ],
+    ("django", "attempt"): ["django.http.response:HttpResponseBase _resource_closers"],
+    ("fastapi", "transaction"): ["fastapi.dependencies.models:Dependant dependencies use_cache"],
+    ("flask", "transaction"): ["sqlalchemy.orm:Session _trans_context_manager"],
+}
+# Only some set-ups need these, so they cause a warning, and only if the application has imported the module.
+OPTIONAL = [
+    "django.db.backends.base.base:BaseDatabaseWrapper run_on_commit savepoint_ids",
+    "fastapi.dependencies.utils get_dependant request_params_to_args",
+    "ninja.operation:PathView _ninja_operation",
+    "psycopg:Connection _num_transactions",
+    "rest_framework.request:Request _request",
+    "sqlalchemy.orm:SessionTransaction _connections _connection_for_bind",
+    "sqlalchemy.pool:QueuePool _max_overflow",
+    "starlette.concurrency to_thread",  # The FastAPI adapter wraps run_sync in that module of AnyIO.
+    "werkzeug.wrappers.request:Request _cached_data",
+]
+
+
+def check_private_names(framework: str, mode: str | None) -> None:
+    """Raises `ConfigurationError` if the adapter cannot work in this mode."""
+    for entry in NEEDED.get((framework, mode or "transaction"), ()):
+        for name in _missing(entry):
+            raise ConfigurationError(_unsupported(name))
+    if framework == "fastapi" and mode != "attempt":
+        _effective_route_finder(), _cache_key_finder()
+    for entry in OPTIONAL:
+        for name in _missing(entry) if entry.split()[0].partition(":")[0] in sys.modules else ():
+            warn_once(_unsupported(name))
+
+
+@cache
+def _missing(entry: str) -> list[str]:
+    """An attribute of instances counts as present if a method refers to it. Creating an instance has side effects."""
+    path, *names = entry.split()
+    module, _, class_name = path.partition(":")
+    try:
+        owner = getattr(import_module(module), class_name) if class_name else import_module(module)
+    except (ImportError, AttributeError):
+        return [path]
+    members = [each for base in getattr(owner, "__mro__", [owner]) for each in vars(base).values() if isfunction(each)]
+    known = {name for each in members for name in getattr(unwrap(each), "__code__", each.__code__).co_names}
+    return [f"{path}.{name}" for name in names if name not in known and not hasattr(owner, name)]
+
+
+def _unsupported(name: str) -> str:
+    library = name.partition(":")[0].partition(".")[0]
+    return (
+        f"the installed release of {library} has no {name.replace(':', '.')}, which pg-idempotency uses; "
+        f"upgrade pg-idempotency, or install an earlier release of {library}"
+    )
+
+
+def _get(target: object, name: str, library: str) -> Any:
+    try:
+        return getattr(target, name)
+    except AttributeError as error:
+        raise ConfigurationError(_unsupported(f"{library}.{name}")) from error
+
+
+def in_psycopg_block(connection: object) -> bool:
+    return bool(_get(connection, "_num_transactions", "psycopg.Connection"))
+
+
+def in_sqlalchemy_block(session_or_connection: object) -> bool:
+    return _get(session_or_connection, "_trans_context_manager", "sqlalchemy.Connection") is not None
+
+
+def session_connections(transaction: object) -> Any:
+    """Maps a connection and its engine to the connection, its transaction, and whether to commit and to close them."""
+    return _get(transaction, "_connections", "sqlalchemy.orm.SessionTransaction")
+
+
+def redirect_bind(transaction: Any, bind: object, connection: object) -> None:
+    """Makes a SessionTransaction use `connection` instead of `bind`."""
+    # A strong reference to the transaction would be a cycle.
+    find: Any = WeakMethod(_get(transaction, "_connection_for_bind", "sqlalchemy.orm.SessionTransaction"))
+    transaction._connection_for_bind = lambda wanted, *rest: find()(connection if wanted is bind else wanted, *rest)
+
+
+def max_overflow(pool: object) -> int:
+    """Is negative if the pool has no limit."""
+    return getattr(pool, "_max_overflow", -1)
+
+
+def is_block_of_test(atomic: object) -> bool:
+    return bool(_get(atomic, "_from_testcase", "django.db.transaction.Atomic"))
+
+
+def resource_closers(response: object) -> Any:
+    """Returns the functions that close() calls. Calling another response's close() would repeat request_finished."""
+    return _get(response, "_resource_closers", "django.http.HttpResponse")
+
+
+def wrapped_request(request: object) -> Any:
+    return _get(request, "_request", "rest_framework.request.Request")
+
+
+def is_ninja_operation(view: object) -> bool:
+    return hasattr(view, "_ninja_operation")
+
+
+def has_cached_data(request: object) -> bool:
+    """Whether Werkzeug's get_data() has kept the body."""
+    return hasattr(request, "_cached_data")
+
+
+def route_dependant(scope: Any) -> Any:
+    """Includes the dependencies of enclosing routers. Older releases of FastAPI copy those into the route."""
+    route, included = scope["route"], _effective_route_finder()(scope)
+    return (included if included and included.original_route is route else route).dependant
+
+
+def dependency_cache_key(dependant: object) -> object:
+    return _cache_key_finder()(dependant=dependant)
+
+
+@cache
+def _effective_route_finder() -> Any:
+    from fastapi import routing
+
+    if hasattr(routing, "iter_route_contexts") or hasattr(routing, "_IncludedRouter"):
+        return _get(routing, "_get_scope_effective_route_context", "fastapi.routing")
+    return lambda _scope: None
+
+
+@cache
+def _cache_key_finder() -> Any:
+    from fastapi.dependencies import models
+
+    if not _missing("fastapi.dependencies.models:Dependant cache_key"):
+        return lambda dependant: dependant.cache_key
+    return _get(models, "_get_cache_key", "fastapi.dependencies.models")

@@ -1,0 +1,27 @@
+"""Converts the package's responses to those of Django."""
+
+from django.db import connections
+from django.http import HttpResponse
+
+from .._database.drivers import Django
+from .._http.stored import Response
+
+
+def problem_response(problem: Response) -> HttpResponse:
+    roll_back_request_transactions()
+    return django_response(problem)
+
+
+def roll_back_request_transactions(*, keep: str | None = None) -> None:
+    """ATOMIC_REQUESTS would commit, because it no longer sees the exception."""
+    for connection in connections.all(initialized_only=True):
+        if connection.alias != keep and connection.settings_dict["ATOMIC_REQUESTS"] and Django(connection).in_block():
+            connection.set_rollback(True)
+
+
+def django_response(source: Response) -> HttpResponse:
+    response = HttpResponse(source.body, status=source.status)
+    del response["Content-Type"]
+    for name, value in source.headers:
+        response[name] = f"{response[name]}, {value}" if name in response else value
+    return response
