@@ -103,8 +103,6 @@ def add_navigation(page: str, children: Iterable[str], caption: str = "") -> Non
 def python_page(module: str) -> str:
     name = f"python/{module}.rst"
     text = f"{module}\n{'=' * len(module)}\n\n.. automodule:: {module}\n"
-    if module == "pg_idempotency":
-        text += "\n.. autoclass:: pg_idempotency._route.Options\n"  # The adapters' arguments, which no module exports.
     prepared(Path(name)).write_text(text, encoding="utf-8")
     return name
 

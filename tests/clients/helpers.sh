@@ -98,9 +98,9 @@ installer_script() {
     PYTHONPATH=$CLIENTS/../../clients/python/src python3 -B - "$1" "$CLIENTS/../../sql/hosted/idempotency.sql" <<'PYTHON'
 import sys
 from pathlib import Path
-from pg_idempotency import _sql
+from pg_idempotency._database import statements
 
-_sql._sql_edition = Path(sys.argv[2]).read_text  # The build copies this file into the package.
-print(_sql.install_script(sys.argv[1]))
+statements._sql_edition = Path(sys.argv[2]).read_text  # The build copies this file into the package.
+print(statements.install_script(sys.argv[1]))
 PYTHON
 }
