@@ -42,6 +42,21 @@ class TestPython:
         for command in "ruff check --no-cache", "ruff format --check --no-cache", 'mypy --cache-dir "$WEB/mypy"':
             sh.run(f"cd clients/python; in_python python {command}")
 
+    def test_layers(self, sh):
+        command = 'PYTHONPATH=src:$WEB/python python3 -B -S "$WEB/python/bin/lint-imports" --no-cache'
+        sh.run(f"cd clients/python; {command}", expect=r"Contracts: [1-9]\d* kept")
+
+    @pytest.mark.exhaustive
+    @pytest.mark.one_version
+    def test_latest_releases(self, sh, database):
+        """The package has no upper bounds, and uses private names of these libraries."""
+        code = """cd clients/python; rm -rf "$WEB/python_latest"
+                  python3 -m pip install --quiet --disable-pip-version-check --no-compile --only-binary=:all: \\
+                      --target "$WEB/python_latest" -r tests/requirements-latest.txt
+                  python3 -m pip freeze --path "$WEB/python_latest"
+                  in_python python_latest pytest --ignore tests/test_fingerprint.py"""
+        sh.run(code, EDITION="sql_edition", expect=r"\d passed")
+
 
 @pytest.mark.typescript
 class TestTypeScript:
