@@ -3,7 +3,6 @@
 import importlib
 import inspect
 import re
-import typing
 from functools import partial
 from typing import Any
 
@@ -11,16 +10,11 @@ from docutils import nodes  # type: ignore[import-untyped]
 from stage import entry_points
 
 
-def prepare_modules(_app: Any) -> None:
+def order_members(_app: Any) -> None:
     for name, first in entry_points("api-python.md").items():
         module = importlib.import_module(name)
         # autodoc follows the order of __all__.
         getattr(module, "__all__", []).sort(key=partial(rank, module, first))
-
-    # No module exports the type of the adapters' keyword arguments, so it is taken from a signature.
-    decorator = importlib.import_module("pg_idempotency.django").idempotent
-    [options] = typing.get_args(typing.get_type_hints(decorator)["options"])
-    vars(importlib.import_module("pg_idempotency"))["Options"] = options
 
 
 def rank(module: object, first: list[str], name: str) -> tuple[int, bool, bool]:
@@ -44,6 +38,6 @@ def hide_private_tooltips(_app: Any, document: Any, _page: str) -> None:
 
 
 def setup(app: Any) -> None:
-    app.connect("builder-inited", prepare_modules)
+    app.connect("builder-inited", order_members)
     app.connect("autodoc-process-signature", hide_private_parameters)
     app.connect("doctree-resolved", hide_private_tooltips)

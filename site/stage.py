@@ -111,9 +111,6 @@ def entry_points(page: str) -> dict[str, list[str]]:
 def python_page(module: str) -> str:
     name = f"python/{module}.rst"
     text = f"{module}\n{'=' * len(module)}\n\n.. automodule:: {module}\n"
-    if module == "pg_idempotency":
-        text += "\nRoute options\n-------------\n\nPass these as keyword arguments. The type is not exported.\n"
-        text += "\n.. autoclass:: pg_idempotency.Options\n"
     prepared(Path(name)).write_text(text, encoding="utf-8")
     return name
 

@@ -1,0 +1,207 @@
+"""The rules for a protected route, shared by all adapters."""
+
+import hmac
+import json
+import math
+import re
+import time
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from inspect import iscoroutinefunction
+from io import BytesIO
+from typing import Any, Protocol, get_args
+from uuid import UUID
+
+from .._core.lease import DEFAULT_ATTEMPT_TIMEOUT, DEFAULT_LEASE, require_finished
+from .._database.statements import DEFAULT_SCHEMA, Key, Result, Row
+from .._support.log import logger
+from ..errors import (
+    ConfigurationError,
+    InvalidKeyError,
+    RequestTooLargeError,
+    ResponseNotStoredError,
+    setup_error,
+    with_entry,
+)
+from .encoding import acceptable
+from .events import Mode, OutcomeEvent, Report
+from .key import parse_key
+from .options import UNPROTECTED, UnusedTransaction
+from .problem import not_stored
+from .status import WITHOUT_BODY, is_server_error, is_success, rule
+from .stored import DEFAULT_OPERATION, HEADER_NAME, Response
+
+MAX_REQUEST_BYTES = 16 * 1024 * 1024
+SAFE_METHODS = ("GET", "HEAD", "OPTIONS")
+
+
+class Database(Protocol):
+    def is_postgresql(self) -> bool: ...
+
+
+@dataclass(frozen=True)
+class Route:
+    mode: Mode | None = None
+    key_header: str = "Idempotency-Key"
+    key_from: Callable[..., Any] | None = None
+    is_failure: Callable[[Response], bool] | None = None
+    store_body: bool = True
+    operation: str = DEFAULT_OPERATION
+    required: bool = False
+    wait_timeout: float | None = 0
+    rollback_client_errors: bool = False
+    max_request_bytes: int = MAX_REQUEST_BYTES
+    max_response_bytes: int = 8 * 1024 * 1024  # In base64, this still fits the default contract.
+    response_timeout: float = 60
+    schema: str = DEFAULT_SCHEMA
+    scope_setting: str | None = None
+    keep_committed_writes: bool = False
+    unused_transaction: UnusedTransaction = "warn"
+    durable_replays: bool = False
+    require_postgresql: bool = True
+    lease: float = DEFAULT_LEASE
+    attempt_timeout: float = DEFAULT_ATTEMPT_TIMEOUT
+    attempt_pool: Any = None
+    fingerprint_secret: str | bytes | None = field(default=None, repr=False)
+    on_outcome: Callable[[OutcomeEvent], object] | None = None
+
+    def __post_init__(self) -> None:
+        # The database's error for an invalid operation or scope would reach the client as 400.
+        if not re.fullmatch(r"[a-z0-9][a-z0-9_.-]*:v[0-9]+", self.operation):
+            raise ConfigurationError(f"operation {self.operation!r} must be a name and a version, such as 'orders:v1'")
+        if self.mode not in (None, *get_args(Mode)):
+            raise ConfigurationError(f"mode must be one of {get_args(Mode)}")
+        if self.unused_transaction not in get_args(UnusedTransaction):
+            raise ConfigurationError(f"unused_transaction must be one of {get_args(UnusedTransaction)}")
+        if not isinstance(self.key_header, str) or not HEADER_NAME.fullmatch(self.key_header):
+            raise ConfigurationError(f"key_header {self.key_header!r} must be the name of a header")
+        for name in ("key_from", "is_failure", "on_outcome"):
+            if getattr(self, name) is not None and not callable(getattr(self, name)):
+                raise ConfigurationError(f"{name} must be a function")
+            if name != "key_from" and iscoroutinefunction(getattr(self, name)):
+                raise ConfigurationError(f"{name} must be a synchronous function")
+        for name in ("lease", "attempt_timeout"):
+            seconds = getattr(self, name)
+            if not isinstance(seconds, int | float) or not 0.001 <= seconds < math.inf:
+                raise ConfigurationError(f"{name} must be a finite number of seconds, at least 0.001, not {seconds!r}")
+        if self.fingerprint_secret is not None and not _is_secret(self.fingerprint_secret):
+            raise ConfigurationError("fingerprint_secret must be bytes or a string of valid Unicode, and not be empty")
+
+    def stored_fingerprint(self, fingerprint: dict[str, str]) -> dict[str, str]:
+        """Applies `fingerprint_secret`."""
+        if self.fingerprint_secret is None:
+            return fingerprint
+        return fingerprint | {name: _keyed(self.fingerprint_secret, fingerprint[name]) for name in ("query", "body")}
+
+    def sent_key(self, method: str | None, header: Callable[[str], str | None], *request: object) -> str | None:
+        """Returns the key as the client has sent it. `request` is the argument of `key_from`, if it takes one."""
+        if method in SAFE_METHODS:
+            return None
+        return self.key_from(*request) if self.key_from else header(self.key_header)
+
+    def applies(self, method: str | None, sent: str | None) -> bool:
+        return method not in SAFE_METHODS and (self.required or sent is not None)
+
+    def report(self, sent: str | None) -> Report:
+        return Report(None if sent is None else self.on_outcome, self.operation, self.mode or "transaction")
+
+    def key(self, scope: object, sent: str | None) -> Key | None:
+        """Returns None if the request is to run unprotected."""
+        if scope is UNPROTECTED:
+            if self.required or self.scope_setting:
+                raise setup_error(
+                    "scope must not return UNPROTECTED on a route with required or scope_setting", "a-scope-is-rejected"
+                )
+            return None
+        name = str(scope) if isinstance(scope, str | int | UUID) and not isinstance(scope, bool) else ""
+        if not name.strip() or "\0" in name or len(name.encode()) > 255:
+            raise setup_error(
+                "scope must return a string of 1 to 255 bytes without NUL, an integer or a UUID; "
+                "authenticate the request first, or return UNPROTECTED for an anonymous caller",
+                "a-scope-is-rejected",
+            )
+        return Key(self.schema, name, self.operation, self._parse(sent), self.scope_setting)
+
+    def _parse(self, sent: str | None) -> str:
+        if not self.key_from:
+            return parse_key(sent, self.key_header)
+        if sent is None:
+            raise InvalidKeyError("the request must have an idempotency key")
+        # The client can choose the type of a JSON member, and JSON can hold unpaired surrogates.
+        if not isinstance(sent, str) or not sent or re.search("[\0\ud800-\udfff]", sent):
+            raise InvalidKeyError("the request's idempotency key must be text that is not empty and has no NUL")
+        return sent
+
+    def supports(self, database: Database, require_postgresql: bool = True) -> bool:
+        """Returns False if the request is to run unprotected. The argument is the framework's setting."""
+        if database.is_postgresql():
+            return True
+        if self.require_postgresql and require_postgresql:
+            raise setup_error(
+                "Idempotency-Key needs PostgreSQL; to run without protection on another database, as in tests, pass "
+                "require_postgresql=False, or in Django and Flask set IDEMPOTENCY_REQUIRE_POSTGRESQL = False"
+            )
+        return False
+
+    def has_failed(self, response: Response) -> bool:
+        """Whether the status is 5xx, or `is_failure` counts the response as such."""
+        if is_server_error(response.status) or not self.is_failure:
+            return is_server_error(response.status)
+        try:
+            return bool(self.is_failure(acceptable(response, None, self.max_response_bytes)))
+        except Exception:
+            logger.exception("is_failure raised an error, so the response counts as a failure")
+            return True
+
+    def replay(self, row: Row, accept_encoding: str | None) -> Response:
+        """Returns the response for a key that another request has used. `row` has the columns of `OUTCOME`."""
+        state, _, text, status, *_ = row
+        require_finished(state)
+        # Only the form of the value matters, and int() rejects very long numbers.
+        stored = Response.replay(status, json.loads(text or "null", parse_int=float), text)
+        if status in WITHOUT_BODY:  # A strict client or server would reject the body that a handler has added.
+            stored = stored._replace(body=b"")
+        return acceptable(stored, accept_encoding, self.max_response_bytes)
+
+    def to_store(self, response: Response) -> Result:
+        return Result(response.stored(), response.status) if self.store_body else not_stored(response.status)
+
+    def commits(self, status: int) -> bool:
+        return rule(status).transaction == "commit" and (is_success(status) or not self.rollback_client_errors)
+
+    def read_body(self, chunks: Iterable[bytes]) -> bytes:
+        """Applies the limits of transaction mode to a response."""
+        body, deadline = BytesIO(), time.monotonic() + self.response_timeout
+        for chunk in chunks:
+            self.check_response_size(body.tell() + len(chunk))
+            if time.monotonic() > deadline:
+                raise self.timeout_error()
+            body.write(chunk)
+        return body.getvalue()
+
+    def check_response_size(self, size: int) -> None:
+        if size > self.max_response_bytes:
+            raise _beyond_limit(f"the response exceeds max_response_bytes ({self.max_response_bytes})")
+
+    def timeout_error(self) -> ResponseNotStoredError:
+        return _beyond_limit(f"the response did not end within response_timeout ({self.response_timeout} s)")
+
+
+def _beyond_limit(message: str) -> ResponseNotStoredError:
+    return ResponseNotStoredError(with_entry(message, "a-response-is-not-stored"))
+
+
+def _is_secret(value: object) -> bool:
+    if isinstance(value, str):  # For a surrogate, encode() would raise an error that contains the secret.
+        return bool(value) and not re.search("[\ud800-\udfff]", value)
+    return isinstance(value, bytes) and bool(value)
+
+
+def _keyed(secret: str | bytes, digest: str) -> str:
+    key = secret.encode() if isinstance(secret, str) else secret
+    return "hmac:" + hmac.digest(key, digest.encode(), "sha256").hex()
+
+
+def check_request_size(size: int, limit: float) -> None:
+    if size > limit:
+        raise RequestTooLargeError(f"the request body exceeds {limit} bytes")
