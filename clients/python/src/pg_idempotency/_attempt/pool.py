@@ -14,6 +14,7 @@ from typing import Any, NamedTuple, Self, cast
 
 from .._database.drivers import async_driver, driver
 from .._database.statements import Call, Row
+from .._support.blocking import running_loop
 from ..errors import UnavailableError, setup_error
 from .store import is_temporary
 
@@ -127,9 +128,8 @@ class LoopPool(_Pool):
             cast(Any, anext(self._lifetime)).send(None)
 
     def close(self) -> None:
-        with suppress(RuntimeError):
-            if asyncio.get_running_loop() is self._loop:
-                return super().close()
+        if running_loop() is self._loop:
+            return super().close()
         with suppress(RuntimeError):  # The loop is closed.
             if self._pid == os.getpid():
                 self._loop.call_soon_threadsafe(super().close)

@@ -56,9 +56,14 @@ class Driver(_Base):
     def begin(self) -> AbstractContextManager[object]:
         """Begins a transaction, or a savepoint if one is open."""
 
-    @abstractmethod
     def execute(self, sql: str, values: Values = ()) -> Any:
         """Returns the first row, or None."""
+        with self._cursor() as cursor:
+            cursor.execute(sql, values or None)
+            return cursor.fetchone() if cursor.description else None
+
+    def _cursor(self) -> Any:
+        return self.connection.cursor()
 
     @contextmanager
     def transaction(self, commit: bool | None = None) -> Iterator[None]:
@@ -142,12 +147,10 @@ class _PsycopgBase(_Base):
 
 
 class Psycopg(_PsycopgBase, Driver):
-    def execute(self, sql: str, values: Values = ()) -> Any:
+    def _cursor(self) -> Any:
         from psycopg import Cursor, rows
 
-        with Cursor(self.connection, row_factory=rows.tuple_row) as cursor:
-            cursor.execute(sql, values or None)
-            return cursor.fetchone() if cursor.description else None
+        return Cursor(self.connection, row_factory=rows.tuple_row)
 
 
 class AsyncPsycopg(_PsycopgBase, AsyncDriver):
@@ -199,12 +202,10 @@ class Psycopg2(Driver):
     def accepted(self) -> None:
         self.execute(f"CLOSE {self.cursor}")
 
-    def execute(self, sql: str, values: Values = ()) -> Any:
+    def _cursor(self) -> Any:
         from psycopg2 import extensions
 
-        with self.connection.cursor(cursor_factory=extensions.cursor) as cursor:
-            cursor.execute(sql, values or None)
-            return cursor.fetchone() if cursor.description else None
+        return self.connection.cursor(cursor_factory=extensions.cursor)
 
 
 class Asyncpg(AsyncDriver):
@@ -249,11 +250,6 @@ class Django(Driver):
         from django.db import transaction
 
         return transaction.atomic(self.connection.alias)
-
-    def execute(self, sql: str, values: Values = ()) -> Any:
-        with self.connection.cursor() as cursor:
-            cursor.execute(sql, values or None)
-            return cursor.fetchone() if cursor.description else None
 
     def send(self, call: Call) -> Any:
         return send_through_django(self.connection, call, self.execute)

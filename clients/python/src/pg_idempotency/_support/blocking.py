@@ -1,5 +1,6 @@
 """Lets logic that is written once, as coroutines, use a synchronous connection. Such a coroutine never suspends."""
 
+import asyncio
 from collections.abc import Awaitable, Coroutine
 from typing import Any, TypeVar, cast
 
@@ -22,3 +23,10 @@ def run(coroutine: Coroutine[Any, Any, T]) -> T:
 async def resolved(result: Any) -> Any:
     """Takes the result of a method of either kind of connection."""
     return await result if isinstance(result, Awaitable) else result
+
+
+def running_loop() -> asyncio.AbstractEventLoop | None:
+    try:
+        return asyncio.get_running_loop()
+    except RuntimeError:
+        return None

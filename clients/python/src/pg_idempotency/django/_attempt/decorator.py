@@ -134,11 +134,10 @@ def _with_test_middleware(run_operation: Callable[..., Any]) -> Callable[..., An
         if not is_from_ninja_test_client(request):
             return run_operation(request, *args, **kwargs)
         is_async = iscoroutinefunction(inspect.unwrap(run_operation))
-        operation = partial(_call, run_operation, args, kwargs)
+
+        def operation(request: Any) -> Any:
+            return run_operation(request, *args, **kwargs)
+
         return IdempotencyMiddleware(markcoroutinefunction(operation) if is_async else operation)(request)
 
     return markcoroutinefunction(wrapper) if iscoroutinefunction(run_operation) else wrapper
-
-
-def _call(function: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any], request: Any) -> Any:
-    return function(request, *args, **kwargs)

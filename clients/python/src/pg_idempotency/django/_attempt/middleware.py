@@ -12,7 +12,7 @@ from django.http import HttpRequest, HttpResponse
 from ..._attempt.exchange import NAME, Exchange, Skipped, is_enclosed
 from ..._attempt.relay import DISCONNECTED, AsyncRelay, Relay
 from ..._http.route import SAFE_METHODS
-from ..._support.blocking import run
+from ..._support.blocking import run, running_loop
 from ..._support.private_names import resource_closers
 from .._response import django_response
 
@@ -84,16 +84,8 @@ async def _respond_async(get_response: Callable[[Any], Awaitable[Any]], request:
 
 def _await_outcome(exchange: Exchange) -> None:
     """Runs in the request's thread, after the response. Uvicorn waits for requests, but runs no atexit function."""
-    if exchange.is_recording and not _is_in_event_loop():
+    if exchange.is_recording and not running_loop():  # The asynchronous test client closes a response in the loop.
         run(exchange.done())
-
-
-def _is_in_event_loop() -> bool:
-    """The asynchronous test client closes a response there."""
-    try:
-        return bool(asyncio.get_running_loop())
-    except RuntimeError:
-        return False
 
 
 async def _recorded(exchange: Exchange, *, in_own_thread: bool = True) -> None:
@@ -146,7 +138,7 @@ def _copy_stream(exchange: Exchange, response: Any) -> None:
 
 
 def _drain_async(exchange: Exchange, relay: AsyncRelay) -> None:
-    if not _is_in_event_loop():
+    if not running_loop():
         if not relay.is_done:
             async_to_sync(relay.drain)()
     elif not relay.has_ended:

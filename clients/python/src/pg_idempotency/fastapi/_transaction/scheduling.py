@@ -21,6 +21,7 @@ from starlette.types import Scope
 
 from ..._core.guard.sqlalchemy import pool_capacity
 from ..._database.drivers import is_postgresql_dialect
+from ..._support.blocking import running_loop
 from ..._transaction.session import SessionReservation
 from ..._transaction.stalls import report_event_loop, report_shared_threads
 
@@ -57,16 +58,9 @@ class BlockedLoop:
 _loops: WeakKeyDictionary[asyncio.AbstractEventLoop, BlockedLoop] = WeakKeyDictionary()
 
 
-def _running_loop() -> asyncio.AbstractEventLoop | None:
-    try:
-        return asyncio.get_running_loop()
-    except RuntimeError:
-        return None
-
-
 def watch_loop(scope: Scope) -> BlockedLoop | None:
     """Call this for each ASGI scope. Earlier statements, as during the import, do not count. Returns None in Trio."""
-    if not (loop := _running_loop()):
+    if not (loop := running_loop()):
         return None
     watched = _loops.get(loop) or _loops.setdefault(loop, BlockedLoop())
     if scope["type"] == "lifespan":
@@ -117,7 +111,7 @@ def install() -> None:
 
 @event.listens_for(Engine, "before_cursor_execute")
 def _note_blocking(connection: Connection, *_: object) -> None:
-    if not connection.dialect.is_async and (loop := _running_loop()) and (watched := _loops.get(loop)):
+    if not connection.dialect.is_async and (loop := running_loop()) and (watched := _loops.get(loop)):
         if is_postgresql_dialect(connection.dialect):
             watched.note_blocker(route_name(schedule.scope) if (schedule := current.get()) else _OUTSIDE)
 
