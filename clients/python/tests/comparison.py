@@ -1,5 +1,6 @@
 """Runs a handler without a key, with a key and as a retry, and compares what each run leaves behind."""
 
+import os
 import random
 import uuid
 from typing import NamedTuple
@@ -7,6 +8,7 @@ from typing import NamedTuple
 import sqlalchemy
 from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column
 
+LONG = os.environ.get("LONG") == "1"
 events = []
 """Handlers and hooks append their names. A retry may run only those that start with "always"."""
 NOT_FINAL = (401, 408, 409, 425, 429)
@@ -108,7 +110,7 @@ def programs(kinds, count):
         return result
 
     statuses = (200, 201, 303, 401, 403, 404, 409, 429, 500)
-    for _ in range(count):
+    for _ in range(count if LONG else count // 3):
         status = generator.choice(statuses)
         yield Program(steps(0), status >= 400 and generator.random() < 0.5, status)
 

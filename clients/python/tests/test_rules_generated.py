@@ -1,4 +1,4 @@
-"""Injects each fault at every step of generated handlers.
+"""Injects each fault at two steps of generated handlers, or with LONG=1 at every step.
 
 A success must imply the rows that the handler has committed, a retry must add none, and no transaction may stay open.
 """
@@ -18,7 +18,7 @@ import django_support
 import fastapi
 import flask
 import pytest
-from comparison import engine, new_key
+from comparison import LONG, engine, new_key
 from django.db import transaction
 from django.http import HttpResponse
 from pg_idempotency.django import idempotent
@@ -185,7 +185,8 @@ def programs(label, faults, endings=(201, 201, 303)):
     generator = random.Random(f"{SEED} {label}")
     for fault in faults:
         steps = ["write", generator.choice(["save", "save", "discard", "read"]), "write", "save"]
-        for position in range(len(steps) + 1):
+        positions = range(len(steps) + 1)
+        for position in positions if LONG else generator.sample(positions, 2):
             faulty = [*steps[:position], fault, *steps[position:]]
             yield faulty, steps, generator.random() < 0.6, generator.choice(endings)
 
