@@ -20,7 +20,7 @@ from ._attempt.decorator import current_attempt
 from ._attempt.decorator import protect as in_attempt
 from ._attempt.middleware import IdempotencyMiddleware
 from ._request import fingerprint, request_key
-from ._response import problem_response
+from ._own_responses import problem_response
 from ._transaction.decorator import protect as in_transaction
 
 __all__ = [

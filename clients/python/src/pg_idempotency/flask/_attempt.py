@@ -10,7 +10,7 @@ from flask import Response, abort, after_this_request, current_app, request
 
 from .._attempt.engines import EngineSource, check_source
 from .._attempt.exchange import NAME, Exchange, RouteAttempt, Skipped, is_enclosed, mapping_errors
-from .._attempt.relay import Relay
+from .._attempt.stream_relay import Relay
 from .._http.options import Owner
 from .._http.route import Route
 from .._support.blocking import run

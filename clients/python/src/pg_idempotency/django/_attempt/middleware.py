@@ -10,11 +10,11 @@ from django.core.handlers.asgi import ASGIRequest
 from django.http import HttpRequest, HttpResponse
 
 from ..._attempt.exchange import NAME, Exchange, Skipped, is_enclosed
-from ..._attempt.relay import DISCONNECTED, AsyncRelay, Relay
+from ..._attempt.stream_relay import DISCONNECTED, AsyncRelay, Relay
 from ..._http.route import SAFE_METHODS
 from ..._support.blocking import run, running_loop
 from ..._support.private_names import resource_closers
-from .._response import django_response
+from .._own_responses import django_response
 
 
 class IdempotencyMiddleware:

@@ -13,8 +13,8 @@ from asgiref.sync import iscoroutinefunction
 from django.core.handlers.base import BaseHandler
 from django.core.handlers.exception import response_for_exception
 
-from .._response import roll_back_request_transactions
-from .exchange import CLIENT_ERRORS, Exchange, status_of
+from .._own_responses import roll_back_request_transactions
+from .reservation import CLIENT_ERRORS, Exchange, status_of
 
 _current: ContextVar[tuple[Any, list[Exchange]] | None] = ContextVar("pg_idempotency_view", default=None)
 # An attribute of the request: its exchanges, for `_report`.

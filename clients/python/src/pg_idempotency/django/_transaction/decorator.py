@@ -16,9 +16,9 @@ from ..._http.route import Route
 from ..._support.private_names import wrapped_request
 from ...errors import setup_error
 from .._request import header, request_of
-from .._response import problem_response
+from .._own_responses import problem_response
 from . import boundary, ninja, rest_framework
-from .exchange import Exchange
+from .reservation import Exchange
 
 
 def protect(view: Callable[..., Any], route: Route, scope: Callable[[Any], Owner], using: str) -> Callable[..., Any]:
@@ -73,7 +73,7 @@ def protect(view: Callable[..., Any], route: Route, scope: Callable[[Any], Owner
 
 
 def _run(exchange: Exchange, handler: Callable[[], Any], is_adopted: bool) -> Any:
-    """Runs a view whose result is its complete response. After an exception, `_boundary` finishes the transaction."""
+    """Runs a view whose result is its complete response. After an exception, `boundary` finishes the transaction."""
     request = exchange.request
     try:
         try:

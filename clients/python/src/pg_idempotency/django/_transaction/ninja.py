@@ -8,7 +8,7 @@ from weakref import WeakSet
 from ..._http.route import Route
 from .._openapi import describe
 from . import boundary
-from .exchange import CLIENT_ERRORS, Exchange
+from .reservation import CLIENT_ERRORS, Exchange
 
 # An attribute of the request while an operation runs: the exchanges that it must finish.
 _EXCHANGES = "_idempotency_ninja"

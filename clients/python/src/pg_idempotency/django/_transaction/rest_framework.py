@@ -10,7 +10,7 @@ from typing import Any
 from ..._database.drivers import is_instance
 from ..._support.replaced import replaced
 from . import boundary
-from .exchange import Exchange
+from .reservation import Exchange
 
 
 def is_request(request: object) -> bool:

@@ -17,7 +17,7 @@ from ..._http.events import Report
 from ..._http.route import Route, check_request_size
 from ...errors import setup_error
 from .._request import header, identify, is_async, sent_key
-from .._response import starlette_response
+from .._own_responses import starlette_response
 from .middleware import AsgiExchange, SkippedHandler
 
 Endpoint = TypeVar("Endpoint", bound=Callable[..., Any])

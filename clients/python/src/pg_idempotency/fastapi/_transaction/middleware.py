@@ -20,7 +20,7 @@ from ..._http.status import WITHOUT_BODY
 from ..._legacy.routes import keeps_writes_after
 from ..._transaction.session import SessionReservation
 from ...errors import ConfigurationError, UnavailableError, classify, setup_error
-from .._response import decoded, encoded
+from .._own_responses import decoded, encoded
 from . import scheduling
 from .scheduling import Schedule
 

@@ -21,7 +21,7 @@ from ..._transaction.reservation import Reservation
 from ..._transaction.stalls import check_gevent
 from ...errors import InProgressError
 from .._request import fingerprint
-from .._response import django_response, problem_response
+from .._own_responses import django_response, problem_response
 
 CLIENT_ERRORS = Http404, PermissionDenied, BadRequest, SuspiciousOperation
 
@@ -45,7 +45,7 @@ class Exchange(Reservation):
         self.is_running = self.is_finished = self.has_committed = self.is_replay = False
         self.is_enclosed = self.in_request_transaction = False
         self.is_adopted = False
-        """`_boundary` finishes the exchange after an exception, and sends the report."""
+        """`boundary` finishes the exchange after an exception, and sends the report."""
         self.is_forfeited = False
         """The key and the view's work are undone. The transaction has only the writes of error handlers."""
         self.replacement: HttpResponse | None = None
