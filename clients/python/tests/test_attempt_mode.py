@@ -8,6 +8,7 @@ import pytest
 from attempt_support import IN_PROGRESS, UNKNOWN, until
 from pg_idempotency._attempt import store
 from pg_idempotency.http import RUN_AGAIN, Response, resolve_attempt
+from werkzeug.test import EnvironBuilder
 
 
 @pytest.fixture(autouse=True)
@@ -205,3 +206,24 @@ def test_operator_cannot_store_what_would_not_replay(case, database, response):
 def test_stored_client_error_needs_one_more_statement(case, statements):
     case.respond = lambda _: (402, {}, b"declined")
     assert (case.serve("flask")().status, statements) == (402, ["begin_attempt", "fail_attempt", "complete_attempt"])
+
+
+def test_closing_a_response_that_another_thread_reads(case):
+    def chunks():
+        yield b"a"
+        reading.set()
+        assert closed.wait(120)
+        yield b"b"
+
+    reading, closed, case.respond = threading.Event(), threading.Event(), lambda _: (201, {}, chunks())
+    send = case.serve("flask")
+    environment = EnvironBuilder(method="POST", data=b"{}", headers={"Idempotency-Key": "k"}).get_environ()
+    body = case.app(environment, lambda *_: None)
+    with ThreadPoolExecutor() as threads:
+        received = threads.submit(b"".join, body)
+        assert reading.wait(120)
+        try:
+            body._relay.drain()
+        finally:
+            closed.set()
+    assert (received.result(), send().body) == (b"ab", b"ab")

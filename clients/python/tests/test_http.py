@@ -5,7 +5,7 @@ import pickle
 
 import asyncpg
 import pytest
-from pg_idempotency import InvalidKeyError, Result
+from pg_idempotency import Attempt, InvalidKeyError, Outcome, Result
 from pg_idempotency.http import Response, parse_key, problem
 
 
@@ -41,3 +41,8 @@ def test_result_that_an_earlier_release_has_pickled():
         b"(X\x08\0\0\0responseK\x07X\x0b\0\0\0http_statusK\xc9X\x07\0\0\0refused\x89ub."
     )
     assert pickle.loads(pickled) == Result(7, 201)
+    assert pickle.loads(b"cpg_idempotency._attempt\nAttempt\n.") is Attempt
+
+
+def test_result_is_pickled_under_a_name_that_every_release_has():
+    assert [pickle.dumps(kind, 0).split()[0] for kind in (Outcome, Result)] == [b"cpg_idempotency"] * 2

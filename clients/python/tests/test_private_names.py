@@ -12,7 +12,8 @@ REMEDY = "upgrade pg-idempotency, or install an earlier release of "
 
 
 class Rewritten:
-    pass
+    def __init__(self):
+        self.other = None
 
 
 @pytest.fixture(autouse=True)
@@ -66,3 +67,8 @@ def test_core_function_fails_before_its_callback(case):
         with pytest.raises(package.ConfigurationError, match=f"_num_transactions.*{REMEDY}psycopg"):
             package.once(connection, case.scope, "book:v1", "k", {}, pytest.fail, commit=True)
         connection._num_transactions = 0
+
+
+def test_compiled_library_is_not_rejected(case, monkeypatch):
+    monkeypatch.setattr("django.db.transaction.Atomic", type("Atomic", (), {}))
+    assert callable(case.serve("django", mode="transaction"))

@@ -48,8 +48,9 @@ from .errors import (
     WrongStateError,
 )
 
-# A cache or a job queue can hold an Outcome or a Result that an earlier release has pickled under this name.
+# A cache or a job queue can hold these objects pickled, while two releases run.
 sys.modules[f"{__name__}._sql"] = sys.modules[Outcome.__module__]
+Outcome.__module__ = Result.__module__ = __name__
 
 __all__ = [
     "UNPROTECTED",

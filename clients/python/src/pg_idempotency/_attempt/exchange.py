@@ -14,14 +14,7 @@ from .._http.problem import not_stored, problem
 from .._http.route import Route
 from .._http.status import is_success, rule
 from .._http.stored import DEFAULT_OPERATION, Response
-from ..errors import (
-    GoneError,
-    InProgressError,
-    OutcomeUnknownError,
-    UnavailableError,
-    WrongStateError,
-    setup_error,
-)
+from ..errors import GoneError, InProgressError, OutcomeUnknownError, UnavailableError, WrongStateError, setup_error
 from .keeper import Ending, Keeper
 from .responses import Capture, Headers, of_middleware, placeholder, refreshed, without_added
 from .store import Store

@@ -14,13 +14,7 @@ from .._http.problem import not_stored
 from .._http.status import is_success
 from .._support.blocking import run
 from .._support.log import logger
-from ..errors import (
-    InProgressError,
-    InvalidArgumentError,
-    TransientStatusError,
-    UnavailableError,
-    sqlstate,
-)
+from ..errors import InProgressError, InvalidArgumentError, TransientStatusError, UnavailableError, sqlstate
 from .store import BlockingStore, Store
 
 RETRY_SECONDS = 60.0

@@ -6,7 +6,7 @@ from contextlib import aclosing
 from typing import Any
 
 from .._support.blocking import run
-from .._support.log import logger
+from .._support.log import best_effort, logger
 from .exchange import Exchange
 from .store import start_task
 
@@ -60,8 +60,9 @@ class Relay(_Relay):
 
     def drain(self) -> None:
         self._is_gone = True
-        for _ in self.chunks:
-            pass
+        with best_effort("read the rest of a response"):  # Another thread may still be reading it.
+            for _ in self.chunks:
+                pass
 
 
 class AsyncRelay(_Relay):

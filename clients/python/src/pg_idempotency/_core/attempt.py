@@ -8,14 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any, TypeVar, cast
 
 from .._database.drivers import AsyncDriver, AsyncSqlAlchemy, Django, Driver, SqlAlchemy, driver
-from .._database.statements import (
-    DEFAULT_SCHEMA,
-    Call,
-    Key,
-    Outcome,
-    Result,
-    Row,
-)
+from .._database.statements import DEFAULT_SCHEMA, Call, Key, Outcome, Result, Row
 from .._support.blocking import resolved, run
 from .._support.log import best_effort
 from ..errors import (

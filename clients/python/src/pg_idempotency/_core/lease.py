@@ -6,13 +6,7 @@ from uuid import uuid4
 
 from .._database.statements import OUTCOME, Argument, Call, Key, Result, Row, integer, interval, jsonb, text
 from .._support.log import fields, logger
-from ..errors import (
-    ConfigurationError,
-    InProgressError,
-    OutcomeUnknownError,
-    WrongStateError,
-    sqlstate,
-)
+from ..errors import ConfigurationError, InProgressError, OutcomeUnknownError, WrongStateError, sqlstate
 
 Send = Callable[[Call], Awaitable[Row]]
 """Commits one call."""
@@ -24,8 +18,8 @@ NOT_STARTED = "the handler did not start"
 OUTCOME_UNKNOWN = "the outcome of the request with this idempotency key is not known yet"
 _BEGUN = (
     f"{OUTCOME}, provider_key, request::text, attempt, extract(epoch FROM retry_after)::float8, "
-    "pg_catalog.has_function_privilege("
-    "pg_catalog.to_regproc(pg_catalog.quote_ident(?::text) || '.fail_attempt')::pg_catalog.oid, 'EXECUTE'::text)"
+    "pg_catalog.has_function_privilege(pg_catalog.to_regproc("
+    "pg_catalog.concat(pg_catalog.quote_ident(?::text), '.fail_attempt'))::pg_catalog.oid, 'EXECUTE'::text)"
 )
 _LOWEST_TRANSIENT_STATUS = 400
 _UNDEFINED_FUNCTION = "42883"

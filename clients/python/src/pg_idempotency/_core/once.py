@@ -4,13 +4,7 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from .._database.drivers import driver
-from .._database.statements import (
-    DEFAULT_SCHEMA,
-    Key,
-    Outcome,
-    Result,
-    accept,
-)
+from .._database.statements import DEFAULT_SCHEMA, Key, Outcome, Result, accept
 from .callbacks import finished
 from .guard.callback import guarded
 

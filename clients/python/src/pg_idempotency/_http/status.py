@@ -1,4 +1,4 @@
-"""What the status of a handler's response does in each mode. No other module compares it with a number."""
+"""What the status of a handler's response does in each mode. The database applies a contract's transient statuses."""
 
 from http import HTTPStatus
 from typing import Literal, NamedTuple
@@ -14,7 +14,8 @@ class Rule(NamedTuple):
     """Without an outcome, the key becomes `unknown`, or is released if its operation is repeatable."""
 
 
-# The row of a status takes precedence over that of its class. clients/cases.json has the same rules for all packages.
+# Only a 4xx status can have its own row: a success must commit, and a 5xx is a failure.
+# clients/cases.json has the same rules for all packages.
 _RULES: dict[int | str, Rule] = {
     "success": Rule("commit", "store"),
     "client error": Rule("commit", "store"),

@@ -61,7 +61,8 @@ def _missing(entry: str) -> list[str]:
         return [path]
     members = [each for base in getattr(owner, "__mro__", [owner]) for each in vars(base).values() if isfunction(each)]
     known = {name for each in members for name in getattr(unwrap(each), "__code__", each.__code__).co_names}
-    return [f"{path}.{name}" for name in names if name not in known and not hasattr(owner, name)]
+    # The methods of a compiled library reveal nothing.
+    return [f"{path}.{name}" for name in names if known and name not in known and not hasattr(owner, name)]
 
 
 def _unsupported(name: str) -> str:

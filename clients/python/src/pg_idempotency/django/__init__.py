@@ -19,8 +19,8 @@ from ..errors import setup_error
 from ._attempt.decorator import current_attempt
 from ._attempt.decorator import protect as in_attempt
 from ._attempt.middleware import IdempotencyMiddleware
-from ._request import fingerprint, request_key
 from ._own_responses import problem_response
+from ._request import fingerprint, request_key
 from ._transaction.decorator import protect as in_transaction
 
 __all__ = [

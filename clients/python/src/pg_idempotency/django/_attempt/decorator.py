@@ -17,8 +17,8 @@ from ..._http.route import SAFE_METHODS, Route
 from ..._support.blocking import run
 from ...errors import setup_error
 from .._openapi import describe
-from .._request import fingerprint, header, is_from_ninja_test_client, request_of
 from .._own_responses import django_response
+from .._request import fingerprint, header, is_from_ninja_test_client, request_of
 from .middleware import IdempotencyMiddleware
 from .store import AliasSource
 

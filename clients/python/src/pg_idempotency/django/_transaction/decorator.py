@@ -15,8 +15,8 @@ from ..._http.options import Owner
 from ..._http.route import Route
 from ..._support.private_names import wrapped_request
 from ...errors import setup_error
-from .._request import header, request_of
 from .._own_responses import problem_response
+from .._request import header, request_of
 from . import boundary, ninja, rest_framework
 from .reservation import Exchange
 

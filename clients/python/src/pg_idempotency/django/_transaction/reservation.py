@@ -20,8 +20,8 @@ from ..._http.status import is_success
 from ..._transaction.reservation import Reservation
 from ..._transaction.stalls import check_gevent
 from ...errors import InProgressError
-from .._request import fingerprint
 from .._own_responses import django_response, problem_response
+from .._request import fingerprint
 
 CLIENT_ERRORS = Http404, PermissionDenied, BadRequest, SuspiciousOperation
 

@@ -16,8 +16,8 @@ from ..._attempt.store import start_task
 from ..._http.events import Report
 from ..._http.route import Route, check_request_size
 from ...errors import setup_error
-from .._request import header, identify, is_async, sent_key
 from .._own_responses import starlette_response
+from .._request import header, identify, is_async, sent_key
 from .middleware import AsgiExchange, SkippedHandler
 
 Endpoint = TypeVar("Endpoint", bound=Callable[..., Any])

@@ -14,13 +14,13 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from ... import http
 from ..._attempt.exchange import NAME, Exchange, is_enclosed
-from ..._attempt.stream_relay import DISCONNECTED
 from ..._attempt.store import start_task
+from ..._attempt.stream_relay import DISCONNECTED
 from ..._http.route import SAFE_METHODS, check_request_size
 from ..._http.status import is_server_error
 from ..._support.replaced import replaced
-from .._request import is_async
 from .._own_responses import decoded, encoded, starlette_response
+from .._request import is_async
 
 # The outcome is known only when the dependencies have exited, which is after the background tasks.
 # The end of the response waits this long for that, in seconds, with and without background tasks.
