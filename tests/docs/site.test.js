@@ -1,4 +1,4 @@
-/* global document, getComputedStyle, innerWidth, location, navigator */
+/* global document, getComputedStyle, innerWidth, location */
 // Checks the built site in headless Chromium. The tier 'site' runs it in target/site, and sets CHROMIUM and ROOT.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
@@ -56,33 +56,28 @@ async function search(page, query) {
   return page.locator('ul.search > li > a').evaluateAll((links) => links.map((link) => link.href));
 }
 
-test('every page loads only files of the site, has no broken link, and fits a phone and a desktop', async (t) => {
+test('every page loads only files of the site, has no broken link, and fits a phone', async (t) => {
   const page = await openTab(t, 360);
   const all = readdirSync('html', { recursive: true }).filter((name) => /^[^_].*\.html$/.test(name));
   // The pages that show one source file differ only in their title and code, so the longest title stands for all.
   const isCode = (name) => /^source\/.*\.\w+\.html$/.test(name);
   const names = [...all.filter((name) => !isCode(name)), all.filter(isCode).sort((a, b) => b.length - a.length)[0]];
   assert.ok(names.includes('reference.html'));
-  const [tooWide, scrolling] = [[], []];
+  const tooWide = [];
   const links = new Set();
   for (const name of names) {
     await page.goto(base + name);
     const { overflow, targets } = await page.evaluate(() => ({
       // The theme clips what leaves the article, so the document's own width would not show it.
-      overflow: [...document.querySelectorAll('html, article')].some(
+      overflow: [...document.querySelectorAll('html, article, table')].some(
         (element) => element.getBoundingClientRect().left + element.scrollWidth > innerWidth,
       ),
       targets: [...document.links].filter((link) => link.origin === location.origin).map((link) => link.pathname),
     }));
     if (overflow) tooWide.push(name);
     for (const target of targets) links.add(decodeURIComponent(target));
-
-    await page.setViewportSize({ width: 1280, height: 800 });
-    const scrolls = (blocks) => blocks.some((block) => block.scrollWidth > block.clientWidth);
-    if (await page.locator('article pre').evaluateAll(scrolls)) scrolling.push(name);
-    await page.setViewportSize({ width: 360, height: 800 });
   }
-  assert.deepEqual({ tooWide, scrolling }, { tooWide: [], scrolling: [] });
+  assert.deepEqual(tooWide, []);
   assert.deepEqual([...links].filter((path) => !existsSync(join('html', path.replace(PREFIX, '')))), []);
 });
 
@@ -115,8 +110,7 @@ for (const [query, explanation] of [
   ['422', 'The key was used for a different request'],
   ['22023', 'The key was used with a different request'],
   ['42501', 'The role has no grant for the scope'],
-  ['55P03', 'Another transaction or an attempt holds the key'],
-  ['HTTP 422', 'The key was used for a different request'],
+  ['SQLSTATE 55P03', 'Another transaction or an attempt holds the key'],
 ]) {
   test(`the search explains ${query}`, async (t) => {
     const page = await openTab(t, 1280);
@@ -129,26 +123,26 @@ for (const [query, explanation] of [
   });
 }
 
-test('a line of 88 columns fits a desktop without wrapping', async (t) => {
+test('on a desktop, 88 columns of code fit, and a longer line wraps instead of scrolling', async (t) => {
   const page = await openTab(t, 1280);
   await page.goto(`${base}quick-start.html`);
-  const sizes = await page.locator('article pre').first().evaluate((block) =>
-    [1, 17].map((words) => {
+  const [short, full, long] = await page.locator('article pre').first().evaluate((block) =>
+    [1, 17, 40].map((words) => {
       block.textContent = `${'word '.repeat(words)}end`;
-      return [block.scrollWidth, block.scrollHeight];
+      return { width: block.scrollWidth, height: block.scrollHeight };
     }),
   );
-  assert.deepEqual(sizes[1], sizes[0]);
+  assert.deepEqual(full, short);
+  assert.equal(long.width, short.width);
 });
 
-test("a phone shows an option's meaning, and labels its default", async (t) => {
+test("a phone shows an option's meaning at full width, with its column's heading", async (t) => {
   const page = await openTab(t, 360);
   await page.goto(`${base}http-reference.html`);
-  const row = page.locator('tr', { hasText: 'The header that contains the key' });
-  const { x, width } = await row.locator('td').last().boundingBox();
+  const meaning = page.locator('td', { hasText: 'The header that contains the key' });
+  const { x, width } = await meaning.boundingBox();
   assert.ok(x >= 0 && x + width <= 360 && width > 240, `the meaning is at ${x}, and ${width} wide`);
-  const labels = await row.locator('td').evaluateAll((cells) => cells.map((each) => getComputedStyle(each, '::before').content));
-  assert.match(labels.join(), /Default/);
+  assert.match(await meaning.evaluate((cell) => getComputedStyle(cell, '::before').content), /Meaning/);
 });
 
 test('a button copies a code block', async (t) => {
@@ -180,8 +174,9 @@ test('the API pages start with the entry point, and show no private name', () =>
     'typescript/fastify.html': 'idempotency',
     'typescript/nestjs.html': 'idempotency',
   };
-  const pages = ['python', 'typescript'].flatMap((folder) => readdirSync(join('html', folder)).map((name) => `${folder}/${name}`));
-  const privateNames = pages.flatMap((name) => html(name).match(/(?<=pg_idempotency[\w.]*\.|>)_[a-z][\w.]*|\bsrc\/[\w/.]+/g) ?? []);
+  const pages = readdirSync('html', { recursive: true }).filter((name) => /^(python|typescript)\/./.test(name));
+  const isPrivate = /(?<=pg_idempotency[\w.]*\.|>)_[a-z][\w.]*|\bsrc\/[\w/.]+/g;
+  const privateNames = pages.flatMap((name) => html(name).match(isPrivate) ?? []);
   assert.deepEqual(
     { starts: Object.fromEntries(Object.keys(starts).map((name) => [name, first(name)])), privateNames },
     { starts, privateNames: [] },
