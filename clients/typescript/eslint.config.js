@@ -9,6 +9,6 @@ export default [
   ...typescript.configs.recommended.map((config) => ({ ...config, files: ['**/*.ts'] })),
   {
     files: ['src/**'],
-    rules: { 'no-restricted-syntax': ['error', { selector: '[name="setImmediate"]', message: 'Use src/turn.ts.' }] },
+    rules: { 'no-restricted-syntax': ['error', { selector: '[name="setImmediate"]', message: 'Use src/support/timers.ts.' }] },
   },
 ];

@@ -1,10 +1,10 @@
 import { sql } from 'drizzle-orm';
 import type { ClientBase, Pool } from 'pg';
-import { type Driver, guard, isPool, type Query, type Row } from './driver.js';
-import { ConfigurationError } from './errors.js';
-import { exclusive } from './exclusive.js';
-import { callbackTransaction, driverPools, supervise } from './transaction/callback.js';
-import type { SharedTransaction } from './transaction/shared.js';
+import { type Driver, guard, isPool, type Query, type Row } from './database/driver.js';
+import { ConfigurationError } from './database/errors.js';
+import { exclusive } from './database/concurrent-calls.js';
+import { callbackTransaction, driverPools, supervise } from './database/shared-transaction/callback.js';
+import type { SharedTransaction } from './database/shared-transaction/transaction.js';
 
 interface Executor {
   // Drizzle's types for ES modules and for CommonJS are incompatible, so this declaration must not name either.

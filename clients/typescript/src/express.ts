@@ -1,15 +1,15 @@
 // Idempotency-Key support for Express.
 import type { ErrorRequestHandler, Request, RequestHandler } from 'express';
-import { inAttempt } from './http/attempt/express.js';
-import { observeResponse } from './http/attempt/tap.js';
+import { inAttempt } from './express/attempt.js';
+import { observeResponse } from './node/attempt/response-tap.js';
 import type { RouteOptions } from './http/options.js';
-import { observeBody } from './http/request.js';
-import { problem } from './http/response.js';
-import { inTransaction } from './http/transaction/express.js';
-import { HeldResponse } from './http/transaction/hold.js';
+import { observeBody } from './node/request.js';
+import { problem } from './http/stored.js';
+import { inTransaction } from './express/transaction.js';
+import { HeldResponse } from './node/transaction/held-response.js';
 
-export * from './adapter.js';
-export type {} from './http/transaction/express.js'; // Declares req.transaction.
+export * from './shared-exports.js';
+export type {} from './express/transaction.js'; // Declares req.transaction.
 
 /** The options of a protected route. */
 export type Options = RouteOptions<Request>;

@@ -1,14 +1,14 @@
 // Idempotency-Key support for Fastify.
 import type { FastifyReply, FastifyRequest, preParsingHookHandler, RouteShorthandOptions } from 'fastify';
-import { inAttempt } from './http/attempt/fastify.js';
+import { inAttempt } from './fastify/attempt.js';
 import type { RouteOptions } from './http/options.js';
-import { observeBody } from './http/request.js';
-import { problem } from './http/response.js';
-import { inTransaction } from './http/transaction/fastify.js';
+import { observeBody } from './node/request.js';
+import { problem } from './http/stored.js';
+import { inTransaction } from './fastify/transaction.js';
 
-export * from './adapter.js';
-export { wrapHandler } from './http/attempt/fastify.js';
-export type {} from './http/transaction/fastify.js'; // Declares request.transaction.
+export * from './shared-exports.js';
+export { wrapHandler } from './fastify/attempt.js';
+export type {} from './fastify/transaction.js'; // Declares request.transaction.
 
 /** The options of a protected route. */
 export type Options = RouteOptions<FastifyRequest>;

@@ -1,11 +1,11 @@
 // Idempotency-Key support for handlers that take a Request and return a Response, such as Next.js route handlers.
-import { inAttempt } from './http/attempt/fetch.js';
+import { inAttempt } from './fetch/attempt.js';
 import type { RouteOptions } from './http/options.js';
-import { problem } from './http/response.js';
-import { inTransaction } from './http/transaction/fetch.js';
-import { toResponse } from './http/web.js';
+import { problem } from './http/stored.js';
+import { inTransaction } from './fetch/transaction.js';
+import { toResponse } from './web/request.js';
 
-export * from './adapter.js';
+export * from './shared-exports.js';
 
 /** The options of a protected route. */
 export type Options<R extends Request = Request> = RouteOptions<R>;

@@ -1,13 +1,13 @@
 // The Fetch API adapter as Hono middleware.
 import type { Context, MiddlewareHandler } from 'hono';
-import { inAttempt } from './http/attempt/hono.js';
+import { inAttempt } from './hono/attempt.js';
 import type { RouteOptions } from './http/options.js';
-import { problem } from './http/response.js';
-import { inTransaction, replace } from './http/transaction/hono.js';
-import { toResponse } from './http/web.js';
+import { problem } from './http/stored.js';
+import { inTransaction, replace } from './hono/transaction.js';
+import { toResponse } from './web/request.js';
 
-export * from './adapter.js';
-export { captureResponse } from './http/attempt/hono.js';
+export * from './shared-exports.js';
+export { captureResponse } from './hono/attempt.js';
 
 /** The options of a protected route. */
 export type Options = RouteOptions<Context>;

@@ -1,16 +1,16 @@
 // Idempotency-Key support for NestJS, on Express or Fastify.
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { Observable } from 'rxjs';
-import { inAttempt } from './http/attempt/nestjs.js';
-import { observeResponse } from './http/attempt/tap.js';
-import { type Context, type Next, rawResponse, type Reply } from './http/nestjs.js';
+import { inAttempt } from './nestjs/attempt.js';
+import { observeResponse } from './node/attempt/response-tap.js';
+import { type Context, type Next, rawResponse, type Reply } from './nestjs/types.js';
 import type { RouteOptions } from './http/options.js';
-import { observeBody } from './http/request.js';
-import { problem } from './http/response.js';
-import { HeldResponse } from './http/transaction/hold.js';
-import { finish, inTransaction } from './http/transaction/nestjs.js';
+import { observeBody } from './node/request.js';
+import { problem } from './http/stored.js';
+import { HeldResponse } from './node/transaction/held-response.js';
+import { finish, inTransaction } from './nestjs/transaction.js';
 
-export * from './adapter.js';
+export * from './shared-exports.js';
 
 // eslint-disable-next-line @typescript-eslint/no-explicit-any -- NestJS's own default, since guards add properties.
 type AnyRequest = any;

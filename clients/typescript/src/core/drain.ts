@@ -1,5 +1,5 @@
 // The attempts that this process has not finished, and waiting for them before it exits.
-import { atMost, MAX_TIMER_MS, nextTurn } from '../turn.js';
+import { atMost, MAX_TIMER_MS, nextTurn } from '../support/timers.js';
 
 interface Running {
   warn(reason: string): void;

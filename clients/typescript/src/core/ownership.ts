@@ -1,11 +1,11 @@
 // The statements of one run of an attempt, for `attempt` and for routes. Only this module knows of older databases.
 import { randomUUID } from 'node:crypto';
-import { sqlstate } from '../classify.js';
-import { isTrue, type Row } from '../connection.js';
+import { sqlstate } from '../database/server-errors.js';
+import { isTrue, type Row } from '../database/connection.js';
 import { Columns } from '../database/columns.js';
-import { WrongStateError } from '../errors.js';
-import { type Argument, interval, jsonb, type Key, STATE, type Statement, text } from '../sql.js';
-import { type Log, warnOfKey } from '../warn.js';
+import { WrongStateError } from '../database/errors.js';
+import { type Argument, interval, jsonb, type Key, STATE, type Statement, text } from '../database/statements.js';
+import { type Log, warnOfKey } from '../support/warnings.js';
 
 /** Runs a statement and commits it. */
 export type Commit = (statement: Statement) => Promise<Row>;

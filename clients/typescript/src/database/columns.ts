@@ -1,5 +1,5 @@
 // Reads the results of the package's statements, whatever the application does to rows.
-import { ConfigurationError } from '../errors.js';
+import { ConfigurationError } from './errors.js';
 
 type Row = Record<string, unknown>;
 

@@ -1,8 +1,8 @@
 // A retry may accept other content codings than the request whose response was stored.
 import { promisify } from 'node:util';
 import * as zlib from 'node:zlib';
-import { NotAcceptableError } from '../errors.js';
-import type { HttpResponse } from './response.js';
+import { NotAcceptableError } from '../database/errors.js';
+import type { HttpResponse } from './stored.js';
 
 type Decoder = (body: Buffer, options: object, done: (error: Error | null, result: Buffer) => void) => void;
 

@@ -1,9 +1,9 @@
 // Helpers for operators, and for routes that call attempt() or once() themselves.
 import type { IncomingMessage } from 'node:http';
 import type { RouteOptions } from './options.js';
-import { type Fingerprint, fingerprint as nodeFingerprint } from './request.js';
-import { secretOf, withSecret } from './secret.js';
-import { webFingerprint } from './web.js';
+import { type Fingerprint, fingerprint as nodeFingerprint } from '../node/request.js';
+import { secretOf, withSecret } from './fingerprint/request.js';
+import { webFingerprint } from '../web/request.js';
 
 export {
   NOT_YET,
@@ -13,11 +13,11 @@ export {
   type RecoveryCounts,
   type UnsettledAttempt,
   type Verdict,
-} from './attempt/recover.js';
-export { type Resolution, resolveAttempt, type ResolveOptions, RUN_AGAIN } from './attempt/resolve.js';
+} from '../attempt/recovery.js';
+export { type Resolution, resolveAttempt, type ResolveOptions, RUN_AGAIN } from '../attempt/resolve.js';
 export { parseKey } from './key.js';
-export { type Fingerprint, observeBody } from './request.js';
-export { type HttpResponse, problem } from './response.js';
+export { type Fingerprint, observeBody } from '../node/request.js';
+export { type HttpResponse, problem } from './stored.js';
 
 /**
  * Returns the fingerprint of a Node request (on Fastify, `request.raw`) or a Fetch API request. An unread body is

@@ -1,5 +1,5 @@
 import type { IncomingMessage } from 'node:http';
-import { InvalidKeyError } from '../errors.js';
+import { InvalidKeyError } from '../database/errors.js';
 
 export const KEY_HEADER = 'Idempotency-Key';
 export const SAFE_METHODS = new Set(['GET', 'HEAD', 'OPTIONS']);

@@ -1,10 +1,10 @@
 // The options of a protected route.
 import type { Pool } from 'pg';
-import { isPool } from '../driver.js';
-import { ConfigurationError } from '../errors.js';
-import { MAX_TIMER_MS } from '../turn.js';
+import { isPool } from '../database/driver.js';
+import { ConfigurationError } from '../database/errors.js';
+import { MAX_TIMER_MS } from '../support/timers.js';
 import { addKeySource } from './key.js';
-import { HEADER_NAME, type HttpResponse } from './response.js';
+import { HEADER_NAME, type HttpResponse } from './stored.js';
 
 /**
  * Return this from `scope` to ignore the request's key, for example for a guest. Do not return it for expired

@@ -1,0 +1,353 @@
+// One request's ownership of a key: it begins the attempt, renews the lease and records the outcome.
+import { setTimeout as sleep } from 'node:timers/promises';
+import { track, untrack } from '../core/drain.js';
+import { BEGIN_WAIT_MS, LEASE_MS, NOT_RECORDED, Ownership } from '../core/ownership.js';
+import { ignore, type Row } from '../database/driver.js';
+import {
+  ConfigurationError,
+  InvalidArgumentError,
+  OutcomeUnknownError,
+  ResponseNotStoredError,
+  StaleAttemptError,
+  TransientStatusError,
+  WrongStateError,
+} from '../database/errors.js';
+import { type Key, OUTCOME, Result, STATE, type Statement } from '../database/statements.js';
+import { atMost } from '../support/timers.js';
+import type { Log } from '../support/warnings.js';
+import { ATTEMPT_TIMEOUT_MS, type RequestOutcome, type RouteOptions } from '../http/options.js';
+import type { Report } from '../http/events.js';
+import type { Fingerprint } from '../node/request.js';
+import { type HttpResponse, problem } from '../http/stored.js';
+import { hasFailed, MAX_RESPONSE_BYTES, toResult } from '../http/route.js';
+import { type Headers, ownHeaders, sharedHeaders } from './headers.js';
+import { type Connections, isUnavailable } from './connections.js';
+
+/** What a handler in attempt mode knows about its request's key. */
+export interface RouteAttempt {
+  /** The idempotency key to send to the provider. It is the same on every run for the request's key. */
+  readonly providerKey: string;
+  /** Counts the runs for this key, from 1. */
+  readonly number: number;
+  /**
+   * True if an earlier run is unsettled, so the provider may already have acted. Look up that effect before any check
+   * of your own. A 4xx response other than 408 then leaves the key `unknown`, and the client gets 409, unless you have
+   * called `providerResponded`. Before database version 0.6.0, true for every later run.
+   */
+  readonly mayHaveActed: boolean;
+  /** True if the lease has expired or the key is no longer this request's. Start no further provider calls then. */
+  readonly leaseLost: boolean;
+  /** Declares that the handler certainly had no effect. Its response is not stored, and a retry runs it again. */
+  notPerformed(): void;
+  /** Declares that the response reports what the provider did with the provider key. Call it before you respond. */
+  providerResponded(): void;
+}
+
+/** A complete response. It has no `body` if that exceeds `maxResponseBytes`. */
+export type Captured = Omit<HttpResponse, 'body'> & { body?: Buffer };
+
+/** Why a request has no response to store. The text becomes the note in the attempt's history. */
+export const NO_RESPONSE = 'no complete response';
+export const FOREIGN_RESPONSE = 'middleware responded while the handler was running';
+
+/** How long a complete response waits for its handler to end, or a response stream for its own end. */
+export const GRACE_MS = 100;
+/** How long a response waits for the database to record it. */
+const HOLD_MS = 5000;
+
+// Next.js bundles several copies of the package.
+const ATTEMPT = Symbol.for('pg-idempotency.attempt');
+
+type Claimed = { [ATTEMPT]?: RouteAttempt };
+
+/** Returns the attempt of a request in attempt mode, or undefined if the request has no key. In Hono, pass `c`. */
+export const attemptOf = (request: object): RouteAttempt | undefined => (request as Claimed)[ATTEMPT];
+
+const BEGUN = OUTCOME.and({ provider_key: 'provider_key', attempt: 'attempt' });
+const UNSETTLED =
+  'an earlier request with this idempotency key may have had an effect, so its outcome is not known yet';
+
+/** The request refers to this object, so it shows nothing of the claim, and its functions are bound, not closures. */
+class Attempt implements RouteAttempt {
+  readonly notPerformed: () => void;
+  readonly providerResponded: () => void;
+  readonly #claim: Claim;
+
+  constructor(
+    claim: Claim,
+    readonly providerKey: string,
+    readonly number: number,
+    readonly mayHaveActed: boolean,
+  ) {
+    this.#claim = claim;
+    this.notPerformed = claim.declare.bind(claim, 'isNotPerformed');
+    this.providerResponded = claim.declare.bind(claim, 'hasProviderResponded');
+  }
+
+  get leaseLost(): boolean {
+    return performance.now() > this.#claim.leaseEnd;
+  }
+}
+
+/** Ends the run in the database. It can be repeated. */
+type Ending = () => Promise<RequestOutcome>;
+
+export class Claim {
+  readonly owner: Ownership;
+  readonly leaseMs: number;
+  readonly maxResponseBytes: number;
+  leaseEnd = 0;
+  /** The status of the response that `substitute` has replaced. */
+  replacedStatus?: number;
+  /** Called if the handler is still running at `attemptTimeoutMs`. */
+  onTimeout: () => void = ignore;
+
+  private outerHeaders: Headers = [];
+  private deadline = 0;
+  private renewal?: NodeJS.Timeout;
+  private timeout?: NodeJS.Timeout;
+  private isRenewing = false;
+  private isNotPerformed = false;
+  private hasProviderResponded = false;
+  private isTimedOut = false;
+  private finished?: Promise<void>;
+
+  constructor(
+    private readonly options: RouteOptions<never>,
+    private readonly connections: Connections,
+    key: Key,
+    private readonly report: Report,
+    private readonly log: Log,
+  ) {
+    // Fastify's logger is off by default, so the warning of a key without an outcome does not use it.
+    this.owner = new Ownership(key, (statement) => this.run(statement), options.log);
+    this.leaseMs = options.leaseMs ?? LEASE_MS;
+    this.maxResponseBytes = options.maxResponseBytes ?? MAX_RESPONSE_BYTES;
+  }
+
+  /** Calls `begin_attempt`. If it acquires the key, call `start` or `cancel`. After an error, the key is released. */
+  async begin(request: Fingerprint): Promise<Row> {
+    const { owner } = this;
+    let mayOwn = false;
+    let isOwner = false;
+    track(owner);
+    try {
+      this.leaseEnd = performance.now() + this.leaseMs;
+      const row = await this.run(owner.begin(BEGUN, request, this.leaseMs, BEGIN_WAIT_MS), () => (mayOwn = true));
+      if (row.state !== 'acquired') return row;
+      mayOwn = true;
+      await owner.readHistory(Number(row.attempt));
+      isOwner = true;
+      return row;
+    } catch (error) {
+      mayOwn ||= isUnreadable(error);
+      throw error;
+    } finally {
+      if (!isOwner && mayOwn) void this.cancel(ignore);
+      else if (!isOwner) untrack(owner);
+    }
+  }
+
+  /** Call it just before the handler. `outerHeaders` are the response headers that middleware has already set. */
+  start(request: object, row: Row, outerHeaders: Headers): void {
+    const { attemptTimeoutMs = ATTEMPT_TIMEOUT_MS } = this.options;
+    const { mayHaveActed } = this.owner;
+    (request as Claimed)[ATTEMPT] = new Attempt(this, row.provider_key as string, Number(row.attempt), mayHaveActed);
+    this.outerHeaders = outerHeaders;
+    this.deadline = performance.now() + attemptTimeoutMs;
+    this.timeout = setTimeout(() => this.timeOut(attemptTimeoutMs), attemptTimeoutMs).unref();
+    this.isRenewing = true;
+    this.renewLater();
+  }
+
+  declare(fact: 'isNotPerformed' | 'hasProviderResponded'): void {
+    this[fact] = true;
+  }
+
+  /**
+   * Returns the response to send instead, if this one could hide the effect of an earlier run: a client takes a 4xx as
+   * final, and pays again with a new key. Call `finish` before sending it.
+   */
+  substitute(status: number, headers: Iterable<[string, string]>): HttpResponse | undefined {
+    const isFinal = status >= 400 && status < 500 && status !== 408;
+    if (!isFinal || !this.owner.mayHaveActed || this.hasProviderResponded) return undefined;
+    this.replacedStatus = status;
+    const response = problem(new OutcomeUnknownError(UNSETTLED))!;
+    return { ...response, headers: [...sharedHeaders([...headers], this.outerHeaders), ...response.headers] };
+  }
+
+  /** Like `cancel`, for a request to which middleware has already responded. */
+  skip(): Promise<void> {
+    this.report.send('failed');
+    return this.cancel(this.log);
+  }
+
+  /** Frees the key of a handler that has not started. */
+  cancel(log: Log): Promise<void> {
+    const { owner } = this;
+    clearTimeout(this.timeout);
+    const release: Ending = async () => {
+      await owner.release('the handler did not start').catch((error: unknown) => {
+        // A call of begin_attempt whose result was lost may not have acquired the key.
+        if (!(error instanceof StaleAttemptError || error instanceof WrongStateError)) throw error;
+      });
+      return 'failed';
+    };
+    const onEnd = (result?: RequestOutcome) => {
+      if (!result) owner.warn(NOT_RECORDED);
+      untrack(owner);
+    };
+    return (this.finished ??= this.persist(release, log, onEnd));
+  }
+
+  /**
+   * Records the response, or the reason why there is none. Only the first call counts. Unless the handler is known to
+   * have stopped, no retry may run it again. Resolves when the outcome is recorded or that has failed once.
+   */
+  finish(outcome: Captured | string, hasStopped: boolean): Promise<void> {
+    if (this.finished) return this.finished;
+    clearTimeout(this.timeout);
+    track(this.owner); // After attemptTimeoutMs, it no longer was.
+    const onEnd = (result?: RequestOutcome) => {
+      this.conclude(result);
+      untrack(this.owner);
+    };
+    return (this.finished = this.decide(outcome, hasStopped).then((ending) => this.persist(ending, this.log, onEnd)));
+  }
+
+  private conclude(result?: RequestOutcome): void {
+    if (!result) this.owner.warn(NOT_RECORDED);
+    this.report.send(result ?? 'unknown');
+  }
+
+  private async decide(outcome: Captured | string, hasStopped: boolean): Promise<Ending> {
+    const { replacedStatus } = this;
+    if (replacedStatus) return () => this.giveUp(`status ${replacedStatus} after an unsettled run`, false);
+    const mayRepeat = hasStopped && !this.isTimedOut;
+    const note = typeof outcome === 'string' ? outcome : `status ${outcome.status}`;
+    if (this.isNotPerformed && !this.isTimedOut) return () => this.owner.release(note).then(() => 'freed');
+    if (typeof outcome === 'string' || this.isNotPerformed) return () => this.giveUp(note, mayRepeat);
+    const { status, headers, body } = outcome;
+    if (status >= 500 || status < 200 || status === 408) return () => this.giveUp(note, mayRepeat);
+    // It rejects only if the application's log function fails.
+    if (body && (await hasFailed(this.options, { status, headers, body }, this.log).catch(() => true))) {
+      return () => this.giveUp(`${note}, reported as a failure`, mayRepeat);
+    }
+    return () =>
+      this.store(outcome, mayRepeat).catch((error: unknown) => {
+        if (isUnavailable(error)) throw error;
+        if (!(error instanceof TransientStatusError)) this.log(notRecorded(error));
+        return this.giveUp(`${note}, not stored`, mayRepeat);
+      });
+  }
+
+  private async giveUp(note: string, mayRepeat: boolean): Promise<RequestOutcome> {
+    const isReleased = await (mayRepeat ? this.owner.fail(note) : this.owner.markUnknown(note));
+    return isReleased ? 'failed' : 'unknown';
+  }
+
+  private async store({ status, headers, body }: Captured, mayRepeat: boolean): Promise<RequestOutcome> {
+    const { owner } = this;
+    const transient = await owner.failIfTransient(status, mayRepeat ? undefined : (check) => this.tryOut(check));
+    if (transient && !mayRepeat) return this.giveUp(`transient status ${status}`, false);
+    if (transient) return transient.isReleased ? 'failed' : 'unknown';
+
+    const complete = (result: Result<unknown>) => owner.key.finish(result, { token: owner.token, columns: STATE });
+    const response = { status, headers: ownHeaders(headers, this.outerHeaders), body: body ?? Buffer.alloc(0) };
+    if (body && this.options.storeBody !== false) {
+      try {
+        await this.run(complete(toResult({ storeBody: true }, response)));
+        return 'executed';
+      } catch (error) {
+        if (!(error instanceof InvalidArgumentError)) throw error; // The contract's size limit.
+      }
+    }
+    // The marker has another status, so an older database needs a completion that is rolled back for the real one.
+    if (status >= 400 && !(await owner.isCurrent()))
+      await this.tryOut(complete(new Result(null, { httpStatus: status })));
+    await this.run(complete(toResult({ storeBody: false }, response)));
+    return 'executed';
+  }
+
+  /**
+   * Runs `ending`, and retries it in the background while the database is unavailable. Renewals continue until then.
+   * `onEnd` gets its result, or nothing if it has failed for good.
+   */
+  private persist(ending: Ending, log: Log, onEnd: (result?: RequestOutcome) => void): Promise<void> {
+    const end = Math.max(this.deadline, performance.now() + this.leaseMs);
+    const firstTry = new Promise<void>((resolve) => {
+      const retry = async (delayMs: number, isFirst: boolean): Promise<RequestOutcome | undefined> => {
+        try {
+          return await ending();
+        } catch (error) {
+          const isFinal = !isUnavailable(error) || performance.now() > end;
+          if (isFirst || isFinal) log(notRecorded(error));
+          if (isFinal) return undefined;
+          resolve();
+          await sleep(delayMs, undefined, { ref: false });
+          return retry(Math.min(2 * delayMs, this.leaseMs / 3), false);
+        }
+      };
+      void retry(50, true)
+        .catch(() => undefined) // The application's log function has failed.
+        .then((result) => {
+          this.stopRenewing();
+          onEnd(result);
+          resolve();
+        });
+    });
+    return atMost(HOLD_MS, firstTry);
+  }
+
+  /** Expiry alone would let a retry run a repeatable handler while this one is still running. */
+  private timeOut(ms: number): void {
+    this.isTimedOut = true;
+    this.leaseEnd = 0;
+    this.stopRenewing();
+    const note = `the handler did not end within attemptTimeoutMs (${ms})`;
+    // The handler may never end, so neither the report nor drainAttempts waits for it any longer.
+    const onEnd = (result?: RequestOutcome) => {
+      if (this.finished) return;
+      this.conclude(result);
+      untrack(this.owner);
+    };
+    void this.persist(() => this.giveUp(note, false), this.log, onEnd).then(() => this.onTimeout());
+  }
+
+  private renewLater(): void {
+    const renew = async () => {
+      const end = performance.now() + this.leaseMs;
+      // The lease survives one failed renewal.
+      const row = await this.run(this.owner.renewal(this.leaseMs)).catch(() => undefined);
+      if (!this.isRenewing) return;
+      if (row) this.leaseEnd = row.state === 'acquired' ? end : 0;
+      if (this.leaseEnd) this.renewLater();
+    };
+    this.renewal = setTimeout(renew, this.leaseMs / 3).unref();
+  }
+
+  private stopRenewing(): void {
+    this.isRenewing = false;
+    clearTimeout(this.renewal);
+  }
+
+  private run(statement: Statement, onLost?: () => void): Promise<Row> {
+    return this.connections.run((query) => statement.run(query, this.options.scopeSetting), onLost);
+  }
+
+  /** Runs the statement in a transaction that rolls back. */
+  private tryOut(statement: Statement): Promise<Row> {
+    return this.connections.run(async (query) => {
+      await query('BEGIN', []);
+      return statement.run(query, this.options.scopeSetting).finally(() => query('ROLLBACK', []));
+    });
+  }
+}
+
+/** The statement has committed, but its row could not be read. An error of the server has a cause. */
+const isUnreadable = (error: unknown): boolean => error instanceof ConfigurationError && !error.cause;
+
+const notRecorded = (cause: unknown): Error =>
+  new ResponseNotStoredError("the outcome of a request could not be recorded; its client gets the handler's response", {
+    cause,
+  });

@@ -1,0 +1,98 @@
+// The package's own connections. Each is held for one statement, and never while a handler runs.
+import type { ClientBase, Pool, PoolConfig } from 'pg';
+import { classify, markConnectionError } from '../database/server-errors.js';
+import { connect, guard, ignore, type Query, queryOf } from '../database/driver.js';
+import { ConfigurationError, UnavailableError } from '../database/errors.js';
+import { originalPool } from '../database/shared-transaction/pool.js';
+
+const MAX_CONNECTIONS = 4;
+const CONNECT_TIMEOUT_MS = 5000;
+const IDLE_TIMEOUT_MS = 10_000;
+/** A connection that a failover has cut off reports nothing for minutes. */
+const STATEMENT_TIMEOUT_MS = 10_000;
+
+type Source = Pool & { Client: new (config: PoolConfig) => ClientBase };
+
+const copies = new WeakMap<Pool, Pool>();
+
+/** Returns a small pool with the settings of `source`. A handler that holds all of those connections cannot block it. */
+function copyOf(source: Source): Pool {
+  const existing = copies.get(source);
+  if (existing) return existing;
+  // An application's subclass may take other arguments, so use the class that implements the pool.
+  let base: object = source;
+  while (!Object.hasOwn(base, 'totalCount')) base = Object.getPrototypeOf(base) as object;
+  const copy = new (base.constructor as new (config: object) => Pool)({
+    ...source.options,
+    // Clients get the original options, which hide the password and the TLS key, and in which both may be rotated.
+    Client: function () {
+      return new source.Client(source.options);
+    },
+    min: 0,
+    max: Math.min(MAX_CONNECTIONS, source.options.max ?? MAX_CONNECTIONS),
+    connectionTimeoutMillis: source.options.connectionTimeoutMillis || CONNECT_TIMEOUT_MS,
+    idleTimeoutMillis: source.options.idleTimeoutMillis || IDLE_TIMEOUT_MS,
+    allowExitOnIdle: true,
+  });
+  guard(copy);
+  // The application's listeners may set the role or other session state.
+  copy.on('connect', (client) => source.emit('connect', client));
+  source.on('remove', function close() {
+    if (!source.ending || copy.waitingCount) return;
+    source.off('remove', close);
+    copies.delete(source);
+    copy.end().catch(ignore);
+  });
+  copies.set(source, copy);
+  return copy;
+}
+
+export const isUnavailable = (error: unknown): boolean => classify(error) instanceof UnavailableError;
+
+export class Connections {
+  constructor(private readonly options: { pool: Pool; attemptPool?: Pool }) {
+    if (options.attemptPool) guard(this.pool);
+    else if (!('unref' in ((options.pool as Source).Client?.prototype ?? {}))) {
+      throw new ConfigurationError(
+        "mode 'attempt' needs a pool of node-postgres 8.11 or later, or the option attemptPool",
+      );
+    }
+  }
+
+  /** Whether the application has ended its pool. */
+  get isEnding(): boolean {
+    return (originalPool(this.options.pool) ?? this.options.pool).ending;
+  }
+
+  private get pool(): Pool {
+    const { pool, attemptPool } = this.options;
+    if (attemptPool) return originalPool(attemptPool) ?? attemptPool;
+    return copyOf((originalPool(pool) ?? pool) as Source);
+  }
+
+  /**
+   * Runs one autocommitted statement. If its connection fails, runs it once more on another, so it must be safe to
+   * repeat. `onLost` is called if a statement was sent and may have committed.
+   */
+  async run<T>(statement: (query: Query) => Promise<T>, onLost: () => void = ignore): Promise<T> {
+    for (let isLast = false; ; isLast = true) {
+      const client = await connect(this.pool);
+      let timer: NodeJS.Timeout | undefined;
+      const expired = new Promise<never>((_, reject) => {
+        const expire = () => reject(markConnectionError(new Error('the database did not respond')));
+        timer = setTimeout(expire, STATEMENT_TIMEOUT_MS);
+      });
+      let isBroken = false;
+      try {
+        return await Promise.race([statement(queryOf(client)), expired]);
+      } catch (error) {
+        isBroken = isUnavailable(error);
+        if (isBroken) onLost();
+        if (!isBroken || isLast) throw error;
+      } finally {
+        clearTimeout(timer);
+        client.release(isBroken);
+      }
+    }
+  }
+}

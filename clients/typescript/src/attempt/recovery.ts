@@ -1,0 +1,205 @@
+// Resolves the keys of an operation that have no outcome, from a scheduled job.
+import type { ClientBase } from 'pg';
+import { rejectGenerator } from '../core/callback.js';
+import { isConnectionError, sqlstate } from '../database/server-errors.js';
+import { column, Columns } from '../database/columns.js';
+import { type Database, type Driver, isInOpenTransaction, isTrue, type Row, toDriver } from '../database/driver.js';
+import { InProgressError, InTransactionError, InvalidArgumentError } from '../database/errors.js';
+import { StaleAttemptError, WrongStateError } from '../database/errors.js';
+import { type Argument, Call, interval, jsonb, Key, Result, text } from '../database/statements.js';
+import { type Log, warnOfKey } from '../support/warnings.js';
+import { ATTEMPT_TIMEOUT_MS } from '../http/options.js';
+import { type Resolution, RUN_AGAIN, toArguments } from './resolve.js';
+
+/** Return this from `decide` if the outcome is not known yet. The next call of `recoverAttempts` asks again. */
+export const NOT_YET: unique symbol = Symbol.for('pg-idempotency.not-yet');
+
+/** A key without an outcome. */
+export interface UnsettledAttempt {
+  scope: string;
+  key: string;
+  /** The idempotency key that the runs have sent to the provider. */
+  providerKey: string;
+  /** The request's method and normalized path. For a call of `attempt`, these members of its request, or null. */
+  method: string | null;
+  path: string | null;
+  /** When the first run began. */
+  createdAt: Date;
+  /** When the latest run began. */
+  lastRunAt: Date;
+}
+
+/** The outcome that `decide` has found. */
+export interface Recovered<Tx = ClientBase> {
+  /**
+   * The response that retries get. For a key of the function `attempt`, pass a `Result` with the value that its callback
+   * would have returned.
+   */
+  response: Resolution | Result<unknown>;
+  /**
+   * Writes the application's missing rows, in the transaction that stores the response. It does not run if a retry or
+   * another worker was faster. If it throws, the key stays without an outcome.
+   */
+  record?: (tx: Tx) => unknown;
+}
+
+/** A `Recovered`, `RUN_AGAIN` or `NOT_YET`. TypeScript widens those in some return types, so it accepts any symbol. */
+export type Verdict<Tx = ClientBase> = Recovered<Tx> | symbol;
+
+/** The options of `recoverAttempts`. */
+export interface RecoverOptions {
+  /** The `attemptTimeoutMs` of the operation's routes. Default: 15 minutes, as for a route. */
+  attemptTimeoutMs?: number;
+  /** The schema of the extension or the SQL edition. Default: `idempotency`. */
+  schema?: string;
+  /** Receives a warning for each failed key, with the error as its `cause`. Default: a process warning. */
+  log?: (error: unknown) => void;
+}
+
+/** How many keys had each result. */
+export interface RecoveryCounts {
+  /** The response was stored, and `record` has committed. */
+  recovered: number;
+  /** The next retry runs the handler again. */
+  runAgain: number;
+  notYet: number;
+  /** The key was free, and its client did not return within the retention. A retry now gets 410. */
+  abandoned: number;
+  /** A retry or another worker was faster. */
+  raced: number;
+  /** `decide` or `record` threw, or the verdict was invalid. The key is unchanged. */
+  failed: number;
+}
+
+/** Small, so that a row is still current when it is decided. */
+const PAGE_SIZE = 100;
+const milliseconds = (time: string) => `1000 * pg_catalog.date_part('epoch', ${time})`;
+const LISTED = new Columns({
+  scope: 'scope',
+  key: 'request_key',
+  provider_key: 'provider_key',
+  method: "request OPERATOR(pg_catalog.->>) 'method'",
+  path: "request OPERATOR(pg_catalog.->>) 'path'",
+  created: milliseconds('created_at'),
+  last_run: milliseconds('last_run_at'),
+  token: 'expected_token',
+  needs_decision: 'needs_decision',
+  is_freed: 'is_freed',
+});
+const REPLAYED = new Columns({ replayed: 'replayed' });
+const NO_RESPONSE: Argument[] = [
+  ['jsonb', null],
+  ['integer', null],
+];
+const LOCK_TIMEOUT = "SELECT pg_catalog.current_setting('lock_timeout') AS setting";
+const SET_LOCK_TIMEOUT = "SELECT pg_catalog.set_config('lock_timeout', $1::text, true)";
+const INSUFFICIENT_PRIVILEGE = '42501';
+const COUNTS = { completed: 'recovered', refused: 'recovered', retry: 'runAgain', abandoned: 'abandoned' } as const;
+
+/**
+ * Calls `decide` once for each key of `operation` that has no outcome, and whose latest run began more than
+ * `olderThanMs` milliseconds ago. `decide` asks the provider, while no transaction or lock is open. A key that fails
+ * is logged and counted, and the others continue. Several workers may call this concurrently.
+ *
+ * The role needs `operate` access, and the database version 0.6.0 or later; otherwise this throws, as it does for a
+ * lost connection. Throws `InvalidArgumentError` unless `olderThanMs` exceeds `attemptTimeoutMs`, and
+ * `InTransactionError` inside a transaction.
+ */
+export async function recoverAttempts<Tx = ClientBase>(
+  database: Database<Tx>,
+  operation: string,
+  decide: (attempt: UnsettledAttempt) => Verdict<Tx> | PromiseLike<Verdict<Tx>>,
+  olderThanMs: number,
+  { attemptTimeoutMs = ATTEMPT_TIMEOUT_MS, schema, log }: RecoverOptions = {},
+): Promise<RecoveryCounts> {
+  if (typeof decide !== 'function') throw new InvalidArgumentError('decide must be a function of the attempt');
+  if (!(Number.isFinite(olderThanMs) && attemptTimeoutMs > 0 && olderThanMs > attemptTimeoutMs)) {
+    throw new InvalidArgumentError(
+      `olderThanMs must be a number above attemptTimeoutMs (${attemptTimeoutMs}), which must be positive, ` +
+        'because a younger handler may still be running',
+    );
+  }
+  const driver = toDriver(database);
+  if (await isInOpenTransaction(database)) {
+    throw new InTransactionError('recoverAttempts() commits each verdict, so it cannot run inside a transaction');
+  }
+
+  const counts = { recovered: 0, runAgain: 0, notYet: 0, abandoned: 0, raced: 0, failed: 0 };
+  for (let last: Row | undefined; ;) {
+    const after = [last?.scope, last?.key].map((value): Argument => ['text', (value as string) ?? null]);
+    const args: Argument[] = [text(operation), interval(olderThanMs), ['integer', String(PAGE_SIZE)], ...after];
+    const list = new Call(schema, 'find_recoverable_attempts', LISTED, args);
+    const page = await driver.transaction((_, query) => list.rows(query));
+    for (last of page) {
+      const key = new Key(schema, last.scope as string, operation, last.key as string);
+      counts[await recover(driver, key, last, decide, log)]++;
+    }
+    if (page.length < PAGE_SIZE) return counts;
+  }
+}
+
+async function recover<Tx>(
+  driver: Driver<Tx>,
+  key: Key,
+  row: Row,
+  decide: (attempt: UnsettledAttempt) => Verdict<Tx> | PromiseLike<Verdict<Tx>>,
+  log?: Log,
+): Promise<keyof RecoveryCounts> {
+  let step: 'decide' | 'verdict' | 'record' = 'decide';
+  try {
+    const decision = isTrue(row.needs_decision) ? await decide(toAttempt(row)) : RUN_AGAIN;
+    if (decision === NOT_YET) return 'notYet';
+    const { response, record } = (decision ?? {}) as Partial<Recovered<Tx>>;
+    if (decision !== RUN_AGAIN && !response) {
+      throw new InvalidArgumentError('decide must return { response }, RUN_AGAIN or NOT_YET');
+    }
+    // A key that is listed although it is free has had its time to run again.
+    const [verdict, stored] = response
+      ? toVerdict(response)
+      : ([isTrue(row.is_freed) ? 'abandoned' : 'retry', NO_RESPONSE] as const);
+    const args = [text(verdict), text('recover_attempts'), ...stored];
+    const call = key.call('reconcile_attempt', REPLAYED, ...args, ['uuid', row.token as string | null]);
+    step = 'verdict';
+    return await driver.transaction(async (tx, query) => {
+      // A worker that hangs in `record` holds the key's lock, and must not delay the later keys of other workers.
+      const lockTimeout = column((await query(LOCK_TIMEOUT, []))[0], 'setting') as string;
+      await query(SET_LOCK_TIMEOUT, ['1s']);
+      if (isTrue((await call.run(query)).replayed)) return 'raced';
+      if (record) {
+        await query(SET_LOCK_TIMEOUT, [lockTimeout]);
+        step = 'record';
+        rejectGenerator(await record(tx));
+        await query('SELECT 1', []); // If `record` has caught an error, another library's COMMIT may hide the rollback.
+      }
+      return COUNTS[verdict];
+    });
+  } catch (error) {
+    if (step === 'verdict' && isRace(error)) return 'raced';
+    if (step === 'verdict' && sqlstate(error) === INSUFFICIENT_PRIVILEGE) throw error;
+    if (step !== 'decide' && isConnectionError(error)) throw error;
+    // The message of a database error can quote a row or the response.
+    const message = sqlstate(error) ? `SQLSTATE ${sqlstate(error)}` : error instanceof Error ? error.message : '';
+    warnOfKey('idempotency key was not recovered', key, { step, error: message }, log, error);
+    return 'failed';
+  }
+}
+
+function toVerdict(response: Recovered['response']): ['completed' | 'refused', Argument[]] {
+  if (!(response instanceof Result)) return ['completed', toArguments(response)];
+  const status: Argument = ['integer', String(response.httpStatus)];
+  return [response.refused ? 'refused' : 'completed', [jsonb(response.response), status]];
+}
+
+const isRace = (error: unknown): boolean =>
+  [StaleAttemptError, WrongStateError, InProgressError].some((type) => error instanceof type) ||
+  ['55P03', '40001'].includes(sqlstate(error));
+
+const toAttempt = (row: Row): UnsettledAttempt => ({
+  scope: row.scope as string,
+  key: row.key as string,
+  providerKey: row.provider_key as string,
+  method: row.method as string | null,
+  path: row.path as string | null,
+  createdAt: new Date(Number(row.created)),
+  lastRunAt: new Date(Number(row.last_run)),
+});

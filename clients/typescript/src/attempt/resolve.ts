@@ -1,0 +1,69 @@
+// Lets an operator decide what the retries of a request with an unknown outcome get.
+import type { ClientBase } from 'pg';
+import { type Database, toDriver } from '../database/driver.js';
+import { InvalidArgumentError } from '../database/errors.js';
+import { type Argument, jsonb, Key, STATE, text } from '../database/statements.js';
+import { DEFAULT_OPERATION } from '../http/options.js';
+import { fromStored, hasBody, HEADER_NAME, toStored } from '../http/stored.js';
+import { type Headers as HeaderList, toList } from './headers.js';
+
+/** Pass this to `resolveAttempt`, or return it from `decide`, if the handler had no effect: the next retry runs it again. */
+export const RUN_AGAIN: unique symbol = Symbol.for('pg-idempotency.run-again');
+
+/** The response that retries get. */
+export interface Resolution {
+  /** From 200 to 599. */
+  status: number;
+  /** Values are printable ISO 8859-1 text. Default: none. */
+  headers?: Record<string, string | string[]> | Iterable<[string, string]>;
+  /** A string is encoded as UTF-8. Default: empty. */
+  body?: string | Uint8Array;
+}
+
+/** The options of `resolveAttempt`. */
+export interface ResolveOptions {
+  /** The evidence for the decision. It is kept in the attempt's history. */
+  note: string;
+  /** The route's operation. Default: `http:v1`. */
+  operation?: string;
+  /** The schema of the extension or the SQL edition. Default: `idempotency`. */
+  schema?: string;
+}
+
+/**
+ * Resolves a key whose outcome is unknown. The role needs `operate` access. Commits, unless a transaction is already open.
+ * Throws `InvalidArgumentError` for a response that could not be replayed, and `WrongStateError` if the attempt is
+ * running or has ended, or if no attempt has this scope, operation and key.
+ */
+export async function resolveAttempt<Tx = ClientBase>(
+  database: Database<Tx>,
+  scope: string,
+  key: string,
+  response: Resolution | typeof RUN_AGAIN,
+  { note, operation = DEFAULT_OPERATION, schema }: ResolveOptions,
+): Promise<void> {
+  const args =
+    response === RUN_AGAIN ? [text('retry'), text(note)] : [text('completed'), text(note), ...toArguments(response)];
+  const call = new Key(schema, scope, operation, key).call('reconcile_attempt', STATE, ...args);
+  await toDriver(database).transaction((_, query) => call.run(query));
+}
+
+/** A stored response cannot be corrected, so it is checked first. */
+export function toArguments({ status, headers = {}, body = '' }: Resolution): Argument[] {
+  if (!Number.isInteger(status) || status < 200 || status > 599) {
+    throw new InvalidArgumentError('response.status must be an integer from 200 to 599');
+  }
+  if (typeof body !== 'string' && !(body instanceof Uint8Array)) {
+    throw new InvalidArgumentError(
+      'response.body must be a string or a Uint8Array; use JSON.stringify() for an object',
+    );
+  }
+  if (body.length && !hasBody(status))
+    throw new InvalidArgumentError(`response.body must be empty for status ${status}`);
+  const list: HeaderList = toList(Symbol.iterator in headers ? [...headers] : headers);
+  const stored = toStored({ status, headers: list, body: Buffer.from(body as Uint8Array) });
+  if (!list.every(([name]) => HEADER_NAME.test(name)) || !fromStored(status, stored)) {
+    throw new InvalidArgumentError('response.headers must have valid names, and values of printable ISO 8859-1 text');
+  }
+  return [jsonb(stored), ['integer', String(status)]];
+}

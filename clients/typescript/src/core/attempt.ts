@@ -1,0 +1,214 @@
+// Work outside the database: calls to a provider.
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { ClientBase } from 'pg';
+import { rejectGenerator } from './callback.js';
+import { classify, isConnectionError, sqlstate } from '../database/server-errors.js';
+import { track, untrack } from './drain.js';
+import { BEGIN_WAIT_MS, type Commit, LEASE_MS, NOT_RECORDED, Ownership } from './ownership.js';
+import { type Database, type Driver, ignore, isInOpenTransaction, toDriver } from '../database/driver.js';
+import {
+  IdempotencyError,
+  InTransactionError,
+  NotPerformedError,
+  ResponseNotStoredError,
+  TransientStatusError,
+} from '../database/errors.js';
+import type { Options } from './once.js';
+import {
+  AWAIT_DURABILITY,
+  Key,
+  OUTCOME,
+  type Outcome,
+  type Result,
+  toOutcome,
+  toResult,
+  unfinishedError,
+} from '../database/statements.js';
+
+/** The argument of the function that calls the provider. */
+export interface Attempt<R> {
+  /** The idempotency key to send to the provider. It is the same on every retry. */
+  providerKey: string;
+  /** The request as the first caller passed it. */
+  request: R;
+  /** Counts the owners of this key, from 1. */
+  number: number;
+  /**
+   * True if an earlier run is unsettled, so the provider may already have acted. Then return a refusal only if it is
+   * the provider's: a refusal of your own would hide that effect. Before database version 0.6.0, true for every later run.
+   */
+  readonly mayHaveActed: boolean;
+  /** Becomes true if a renewal finds that the lease was lost. Start no further provider calls then. */
+  leaseLost: boolean;
+}
+
+/** The options of `attempt`. */
+export interface AttemptOptions<T, Tx> extends Options {
+  /**
+   * Runs in the transaction that completes the attempt, but not for a refusal. After a lost connection, the transaction
+   * runs again on another one from the pool, so write only to `tx`.
+   */
+  record?: (tx: Tx, response: T) => unknown;
+  /**
+   * The lease in milliseconds, which is renewed while the provider call runs. If the database is a single client, the
+   * renewals use it, so the callback must not. Default: 30 seconds.
+   */
+  leaseMs?: number;
+}
+
+const BEGUN = OUTCOME.and({
+  provider_key: 'provider_key',
+  request: 'request',
+  attempt: 'attempt',
+  retry_after_ms: "1000 * pg_catalog.date_part('epoch', retry_after)",
+});
+/** The pauses before further tries to complete an attempt. A pool may hold several connections that were closed. */
+const RECONNECT_DELAYS_MS = [0, 200];
+
+/**
+ * Commits an attempt, calls the provider through `fn`, and stores its result, a JSON value or a `Result`. An error from
+ * `fn` is thrown again and leaves the attempt unsettled, unless it is `NotPerformedError`. That includes the error
+ * of an aborted call, so do not pass a request's `AbortSignal` to the provider if the call should finish.
+ *
+ * Throws `InTransactionError`, `InProgressError`, `OutcomeUnknownError` or `RequestMismatchError` without calling `fn`.
+ * Throws `ResponseNotStoredError` if the result is not JSON or the database is unreachable, and `StaleAttemptError` if
+ * another worker has taken over. Both have the result in `response`.
+ */
+export async function attempt<R, T, Tx = ClientBase>(
+  database: Database<Tx>,
+  scope: string,
+  operation: string,
+  key: string,
+  request: R,
+  fn: (attempt: Attempt<R>) => T | Result<T> | PromiseLike<T | Result<T>>,
+  options: AttemptOptions<T, Tx> = {},
+): Promise<Outcome<T>> {
+  const { leaseMs = LEASE_MS, waitTimeoutMs = BEGIN_WAIT_MS } = options;
+  rejectGenerator(fn);
+  rejectGenerator(options.record);
+  const driver = toDriver(database);
+  const commit: Commit = (statement) => driver.transaction((_, query) => statement.run(query));
+  const owner = new Ownership(new Key(options.schema, scope, operation, key), commit);
+  track(owner);
+  try {
+    if (await isInOpenTransaction(database)) {
+      throw new InTransactionError(
+        'attempt() cannot run inside a transaction or an idempotent() route, ' +
+          'because its record must commit before the provider is called',
+      );
+    }
+    const row = await commit(owner.begin(BEGUN, request, leaseMs, waitTimeoutMs));
+    if (row.state === 'completed' || row.state === 'refused') {
+      if (options.durableReplays) await driver.transaction((_, query) => query(AWAIT_DURABILITY, []));
+      return toOutcome(row);
+    }
+    if (row.state !== 'acquired') throw unfinishedError(row);
+    await owner.readHistory(Number(row.attempt)).catch(async (error: unknown) => {
+      await owner.release('the callback did not start').catch(() => owner.warn(NOT_RECORDED));
+      throw error;
+    });
+
+    const current: Attempt<R> = {
+      providerKey: row.provider_key as string,
+      request: JSON.parse(row.request as string) as R,
+      number: Number(row.attempt),
+      mayHaveActed: owner.mayHaveActed,
+      leaseLost: false,
+    };
+    const renew = async () => {
+      current.leaseLost ||= (await commit(owner.renewal(leaseMs))).state !== 'acquired';
+    };
+    // The lease survives one failed renewal.
+    return await perform(driver, owner, () => repeating(renew, leaseMs / 3, () => fn(current)), options);
+  } finally {
+    untrack(owner);
+  }
+}
+
+/** Calls the provider, and ends the attempt with its result or its failure. */
+async function perform<T, Tx>(
+  driver: Driver<Tx>,
+  owner: Ownership,
+  call: () => Promise<T | Result<T>>,
+  options: AttemptOptions<T, Tx>,
+): Promise<Outcome<T>> {
+  let result: Result<T> | undefined;
+  try {
+    result = toResult<T>(rejectGenerator(await call()));
+    return await complete(driver, owner, result, options);
+  } catch (error) {
+    // The note omits the message, which may contain request data.
+    const note = error instanceof Error ? error.name : 'Error';
+    const reason = result ? 'the result was not stored' : 'the callback failed';
+    const ended = error instanceof NotPerformedError && !result ? owner.release(note) : owner.fail(note, reason);
+    await ended.catch(() => owner.warn(NOT_RECORDED)); // The lease then expires, which is safe.
+    // After a provider call, a 4xx response would tell the client that nothing has happened.
+    const status = classify(error)?.httpStatus ?? 500;
+    const happened = result ? 'was called' : 'may have been called';
+    const thrown =
+      status >= 500 || status === 409 ? error : notStored(`${happened}, but the result was not stored`, error);
+    if (result && thrown instanceof IdempotencyError) {
+      Object.defineProperty(thrown, 'response', { value: result.response, configurable: true });
+    }
+    throw thrown;
+  }
+}
+
+const notStored = (what: string, cause: unknown) => new ResponseNotStoredError(`the provider ${what}`, { cause });
+
+/** Runs `record` and stores the result in one transaction, on a new connection if the first one is lost. */
+async function complete<T, Tx>(
+  driver: Driver<Tx>,
+  owner: Ownership,
+  result: Result<T>,
+  { record, leaseMs = LEASE_MS }: AttemptOptions<T, Tx>,
+): Promise<Outcome<T>> {
+  const renewal = owner.renewal(leaseMs);
+  const finish = () => {
+    try {
+      return owner.key.finish(result, { token: owner.token });
+    } catch (cause) {
+      throw notStored('was called, but its response is not a JSON value; return only the members to store', cause);
+    }
+  };
+  for (let tries = 0; ; tries++) {
+    let recordError: unknown;
+    try {
+      if (await owner.failIfTransient(result.httpStatus)) {
+        throw new TransientStatusError(`a response with status ${result.httpStatus} is not final`);
+      }
+      return await driver.transaction(async (tx, query) => {
+        // The COMMIT whose result was lost may have succeeded. The renewal waits for it.
+        const hasEnded = tries > 0 && ['completed', 'refused'].includes((await renewal.run(query)).state as string);
+        try {
+          if (!result.refused && !hasEnded) rejectGenerator(await record?.(tx, result.response));
+        } catch (error) {
+          throw (recordError = error);
+        }
+        return { ...toOutcome<T>(await finish().run(query)), replayed: false };
+      });
+    } catch (error) {
+      // An ORM reports a lost connection with errors of its own, which have no SQLSTATE.
+      const isDrivers = error !== recordError && !sqlstate(error) && !(error instanceof IdempotencyError);
+      if (!isDrivers && !isConnectionError(error)) throw error;
+      if (tries === RECONNECT_DELAYS_MS.length) {
+        throw notStored('was called, but repeated tries to store its response failed', error);
+      }
+      await sleep(RECONNECT_DELAYS_MS[tries]);
+    }
+  }
+}
+
+/** Calls `task` at intervals while `work` runs, and waits for a running call before it returns. */
+async function repeating<T>(task: () => Promise<void>, intervalMs: number, work: () => T | PromiseLike<T>): Promise<T> {
+  const stop = new AbortController();
+  const loop = (async () => {
+    while (await sleep(intervalMs, true, { signal: stop.signal }).catch(() => false)) await task().catch(ignore);
+  })();
+  try {
+    return await work();
+  } finally {
+    stop.abort();
+    await loop;
+  }
+}

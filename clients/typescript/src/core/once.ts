@@ -1,0 +1,104 @@
+// Work inside the database: requests and messages.
+import type { ClientBase } from 'pg';
+import { rejectGenerator } from './callback.js';
+import { isTrue } from '../database/connection.js';
+import { Columns } from '../database/columns.js';
+import { type Database, keyedTransaction } from '../database/driver.js';
+import {
+  type Argument,
+  AWAIT_DURABILITY,
+  Call,
+  interval,
+  jsonb,
+  Key,
+  type Outcome,
+  type Result,
+  text,
+  toOutcome,
+  toResult,
+} from '../database/statements.js';
+import { withoutOtherWrites } from '../database/shared-transaction/callback.js';
+import { endedTransaction } from '../database/shared-transaction/rejections.js';
+
+const BEGAN = new Columns({ began: 'extract(epoch FROM pg_catalog.transaction_timestamp())' });
+const ACCEPTED = BEGAN.and({ first: 'accept_message' });
+
+/** The options of `once` and `consume`, which `attempt` also accepts. */
+export interface Options {
+  /**
+   * How many milliseconds to wait for a transaction that holds the key, before `InProgressError`. `null` uses the
+   * database's setting, which is the default except in `attempt`, where the default is 100.
+   */
+  waitTimeoutMs?: number | null;
+  /** The schema of the extension or the SQL edition. Default: `idempotency`. */
+  schema?: string;
+  /** Makes the COMMIT of a replay wait until the stored result is durable. Only the SQL edition needs it. */
+  durableReplays?: boolean;
+}
+
+/**
+ * Runs `fn` once per key and stores its result, a JSON value or a `Result`. An error rolls back the work and frees the
+ * key. Commits, unless a transaction is already open; it then uses a savepoint, and you must commit before you send the
+ * response.
+ *
+ * The result is converted to JSON and back even on the first call, so a `bigint` or `Date` becomes a string. A `Map` or
+ * `Set` in the request or result is stored as `{}`, with a warning. A key that is a `Buffer` is read as UTF-8.
+ *
+ * `fn` must run its queries on `tx`, and must not be a generator. Its own transactions become savepoints, a COMMIT
+ * without BEGIN does nothing, and queries on `tx` fail after a rollback. Give a logger or job queue that writes during
+ * `fn` a separate pool. If `fn` sets a role, it must restore the previous one before it returns.
+ *
+ * Throws `RequestMismatchError` if the key was used for a different request. Throws `ConfigurationError` and commits
+ * nothing if `fn` leaves a transaction open, or does what transaction mode rejects in a route, such as writing on the
+ * pool instead of `tx`. These checks need node-postgres, with or without Drizzle. With another driver, `fn` must not
+ * send COMMIT or ROLLBACK.
+ */
+export async function once<T, Tx = ClientBase>(
+  database: Database<Tx>,
+  scope: string,
+  operation: string,
+  key: string,
+  request: unknown,
+  fn: (tx: Tx) => T | Result<T> | PromiseLike<T | Result<T>>,
+  options: Options = {},
+): Promise<Outcome<T>> {
+  const record = new Key(options.schema, scope, operation, key);
+  return keyedTransaction(database, record.reserve(request, options.waitTimeoutMs), async (tx, last, row) => {
+    if (row.state === 'acquired') {
+      return toOutcome<T>(await record.finish(toResult(await call(database, fn, tx))).run(last));
+    }
+    if (options.durableReplays) await last(AWAIT_DURABILITY, []);
+    return toOutcome<T>(row);
+  });
+}
+
+/**
+ * Runs `fn` for the first delivery of a message. Returns false for a duplicate. The rules for `fn` are as in `once`.
+ * Commits, unless a transaction is already open. Acknowledge the message only after the commit.
+ */
+export async function consume<Tx = ClientBase>(
+  database: Database<Tx>,
+  subscriber: string,
+  messageId: string,
+  message: unknown,
+  fn: (tx: Tx) => unknown,
+  options: Options = {},
+): Promise<boolean> {
+  const content: Argument = message == null ? ['jsonb', null] : jsonb(message);
+  const args = [text(subscriber), text(messageId), content, interval(options.waitTimeoutMs)];
+  const accept = new Call(options.schema, 'accept_message', ACCEPTED, args);
+  return keyedTransaction(database, accept, async (tx, last, { first, began }, query) => {
+    if (!isTrue(first)) {
+      if (options.durableReplays) await last(AWAIT_DURABILITY, []);
+      return false;
+    }
+    await call(database, fn, tx);
+    // The query fails if fn caught a database error; COMMIT would roll back silently. A custom driver, or a reference
+    // to the client's own method, lets fn end the transaction, so COMMIT must then wait for the comparison.
+    if (BEGAN.read((await query(`SELECT ${BEGAN.sql}`, []))[0]).began !== began) throw endedTransaction();
+    return true;
+  });
+}
+
+const call = async <Tx, T>(database: Database<Tx>, fn: (tx: Tx) => T, tx: Tx): Promise<Awaited<T>> =>
+  rejectGenerator(await withoutOtherWrites(database, () => fn(tx)));

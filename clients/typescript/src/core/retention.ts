@@ -1,0 +1,51 @@
+// Sets how long keys are kept, and deletes those that have expired.
+import type { ClientBase, Pool } from 'pg';
+import { translateCall } from '../database/server-errors.js';
+import { Columns } from '../database/columns.js';
+import { type Database, toDriver } from '../database/driver.js';
+import { Call, DEFAULT_SCHEMA, identifier, interval, jsonb, text } from '../database/statements.js';
+
+/**
+ * Sets an operation's retention, such as `'7 days'`; `null` keeps its keys indefinitely. The adapters' default operation
+ * is `http:v1`. Throws `InvalidArgumentError` for an invalid interval. Commits, unless a transaction is already open.
+ */
+export async function setRetention<Tx = ClientBase>(
+  database: Database<Tx>,
+  operation: string,
+  retention: string | null,
+  { schema }: { schema?: string } = {},
+): Promise<void> {
+  if (retention !== null && typeof retention !== 'string') {
+    throw new TypeError("retention must be an interval such as '7 days', or null");
+  }
+  const call = new Call(schema, 'configure_operation', new Columns({ done: '1' }), [
+    text(operation),
+    jsonb({ retention }),
+  ]);
+  await toDriver(database).transaction((_, query) => call.run(query));
+}
+
+/** The options of `purge`. */
+export interface PurgeOptions {
+  /** The number of records per transaction. Default: 1000. */
+  batchSize?: number;
+  /** The most records to delete in this call. Default: no limit. */
+  maxRows?: number;
+  /** The milliseconds after which no further batch starts. Default: no limit. */
+  timeLimitMs?: number;
+  /** The schema of the extension or the SQL edition. Default: `idempotency`. */
+  schema?: string;
+}
+
+/** Deletes the records whose retention has ended. It commits after each batch, so it cannot run in a transaction. */
+export async function purge(
+  database: Pool | ClientBase,
+  { batchSize = 1000, maxRows, timeLimitMs, schema = DEFAULT_SCHEMA }: PurgeOptions = {},
+): Promise<void> {
+  const statement = `CALL ${identifier(schema)}.purge_idempotency($1::integer, $2::bigint, $3::interval)`;
+  try {
+    await database.query(statement, [batchSize, maxRows ?? null, interval(timeLimitMs)[1]]);
+  } catch (error) {
+    throw translateCall(error, schema, 'purge_idempotency');
+  }
+}

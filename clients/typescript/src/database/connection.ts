@@ -1,0 +1,69 @@
+// Pools and clients of node-postgres: connecting, lost connections, and the transaction status.
+import type { ClientBase, Pool, PoolClient } from 'pg';
+import { markConnectionError } from './server-errors.js';
+import { column } from './columns.js';
+
+export type Row = Record<string, unknown>;
+/** Runs a statement with the placeholders $1, $2, ... and returns its rows. */
+export type Query = (text: string, values: (string | null)[]) => Promise<Row[]>;
+
+export const isPool = (database: object): database is Pool => 'totalCount' in database;
+export const ignore = (): void => {};
+/** Reads a boolean that was cast to text, or that the application's type parsers may have left as text. */
+export const isTrue = (value: unknown): boolean => value === true || value === 't' || value === 'true';
+
+const guarded = new WeakSet<object>();
+const lost = new WeakSet<object>();
+
+/** Adds error listeners. Without them, a lost connection terminates the process. */
+export function guard(pool: Pool): void {
+  if (pool.listeners('acquire').includes(guardClient)) return;
+  pool.on('error', ignore).on('acquire', guardClient);
+}
+
+function guardClient(client: PoolClient): void {
+  if (guarded.has(client)) return;
+  guarded.add(client);
+  client.on('error', (error) => {
+    lost.add(client);
+    markConnectionError(error);
+  });
+}
+
+export async function connect(pool: Pool): Promise<PoolClient> {
+  try {
+    return await pool.connect();
+  } catch (error) {
+    throw markConnectionError(error);
+  }
+}
+
+/** Marks a statement's error if the client's connection was lost. */
+export const queryError = (client: ClientBase, error: unknown): unknown =>
+  lost.has(client) ? markConnectionError(error) : error;
+
+export const queryOf =
+  (client: ClientBase): Query =>
+  async (text, values) => {
+    try {
+      return (await client.query<Row>(text, values)).rows;
+    } catch (error) {
+      throw queryError(client, error);
+    }
+  };
+
+/** Older releases of node-postgres do not report the status. */
+export const transactionStatus = (client: ClientBase): unknown =>
+  (client as { getTransactionStatus?: () => unknown }).getTransactionStatus?.();
+
+export async function isInTransaction(client: ClientBase): Promise<boolean> {
+  const status = transactionStatus(client);
+  return status ? status !== 'I' : probeTransaction(queryOf(client));
+}
+
+/** Detects an open transaction without causing an error: only there does a local setting outlast the query. */
+export async function probeTransaction(query: Query): Promise<boolean> {
+  await query("SELECT set_config('pg_idempotency.probe', 'on', true)", []);
+  const [row] = await query("SELECT current_setting('pg_idempotency.probe', true) AS mark", []);
+  return column(row, 'mark') === 'on';
+}

@@ -1,0 +1,151 @@
+// The driver interface, and its implementation for node-postgres.
+import type { ClientBase, Pool } from 'pg';
+import {
+  connect,
+  guard,
+  isInTransaction,
+  isPool,
+  isTrue,
+  probeTransaction,
+  type Query,
+  type Row,
+} from './connection.js';
+import { column } from './columns.js';
+import { exclusive } from './concurrent-calls.js';
+import type { Call } from './statements.js';
+import type { Step, StepResult } from './batch.js';
+import { callbackTransaction, supervise } from './shared-transaction/callback.js';
+import { isInRequest } from './shared-transaction/pool.js';
+import { abortedLate } from './shared-transaction/rejections.js';
+import type { SharedTransaction } from './shared-transaction/transaction.js';
+
+export * from './connection.js';
+
+/** Adapts any PostgreSQL driver or ORM. `Tx` is the object that the application's callback receives. */
+export interface Driver<Tx> {
+  /** Runs `work` in a transaction, or in a savepoint if one is open. Rolls back if `work` rejects. */
+  transaction<T>(work: (tx: Tx, query: Query) => Promise<T>): Promise<T>;
+}
+
+/**
+ * The first argument of the core functions: a node-postgres pool or client, whose callbacks receive a client, or a
+ * `Driver`, such as the result of `fromDrizzle`. Concurrent calls require a pool; on a single client or transaction,
+ * they throw `ConfigurationError`.
+ */
+export type Database<Tx> = Driver<Tx> | Pool | ClientBase;
+
+/** `row` is the result of the call that was sent with BEGIN, if any. */
+type Work<T> = (tx: ClientBase, query: Query, last: Query, row?: Row) => Promise<T>;
+
+export function toDriver<Tx>(database: Database<Tx>): Driver<Tx> {
+  if ('transaction' in database) {
+    if ('dialect' in database) throw new TypeError('pass fromDrizzle(db), or a Driver for another ORM');
+    return database;
+  }
+  const driver: Driver<ClientBase> = { transaction: (work) => transact(database, (tx, query) => work(tx, query)) };
+  return driver as Driver<Tx>;
+}
+
+const TESTING = "SELECT nullif(current_setting('idempotency.transactional_tests', true), '')::boolean::text AS testing";
+
+/** Whether a commit on `database` would only be part of an enclosing transaction, other than that of a test. */
+export async function isInOpenTransaction<Tx>(database: Database<Tx>): Promise<boolean> {
+  const commit: Query = (text, values) => toDriver(database).transaction((_, query) => query(text, values));
+  const isOpen = isInRequest(database) || (!isPool(database) && (await probeTransaction(commit)));
+  return isOpen && !isTrue(column((await commit(TESTING, []))[0], 'testing'));
+}
+
+/**
+ * Like `Driver.transaction`, but sends `first` with BEGIN, and the statement that `work` passes to `last` with COMMIT,
+ * where the driver allows it. `work` gets the row of `first`. If it has written, it must call `last` or `query`;
+ * otherwise it counts as a replay.
+ */
+export function keyedTransaction<Tx, T>(
+  database: Database<Tx>,
+  first: Call,
+  work: (tx: Tx, last: Query, row: Row, query: Query) => Promise<T>,
+): Promise<T> {
+  const run = async (tx: unknown, query: Query, last: Query, row?: Row) =>
+    work(tx as Tx, last, row ?? (await first.run(query)), query);
+  if ('transaction' in database) return toDriver(database).transaction((tx, query) => run(tx, query, query));
+  return transact(database, run, first);
+}
+
+async function transact<T>(database: Pool | ClientBase, work: Work<T>, first?: Call): Promise<T> {
+  if (!isPool(database)) {
+    return exclusive(database, async () => {
+      const isOpen = await isInTransaction(database);
+      const transaction = callbackTransaction(database);
+      if (isOpen) return inSavepoint(transaction, work);
+      return inTransaction(transaction, work, first);
+    });
+  }
+  guard(database);
+  const client = await connect(database);
+  const transaction = callbackTransaction(client, database);
+  try {
+    return await inTransaction(transaction, work, first);
+  } finally {
+    void transaction.queue.then(() => client.release(transaction.mustClose));
+  }
+}
+
+/** On a pool, a replay does not wait for its COMMIT; the connection is free when `transaction.queue` has resolved. */
+async function inTransaction<T>(transaction: SharedTransaction, work: Work<T>, first?: Call): Promise<T> {
+  let [isCommitted, isReplay] = [false, first !== undefined];
+  async function commitAfter(steps: Step[]): Promise<StepResult[]> {
+    const results = await transaction.sendAll([...steps, { text: 'COMMIT' }]);
+    // In an aborted transaction, COMMIT rolls back without an error.
+    if (results[steps.length].command === 'ROLLBACK') throw abortedLate();
+    isCommitted = true;
+    return results;
+  }
+  function noted(query: Query): Query {
+    return (...statement) => {
+      isReplay = false;
+      return query(...statement);
+    };
+  }
+  try {
+    const row = await begin(transaction, first);
+    const result = await supervise(transaction, (tx, query, last) => work(tx, noted(query), last, row), commitAfter);
+    // A client that sends no batches may be part of an enclosing transaction, whose next query would overlap this one.
+    if (!isCommitted && isReplay && transaction.sendsBatches && isPool(transaction.pool)) {
+      transaction.queue = commitAfter([]).catch(() => (transaction.mustClose = true));
+    } else if (!isCommitted) {
+      await commitAfter([]);
+    }
+    transaction.close(true);
+    return result;
+  } catch (error) {
+    await rollBack(transaction, 'ROLLBACK');
+    throw error;
+  }
+}
+
+async function begin(transaction: SharedTransaction, first?: Call): Promise<Row | undefined> {
+  if (!first) return void (await transaction.send('BEGIN'));
+  try {
+    return first.read((await transaction.sendAll([{ text: 'BEGIN' }, first.step()]))[1].rows[0]);
+  } catch (error) {
+    throw first.translate(error);
+  }
+}
+
+async function inSavepoint<T>(transaction: SharedTransaction, work: Work<T>): Promise<T> {
+  await transaction.send('SAVEPOINT once');
+  try {
+    const result = await supervise(transaction, work);
+    await transaction.send('RELEASE once');
+    transaction.close(true);
+    return result;
+  } catch (error) {
+    await rollBack(transaction, 'ROLLBACK TO once; RELEASE once');
+    throw error;
+  }
+}
+
+async function rollBack(transaction: SharedTransaction, statement: string): Promise<void> {
+  await transaction.send(statement).catch(() => (transaction.mustClose = true));
+  transaction.close(false);
+}

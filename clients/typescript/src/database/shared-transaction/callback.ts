@@ -1,0 +1,104 @@
+// Applies the rules of a shared transaction to the callbacks of `once`, `consume` and `attempt`.
+import type { ClientBase, Pool } from 'pg';
+import { isPool, type Query, type Row } from '../connection.js';
+import type { Step, StepResult } from '../batch.js';
+import { prepareWatching, watched } from './other-connections.js';
+import { sharedClient } from './client.js';
+import { tolerate } from './late-queries.js';
+import { isInRequest, originalPool } from './pool.js';
+import { leftOpen, wroteOnPool } from './rejections.js';
+import { SharedTransaction } from './transaction.js';
+
+// A test's fake timers may replace the method later.
+const nextTick = process.nextTick.bind(process);
+
+/** `pool` is the one to which the client will return. It runs the queries that follow the COMMIT. */
+export const callbackTransaction = (client: ClientBase, pool?: Pool): SharedTransaction =>
+  new SharedTransaction(pool ?? client, client, { savepoint: 'pg_idempotency_callback' });
+
+/**
+ * Runs `work` in a transaction that the caller has begun and will end. `work` cannot end it, and its own transactions
+ * become savepoints. `query` is for the package's statements, and `last` for the final one. With `commitAfter`, which
+ * runs statements and then COMMIT, `last` commits.
+ */
+export async function supervise<T>(
+  transaction: SharedTransaction,
+  work: (tx: ClientBase, query: Query, last: Query) => Promise<T>,
+  commitAfter?: (steps: Step[]) => Promise<StepResult[]>,
+): Promise<T> {
+  const { client, blocks } = transaction;
+  const tx = sharedClient(transaction, 'callback');
+  let verified = 0;
+  const query: Query = (text, values) =>
+    transaction.enqueue(async () => {
+      if (blocks.open.size) throw transaction.fail(leftOpen());
+      verified = blocks.count;
+      return (await transaction.send(text, values)).rows as Row[];
+    });
+  /** Stops accepting queries, and returns the statements that must precede COMMIT. */
+  async function seal(step?: Step): Promise<Step[]> {
+    while (transaction.isRunningQuery) await transaction.queue;
+    transaction.isOpen = false;
+    if (transaction.failure) throw transaction.failure;
+    if (blocks.open.size) throw transaction.fail(leftOpen());
+    // A query that was not awaited may have aborted the transaction, and COMMIT would then roll back silently.
+    const check = step ?? (blocks.count > verified ? { text: 'SELECT 1' } : undefined);
+    return [...(check ? [check] : []), ...blocks.settings.beforeCommit()];
+  }
+  const last: Query = async (text, values) => {
+    if (!commitAfter) return query(text, values);
+    // An ORM sends a query that was not awaited only after some promises of its own.
+    await new Promise((resolve) => nextTick(resolve));
+    if (!transaction.isRunningQuery) return (await commitAfter(await seal({ text, values })))[0].rows;
+    // The statement's own round trip gives the code that awaits a running query the time to send its next one.
+    const rows = await query(text, values);
+    await commitAfter(await seal());
+    return rows;
+  };
+  // The application or its ORM may have the client too, and use it instead of `tx`.
+  const restore = replaceQuery(client, tx.query);
+  try {
+    const result = await work(tx, query, last);
+    if (transaction.isOpen) for (const { text } of await seal()) await transaction.send(text);
+    return result;
+  } finally {
+    transaction.isOpen = false;
+    // A query can consist of several statements, and those that followed the ROLLBACK would commit.
+    await transaction.queue;
+    restore();
+  }
+}
+
+/** The pools of the drivers that `fromDrizzle` has created. */
+export const driverPools = new WeakMap<object, Pool>();
+
+/** Calls `callback`, and rejects its writes on other connections of the database's pool. */
+export async function withoutOtherWrites<T>(database: object, callback: () => T): Promise<Awaited<T>> {
+  const given = driverPools.get(database) ?? (isPool(database) ? database : undefined);
+  if (!given || isInRequest(given)) return await callback(); // A route watches its own pool.
+  const pool = originalPool(given) ?? given;
+  prepareWatching(pool);
+  let failure: Error | undefined;
+  let isRunning = true;
+  try {
+    const result = await watched(
+      { pool, onWrite: () => (isRunning ? (failure ??= tolerate(wroteOnPool(), console.error)) : undefined) },
+      callback,
+    );
+    if (failure) throw failure;
+    return result;
+  } catch (error) {
+    throw failure ?? error;
+  } finally {
+    isRunning = false;
+  }
+}
+
+function replaceQuery(client: Partial<Pick<ClientBase, 'query'>>, query: ClientBase['query']): () => void {
+  const previous = client.query;
+  client.query = query;
+  return () => {
+    delete client.query;
+    if (client.query !== previous) client.query = previous;
+  };
+}

@@ -1,0 +1,62 @@
+// Presents a shared transaction as a node-postgres client.
+import type { ClientBase, PoolClient, QueryResult, Submittable } from 'pg';
+import { BATCH } from '../batch.js';
+import type { SharedTransaction } from './transaction.js';
+import { isBoundary, parse, type Statement } from '../sql-text/commands.js';
+
+export type Callback = (error: unknown, ...results: unknown[]) => void;
+
+/**
+ * `held`: taken from the pool, so that the COMMIT waits for its release. `request`: `request.transaction`.
+ * `callback`: the argument of a callback, which knows that it runs in a transaction.
+ */
+export type ClientKind = 'held' | 'request' | 'callback';
+
+/** Returns a client whose queries run in the transaction. */
+export function sharedClient(transaction: SharedTransaction, kind: ClientKind): PoolClient {
+  const owner = {};
+  if (kind === 'held') transaction.hold(owner);
+  const query = withCallback((statement, values) =>
+    transaction.isOpen || kind === 'held' || parse(statement).some(isBoundary)
+      ? transaction.query(owner, statement, values)
+      : whenCommitted(transaction, () => transaction.pool.query(statement, values)),
+  );
+  return override<ClientBase>(transaction.client, {
+    query(...args: unknown[]) {
+      const cursor = args[0] as Submittable & { callback?: unknown; text?: string };
+      if (typeof cursor.submit !== 'function') return query(...args);
+      // The BEGIN of a nested `once` or `consume` must become a savepoint, so their statements are sent separately.
+      if (BATCH in cursor) return query(cursor.text);
+      if (typeof args.at(-1) === 'function') cursor.callback ??= args.at(-1);
+      transaction.submit(owner, cursor);
+      return cursor;
+    },
+    release: (destroy?: unknown) => transaction.release(owner, Boolean(destroy)),
+    getTransactionStatus: () => (kind === 'callback' || transaction.blocks.open.has(owner) ? 'T' : 'I'),
+  }) as PoolClient;
+}
+
+export async function whenCommitted<T>(transaction: SharedTransaction, work: () => Promise<T>): Promise<T> {
+  // After a rollback the key is free, so a retry would repeat any work that committed now.
+  return (await transaction.ended) ? work() : transaction.rejectQuery();
+}
+
+/** Adds the callback form of `query`. Unlike the driver's, it preserves the caller's asynchronous context. */
+export function withCallback(query: (statement: Statement, values?: unknown[]) => Promise<QueryResult>) {
+  return (...args: unknown[]) => {
+    const callback = typeof args.at(-1) === 'function' ? (args.pop() as Callback) : undefined;
+    const result = query(args[0] as Statement, args[1] as unknown[] | undefined);
+    if (!callback) return result;
+    result.then((value) => callback(undefined, value), callback);
+  };
+}
+
+/** A proxy keeps `instanceof` working, which ORMs use to recognize a pool. The target keeps its own `methods`. */
+export function override<T extends object>(target: T, methods: Record<string | symbol, unknown>): T {
+  const holder = (name: string | symbol) => (Object.hasOwn(methods, name) ? methods : target);
+  return new Proxy(target, {
+    get: (_, name) => Reflect.get(holder(name), name),
+    set: (_, name, value) => Reflect.set(holder(name), name, value),
+    deleteProperty: (_, name) => holder(name) === methods || Reflect.deleteProperty(target, name),
+  });
+}

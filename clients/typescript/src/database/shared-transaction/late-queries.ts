@@ -1,0 +1,40 @@
+// A query that outlives its transaction must fail. The code that sent it may never fail otherwise, and so may have no
+// error handler. Node.js ends the process after such a rejection, so this module handles it.
+import type { Log } from '../../support/warnings.js';
+
+export const ENDED = 'the transaction that held the idempotency key has already ended';
+
+// All copies of the package in a process share one listener. Each would take another's for the application's.
+const STATE = Symbol.for('pg-idempotency.v1.late');
+const shared = globalThis as { [STATE]?: { logs: WeakMap<object, Log>; listener: typeof onRejection } };
+const { logs, listener } = (shared[STATE] ??= { logs: new WeakMap(), listener: onRejection });
+
+const FLAGS = [process.env.NODE_OPTIONS, ...process.execArgv].join(' ');
+const HAS_OWN_POLICY = /--unhandled[-_]rejections[= ](?!throw)/.test(FLAGS);
+
+/** Makes `log` receive the error if nothing handles it. */
+export function tolerate<T>(error: T, log: Log): T {
+  if (HAS_OWN_POLICY || !(error instanceof Error)) return error;
+  logs.set(error, log);
+  // It must run first, because a listener that was added with once() is no longer counted after it has run.
+  process.off('unhandledRejection', listener).prependListener('unhandledRejection', listener);
+  return error;
+}
+
+function onRejection(reason: unknown): void {
+  if (process.listenerCount('unhandledRejection') > 1) return; // The application has its own policy.
+  const log = logFor(reason);
+  if (log) return log(reason);
+  // Node.js treats any other rejection as if this listener did not exist.
+  process.off('unhandledRejection', onRejection);
+  void Promise.reject(reason);
+}
+
+/** An ORM keeps the driver's error in a property, or only copies its message. */
+function logFor(reason: unknown, depth = 3): Log | undefined {
+  if (!(reason instanceof Error) || !depth) return undefined;
+  const inner = [reason.cause, ...Object.values(reason)].map((value) => logFor(value, depth - 1));
+  return (
+    logs.get(reason) ?? inner.find(Boolean) ?? (String(reason.message).includes(ENDED) ? console.error : undefined)
+  );
+}

@@ -1,0 +1,66 @@
+// Notices a handler that uses another connection of its route's pool.
+import { AsyncLocalStorage } from 'node:async_hooks';
+import type { Pool, PoolClient } from 'pg';
+import { inNextTurn } from '../../support/timers.js';
+import { accessOf } from '../sql-text/access.js';
+import { textOf } from '../sql-text/commands.js';
+
+export interface Watcher {
+  readonly pool: Pool;
+  /** Returns an error to reject the write. `isOlder`: the client was taken before the handler started. */
+  onWrite?(isOlder: boolean): Error | undefined;
+  /** Called for each client that is requested and each query. `mustWait`: the pool has no connection to give. */
+  onUse?(mustWait: boolean): void;
+}
+
+type Method = (...args: unknown[]) => unknown;
+
+const MAY_WRITE = /\b(?:insert|update|delete|merge|truncate|copy)\b/i;
+
+const current = new AsyncLocalStorage<Watcher | undefined>();
+const prepared = new WeakSet<object>();
+/** The watcher in whose context each client was taken. */
+const takers = new WeakMap<object, Watcher | undefined>();
+
+export const watched = <T>(watcher: Watcher | undefined, work: () => T): T =>
+  current.getStore() === watcher ? work() : current.run(watcher, work);
+
+export const unwatched = <T>(work: () => T): T => watched(undefined, work);
+
+/** Makes the pool and its clients report to the watcher of the context that uses them. */
+export function prepareWatching(pool: Pool): void {
+  if (prepared.has(pool)) return;
+  prepared.add(pool);
+  pool.on('acquire', (client) => prepareClient(pool, client));
+  // pool.query() uses the callback, which would run in the context of the code that has released a client. A new
+  // connection must not inherit a request's context either.
+  const connect = pool.connect as Method;
+  pool.connect = function (this: Pool, callback?: Method) {
+    const watcher = current.getStore();
+    if (watcher?.pool === pool) watcher.onUse?.(isExhausted(pool));
+    const take = (client?: PoolClient) => (client && takers.set(client, watcher), client);
+    if (!callback) return (unwatched(() => connect.call(this)) as Promise<PoolClient>).then(take);
+    const deliver = (error: unknown, client?: PoolClient, release?: unknown) =>
+      watched(watcher, () => callback(error, take(client), release));
+    return unwatched(() => connect.call(this, deliver));
+  } as Pool['connect'];
+}
+
+const isExhausted = (pool: Pool): boolean => pool.totalCount - pool.idleCount + pool.waitingCount >= pool.options?.max;
+
+function prepareClient(pool: Pool, client: PoolClient): void {
+  if (prepared.has(client)) return;
+  prepared.add(client);
+  const ownQuery = Object.hasOwn(client, 'query') ? client.query : undefined;
+  client.query = function (this: PoolClient, ...args: unknown[]) {
+    const watcher = current.getStore()?.pool === pool ? current.getStore() : undefined;
+    watcher?.onUse?.(false);
+    const text = watcher?.onWrite ? textOf(args[0] as object) : '';
+    const error = MAY_WRITE.test(text) && accessOf(text).writes && watcher?.onWrite?.(takers.get(client) !== watcher);
+    if (!error) return ((ownQuery ?? Object.getPrototypeOf(client).query) as Method).apply(this, args);
+    const callback = args.at(-1);
+    if (typeof (args[0] as { submit?: unknown }).submit === 'function') throw error;
+    if (typeof callback !== 'function') return Promise.reject(error);
+    inNextTurn(() => callback(error));
+  } as PoolClient['query'];
+}

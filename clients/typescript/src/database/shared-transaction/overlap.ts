@@ -1,0 +1,56 @@
+// Transactions that share a connection do not wait for each other's locks, and have no serialization failures.
+import { accessOf } from '../sql-text/access.js';
+
+/** The tables on which one of the handler's transactions relies. Its queries are read only if another overlaps it. */
+export class Footprint {
+  /** A table that another client has changed or locked, although it would have had to wait for this transaction. */
+  overtakenOn?: string;
+
+  private readonly unread = new Set<string>();
+  private readonly locked = new Set<string>();
+  private readonly read = new Set<string>();
+
+  add(text: string): void {
+    this.unread.add(text);
+  }
+
+  /**
+   * Accounts for the query of another client. The result is still that of a serial order if this transaction runs no
+   * further query. With `usesSnapshot`, the isolation level protects reads too.
+   */
+  async meet(text: string, usesSnapshot: () => Promise<boolean>): Promise<void> {
+    const { locks, writes, tables } = accessOf(text);
+    if (!locks && !writes) return;
+    for (const own of this.unread) {
+      const access = accessOf(own);
+      for (const table of access.locks ? access.tables : []) this.locked.add(table);
+      for (const table of access.reads) this.read.add(table);
+    }
+    this.unread.clear();
+    if (locks) this.overtakenOn ??= tables.find((table) => this.locked.has(table));
+    const shared = tables.find((table) => this.read.has(table));
+    if (shared && !this.overtakenOn && (await usesSnapshot())) this.overtakenOn = shared;
+  }
+}
+
+/** Session-level advisory locks, which outlast a transaction. They are compared by their queries and parameters. */
+export class SessionLocks {
+  private readonly taken = new Map<object, Set<string>>();
+
+  /** Returns false if another client holds the lock that this query takes. */
+  admit(client: object, text: string, values: unknown[] = []): boolean {
+    const call = /advisory_(un)?lock(?:_all)?\s*\(/i.exec(text);
+    if (!call) return true;
+    if (call[1]) {
+      this.release(client);
+      return true;
+    }
+    const lock = `${text.slice(call.index)} ${values.join()}`;
+    this.taken.set(client, (this.taken.get(client) ?? new Set<string>()).add(lock));
+    return ![...this.taken].some(([other, locks]) => other !== client && locks.has(lock));
+  }
+
+  release(client: object): void {
+    this.taken.delete(client);
+  }
+}

@@ -1,0 +1,291 @@
+// Runs the handler's statements. Its BEGIN, COMMIT and ROLLBACK act on savepoints, and what those cannot reproduce is
+// rejected before it is sent.
+import type { QueryConfig, QueryResult } from 'pg';
+import { IN_FAILED_TRANSACTION, sqlstate } from '../server-errors.js';
+import { column } from '../columns.js';
+import { UnavailableError } from '../errors.js';
+import { FUNCTION_LOCK } from '../sql-text/access.js';
+import { Footprint, SessionLocks } from './overlap.js';
+import { endedTransaction, leakedSetting, nestedBegin, overlapped, undoesOthers } from './rejections.js';
+import { Settings } from './settings.js';
+import { type Command, isBoundary, parse, type Statement, textOf } from '../sql-text/commands.js';
+
+export interface Connection {
+  send(statement: Statement, values?: unknown[]): Promise<QueryResult>;
+  /** Reports that the transaction must not commit. Returns the first such error. */
+  fail(error: Error): Error;
+  /** Whether the handler has taken this client from the pool for its exclusive use. */
+  holds(owner: object): boolean;
+}
+
+export interface BlockOptions {
+  /** The name of the first savepoint, and the prefix of the others. */
+  savepoint: string;
+  /** Whether a statement outside a block can fail without aborting the transaction. */
+  isolate?: boolean;
+  /** Whether the handler was written for a pool, where each statement outside a block is its own transaction. */
+  autocommits?: boolean;
+}
+
+/** Statements are numbered from 1. A position is the number of the last statement before a savepoint. */
+interface Savepoint {
+  name: string;
+  position: number;
+}
+
+/** The statements of a client between its BEGIN and its COMMIT or ROLLBACK. */
+interface Block {
+  /** Created just before the first statement. */
+  savepoint?: Savepoint;
+  /** The positions of the savepoints that the handler itself has created. */
+  inner?: Map<string, number>;
+  footprint?: Footprint;
+  last: number;
+  firstWrite?: number;
+  /** Whether COMMIT needs the server: to detect an error, or to reset a transaction mode. */
+  mustVerify?: boolean;
+  /** Set for a single query that `isolate` protects. */
+  isImplicit?: boolean;
+}
+
+const SERIALIZATION_FAILURE = '40001';
+const WRITES = new Set(['INSERT', 'UPDATE', 'DELETE', 'MERGE']);
+const OTHER_CHANGES = new Set(['CREATE', 'ALTER', 'DROP', 'GRANT', 'REVOKE', 'REFRESH', 'NOTIFY']);
+const OPAQUE = /^\s*(?:call|do|with|copy|truncate)\b|[\w"]\s*\(/i;
+
+const tag = (command: string): QueryResult => ({ command, rowCount: null, oid: 0, rows: [], fields: [] });
+
+/** An owner stands for one of the handler's clients. Calls must not overlap. */
+export class Blocks {
+  /** The number of statements that the handler has run, apart from BEGIN, COMMIT and ROLLBACK. */
+  count = 0;
+  rollbacks = 0;
+  /** Whether the handler has committed a statement whose result shows a change. */
+  wrote = false;
+  /** Whether a statement may have written although its result does not say so, as a function can. */
+  mayHaveWritten = false;
+  readonly open = new Map<object, Block>();
+  readonly settings = new Settings();
+
+  /** The last statement that the handler has committed, or has run outside a block. */
+  private lastCommitted = 0;
+  private readonly outerSavepoints = new Map<string, number>();
+  private readonly sessionLocks = new SessionLocks();
+  private unused?: Savepoint;
+  /** Whether the first savepoint exists, and releasing it would release none that the handler still needs. */
+  private mayRelease = false;
+  private isolation?: string;
+  private serializationFailure?: unknown;
+
+  constructor(
+    private readonly connection: Connection,
+    private readonly options: BlockOptions,
+  ) {}
+
+  /** Returns a statement for the caller to send with its BEGIN, which saves the first block a round trip. */
+  firstSavepoint(): string {
+    this.unused = { name: this.options.savepoint, position: 0 };
+    this.mayRelease = true;
+    return `SAVEPOINT ${this.options.savepoint}`;
+  }
+
+  async run(owner: object, statement: Statement, values?: unknown[]): Promise<QueryResult> {
+    const commands = parse(statement, values);
+    const [first] = commands;
+    if (!this.sessionLocks.admit(owner, textOf(statement), values ?? (statement as QueryConfig).values)) {
+      throw this.connection.fail(overlapped(FUNCTION_LOCK));
+    }
+    if (commands.length === 1) {
+      if (first.kind === 'begin') return this.begin(owner, first.modes);
+      if (first.kind === 'commit' || first.kind === 'rollback')
+        return this.endByHandler(owner, first.kind === 'commit');
+    } else if (first.kind === 'begin' && !commands.slice(1).some(isBoundary)) {
+      // The server only warns of this BEGIN, and applies its modes.
+      await this.begin(owner, '');
+      this.open.get(owner)!.mustVerify ||= first.modes !== '';
+      return this.execute(owner, this.open.get(owner), commands.slice(1), statement, values);
+    }
+    const block = this.open.get(owner);
+    const isQuery = commands.every(({ kind }) => kind === 'query' || kind === 'set');
+    if (block || !this.options.isolate || !isQuery) return this.execute(owner, block, commands, statement, values);
+    const implicit: Block = { last: 0, isImplicit: true };
+    this.open.set(implicit, implicit);
+    try {
+      return await this.execute(owner, implicit, commands, statement, values);
+    } finally {
+      await this.end(implicit, !implicit.mustVerify);
+    }
+  }
+
+  /** Accounts for a cursor, whose results and errors are not visible here. */
+  async beforeCursor(owner: object, cursor: object): Promise<void> {
+    const block = this.open.get(owner);
+    if (block) block.mustVerify = true;
+    this.mayHaveWritten = true;
+    await this.admit(owner, block, parse(cursor), textOf(cursor));
+  }
+
+  async end(owner: object, commit: boolean): Promise<QueryResult> {
+    const block = this.open.get(owner);
+    if (!block) return tag(commit ? 'COMMIT' : 'ROLLBACK');
+    this.open.delete(owner);
+    // As on the server, COMMIT of a failed block rolls it back.
+    if (commit && !(block.mustVerify && (await this.isAborted()))) {
+      this.lastCommitted = Math.max(this.lastCommitted, block.last);
+      this.wrote ||= block.firstWrite !== undefined;
+      return tag('COMMIT');
+    }
+    this.rollbacks++;
+    if (block.savepoint && this.mayUndo(block, block.savepoint.position)) {
+      await this.connection.send(`ROLLBACK TO ${block.savepoint.name}`);
+      this.unused = { name: block.savepoint.name, position: this.count };
+      this.settings.undo(block.savepoint.position);
+      await this.preventRetry();
+    }
+    return tag('ROLLBACK');
+  }
+
+  /** Accounts for a client that the handler has released. A destroyed client's settings must reach no other. */
+  release(owner: object, isDestroyed: boolean): void {
+    this.sessionLocks.release(owner);
+    if (!isDestroyed) this.settings.release(owner);
+  }
+
+  private endByHandler(owner: object, commit: boolean): Promise<QueryResult> {
+    // This ROLLBACK is meant for the whole transaction. It succeeds, so that it does not hide the error that caused it.
+    const isWhole = !this.open.has(owner) && !this.connection.holds(owner) && !this.options.autocommits;
+    if (isWhole && !commit) this.connection.fail(endedTransaction());
+    return this.end(owner, commit);
+  }
+
+  private async begin(owner: object, modes: string): Promise<QueryResult> {
+    // Parallel transactions on one client cannot be told apart.
+    if (this.open.has(owner) && !this.connection.holds(owner)) throw this.connection.fail(nestedBegin());
+    const block = this.open.get(owner) ?? { last: 0 };
+    if (modes) {
+      block.savepoint ??= await this.savepoint();
+      // The server rejects an isolation level other than the transaction's.
+      await this.connection.send(`SET TRANSACTION ${modes}`);
+      block.mustVerify = true;
+    }
+    this.open.set(owner, block);
+    return tag('BEGIN');
+  }
+
+  private async execute(
+    owner: object,
+    block: Block | undefined,
+    commands: Command[],
+    statement: Statement,
+    values?: unknown[],
+  ) {
+    const text = textOf(statement);
+    let result: QueryResult;
+    try {
+      await this.admit(owner, block, commands, text);
+      result = await this.connection.send(statement, values);
+    } catch (error) {
+      if (block) block.mustVerify = true;
+      if (sqlstate(error) === SERIALIZATION_FAILURE) this.serializationFailure = error;
+      throw error;
+    }
+    for (const { command, rowCount } of Array.isArray(result) ? (result as QueryResult[]) : [result]) {
+      const isChange = WRITES.has(command) ? rowCount : OTHER_CHANGES.has(command);
+      if (isChange && block) block.firstWrite ??= this.count;
+      else if (isChange) this.wrote = true;
+      else if (!WRITES.has(command)) this.mayHaveWritten ||= OPAQUE.test(text);
+      // The server can read a text differently, for example without standard_conforming_strings.
+      const isUnexpected = command === 'ROLLBACK' && !commands.some(({ kind }) => kind === 'rollback to');
+      if (command === 'COMMIT' || isUnexpected) this.connection.fail(endedTransaction());
+    }
+    if (commands.some(({ kind }) => kind === 'rollback to')) await this.preventRetry();
+    return result;
+  }
+
+  /** Numbers the statements of a query. Throws if the query would not behave as it does on its own connection. */
+  private async admit(owner: object, block: Block | undefined, commands: Command[], text: string): Promise<void> {
+    if (commands.some(isBoundary)) throw this.connection.fail(endedTransaction());
+    if (block) block.savepoint ??= await this.savepoint();
+    if (this.open.size && commands.some(({ kind }) => kind === 'query')) await this.checkOverlap(block, text);
+    const isExplicit = block && !block.isImplicit;
+    const transaction = isExplicit ? block : this.options.autocommits ? {} : undefined;
+    const session = this.connection.holds(owner) ? owner : undefined;
+    for (const command of commands) {
+      if (block) block.last = ++this.count;
+      else this.lastCommitted = ++this.count;
+      if (command.kind === 'set' || command.kind === 'query') {
+        for (const each of command.assignments) {
+          this.settings.assign(each, this.count, each.isLocal ? transaction : session);
+        }
+        const leaked = command.kind === 'query' && this.settings.leakedInto(owner, transaction);
+        if (leaked) throw this.connection.fail(leakedSetting(leaked));
+      } else {
+        this.noteSavepoint(block, command);
+      }
+    }
+  }
+
+  private async checkOverlap(block: Block | undefined, text: string): Promise<void> {
+    if (block?.footprint?.overtakenOn) throw this.connection.fail(overlapped(block.footprint.overtakenOn));
+    for (const other of this.open.values()) {
+      if (other !== block) await other.footprint?.meet(text, () => this.usesSnapshot());
+    }
+    if (block) (block.footprint ??= new Footprint()).add(text);
+  }
+
+  private noteSavepoint(block: Block | undefined, command: Command): void {
+    const savepoints = block ? (block.inner ??= new Map<string, number>()) : this.outerSavepoints;
+    if (!block) this.mayRelease = false;
+    if (command.kind === 'savepoint') savepoints.set(command.name, this.count);
+    if (command.kind !== 'rollback to') return;
+    const position = savepoints.get(command.name);
+    if (position !== undefined) this.settings.undo(position);
+    if (!block || !this.mayUndo(block, position ?? 0)) return;
+    if ((block.firstWrite ?? 0) > (position ?? 0)) block.firstWrite = undefined;
+  }
+
+  /** Fails the transaction if any statement after the position belongs to another client or is already committed. */
+  private mayUndo(block: Block, position: number): boolean {
+    const others = [...this.open.values()].filter((other) => other !== block);
+    if (this.lastCommitted <= position && others.every((other) => other.last <= position)) return true;
+    this.connection.fail(undoesOthers());
+    return false;
+  }
+
+  /** A rollback to a savepoint keeps the snapshot, so a retry after a serialization failure would fail again. */
+  private async preventRetry(): Promise<void> {
+    const cause = this.serializationFailure;
+    this.serializationFailure = undefined;
+    if (!cause || !(await this.usesSnapshot())) return;
+    this.connection.fail(new UnavailableError('the database could not complete the request', { cause }));
+  }
+
+  private async usesSnapshot(): Promise<boolean> {
+    this.isolation ??= String(
+      column((await this.connection.send('SHOW transaction_isolation')).rows[0], 'transaction_isolation'),
+    );
+    return this.isolation === 'repeatable read' || this.isolation === 'serializable';
+  }
+
+  private async savepoint(): Promise<Savepoint> {
+    const { unused } = this;
+    this.unused = undefined;
+    if (unused?.position === this.count) return unused;
+    // Releasing the first savepoint also releases all later ones, so it must wait until no block needs them.
+    const isNested = [...this.open.values()].some((block) => block.savepoint);
+    const name = isNested ? `${this.options.savepoint}_${this.count}` : this.options.savepoint;
+    await this.connection.send(`${this.mayRelease && !isNested ? `RELEASE ${name}; ` : ''}SAVEPOINT ${name}`);
+    this.mayRelease ||= !isNested;
+    return { name, position: this.count };
+  }
+
+  private async isAborted(): Promise<boolean> {
+    try {
+      this.unused = await this.savepoint();
+      return false;
+    } catch (error) {
+      if (sqlstate(error) === IN_FAILED_TRANSACTION) return true;
+      throw error;
+    }
+  }
+}

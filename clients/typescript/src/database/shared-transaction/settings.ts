@@ -1,0 +1,79 @@
+// A transaction-local setting lasts until the real COMMIT, and all clients share one session. This finds the queries
+// that would see a value that was not meant for them.
+import type { Step } from '../batch.js';
+import type { Assignment } from '../sql-text/commands.js';
+
+interface Change {
+  position: number;
+  value?: string;
+  /** The handler's transaction or client with which the value should end. */
+  holder?: object;
+  isLocal: boolean;
+}
+
+const COMPUTED = 'a setting with a computed name';
+const DECIDE_ACCESS = new Set([
+  'role',
+  'session_authorization',
+  'search_path',
+  'row_security',
+  'session_replication_role',
+]);
+const TUNING = /^((pg_)?idempotency|auto_explain|hnsw|ivfflat|pg_hint_plan|pg_trgm)\./;
+
+/** Row security policies and triggers read custom settings. Timeouts and planner settings expose nothing. */
+const decidesAccess = (name: string): boolean =>
+  name === COMPUTED || DECIDE_ACCESS.has(name) || (name.includes('.') && !TUNING.test(name));
+
+export class Settings {
+  /** The value of `role` when the key was reserved. */
+  ownRole?: string;
+
+  private readonly changes = new Map<string, Change[]>();
+
+  /** `position` is the number of the statement. Without `holder`, the value is meant to last. */
+  assign({ name = COMPUTED, value, isLocal }: Assignment, position: number, holder?: object): void {
+    if (name !== 'synchronous_commit' && !decidesAccess(name)) return;
+    const changes = this.changes.get(name) ?? [];
+    changes.push({ position, value: name === COMPUTED ? undefined : value, holder, isLocal });
+    this.changes.set(name, changes);
+  }
+
+  undo(position: number): void {
+    for (const changes of this.changes.values()) while ((changes.at(-1)?.position ?? 0) > position) changes.pop();
+  }
+
+  /** The session values of a client that returns to the pool can reach any later query, with or without a key. */
+  release(client: object): void {
+    for (const changes of this.changes.values()) {
+      for (const change of changes) if (change.holder === client) change.holder = undefined;
+    }
+  }
+
+  /** Returns a setting whose value a query of this client and transaction would get from another. */
+  leakedInto(client: object, block?: object): string | undefined {
+    const isOwn = ({ holder }: Change) => !holder || holder === client || holder === block;
+    for (const [name, changes] of this.changes) {
+      const actual = changes.at(-1);
+      if (!actual || isOwn(actual) || !decidesAccess(name)) continue;
+      if (actual.value === undefined || actual.value !== (changes.findLast(isOwn) ?? { value: '' }).value) return name;
+    }
+  }
+
+  /** Runs the package's statements in `ownRole`. The handler's role returns afterward, for its deferred triggers. */
+  inOwnRole(steps: Step[]): Step[] {
+    if (!this.ownRole || !(this.changes.has('role') || this.changes.has(COMPUTED))) return steps;
+    const copy = (from: string, to: string) => ({
+      text: `SELECT pg_catalog.set_config('${to}', pg_catalog.current_setting('${from}'), true)`,
+    });
+    const enter = { text: "SELECT pg_catalog.set_config('role', $1, true)", values: [this.ownRole] };
+    return [copy('role', 'pg_idempotency.role'), enter, ...steps, copy('pg_idempotency.role', 'role')];
+  }
+
+  /** The statements that keep one of the handler's transactions from making the COMMIT of all others less durable. */
+  beforeCommit(): Step[] {
+    const actual = this.changes.get('synchronous_commit')?.at(-1);
+    const isWeaker = actual?.isLocal && actual.holder && actual.value !== 'on' && actual.value !== 'remote_apply';
+    return isWeaker ? [{ text: 'SET LOCAL synchronous_commit TO DEFAULT' }] : [];
+  }
+}

@@ -1,0 +1,185 @@
+// A transaction that holds a key, and that all the queries of a handler or callback share.
+import type { ClientBase, QueryResult, Submittable } from 'pg';
+import { IN_FAILED_TRANSACTION, sqlstate, translate } from '../server-errors.js';
+import { ignore, queryError } from '../connection.js';
+import { ResponseNotStoredError, UnfinishedError } from '../errors.js';
+import { inNextTurn, nextTurn } from '../../support/timers.js';
+import type { Log } from '../../support/warnings.js';
+import { acceptsBatches, isText, sendBatch, type Step, type StepResult } from '../batch.js';
+import { type BlockOptions, Blocks, type Connection } from './savepoints.js';
+import { unwatched } from './other-connections.js';
+import { ENDED, tolerate } from './late-queries.js';
+import { endedTransaction } from './rejections.js';
+import type { Statement } from '../sql-text/commands.js';
+
+export class SharedTransaction<Client extends ClientBase = ClientBase> implements Connection {
+  /** False once the handler's queries are no longer accepted. */
+  isOpen = true;
+  /** Set if the transaction must not commit, although the server would allow it. */
+  failure?: Error;
+  onFailure?: (error: Error) => void;
+  /** Resolves when the transaction has ended: to true if it committed. */
+  readonly ended: Promise<boolean>;
+  readonly blocks: Blocks;
+  /** Increases whenever the handler finishes a query or releases a client. */
+  activity = 0;
+  /** Resolves when the queries that were sent so far have ended. */
+  queue: Promise<unknown> = Promise.resolve();
+  /** Set if the handler could not clean up its session state, such as an advisory lock. */
+  mustClose = false;
+  /** Whether `sendAll` needs only one round trip. */
+  sendsBatches: boolean;
+
+  protected pending = 0;
+  protected onChange?: () => void;
+  /** The clients that the handler has taken from the pool and not released. */
+  protected readonly held = new Set<object>();
+  protected cursorOwner?: object;
+
+  private resolveEnded: (committed: boolean) => void = ignore;
+  /** `supervise` replaces the client's method. */
+  private readonly clientQuery: ClientBase['query'];
+
+  /** `pool` runs the queries that follow the COMMIT. */
+  constructor(
+    readonly pool: Pick<ClientBase, 'query'>,
+    readonly client: Client,
+    options: BlockOptions,
+    private readonly log: Log = console.error,
+  ) {
+    this.ended = new Promise((resolve) => (this.resolveEnded = resolve));
+    this.blocks = new Blocks(this, options);
+    this.clientQuery = client.query.bind(client);
+    this.sendsBatches = acceptsBatches(client);
+  }
+
+  get isRunningQuery(): boolean {
+    return this.pending > 0;
+  }
+
+  query(owner: object, statement: Statement, values?: unknown[]): Promise<QueryResult> {
+    return this.enqueue(() => this.blocks.run(owner, statement, values));
+  }
+
+  /** Starts a cursor or a stream, which occupies the connection until it is exhausted or closed. */
+  submit(owner: object, cursor: Submittable & { handleError?: (error: unknown) => void }): void {
+    if (!this.isOpen || this.failure) throw this.closedError();
+    this.enqueue(async () => {
+      await this.blocks.beforeCursor(owner, cursor);
+      this.cursorOwner = owner;
+      await new Promise<void>((resolve) => {
+        const done = () => {
+          this.client.off('drain', done).off('end', done);
+          resolve();
+        };
+        this.client.on('drain', done).on('end', done);
+        unwatched(() => this.clientQuery(cursor));
+      });
+      this.cursorOwner = undefined;
+    }).catch((error: unknown) => cursor.handleError?.(error));
+  }
+
+  hold(owner: object): void {
+    this.held.add(owner);
+  }
+
+  holds(owner: object): boolean {
+    return this.held.has(owner);
+  }
+
+  /** Discards the client's unfinished block. With `destroy`, the connection does not return to the pool. */
+  release(owner: object, destroy: boolean): void {
+    if (!this.held.delete(owner)) return;
+    this.mustClose ||= destroy;
+    this.activity++;
+    if (destroy && this.cursorOwner === owner) {
+      this.fail(new ResponseNotStoredError('the handler destroyed a client that had an open cursor'));
+    }
+    const discard = () => {
+      this.blocks.release(owner, destroy);
+      return this.blocks.end(owner, false);
+    };
+    if (this.pending || this.blocks.open.has(owner)) this.enqueue(discard).catch(ignore);
+    else this.blocks.release(owner, destroy);
+    // The handler may take another client as soon as its current function has returned.
+    if (this.onChange) inNextTurn(this.onChange);
+  }
+
+  /** Call it when the transaction has ended. */
+  close(committed: boolean): void {
+    this.isOpen = false;
+    this.resolveEnded(committed);
+  }
+
+  closedError(): Error {
+    return tolerate(this.failure ?? new ResponseNotStoredError(ENDED), this.log);
+  }
+
+  /** Rejects in a later turn, so that a loop that retries after every error cannot block the process. */
+  async rejectQuery(): Promise<never> {
+    await nextTurn();
+    throw this.closedError();
+  }
+
+  fail(error: Error): Error {
+    this.mustClose = true;
+    this.failure ??= error;
+    this.onFailure?.(this.failure);
+    return this.closedError();
+  }
+
+  async send(statement: Statement, values?: unknown[]): Promise<QueryResult> {
+    try {
+      return await unwatched(() => this.clientQuery(statement, values));
+    } catch (error) {
+      throw this.noteError(error);
+    }
+  }
+
+  /**
+   * Runs the package's statements until one fails, in one round trip if the client allows it. The first call must begin
+   * with BEGIN: it finds out whether the client does, and may then repeat that statement. After an error, `results`
+   * has the statements that the server has confirmed.
+   */
+  async sendAll(steps: Step[], results: StepResult[] = []): Promise<StepResult[]> {
+    if (steps.length > 1 && (this.sendsBatches &&= steps.every(isText))) {
+      try {
+        await unwatched(() => sendBatch(this.client, this.clientQuery, steps, results));
+      } catch (error) {
+        throw this.noteError(error);
+      }
+      this.sendsBatches = results.length === steps.length;
+    }
+    while (results.length < steps.length) {
+      const { text, values } = steps[results.length];
+      results.push(await this.send(text, values));
+    }
+    return results;
+  }
+
+  private noteError(error: unknown): unknown {
+    // The rejected statement may have been the handler's cleanup.
+    this.mustClose ||= this.isOpen && sqlstate(error) === IN_FAILED_TRANSACTION;
+    // A COMMIT that was not recognized has failed. Later statements would commit without the key.
+    if (translate(error) instanceof UnfinishedError) this.fail(endedTransaction());
+    return queryError(this.client, error);
+  }
+
+  /** Runs `work` after the queries that were sent earlier. */
+  enqueue<T>(work: () => Promise<T>): Promise<T> {
+    if (!this.isOpen) return this.rejectQuery();
+    this.pending++;
+    const result = this.queue.then(() => (!this.isOpen || this.failure ? this.rejectQuery() : work()));
+    const done = () => {
+      this.pending--;
+      this.activity++;
+      this.onChange?.();
+    };
+    this.queue = result.then(done, (error: unknown) => {
+      // On its own connection, the query would have met neither a closed connection nor another query's error.
+      if (!this.isOpen || sqlstate(error) === IN_FAILED_TRANSACTION) tolerate(error, this.log);
+      done();
+    });
+    return result;
+  }
+}

@@ -1,0 +1,59 @@
+// Runs an Express handler in the transaction that stores its key.
+import type { NextFunction, Request, RequestHandler } from 'express';
+import type { ClientBase } from 'pg';
+import { unfit } from '../database/shared-transaction/rejections.js';
+import type { RouteOptions } from '../http/options.js';
+import { NodeExchange } from '../node/transaction/exchange.js';
+import { Route } from '../transaction/route.js';
+
+declare global {
+  // eslint-disable-next-line @typescript-eslint/no-namespace -- Express's types are extended through this namespace.
+  namespace Express {
+    interface Request {
+      /** In an idempotent() handler: a client in the request's transaction, if it has one. See `transactionOf`. */
+      transaction?: ClientBase;
+    }
+  }
+}
+
+export function inTransaction<Params, ResBody, ReqBody, Query>(
+  handler: RequestHandler<Params, ResBody, ReqBody, Query>,
+  options: RouteOptions<Request>,
+): RequestHandler<Params, ResBody, ReqBody, Query> {
+  const route = new Route(options);
+  return (request, response, next) => {
+    const exchange = new NodeExchange(request as unknown as Request, request, response);
+    if (route.bypasses(exchange)) return handler(request, response, next);
+    const routerNext = request.next;
+    const call = async () => handler(request, response, next);
+    const forward = (error: unknown) => {
+      request.next = routerNext;
+      next(error);
+    };
+    void exchange.serve(route, response.getHeaders(), {
+      reply: response,
+      bypass: () => void call().catch((error: unknown) => next(toError(error))),
+      fail: forward,
+      start(raise, run) {
+        const onError: NextFunction = (error?: unknown) => {
+          if (!error || error === 'route' || error === 'router') {
+            if (response.writableEnded) return;
+            // Errors in a later handler would not be visible here, so its work could not be rolled back.
+            error = unfit('an idempotent() handler must respond instead of calling next()');
+          }
+          if (!raise(error, () => forward(error))) route.logOf(exchange)(error);
+        };
+        request.next = onError; // res.render() and res.sendFile() report errors here.
+        const runToEnd = async () => {
+          const result: unknown = handler(request, response, onError);
+          await result;
+          run.returned(result instanceof Promise);
+        };
+        runToEnd().catch((error: unknown) => onError(toError(error)));
+      },
+    });
+  };
+}
+
+/** `next` would take an empty rejection for success. */
+const toError = (rejection: unknown): unknown => rejection || new Error('Rejected promise');

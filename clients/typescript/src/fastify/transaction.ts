@@ -1,0 +1,72 @@
+// Runs a Fastify handler in the transaction that stores its key.
+import type { FastifyRequest, onErrorHookHandler, preHandlerHookHandler, RouteShorthandOptions } from 'fastify';
+import type { ClientBase } from 'pg';
+import { lastPreHandler, onHandlerEnd } from './private-api.js';
+import type { RouteOptions } from '../http/options.js';
+import { NodeExchange } from '../node/transaction/exchange.js';
+import { Route } from '../transaction/route.js';
+
+const ON_ERROR = Symbol('onError');
+
+type Protected = FastifyRequest & { [ON_ERROR]?: (error: Error, resume: () => void) => void };
+
+declare module 'fastify' {
+  interface FastifyRequest {
+    /** In an idempotent() handler: a client in the request's transaction, if it has one. See `transactionOf`. */
+    transaction?: ClientBase;
+  }
+}
+
+/** Fastify's error handling resumes after the rollback, unless the adapter has sent a problem response. */
+const rollBack: onErrorHookHandler = (request: Protected, _reply, error, done) => {
+  if (request[ON_ERROR]) request[ON_ERROR](error, done);
+  else done();
+};
+
+export function inTransaction(
+  routeOptions: RouteShorthandOptions,
+  options: RouteOptions<FastifyRequest>,
+): RouteShorthandOptions {
+  const route = new Route(options);
+
+  const reserve: preHandlerHookHandler = (request: Protected, reply, done) => {
+    const exchange = new NodeExchange<FastifyRequest>(request, request.raw, reply.raw, (error) =>
+      request.log.error(error),
+    );
+    if (route.bypasses(exchange)) return done();
+    const outerHeaders = reply.getHeaders();
+    let handleError: (error: Error) => void = done;
+    const replaceResponse = (error: Error) => {
+      // COMMIT failed. The error response must not have the headers of the discarded one.
+      for (const name of Object.keys(reply.getHeaders())) reply.removeHeader(name);
+      reply.headers(outerHeaders).send(error);
+    };
+    void exchange.serve(route, outerHeaders, {
+      reply,
+      bypass: done,
+      fail(error) {
+        request[ON_ERROR] = undefined;
+        handleError(error as Error);
+      },
+      start(raise, run) {
+        onHandlerEnd(request, (wasAsync) => run.returned(wasAsync));
+        handleError = replaceResponse;
+        request[ON_ERROR] = (error, resume) => {
+          const render = () => {
+            handleError = replaceResponse;
+            resume();
+          };
+          if (raise(error, render)) handleError = () => resume();
+          else route.logOf(exchange)(error);
+        };
+        done();
+      },
+    });
+  };
+
+  return {
+    ...routeOptions,
+    preHandler: [routeOptions.preHandler ?? [], lastPreHandler(reserve)].flat(),
+    onError: [rollBack, routeOptions.onError ?? []].flat(),
+  } as RouteShorthandOptions;
+}

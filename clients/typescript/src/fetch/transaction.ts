@@ -1,0 +1,52 @@
+// Runs a Fetch API handler in the transaction that stores its key.
+import type { RouteOptions } from '../http/options.js';
+import { isRaisedSuccess, thrownResponse } from '../http/thrown.js';
+import { toResponse } from '../web/request.js';
+import { Route } from '../transaction/route.js';
+import type { Run } from '../transaction/run.js';
+import { WebExchange } from '../web/transaction.js';
+
+export function inTransaction<R extends Request, Rest extends unknown[]>(
+  handler: (request: R, ...rest: Rest) => Response | Promise<Response>,
+  options: RouteOptions<R>,
+): (request: R, ...rest: Rest) => Promise<Response> {
+  const route = new Route<R>(options);
+  return async (request, ...rest) => {
+    const exchange = new FetchExchange(request, async () => handler(request, ...rest));
+    let response;
+    try {
+      response = route.bypasses(exchange) ? undefined : await route.serve(exchange);
+    } catch (error) {
+      // The framework's response is not visible here, so only the error can show that it will be a success.
+      const replacement = isRaisedSuccess(error) && exchange.reviewErrorStatus?.(200);
+      if (replacement) return toResponse(replacement);
+      throw error;
+    }
+    if (!response) return handler(request, ...rest);
+    if (exchange.thrown && exchange.isHandlers(response)) throw exchange.thrown;
+    return exchange.toResponse(response);
+  };
+}
+
+class FetchExchange<R extends Request> extends WebExchange<R> {
+  /** A redirect that the handler has thrown. The framework receives it after the COMMIT. */
+  thrown?: unknown;
+
+  constructor(
+    request: R,
+    private readonly handler: () => Promise<Response>,
+  ) {
+    super(request, request);
+  }
+
+  start(run: Run): void {
+    const raise = (error: unknown) => {
+      const response = run.needsStatus(error) ? thrownResponse(error) : undefined;
+      if (response) this.thrown = error;
+      run.raise(error, response && (() => void this.capture(run, response)));
+    };
+    run
+      .enter(() => this.handler().then((response) => this.capture(run, response), raise))
+      .catch((error: unknown) => run.abort(error));
+  }
+}

@@ -1,0 +1,92 @@
+// Runs a Hono route in an attempt.
+import type { Context, MiddlewareHandler } from 'hono';
+import { ignore } from '../database/driver.js';
+import type { RouteOptions } from '../http/options.js';
+import { honoFingerprint, toResponse } from '../web/request.js';
+import { Claim, FOREIGN_RESPONSE, NO_RESPONSE } from '../attempt/claim.js';
+import { Replacement } from '../attempt/headers.js';
+import { AttemptRoute, type Exchange } from '../attempt/route.js';
+import { relay, substitute } from '../web/attempt.js';
+
+const INSTALL = 'add app.use(captureResponse) before all other middleware';
+
+/** Hono does not export its version. Release 4 removed `c.runtime`. */
+const isHono3 = (c: Context) => 'runtime' in c;
+
+/** What a route passes to `captureResponse`. */
+interface Capture {
+  replacement?: Replacement;
+  claim?: Claim;
+  /** Set while the handler runs. */
+  running?: Promise<void>;
+  hasResponded?: true;
+}
+
+const captures = new WeakMap<Context, Capture>();
+
+/** Middleware that attempt mode requires: `app.use(captureResponse)`, first. It stores responses and sends replays. */
+export const captureResponse: MiddlewareHandler = async (c, next) => {
+  if (captures.has(c)) return next();
+  const capture: Capture = {};
+  captures.set(c, capture);
+  try {
+    await next();
+  } catch (error) {
+    await abandon(capture);
+    throw error;
+  } finally {
+    capture.hasResponded = true;
+  }
+  const { replacement, claim, running } = capture;
+  if (replacement) setResponse(c, toResponse(replacement.merge([...c.res.headers])));
+  else if (claim && !running && c.finalized) setResponse(c, await relay(claim, c.res, c.req.raw.signal));
+  else {
+    const instead = claim && c.finalized && (await substitute(claim, c.res));
+    if (instead) setResponse(c, instead);
+    else await abandon(capture);
+  }
+};
+
+async function abandon({ claim, running }: Capture): Promise<void> {
+  if (running) void running.then(() => claim?.finish(FOREIGN_RESPONSE, true));
+  else await claim?.finish(NO_RESPONSE, true);
+}
+
+export function inAttempt(options: RouteOptions<Context>): MiddlewareHandler {
+  const route = new AttemptRoute(options);
+  return async (c, next) => {
+    const capture = captures.get(c);
+    const exchange: Exchange<Context> = {
+      request: c,
+      method: c.req.method,
+      missing: isHono3(c) ? 'upgrade to Hono 4 or later' : capture ? undefined : INSTALL,
+      header: (name) => c.req.header(name),
+      fingerprint: (maxRequestBytes) => honoFingerprint(c.req, maxRequestBytes),
+      // Reading c.res would change how Hono merges these headers with the handler's.
+      outerHeaders: () => [...c.newResponse(null).headers],
+      hasResponded: () => c.finalized || Boolean(capture?.hasResponded),
+    };
+    const admission = route.bypasses(exchange) ? 'unprotected' : await route.admit(exchange);
+    if (admission === 'unprotected') return next();
+    if (admission === 'responded' || exchange.hasResponded()) {
+      if (admission instanceof Claim) await admission.skip();
+    } else if (admission instanceof Claim) {
+      capture!.claim = admission;
+      const handled = next().finally(() => (capture!.running = undefined));
+      capture!.running = handled.catch(ignore);
+      await handled;
+    } else {
+      const outer = exchange.outerHeaders();
+      const replacement = new Replacement(admission, outer);
+      const placeholder = { status: admission.status, headers: replacement.placeholder, body: Buffer.alloc(0) };
+      if (exchange.missing) return toResponse(admission, new Headers(outer));
+      setResponse(c, toResponse(placeholder, new Headers(outer)));
+      capture!.replacement = replacement;
+    }
+  };
+}
+
+function setResponse(c: Context, response: Response): void {
+  c.res = undefined; // Otherwise Hono would merge the previous response's headers into this one.
+  c.res = response;
+}

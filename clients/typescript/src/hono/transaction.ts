@@ -1,0 +1,106 @@
+// Runs a Hono route in the transaction that stores its key.
+import type { Context, MiddlewareHandler, Next } from 'hono';
+import { currentTransaction, errorHandling } from '../database/shared-transaction/pool.js';
+import type { RouteOptions } from '../http/options.js';
+import type { Fingerprint } from '../node/request.js';
+import { honoFingerprint, toResponse } from '../web/request.js';
+import { Route } from '../transaction/route.js';
+import type { Run } from '../transaction/run.js';
+import { WebExchange } from '../web/transaction.js';
+
+export function inTransaction(options: RouteOptions<Context>): MiddlewareHandler {
+  const route = new Route(options);
+  return async (c, next) => {
+    const exchange = new HonoExchange(c, next);
+    if (route.bypasses(exchange)) return next();
+    // Reading c.res would make these headers override the handler's.
+    const outerHeaders = (exchange.outerHeaders = new Headers(c.newResponse(null).headers));
+    let response;
+    try {
+      response = await route.serve(exchange);
+    } catch (error) {
+      await exchange.errorHandled;
+      if (exchange.errorHandled && error === c.error) {
+        const replacement = exchange.reviewErrorStatus?.(c.res.status);
+        return replacement && replace(c, toResponse(replacement, outerHeaders));
+      }
+      replace(c, new Response(null, { headers: outerHeaders }));
+      exchange.reviewNextResponse();
+      throw error;
+    }
+    if (!response) return next();
+    await exchange.errorHandled;
+    replace(c, exchange.toResponse(response));
+  };
+}
+
+class HonoExchange extends WebExchange<Context> {
+  /** Set if the handler has failed. Resolves when `app.onError` has responded. */
+  errorHandled?: Promise<unknown>;
+
+  constructor(
+    c: Context,
+    private readonly next: Next,
+  ) {
+    super(c, c.req.raw);
+  }
+
+  override pattern(): string {
+    return this.request.req.routePath;
+  }
+
+  override fingerprint(maxRequestBytes?: number): Promise<Fingerprint> {
+    return honoFingerprint(this.request.req, maxRequestBytes);
+  }
+
+  watchErrorStatus(listener: (status?: number) => void): void {
+    const c = this.request;
+    if (this.errorHandled) void this.errorHandled.then(() => listener(c.finalized ? c.res.status : undefined));
+    else listener();
+  }
+
+  /** next() does not reject: Hono assigns the handler's error to c.error, and then calls `app.onError`. */
+  start(run: Run): void {
+    const c = this.request;
+    let onEnd: () => void;
+    const ended = new Promise<void>((resolve) => (onEnd = resolve));
+    let { error } = c;
+    const set = (value?: Error) => {
+      if (!(error = value) || !run.raise(value, () => void ended.then(() => this.capture(run, c.res.clone())))) return;
+      this.errorHandled = ended;
+      if (run.needsStatus(value)) return;
+      // The transaction is rolling back, so the error handler runs outside it, as in the other frameworks.
+      errorHandling.enterWith(run.transaction);
+      if (run.settings.usesContext) currentTransaction.enterWith(undefined);
+    };
+    Object.defineProperty(c, 'error', { get: () => error, set, configurable: true, enumerable: true });
+    const handle = async () => {
+      await errorHandling.run(null, this.next).finally(onEnd);
+      if (c.error && run.isUndecided) set(c.error); // Inner middleware has replaced the property.
+      if (!c.finalized) throw new Error('the handler did not return a response');
+      if (run.isUndecided) await this.capture(run, c.res);
+    };
+    run.enter(handle).catch((thrown: unknown) => run.raise(thrown) || run.abort(thrown));
+  }
+
+  /** Applies `reviewErrorStatus` to the response that `app.onError` will assign. */
+  reviewNextResponse(): void {
+    const { request: c, reviewErrorStatus } = this;
+    if (!reviewErrorStatus) return;
+    const prototype = Object.getPrototypeOf(c) as object;
+    Object.defineProperty(c, 'res', {
+      configurable: true,
+      get: () => Reflect.get(prototype, 'res', c),
+      set(response?: Response) {
+        Reflect.deleteProperty(c, 'res');
+        const replacement = response && reviewErrorStatus(response.status);
+        c.res = replacement ? toResponse(replacement) : response;
+      },
+    });
+  }
+}
+
+export function replace(c: Context, response: Response): void {
+  c.res = undefined; // Otherwise Hono would merge the headers of the discarded response into the new one.
+  c.res = response;
+}

@@ -1,0 +1,64 @@
+// Reports the outcome of each request with a key to the option `onOutcome`.
+import { classify } from '../database/server-errors.js';
+import { GoneError } from '../database/errors.js';
+import type { Log } from '../support/warnings.js';
+import { DEFAULT_OPERATION, type OutcomeEvent, type RequestOutcome, type RouteOptions } from './options.js';
+import type { HttpResponse } from './stored.js';
+
+const BY_REASON: Record<string, RequestOutcome | undefined> = {
+  idempotency_in_progress: 'in_progress',
+  idempotency_request_mismatch: 'mismatch',
+  idempotency_gone: 'gone',
+  idempotency_abandoned: 'gone',
+  idempotency_outcome_unknown: 'unknown',
+};
+const GONE = `"${new GoneError().reason}"`;
+
+/** One request's report. Only its first outcome counts, and only after `expect`. */
+export class Report {
+  scope: string | null = null;
+  key: string | null = null;
+  /** Set once the handler has started, after which an error may be its own. */
+  hasRun = false;
+  #onOutcome?: (event: OutcomeEvent) => unknown;
+  readonly #options: RouteOptions<never>;
+
+  constructor(
+    options: RouteOptions<never>,
+    private readonly log: Log,
+  ) {
+    this.#options = options;
+  }
+
+  get isExpected(): boolean {
+    return this.#onOutcome !== undefined;
+  }
+
+  /** Notes whether the request is protected and carries a key. */
+  expect(hasKey: boolean): void {
+    this.#onOutcome = hasKey ? this.#options.onOutcome : undefined;
+  }
+
+  /** Never throws, and does not wait for the callback. */
+  send(outcome: RequestOutcome): void {
+    const onOutcome = this.#onOutcome;
+    if (!onOutcome) return;
+    this.#onOutcome = undefined;
+    const { operation = DEFAULT_OPERATION, mode = 'transaction' } = this.#options;
+    const call = async () => onOutcome({ outcome, operation, scope: this.scope, key: this.key, mode });
+    call()
+      .catch(this.log)
+      .catch(() => {}); // The application's log function has failed too.
+  }
+
+  /** For a stored response, which may be the marker of one that was not kept. */
+  sendReplay({ status, body }: HttpResponse): void {
+    this.send(status === 410 && body.includes(GONE) ? 'gone' : 'replayed');
+  }
+
+  /** For an error that kept the handler from running. */
+  sendError(error: unknown): void {
+    const { reason = '', httpStatus = 500 } = classify(error) ?? {};
+    this.send(BY_REASON[reason] ?? (httpStatus < 500 ? 'rejected' : 'failed'));
+  }
+}

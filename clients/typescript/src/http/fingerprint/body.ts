@@ -1,0 +1,63 @@
+// The digest of a request body. docs/http-reference.md defines it; a change would make retries mismatch.
+import { createHash, type Hash } from 'node:crypto';
+import { partition } from '../text.js';
+import { Bytes } from '../bytes.js';
+import { formDigest } from './form.js';
+import { jsonDigest } from './json.js';
+import { MultipartDigest } from './multipart.js';
+import { complete, STEP, type Steps } from './steps.js';
+
+const MAX_PARSED_BYTES = 16 * 1024 * 1024;
+
+export interface BodyDigest {
+  /** Never throws. The chunk must not be modified afterward. */
+  update(chunk: Buffer): void;
+  /** Rejects with `InvalidArgumentError` or `RequestTooLargeError` for an unacceptable multipart body. */
+  finish(): Promise<string>;
+}
+
+type Parser = (body: Buffer) => Steps<string | undefined>;
+
+/** A compressed body is hashed as it was sent. */
+export function bodyDigest(contentType = '', contentEncoding = 'identity'): BodyDigest {
+  const media = contentEncoding === 'identity' ? partition(contentType, ';')[0].trim().toLowerCase() : '';
+  if (media === 'multipart/form-data') return new MultipartDigest(contentType);
+  if (media === 'application/x-www-form-urlencoded') return new ParsedDigest(formDigest);
+  return new ParsedDigest(media === 'application/json' || media.endsWith('+json') ? jsonDigest : undefined);
+}
+
+/** Falls back to the hash of the bytes if there is no parser, or if the body is invalid or too large for it. */
+class ParsedDigest implements BodyDigest {
+  private body = new Bytes();
+  private hash?: Hash;
+
+  constructor(private parse?: Parser) {}
+
+  update(chunk: Buffer): void {
+    if (this.parse && this.body.length + chunk.length <= MAX_PARSED_BYTES) return this.body.append(chunk);
+    this.parse = undefined;
+    this.hash ??= createHash('sha256').update(this.take());
+    this.hash.update(chunk);
+  }
+
+  finish(): Promise<string> {
+    return complete(this.digest(this.take()));
+  }
+
+  private *digest(body: Buffer): Steps<string> {
+    const parsed = this.parse && (yield* this.parse(body));
+    if (parsed) return parsed;
+    const hash = this.hash ?? createHash('sha256');
+    for (let start = 0; start < body.length; start += STEP) {
+      hash.update(body.subarray(start, start + STEP));
+      yield;
+    }
+    return `bytes:${hash.digest('hex')}`;
+  }
+
+  private take(): Buffer {
+    const body = this.body.view();
+    this.body = new Bytes();
+    return body;
+  }
+}

@@ -1,0 +1,44 @@
+// Recognizes the responses that a handler throws.
+import { classify } from '../database/server-errors.js';
+
+interface Thrown {
+  status?: unknown;
+  statusCode?: unknown;
+  location?: unknown;
+  digest?: unknown;
+  /** React Router's `data()`. */
+  init?: { status?: unknown } | null;
+}
+
+/** The error of Next.js's `redirect()`. */
+const NEXT_REDIRECT = /^NEXT_REDIRECT;\w+;(.*);(3\d\d);$/s;
+/** The errors of its `notFound()`, `forbidden()` and `unauthorized()`. */
+const NEXT_CLIENT_ERROR = /^NEXT_(?:NOT_FOUND|HTTP_ERROR_FALLBACK;(4\d\d))$/;
+
+const isSuccess = (status: unknown): status is number => typeof status === 'number' && status >= 200 && status < 400;
+
+/** Whether the error names a status below 400, as those of http-errors, Fastify, NestJS and Hono can. */
+export function isRaisedSuccess(error: unknown): boolean {
+  const { status, statusCode, digest } = (error ?? {}) as Thrown;
+  if (typeof digest === 'string' && digest.startsWith('NEXT_REDIRECT')) return true;
+  return isSuccess(statusCode ?? status);
+}
+
+/** The status that an error names, for an adapter that cannot see the framework's response to it. */
+export function raisedStatus(error: unknown): number {
+  const { status, statusCode, digest, init } = (error ?? {}) as Thrown;
+  const next = typeof digest === 'string' && (NEXT_REDIRECT.exec(digest) ?? NEXT_CLIENT_ERROR.exec(digest));
+  if (next) return Number(next[2] ?? next[1] ?? 404);
+  const named = classify(error)?.httpStatus ?? statusCode ?? status ?? init?.status;
+  return typeof named === 'number' ? named : 500;
+}
+
+/** Returns the response that Next.js, React Router or SvelteKit sends for a thrown value, if it is known. */
+export function thrownResponse(error: unknown): Response | undefined {
+  if (error instanceof Response) return error.clone();
+  const { status, location, digest } = (error ?? {}) as Thrown;
+  const next = typeof digest === 'string' && NEXT_REDIRECT.exec(digest);
+  if (next) return new Response(null, { status: Number(next[2]), headers: { location: next[1] } });
+  const isRedirect = !(error instanceof Error) && isSuccess(status) && typeof location === 'string';
+  return isRedirect ? new Response(null, { status, headers: { location } }) : undefined;
+}

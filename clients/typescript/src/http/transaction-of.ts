@@ -1,0 +1,83 @@
+// What a handler can get from its request: the transaction, and callbacks that follow its COMMIT.
+import type { ClientBase, Pool } from 'pg';
+import { ConfigurationError } from '../database/errors.js';
+import { sharedClient } from '../database/shared-transaction/client.js';
+import { requestPool } from '../database/shared-transaction/pool.js';
+import type { RequestTransaction } from '../transaction/request-transaction.js';
+import type { Log } from '../support/warnings.js';
+
+const BINDING = Symbol('pg-idempotency');
+
+type Bound = { [BINDING]?: Binding; transaction?: unknown };
+
+export class Binding {
+  private view?: Pool;
+  private client?: ClientBase;
+  private callbacks?: (() => unknown)[];
+  private state: 'open' | 'committed' | 'rolled back';
+
+  /** Without a transaction, the request's queries commit by themselves. */
+  constructor(
+    request: Bound,
+    private readonly original: Pool,
+    private readonly log: Log,
+    private readonly transaction?: RequestTransaction,
+    isStrict = false,
+  ) {
+    this.state = transaction ? 'open' : 'committed';
+    // The application may use this name for something else. A program for an earlier release may have declared it for
+    // this client, as with Fastify's decorateRequest.
+    const own = request.transaction;
+    const isFree = own == null ? !(isStrict && 'transaction' in request) : own === request[BINDING]?.client;
+    if (transaction && isFree) request.transaction = this.client = sharedClient(transaction, 'request');
+    request[BINDING] = this;
+  }
+
+  get pool(): Pool {
+    return (this.view ??= requestPool(this.original, this.transaction));
+  }
+
+  afterCommit(callback: () => unknown): void {
+    if (this.state === 'open') (this.callbacks ??= []).push(callback);
+    else if (this.state === 'committed') void this.call(callback);
+  }
+
+  /** Call it when the transaction has ended. Never rejects. */
+  async end(committed: boolean): Promise<void> {
+    this.state = committed ? 'committed' : 'rolled back';
+    if (committed) for (const callback of this.callbacks ?? []) await this.call(callback);
+  }
+
+  private async call(callback: () => unknown): Promise<void> {
+    try {
+      await callback();
+    } catch (error) {
+      this.log(error);
+    }
+  }
+}
+
+function bindingOf(request: Bound, caller: string): Binding {
+  const binding = request[BINDING];
+  if (!binding) throw new ConfigurationError(`${caller}() requires the request of a route that idempotent() protects`);
+  return binding;
+}
+
+/**
+ * Returns the request's transaction in the form of a node-postgres pool. Run queries on it, or pass it to an ORM. In
+ * Hono, pass `c`.
+ *
+ * In attempt mode, and for GET, HEAD and OPTIONS requests without `scopeSetting`, there is no transaction, and each
+ * query commits by itself. Throws `ConfigurationError` outside a protected route.
+ */
+export function transactionOf(request: object): Pool {
+  return bindingOf(request, 'transactionOf').pool;
+}
+
+/**
+ * Calls `callback` once after the request's transaction has committed, before the response is sent; never after a
+ * rollback or for a replay. If the request has no transaction, calls it at once. An error in it is only logged.
+ */
+export function afterCommit(request: object, callback: () => unknown): void {
+  bindingOf(request, 'afterCommit').afterCommit(callback);
+}

@@ -1,0 +1,71 @@
+// Runs a NestJS route in an attempt.
+import { Observable, type Subscriber } from 'rxjs';
+import { inNextTurn } from '../support/timers.js';
+import type { Context, Next } from './types.js';
+import type { RouteOptions } from '../http/options.js';
+import { missingCapture, NodeExchange, type Reply } from '../node/attempt/exchange.js';
+import { AttemptRoute } from '../attempt/route.js';
+import type { Run } from '../node/attempt/run.js';
+
+export function inAttempt<Request extends object>(options: RouteOptions<Request>) {
+  const route = new AttemptRoute(options);
+  return (context: Context, next: Next): Observable<unknown> => {
+    const reply = context.switchToHttp().getResponse() as Reply & { send(): unknown };
+    const exchange = new NodeExchange(context.switchToHttp().getRequest() as Request, reply, missingCapture(reply));
+    if (route.bypasses(exchange)) return next.handle();
+    // An outer interceptor has given up, for example after a timeout, and an exception filter is about to respond.
+    let isAbandoned = () => false;
+    const { hasResponded } = exchange;
+    exchange.hasResponded = () => isAbandoned() || hasResponded.call(exchange);
+
+    return new Observable((subscriber) => {
+      isAbandoned = () => subscriber.closed;
+      const complete = () => {
+        subscriber.next(undefined);
+        subscriber.complete();
+      };
+      exchange
+        .serve(route, {
+          bypass: () => void next.handle().subscribe(subscriber),
+          start: (run) => supervise(run, next, subscriber),
+          sendPlaceholder() {
+            complete();
+            // NestJS does not respond for a handler that takes @Res().
+            inNextTurn(() => hasResponded.call(exchange) || reply.send());
+          },
+          // A slow interceptor may let NestJS respond after the line above has. Express would throw for that.
+          onReplaced() {
+            const skip = () => reply;
+            if (!reply.raw) Object.assign(reply, { send: skip, json: skip, redirect: skip, setHeader: skip });
+          },
+          onSkipped: complete,
+        })
+        .catch((error: unknown) => subscriber.error(error));
+    });
+  };
+}
+
+/** The subscription outlasts `subscriber`, because a handler's promise continues when NestJS unsubscribes. */
+function supervise(run: Run, next: Next, subscriber: Subscriber<unknown>): void {
+  let hasResult = false;
+  run.enter(() =>
+    next.handle().subscribe({
+      next(value) {
+        hasResult ||= value !== undefined;
+        subscriber.next(value);
+      },
+      complete() {
+        if (subscriber.closed) run.discard();
+        else if (hasResult) run.handOver();
+        run.return();
+        subscriber.complete();
+      },
+      error(error: unknown) {
+        if (subscriber.closed) run.discard();
+        run.raise();
+        run.return();
+        subscriber.error(error);
+      },
+    }),
+  );
+}

@@ -1,0 +1,99 @@
+// Controls when the application learns that a Node response has ended.
+import type { ServerResponse } from 'node:http';
+import { ignore } from '../../database/driver.js';
+import { type Client, wrap } from './response-tap.js';
+
+/**
+ * Hides a disconnect until the response is complete. Otherwise streams and compression would abandon the response,
+ * and middleware would roll back its transaction while the handler runs.
+ */
+export class EndEvents implements Client {
+  isGone = false;
+  /** Called before a hidden disconnect is reported for an incomplete response. */
+  onGiveUp: () => void = ignore;
+
+  private isHiding = true;
+  private hasSwallowedClose = false;
+  private isComplete = false;
+  private hasFinished = false;
+  private patience?: NodeJS.Timeout;
+  private patienceMs?: number;
+  private readonly outerListeners: unknown[];
+
+  constructor(private readonly response: ServerResponse) {
+    this.outerListeners = [...response.rawListeners('finish'), ...response.rawListeners('close')];
+    wrap(response, 'emit', (args, emit) => {
+      if (args[0] === 'finish') return this.finishOnce(emit);
+      if (args[0] !== 'close') return emit(...args);
+      // Node omits `finish` after a disconnect, so middleware would roll back the work of a stored response.
+      if (this.isComplete && response.socket) this.finishOnce(emit);
+      if (!this.isHiding) return emit(...args);
+      this.hasSwallowedClose = true;
+      this.hide();
+      return true;
+    });
+    if (response.destroyed) this.hide();
+  }
+
+  /** From now on, a disconnect is hidden for a limited time, because the handler may be waiting for it. */
+  limit(ms: number): void {
+    this.patienceMs = ms;
+    if (this.isGone && this.isHiding) this.patience ??= setTimeout(() => this.giveUp(), ms).unref();
+  }
+
+  onUselessWrite(): void {
+    this.giveUp();
+  }
+
+  private giveUp(): void {
+    if (this.isGone && this.isHiding) this.onGiveUp();
+    this.reveal();
+  }
+
+  /** Stops hiding, and reports a disconnect that has occurred. */
+  reveal(isComplete = false): void {
+    if (!this.isHiding) return;
+    this.isHiding = false;
+    this.isComplete = isComplete;
+    clearTimeout(this.patience);
+    if (!this.isGone) return;
+    this.setClosed(true);
+    process.nextTick(() => (this.hasSwallowedClose ? this.response.emit('close') : this.notify('close')));
+  }
+
+  /**
+   * A handler may wait for the end of its response, while the response waits for the end of the handler. Only the
+   * listeners that were added since the handler started are called; the others get the real events.
+   */
+  finishForHandler(): void {
+    Object.defineProperty(this.response, 'writableFinished', { value: true, configurable: true });
+    this.notify('finish');
+    this.notify('close');
+  }
+
+  private finishOnce(emit: (event: string) => unknown): unknown {
+    if (this.hasFinished) return false;
+    this.hasFinished = true;
+    return emit('finish');
+  }
+
+  private notify(event: string): void {
+    for (const listener of this.response.rawListeners(event) as (() => void)[]) {
+      if (this.outerListeners.includes(listener)) continue;
+      this.response.off(event, listener);
+      listener.call(this.response);
+    }
+  }
+
+  private hide(): void {
+    this.isGone = true;
+    this.setClosed(false);
+    if (this.patienceMs) this.limit(this.patienceMs);
+    this.response.emit('drain');
+  }
+
+  private setClosed(value: boolean): void {
+    const property = { value, configurable: true, writable: true };
+    Object.defineProperties(this.response, { destroyed: property, closed: property });
+  }
+}

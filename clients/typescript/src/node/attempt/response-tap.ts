@@ -1,0 +1,220 @@
+// The outermost layer of a Node response. It copies what is sent and holds back the last bytes, or sends a replay.
+import { errorMonitor } from 'node:events';
+import type { IncomingMessage, ServerResponse } from 'node:http';
+import { ignore } from '../../database/driver.js';
+import { inNextTurn } from '../../support/timers.js';
+import { mayHaveKey } from '../../http/key.js';
+import { hasBody, type HttpResponse } from '../../http/stored.js';
+import { type Captured, type Claim, NO_RESPONSE } from '../../attempt/claim.js';
+import { BodyCopy } from '../../attempt/body-copy.js';
+import { type Headers, type Replacement, toGroups, toList } from '../../attempt/headers.js';
+
+type Method = (...args: unknown[]) => unknown;
+type Methods = Record<'writeHead' | 'write' | 'end', Method>;
+type Tapped = ServerResponse & { [TAP]?: Tap };
+
+const TAP = Symbol('tap');
+
+/** Call it before other middleware wraps the response's methods, so that the tap sees that middleware's output. */
+export function observeResponse(request: IncomingMessage, response: Tapped): void {
+  if (mayHaveKey(request) && typeof response?.writeHead === 'function') response[TAP] ??= new Tap(response);
+}
+
+export const tapOf = (response: Tapped): Tap | undefined => response[TAP];
+
+/** Replaces an object's method. `wrapper` gets the arguments and the previous method. */
+export function wrap(target: object, name: string, wrapper: (args: unknown[], original: Method) => unknown): void {
+  const methods = target as Record<string, Method>;
+  const original = methods[name].bind(target);
+  methods[name] = (...args) => wrapper(args, original);
+}
+
+/** What the tap needs to know about the client while it records. */
+export interface Client {
+  readonly isGone: boolean;
+  /** Called for a write that has no client and that cannot be stored either. */
+  onUselessWrite(): void;
+}
+
+interface Recording {
+  copy: BodyCopy;
+  client: Client;
+  resolve(outcome: Captured | string): void;
+  head?: { status: number; headers: Headers };
+  /** The calls that wait for `release`. */
+  held: (() => unknown)[];
+  hasEnded: boolean;
+  /** Set if another response is sent instead. */
+  isDiscarded?: true;
+}
+
+export class Tap {
+  private layer?: Partial<Methods>;
+  private recording?: Recording;
+  private readonly original = {} as Methods;
+
+  constructor(private readonly response: ServerResponse) {
+    for (const name of ['writeHead', 'write', 'end'] as const) {
+      this.original[name] = (response[name] as Method).bind(response);
+      wrap(response, name, (args, original) => (this.layer?.[name] ?? original)(...args));
+    }
+  }
+
+  /** Sends `replacement` in place of the next response, and then calls `onSent`. */
+  replace(replacement: Replacement, onSent: () => void): void {
+    const { response, original } = this;
+    let body: Buffer | undefined;
+    this.layer = {
+      writeHead: (...args) => {
+        const merged = replacement.merge(this.headersOf(args));
+        body = merged.body;
+        return this.sendHead(merged);
+      },
+      write: (...args) => skipWrite(args),
+      end: (...args) => {
+        if (!response.headersSent) response.writeHead(response.statusCode);
+        this.layer = undefined;
+        original.end(body, args.find(isCallback));
+        onSent();
+        return response;
+      },
+    };
+  }
+
+  /** Resolves with the response when it is complete, or with a note if it fails. Call `release` afterward. */
+  record(claim: Claim, client: Client): Promise<Captured | string> {
+    const { response, original } = this;
+    return new Promise((resolve) => {
+      const recording: Recording = {
+        copy: new BodyCopy(claim.maxResponseBytes),
+        client,
+        resolve,
+        held: [],
+        hasEnded: false,
+      };
+      this.recording = recording;
+      this.layer = {
+        writeHead: (...args) => {
+          // Read before the call, in which middleware outside the tap may add headers for its own output.
+          const head = { status: Number(args[0]), headers: this.headersOf(args) };
+          const substitute = response.headersSent ? undefined : claim.substitute(head.status, head.headers);
+          if (substitute) return this.discard(recording, substitute);
+          const result = original.writeHead(...args);
+          recording.head = head;
+          return result;
+        },
+        write: (...args) => this.write(recording, args),
+        end: (...args) => this.end(recording, args),
+      };
+      // When a piped stream fails, NestJS ends the response normally, which would store the truncated body.
+      response.on('pipe', (source) => source.once(errorMonitor, () => response.headersSent && this.fail()));
+      wrap(response, 'destroy', (args, destroy) => (this.fail(), destroy(...args)));
+    });
+  }
+
+  private sendHead({ status, headers, body }: HttpResponse): unknown {
+    const { response } = this;
+    for (const name of response.getHeaderNames()) response.removeHeader(name);
+    response.sendDate = true; // removeHeader('date') turns it off.
+    if (Object.hasOwn(response, 'statusMessage')) response.statusMessage = '';
+    for (const [name, value] of toGroups(headers)) response.setHeader(name, value);
+    if (hasBody(status)) response.setHeader('content-length', body.length);
+    return this.original.writeHead(status);
+  }
+
+  /** Holds `substitute` for `release`, and ignores the rest of the handler's response, even after that. */
+  private discard(recording: Recording, substitute: HttpResponse): unknown {
+    const { response } = this;
+    recording.isDiscarded = true;
+    this.layer = {
+      // Without backpressure, an endless stream would block the process.
+      write: (...args) => (inNextTurn(() => response.emit('drain')), !skipWrite(args)),
+      end: (...args) => (skipWrite(args), markEnded(response), response),
+    };
+    recording.held.push(() => this.original.end(substitute.body));
+    recording.resolve(NO_RESPONSE);
+    return this.sendHead(substitute);
+  }
+
+  /** Reports that the response will not be complete, unless it already is. */
+  fail(): void {
+    this.recording?.resolve(NO_RESPONSE);
+  }
+
+  /** Sends the bytes that were held back, and stops recording. */
+  release(): void {
+    const held = this.recording?.held ?? [];
+    if (!this.recording?.isDiscarded) this.layer = undefined;
+    this.recording = undefined;
+    try {
+      for (const send of held) send();
+    } catch (error) {
+      this.response.destroy(error as Error); // The caller of `end` can no longer receive the error.
+    }
+  }
+
+  private write(recording: Recording, args: unknown[]): unknown {
+    const { response, original } = this;
+    const { copy, client, held } = recording;
+    if (recording.hasEnded) return !held.push(() => original.write(...args));
+    const chunk = toBuffer(args);
+    if (!chunk) return original.write(...args); // Throws.
+    if (!response.headersSent) response.writeHead(response.statusCode);
+    if (recording.isDiscarded) return this.layer!.write!(...args);
+    if (client.isGone && !copy.body) client.onUselessWrite();
+    copy.append(chunk);
+    if (client.isGone) return skipWrite(args);
+    // With a Content-Length, the client does not wait for the end of the response.
+    const length = recording.head?.headers.find(([name]) => name === 'content-length')?.[1];
+    if (!(copy.size >= Number(length))) return original.write(...args);
+    held.push(() => original.write(chunk));
+    return skipWrite(args);
+  }
+
+  private end(recording: Recording, args: unknown[]): unknown {
+    const { response, original } = this;
+    const { copy, held } = recording;
+    if (recording.hasEnded) return (held.push(() => original.end(...args)), response);
+    const chunk = !args[0] || isCallback(args[0]) ? Buffer.alloc(0) : toBuffer(args);
+    if (!chunk) return original.end(...args); // Throws.
+    if (!response.headersSent) {
+      // Node computes the length only if its own `end` writes the head.
+      const isFramed = ['content-length', 'transfer-encoding', 'trailer'].some((name) => response.hasHeader(name));
+      const addsLength = !isFramed && hasBody(response.statusCode) && response.statusCode >= 200;
+      if (addsLength) response.setHeader('content-length', chunk.length);
+      response.writeHead(response.statusCode);
+    }
+    if (recording.isDiscarded) return this.layer!.end!(...args);
+    copy.append(chunk);
+    recording.hasEnded = true;
+    markEnded(response);
+    response.once('finish', args.find(isCallback) ?? ignore);
+    held.push(() => (chunk.length ? original.end(chunk) : original.end()));
+    recording.resolve(recording.head ? { ...recording.head, body: copy.body } : NO_RESPONSE);
+    return response;
+  }
+
+  /** The headers that a call of `writeHead` with these arguments sends. */
+  private headersOf(args: unknown[]): Headers {
+    const passed = toList(args.find((argument) => argument && typeof argument === 'object') as object | undefined);
+    const isKept = ([name]: Headers[number]) => !passed.some(([other]) => other === name);
+    return [...toList(this.response.getHeaders()).filter(isKept), ...passed];
+  }
+}
+
+const markEnded = (response: ServerResponse) =>
+  Object.defineProperty(response, 'writableEnded', { value: true, configurable: true });
+
+const isCallback = (argument: unknown): argument is () => void => typeof argument === 'function';
+
+/** Copies the chunk, because its writer may reuse the buffer. Returns undefined for a value that Node rejects. */
+function toBuffer([data, encoding]: unknown[]): Buffer | undefined {
+  if (typeof data === 'string') return Buffer.from(data, typeof encoding === 'string' ? (encoding as 'utf8') : 'utf8');
+  return ArrayBuffer.isView(data) ? Buffer.from(data as Uint8Array) : undefined;
+}
+
+function skipWrite(args: unknown[]): true {
+  const callback = args.find(isCallback);
+  if (callback) inNextTurn(callback);
+  return true;
+}

@@ -1,0 +1,127 @@
+// Serves a route on Node's request and response objects, for the Express, Fastify and NestJS adapters.
+import type { IncomingMessage, ServerResponse } from 'node:http';
+import type { Log } from '../../support/warnings.js';
+import { keepBody } from '../disconnect.js';
+import { type Headers, HeldResponse } from './held-response.js';
+import { type Fingerprint, fingerprint } from '../request.js';
+import type { Exchange } from '../../transaction/exchange.js';
+import type { Route } from '../../transaction/route.js';
+import type { Run } from '../../transaction/run.js';
+import { receiveNodeBody } from './upload.js';
+
+/** The requests of Express and Fastify name their route in different places. */
+type Routed = object & { route?: { path?: unknown }; routeOptions?: { url?: string } };
+
+export interface Handler {
+  /** The framework's response object. */
+  reply: object;
+  /** Starts the application's handler, and reports its errors to `raise`. Its response is captured. */
+  start(raise: (error: unknown, render: () => void) => boolean, run: Run): void;
+  /** Whether outer middleware has already stopped waiting for the handler. */
+  isCancelled?(): boolean;
+  /** Runs the handler without protection. */
+  bypass(): void;
+  /** Passes an error to the framework, after the rollback. */
+  fail(error: unknown, held: HeldResponse): void;
+  /** Called after the adapter has sent a response. */
+  sent?(held: HeldResponse): void;
+}
+
+/** Ends a request that outer middleware has timed out while it waited for a connection. */
+const TOO_LATE = new Error('the request ended before its handler started');
+
+export class NodeExchange<Request extends object> implements Exchange<Request> {
+  readonly method: string;
+  reviewErrorStatus?: Exchange<Request>['reviewErrorStatus'];
+  private held!: HeldResponse;
+  private handler!: Handler;
+  private run?: Run;
+  private onErrorStatus?: (status?: number) => void;
+
+  constructor(
+    readonly request: Request,
+    private readonly raw: IncomingMessage,
+    private readonly response: ServerResponse,
+    readonly log?: Log,
+  ) {
+    this.method = raw.method ?? '';
+  }
+
+  /** `outerHeaders` are the response headers that are already set. */
+  async serve(route: Route<Request>, outerHeaders: Headers, handler: Handler): Promise<void> {
+    const held = (this.held = new HeldResponse(this.response, outerHeaders));
+    this.handler = handler;
+    const releaseBody = keepBody(this.raw);
+    try {
+      const response = await route.serve(this);
+      if (!response) return handler.bypass();
+      held.send(response);
+      handler.sent?.(held);
+    } catch (error) {
+      if (error === TOO_LATE) return this.onErrorStatus?.();
+      // An error handler may depend on the status and the headers that were set before the error.
+      if (this.run?.raised && !held.started) held.release();
+      else held.reset();
+      if (this.onErrorStatus) this.reportStatus(held, this.onErrorStatus);
+      if (this.reviewErrorStatus) held.review(this.reviewErrorStatus);
+      handler.fail(error, held);
+    } finally {
+      releaseBody();
+    }
+  }
+
+  watchErrorStatus(listener: (status?: number) => void): void {
+    this.onErrorStatus = listener;
+  }
+
+  /** The framework may not respond at all to a client that has left. */
+  private reportStatus(held: HeldResponse, listener: (status?: number) => void): void {
+    if (this.response.headersSent || this.hasClientLeft()) return listener();
+    this.response.once('close', () => listener());
+    held.review((status) => void listener(status));
+  }
+
+  header(name: string): string | undefined {
+    return this.raw.headers[name]?.toString();
+  }
+
+  pattern(): string | undefined {
+    const { route, routeOptions } = this.request as Routed;
+    return routeOptions?.url ?? route?.path?.toString();
+  }
+
+  fingerprint(maxRequestBytes?: number): Promise<Fingerprint> {
+    return fingerprint(this.raw, maxRequestBytes);
+  }
+
+  receiveBody(maxBytes: number): Promise<void> {
+    return receiveNodeBody(this.raw, maxBytes);
+  }
+
+  hasClientLeft(): boolean {
+    return this.response.destroyed || Boolean(this.raw.socket?.destroyed);
+  }
+
+  start(run: Run): void {
+    const { raw, held } = this;
+    if (this.response.writableEnded || this.handler.isCancelled?.()) throw TOO_LATE;
+    this.run = run;
+    if (run.settings.usesContext && !raw.readableEnded) {
+      // Stream events do not inherit the context of the code that added their listeners.
+      const emit = raw.emit.bind(raw);
+      raw.emit = (event: string, ...args: unknown[]) =>
+        event === 'close' ? emit(event) : run.enter(() => emit(event, ...args));
+    }
+    held.hold(run);
+    if (run.watcher) markHooks(this.handler.reply, run);
+    run.enter(() => this.handler.start((error, render) => run.raise(error, held.started ? undefined : render), run));
+  }
+}
+
+/** The hooks and middleware that these methods call, such as a session store's, are not part of the handler. */
+function markHooks(reply: Partial<Record<'send' | 'json', (...args: unknown[]) => unknown>>, run: Run): void {
+  for (const name of ['send', 'json'] as const) {
+    const method = reply[name];
+    if (method) reply[name] = (...args) => run.enterHooks(() => method.apply(reply, args));
+  }
+}

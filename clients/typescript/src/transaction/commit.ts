@@ -1,0 +1,231 @@
+// Runs a handler in its request's transaction, and decides whether that commits.
+import { classify, IN_FAILED_TRANSACTION, sqlstate } from '../database/server-errors.js';
+import { InvalidArgumentError, ResponseNotStoredError, TransientStatusError } from '../database/errors.js';
+import { type Key, Result, STATE } from '../database/statements.js';
+import type { Step } from '../database/batch.js';
+import { unwatched, watched } from '../database/shared-transaction/other-connections.js';
+import { ALTERNATIVE, unfit } from '../database/shared-transaction/rejections.js';
+import { type RequestTransaction, within } from './request-transaction.js';
+import type { Log } from '../support/warnings.js';
+import type { RouteOptions } from '../http/options.js';
+import { type HttpResponse, problem } from '../http/stored.js';
+import { hasFailed, toResult } from '../http/route.js';
+import { Binding } from '../http/transaction-of.js';
+import type { Exchange } from './exchange.js';
+import { Run, type RunSettings } from './run.js';
+
+export const TRANSIENT_STATUSES = new Set([401, 408, 409, 425, 429]);
+
+/** How long a response that does not commit waits for a handler that is still running. */
+const BRIEF_MS = 100;
+
+const UNUSED =
+  "the handler succeeded without using the request's transaction, so a retry can repeat its writes; " +
+  "run its queries on transactionOf(request), or set unusedTransaction: 'ignore'";
+const BYPASSED =
+  "the handler wrote on another connection of the route's pool, so that write and the key can commit separately; " +
+  'run it on transactionOf(request), or on a separate pool if it must survive a rollback';
+const SECOND_CONNECTION =
+  "the handler or a response hook used a second connection of the route's pool while the request held one, " +
+  'which deadlocks once concurrent requests hold them all; ' +
+  `run that query on transactionOf(request) or on a separate pool; ${ALTERNATIVE}`;
+const DISCARDED =
+  'writes that the handler had committed were rolled back with its error; ' +
+  'set keepCommittedWrites to true to keep them with a 4xx response, or to false to silence this warning';
+const ABORTED = `the handler reported success in an aborted transaction; ${ALTERNATIVE}`;
+const RETRACTED = `the handler reported success and then rolled back; ${ALTERNATIVE}`;
+const CANCELLED = 'an outer interceptor reported success while the handler was still running';
+const DISGUISED =
+  "an error rolled back the handler's writes, but the application responded to it with a status below 400; " +
+  'to keep the writes, send that response from the handler, or throw an error that has its status';
+
+/** The parts of a route that its requests need. */
+export interface Policy<Request> {
+  readonly options: RouteOptions<Request>;
+  readonly settings: RunSettings;
+  logOf(exchange: Exchange<Request>): Log;
+  warnOnce(exchange: Exchange<Request>, problem: string): void;
+}
+
+export class Handling<Request extends object> {
+  isCommitted = false;
+
+  private readonly run: Run;
+  private readonly log: Log;
+  private binding?: Binding;
+  private hasBypassed = false;
+  private hasUsedPool = false;
+
+  constructor(
+    private readonly route: Policy<Request>,
+    private readonly exchange: Exchange<Request>,
+    private readonly transaction: RequestTransaction,
+    private readonly key?: Key,
+  ) {
+    this.log = route.logOf(exchange);
+    this.run = new Run(transaction, route.settings, this.log, () => exchange.hasClientLeft());
+    if (route.options.unusedTransaction !== 'ignore') {
+      this.run.watcher = {
+        pool: transaction.pool,
+        onWrite: key && ((isOlder) => this.onBypass(isOlder)),
+        onUse: (mustWait) => this.run.isAwaited && this.onPoolUse(mustWait),
+      };
+    }
+  }
+
+  /** Runs the handler and ends the transaction. A status below 400 implies a COMMIT, unless nothing was written. */
+  async respond(): Promise<HttpResponse> {
+    try {
+      return await this.runToEnd();
+    } finally {
+      // Only now is it known that the connection was not for a write, which has a more exact message.
+      if (this.hasUsedPool && !this.hasBypassed) this.route.warnOnce(this.exchange, SECOND_CONNECTION);
+    }
+  }
+
+  private async runToEnd(): Promise<HttpResponse> {
+    const { exchange, transaction, run } = this;
+    let response: HttpResponse;
+    let commit: boolean;
+    try {
+      try {
+        this.binding = new Binding(exchange.request, transaction.pool, this.log, transaction, run.settings.isStrict);
+        exchange.start(run);
+      } catch (error) {
+        run.abort(error);
+      }
+      response = await run.response;
+      commit = await this.prepareCommit(response);
+    } catch (thrown) {
+      // An ORM or the handler may have replaced the error that explains the rejection.
+      const error = this.rejection() ?? thrown;
+      if (await this.rollBack(run.raised && !classify(error))) this.reviewErrorStatus(error, true);
+      throw error;
+    }
+    if (!commit) {
+      if (await this.rollBack(false)) this.warnOfDiscardedWrites(response.status);
+      return response;
+    }
+
+    let committed = false;
+    try {
+      committed = this.isCommitted = await transaction.end(true);
+    } catch (error) {
+      this.reviewErrorStatus(error, false);
+      throw error;
+    } finally {
+      await this.binding?.end(committed);
+    }
+    if (!committed && response.status < 400) throw new ResponseNotStoredError(ABORTED);
+    if (!committed && transaction.blocks.wrote) this.warnOfDiscardedWrites(response.status);
+    return response;
+  }
+
+  /** Returns whether writes were discarded. With `isExact`, that includes the writes of functions. */
+  private async rollBack(isExact: boolean): Promise<boolean> {
+    const { transaction } = this;
+    const grace = Promise.resolve(this.run.grace).then(() => true);
+    const ended = grace.then(async () => {
+      transaction.isOpen = false;
+      const wrote = isExact ? await transaction.hasWritten().catch(() => true) : transaction.blocks.wrote;
+      await transaction.end(false);
+      await this.binding?.end(false);
+      return wrote;
+    });
+    // The response may be that of a timeout, so it does not wait for a slow query.
+    return !transaction.isBusy || (await within(BRIEF_MS, grace)) ? ended : transaction.blocks.wrote;
+  }
+
+  /** With a key, stores the response and sends COMMIT. Returns false if the response is to be sent after a rollback. */
+  private async prepareCommit(response: HttpResponse): Promise<boolean> {
+    const { transaction, run, key } = this;
+    const { options } = this.route;
+    const { status } = response;
+    const rejection = this.rejection();
+    if (rejection) throw rejection;
+    if (run.cancelled && status < 400) throw unfit(CANCELLED);
+    if (status < 200 || run.grace || (await this.hasFailed(response))) return false;
+    if (status < 400) {
+      if (transaction.failure) throw transaction.failure;
+      if (run.retracted) throw new ResponseNotStoredError(RETRACTED);
+      if (run.raised && !(await transaction.hasWritten())) return false;
+      if (key && !transaction.blocks.count && !this.hasBypassed) this.reportUnused();
+    } else {
+      if (transaction.failure) return false;
+      const isFinal = !run.raised && !TRANSIENT_STATUSES.has(status);
+      if (!isFinal && !(options.keepCommittedWrites && (await transaction.hasWritten()))) return false;
+    }
+    return !key || this.store(key, response);
+  }
+
+  /** The transaction waits for `isFailure` too. */
+  private hasFailed(response: HttpResponse): Promise<boolean> {
+    const watcher = this.run.watcher && { pool: this.transaction.pool, onUse: this.onPoolUse };
+    return watched(watcher, () => hasFailed(this.route.options, response, this.log));
+  }
+
+  private async store(key: Key, response: HttpResponse): Promise<boolean> {
+    const result = toResult(this.route.options, response);
+    const finish = key.finish(result, { columns: STATE });
+    const steps: Step[] = [finish.step()];
+    if (result.httpStatus !== response.status && response.status >= 400) {
+      // Only the server knows the contract's transient statuses, and the stored status is not the real one.
+      const trial = key.finish(new Result(null, { httpStatus: response.status }), { columns: STATE }).step();
+      steps.unshift({ text: 'SAVEPOINT pg_idempotency_trial' }, trial, { text: 'ROLLBACK TO pg_idempotency_trial' });
+    }
+    try {
+      await this.transaction.commitAfter(this.transaction.blocks.settings.inOwnRole(steps));
+      return true;
+    } catch (error) {
+      const cause = finish.translate(error);
+      if (cause instanceof TransientStatusError) return false;
+      if (cause instanceof InvalidArgumentError) throw new ResponseNotStoredError(cause.message, { cause });
+      if (sqlstate(cause) !== IN_FAILED_TRANSACTION) throw cause;
+      if (response.status >= 400) return false;
+      throw new ResponseNotStoredError(ABORTED, { cause });
+    }
+  }
+
+  /** Returns the failure that replaces any response. `ResponseNotStoredError` replaces only a success. */
+  private rejection(): Error | undefined {
+    const { failure } = this.transaction;
+    return failure instanceof ResponseNotStoredError ? undefined : failure;
+  }
+
+  /** A request that must wait may never end, so it is reported at once. */
+  private readonly onPoolUse = (mustWait: boolean): void => {
+    this.hasUsedPool = true;
+    if (mustWait) unwatched(() => this.route.warnOnce(this.exchange, SECOND_CONNECTION));
+  };
+
+  private onBypass(isOlder: boolean): Error | undefined {
+    const { options, settings } = this.route;
+    if (!this.run.isUndecided) return undefined; // An error handler may use the pool.
+    this.hasBypassed = true;
+    if (isOlder || settings.isStrict || options.unusedTransaction === 'error') {
+      return this.transaction.fail(unfit(BYPASSED));
+    }
+    this.route.warnOnce(this.exchange, BYPASSED);
+  }
+
+  private reportUnused(): void {
+    const { unusedTransaction = 'warn' } = this.route.options;
+    if (unusedTransaction === 'error') throw unfit(UNUSED);
+    if (unusedTransaction === 'warn') this.route.warnOnce(this.exchange, `${UNUSED}; ${ALTERNATIVE}`);
+  }
+
+  private reviewErrorStatus(cause: unknown, isHandlers: boolean): void {
+    this.exchange.reviewErrorStatus = (status) => {
+      if (status < 400) return problem(unfit(DISGUISED, { cause }), this.log);
+      if (isHandlers && this.run.raised) this.warnOfDiscardedWrites(status);
+    };
+  }
+
+  private warnOfDiscardedWrites(status: number): void {
+    const { keepCommittedWrites, rollbackClientErrors } = this.route.options;
+    const isKeepable = status >= 400 && status < 500 && !this.run.cancelled;
+    if (isKeepable && keepCommittedWrites === undefined && !rollbackClientErrors) {
+      this.route.warnOnce(this.exchange, DISCARDED);
+    }
+  }
+}

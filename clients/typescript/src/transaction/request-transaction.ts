@@ -1,0 +1,168 @@
+// The transaction of one HTTP request: how it begins, waits for the handler, and ends.
+import type { Pool, PoolClient } from 'pg';
+import { IN_FAILED_TRANSACTION, isConnectionError, sqlstate } from '../database/server-errors.js';
+import { ignore, isTrue, type Row } from '../database/connection.js';
+import { column } from '../database/columns.js';
+import { inNextTurn, nextTurn } from '../support/timers.js';
+import type { Log } from '../support/warnings.js';
+import type { Step, StepResult } from '../database/batch.js';
+import { SharedTransaction } from '../database/shared-transaction/transaction.js';
+
+/** How long a failed request lets the handler finish its queries before it closes the connection. */
+const GRACE_MS = 1000;
+/** How long the server may take for ROLLBACK. */
+const ROLLBACK_MS = 5000;
+
+// Finds the writes that command tags do not show, such as those of a function. A rollback to a savepoint releases the
+// table locks taken after it. A savepoint has a transaction ID only if a row was changed or locked, on this server.
+const LOCKS = `
+  SELECT count(*) FILTER (WHERE l.locktype = 'transactionid') > 1
+         OR to_regclass('pg_catalog.pg_dist_node') IS NOT NULL AS changed,
+         bool_or(l.mode IN ('RowExclusiveLock', 'AccessExclusiveLock') AND c.relkind IN ('r', 'p', 'f')
+                 AND NOT starts_with(c.relname, 'idempotency_')) AS locked
+    FROM pg_catalog.pg_locks l LEFT JOIN pg_catalog.pg_class c ON c.oid = l.relation
+   WHERE l.pid = pg_catalog.pg_backend_pid()`;
+
+export interface TransactionSettings {
+  /** Whether committed writes survive a later failed statement. */
+  keepCommittedWrites: boolean;
+  /** Whether the handler finds its transaction through the asynchronous context. */
+  usesContext: boolean;
+}
+
+/** Resolves to undefined if the promise takes longer. */
+export function within<T>(ms: number, promise: Promise<T>): Promise<T | undefined> {
+  return new Promise((resolve, reject) => {
+    const timer = setTimeout(resolve, ms, undefined);
+    void promise.then(resolve, reject).finally(() => clearTimeout(timer));
+  });
+}
+
+export class RequestTransaction extends SharedTransaction<PoolClient> {
+  declare readonly pool: Pool;
+  private readonly keepsWrites: boolean;
+  /** Set once `commitAfter` has sent COMMIT. */
+  private commit?: Promise<StepResult[]>;
+
+  constructor(pool: Pool, client: PoolClient, { keepCommittedWrites, usesContext }: TransactionSettings, log: Log) {
+    const options = { savepoint: 'pg_idempotency_handler', isolate: keepCommittedWrites, autocommits: usesContext };
+    super(pool, client, options, log);
+    this.keepsWrites = keepCommittedWrites;
+  }
+
+  /** Whether the handler has a running query, an open block or a client. */
+  get isBusy(): boolean {
+    return this.pending + this.blocks.open.size + this.held.size > 0;
+  }
+
+  /** Runs BEGIN and the statements that follow it in one round trip, and returns the last one's row. */
+  async begin(steps: Step[]): Promise<Row> {
+    const all = [...steps];
+    // This savepoint is never released, so it keeps the transaction ID that the handler's first write assigns to it.
+    if (this.keepsWrites) all.push({ text: 'SAVEPOINT pg_idempotency_writes' });
+    if (this.sendsBatches) all.push({ text: this.blocks.firstSavepoint() });
+    return (await this.sendAll(all))[steps.length - 1].rows[0];
+  }
+
+  /**
+   * Runs the statements and COMMIT in one round trip; `end(true)` then reports the result of COMMIT. Throws only if the
+   * server has rejected one of the statements, so that nothing was committed.
+   */
+  async commitAfter(steps: Step[]): Promise<void> {
+    const confirmed: StepResult[] = [];
+    const commit = this.sendCommit(steps, confirmed);
+    try {
+      await commit;
+    } catch (error) {
+      // After a timeout or a lost connection, which a pooler reports with a SQLSTATE, the COMMIT may have run.
+      if (confirmed.length < steps.length && sqlstate(error) && !isConnectionError(error)) throw error;
+    }
+    this.commit = commit;
+  }
+
+  private sendCommit(steps: Step[], results?: StepResult[]): Promise<StepResult[]> {
+    return this.sendAll([...steps, ...this.blocks.settings.beforeCommit(), { text: 'COMMIT' }], results);
+  }
+
+  /**
+   * Waits for running queries, open blocks and held clients, since a handler may respond before it has finished with
+   * them, and then stops accepting queries. Calls `onWait` whenever only the handler can make progress.
+   */
+  drain(onWait: () => void): Promise<void> {
+    const isHeld = () => this.isOpen && !this.failure && !this.pending && this.isBusy;
+    return new Promise((resolve) => {
+      const check = () => {
+        if (isHeld()) return inNextTurn(() => isHeld() && onWait());
+        if (this.pending && !this.failure) return;
+        this.isOpen = false;
+        resolve();
+      };
+      // The code that awaited a query may send the next one in the same turn.
+      this.onChange = () => inNextTurn(check);
+      check();
+    });
+  }
+
+  /** Gives the queries that a failed handler has not awaited time to finish, since nothing may catch their errors. */
+  async settle(): Promise<void> {
+    if (!this.pending || this.cursorOwner) return;
+    const finish = async () => {
+      while (this.pending && this.isOpen) await this.queue.then(() => nextTurn());
+    };
+    await within(GRACE_MS, finish());
+  }
+
+  /** Like `drain`, for a transaction that will roll back. */
+  async drainBriefly(onWait: () => void): Promise<void> {
+    await within(GRACE_MS, this.drain(onWait));
+  }
+
+  /** Rolls back the blocks that a failed handler has left open, and stops waiting for its clients. */
+  async abandonClients(): Promise<void> {
+    await this.settle();
+    for (const owner of [...this.held].reverse()) this.release(owner, true);
+    for (const owner of this.blocks.open.keys()) this.enqueue(() => this.blocks.end(owner, false)).catch(ignore);
+    await this.settle();
+  }
+
+  /** Whether any write of the handler would be committed. Call it when the handler has finished its queries. */
+  async hasWritten(): Promise<boolean> {
+    const { blocks } = this;
+    const isInDoubt = this.keepsWrites ? blocks.count > 0 : blocks.mayHaveWritten;
+    if (blocks.wrote || !isInDoubt || this.failure || this.pending || blocks.open.size) return blocks.wrote;
+    try {
+      const [row] = (await this.send(LOCKS)).rows as Row[];
+      return isTrue(column(row, 'locked')) && (isTrue(column(row, 'changed')) || !this.keepsWrites);
+    } catch (error) {
+      if (sqlstate(error) === IN_FAILED_TRANSACTION) return false;
+      throw error;
+    }
+  }
+
+  /** Says what the handler has not finished, for the message of a timeout. */
+  unfinished(): string | undefined {
+    if (this.cursorOwner) return 'a cursor was still open, which blocks all other queries of the request';
+    if (this.blocks.open.size) return "the handler's transaction was still open";
+    return this.held.size ? 'the handler had not released a client' : undefined;
+  }
+
+  /** Ends the transaction and releases the connection. Returns whether it committed. Throws only if COMMIT fails. */
+  async end(commit: boolean): Promise<boolean> {
+    this.isOpen = false;
+    let command: string | undefined;
+    try {
+      // ROLLBACK would have to wait for a running query or an open cursor; closing the connection does not.
+      if (!this.pending && commit) {
+        ({ command } = (await (this.commit ?? this.sendCommit([]))).at(-1)!);
+      } else if (!this.pending) {
+        command = (await within(ROLLBACK_MS, this.send('ROLLBACK')))?.command;
+      }
+    } catch (error) {
+      if (commit) throw error;
+    } finally {
+      this.client.release(!command || this.mustClose || this.held.size > 0);
+      this.close(command === 'COMMIT');
+    }
+    return command === 'COMMIT';
+  }
+}

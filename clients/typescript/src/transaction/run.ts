@@ -1,0 +1,187 @@
+// One run of a handler: from its start until it has responded and finished its queries, or has failed.
+import { ResponseNotStoredError, UnavailableError } from '../database/errors.js';
+import { watched, type Watcher } from '../database/shared-transaction/other-connections.js';
+import { currentTransaction } from '../database/shared-transaction/pool.js';
+import { ALTERNATIVE, unfit } from '../database/shared-transaction/rejections.js';
+import type { RequestTransaction, TransactionSettings } from './request-transaction.js';
+import { inNextTurn } from '../support/timers.js';
+import type { Log } from '../support/warnings.js';
+import { isRaisedSuccess } from '../http/thrown.js';
+import { type HttpResponse, problem } from '../http/stored.js';
+
+export interface RunSettings extends TransactionSettings {
+  maxResponseBytes: number;
+  responseTimeoutMs: number;
+  /** Whether the route names its mode. Otherwise it keeps what earlier releases accepted. */
+  isStrict: boolean;
+  /** Whether the status alone decides that the request rolls back. */
+  rollsBack(status: number): boolean;
+}
+
+// A handler that has returned can still respond from a callback, so only a time without queries shows that it has
+// stopped. Counting ticks keeps a blocked process from exceeding it.
+const TICK_MS = 250;
+const IDLE_TICKS_WITHOUT_CLIENT = 4;
+const IDLE_TICKS = 20;
+
+const POOL_EXHAUSTED =
+  "queries were waiting for a connection of the route's pool, which is a deadlock if this request needs their result";
+
+export class Run {
+  /** The handler's response, or with `raised`, the framework's response to its error. */
+  readonly response: Promise<HttpResponse>;
+  raised = false;
+  /** Whether the handler rolled back a transaction after it had responded. */
+  retracted = false;
+  /** Whether outer middleware stopped waiting for the handler, so that the response is not the handler's. */
+  cancelled = false;
+  /** Set by the adapter once a response body is being written. */
+  isStreaming = false;
+  /** Set if the request will roll back. Resolves when the handler has had its time to finish. */
+  grace?: Promise<void>;
+  watcher?: Watcher;
+
+  private resolve!: (response: HttpResponse) => void;
+  private reject!: (error: unknown) => void;
+  private readonly timer: NodeJS.Timeout;
+  private idleTimer?: NodeJS.Timeout;
+  private responded = false;
+  private settled = false;
+
+  constructor(
+    readonly transaction: RequestTransaction,
+    readonly settings: RunSettings,
+    private readonly log: Log,
+    private readonly hasClientLeft: () => boolean,
+  ) {
+    this.response = new Promise((resolve, reject) => {
+      this.resolve = resolve;
+      this.reject = reject;
+    });
+    this.timer = setTimeout(
+      () => this.giveUp(`the request did not end within responseTimeoutMs (${settings.responseTimeoutMs})`),
+      settings.responseTimeoutMs,
+    );
+    // The handler may retry indefinitely.
+    transaction.onFailure = (error) => error instanceof UnavailableError && this.abort(error);
+  }
+
+  /** Whether the handler has neither responded nor failed. */
+  get isUndecided(): boolean {
+    return !this.settled && !this.responded && !this.raised;
+  }
+
+  /** Whether the transaction stays open until the application's code makes progress. */
+  get isAwaited(): boolean {
+    return !this.settled && !this.grace && (!this.responded || this.transaction.isBusy);
+  }
+
+  /** Calls application code. */
+  enter<T>(work: () => T): T {
+    const { settings, transaction, watcher } = this;
+    return watched(watcher, settings.usesContext ? () => currentTransaction.run(transaction, work) : work);
+  }
+
+  /** Calls hooks or middleware that prepare the response. Their writes are not the handler's, but COMMIT waits for them. */
+  enterHooks<T>(work: () => T): T {
+    return watched(this.watcher && { ...this.watcher, onWrite: undefined }, work);
+  }
+
+  /** Reports the complete response. `onWait` is called while the handler keeps the transaction from ending. */
+  respond(response: HttpResponse, onWait: () => void = () => {}): void {
+    this.responded = true;
+    this.isStreaming = false;
+    const { transaction } = this;
+    const { rollbacks } = transaction.blocks;
+    const finish = () => {
+      this.retracted = transaction.blocks.rollbacks > rollbacks;
+      if (this.settle()) this.resolve(response);
+    };
+    const drain = () => {
+      if (!this.cancelled && !this.settings.rollsBack(response.status)) return transaction.drain(onWait);
+      this.grace = transaction.drainBriefly(onWait);
+    };
+    // Queries that directly follow the response are included, and an error that does so still causes a rollback.
+    void Promise.resolve()
+      .then(drain)
+      .then(() => inNextTurn(finish));
+  }
+
+  /** Whether the commit depends on the status that the framework chooses for this error. */
+  needsStatus(error: unknown): boolean {
+    return this.settings.keepCommittedWrites || isRaisedSuccess(error);
+  }
+
+  /**
+   * Reports an error of the handler. Returns false if it is too late. If the commit depends on the status, `render` is
+   * called to make the framework respond to the error; otherwise `response` rejects.
+   */
+  raise(error: unknown, render?: () => void): boolean {
+    if (this.settled || this.raised) return false;
+    this.raised = true;
+    if (!render || this.responded || !this.needsStatus(error)) {
+      this.grace ??= this.transaction.settle();
+      return this.abort(error);
+    }
+    this.transaction
+      .abandonClients()
+      .then(() => {
+        if (this.settled || this.responded) return void this.abort(error);
+        const mapped = problem(error, this.log);
+        if (mapped) this.respond(mapped);
+        else render();
+      })
+      .catch((failure: unknown) => this.abort(failure));
+    return true;
+  }
+
+  /** Reports that outer middleware has stopped waiting for the handler. */
+  cancel(): void {
+    this.cancelled ||= this.isUndecided;
+  }
+
+  /** Reports that the handler's function has returned, or with `wasAsync`, that its promise has settled. */
+  returned(wasAsync: boolean): void {
+    const { transaction, settings } = this;
+    // A function that returns no promise may be waiting for a slow callback, which earlier releases let finish.
+    if (this.settled || this.idleTimer || !(wasAsync || settings.isStrict)) return;
+    if (!transaction.isOpen) return; // It has responded and finished its queries.
+    let { activity } = transaction;
+    let ticks = 0;
+    this.idleTimer = setInterval(() => {
+      ticks = transaction.isRunningQuery || activity !== transaction.activity ? 0 : ticks + 1;
+      ({ activity } = transaction);
+      if (ticks >= IDLE_TICKS_WITHOUT_CLIENT && this.hasClientLeft()) {
+        this.giveUp('the client disconnected, and the handler stopped before its response was complete');
+      } else if (this.isStreaming) {
+        ticks = Math.min(ticks, IDLE_TICKS_WITHOUT_CLIENT);
+      } else if (ticks >= IDLE_TICKS && wasAsync && settings.isStrict) {
+        this.abort(unfit(`the handler has ended, but ${transaction.unfinished() ?? 'it has not responded'}`));
+      }
+    }, TICK_MS);
+  }
+
+  /** Makes the request roll back. Returns false if it is too late. */
+  abort(error: unknown): boolean {
+    if (!this.settle()) return false;
+    this.reject(error);
+    return true;
+  }
+
+  tooLarge(): ResponseNotStoredError {
+    return new ResponseNotStoredError(`the response exceeds maxResponseBytes (${this.settings.maxResponseBytes})`);
+  }
+
+  private giveUp(reason: string): void {
+    const { transaction } = this;
+    const unfinished = transaction.unfinished() ?? (transaction.pool.waitingCount ? POOL_EXHAUSTED : undefined);
+    this.abort(new ResponseNotStoredError(unfinished ? `${reason}: ${unfinished}; ${ALTERNATIVE}` : reason));
+  }
+
+  private settle(): boolean {
+    if (this.settled) return false;
+    clearTimeout(this.timer);
+    clearInterval(this.idleTimer);
+    return (this.settled = true);
+  }
+}

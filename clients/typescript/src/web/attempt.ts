@@ -1,0 +1,141 @@
+// Copies a Fetch API response while it is sent, and holds back its end until the outcome is recorded.
+import { ignore } from '../database/driver.js';
+import { atMost } from '../support/timers.js';
+import { toResponse } from './request.js';
+import { type Claim, GRACE_MS, NO_RESPONSE } from '../attempt/claim.js';
+import { BodyCopy } from '../attempt/body-copy.js';
+
+/** Applies `Claim.substitute` to a response, or to the status of an error. */
+export async function substitute(
+  claim: Claim,
+  { status, headers, body }: Pick<Response, 'status'> & Partial<Response>,
+): Promise<Response | undefined> {
+  const replacement = claim.substitute(status, headers ?? []);
+  if (!replacement) return undefined;
+  body?.cancel().catch(ignore);
+  await claim.finish(NO_RESPONSE, false);
+  return toResponse(replacement);
+}
+
+/**
+ * Returns the response to send in place of `response`. A body that is already complete is recorded first, so that a test
+ * client need not read it. `disconnected` is the request's signal.
+ */
+export async function relay(claim: Claim, response: Response, disconnected: AbortSignal): Promise<Response> {
+  const { status, statusText, headers, body } = response;
+  const replacement = await substitute(claim, { status, headers, body });
+  if (replacement) return replacement;
+  // Hono's server for Node marks a response that the handler has written itself. Its replay would never be sent.
+  const isUnreadable = body?.locked || headers.has('x-hono-already-sent');
+  if (!body || isUnreadable) {
+    await claim.finish(
+      isUnreadable ? NO_RESPONSE : { status, headers: [...headers], body: Buffer.alloc(0) },
+      !isUnreadable,
+    );
+    return response;
+  }
+  const pump = new Pump(claim, response, body.getReader(), disconnected);
+  await atMost(GRACE_MS, pump.stalled);
+  const whole = await pump.whole;
+  if (whole) return toResponse({ status, statusMessage: statusText, headers: [...headers], body: whole });
+  return new Response(pump.stream, { status, statusText, headers });
+}
+
+/** Reads the body whether or not the client does, up to the size that can be stored. */
+class Pump {
+  readonly stream: ReadableStream<Uint8Array>;
+  /** Resolves when the body has ended, has failed or is too large. */
+  readonly stalled: Promise<void>;
+  /** Set when the body has ended. Resolves, after the outcome is recorded, with the body unless it is too large. */
+  whole?: Promise<Buffer | undefined>;
+
+  private readonly copy: BodyCopy;
+  private output!: ReadableStreamDefaultController<Uint8Array>;
+  private onStall: () => void = ignore;
+  private onDemand: () => void = ignore;
+  private patience?: NodeJS.Timeout;
+  private isGone = false;
+  private isCanceled = false;
+  private hasGivenUp = false;
+
+  constructor(
+    private readonly claim: Claim,
+    private readonly response: Response,
+    private readonly reader: ReadableStreamDefaultReader<Uint8Array>,
+    disconnected: AbortSignal,
+  ) {
+    this.copy = new BodyCopy(claim.maxResponseBytes);
+    this.stalled = new Promise((resolve) => (this.onStall = resolve));
+    this.stream = new ReadableStream({
+      start: (controller) => void (this.output = controller),
+      pull: () => this.onDemand(),
+      cancel: () => {
+        this.isCanceled = true;
+        this.leave();
+      },
+    });
+    const leave = () => this.leave();
+    if (disconnected.aborted) leave();
+    else disconnected.addEventListener('abort', leave);
+    void this.run().finally(() => {
+      disconnected.removeEventListener('abort', leave);
+      this.isGone = true;
+      clearTimeout(this.patience);
+    });
+  }
+
+  private async run(): Promise<void> {
+    const { claim, copy, response } = this;
+    const head = { status: response.status, headers: [...response.headers] };
+    // With a Content-Length, the client does not wait for the end of the stream.
+    const length = Number(response.headers.get('content-length') ?? Infinity);
+    const held: Buffer[] = [];
+    try {
+      for (let item; !(item = await this.reader.read()).done;) {
+        if (this.isGone && !copy.body) this.giveUp();
+        const chunk = Buffer.from(item.value); // A stream may reuse its buffer.
+        copy.append(chunk);
+        if (copy.size >= length && copy.size - chunk.length < length) held.push(chunk);
+        else for (const each of [...held.splice(0), chunk]) this.send(each);
+        if (!copy.body) await this.waitForClient();
+      }
+      if (this.hasGivenUp) throw new Error('the client has disconnected');
+    } catch (error) {
+      this.onStall();
+      // Canceling a stream does not stop the code that writes to it.
+      await claim.finish(NO_RESPONSE, !this.hasGivenUp);
+      return this.output.error(error);
+    }
+    const { body } = copy;
+    this.whole = claim.finish({ ...head, body }, true).then(() => body);
+    this.onStall();
+    await this.whole;
+    for (const chunk of held) this.send(chunk);
+    if (!this.isCanceled) this.output.close();
+  }
+
+  private send(chunk: Buffer): void {
+    if (!this.isCanceled) this.output.enqueue(chunk);
+  }
+
+  /** Applies backpressure. One chunk of lead lets a body that consists of a single large chunk end unread. */
+  private async waitForClient(): Promise<void> {
+    while (!this.isGone && this.output.desiredSize! < 0) {
+      this.onStall();
+      await new Promise<void>((resolve) => (this.onDemand = resolve));
+    }
+  }
+
+  /** Without a client, the body has the time of one lease to end. */
+  private leave(): void {
+    if (this.isGone) return;
+    this.isGone = true;
+    this.patience = setTimeout(() => this.giveUp(), this.claim.leaseMs).unref();
+    this.onDemand();
+  }
+
+  private giveUp(): void {
+    this.hasGivenUp = true;
+    this.reader.cancel().catch(ignore);
+  }
+}

@@ -1,0 +1,75 @@
+// Serves a route on the Fetch API's Request and Response.
+import { Bytes } from '../http/bytes.js';
+import { ResponseNotStoredError } from '../database/errors.js';
+import type { Fingerprint } from '../node/request.js';
+import type { HttpResponse } from '../http/stored.js';
+import { read, toResponse, webFingerprint } from './request.js';
+import type { Exchange } from '../transaction/exchange.js';
+import type { Run } from '../transaction/run.js';
+import { receiveWebBody } from '../node/transaction/upload.js';
+
+export abstract class WebExchange<Context extends object> implements Exchange<Context> {
+  readonly method: string;
+  /** Headers that were set before the handler. They are not stored, and are added to the adapter's responses. */
+  outerHeaders: Headers = new Headers();
+  reviewErrorStatus?: Exchange<Context>['reviewErrorStatus'];
+
+  private captured?: { response: HttpResponse; allHeaders: HttpResponse['headers'] };
+
+  constructor(
+    readonly request: Context,
+    private readonly raw: Request,
+  ) {
+    this.method = raw.method;
+  }
+
+  abstract start(run: Run): void;
+
+  header(name: string): string | undefined {
+    return this.raw.headers.get(name) ?? undefined;
+  }
+
+  pattern(): string | undefined {
+    return undefined;
+  }
+
+  fingerprint(maxRequestBytes?: number): Promise<Fingerprint> {
+    return webFingerprint(this.raw, maxRequestBytes);
+  }
+
+  receiveBody(maxBytes: number): Promise<void> {
+    return receiveWebBody(this.raw, maxBytes);
+  }
+
+  hasClientLeft(): boolean {
+    return this.raw.signal.aborted;
+  }
+
+  /** Whether the response is the application's, rather than a replay or the adapter's error. */
+  isHandlers(response: HttpResponse): boolean {
+    return response === this.captured?.response;
+  }
+
+  toResponse(response: HttpResponse): Response {
+    if (!this.isHandlers(response)) return toResponse(response, this.outerHeaders);
+    return toResponse({ ...response, headers: this.captured!.allHeaders });
+  }
+
+  protected async capture(run: Run, original: Response): Promise<void> {
+    try {
+      run.isStreaming = true;
+      run.returned(true);
+      const body = new Bytes();
+      const append = (chunk: Buffer) => body.append(Buffer.from(chunk)); // A stream may reuse its buffer.
+      if (!(await read(original.body, run.settings.maxResponseBytes, append, run.response))) throw run.tooLarge();
+      const allHeaders = [...original.headers];
+      const headers = allHeaders.filter(([name, value]) => this.outerHeaders.get(name) !== value);
+      const response = { status: original.status, statusMessage: original.statusText, headers, body: body.view() };
+      this.captured = { response, allHeaders };
+      run.respond(response);
+    } catch (cause) {
+      const isOurs = cause instanceof ResponseNotStoredError;
+      run.abort(isOurs ? cause : new ResponseNotStoredError('the response could not be read', { cause }));
+    }
+  }
+}
