@@ -2,13 +2,21 @@ import js from '@eslint/js';
 import globals from 'globals';
 import typescript from 'typescript-eslint';
 
+const RESTRICTED = [{ selector: '[name="setImmediate"]', message: 'Use src/support/timers.ts.' }];
+const STATUS_LITERAL = {
+  selector: String.raw`BinaryExpression[operator=/^[<>=!]/] > Literal[raw=/^[1-5]\d\d$/]`,
+  message: 'Use src/http/status.ts.',
+};
+
 export default [
   { ignores: ['dist', 'test/libraries/prisma/client'] },
   js.configs.recommended,
   { languageOptions: { globals: globals.node } },
   ...typescript.configs.recommended.map((config) => ({ ...config, files: ['**/*.ts'] })),
+  { files: ['src/**'], rules: { 'no-restricted-syntax': ['error', ...RESTRICTED, STATUS_LITERAL] } },
+  // These compare the statuses of the package's own errors, or with the database's limits.
   {
-    files: ['src/**'],
-    rules: { 'no-restricted-syntax': ['error', { selector: '[name="setImmediate"]', message: 'Use src/support/timers.ts.' }] },
+    files: ['src/http/{status,problem}.ts', 'src/core/**'],
+    rules: { 'no-restricted-syntax': ['error', ...RESTRICTED] },
   },
 ];

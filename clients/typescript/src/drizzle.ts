@@ -1,8 +1,10 @@
 import { sql } from 'drizzle-orm';
 import type { ClientBase, Pool } from 'pg';
-import { type Driver, guard, isPool, type Query, type Row } from './database/driver.js';
-import { ConfigurationError } from './database/errors.js';
+import type { Row } from './database/columns.js';
 import { exclusive } from './database/concurrent-calls.js';
+import { guard, isPool, type Query } from './database/connection.js';
+import type { Driver } from './database/driver.js';
+import { ConfigurationError } from './database/errors.js';
 import { callbackTransaction, driverPools, supervise } from './database/shared-transaction/callback.js';
 import type { SharedTransaction } from './database/shared-transaction/transaction.js';
 

@@ -1,11 +1,11 @@
 // Idempotency-Key support for Express.
 import type { ErrorRequestHandler, Request, RequestHandler } from 'express';
 import { inAttempt } from './express/attempt.js';
-import { observeResponse } from './node/attempt/response-tap.js';
-import type { RouteOptions } from './http/options.js';
-import { observeBody } from './node/request.js';
-import { problem } from './http/stored.js';
 import { inTransaction } from './express/transaction.js';
+import type { RouteOptions } from './http/options.js';
+import { problem } from './http/problem.js';
+import { observeResponse } from './node/attempt/response-tap.js';
+import { observeBody } from './node/request.js';
 import { HeldResponse } from './node/transaction/held-response.js';
 
 export * from './shared-exports.js';

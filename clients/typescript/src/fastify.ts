@@ -1,10 +1,10 @@
 // Idempotency-Key support for Fastify.
 import type { FastifyReply, FastifyRequest, preParsingHookHandler, RouteShorthandOptions } from 'fastify';
 import { inAttempt } from './fastify/attempt.js';
-import type { RouteOptions } from './http/options.js';
-import { observeBody } from './node/request.js';
-import { problem } from './http/stored.js';
 import { inTransaction } from './fastify/transaction.js';
+import type { RouteOptions } from './http/options.js';
+import { problem } from './http/problem.js';
+import { observeBody } from './node/request.js';
 
 export * from './shared-exports.js';
 export { wrapHandler } from './fastify/attempt.js';

@@ -1,9 +1,9 @@
 // Idempotency-Key support for handlers that take a Request and return a Response, such as Next.js route handlers.
 import { inAttempt } from './fetch/attempt.js';
-import type { RouteOptions } from './http/options.js';
-import { problem } from './http/stored.js';
 import { inTransaction } from './fetch/transaction.js';
-import { toResponse } from './web/request.js';
+import type { RouteOptions } from './http/options.js';
+import { problem } from './http/problem.js';
+import { toResponse } from './web/response.js';
 
 export * from './shared-exports.js';
 

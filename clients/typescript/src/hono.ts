@@ -1,10 +1,11 @@
 // The Fetch API adapter as Hono middleware.
 import type { Context, MiddlewareHandler } from 'hono';
 import { inAttempt } from './hono/attempt.js';
+import { outerHeadersOf, setResponse } from './hono/context.js';
+import { inTransaction } from './hono/transaction.js';
 import type { RouteOptions } from './http/options.js';
-import { problem } from './http/stored.js';
-import { inTransaction, replace } from './hono/transaction.js';
-import { toResponse } from './web/request.js';
+import { problem } from './http/problem.js';
+import { toResponse } from './web/response.js';
 
 export * from './shared-exports.js';
 export { captureResponse } from './hono/attempt.js';
@@ -29,8 +30,8 @@ export function idempotency(defaults: Options) {
 
 /** Middleware that turns this package's errors and temporary database failures into problem+json responses. */
 export const mapErrors: MiddlewareHandler = async (c, next) => {
-  const outerHeaders = new Headers(c.newResponse(null).headers); // Reading c.res would change the handler's response.
+  const outerHeaders = outerHeadersOf(c);
   await next();
   const mapped = c.error && problem(c.error);
-  if (mapped) replace(c, toResponse(mapped, outerHeaders));
+  if (mapped) setResponse(c, toResponse(mapped, outerHeaders));
 };

@@ -1,8 +1,11 @@
 export * from './shared-exports.js';
 export { type Attempt, attempt, type AttemptOptions } from './core/attempt.js';
-export type { Database, Driver, Query, Row } from './database/driver.js';
+export type { Row } from './database/columns.js';
+export type { Query } from './database/connection.js';
+export type { Database, Driver } from './database/driver.js';
 export * from './database/errors.js';
 export { installSql } from './core/install.js';
-export { consume, once, type Options } from './core/once.js';
+export { once, type Options } from './core/once.js';
+export { consume } from './core/consume.js';
 export { purge, type PurgeOptions, setRetention } from './core/retention.js';
-export { type Outcome, Result } from './database/statements.js';
+export { type Outcome, Result } from './core/result.js';

@@ -1,14 +1,15 @@
 // Idempotency-Key support for NestJS, on Express or Fastify.
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { Observable } from 'rxjs';
-import { inAttempt } from './nestjs/attempt.js';
-import { observeResponse } from './node/attempt/response-tap.js';
-import { type Context, type Next, rawResponse, type Reply } from './nestjs/types.js';
 import type { RouteOptions } from './http/options.js';
-import { observeBody } from './node/request.js';
-import { problem } from './http/stored.js';
-import { HeldResponse } from './node/transaction/held-response.js';
+import { problem } from './http/problem.js';
+import { inAttempt } from './nestjs/attempt.js';
 import { finish, inTransaction } from './nestjs/transaction.js';
+import type { Context, Next } from './nestjs/types.js';
+import { observeResponse } from './node/attempt/response-tap.js';
+import { observeBody } from './node/request.js';
+import { rawResponse, type Reply } from './node/response.js';
+import { HeldResponse } from './node/transaction/held-response.js';
 
 export * from './shared-exports.js';
 

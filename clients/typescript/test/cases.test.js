@@ -6,6 +6,7 @@ import { test } from 'node:test';
 import * as exported from 'pg-idempotency';
 import { idempotency, transactionOf } from 'pg-idempotency/fetch';
 import { fingerprint, parseKey, problem } from 'pg-idempotency/http';
+import { differingPaths } from '../dist/database/server-errors.js';
 import { admin, count, insert, newPool, select } from './support/database.js';
 
 const { about, ...sections } = JSON.parse(readFileSync(new URL('../../cases.json', import.meta.url), 'utf8'));
@@ -124,10 +125,10 @@ const RUNNERS = {
     }
   },
 
-  async mismatches({ detail, message }) {
+  async mismatches({ detail, paths, message }) {
     const fields = { sqlstate: '22023', constraint: 'idempotency_request_mismatch', detail };
     const error = await raise({ ...fields, message: 'idempotency key reused with different request' });
-    assert.equal(toProblem(error).detail, message);
+    assert.deepEqual([differingPaths({ cause: error }), toProblem(error).detail], [paths, message]);
   },
 };
 
@@ -137,4 +138,17 @@ test(about, async (t) => {
     for (const each of cases)
       await t.test(`${section}: ${JSON.stringify(each).slice(0, 80)}`, () => RUNNERS[section](each));
   }
+});
+
+test("the server's list of differing paths is read as the cases describe it", async () => {
+  const names = ['a. b', 'body, soul', 'path', 'z.'];
+  const request = (value) => Object.fromEntries(names.map((name) => [name, value]));
+  const call = (value) => exported.once(pool, 'paths', 'work:v1', 'k', request(value), () => 1);
+  await call(1);
+  const error = await call(2).then(assert.fail, (error) => error);
+  assert.deepEqual(
+    differingPaths(error),
+    names.map((name) => `/${name}`),
+  );
+  assert.match(toProblem(error).detail, /: the path differs$/);
 });

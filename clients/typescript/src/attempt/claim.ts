@@ -2,7 +2,8 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { track, untrack } from '../core/drain.js';
 import { BEGIN_WAIT_MS, LEASE_MS, NOT_RECORDED, Ownership } from '../core/ownership.js';
-import { ignore, type Row } from '../database/driver.js';
+import { Result } from '../core/result.js';
+import type { Row } from '../database/columns.js';
 import {
   ConfigurationError,
   InvalidArgumentError,
@@ -12,16 +13,18 @@ import {
   TransientStatusError,
   WrongStateError,
 } from '../database/errors.js';
-import { type Key, OUTCOME, Result, STATE, type Statement } from '../database/statements.js';
-import { atMost } from '../support/timers.js';
-import type { Log } from '../support/warnings.js';
-import { ATTEMPT_TIMEOUT_MS, type RequestOutcome, type RouteOptions } from '../http/options.js';
+import { type Key, OUTCOME, STATE, type Statement } from '../database/statements.js';
 import type { Report } from '../http/events.js';
-import type { Fingerprint } from '../node/request.js';
-import { type HttpResponse, problem } from '../http/stored.js';
-import { hasFailed, MAX_RESPONSE_BYTES, toResult } from '../http/route.js';
-import { type Headers, ownHeaders, sharedHeaders } from './headers.js';
+import type { Fingerprint } from '../http/fingerprint/request.js';
+import { ATTEMPT_TIMEOUT_MS, MAX_RESPONSE_BYTES, type RequestOutcome, type RouteOptions } from '../http/options.js';
+import { problem } from '../http/problem.js';
+import type { HeaderList, HttpResponse } from '../http/response.js';
+import { isClientError, isError, ruleFor } from '../http/status.js';
+import { isFailure, toStoredResult } from '../http/stored.js';
+import { within } from '../support/timers.js';
+import { ignore, type Log } from '../support/warnings.js';
 import { type Connections, isUnavailable } from './connections.js';
+import { ownHeaders, sharedHeaders } from './headers.js';
 
 /** What a handler in attempt mode knows about its request's key. */
 export interface RouteAttempt {
@@ -102,7 +105,7 @@ export class Claim {
   /** Called if the handler is still running at `attemptTimeoutMs`. */
   onTimeout: () => void = ignore;
 
-  private outerHeaders: Headers = [];
+  private outerHeaders: HeaderList = [];
   private deadline = 0;
   private renewal?: NodeJS.Timeout;
   private timeout?: NodeJS.Timeout;
@@ -149,7 +152,7 @@ export class Claim {
   }
 
   /** Call it just before the handler. `outerHeaders` are the response headers that middleware has already set. */
-  start(request: object, row: Row, outerHeaders: Headers): void {
+  start(request: object, row: Row, outerHeaders: HeaderList): void {
     const { attemptTimeoutMs = ATTEMPT_TIMEOUT_MS } = this.options;
     const { mayHaveActed } = this.owner;
     (request as Claimed)[ATTEMPT] = new Attempt(this, row.provider_key as string, Number(row.attempt), mayHaveActed);
@@ -169,7 +172,7 @@ export class Claim {
    * final, and pays again with a new key. Call `finish` before sending it.
    */
   substitute(status: number, headers: Iterable<[string, string]>): HttpResponse | undefined {
-    const isFinal = status >= 400 && status < 500 && status !== 408;
+    const isFinal = isClientError(status) && ruleFor(status).attempt === 'store';
     if (!isFinal || !this.owner.mayHaveActed || this.hasProviderResponded) return undefined;
     this.replacedStatus = status;
     const response = problem(new OutcomeUnknownError(UNSETTLED))!;
@@ -228,9 +231,9 @@ export class Claim {
     if (this.isNotPerformed && !this.isTimedOut) return () => this.owner.release(note).then(() => 'freed');
     if (typeof outcome === 'string' || this.isNotPerformed) return () => this.giveUp(note, mayRepeat);
     const { status, headers, body } = outcome;
-    if (status >= 500 || status < 200 || status === 408) return () => this.giveUp(note, mayRepeat);
+    if (ruleFor(status).attempt === 'unsettled') return () => this.giveUp(note, mayRepeat);
     // It rejects only if the application's log function fails.
-    if (body && (await hasFailed(this.options, { status, headers, body }, this.log).catch(() => true))) {
+    if (body && (await isFailure(this.options, { status, headers, body }, this.log).catch(() => true))) {
       return () => this.giveUp(`${note}, reported as a failure`, mayRepeat);
     }
     return () =>
@@ -252,20 +255,20 @@ export class Claim {
     if (transient && !mayRepeat) return this.giveUp(`transient status ${status}`, false);
     if (transient) return transient.isReleased ? 'failed' : 'unknown';
 
-    const complete = (result: Result<unknown>) => owner.key.finish(result, { token: owner.token, columns: STATE });
+    const complete = (result: Result<unknown>) => owner.key.finish(result, STATE, owner.token);
     const response = { status, headers: ownHeaders(headers, this.outerHeaders), body: body ?? Buffer.alloc(0) };
     if (body && this.options.storeBody !== false) {
       try {
-        await this.run(complete(toResult({ storeBody: true }, response)));
+        await this.run(complete(toStoredResult({ storeBody: true }, response)));
         return 'executed';
       } catch (error) {
         if (!(error instanceof InvalidArgumentError)) throw error; // The contract's size limit.
       }
     }
     // The marker has another status, so an older database needs a completion that is rolled back for the real one.
-    if (status >= 400 && !(await owner.isCurrent()))
+    if (isError(status) && !(await owner.isCurrent()))
       await this.tryOut(complete(new Result(null, { httpStatus: status })));
-    await this.run(complete(toResult({ storeBody: false }, response)));
+    await this.run(complete(toStoredResult({ storeBody: false }, response)));
     return 'executed';
   }
 
@@ -296,7 +299,7 @@ export class Claim {
           resolve();
         });
     });
-    return atMost(HOLD_MS, firstTry);
+    return within(HOLD_MS, firstTry);
   }
 
   /** Expiry alone would let a retry run a repeatable handler while this one is still running. */

@@ -1,9 +1,11 @@
 // The package's own connections. Each is held for one statement, and never while a handler runs.
 import type { ClientBase, Pool, PoolConfig } from 'pg';
-import { classify, markConnectionError } from '../database/server-errors.js';
-import { connect, guard, ignore, type Query, queryOf } from '../database/driver.js';
+import { connect, guard, type Query, queryOf } from '../database/connection.js';
 import { ConfigurationError, UnavailableError } from '../database/errors.js';
+import { classify, markConnectionError } from '../database/server-errors.js';
 import { originalPool } from '../database/shared-transaction/pool.js';
+import { within } from '../support/timers.js';
+import { ignore } from '../support/warnings.js';
 
 const MAX_CONNECTIONS = 4;
 const CONNECT_TIMEOUT_MS = 5000;
@@ -61,36 +63,32 @@ export class Connections {
 
   /** Whether the application has ended its pool. */
   get isEnding(): boolean {
-    return (originalPool(this.options.pool) ?? this.options.pool).ending;
+    return originalPool(this.options.pool).ending;
   }
 
   private get pool(): Pool {
     const { pool, attemptPool } = this.options;
-    if (attemptPool) return originalPool(attemptPool) ?? attemptPool;
-    return copyOf((originalPool(pool) ?? pool) as Source);
+    if (attemptPool) return originalPool(attemptPool);
+    return copyOf(originalPool(pool) as Source);
   }
 
   /**
    * Runs one autocommitted statement. If its connection fails, runs it once more on another, so it must be safe to
    * repeat. `onLost` is called if a statement was sent and may have committed.
    */
-  async run<T>(statement: (query: Query) => Promise<T>, onLost: () => void = ignore): Promise<T> {
+  async run<T extends object>(statement: (query: Query) => Promise<T>, onLost: () => void = ignore): Promise<T> {
     for (let isLast = false; ; isLast = true) {
       const client = await connect(this.pool);
-      let timer: NodeJS.Timeout | undefined;
-      const expired = new Promise<never>((_, reject) => {
-        const expire = () => reject(markConnectionError(new Error('the database did not respond')));
-        timer = setTimeout(expire, STATEMENT_TIMEOUT_MS);
-      });
       let isBroken = false;
       try {
-        return await Promise.race([statement(queryOf(client)), expired]);
+        const result = await within(STATEMENT_TIMEOUT_MS, statement(queryOf(client)));
+        if (result) return result;
+        throw markConnectionError(new Error('the database did not respond'));
       } catch (error) {
         isBroken = isUnavailable(error);
         if (isBroken) onLost();
         if (!isBroken || isLast) throw error;
       } finally {
-        clearTimeout(timer);
         client.release(isBroken);
       }
     }

@@ -2,19 +2,17 @@
 //
 // A response is captured after all middleware, so a replay must not be transformed again. It passes the middleware as a
 // placeholder without a body, and takes that placeholder's headers.
-import type { HttpResponse } from '../http/stored.js';
-
-export type Headers = HttpResponse['headers'];
+import type { HeaderList, HttpResponse } from '../http/response.js';
 
 /** What middleware derives from the placeholder for these headers would not describe the real response. */
 const DESCRIBES_RESPONSE =
   /^(content-(type|length|encoding|range|digest|md5)|repr-digest|etag|location|transfer-encoding|trailer)$/;
 
-const valueOf = (headers: Headers, wanted: string): string =>
+const valueOf = (headers: HeaderList, wanted: string): string =>
   headers.flatMap(([name, value]) => (name === wanted ? value : [])).join(', ');
 
 /** Returns the headers to store: not those that were set before the handler, and none for CORS. */
-export function ownHeaders(all: Headers, outer: Headers): Headers {
+export function ownHeaders(all: HeaderList, outer: HeaderList): HeaderList {
   const isOuter = (name: string) =>
     outer.some(([other]) => other === name) && valueOf(all, name) === valueOf(outer, name);
   return all.filter(
@@ -23,7 +21,7 @@ export function ownHeaders(all: Headers, outer: Headers): Headers {
 }
 
 /** Returns the other headers, which also belong to a response that is sent instead. */
-export function sharedHeaders(all: Headers, outer: Headers): Headers {
+export function sharedHeaders(all: HeaderList, outer: HeaderList): HeaderList {
   const own = ownHeaders(all, outer);
   return all.filter((header) => !own.includes(header));
 }
@@ -32,11 +30,11 @@ export function sharedHeaders(all: Headers, outer: Headers): Headers {
 export class Replacement {
   readonly status: number;
   /** The headers to set on the placeholder, so that middleware does not supply defaults for them. */
-  readonly placeholder: Headers;
+  readonly placeholder: HeaderList;
 
   constructor(
     private readonly response: HttpResponse,
-    private readonly outer: Headers,
+    private readonly outer: HeaderList,
   ) {
     this.status = response.status;
     // Transaction mode stores the CORS headers that a handler sets, but they were meant for another request.
@@ -45,7 +43,7 @@ export class Replacement {
   }
 
   /** Returns the response to send, given the headers that the placeholder has after all middleware. */
-  merge(fresh: Headers): HttpResponse {
+  merge(fresh: HeaderList): HttpResponse {
     const { response, placeholder } = this;
     // Middleware that appends to a header, such as Vary, has already done so for the stored response.
     const isStored = (name: string) => {
@@ -61,25 +59,4 @@ export class Replacement {
     if (type && response.body.length && !valueOf(headers, 'content-type')) headers.push(['content-type', type]);
     return { ...response, headers };
   }
-}
-
-/** Accepts the forms that Node's writeHead does: an object, a list of pairs, or alternating names and values. */
-export function toList(headers: object | null | undefined): Headers {
-  let pairs: unknown[][] = Object.entries(headers ?? {});
-  if (Array.isArray(headers)) {
-    const list = headers as unknown[];
-    pairs = Array.isArray(list[0])
-      ? (list as unknown[][])
-      : list.flatMap((name, index) => (index % 2 ? [] : [[name, list[index + 1]]]));
-  }
-  return pairs.flatMap(([name, values]) =>
-    [values ?? []].flat().map((value): [string, string] => [String(name).toLowerCase(), String(value)]),
-  );
-}
-
-/** Groups the values of a repeated header, as `setHeader` expects them. */
-export function toGroups(headers: Headers): Map<string, string | string[]> {
-  const groups = new Map<string, string | string[]>();
-  for (const [name, value] of headers) groups.set(name, groups.has(name) ? [groups.get(name)!, value].flat() : value);
-  return groups;
 }

@@ -1,14 +1,21 @@
 // Resolves the keys of an operation that have no outcome, from a scheduled job.
 import type { ClientBase } from 'pg';
 import { rejectGenerator } from '../core/callback.js';
+import { Result } from '../core/result.js';
+import { column, Columns, type Row } from '../database/columns.js';
+import { isTrue } from '../database/connection.js';
+import { type Database, type Driver, isInOpenTransaction, toDriver } from '../database/driver.js';
+import {
+  InProgressError,
+  InTransactionError,
+  InvalidArgumentError,
+  StaleAttemptError,
+  WrongStateError,
+} from '../database/errors.js';
 import { isConnectionError, sqlstate } from '../database/server-errors.js';
-import { column, Columns } from '../database/columns.js';
-import { type Database, type Driver, isInOpenTransaction, isTrue, type Row, toDriver } from '../database/driver.js';
-import { InProgressError, InTransactionError, InvalidArgumentError } from '../database/errors.js';
-import { StaleAttemptError, WrongStateError } from '../database/errors.js';
-import { type Argument, Call, interval, jsonb, Key, Result, text } from '../database/statements.js';
-import { type Log, warnOfKey } from '../support/warnings.js';
+import { type Argument, Call, integer, interval, jsonb, Key, text } from '../database/statements.js';
 import { ATTEMPT_TIMEOUT_MS } from '../http/options.js';
+import { type Log, warnOfKey } from '../support/warnings.js';
 import { type Resolution, RUN_AGAIN, toArguments } from './resolve.js';
 
 /** Return this from `decide` if the outcome is not known yet. The next call of `recoverAttempts` asks again. */
@@ -127,7 +134,7 @@ export async function recoverAttempts<Tx = ClientBase>(
   const counts = { recovered: 0, runAgain: 0, notYet: 0, abandoned: 0, raced: 0, failed: 0 };
   for (let last: Row | undefined; ;) {
     const after = [last?.scope, last?.key].map((value): Argument => ['text', (value as string) ?? null]);
-    const args: Argument[] = [text(operation), interval(olderThanMs), ['integer', String(PAGE_SIZE)], ...after];
+    const args = [text(operation), interval(olderThanMs), integer(PAGE_SIZE), ...after];
     const list = new Call(schema, 'find_recoverable_attempts', LISTED, args);
     const page = await driver.transaction((_, query) => list.rows(query));
     for (last of page) {
@@ -186,8 +193,7 @@ async function recover<Tx>(
 
 function toVerdict(response: Recovered['response']): ['completed' | 'refused', Argument[]] {
   if (!(response instanceof Result)) return ['completed', toArguments(response)];
-  const status: Argument = ['integer', String(response.httpStatus)];
-  return [response.refused ? 'refused' : 'completed', [jsonb(response.response), status]];
+  return [response.refused ? 'refused' : 'completed', [jsonb(response.response), integer(response.httpStatus)]];
 }
 
 const isRace = (error: unknown): boolean =>

@@ -2,10 +2,11 @@
 import type { ClientBase } from 'pg';
 import { type Database, toDriver } from '../database/driver.js';
 import { InvalidArgumentError } from '../database/errors.js';
-import { type Argument, jsonb, Key, STATE, text } from '../database/statements.js';
+import { type Argument, integer, jsonb, Key, STATE, text } from '../database/statements.js';
 import { DEFAULT_OPERATION } from '../http/options.js';
-import { fromStored, hasBody, HEADER_NAME, toStored } from '../http/stored.js';
-import { type Headers as HeaderList, toList } from './headers.js';
+import { HEADER_NAME, toList } from '../http/response.js';
+import { hasBody, isStorableStatus } from '../http/status.js';
+import { fromStored, toStored } from '../http/stored.js';
 
 /** Pass this to `resolveAttempt`, or return it from `decide`, if the handler had no effect: the next retry runs it again. */
 export const RUN_AGAIN: unique symbol = Symbol.for('pg-idempotency.run-again');
@@ -50,7 +51,7 @@ export async function resolveAttempt<Tx = ClientBase>(
 
 /** A stored response cannot be corrected, so it is checked first. */
 export function toArguments({ status, headers = {}, body = '' }: Resolution): Argument[] {
-  if (!Number.isInteger(status) || status < 200 || status > 599) {
+  if (!isStorableStatus(status)) {
     throw new InvalidArgumentError('response.status must be an integer from 200 to 599');
   }
   if (typeof body !== 'string' && !(body instanceof Uint8Array)) {
@@ -60,10 +61,10 @@ export function toArguments({ status, headers = {}, body = '' }: Resolution): Ar
   }
   if (body.length && !hasBody(status))
     throw new InvalidArgumentError(`response.body must be empty for status ${status}`);
-  const list: HeaderList = toList(Symbol.iterator in headers ? [...headers] : headers);
+  const list = toList(Symbol.iterator in headers ? [...headers] : headers);
   const stored = toStored({ status, headers: list, body: Buffer.from(body as Uint8Array) });
   if (!list.every(([name]) => HEADER_NAME.test(name)) || !fromStored(status, stored)) {
     throw new InvalidArgumentError('response.headers must have valid names, and values of printable ISO 8859-1 text');
   }
-  return [jsonb(stored), ['integer', String(status)]];
+  return [jsonb(stored), integer(status)];
 }

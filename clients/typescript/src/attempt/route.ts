@@ -1,31 +1,25 @@
 // Decides whether the handler of a route in attempt mode runs. All adapters share it.
-import type { KeyObject } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { ignore, type Row } from '../database/driver.js';
+import { isFinished } from '../core/result.js';
+import type { Row } from '../database/columns.js';
 import { ConfigurationError, GoneError, InProgressError, UnavailableError } from '../database/errors.js';
 import { AWAIT_DURABILITY, type Key } from '../database/statements.js';
-import { originalPool } from '../database/shared-transaction/pool.js';
-import type { Log } from '../support/warnings.js';
-import { checkOptions, DEFAULT_OPERATION, type RouteOptions } from '../http/options.js';
 import { Report } from '../http/events.js';
-import type { Fingerprint } from '../node/request.js';
-import { type HttpResponse, problem } from '../http/stored.js';
-import { identify, type Incoming, mayNeedKey, replay } from '../http/route.js';
-import { secretOf, withSecret } from '../http/fingerprint/request.js';
+import type { Fingerprint } from '../http/fingerprint/request.js';
+import { DEFAULT_OPERATION } from '../http/options.js';
+import { problem } from '../http/problem.js';
+import type { HeaderList, HttpResponse } from '../http/response.js';
+import { type Incoming, Route } from '../http/route.js';
 import { Binding } from '../http/transaction-of.js';
+import { ignore } from '../support/warnings.js';
 import { attemptOf, Claim } from './claim.js';
-import type { Headers } from './headers.js';
 import { Connections } from './connections.js';
 
-/** What an adapter provides for one request. */
 export interface Exchange<Request> extends Incoming<Request> {
-  /** The framework's log. */
-  readonly log?: Log;
   /** Set if the part that captures the response is not installed. Says how to install it. */
   readonly missing?: string;
-  fingerprint(maxRequestBytes?: number): Promise<Fingerprint>;
   /** The response headers that are already set. */
-  outerHeaders(): Headers;
+  outerHeaders(): HeaderList;
   /** Whether middleware has responded, for example after a timeout. */
   hasResponded(): boolean;
 }
@@ -38,40 +32,27 @@ const REPEATABLE_DEFAULT =
   `the operation ${DEFAULT_OPERATION}, which routes share, is repeatable, so a retry could repeat any handler's writes; ` +
   'remove repeatable from its contract, and give each route that may run again its own operation option';
 
-export class AttemptRoute<Request extends object> {
-  // Fastify's request refers to this object. Logging it must not show the options, which can include a secret.
-  readonly #options: RouteOptions<Request>;
-  readonly #connections: Connections;
-  private readonly secret?: KeyObject;
-
-  constructor(options: RouteOptions<Request>) {
-    checkOptions(options);
-    this.secret = secretOf(options);
-    this.#options = options;
-    this.#connections = new Connections(options);
-  }
+export class AttemptRoute<Request extends object> extends Route<Request> {
+  readonly #connections = new Connections(this.options);
 
   /** If this returns true, the adapter calls the handler directly instead of `admit`. */
-  bypasses(incoming: Incoming<Request> & { log?: Log }): boolean {
+  bypasses(incoming: Incoming<Request>): boolean {
     // A handler that was written for transaction mode keeps working, on the pool.
-    const { pool } = this.#options;
-    new Binding(incoming.request, originalPool(pool) ?? pool, this.logOf(incoming));
+    new Binding(incoming.request, this.pool, this.logOf(incoming));
     // If a request passes two protected routes, the first one's claim covers both.
-    return !mayNeedKey(this.#options, incoming) || attemptOf(incoming.request) !== undefined;
+    return !this.mayNeedKey(incoming) || attemptOf(incoming.request) !== undefined;
   }
 
   /** Rejects with any error that the framework should handle, such as one of `scope`. */
   async admit(exchange: Exchange<Request>): Promise<Admission> {
-    const options = this.#options;
     const log = this.logOf(exchange);
-    const report = new Report(options, log);
+    const report = new Report(this.options, log);
     let owned: Claim | undefined;
     try {
-      const { key } = await identify(options, exchange, report);
+      const { key } = await this.identify(exchange, report);
       if (!key) return 'unprotected';
       if (exchange.missing) throw new ConfigurationError(`mode 'attempt' cannot see the response; ${exchange.missing}`);
-      const fingerprint = withSecret(await exchange.fingerprint(options.maxRequestBytes), this.secret);
-      const [claim, row] = await this.poll(exchange, key, fingerprint, report);
+      const [claim, row] = await this.poll(exchange, key, await this.fingerprint(exchange), report);
       if (row.state !== 'acquired') return await this.replay(exchange, row, report);
       await this.rejectRepeatableDefault((owned = claim));
       if (exchange.hasResponded()) return await claim.skip().then(() => 'responded');
@@ -86,10 +67,6 @@ export class AttemptRoute<Request extends object> {
     }
   }
 
-  logOf({ log }: { log?: Log }): Log {
-    return this.#options.log ?? log ?? console.error;
-  }
-
   /** `begin_attempt` does not wait for a lease, and waiting for a transaction would occupy a connection. */
   private async poll(
     exchange: Exchange<Request>,
@@ -97,12 +74,12 @@ export class AttemptRoute<Request extends object> {
     request: Fingerprint,
     report: Report,
   ): Promise<[Claim, Row]> {
-    const end = performance.now() + (this.#options.waitTimeoutMs ?? 0);
+    const end = performance.now() + (this.options.waitTimeoutMs ?? 0);
     for (let delayMs = 10; ; delayMs = Math.min(2 * delayMs, MAX_POLL_MS)) {
       const isLast = performance.now() >= end || exchange.hasResponded();
       // The process is about to exit, and the handler's queries would fail, which would leave the key unknown.
       if (this.#connections.isEnding) throw new UnavailableError('the pool has ended, so the handler was not started');
-      const claim = new Claim(this.#options, this.#connections, key, report, this.logOf(exchange));
+      const claim = new Claim(this.options, this.#connections, key, report, this.logOf(exchange));
       try {
         const row = await claim.begin(request);
         if (row.state !== 'in_progress' || isLast) return [claim, row];
@@ -113,12 +90,12 @@ export class AttemptRoute<Request extends object> {
     }
   }
 
-  private async replay(exchange: Exchange<Request>, row: Row, report: Report): Promise<HttpResponse> {
-    if (row.state === 'completed' || row.state === 'refused') {
+  protected override async replay(exchange: Exchange<Request>, row: Row, report: Report): Promise<HttpResponse> {
+    if (isFinished(row)) {
       if (row.response === null) throw new GoneError('the request has ended, and its response is not stored');
-      if (this.#options.durableReplays) await this.#connections.run((query) => query(AWAIT_DURABILITY, []));
+      if (this.options.durableReplays) await this.#connections.run((query) => query(AWAIT_DURABILITY, []));
     }
-    return replay(this.#options, exchange, row, report);
+    return super.replay(exchange, row, report);
   }
 
   /** Only a repeatable key is acquired while it is unsettled, but an older database reports every later run as such. */

@@ -1,11 +1,7 @@
 // Work outside the database: calls to a provider.
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { ClientBase } from 'pg';
-import { rejectGenerator } from './callback.js';
-import { classify, isConnectionError, sqlstate } from '../database/server-errors.js';
-import { track, untrack } from './drain.js';
-import { BEGIN_WAIT_MS, type Commit, LEASE_MS, NOT_RECORDED, Ownership } from './ownership.js';
-import { type Database, type Driver, ignore, isInOpenTransaction, toDriver } from '../database/driver.js';
+import { type Database, type Driver, isInOpenTransaction, toDriver } from '../database/driver.js';
 import {
   IdempotencyError,
   InTransactionError,
@@ -13,17 +9,14 @@ import {
   ResponseNotStoredError,
   TransientStatusError,
 } from '../database/errors.js';
+import { classify, isConnectionError, sqlstate } from '../database/server-errors.js';
+import { AWAIT_DURABILITY, Key, OUTCOME } from '../database/statements.js';
+import { ignore } from '../support/warnings.js';
+import { rejectGenerator } from './callback.js';
+import { track, untrack } from './drain.js';
 import type { Options } from './once.js';
-import {
-  AWAIT_DURABILITY,
-  Key,
-  OUTCOME,
-  type Outcome,
-  type Result,
-  toOutcome,
-  toResult,
-  unfinishedError,
-} from '../database/statements.js';
+import { BEGIN_WAIT_MS, type Commit, LEASE_MS, NOT_RECORDED, Ownership } from './ownership.js';
+import { isFinished, type Outcome, type Result, toOutcome, toResult, unfinishedError } from './result.js';
 
 /** The argument of the function that calls the provider. */
 export interface Attempt<R> {
@@ -98,7 +91,7 @@ export async function attempt<R, T, Tx = ClientBase>(
       );
     }
     const row = await commit(owner.begin(BEGUN, request, leaseMs, waitTimeoutMs));
-    if (row.state === 'completed' || row.state === 'refused') {
+    if (isFinished(row)) {
       if (options.durableReplays) await driver.transaction((_, query) => query(AWAIT_DURABILITY, []));
       return toOutcome(row);
     }
@@ -166,7 +159,7 @@ async function complete<T, Tx>(
   const renewal = owner.renewal(leaseMs);
   const finish = () => {
     try {
-      return owner.key.finish(result, { token: owner.token });
+      return owner.key.finish(result, OUTCOME, owner.token);
     } catch (cause) {
       throw notStored('was called, but its response is not a JSON value; return only the members to store', cause);
     }
@@ -179,7 +172,7 @@ async function complete<T, Tx>(
       }
       return await driver.transaction(async (tx, query) => {
         // The COMMIT whose result was lost may have succeeded. The renewal waits for it.
-        const hasEnded = tries > 0 && ['completed', 'refused'].includes((await renewal.run(query)).state as string);
+        const hasEnded = tries > 0 && isFinished(await renewal.run(query));
         try {
           if (!result.refused && !hasEnded) rejectGenerator(await record?.(tx, result.response));
         } catch (error) {

@@ -1,5 +1,5 @@
 // The attempts that this process has not finished, and waiting for them before it exits.
-import { atMost, MAX_TIMER_MS, nextTurn } from '../support/timers.js';
+import { MAX_TIMER_MS, nextTurn, within } from '../support/timers.js';
 
 interface Running {
   warn(reason: string): void;
@@ -31,7 +31,7 @@ export async function drainAttempts(timeoutMs: number): Promise<number> {
   while (running.size && performance.now() < end) {
     let wake!: () => void;
     const idle = new Promise<void>((resolve) => waiting.add((wake = resolve)));
-    await atMost(Math.min(end - performance.now(), MAX_TIMER_MS), idle);
+    await within(Math.min(end - performance.now(), MAX_TIMER_MS), idle);
     waiting.delete(wake);
     await nextTurn();
   }

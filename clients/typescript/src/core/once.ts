@@ -1,27 +1,9 @@
-// Work inside the database: requests and messages.
+// Runs work inside the database once per request.
 import type { ClientBase } from 'pg';
-import { rejectGenerator } from './callback.js';
-import { isTrue } from '../database/connection.js';
-import { Columns } from '../database/columns.js';
 import { type Database, keyedTransaction } from '../database/driver.js';
-import {
-  type Argument,
-  AWAIT_DURABILITY,
-  Call,
-  interval,
-  jsonb,
-  Key,
-  type Outcome,
-  type Result,
-  text,
-  toOutcome,
-  toResult,
-} from '../database/statements.js';
-import { withoutOtherWrites } from '../database/shared-transaction/callback.js';
-import { endedTransaction } from '../database/shared-transaction/rejections.js';
-
-const BEGAN = new Columns({ began: 'extract(epoch FROM pg_catalog.transaction_timestamp())' });
-const ACCEPTED = BEGAN.and({ first: 'accept_message' });
+import { AWAIT_DURABILITY, Key, OUTCOME } from '../database/statements.js';
+import { runCallback } from './callback.js';
+import { type Outcome, type Result, toOutcome, toResult } from './result.js';
 
 /** The options of `once` and `consume`, which `attempt` also accepts. */
 export interface Options {
@@ -65,40 +47,9 @@ export async function once<T, Tx = ClientBase>(
   const record = new Key(options.schema, scope, operation, key);
   return keyedTransaction(database, record.reserve(request, options.waitTimeoutMs), async (tx, last, row) => {
     if (row.state === 'acquired') {
-      return toOutcome<T>(await record.finish(toResult(await call(database, fn, tx))).run(last));
+      return toOutcome<T>(await record.finish(toResult(await runCallback(database, fn, tx)), OUTCOME).run(last));
     }
     if (options.durableReplays) await last(AWAIT_DURABILITY, []);
     return toOutcome<T>(row);
   });
 }
-
-/**
- * Runs `fn` for the first delivery of a message. Returns false for a duplicate. The rules for `fn` are as in `once`.
- * Commits, unless a transaction is already open. Acknowledge the message only after the commit.
- */
-export async function consume<Tx = ClientBase>(
-  database: Database<Tx>,
-  subscriber: string,
-  messageId: string,
-  message: unknown,
-  fn: (tx: Tx) => unknown,
-  options: Options = {},
-): Promise<boolean> {
-  const content: Argument = message == null ? ['jsonb', null] : jsonb(message);
-  const args = [text(subscriber), text(messageId), content, interval(options.waitTimeoutMs)];
-  const accept = new Call(options.schema, 'accept_message', ACCEPTED, args);
-  return keyedTransaction(database, accept, async (tx, last, { first, began }, query) => {
-    if (!isTrue(first)) {
-      if (options.durableReplays) await last(AWAIT_DURABILITY, []);
-      return false;
-    }
-    await call(database, fn, tx);
-    // The query fails if fn caught a database error; COMMIT would roll back silently. A custom driver, or a reference
-    // to the client's own method, lets fn end the transaction, so COMMIT must then wait for the comparison.
-    if (BEGAN.read((await query(`SELECT ${BEGAN.sql}`, []))[0]).began !== began) throw endedTransaction();
-    return true;
-  });
-}
-
-const call = async <Tx, T>(database: Database<Tx>, fn: (tx: Tx) => T, tx: Tx): Promise<Awaited<T>> =>
-  rejectGenerator(await withoutOtherWrites(database, () => fn(tx)));

@@ -1,10 +1,19 @@
 // The statements of one run of an attempt, for `attempt` and for routes. Only this module knows of older databases.
 import { randomUUID } from 'node:crypto';
-import { sqlstate } from '../database/server-errors.js';
-import { isTrue, type Row } from '../database/connection.js';
-import { Columns } from '../database/columns.js';
+import { Columns, type Row } from '../database/columns.js';
+import { isTrue } from '../database/connection.js';
 import { WrongStateError } from '../database/errors.js';
-import { type Argument, interval, jsonb, type Key, STATE, type Statement, text } from '../database/statements.js';
+import { sqlstate } from '../database/server-errors.js';
+import {
+  type Argument,
+  integer,
+  interval,
+  jsonb,
+  type Key,
+  STATE,
+  type Statement,
+  text,
+} from '../database/statements.js';
 import { type Log, warnOfKey } from '../support/warnings.js';
 
 /** Runs a statement and commits it. */
@@ -78,7 +87,7 @@ export class Ownership {
   async failIfTransient(status: number, commit = this.commit): Promise<{ isReleased: boolean } | undefined> {
     if (!(status >= 400 && status <= 599)) return undefined;
     const note = `transient status ${status}`;
-    const call = this.key.call('fail_attempt', STATE, this.token, text(note), ['integer', String(status)]);
+    const call = this.key.call('fail_attempt', STATE, this.token, text(note), integer(status));
     const state = (await this.ifCurrent(call, commit))?.state;
     if (state == null) return undefined;
     this.warn(note);

@@ -1,8 +1,8 @@
 // Sets how long keys are kept, and deletes those that have expired.
 import type { ClientBase, Pool } from 'pg';
-import { translateCall } from '../database/server-errors.js';
 import { Columns } from '../database/columns.js';
 import { type Database, toDriver } from '../database/driver.js';
+import { translateCall } from '../database/server-errors.js';
 import { Call, DEFAULT_SCHEMA, identifier, interval, jsonb, text } from '../database/statements.js';
 
 /**

@@ -1,7 +1,8 @@
 // Sends several statements with bound values in one round trip, through node-postgres's Submittable interface.
 // They share one Sync message, so after an error the server skips the rest.
 import type { ClientBase, Connection, FieldDef } from 'pg';
-import { type Row, transactionStatus } from './connection.js';
+import type { Row } from './columns.js';
+import { transactionStatus } from './connection.js';
 import { tokenize } from './sql-text/tokens.js';
 
 export interface Step {

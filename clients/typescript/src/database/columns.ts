@@ -1,7 +1,7 @@
 // Reads the results of the package's statements, whatever the application does to rows.
 import { ConfigurationError } from './errors.js';
 
-type Row = Record<string, unknown>;
+export type Row = Record<string, unknown>;
 
 const plain = (name: string): string => name.replace(/[\W_]/g, '').toLowerCase();
 

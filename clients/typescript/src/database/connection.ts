@@ -1,14 +1,13 @@
 // Pools and clients of node-postgres: connecting, lost connections, and the transaction status.
 import type { ClientBase, Pool, PoolClient } from 'pg';
+import { ignore } from '../support/warnings.js';
+import { column, type Row } from './columns.js';
 import { markConnectionError } from './server-errors.js';
-import { column } from './columns.js';
 
-export type Row = Record<string, unknown>;
 /** Runs a statement with the placeholders $1, $2, ... and returns its rows. */
 export type Query = (text: string, values: (string | null)[]) => Promise<Row[]>;
 
 export const isPool = (database: object): database is Pool => 'totalCount' in database;
-export const ignore = (): void => {};
 /** Reads a boolean that was cast to text, or that the application's type parsers may have left as text. */
 export const isTrue = (value: unknown): boolean => value === true || value === 't' || value === 'true';
 

@@ -1,25 +1,14 @@
 // The driver interface, and its implementation for node-postgres.
 import type { ClientBase, Pool } from 'pg';
-import {
-  connect,
-  guard,
-  isInTransaction,
-  isPool,
-  isTrue,
-  probeTransaction,
-  type Query,
-  type Row,
-} from './connection.js';
-import { column } from './columns.js';
-import { exclusive } from './concurrent-calls.js';
-import type { Call } from './statements.js';
 import type { Step, StepResult } from './batch.js';
+import { column, type Row } from './columns.js';
+import { exclusive } from './concurrent-calls.js';
+import { connect, guard, isInTransaction, isPool, isTrue, probeTransaction, type Query } from './connection.js';
 import { callbackTransaction, supervise } from './shared-transaction/callback.js';
 import { isInRequest } from './shared-transaction/pool.js';
 import { abortedLate } from './shared-transaction/rejections.js';
 import type { SharedTransaction } from './shared-transaction/transaction.js';
-
-export * from './connection.js';
+import type { Call } from './statements.js';
 
 /** Adapts any PostgreSQL driver or ORM. `Tx` is the object that the application's callback receives. */
 export interface Driver<Tx> {

@@ -1,4 +1,4 @@
-// Translates driver errors to this package's classes.
+// Reads the errors of the server and its drivers, and translates them to this package's classes.
 import * as errors from './errors.js';
 
 const BY_REASON = new Map(Object.values(errors).map((type) => [new type().reason, type]));
@@ -72,8 +72,14 @@ export function classify(error: unknown): errors.IdempotencyError | undefined {
   if (INVALID_VALUE.test(sqlstate(cause))) {
     return new errors.InvalidArgumentError('the request contains a value that the database cannot accept', { cause });
   }
-  if (connectionErrors.has(cause) || TEMPORARY.test(sqlstate(cause))) {
-    return new errors.UnavailableError('the database could not complete the request', { cause });
-  }
-  return undefined;
+  return connectionErrors.has(cause) || TEMPORARY.test(sqlstate(cause)) ? unavailableError(cause) : undefined;
+}
+
+export const unavailableError = (cause: unknown): errors.UnavailableError =>
+  new errors.UnavailableError('the database could not complete the request', { cause });
+
+/** The paths that the DETAIL of a mismatch lists, in the format that docs/reference.md defines. */
+export function differingPaths({ cause }: errors.RequestMismatchError): string[] {
+  const list = /Differing paths: (.*?)(?:, and possibly more)?\.$/s.exec((cause as DriverError)?.detail ?? '')?.[1];
+  return list?.split(/, (?=\/|…|\.\.\.)/) ?? [];
 }

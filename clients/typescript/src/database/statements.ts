@@ -1,10 +1,9 @@
-// The statements that the package sends, and their results.
-import { translateCall } from './server-errors.js';
-import { isTrue, type Query, type Row } from './connection.js';
-import { column, Columns } from './columns.js';
-import { InProgressError, OutcomeUnknownError } from './errors.js';
-import type { Step } from './batch.js';
+// The statements that the package sends.
 import { warn } from '../support/warnings.js';
+import type { Step } from './batch.js';
+import { column, Columns, type Row } from './columns.js';
+import type { Query } from './connection.js';
+import { translateCall } from './server-errors.js';
 
 export const DEFAULT_SCHEMA = 'idempotency';
 export const STATE = new Columns({ state: 'state' });
@@ -13,55 +12,12 @@ export const OUTCOME = STATE.and({ replayed: 'replayed', response: 'response', s
 export const AWAIT_DURABILITY =
   "SELECT pg_catalog.pg_logical_emit_message(true, 'idempotency', '') WHERE NOT pg_catalog.pg_is_in_recovery()";
 
-/** Return this instead of a plain response to set the status (100 to 599) or to store a refusal. */
-export class Result<T> {
-  readonly httpStatus: number;
-  readonly refused: boolean;
-
-  constructor(
-    readonly response: T,
-    { httpStatus = 200, refused = false } = {},
-  ) {
-    this.httpStatus = httpStatus;
-    this.refused = refused;
-  }
-}
-
-/** A finished request. `response` is decoded from JSON, on the first call as well as on a replay. */
-export interface Outcome<T> {
-  state: 'completed' | 'refused';
-  replayed: boolean;
-  response: T;
-  httpStatus: number;
-}
-
-export function toResult<T>(value: T | Result<T>): Result<T> {
-  return value instanceof Result ? value : new Result(value);
-}
-
-export function toOutcome<T>(row: Row): Outcome<T> {
-  return {
-    state: row.state as Outcome<T>['state'],
-    replayed: isTrue(row.replayed),
-    response: JSON.parse((row.response as string | null) ?? 'null') as T,
-    httpStatus: Number(row.status),
-  };
-}
-
-/** The error for the row of an attempt that has neither been acquired nor finished. */
-export function unfinishedError({ state, retry_after_ms: ms }: Row): Error {
-  if (state !== 'in_progress') {
-    return new OutcomeUnknownError('the outcome of the request with this idempotency key is not known yet');
-  }
-  const retryAfterMs = ms == null ? undefined : Math.max(0, Math.ceil(Number(ms)));
-  return Object.assign(new InProgressError('a request with this idempotency key is in progress'), { retryAfterMs });
-}
-
 /** Values are sent as text and cast by the server, so custom driver codecs cannot change them. */
 export type Argument = [type: string, value: string | null];
 
 export const text = (value: string): Argument => ['text', value];
 export const interval = (ms?: number | null): Argument => ['interval', ms == null ? null : `${ms.toFixed(3)} ms`];
+export const integer = (value: number): Argument => ['integer', String(value)];
 export const jsonb = (value: unknown): Argument => ['jsonb', JSON.stringify(value ?? null, toJsonMember)];
 
 let hasWarnedOfCollection = false;
@@ -157,9 +113,14 @@ export class Key {
     return this.call('reserve_request', columns, jsonb(request), interval(waitTimeoutMs));
   }
 
-  finish(result: Result<unknown>, { token, columns = OUTCOME }: { token?: Argument; columns?: Columns } = {}): Call {
+  /** With `token`, finishes an attempt. */
+  finish(
+    result: { response: unknown; httpStatus: number; refused: boolean },
+    columns: Columns,
+    token?: Argument,
+  ): Call {
     const verb = result.refused ? 'refuse' : 'complete';
-    const values: Argument[] = [jsonb(result.response), ['integer', String(result.httpStatus)]];
+    const values = [jsonb(result.response), integer(result.httpStatus)];
     if (token) return this.call(`${verb}_attempt`, columns, token, ...values);
     return this.call(`${verb}_request`, columns, ...values);
   }

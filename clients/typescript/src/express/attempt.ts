@@ -1,9 +1,10 @@
 // Runs an Express handler in an attempt.
 import type { NextFunction, Request, RequestHandler } from 'express';
-import { inNextTurn } from '../support/timers.js';
+import { AttemptRoute } from '../attempt/route.js';
 import type { RouteOptions } from '../http/options.js';
 import { missingCapture, NodeExchange } from '../node/attempt/exchange.js';
-import { AttemptRoute } from '../attempt/route.js';
+import { inNextTurn } from '../support/timers.js';
+import { isNextError, toError } from './next.js';
 
 export function inAttempt<Params, ResBody, ReqBody, Query>(
   handler: RequestHandler<Params, ResBody, ReqBody, Query>,
@@ -17,7 +18,7 @@ export function inAttempt<Params, ResBody, ReqBody, Query>(
       try {
         await handler(request, response, next);
       } catch (error) {
-        next(error || new Error('Rejected promise')); // `next` would take an empty rejection for success.
+        next(toError(error));
       }
     };
     exchange
@@ -26,14 +27,13 @@ export function inAttempt<Params, ResBody, ReqBody, Query>(
         sendPlaceholder: () => void response.end(),
         start(run) {
           const onNext: NextFunction = (error?: unknown) => {
-            const isError = error && error !== 'route' && error !== 'router';
             // Express closes the connection for an error after the head, which would lose the bytes that are held back.
-            if (isError && run.raise()) void run.released.then(() => inNextTurn(() => next(error)));
+            if (isNextError(error) && run.raise()) void run.released.then(() => inNextTurn(() => next(error)));
             else next(error);
           };
           void run.enter(() => call(onNext)).finally(() => run.return());
         },
       })
-      .catch((error: unknown) => next(error || new Error('Rejected promise')));
+      .catch((error: unknown) => next(toError(error)));
   };
 }

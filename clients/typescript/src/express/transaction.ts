@@ -4,7 +4,8 @@ import type { ClientBase } from 'pg';
 import { unfit } from '../database/shared-transaction/rejections.js';
 import type { RouteOptions } from '../http/options.js';
 import { NodeExchange } from '../node/transaction/exchange.js';
-import { Route } from '../transaction/route.js';
+import { TransactionRoute } from '../transaction/route.js';
+import { isNextError, toError } from './next.js';
 
 declare global {
   // eslint-disable-next-line @typescript-eslint/no-namespace -- Express's types are extended through this namespace.
@@ -20,9 +21,9 @@ export function inTransaction<Params, ResBody, ReqBody, Query>(
   handler: RequestHandler<Params, ResBody, ReqBody, Query>,
   options: RouteOptions<Request>,
 ): RequestHandler<Params, ResBody, ReqBody, Query> {
-  const route = new Route(options);
+  const route = new TransactionRoute(options);
   return (request, response, next) => {
-    const exchange = new NodeExchange(request as unknown as Request, request, response);
+    const exchange = new NodeExchange(request as unknown as Request, response);
     if (route.bypasses(exchange)) return handler(request, response, next);
     const routerNext = request.next;
     const call = async () => handler(request, response, next);
@@ -30,13 +31,12 @@ export function inTransaction<Params, ResBody, ReqBody, Query>(
       request.next = routerNext;
       next(error);
     };
-    void exchange.serve(route, response.getHeaders(), {
-      reply: response,
+    void exchange.serve(route, {
       bypass: () => void call().catch((error: unknown) => next(toError(error))),
       fail: forward,
       start(raise, run) {
         const onError: NextFunction = (error?: unknown) => {
-          if (!error || error === 'route' || error === 'router') {
+          if (!isNextError(error)) {
             if (response.writableEnded) return;
             // Errors in a later handler would not be visible here, so its work could not be rolled back.
             error = unfit('an idempotent() handler must respond instead of calling next()');
@@ -54,6 +54,3 @@ export function inTransaction<Params, ResBody, ReqBody, Query>(
     });
   };
 }
-
-/** `next` would take an empty rejection for success. */
-const toError = (rejection: unknown): unknown => rejection || new Error('Rejected promise');

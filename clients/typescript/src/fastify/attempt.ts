@@ -7,12 +7,12 @@ import type {
   RouteHandlerMethod,
   RouteShorthandOptions,
 } from 'fastify';
-import { ignore } from '../database/driver.js';
+import { AttemptRoute } from '../attempt/route.js';
 import { ConfigurationError } from '../database/errors.js';
 import type { RouteOptions } from '../http/options.js';
 import { NodeExchange } from '../node/attempt/exchange.js';
-import { AttemptRoute } from '../attempt/route.js';
 import { isThenable, type Run } from '../node/attempt/run.js';
+import { ignore } from '../support/warnings.js';
 
 const INSTALL = "add app.addHook('onRoute', wrapHandler) before the route";
 

@@ -1,10 +1,11 @@
 // Runs a Fastify handler in the transaction that stores its key.
 import type { FastifyRequest, onErrorHookHandler, preHandlerHookHandler, RouteShorthandOptions } from 'fastify';
 import type { ClientBase } from 'pg';
-import { lastPreHandler, onHandlerEnd } from './private-api.js';
 import type { RouteOptions } from '../http/options.js';
+import type { HeaderMap } from '../node/response.js';
 import { NodeExchange } from '../node/transaction/exchange.js';
-import { Route } from '../transaction/route.js';
+import { TransactionRoute } from '../transaction/route.js';
+import { lastPreHandler, onHandlerEnd } from './private-api.js';
 
 const ON_ERROR = Symbol('onError');
 
@@ -27,26 +28,22 @@ export function inTransaction(
   routeOptions: RouteShorthandOptions,
   options: RouteOptions<FastifyRequest>,
 ): RouteShorthandOptions {
-  const route = new Route(options);
+  const route = new TransactionRoute(options);
 
   const reserve: preHandlerHookHandler = (request: Protected, reply, done) => {
-    const exchange = new NodeExchange<FastifyRequest>(request, request.raw, reply.raw, (error) =>
-      request.log.error(error),
-    );
+    const exchange = new NodeExchange<FastifyRequest>(request, reply, (error) => request.log.error(error));
     if (route.bypasses(exchange)) return done();
-    const outerHeaders = reply.getHeaders();
-    let handleError: (error: Error) => void = done;
-    const replaceResponse = (error: Error) => {
+    let handleError: (error: Error, outerHeaders: HeaderMap) => void = (error) => done(error);
+    const replaceResponse = (error: Error, outerHeaders: HeaderMap) => {
       // COMMIT failed. The error response must not have the headers of the discarded one.
       for (const name of Object.keys(reply.getHeaders())) reply.removeHeader(name);
       reply.headers(outerHeaders).send(error);
     };
-    void exchange.serve(route, outerHeaders, {
-      reply,
+    void exchange.serve(route, {
       bypass: done,
-      fail(error) {
+      fail(error, held) {
         request[ON_ERROR] = undefined;
-        handleError(error as Error);
+        handleError(error as Error, held.outerHeaders);
       },
       start(raise, run) {
         onHandlerEnd(request, (wasAsync) => run.returned(wasAsync));

@@ -1,10 +1,11 @@
 // Runs a Fetch API handler in an attempt. The wrapper is also the outermost part, since the API has no middleware.
-import type { RouteOptions } from '../http/options.js';
-import { raisedStatus } from '../http/thrown.js';
-import { toResponse, webFingerprint } from '../web/request.js';
 import { Claim, NO_RESPONSE } from '../attempt/claim.js';
 import { AttemptRoute, type Exchange } from '../attempt/route.js';
+import type { RouteOptions } from '../http/options.js';
+import { raisedStatus } from '../http/thrown.js';
 import { relay, substitute } from '../web/attempt.js';
+import { webFingerprint } from '../web/request.js';
+import { toResponse } from '../web/response.js';
 
 export function inAttempt<R extends Request, Rest extends unknown[]>(
   handler: (request: R, ...rest: Rest) => Response | Promise<Response>,

@@ -1,16 +1,16 @@
 // Runs a Fetch API handler in the transaction that stores its key.
 import type { RouteOptions } from '../http/options.js';
 import { isRaisedSuccess, thrownResponse } from '../http/thrown.js';
-import { toResponse } from '../web/request.js';
-import { Route } from '../transaction/route.js';
+import { TransactionRoute } from '../transaction/route.js';
 import type { Run } from '../transaction/run.js';
+import { toResponse } from '../web/response.js';
 import { WebExchange } from '../web/transaction.js';
 
 export function inTransaction<R extends Request, Rest extends unknown[]>(
   handler: (request: R, ...rest: Rest) => Response | Promise<Response>,
   options: RouteOptions<R>,
 ): (request: R, ...rest: Rest) => Promise<Response> {
-  const route = new Route<R>(options);
+  const route = new TransactionRoute<R>(options);
   return async (request, ...rest) => {
     const exchange = new FetchExchange(request, async () => handler(request, ...rest));
     let response;

@@ -1,12 +1,13 @@
 // Runs a Hono route in an attempt.
 import type { Context, MiddlewareHandler } from 'hono';
-import { ignore } from '../database/driver.js';
-import type { RouteOptions } from '../http/options.js';
-import { honoFingerprint, toResponse } from '../web/request.js';
 import { Claim, FOREIGN_RESPONSE, NO_RESPONSE } from '../attempt/claim.js';
 import { Replacement } from '../attempt/headers.js';
 import { AttemptRoute, type Exchange } from '../attempt/route.js';
+import type { RouteOptions } from '../http/options.js';
+import { ignore } from '../support/warnings.js';
 import { relay, substitute } from '../web/attempt.js';
+import { toResponse } from '../web/response.js';
+import { honoFingerprint, outerHeadersOf, setResponse } from './context.js';
 
 const INSTALL = 'add app.use(captureResponse) before all other middleware';
 
@@ -62,8 +63,7 @@ export function inAttempt(options: RouteOptions<Context>): MiddlewareHandler {
       missing: isHono3(c) ? 'upgrade to Hono 4 or later' : capture ? undefined : INSTALL,
       header: (name) => c.req.header(name),
       fingerprint: (maxRequestBytes) => honoFingerprint(c.req, maxRequestBytes),
-      // Reading c.res would change how Hono merges these headers with the handler's.
-      outerHeaders: () => [...c.newResponse(null).headers],
+      outerHeaders: () => [...outerHeadersOf(c)],
       hasResponded: () => c.finalized || Boolean(capture?.hasResponded),
     };
     const admission = route.bypasses(exchange) ? 'unprotected' : await route.admit(exchange);
@@ -84,9 +84,4 @@ export function inAttempt(options: RouteOptions<Context>): MiddlewareHandler {
       capture!.replacement = replacement;
     }
   };
-}
-
-function setResponse(c: Context, response: Response): void {
-  c.res = undefined; // Otherwise Hono would merge the previous response's headers into this one.
-  c.res = response;
 }

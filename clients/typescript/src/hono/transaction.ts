@@ -1,20 +1,20 @@
 // Runs a Hono route in the transaction that stores its key.
 import type { Context, MiddlewareHandler, Next } from 'hono';
 import { currentTransaction, errorHandling } from '../database/shared-transaction/pool.js';
+import type { Fingerprint } from '../http/fingerprint/request.js';
 import type { RouteOptions } from '../http/options.js';
-import type { Fingerprint } from '../node/request.js';
-import { honoFingerprint, toResponse } from '../web/request.js';
-import { Route } from '../transaction/route.js';
+import { TransactionRoute } from '../transaction/route.js';
 import type { Run } from '../transaction/run.js';
+import { toResponse } from '../web/response.js';
 import { WebExchange } from '../web/transaction.js';
+import { honoFingerprint, outerHeadersOf, setResponse } from './context.js';
 
 export function inTransaction(options: RouteOptions<Context>): MiddlewareHandler {
-  const route = new Route(options);
+  const route = new TransactionRoute(options);
   return async (c, next) => {
     const exchange = new HonoExchange(c, next);
     if (route.bypasses(exchange)) return next();
-    // Reading c.res would make these headers override the handler's.
-    const outerHeaders = (exchange.outerHeaders = new Headers(c.newResponse(null).headers));
+    const outerHeaders = (exchange.outerHeaders = outerHeadersOf(c));
     let response;
     try {
       response = await route.serve(exchange);
@@ -22,15 +22,15 @@ export function inTransaction(options: RouteOptions<Context>): MiddlewareHandler
       await exchange.errorHandled;
       if (exchange.errorHandled && error === c.error) {
         const replacement = exchange.reviewErrorStatus?.(c.res.status);
-        return replacement && replace(c, toResponse(replacement, outerHeaders));
+        return replacement && setResponse(c, toResponse(replacement, outerHeaders));
       }
-      replace(c, new Response(null, { headers: outerHeaders }));
+      setResponse(c, new Response(null, { headers: outerHeaders }));
       exchange.reviewNextResponse();
       throw error;
     }
     if (!response) return next();
     await exchange.errorHandled;
-    replace(c, exchange.toResponse(response));
+    setResponse(c, exchange.toResponse(response));
   };
 }
 
@@ -98,9 +98,4 @@ class HonoExchange extends WebExchange<Context> {
       },
     });
   }
-}
-
-export function replace(c: Context, response: Response): void {
-  c.res = undefined; // Otherwise Hono would merge the headers of the discarded response into the new one.
-  c.res = response;
 }

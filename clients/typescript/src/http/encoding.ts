@@ -2,7 +2,7 @@
 import { promisify } from 'node:util';
 import * as zlib from 'node:zlib';
 import { NotAcceptableError } from '../database/errors.js';
-import type { HttpResponse } from './stored.js';
+import type { HttpResponse } from './response.js';
 
 type Decoder = (body: Buffer, options: object, done: (error: Error | null, result: Buffer) => void) => void;
 

@@ -1,9 +1,10 @@
 // Reports the outcome of each request with a key to the option `onOutcome`.
-import { classify } from '../database/server-errors.js';
 import { GoneError } from '../database/errors.js';
-import type { Log } from '../support/warnings.js';
+import { classify } from '../database/server-errors.js';
+import { ignore, type Log } from '../support/warnings.js';
 import { DEFAULT_OPERATION, type OutcomeEvent, type RequestOutcome, type RouteOptions } from './options.js';
-import type { HttpResponse } from './stored.js';
+import type { HttpResponse } from './response.js';
+import { isServerError } from './status.js';
 
 const BY_REASON: Record<string, RequestOutcome | undefined> = {
   idempotency_in_progress: 'in_progress',
@@ -12,7 +13,7 @@ const BY_REASON: Record<string, RequestOutcome | undefined> = {
   idempotency_abandoned: 'gone',
   idempotency_outcome_unknown: 'unknown',
 };
-const GONE = `"${new GoneError().reason}"`;
+const GONE = new GoneError();
 
 /** One request's report. Only its first outcome counts, and only after `expect`. */
 export class Report {
@@ -46,19 +47,17 @@ export class Report {
     this.#onOutcome = undefined;
     const { operation = DEFAULT_OPERATION, mode = 'transaction' } = this.#options;
     const call = async () => onOutcome({ outcome, operation, scope: this.scope, key: this.key, mode });
-    call()
-      .catch(this.log)
-      .catch(() => {}); // The application's log function has failed too.
+    call().catch(this.log).catch(ignore); // The application's log function has failed too.
   }
 
   /** For a stored response, which may be the marker of one that was not kept. */
   sendReplay({ status, body }: HttpResponse): void {
-    this.send(status === 410 && body.includes(GONE) ? 'gone' : 'replayed');
+    this.send(status === GONE.httpStatus && body.includes(`"${GONE.reason}"`) ? 'gone' : 'replayed');
   }
 
   /** For an error that kept the handler from running. */
   sendError(error: unknown): void {
     const { reason = '', httpStatus = 500 } = classify(error) ?? {};
-    this.send(BY_REASON[reason] ?? (httpStatus < 500 ? 'rejected' : 'failed'));
+    this.send(BY_REASON[reason] ?? (isServerError(httpStatus) ? 'failed' : 'rejected'));
   }
 }

@@ -1,9 +1,9 @@
-// Helpers for operators, and for routes that call attempt() or once() themselves.
+// The entry point pg-idempotency/http: helpers for operators, and for routes that call attempt() or once() themselves.
 import type { IncomingMessage } from 'node:http';
-import type { RouteOptions } from './options.js';
-import { type Fingerprint, fingerprint as nodeFingerprint } from '../node/request.js';
-import { secretOf, withSecret } from './fingerprint/request.js';
+import { fingerprint as nodeFingerprint } from '../node/request.js';
 import { webFingerprint } from '../web/request.js';
+import { type Fingerprint, secretOf, withSecret } from './fingerprint/request.js';
+import type { RouteOptions } from './options.js';
 
 export {
   NOT_YET,
@@ -16,8 +16,10 @@ export {
 } from '../attempt/recovery.js';
 export { type Resolution, resolveAttempt, type ResolveOptions, RUN_AGAIN } from '../attempt/resolve.js';
 export { parseKey } from './key.js';
-export { type Fingerprint, observeBody } from '../node/request.js';
-export { type HttpResponse, problem } from './stored.js';
+export { observeBody } from '../node/request.js';
+export type { Fingerprint } from './fingerprint/request.js';
+export { problem } from './problem.js';
+export type { HttpResponse } from './response.js';
 
 /**
  * Returns the fingerprint of a Node request (on Fastify, `request.raw`) or a Fetch API request. An unread body is

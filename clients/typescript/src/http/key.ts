@@ -1,3 +1,4 @@
+// Where a request's key comes from, and which keys are valid.
 import type { IncomingMessage } from 'node:http';
 import { InvalidKeyError } from '../database/errors.js';
 
@@ -38,4 +39,12 @@ export function parseKey(header: string | string[] | null | undefined, name = KE
   const match = /^(?:"((?:[^"\\]|\\["\\])+)"|([^"]+))$/.exec(value);
   if (!match) throw invalid('has a misplaced double quote or backslash; within quotes, write them as \\" and \\\\');
   return match[2] ?? match[1].replace(/\\(.)/g, '$1');
+}
+
+/** Checks the result of `keyFrom`. */
+export function checkKey(key: unknown): string {
+  if (key == null) throw new InvalidKeyError('an idempotency key is required');
+  // A lone surrogate would be sent as U+FFFD, so that different keys would match.
+  if (typeof key === 'string' && key && !/[\0\p{Surrogate}]/u.test(key)) return key;
+  throw new InvalidKeyError('the idempotency key must be a string of valid characters, not empty and without NUL');
 }

@@ -1,10 +1,9 @@
 // The options of a protected route.
 import type { Pool } from 'pg';
-import { isPool } from '../database/driver.js';
+import { isPool } from '../database/connection.js';
 import { ConfigurationError } from '../database/errors.js';
 import { MAX_TIMER_MS } from '../support/timers.js';
-import { addKeySource } from './key.js';
-import { HEADER_NAME, type HttpResponse } from './stored.js';
+import { HEADER_NAME, type HttpResponse } from './response.js';
 
 /**
  * Return this from `scope` to ignore the request's key, for example for a guest. Do not return it for expired
@@ -169,8 +168,11 @@ export interface RouteOptions<Request> {
 
 export const DEFAULT_OPERATION = 'http:v1';
 export const ATTEMPT_TIMEOUT_MS = 900_000;
+export const MAX_REQUEST_BYTES = 16 * 1024 * 1024;
+export const MAX_RESPONSE_BYTES = 8 * 1024 * 1024;
+const MAX_SCOPE_BYTES = 255;
 
-/** Throws `ConfigurationError` for the first invalid option. Makes `captureBody` observe the route's keyed requests. */
+/** Throws `ConfigurationError` for the first invalid option. */
 export function checkOptions<Request>(options: RouteOptions<Request>): void {
   const { pool, scope, operation = DEFAULT_OPERATION, isolationLevel, unusedTransaction } = options;
   const reject = (message: string) => {
@@ -205,7 +207,6 @@ export function checkOptions<Request>(options: RouteOptions<Request>): void {
     }
   }
   if (options.attemptPool && !isPool(options.attemptPool)) reject('attemptPool must be a node-postgres Pool');
-  addKeySource(options);
 }
 
 /** Returns the scope's name, or undefined for `UNPROTECTED`. */
@@ -219,7 +220,7 @@ export function scopeName<Request>(
   }
   const isName = typeof scope === 'string' || typeof scope === 'bigint' || Number.isSafeInteger(scope);
   const name = isName ? String(scope) : '';
-  if (name.trim() && !name.includes('\0') && Buffer.byteLength(name) <= 255) return name;
+  if (name.trim() && !name.includes('\0') && Buffer.byteLength(name) <= MAX_SCOPE_BYTES) return name;
   throw new ConfigurationError(
     'scope must return a string of 1 to 255 bytes or an integer; authenticate first, or return UNPROTECTED for a guest',
   );

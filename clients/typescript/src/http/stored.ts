@@ -1,19 +1,13 @@
-// The stored response format, and error responses.
-import { STATUS_CODES } from 'node:http';
-import { classify, sqlstate } from '../database/server-errors.js';
-import { ConfigurationError, OutcomeUnknownError, RequestMismatchError } from '../database/errors.js';
+// The stored response: its format, the headers that it leaves out, and its replay.
+import { Result } from '../core/result.js';
+import { ConfigurationError, GoneError } from '../database/errors.js';
+import type { Log } from '../support/warnings.js';
+import { acceptable } from './encoding.js';
+import { MAX_RESPONSE_BYTES, type RouteOptions } from './options.js';
+import { problem } from './problem.js';
+import { HEADER_NAME, type HttpResponse } from './response.js';
+import { hasBody } from './status.js';
 import { partition } from './text.js';
-
-/** A complete HTTP response. Header names are in lower case. */
-export interface HttpResponse {
-  status: number;
-  /** Not stored. */
-  statusMessage?: string;
-  headers: [name: string, value: string][];
-  body: Buffer;
-}
-
-export const HEADER_NAME = /^[\w!#$%&'*+.^`|~-]+$/;
 
 const NOT_STORED = new Set([
   'authorization',
@@ -79,7 +73,8 @@ function isDamaged(stored: unknown): boolean {
  * Restores a stored response. A value without the stored form, such as an operator's, is sent as its `json` text.
  * Throws `ConfigurationError` unless the response was kept whole.
  */
-export function toReplay(status: number, stored: unknown, json?: string | null): HttpResponse {
+export function toReplay(status: number, json: string | null): HttpResponse {
+  const stored: unknown = JSON.parse(json ?? 'null');
   let response = fromStored(status, stored);
   if (!response && json != null && !isDamaged(stored)) {
     response = { status, headers: [['content-type', 'application/json']], body: Buffer.from(json) };
@@ -94,36 +89,21 @@ export function toReplay(status: number, stored: unknown, json?: string | null):
   return { status, headers: [...response.headers.filter(isStorable), ['idempotent-replayed', 'true']], body };
 }
 
-/** A complete body is sent with its length, which these headers of a stream would contradict. */
-export const isStreamHeader = (name: string): boolean => name === 'transfer-encoding' || name === 'trailer';
-
-export const hasBody = (status: number): boolean => status !== 204 && status !== 205 && status !== 304;
-
-/** Adds the parts of the fingerprint that differ, as the server's DETAIL lists them. */
-function describeMismatch({ message, cause }: Error): string {
-  const paths = /Differing paths: (.*)\.$/.exec((cause as { detail?: string })?.detail ?? '')?.[1].split(', ') ?? [];
-  const parts = ['method', 'path', 'query', 'body'].filter((part) => paths.includes(`/${part}`));
-  const last = parts.pop();
-  if (!last) return message;
-  return `${message}: the ${parts.length ? `${parts.join(', ')} and ${last} differ` : `${last} differs`}`;
+/** Whether the option `isFailure` counts the response as a 5xx. */
+export async function isFailure(options: RouteOptions<never>, response: HttpResponse, log: Log): Promise<boolean> {
+  const { isFailure, maxResponseBytes = MAX_RESPONSE_BYTES } = options;
+  try {
+    return Boolean(isFailure && (await isFailure(await acceptable(response, '', maxResponseBytes))));
+  } catch (error) {
+    log(error);
+    return true;
+  }
 }
 
-/**
- * Returns the problem+json response for an error, or undefined if the framework should handle it.
- * Logs the errors whose cause the response hides: those with status 5xx, and values that the database rejected.
- */
-export function problem(error: unknown, log: (error: unknown) => void = console.error): HttpResponse | undefined {
-  const known = classify(error);
-  if (!known) return undefined;
-  const status = known.httpStatus;
-  if (status >= 500 || (status === 400 && sqlstate(known.cause))) log(known);
-  const message = known instanceof RequestMismatchError ? describeMismatch(known) : known.message;
-  const detail = status >= 500 ? 'the server could not complete the request; retry with the same key' : message;
-  // Stripe's SDKs recognize a failure by the "error" member.
-  const summary = { type: status >= 500 ? 'api_error' : 'idempotency_error', code: known.reason, message: detail };
-  const headers: HttpResponse['headers'] = [['content-type', 'application/problem+json']];
-  // An unknown outcome lasts until an operator resolves it.
-  if (status === 503 || (status === 409 && !(known instanceof OutcomeUnknownError))) headers.push(['retry-after', '1']);
-  const body = JSON.stringify({ title: STATUS_CODES[status], status, detail, error: summary });
-  return { status, headers, body: Buffer.from(body) };
+/** Without `storeBody`, a marker that says so is stored in place of the response. */
+export function toStoredResult({ storeBody = true }: { storeBody?: boolean }, response: HttpResponse): Result<unknown> {
+  const kept = storeBody
+    ? response
+    : problem(new GoneError(`the request ended with status ${response.status}, and its response was not stored`))!;
+  return new Result(toStored(kept), { httpStatus: kept.status });
 }

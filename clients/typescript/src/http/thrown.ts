@@ -1,5 +1,6 @@
 // Recognizes the responses that a handler throws.
 import { classify } from '../database/server-errors.js';
+import { isSuccess } from './status.js';
 
 interface Thrown {
   status?: unknown;
@@ -14,8 +15,6 @@ interface Thrown {
 const NEXT_REDIRECT = /^NEXT_REDIRECT;\w+;(.*);(3\d\d);$/s;
 /** The errors of its `notFound()`, `forbidden()` and `unauthorized()`. */
 const NEXT_CLIENT_ERROR = /^NEXT_(?:NOT_FOUND|HTTP_ERROR_FALLBACK;(4\d\d))$/;
-
-const isSuccess = (status: unknown): status is number => typeof status === 'number' && status >= 200 && status < 400;
 
 /** Whether the error names a status below 400, as those of http-errors, Fastify, NestJS and Hono can. */
 export function isRaisedSuccess(error: unknown): boolean {

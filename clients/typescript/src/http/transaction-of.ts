@@ -3,7 +3,7 @@ import type { ClientBase, Pool } from 'pg';
 import { ConfigurationError } from '../database/errors.js';
 import { sharedClient } from '../database/shared-transaction/client.js';
 import { requestPool } from '../database/shared-transaction/pool.js';
-import type { RequestTransaction } from '../transaction/request-transaction.js';
+import type { SharedTransaction } from '../database/shared-transaction/transaction.js';
 import type { Log } from '../support/warnings.js';
 
 const BINDING = Symbol('pg-idempotency');
@@ -21,7 +21,7 @@ export class Binding {
     request: Bound,
     private readonly original: Pool,
     private readonly log: Log,
-    private readonly transaction?: RequestTransaction,
+    private readonly transaction?: SharedTransaction,
     isStrict = false,
   ) {
     this.state = transaction ? 'open' : 'committed';

@@ -1,11 +1,12 @@
 // Runs a NestJS route in an attempt.
 import { Observable, type Subscriber } from 'rxjs';
+import { AttemptRoute } from '../attempt/route.js';
+import type { RouteOptions } from '../http/options.js';
+import { missingCapture, NodeExchange } from '../node/attempt/exchange.js';
+import type { Run } from '../node/attempt/run.js';
+import type { Reply } from '../node/response.js';
 import { inNextTurn } from '../support/timers.js';
 import type { Context, Next } from './types.js';
-import type { RouteOptions } from '../http/options.js';
-import { missingCapture, NodeExchange, type Reply } from '../node/attempt/exchange.js';
-import { AttemptRoute } from '../attempt/route.js';
-import type { Run } from '../node/attempt/run.js';
 
 export function inAttempt<Request extends object>(options: RouteOptions<Request>) {
   const route = new AttemptRoute(options);

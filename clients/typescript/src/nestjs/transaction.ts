@@ -1,26 +1,23 @@
 // Runs a NestJS route in the transaction that stores its key.
-import type { IncomingMessage } from 'node:http';
 import { Observable, type Subscriber } from 'rxjs';
 import { ResponseNotStoredError } from '../database/errors.js';
-import { type Context, type Next, rawResponse, type Reply } from './types.js';
 import type { RouteOptions } from '../http/options.js';
-import { problem } from '../http/stored.js';
-import type { HeldResponse } from '../node/transaction/held-response.js';
+import { problem } from '../http/problem.js';
+import type { Reply } from '../node/response.js';
 import { NodeExchange } from '../node/transaction/exchange.js';
-import { Route } from '../transaction/route.js';
+import type { HeldResponse } from '../node/transaction/held-response.js';
+import { TransactionRoute } from '../transaction/route.js';
+import type { Context, Next } from './types.js';
 
 export function inTransaction<Request extends object>(options: RouteOptions<Request>) {
-  const route = new Route(options);
+  const route = new TransactionRoute(options);
   return (context: Context, next: Next): Observable<unknown> => {
-    const request = context.switchToHttp().getRequest() as Request & { raw?: IncomingMessage };
     const reply = context.switchToHttp().getResponse() as Reply;
-    const raw = request.raw ?? (request as unknown as IncomingMessage);
-    const exchange = new NodeExchange<Request>(request, raw, rawResponse(reply));
+    const exchange = new NodeExchange(context.switchToHttp().getRequest() as Request, reply);
     if (route.bypasses(exchange)) return next.handle();
 
     return new Observable((subscriber) => {
-      void exchange.serve(route, reply.getHeaders(), {
-        reply,
+      void exchange.serve(route, {
         bypass: () => void next.handle().subscribe(subscriber),
         isCancelled: () => subscriber.closed,
         start(raise, run) {

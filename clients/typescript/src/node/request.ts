@@ -1,21 +1,16 @@
-// The key and the fingerprint of a Node request.
-import type { IncomingMessage } from 'node:http';
+// The headers and the fingerprint of a Node request.
+import type { IncomingMessage, ServerResponse } from 'node:http';
 import { finished } from 'node:stream';
-import { type BodyDigest, bodyDigest } from '../http/fingerprint/body.js';
+import { ConfigurationError } from '../database/errors.js';
 import { Bytes } from '../http/bytes.js';
-import { queryDigest, requote } from '../http/fingerprint/form.js';
-import { ConfigurationError, InvalidArgumentError, RequestTooLargeError } from '../database/errors.js';
-import { partition } from '../http/text.js';
-import { inNextTurn } from '../support/timers.js';
+import { type BodyDigest, bodyDigest } from '../http/fingerprint/body.js';
+import { type Fingerprint, incompleteError, toFingerprint, tooLargeError } from '../http/fingerprint/request.js';
 import { mayHaveKey } from '../http/key.js';
-
-/** Identifies a request. `path` is normalized, and `query` and `body` are digests of the form `KIND:HASH`. */
-export interface Fingerprint {
-  method: string;
-  path: string;
-  query: string;
-  body: string;
-}
+import { MAX_REQUEST_BYTES } from '../http/options.js';
+import type { Incoming } from '../http/route.js';
+import { inNextTurn } from '../support/timers.js';
+import type { Log } from '../support/warnings.js';
+import { rawResponse, type Reply, wrap } from './response.js';
 
 interface Observation {
   digest: BodyDigest;
@@ -23,19 +18,33 @@ interface Observation {
   result?: Promise<string>;
 }
 
-export const MAX_REQUEST_BYTES = 16 * 1024 * 1024;
-
 const OBSERVATION = Symbol('observation');
 
 type Observed = IncomingMessage & { [OBSERVATION]?: Observation };
 
-export const tooLargeError = (maxRequestBytes: number): Error =>
-  new RequestTooLargeError(`the request body exceeds ${maxRequestBytes} bytes`);
+/** The request of Express or Fastify, with Node's own objects. */
+export class NodeIncoming<Request extends object> implements Incoming<Request> {
+  readonly method: string;
+  protected readonly raw: IncomingMessage;
+  protected readonly response: ServerResponse;
 
-/** `target` is the path and the query as they were sent. */
-export async function toFingerprint(method: string, target: string, body: string): Promise<Fingerprint> {
-  const [path, query] = partition(target, '?');
-  return { method, path: requote(path), query: await queryDigest(query), body };
+  constructor(
+    readonly request: Request,
+    protected readonly reply: Reply,
+    readonly log?: Log,
+  ) {
+    this.response = rawResponse(reply);
+    this.raw = (this.response === reply.raw ? (request as { raw?: object }).raw : request) as IncomingMessage;
+    this.method = this.raw.method ?? '';
+  }
+
+  header(name: string): string | undefined {
+    return this.raw.headers[name]?.toString();
+  }
+
+  fingerprint(maxRequestBytes?: number): Promise<Fingerprint> {
+    return fingerprint(this.raw, maxRequestBytes);
+  }
 }
 
 /** Hashes the body of a request that may have a key while any body parser reads it. Call it before the parser. */
@@ -49,15 +58,14 @@ function observe(request: Observed): Observation | undefined {
   const observation: Observation = { digest: bodyDigest(type, encoding), size: 0 };
   request[OBSERVATION] = observation;
   // A 'data' listener would start the stream before the parser is ready.
-  const emit = request.emit.bind(request);
-  request.emit = (event: string, ...args: unknown[]) => {
-    if (event === 'data' && !observation.result) {
-      const chunk = toBuffer(request, args[0] as Buffer | string);
+  wrap(request, 'emit', (args, emit) => {
+    if (args[0] === 'data' && !observation.result) {
+      const chunk = toBuffer(request, args[1] as Buffer | string);
       observation.size += chunk.length;
       observation.digest.update(chunk);
     }
-    return emit(event, ...args);
-  };
+    return emit(...args);
+  });
   return observation;
 }
 
@@ -99,7 +107,7 @@ function readAhead(request: IncomingMessage, isRead: () => boolean): Promise<voi
     const done = (error?: Error | null) => {
       request.off('readable', read);
       stopWatching();
-      if (error) reject(new InvalidArgumentError('the request body is incomplete', { cause: error }));
+      if (error) reject(incompleteError(error));
       else inNextTurn(resolve); // The stream leaves 'readable' mode asynchronously.
     };
     const read = () => {

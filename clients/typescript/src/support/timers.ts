@@ -9,9 +9,10 @@ export const inNextTurn = (callback: () => unknown): void => void nextTurn().the
 /** Node's timers fire at once for a longer time. */
 export const MAX_TIMER_MS = 2 ** 31 - 1;
 
-/** Waits for `work`, which must not reject, but for at most `ms` milliseconds. */
-export async function atMost(ms: number, work: Promise<unknown>): Promise<void> {
-  let timer: NodeJS.Timeout | undefined;
-  await Promise.race([work, new Promise((resolve) => (timer = setTimeout(resolve, ms)))]);
-  clearTimeout(timer);
+/** Resolves to undefined if the promise takes longer. */
+export function within<T>(ms: number, promise: Promise<T>): Promise<T | undefined> {
+  return new Promise((resolve, reject) => {
+    const timer = setTimeout(resolve, ms, undefined);
+    void promise.then(resolve, reject).finally(() => clearTimeout(timer));
+  });
 }

@@ -1,4 +1,7 @@
+// Warnings and logged errors.
 export type Log = (error: unknown) => void;
+
+export const ignore = (): void => {};
 
 /** Passes a warning to `log`, or emits it as a process warning, which Node prints even if the framework's log is off. */
 export function warn(message: string, log?: Log, options?: ErrorOptions): void {

@@ -1,20 +1,23 @@
 // Runs a handler in its request's transaction, and decides whether that commits.
-import { classify, IN_FAILED_TRANSACTION, sqlstate } from '../database/server-errors.js';
-import { InvalidArgumentError, ResponseNotStoredError, TransientStatusError } from '../database/errors.js';
-import { type Key, Result, STATE } from '../database/statements.js';
+import { Result } from '../core/result.js';
 import type { Step } from '../database/batch.js';
+import { InvalidArgumentError, ResponseNotStoredError, TransientStatusError } from '../database/errors.js';
+import { classify, IN_FAILED_TRANSACTION, sqlstate } from '../database/server-errors.js';
 import { unwatched, watched } from '../database/shared-transaction/other-connections.js';
 import { ALTERNATIVE, unfit } from '../database/shared-transaction/rejections.js';
-import { type RequestTransaction, within } from './request-transaction.js';
-import type { Log } from '../support/warnings.js';
+import { type Key, STATE } from '../database/statements.js';
 import type { RouteOptions } from '../http/options.js';
-import { type HttpResponse, problem } from '../http/stored.js';
-import { hasFailed, toResult } from '../http/route.js';
+import { problem } from '../http/problem.js';
+import type { HttpResponse } from '../http/response.js';
+import { isError, ruleFor } from '../http/status.js';
+import { isFailure, toStoredResult } from '../http/stored.js';
 import { Binding } from '../http/transaction-of.js';
+import { discardWarning } from '../legacy/route-options.js';
+import { within } from '../support/timers.js';
+import type { Log } from '../support/warnings.js';
 import type { Exchange } from './exchange.js';
+import type { RequestTransaction } from './request-transaction.js';
 import { Run, type RunSettings } from './run.js';
-
-export const TRANSIENT_STATUSES = new Set([401, 408, 409, 425, 429]);
 
 /** How long a response that does not commit waits for a handler that is still running. */
 const BRIEF_MS = 100;
@@ -29,9 +32,6 @@ const SECOND_CONNECTION =
   "the handler or a response hook used a second connection of the route's pool while the request held one, " +
   'which deadlocks once concurrent requests hold them all; ' +
   `run that query on transactionOf(request) or on a separate pool; ${ALTERNATIVE}`;
-const DISCARDED =
-  'writes that the handler had committed were rolled back with its error; ' +
-  'set keepCommittedWrites to true to keep them with a 4xx response, or to false to silence this warning';
 const ABORTED = `the handler reported success in an aborted transaction; ${ALTERNATIVE}`;
 const RETRACTED = `the handler reported success and then rolled back; ${ALTERNATIVE}`;
 const CANCELLED = 'an outer interceptor reported success while the handler was still running';
@@ -116,7 +116,7 @@ export class Handling<Request extends object> {
     } finally {
       await this.binding?.end(committed);
     }
-    if (!committed && response.status < 400) throw new ResponseNotStoredError(ABORTED);
+    if (!committed && !isError(response.status)) throw new ResponseNotStoredError(ABORTED);
     if (!committed && transaction.blocks.wrote) this.warnOfDiscardedWrites(response.status);
     return response;
   }
@@ -143,16 +143,16 @@ export class Handling<Request extends object> {
     const { status } = response;
     const rejection = this.rejection();
     if (rejection) throw rejection;
-    if (run.cancelled && status < 400) throw unfit(CANCELLED);
-    if (status < 200 || run.grace || (await this.hasFailed(response))) return false;
-    if (status < 400) {
+    if (run.cancelled && !isError(status)) throw unfit(CANCELLED);
+    if (run.grace || (await this.hasFailed(response))) return false;
+    if (!isError(status)) {
       if (transaction.failure) throw transaction.failure;
       if (run.retracted) throw new ResponseNotStoredError(RETRACTED);
       if (run.raised && !(await transaction.hasWritten())) return false;
       if (key && !transaction.blocks.count && !this.hasBypassed) this.reportUnused();
     } else {
       if (transaction.failure) return false;
-      const isFinal = !run.raised && !TRANSIENT_STATUSES.has(status);
+      const isFinal = !run.raised && ruleFor(status).transaction === 'commit';
       if (!isFinal && !(options.keepCommittedWrites && (await transaction.hasWritten()))) return false;
     }
     return !key || this.store(key, response);
@@ -161,16 +161,16 @@ export class Handling<Request extends object> {
   /** The transaction waits for `isFailure` too. */
   private hasFailed(response: HttpResponse): Promise<boolean> {
     const watcher = this.run.watcher && { pool: this.transaction.pool, onUse: this.onPoolUse };
-    return watched(watcher, () => hasFailed(this.route.options, response, this.log));
+    return watched(watcher, () => isFailure(this.route.options, response, this.log));
   }
 
   private async store(key: Key, response: HttpResponse): Promise<boolean> {
-    const result = toResult(this.route.options, response);
-    const finish = key.finish(result, { columns: STATE });
+    const result = toStoredResult(this.route.options, response);
+    const finish = key.finish(result, STATE);
     const steps: Step[] = [finish.step()];
-    if (result.httpStatus !== response.status && response.status >= 400) {
+    if (result.httpStatus !== response.status && isError(response.status)) {
       // Only the server knows the contract's transient statuses, and the stored status is not the real one.
-      const trial = key.finish(new Result(null, { httpStatus: response.status }), { columns: STATE }).step();
+      const trial = key.finish(new Result(null, { httpStatus: response.status }), STATE).step();
       steps.unshift({ text: 'SAVEPOINT pg_idempotency_trial' }, trial, { text: 'ROLLBACK TO pg_idempotency_trial' });
     }
     try {
@@ -181,7 +181,7 @@ export class Handling<Request extends object> {
       if (cause instanceof TransientStatusError) return false;
       if (cause instanceof InvalidArgumentError) throw new ResponseNotStoredError(cause.message, { cause });
       if (sqlstate(cause) !== IN_FAILED_TRANSACTION) throw cause;
-      if (response.status >= 400) return false;
+      if (isError(response.status)) return false;
       throw new ResponseNotStoredError(ABORTED, { cause });
     }
   }
@@ -216,16 +216,13 @@ export class Handling<Request extends object> {
 
   private reviewErrorStatus(cause: unknown, isHandlers: boolean): void {
     this.exchange.reviewErrorStatus = (status) => {
-      if (status < 400) return problem(unfit(DISGUISED, { cause }), this.log);
+      if (!isError(status)) return problem(unfit(DISGUISED, { cause }), this.log);
       if (isHandlers && this.run.raised) this.warnOfDiscardedWrites(status);
     };
   }
 
   private warnOfDiscardedWrites(status: number): void {
-    const { keepCommittedWrites, rollbackClientErrors } = this.route.options;
-    const isKeepable = status >= 400 && status < 500 && !this.run.cancelled;
-    if (isKeepable && keepCommittedWrites === undefined && !rollbackClientErrors) {
-      this.route.warnOnce(this.exchange, DISCARDED);
-    }
+    const warning = discardWarning(this.route.options, status);
+    if (warning && !this.run.cancelled) this.route.warnOnce(this.exchange, warning);
   }
 }

@@ -1,17 +1,11 @@
-// The interface between an adapter and the rules of a route.
-import type { Log } from '../support/warnings.js';
-import type { Fingerprint } from '../node/request.js';
-import type { HttpResponse } from '../http/stored.js';
+// The interface between an adapter and a route in transaction mode.
+import type { HttpResponse } from '../http/response.js';
 import type { Incoming } from '../http/route.js';
 import type { Run } from './run.js';
 
-/** What an adapter provides for one request. `request` is the argument of `scope`, `transactionOf` and `afterCommit`. */
 export interface Exchange<Request> extends Incoming<Request> {
-  /** The framework's log. */
-  readonly log?: Log;
   /** The route's path pattern, for warnings. */
   pattern(): string | undefined;
-  fingerprint(maxRequestBytes?: number): Promise<Fingerprint>;
   receiveBody(maxBytes: number): Promise<void>;
   hasClientLeft(): boolean;
   /** Starts the handler, and reports its response or error to `run`. */

@@ -1,12 +1,13 @@
 // The transaction of one HTTP request: how it begins, waits for the handler, and ends.
 import type { Pool, PoolClient } from 'pg';
-import { IN_FAILED_TRANSACTION, isConnectionError, sqlstate } from '../database/server-errors.js';
-import { ignore, isTrue, type Row } from '../database/connection.js';
-import { column } from '../database/columns.js';
-import { inNextTurn, nextTurn } from '../support/timers.js';
-import type { Log } from '../support/warnings.js';
 import type { Step, StepResult } from '../database/batch.js';
+import { column, type Row } from '../database/columns.js';
+import { isTrue } from '../database/connection.js';
+import { IN_FAILED_TRANSACTION, isConnectionError, sqlstate } from '../database/server-errors.js';
 import { SharedTransaction } from '../database/shared-transaction/transaction.js';
+import type { LegacySettings } from '../legacy/route-options.js';
+import { inNextTurn, nextTurn, within } from '../support/timers.js';
+import { ignore, type Log } from '../support/warnings.js';
 
 /** How long a failed request lets the handler finish its queries before it closes the connection. */
 const GRACE_MS = 1000;
@@ -23,28 +24,13 @@ const LOCKS = `
     FROM pg_catalog.pg_locks l LEFT JOIN pg_catalog.pg_class c ON c.oid = l.relation
    WHERE l.pid = pg_catalog.pg_backend_pid()`;
 
-export interface TransactionSettings {
-  /** Whether committed writes survive a later failed statement. */
-  keepCommittedWrites: boolean;
-  /** Whether the handler finds its transaction through the asynchronous context. */
-  usesContext: boolean;
-}
-
-/** Resolves to undefined if the promise takes longer. */
-export function within<T>(ms: number, promise: Promise<T>): Promise<T | undefined> {
-  return new Promise((resolve, reject) => {
-    const timer = setTimeout(resolve, ms, undefined);
-    void promise.then(resolve, reject).finally(() => clearTimeout(timer));
-  });
-}
-
 export class RequestTransaction extends SharedTransaction<PoolClient> {
   declare readonly pool: Pool;
   private readonly keepsWrites: boolean;
   /** Set once `commitAfter` has sent COMMIT. */
   private commit?: Promise<StepResult[]>;
 
-  constructor(pool: Pool, client: PoolClient, { keepCommittedWrites, usesContext }: TransactionSettings, log: Log) {
+  constructor(pool: Pool, client: PoolClient, { keepCommittedWrites, usesContext }: LegacySettings, log: Log) {
     const options = { savepoint: 'pg_idempotency_handler', isolate: keepCommittedWrites, autocommits: usesContext };
     super(pool, client, options, log);
     this.keepsWrites = keepCommittedWrites;

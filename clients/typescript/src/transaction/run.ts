@@ -3,17 +3,17 @@ import { ResponseNotStoredError, UnavailableError } from '../database/errors.js'
 import { watched, type Watcher } from '../database/shared-transaction/other-connections.js';
 import { currentTransaction } from '../database/shared-transaction/pool.js';
 import { ALTERNATIVE, unfit } from '../database/shared-transaction/rejections.js';
-import type { RequestTransaction, TransactionSettings } from './request-transaction.js';
-import { inNextTurn } from '../support/timers.js';
-import type { Log } from '../support/warnings.js';
+import { problem } from '../http/problem.js';
+import type { HttpResponse } from '../http/response.js';
 import { isRaisedSuccess } from '../http/thrown.js';
-import { type HttpResponse, problem } from '../http/stored.js';
+import type { LegacySettings } from '../legacy/route-options.js';
+import { inNextTurn } from '../support/timers.js';
+import { ignore, type Log } from '../support/warnings.js';
+import type { RequestTransaction } from './request-transaction.js';
 
-export interface RunSettings extends TransactionSettings {
+export interface RunSettings extends LegacySettings {
   maxResponseBytes: number;
   responseTimeoutMs: number;
-  /** Whether the route names its mode. Otherwise it keeps what earlier releases accepted. */
-  isStrict: boolean;
   /** Whether the status alone decides that the request rolls back. */
   rollsBack(status: number): boolean;
 }
@@ -88,7 +88,7 @@ export class Run {
   }
 
   /** Reports the complete response. `onWait` is called while the handler keeps the transaction from ending. */
-  respond(response: HttpResponse, onWait: () => void = () => {}): void {
+  respond(response: HttpResponse, onWait: () => void = ignore): void {
     this.responded = true;
     this.isStreaming = false;
     const { transaction } = this;

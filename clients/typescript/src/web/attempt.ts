@@ -1,9 +1,9 @@
 // Copies a Fetch API response while it is sent, and holds back its end until the outcome is recorded.
-import { ignore } from '../database/driver.js';
-import { atMost } from '../support/timers.js';
-import { toResponse } from './request.js';
-import { type Claim, GRACE_MS, NO_RESPONSE } from '../attempt/claim.js';
 import { BodyCopy } from '../attempt/body-copy.js';
+import { type Claim, GRACE_MS, NO_RESPONSE } from '../attempt/claim.js';
+import { within } from '../support/timers.js';
+import { ignore } from '../support/warnings.js';
+import { toResponse } from './response.js';
 
 /** Applies `Claim.substitute` to a response, or to the status of an error. */
 export async function substitute(
@@ -35,7 +35,7 @@ export async function relay(claim: Claim, response: Response, disconnected: Abor
     return response;
   }
   const pump = new Pump(claim, response, body.getReader(), disconnected);
-  await atMost(GRACE_MS, pump.stalled);
+  await within(GRACE_MS, pump.stalled);
   const whole = await pump.whole;
   if (whole) return toResponse({ status, statusMessage: statusText, headers: [...headers], body: whole });
   return new Response(pump.stream, { status, statusText, headers });

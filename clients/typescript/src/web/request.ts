@@ -1,8 +1,9 @@
-// Conversions from and to the Fetch API's Request and Response.
+// The body and the fingerprint of a Fetch API request.
+import { ConfigurationError } from '../database/errors.js';
 import { bodyDigest } from '../http/fingerprint/body.js';
-import { ConfigurationError, InvalidArgumentError } from '../database/errors.js';
-import { type Fingerprint, MAX_REQUEST_BYTES, toFingerprint, tooLargeError } from '../node/request.js';
-import { type HttpResponse, isStreamHeader } from '../http/stored.js';
+import { type Fingerprint, incompleteError, toFingerprint, tooLargeError } from '../http/fingerprint/request.js';
+import { MAX_REQUEST_BYTES } from '../http/options.js';
+import { ignore } from '../support/warnings.js';
 
 const clones = new WeakMap<Request, Request[]>();
 
@@ -24,39 +25,11 @@ export async function webFingerprint(request: Request, maxRequestBytes = MAX_REQ
   if (Number(header('content-length')) > maxRequestBytes) throw tooLargeError(maxRequestBytes);
   const digest = bodyDigest(header('content-type'), header('content-encoding'));
   const isWhole = await read(cloneBody(request), maxRequestBytes, (chunk) => digest.update(chunk)).catch((cause) => {
-    throw new InvalidArgumentError('the request body is incomplete', { cause });
+    throw incompleteError(cause);
   });
   if (!isWhole) throw tooLargeError(maxRequestBytes);
   const { pathname, search } = new URL(request.url);
   return toFingerprint(request.method, pathname + search, await digest.finish());
-}
-
-/** The parts of Hono's request that hold its body. */
-interface CachingRequest {
-  raw: Request;
-  bodyCache: object;
-  arrayBuffer(): Promise<ArrayBuffer>;
-}
-
-/** Also accepts a body that earlier middleware has read through Hono, unless Hono has kept only its parsed form. */
-export async function honoFingerprint(request: CachingRequest, maxRequestBytes?: number): Promise<Fingerprint> {
-  const { raw } = request;
-  const isKept = raw.bodyUsed && ['arrayBuffer', 'blob', 'text'].includes(Object.keys(request.bodyCache)[0]);
-  if (!isKept) return webFingerprint(raw, maxRequestBytes);
-  const copy = new Request(raw.url, { method: raw.method, headers: raw.headers, body: await request.arrayBuffer() });
-  return webFingerprint(copy, maxRequestBytes);
-}
-
-/** Adds the `outerHeaders` that the response does not override. */
-export function toResponse({ status, statusMessage, headers, body }: HttpResponse, outerHeaders?: Headers): Response {
-  const all = new Headers(outerHeaders);
-  for (const [name] of headers) all.delete(name);
-  for (const [name, value] of headers) if (!isStreamHeader(name)) all.append(name, value);
-  return new Response(body.length ? (body as Uint8Array<ArrayBuffer>) : null, {
-    status,
-    statusText: statusMessage,
-    headers: all,
-  });
 }
 
 /** Returns false if the stream exceeds the limit. Cancels the stream then, or when `aborted` rejects. */
@@ -69,7 +42,7 @@ export async function read(
   if (!stream) return true;
   const reader = stream.getReader();
   // The cancellation of a clone does not resolve until the original is canceled too.
-  const cancel = () => void reader.cancel().catch(() => {});
+  const cancel = () => void reader.cancel().catch(ignore);
   aborted?.catch(cancel);
   for (let size = 0; ;) {
     const { done, value } = await reader.read();

@@ -1,12 +1,13 @@
 // Serves a route on the Fetch API's Request and Response.
-import { Bytes } from '../http/bytes.js';
 import { ResponseNotStoredError } from '../database/errors.js';
-import type { Fingerprint } from '../node/request.js';
-import type { HttpResponse } from '../http/stored.js';
-import { read, toResponse, webFingerprint } from './request.js';
+import { Bytes } from '../http/bytes.js';
+import { type Fingerprint, incompleteError } from '../http/fingerprint/request.js';
+import type { HeaderList, HttpResponse } from '../http/response.js';
+import { ignore } from '../support/warnings.js';
 import type { Exchange } from '../transaction/exchange.js';
 import type { Run } from '../transaction/run.js';
-import { receiveWebBody } from '../node/transaction/upload.js';
+import { cloneBody, read, webFingerprint } from './request.js';
+import { toResponse } from './response.js';
 
 export abstract class WebExchange<Context extends object> implements Exchange<Context> {
   readonly method: string;
@@ -14,7 +15,7 @@ export abstract class WebExchange<Context extends object> implements Exchange<Co
   outerHeaders: Headers = new Headers();
   reviewErrorStatus?: Exchange<Context>['reviewErrorStatus'];
 
-  private captured?: { response: HttpResponse; allHeaders: HttpResponse['headers'] };
+  private captured?: { response: HttpResponse; allHeaders: HeaderList };
 
   constructor(
     readonly request: Context,
@@ -37,8 +38,11 @@ export abstract class WebExchange<Context extends object> implements Exchange<Co
     return webFingerprint(this.raw, maxRequestBytes);
   }
 
-  receiveBody(maxBytes: number): Promise<void> {
-    return receiveWebBody(this.raw, maxBytes);
+  /** Reads up to `maxBytes` of a clone, which the original buffers. */
+  async receiveBody(maxBytes: number): Promise<void> {
+    const { raw } = this;
+    if (raw.bodyUsed || Number(raw.headers.get('content-length')) > maxBytes || !raw.body || raw.body.locked) return;
+    await read(cloneBody(raw), maxBytes, ignore).catch((cause) => Promise.reject(incompleteError(cause)));
   }
 
   hasClientLeft(): boolean {

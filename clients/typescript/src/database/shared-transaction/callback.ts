@@ -1,10 +1,11 @@
 // Applies the rules of a shared transaction to the callbacks of `once`, `consume` and `attempt`.
 import type { ClientBase, Pool } from 'pg';
-import { isPool, type Query, type Row } from '../connection.js';
 import type { Step, StepResult } from '../batch.js';
-import { prepareWatching, watched } from './other-connections.js';
+import type { Row } from '../columns.js';
+import { isPool, type Query } from '../connection.js';
 import { sharedClient } from './client.js';
 import { tolerate } from './late-queries.js';
+import { prepareWatching, watched } from './other-connections.js';
 import { isInRequest, originalPool } from './pool.js';
 import { leftOpen, wroteOnPool } from './rejections.js';
 import { SharedTransaction } from './transaction.js';
@@ -76,7 +77,7 @@ export const driverPools = new WeakMap<object, Pool>();
 export async function withoutOtherWrites<T>(database: object, callback: () => T): Promise<Awaited<T>> {
   const given = driverPools.get(database) ?? (isPool(database) ? database : undefined);
   if (!given || isInRequest(given)) return await callback(); // A route watches its own pool.
-  const pool = originalPool(given) ?? given;
+  const pool = originalPool(given);
   prepareWatching(pool);
   let failure: Error | undefined;
   let isRunning = true;

@@ -1,8 +1,8 @@
 // Presents a shared transaction as a node-postgres client.
 import type { ClientBase, PoolClient, QueryResult, Submittable } from 'pg';
 import { BATCH } from '../batch.js';
-import type { SharedTransaction } from './transaction.js';
 import { isBoundary, parse, type Statement } from '../sql-text/commands.js';
+import type { SharedTransaction } from './transaction.js';
 
 export type Callback = (error: unknown, ...results: unknown[]) => void;
 

@@ -1,49 +1,37 @@
 // Presents a request's transaction as a node-postgres pool.
 import { AsyncLocalStorage } from 'node:async_hooks';
 import type { Pool } from 'pg';
-import { connect, guard, ignore } from '../connection.js';
+import { ignore } from '../../support/warnings.js';
+import { connect } from '../connection.js';
 import { type Callback, override, sharedClient, whenCommitted, withCallback } from './client.js';
-import type { RequestTransaction } from '../../transaction/request-transaction.js';
+import type { SharedTransaction } from './transaction.js';
 
 // A process can have several copies of the package: Next.js bundles one for pages and one for route handlers, while the
 // application keeps its pool in a global variable. The copies share this state, so that a wrapper works in all of them.
-// Increase the version in these names when RequestTransaction's interface changes.
+// Increase the version in these names when SharedTransaction's interface changes.
 const CONTEXT = Symbol.for('pg-idempotency.v1.context');
-const ORIGINAL = Symbol.for('pg-idempotency.v1.original-pool');
+export const ORIGINAL = Symbol.for('pg-idempotency.v1.original-pool');
 const TRANSACTION = Symbol.for('pg-idempotency.v1.transaction');
 
-const shared = globalThis as { [CONTEXT]?: AsyncLocalStorage<RequestTransaction | undefined> };
+const shared = globalThis as { [CONTEXT]?: AsyncLocalStorage<SharedTransaction | undefined> };
 
 /** Used only with `transactionalPool`. */
 export const currentTransaction = (shared[CONTEXT] ??= new AsyncLocalStorage());
 
 /** Holds the failed transaction while the application's error handler runs. Its queries then use the pool. */
-export const errorHandling = new AsyncLocalStorage<RequestTransaction | null>();
+export const errorHandling = new AsyncLocalStorage<SharedTransaction | null>();
 
-type View = Pool & { [ORIGINAL]?: Pool; [TRANSACTION]?: RequestTransaction };
+type View = Pool & { [ORIGINAL]?: Pool; [TRANSACTION]?: SharedTransaction };
 
-/**
- * Wraps a node-postgres pool. In the asynchronous context of an idempotent() handler, its queries and transactions run
- * in the request's transaction; elsewhere it behaves like the original. A lost connection no longer terminates the
- * process. A queue that is shared between requests can run a job in another request's context: bind each job with
- * `AsyncResource.bind`, or use a plain pool and `transactionOf`.
- */
-export function transactionalPool(pool: Pool): Pool {
-  if (originalPool(pool)) return pool;
-  guard(pool);
-  const find = () => (currentTransaction.getStore()?.pool === pool ? currentTransaction.getStore() : undefined);
-  return override(pool, { ...poolMethods(pool, find), [ORIGINAL]: pool });
-}
-
-/** Returns the pool that `transactionalPool` has wrapped, or undefined for any other pool. */
-export const originalPool = (pool: View): Pool | undefined => pool[ORIGINAL];
+/** Returns the pool that `transactionalPool` has wrapped, or any other pool itself. */
+export const originalPool = (pool: View): Pool => pool[ORIGINAL] ?? pool;
 
 /** Whether the queries that are sent through this database object run in a request's open transaction. */
 export const isInRequest = (database: object): boolean =>
   ((database as View)[TRANSACTION] ?? currentTransaction.getStore())?.isOpen ?? false;
 
 /** Returns a pool for one request, whose queries run in its transaction if it has one. */
-export function requestPool(pool: Pool, transaction?: RequestTransaction): Pool {
+export function requestPool(pool: Pool, transaction?: SharedTransaction): Pool {
   // A library that is set up for one request must not close the application's pool or leave listeners on it.
   const skip = () => view;
   const { query, connect } = poolMethods(pool, () => transaction);
@@ -59,8 +47,8 @@ export function requestPool(pool: Pool, transaction?: RequestTransaction): Pool 
   return view;
 }
 
-function poolMethods(pool: Pool, find: () => RequestTransaction | undefined) {
-  function route<T>(inside: (transaction: RequestTransaction) => Promise<T>, outside: () => Promise<T>): Promise<T> {
+export function poolMethods(pool: Pool, find: () => SharedTransaction | undefined) {
+  function route<T>(inside: (transaction: SharedTransaction) => Promise<T>, outside: () => Promise<T>): Promise<T> {
     const transaction = find();
     if (!transaction || errorHandling.getStore() === transaction) return withoutContext(outside);
     return transaction.isOpen ? inside(transaction) : whenCommitted(transaction, () => withoutContext(outside));

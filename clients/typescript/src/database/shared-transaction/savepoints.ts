@@ -1,14 +1,13 @@
 // Runs the handler's statements. Its BEGIN, COMMIT and ROLLBACK act on savepoints, and what those cannot reproduce is
 // rejected before it is sent.
 import type { QueryConfig, QueryResult } from 'pg';
-import { IN_FAILED_TRANSACTION, sqlstate } from '../server-errors.js';
 import { column } from '../columns.js';
-import { UnavailableError } from '../errors.js';
+import { IN_FAILED_TRANSACTION, sqlstate, unavailableError } from '../server-errors.js';
 import { FUNCTION_LOCK } from '../sql-text/access.js';
+import { type Command, isBoundary, parse, type Statement, textOf } from '../sql-text/commands.js';
 import { Footprint, SessionLocks } from './overlap.js';
 import { endedTransaction, leakedSetting, nestedBegin, overlapped, undoesOthers } from './rejections.js';
 import { Settings } from './settings.js';
-import { type Command, isBoundary, parse, type Statement, textOf } from '../sql-text/commands.js';
 
 export interface Connection {
   send(statement: Statement, values?: unknown[]): Promise<QueryResult>;
@@ -257,7 +256,7 @@ export class Blocks {
     const cause = this.serializationFailure;
     this.serializationFailure = undefined;
     if (!cause || !(await this.usesSnapshot())) return;
-    this.connection.fail(new UnavailableError('the database could not complete the request', { cause }));
+    this.connection.fail(unavailableError(cause));
   }
 
   private async usesSnapshot(): Promise<boolean> {

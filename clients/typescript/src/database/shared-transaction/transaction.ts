@@ -1,16 +1,16 @@
 // A transaction that holds a key, and that all the queries of a handler or callback share.
 import type { ClientBase, QueryResult, Submittable } from 'pg';
-import { IN_FAILED_TRANSACTION, sqlstate, translate } from '../server-errors.js';
-import { ignore, queryError } from '../connection.js';
-import { ResponseNotStoredError, UnfinishedError } from '../errors.js';
 import { inNextTurn, nextTurn } from '../../support/timers.js';
-import type { Log } from '../../support/warnings.js';
+import { ignore, type Log } from '../../support/warnings.js';
 import { acceptsBatches, isText, sendBatch, type Step, type StepResult } from '../batch.js';
-import { type BlockOptions, Blocks, type Connection } from './savepoints.js';
-import { unwatched } from './other-connections.js';
-import { ENDED, tolerate } from './late-queries.js';
-import { endedTransaction } from './rejections.js';
+import { queryError } from '../connection.js';
+import { ResponseNotStoredError, UnfinishedError } from '../errors.js';
+import { IN_FAILED_TRANSACTION, sqlstate, translate } from '../server-errors.js';
 import type { Statement } from '../sql-text/commands.js';
+import { ENDED, tolerate } from './late-queries.js';
+import { unwatched } from './other-connections.js';
+import { endedTransaction } from './rejections.js';
+import { type BlockOptions, Blocks, type Connection } from './savepoints.js';
 
 export class SharedTransaction<Client extends ClientBase = ClientBase> implements Connection {
   /** False once the handler's queries are no longer accepted. */

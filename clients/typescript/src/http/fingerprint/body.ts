@@ -1,7 +1,7 @@
 // The digest of a request body. docs/http-reference.md defines it; a change would make retries mismatch.
 import { createHash, type Hash } from 'node:crypto';
-import { partition } from '../text.js';
 import { Bytes } from '../bytes.js';
+import { partition } from '../text.js';
 import { formDigest } from './form.js';
 import { jsonDigest } from './json.js';
 import { MultipartDigest } from './multipart.js';

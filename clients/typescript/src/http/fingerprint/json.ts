@@ -4,7 +4,7 @@
 // starts at each object member and at each closing brace. Sorting an object only relinks its members' segments, so
 // nested text is never moved. The digest then follows the links.
 import { isUtf8 } from 'node:buffer';
-import { JsonTokens, QUOTE, BACKSLASH } from './json-tokens.js';
+import { BACKSLASH, JsonTokens, QUOTE } from './json-tokens.js';
 import { RangeHash, sort, STEP, type Steps } from './steps.js';
 
 const MAX_DEPTH = 200;

@@ -3,7 +3,6 @@ import { createHash } from 'node:crypto';
 import { Busboy, type BusboyInstance } from '@fastify/busboy';
 import { InvalidArgumentError, RequestTooLargeError } from '../../database/errors.js';
 import { nextTurn } from '../../support/timers.js';
-import type { BodyDigest } from './body.js';
 import { Bytes } from '../bytes.js';
 import { quote } from './form.js';
 import { complete, sort, type Steps, TIME_SLICE_MS } from './steps.js';
@@ -19,7 +18,7 @@ interface Part {
   hash: string;
 }
 
-export class MultipartDigest implements BodyDigest {
+export class MultipartDigest {
   private readonly parts: Part[] = [];
   private readonly parsed: Promise<Error | undefined>;
   private stop!: (error?: Error) => void;

@@ -1,8 +1,29 @@
-// Keys the digests of a fingerprint, so that a copy of the database is not enough to guess a request's content.
+// The fingerprint of a request, and the secret that keys its digests.
 import { createHmac, createSecretKey, type KeyObject } from 'node:crypto';
 import { types } from 'node:util';
-import { ConfigurationError } from '../../database/errors.js';
-import type { Fingerprint } from '../../node/request.js';
+import { ConfigurationError, InvalidArgumentError, RequestTooLargeError } from '../../database/errors.js';
+import { partition } from '../text.js';
+import { queryDigest, requote } from './form.js';
+
+/** Identifies a request. `path` is normalized, and `query` and `body` are digests of the form `KIND:HASH`. */
+export interface Fingerprint {
+  method: string;
+  path: string;
+  query: string;
+  body: string;
+}
+
+export const incompleteError = (cause?: unknown): Error =>
+  new InvalidArgumentError('the request body is incomplete', { cause });
+
+export const tooLargeError = (maxRequestBytes: number): Error =>
+  new RequestTooLargeError(`the request body exceeds ${maxRequestBytes} bytes`);
+
+/** `target` is the path and the query as they were sent. */
+export async function toFingerprint(method: string, target: string, body: string): Promise<Fingerprint> {
+  const [path, query] = partition(target, '?');
+  return { method, path: requote(path), query: await queryDigest(query), body };
+}
 
 /** Returns a copy of the option's value, if it is given. Throws `ConfigurationError` if it cannot be used. */
 export function secretOf(options: { fingerprintSecret?: unknown }): KeyObject | undefined {
@@ -16,6 +37,7 @@ export function secretOf(options: { fingerprintSecret?: unknown }): KeyObject | 
   );
 }
 
+/** With a secret, a copy of the database is not enough to guess a request's content. */
 export function withSecret(fingerprint: Fingerprint, secret?: KeyObject): Fingerprint {
   if (!secret) return fingerprint;
   const hmac = (digest: string) => `hmac:${createHmac('sha256', secret).update(digest).digest('hex')}`;

@@ -1,7 +1,8 @@
 // Controls when the application learns that a Node response has ended.
 import type { ServerResponse } from 'node:http';
-import { ignore } from '../../database/driver.js';
-import { type Client, wrap } from './response-tap.js';
+import { ignore } from '../../support/warnings.js';
+import { endListeners, notifyHandler, wrap } from '../response.js';
+import type { Client } from './response-tap.js';
 
 /**
  * Hides a disconnect until the response is complete. Otherwise streams and compression would abandon the response,
@@ -21,7 +22,7 @@ export class EndEvents implements Client {
   private readonly outerListeners: unknown[];
 
   constructor(private readonly response: ServerResponse) {
-    this.outerListeners = [...response.rawListeners('finish'), ...response.rawListeners('close')];
+    this.outerListeners = endListeners(response);
     wrap(response, 'emit', (args, emit) => {
       if (args[0] === 'finish') return this.finishOnce(emit);
       if (args[0] !== 'close') return emit(...args);
@@ -58,31 +59,21 @@ export class EndEvents implements Client {
     clearTimeout(this.patience);
     if (!this.isGone) return;
     this.setClosed(true);
-    process.nextTick(() => (this.hasSwallowedClose ? this.response.emit('close') : this.notify('close')));
+    const { response, outerListeners } = this;
+    process.nextTick(() =>
+      this.hasSwallowedClose ? response.emit('close') : notifyHandler(response, outerListeners, ['close']),
+    );
   }
 
-  /**
-   * A handler may wait for the end of its response, while the response waits for the end of the handler. Only the
-   * listeners that were added since the handler started are called; the others get the real events.
-   */
   finishForHandler(): void {
     Object.defineProperty(this.response, 'writableFinished', { value: true, configurable: true });
-    this.notify('finish');
-    this.notify('close');
+    notifyHandler(this.response, this.outerListeners);
   }
 
   private finishOnce(emit: (event: string) => unknown): unknown {
     if (this.hasFinished) return false;
     this.hasFinished = true;
     return emit('finish');
-  }
-
-  private notify(event: string): void {
-    for (const listener of this.response.rawListeners(event) as (() => void)[]) {
-      if (this.outerListeners.includes(listener)) continue;
-      this.response.off(event, listener);
-      listener.call(this.response);
-    }
   }
 
   private hide(): void {

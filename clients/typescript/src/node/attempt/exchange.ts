@@ -1,23 +1,15 @@
 // Attempt mode on Node's request and response objects, for the Express, Fastify and NestJS adapters.
-import type { IncomingMessage, ServerResponse } from 'node:http';
-import { ignore } from '../../database/driver.js';
-import type { Log } from '../../support/warnings.js';
-import { keepBody } from '../disconnect.js';
-import { type Fingerprint, fingerprint } from '../request.js';
 import { Claim } from '../../attempt/claim.js';
-import { EndEvents } from './end-events.js';
-import { type Headers, Replacement, toGroups, toList } from '../../attempt/headers.js';
+import { Replacement } from '../../attempt/headers.js';
 import type { AttemptRoute, Exchange } from '../../attempt/route.js';
-import { Run } from './run.js';
+import { type HeaderList, toGroups, toList } from '../../http/response.js';
+import { ignore, type Log } from '../../support/warnings.js';
+import { keepBody } from '../disconnect.js';
+import { NodeIncoming } from '../request.js';
+import { rawResponse, type Reply } from '../response.js';
+import { EndEvents } from './end-events.js';
 import { Tap, tapOf } from './response-tap.js';
-
-/** Express's response, or Fastify's reply. */
-export interface Reply {
-  raw?: ServerResponse;
-  getHeaders(): object;
-  status(code: number): unknown;
-  removeHeader(name: string): unknown;
-}
+import { Run } from './run.js';
 
 export interface Handler {
   /** Runs the handler without protection. */
@@ -34,35 +26,19 @@ export interface Handler {
 
 /** Says how to install `captureBody`, unless the response has passed it. */
 export const missingCapture = (reply: Reply): string | undefined =>
-  tapOf(reply.raw ?? (reply as unknown as ServerResponse))
-    ? undefined
-    : 'add app.use(captureBody) before all other middleware';
+  tapOf(rawResponse(reply)) ? undefined : 'add app.use(captureBody) before all other middleware';
 
-export class NodeExchange<Request extends object> implements Exchange<Request> {
-  readonly method: string;
-  private readonly raw: IncomingMessage;
-  private readonly response: ServerResponse;
-
+export class NodeExchange<Request extends object> extends NodeIncoming<Request> implements Exchange<Request> {
   constructor(
-    readonly request: Request,
-    private readonly reply: Reply,
+    request: Request,
+    reply: Reply,
     readonly missing?: string,
-    readonly log?: Log,
+    log?: Log,
   ) {
-    this.raw = reply.raw ? (request as { raw: IncomingMessage }).raw : (request as unknown as IncomingMessage);
-    this.response = reply.raw ?? (reply as unknown as ServerResponse);
-    this.method = this.raw.method ?? '';
+    super(request, reply, log);
   }
 
-  header(name: string): string | undefined {
-    return this.raw.headers[name]?.toString();
-  }
-
-  fingerprint(maxRequestBytes?: number): Promise<Fingerprint> {
-    return fingerprint(this.raw, maxRequestBytes);
-  }
-
-  outerHeaders(): Headers {
+  outerHeaders(): HeaderList {
     return toList(this.reply.getHeaders());
   }
 

@@ -1,15 +1,16 @@
 // The outermost layer of a Node response. It copies what is sent and holds back the last bytes, or sends a replay.
 import { errorMonitor } from 'node:events';
 import type { IncomingMessage, ServerResponse } from 'node:http';
-import { ignore } from '../../database/driver.js';
-import { inNextTurn } from '../../support/timers.js';
-import { mayHaveKey } from '../../http/key.js';
-import { hasBody, type HttpResponse } from '../../http/stored.js';
-import { type Captured, type Claim, NO_RESPONSE } from '../../attempt/claim.js';
 import { BodyCopy } from '../../attempt/body-copy.js';
-import { type Headers, type Replacement, toGroups, toList } from '../../attempt/headers.js';
+import { type Captured, type Claim, NO_RESPONSE } from '../../attempt/claim.js';
+import type { Replacement } from '../../attempt/headers.js';
+import { mayHaveKey } from '../../http/key.js';
+import { type HeaderList, type HttpResponse, toGroups, toList } from '../../http/response.js';
+import { hasBody, isInterim } from '../../http/status.js';
+import { inNextTurn } from '../../support/timers.js';
+import { ignore } from '../../support/warnings.js';
+import { isCallback, type Method, wrap } from '../response.js';
 
-type Method = (...args: unknown[]) => unknown;
 type Methods = Record<'writeHead' | 'write' | 'end', Method>;
 type Tapped = ServerResponse & { [TAP]?: Tap };
 
@@ -22,13 +23,6 @@ export function observeResponse(request: IncomingMessage, response: Tapped): voi
 
 export const tapOf = (response: Tapped): Tap | undefined => response[TAP];
 
-/** Replaces an object's method. `wrapper` gets the arguments and the previous method. */
-export function wrap(target: object, name: string, wrapper: (args: unknown[], original: Method) => unknown): void {
-  const methods = target as Record<string, Method>;
-  const original = methods[name].bind(target);
-  methods[name] = (...args) => wrapper(args, original);
-}
-
 /** What the tap needs to know about the client while it records. */
 export interface Client {
   readonly isGone: boolean;
@@ -40,7 +34,7 @@ interface Recording {
   copy: BodyCopy;
   client: Client;
   resolve(outcome: Captured | string): void;
-  head?: { status: number; headers: Headers };
+  head?: { status: number; headers: HeaderList };
   /** The calls that wait for `release`. */
   held: (() => unknown)[];
   hasEnded: boolean;
@@ -180,7 +174,7 @@ export class Tap {
     if (!response.headersSent) {
       // Node computes the length only if its own `end` writes the head.
       const isFramed = ['content-length', 'transfer-encoding', 'trailer'].some((name) => response.hasHeader(name));
-      const addsLength = !isFramed && hasBody(response.statusCode) && response.statusCode >= 200;
+      const addsLength = !isFramed && hasBody(response.statusCode) && !isInterim(response.statusCode);
       if (addsLength) response.setHeader('content-length', chunk.length);
       response.writeHead(response.statusCode);
     }
@@ -195,17 +189,15 @@ export class Tap {
   }
 
   /** The headers that a call of `writeHead` with these arguments sends. */
-  private headersOf(args: unknown[]): Headers {
+  private headersOf(args: unknown[]): HeaderList {
     const passed = toList(args.find((argument) => argument && typeof argument === 'object') as object | undefined);
-    const isKept = ([name]: Headers[number]) => !passed.some(([other]) => other === name);
+    const isKept = ([name]: HeaderList[number]) => !passed.some(([other]) => other === name);
     return [...toList(this.response.getHeaders()).filter(isKept), ...passed];
   }
 }
 
 const markEnded = (response: ServerResponse) =>
   Object.defineProperty(response, 'writableEnded', { value: true, configurable: true });
-
-const isCallback = (argument: unknown): argument is () => void => typeof argument === 'function';
 
 /** Copies the chunk, because its writer may reuse the buffer. Returns undefined for a value that Node rejects. */
 function toBuffer([data, encoding]: unknown[]): Buffer | undefined {

@@ -1,11 +1,12 @@
 // One run of a handler on a Node response: finds out when the handler has ended, and whether the response is its own.
 import { AsyncLocalStorage, AsyncResource, executionAsyncId, executionAsyncResource } from 'node:async_hooks';
 import type { ServerResponse } from 'node:http';
-import { ignore } from '../../database/driver.js';
-import { atMost, nextTurn } from '../../support/timers.js';
 import { type Captured, type Claim, FOREIGN_RESPONSE, GRACE_MS } from '../../attempt/claim.js';
+import { nextTurn, within } from '../../support/timers.js';
+import { ignore } from '../../support/warnings.js';
+import { wrap } from '../response.js';
 import type { EndEvents } from './end-events.js';
-import { type Tap, wrap } from './response-tap.js';
+import type { Tap } from './response-tap.js';
 
 /** Who began the response. Callbacks of some libraries, node-postgres among them, lose the handler's context. */
 type Origin = 'handler' | 'middleware' | 'uncertain';
@@ -117,7 +118,7 @@ export class Run {
     else if (this.events.isGone && this.origin !== 'middleware') await this.claim.finish(outcome, false);
     else if (this.hasReturned) await this.claim.finish(outcome, this.hasHandedOver);
     else
-      void atMost(FAILING_MS, this.returned).then(() => this.claim.finish(outcome, this.hasReturned && this.hasRaised));
+      void within(FAILING_MS, this.returned).then(() => this.claim.finish(outcome, this.hasReturned && this.hasRaised));
     this.tap.release();
     this.events.reveal(typeof outcome !== 'string');
   }
@@ -138,7 +139,7 @@ export class Run {
       const own = this.hasFailedAfterResponding ? LATE_FAILURE : response;
       return this.claim.finish(isOwn ? own : FOREIGN_RESPONSE, isCertain || hasOutlived || this.hasHandedOver);
     });
-    if (isCertain && hasOutlived) await atMost(GRACE_MS, this.returned);
+    if (isCertain && hasOutlived) await within(GRACE_MS, this.returned);
     if (this.hasReturned) await recorded;
   }
 }

@@ -1,20 +1,17 @@
 // Serves a route on Node's request and response objects, for the Express, Fastify and NestJS adapters.
-import type { IncomingMessage, ServerResponse } from 'node:http';
-import type { Log } from '../../support/warnings.js';
-import { keepBody } from '../disconnect.js';
-import { type Headers, HeldResponse } from './held-response.js';
-import { type Fingerprint, fingerprint } from '../request.js';
 import type { Exchange } from '../../transaction/exchange.js';
-import type { Route } from '../../transaction/route.js';
+import type { TransactionRoute } from '../../transaction/route.js';
 import type { Run } from '../../transaction/run.js';
+import { keepBody } from '../disconnect.js';
+import { NodeIncoming } from '../request.js';
+import { wrap } from '../response.js';
+import { HeldResponse } from './held-response.js';
 import { receiveNodeBody } from './upload.js';
 
 /** The requests of Express and Fastify name their route in different places. */
 type Routed = object & { route?: { path?: unknown }; routeOptions?: { url?: string } };
 
 export interface Handler {
-  /** The framework's response object. */
-  reply: object;
   /** Starts the application's handler, and reports its errors to `raise`. Its response is captured. */
   start(raise: (error: unknown, render: () => void) => boolean, run: Run): void;
   /** Whether outer middleware has already stopped waiting for the handler. */
@@ -30,26 +27,15 @@ export interface Handler {
 /** Ends a request that outer middleware has timed out while it waited for a connection. */
 const TOO_LATE = new Error('the request ended before its handler started');
 
-export class NodeExchange<Request extends object> implements Exchange<Request> {
-  readonly method: string;
+export class NodeExchange<Request extends object> extends NodeIncoming<Request> implements Exchange<Request> {
   reviewErrorStatus?: Exchange<Request>['reviewErrorStatus'];
   private held!: HeldResponse;
   private handler!: Handler;
   private run?: Run;
   private onErrorStatus?: (status?: number) => void;
 
-  constructor(
-    readonly request: Request,
-    private readonly raw: IncomingMessage,
-    private readonly response: ServerResponse,
-    readonly log?: Log,
-  ) {
-    this.method = raw.method ?? '';
-  }
-
-  /** `outerHeaders` are the response headers that are already set. */
-  async serve(route: Route<Request>, outerHeaders: Headers, handler: Handler): Promise<void> {
-    const held = (this.held = new HeldResponse(this.response, outerHeaders));
+  async serve(route: TransactionRoute<Request>, handler: Handler): Promise<void> {
+    const held = (this.held = new HeldResponse(this.response, this.reply.getHeaders()));
     this.handler = handler;
     const releaseBody = keepBody(this.raw);
     try {
@@ -81,17 +67,9 @@ export class NodeExchange<Request extends object> implements Exchange<Request> {
     held.review((status) => void listener(status));
   }
 
-  header(name: string): string | undefined {
-    return this.raw.headers[name]?.toString();
-  }
-
   pattern(): string | undefined {
     const { route, routeOptions } = this.request as Routed;
     return routeOptions?.url ?? route?.path?.toString();
-  }
-
-  fingerprint(maxRequestBytes?: number): Promise<Fingerprint> {
-    return fingerprint(this.raw, maxRequestBytes);
   }
 
   receiveBody(maxBytes: number): Promise<void> {
@@ -103,25 +81,18 @@ export class NodeExchange<Request extends object> implements Exchange<Request> {
   }
 
   start(run: Run): void {
-    const { raw, held } = this;
+    const { raw, reply, held } = this;
     if (this.response.writableEnded || this.handler.isCancelled?.()) throw TOO_LATE;
     this.run = run;
     if (run.settings.usesContext && !raw.readableEnded) {
       // Stream events do not inherit the context of the code that added their listeners.
-      const emit = raw.emit.bind(raw);
-      raw.emit = (event: string, ...args: unknown[]) =>
-        event === 'close' ? emit(event) : run.enter(() => emit(event, ...args));
+      wrap(raw, 'emit', (args, emit) => (args[0] === 'close' ? emit('close') : run.enter(() => emit(...args))));
     }
     held.hold(run);
-    if (run.watcher) markHooks(this.handler.reply, run);
+    // The hooks and middleware that these methods call, such as a session store's, are not part of the handler.
+    for (const name of run.watcher ? ['send', 'json'] : []) {
+      if (Reflect.get(reply, name)) wrap(reply, name, (args, send) => run.enterHooks(() => send(...args)));
+    }
     run.enter(() => this.handler.start((error, render) => run.raise(error, held.started ? undefined : render), run));
-  }
-}
-
-/** The hooks and middleware that these methods call, such as a session store's, are not part of the handler. */
-function markHooks(reply: Partial<Record<'send' | 'json', (...args: unknown[]) => unknown>>, run: Run): void {
-  for (const name of ['send', 'json'] as const) {
-    const method = reply[name];
-    if (method) reply[name] = (...args) => run.enterHooks(() => method.apply(reply, args));
   }
 }

@@ -1,18 +1,17 @@
 // Buffers everything that a handler writes to a Node response, so that nothing is sent before COMMIT.
 import { errorMonitor } from 'node:events';
-import type { OutgoingHttpHeader, OutgoingHttpHeaders, ServerResponse } from 'node:http';
+import type { ServerResponse } from 'node:http';
 import { ResponseNotStoredError } from '../../database/errors.js';
+import { type HeaderList, type HttpResponse, isStreamHeader, toGroups, toList } from '../../http/response.js';
+import { hasLength, isValidStatus } from '../../http/status.js';
 import { inNextTurn } from '../../support/timers.js';
-import { type HttpResponse, isStreamHeader } from '../../http/stored.js';
 import type { Run } from '../../transaction/run.js';
-
-export type Headers = Record<string, OutgoingHttpHeader | undefined>;
+import { endListeners, type HeaderMap, isCallback, notifyHandler, wrap } from '../response.js';
 
 type Methods = Record<'writeHead' | 'write' | 'end' | 'flushHeaders' | 'destroy', unknown>;
 type Response = ServerResponse & { [HELD]?: HeldResponse };
 
 const HELD = Symbol('held response');
-const END_EVENTS = ['finish', 'close'];
 
 // All responses share these getters, and no property is ever deleted, so that V8 keeps their optimized layout.
 const flag = (name: string, read: (held: HeldResponse) => boolean): PropertyDescriptor => ({
@@ -28,7 +27,7 @@ export class HeldResponse {
   started = false;
   ended = false;
 
-  private readonly outerHeaders: Headers;
+  readonly outerHeaders: HeaderMap;
   private readonly outerStatus: number;
   private outerListeners: unknown[] = [];
   private original?: Methods;
@@ -38,7 +37,7 @@ export class HeldResponse {
   /** `outerHeaders` were set before the handler, for example for CORS. They are sent, but not stored. */
   constructor(
     private readonly response: Response,
-    outerHeaders: Headers,
+    outerHeaders: HeaderMap,
   ) {
     this.outerHeaders = { ...outerHeaders };
     for (const name in outerHeaders) {
@@ -76,18 +75,18 @@ export class HeldResponse {
       run.isStreaming = true;
       source.once(errorMonitor, (cause) => this.started && interrupted(cause));
     });
-    this.outerListeners = response.rawListeners('finish').concat(response.rawListeners('close'));
+    this.outerListeners = endListeners(response);
 
     const { writeHead, write, end, flushHeaders, destroy } = response;
     this.original = { writeHead, write, end, flushHeaders, destroy };
     response[HELD] = this;
     Object.defineProperty(response, 'headersSent', HEADERS_SENT);
     Object.defineProperty(response, 'writableEnded', WRITABLE_ENDED);
-    this.install({
+    Object.assign(response, {
       writeHead: (status: number, ...rest: unknown[]) => {
         response.statusCode = checkStatus(status);
         statusMessage = rest.find((argument) => typeof argument === 'string');
-        setHeaders(response, rest.find((argument) => typeof argument === 'object') as OutgoingHttpHeaders | undefined);
+        setHeaders(response, rest.find((argument) => typeof argument === 'object') as HeaderMap | undefined);
         this.started = run.isStreaming = true;
         return response;
       },
@@ -118,7 +117,7 @@ export class HeldResponse {
   /** Stops buffering. The status and the headers stay as the handler has set them. */
   release(): void {
     if (!this.original) return;
-    this.install(this.original);
+    Object.assign(this.response, this.original);
     this.original = this.response[HELD] = undefined;
   }
 
@@ -140,11 +139,9 @@ export class HeldResponse {
     this.reset();
     if (response.headersSent) return; // Other middleware has responded, for example after a timeout.
     if (whole === this.captured?.response) for (const name of this.captured.removed) response.removeHeader(name);
-    const list: string[] = [];
-    for (const [name, value] of headers) if (!isStreamHeader(name)) list.push(name, value);
-    setHeaders(response, list);
-    const hasLength = status !== 204 && status !== 304 && (body.length > 0 || response.req.method !== 'HEAD');
-    if (hasLength) response.setHeader('content-length', body.length);
+    for (const [name, value] of toGroups(headers)) if (!isStreamHeader(name)) response.setHeader(name, value);
+    if (hasLength(status) && (body.length > 0 || response.req.method !== 'HEAD'))
+      response.setHeader('content-length', body.length);
     if (statusMessage) response.writeHead(status, statusMessage);
     else response.writeHead(status);
     response.end(body);
@@ -155,16 +152,15 @@ export class HeldResponse {
   review(review: (status: number) => HttpResponse | undefined): void {
     const { response } = this;
     let isReviewed = false;
-    for (const name of ['writeHead', 'write', 'end'] as const) {
-      const method = response[name] as (...args: unknown[]) => unknown;
-      (response as Methods)[name] = (...args: unknown[]) => {
+    for (const name of ['writeHead', 'write', 'end']) {
+      wrap(response, name, (args, original) => {
         const replacement = !isReviewed && review(Number(name === 'writeHead' ? args[0] : response.statusCode));
         isReviewed = true;
-        if (!replacement) return method.apply(response, args);
+        if (!replacement) return original(...args);
         this.send(replacement);
         this.mute();
         return response;
-      };
+      });
     }
   }
 
@@ -175,36 +171,16 @@ export class HeldResponse {
     Object.assign(this.response, methods, { write: () => false });
   }
 
-  /**
-   * A handler may wait for the end of its response before it commits or releases its client, while the response waits
-   * for exactly that. Only the listeners that were added since `hold` are called; the others get the real events.
-   */
   private readonly finishForHandler = (): void => {
-    const { response } = this;
     if (!this.original) return;
-    response.off('newListener', this.finishSoon).once('newListener', this.finishSoon);
-    for (const event of END_EVENTS) {
-      for (const listener of response.rawListeners(event) as (() => void)[]) {
-        if (this.outerListeners.includes(listener)) continue;
-        response.off(event, listener);
-        listener.call(response);
-      }
-    }
+    this.response.off('newListener', this.finishSoon).once('newListener', this.finishSoon);
+    notifyHandler(this.response, this.outerListeners);
   };
 
   private readonly finishSoon = (): void => inNextTurn(this.finishForHandler);
 
-  private install({ writeHead, write, end, flushHeaders, destroy }: Methods): void {
-    const response: Methods = this.response;
-    response.writeHead = writeHead;
-    response.write = write;
-    response.end = end;
-    response.flushHeaders = flushHeaders;
-    response.destroy = destroy;
-  }
-
-  private newHeaders(): HttpResponse['headers'] {
-    const headers: HttpResponse['headers'] = [];
+  private newHeaders(): HeaderList {
+    const headers: HeaderList = [];
     for (const name of this.response.getHeaderNames()) {
       const value = this.response.getHeader(name) ?? [];
       if (name in this.outerHeaders && String(value) === String(this.outerHeaders[name])) continue;
@@ -214,27 +190,15 @@ export class HeldResponse {
   }
 }
 
-const isCallback = (argument: unknown): argument is () => void => typeof argument === 'function';
-
 /** Rejects what Node's own writeHead rejects. Express 4 lets any value through. */
 function checkStatus(status: number): number {
   const code = status | 0;
-  if (code >= 100 && code <= 999) return code;
+  if (isValidStatus(code)) return code;
   throw Object.assign(new RangeError(`Invalid status code: ${status}`), { code: 'ERR_HTTP_INVALID_STATUS_CODE' });
 }
 
-/** Accepts the forms that writeHead does: an object, a list of pairs, or a list of alternating names and values. */
-function setHeaders(response: ServerResponse, headers?: Headers | string[] | string[][]): void {
-  if (!Array.isArray(headers)) {
-    for (const name in headers) if (headers[name] !== undefined) response.setHeader(name, headers[name]);
-    return;
-  }
-  const list = (Array.isArray(headers[0]) ? headers.flat() : headers) as string[];
-  const seen = new Set<string>();
-  for (let index = 0; index < list.length; index += 2) {
-    const name = list[index].toLowerCase();
-    if (seen.has(name)) response.appendHeader(name, list[index + 1]);
-    else response.setHeader(name, list[index + 1]);
-    seen.add(name);
-  }
+/** Accepts the forms that writeHead does. An object's names and values stay as they are. */
+function setHeaders(response: ServerResponse, headers?: HeaderMap | unknown[]): void {
+  if (Array.isArray(headers)) for (const [name, value] of toGroups(toList(headers))) response.setHeader(name, value);
+  else for (const name in headers) if (headers[name] !== undefined) response.setHeader(name, headers[name]);
 }

@@ -1,14 +1,11 @@
 // Waits for the body of a request without a key, so that a slow upload does not hold a connection.
 import type { IncomingMessage } from 'node:http';
-import { InvalidArgumentError } from '../../database/errors.js';
+import { incompleteError } from '../../http/fingerprint/request.js';
 import { inNextTurn } from '../../support/timers.js';
 import { hasArrived } from '../request.js';
-import { cloneBody, read } from '../../web/request.js';
 
 /** The most that a stream's buffer can be asked to hold. */
 const MAX_BUFFER = 2 ** 30 - 1;
-
-const incomplete = (cause?: unknown) => new InvalidArgumentError('the request body is incomplete', { cause });
 
 /** Lets up to `maxBytes` arrive in the stream's own buffer, and consumes nothing. */
 export async function receiveNodeBody(request: IncomingMessage, maxBytes: number): Promise<void> {
@@ -16,7 +13,7 @@ export async function receiveNodeBody(request: IncomingMessage, maxBytes: number
   const isStreamed = coding !== undefined || (request.httpVersionMajor === 2 && length === undefined);
   // The client left before the route was reached. A multipart parser would wait for the discarded body indefinitely.
   const isDiscarded = request.readableAborted && !request.readableDidRead;
-  if (isDiscarded && /^multipart\//i.test(request.headers['content-type'] ?? '')) throw incomplete();
+  if (isDiscarded && /^multipart\//i.test(request.headers['content-type'] ?? '')) throw incompleteError();
   const limit = Math.min(isStreamed ? maxBytes : Number(length ?? 0), MAX_BUFFER);
   const isReceived = () => request.complete !== false || hasArrived(request) || request.readableLength >= limit;
   if (limit > maxBytes || isReceived() || request.readableFlowing !== null) return;
@@ -27,16 +24,9 @@ export async function receiveNodeBody(request: IncomingMessage, maxBytes: number
       request.off('readable', check).off('close', check);
       if (isReceived())
         inNextTurn(resolve); // The stream leaves 'readable' mode asynchronously.
-      else reject(incomplete());
+      else reject(incompleteError());
     };
     check();
     request.on('readable', check).on('close', check);
   });
-}
-
-/** Reads up to `maxBytes` of a clone, which the original buffers. */
-export async function receiveWebBody(request: Request, maxBytes: number): Promise<void> {
-  if (request.bodyUsed || Number(request.headers.get('content-length')) > maxBytes) return;
-  if (!request.body || request.body.locked) return;
-  await read(cloneBody(request), maxBytes, () => {}).catch((cause) => Promise.reject(incomplete(cause)));
 }

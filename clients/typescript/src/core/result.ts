@@ -1,0 +1,50 @@
+// What a callback returns, and what its caller gets.
+import type { Row } from '../database/columns.js';
+import { isTrue } from '../database/connection.js';
+import { InProgressError, OutcomeUnknownError } from '../database/errors.js';
+
+/** Return this instead of a plain response to set the status (100 to 599) or to store a refusal. */
+export class Result<T> {
+  readonly httpStatus: number;
+  readonly refused: boolean;
+
+  constructor(
+    readonly response: T,
+    { httpStatus = 200, refused = false } = {},
+  ) {
+    this.httpStatus = httpStatus;
+    this.refused = refused;
+  }
+}
+
+/** A finished request. `response` is decoded from JSON, on the first call as well as on a replay. */
+export interface Outcome<T> {
+  state: 'completed' | 'refused';
+  replayed: boolean;
+  response: T;
+  httpStatus: number;
+}
+
+export function toResult<T>(value: T | Result<T>): Result<T> {
+  return value instanceof Result ? value : new Result(value);
+}
+
+export function toOutcome<T>(row: Row): Outcome<T> {
+  return {
+    state: row.state as Outcome<T>['state'],
+    replayed: isTrue(row.replayed),
+    response: JSON.parse((row.response as string | null) ?? 'null') as T,
+    httpStatus: Number(row.status),
+  };
+}
+
+export const isFinished = ({ state }: Row): boolean => state === 'completed' || state === 'refused';
+
+/** The error for the row of an attempt that has neither been acquired nor finished. */
+export function unfinishedError({ state, retry_after_ms: ms }: Row): Error {
+  if (state !== 'in_progress') {
+    return new OutcomeUnknownError('the outcome of the request with this idempotency key is not known yet');
+  }
+  const retryAfterMs = ms == null ? undefined : Math.max(0, Math.ceil(Number(ms)));
+  return Object.assign(new InProgressError('a request with this idempotency key is in progress'), { retryAfterMs });
+}

@@ -1,0 +1,35 @@
+// The package's own error responses.
+import { STATUS_CODES } from 'node:http';
+import { OutcomeUnknownError, RequestMismatchError } from '../database/errors.js';
+import { classify, differingPaths, sqlstate } from '../database/server-errors.js';
+import type { HeaderList, HttpResponse } from './response.js';
+
+/** Adds the parts of the fingerprint that differ, as the server's DETAIL lists them. */
+function describeMismatch(error: RequestMismatchError): string {
+  const { message } = error;
+  const paths = differingPaths(error);
+  const parts = ['method', 'path', 'query', 'body'].filter((part) => paths.includes(`/${part}`));
+  const last = parts.pop();
+  if (!last) return message;
+  return `${message}: the ${parts.length ? `${parts.join(', ')} and ${last} differ` : `${last} differs`}`;
+}
+
+/**
+ * Returns the problem+json response for an error, or undefined if the framework should handle it.
+ * Logs the errors whose cause the response hides: those with status 5xx, and values that the database rejected.
+ */
+export function problem(error: unknown, log: (error: unknown) => void = console.error): HttpResponse | undefined {
+  const known = classify(error);
+  if (!known) return undefined;
+  const status = known.httpStatus;
+  if (status >= 500 || (status === 400 && sqlstate(known.cause))) log(known);
+  const message = known instanceof RequestMismatchError ? describeMismatch(known) : known.message;
+  const detail = status >= 500 ? 'the server could not complete the request; retry with the same key' : message;
+  // Stripe's SDKs recognize a failure by the "error" member.
+  const summary = { type: status >= 500 ? 'api_error' : 'idempotency_error', code: known.reason, message: detail };
+  const headers: HeaderList = [['content-type', 'application/problem+json']];
+  // An unknown outcome lasts until an operator resolves it.
+  if (status === 503 || (status === 409 && !(known instanceof OutcomeUnknownError))) headers.push(['retry-after', '1']);
+  const body = JSON.stringify({ title: STATUS_CODES[status], status, detail, error: summary });
+  return { status, headers, body: Buffer.from(body) };
+}

@@ -1,0 +1,38 @@
+// A response and its headers, independent of any framework.
+
+/** A complete HTTP response. Header names are in lower case. */
+export interface HttpResponse {
+  status: number;
+  /** Not stored. */
+  statusMessage?: string;
+  headers: [name: string, value: string][];
+  body: Buffer;
+}
+
+export type HeaderList = HttpResponse['headers'];
+
+export const HEADER_NAME = /^[\w!#$%&'*+.^`|~-]+$/;
+
+/** A complete body is sent with its length, which these headers of a stream would contradict. */
+export const isStreamHeader = (name: string): boolean => name === 'transfer-encoding' || name === 'trailer';
+
+/** Accepts the forms that Node's writeHead does: an object, a list of pairs, or alternating names and values. */
+export function toList(headers: object | null | undefined): HeaderList {
+  let pairs: unknown[][] = Object.entries(headers ?? {});
+  if (Array.isArray(headers)) {
+    const list = headers as unknown[];
+    pairs = Array.isArray(list[0])
+      ? (list as unknown[][])
+      : list.flatMap((name, index) => (index % 2 ? [] : [[name, list[index + 1]]]));
+  }
+  return pairs.flatMap(([name, values]) =>
+    [values ?? []].flat().map((value): [string, string] => [String(name).toLowerCase(), String(value)]),
+  );
+}
+
+/** Groups the values of a repeated header, as `setHeader` expects them. */
+export function toGroups(headers: HeaderList): Map<string, string | string[]> {
+  const groups = new Map<string, string | string[]>();
+  for (const [name, value] of headers) groups.set(name, groups.has(name) ? [groups.get(name)!, value].flat() : value);
+  return groups;
+}

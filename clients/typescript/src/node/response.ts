@@ -1,0 +1,42 @@
+// What both modes do with a Node response.
+import type { OutgoingHttpHeader, ServerResponse } from 'node:http';
+
+export type Method = (...args: unknown[]) => unknown;
+export type HeaderMap = Record<string, OutgoingHttpHeader | undefined>;
+
+/** Express's response, or Fastify's reply. */
+export interface Reply {
+  raw?: ServerResponse;
+  getHeaders(): HeaderMap;
+  status(code: number): unknown;
+  removeHeader(name: string): unknown;
+}
+
+export const rawResponse = (reply: Reply): ServerResponse =>
+  reply.raw?.writeHead ? reply.raw : (reply as unknown as ServerResponse);
+
+export const isCallback = (argument: unknown): argument is () => void => typeof argument === 'function';
+
+/** Replaces an object's method. `wrapper` gets the arguments and the previous method. */
+export function wrap(target: object, name: string, wrapper: (args: unknown[], original: Method) => unknown): void {
+  const methods = target as Record<string, Method>;
+  const original = methods[name].bind(target);
+  methods[name] = (...args) => wrapper(args, original);
+}
+
+export const endListeners = (response: ServerResponse): unknown[] =>
+  response.rawListeners('finish').concat(response.rawListeners('close'));
+
+/**
+ * A handler may wait for the end of its response, while the response waits for the handler. This calls and removes the
+ * listeners that were added since `endListeners` returned `outer`; the others get the real events.
+ */
+export function notifyHandler(response: ServerResponse, outer: unknown[], events = ['finish', 'close']): void {
+  for (const event of events) {
+    for (const listener of response.rawListeners(event) as (() => void)[]) {
+      if (outer.includes(listener)) continue;
+      response.off(event, listener);
+      listener.call(response);
+    }
+  }
+}
