@@ -2,7 +2,15 @@ import js from '@eslint/js';
 import globals from 'globals';
 import typescript from 'typescript-eslint';
 
-const RESTRICTED = [{ selector: '[name="setImmediate"]', message: 'Use src/support/timers.ts.' }];
+const RESTRICTED = [
+  { selector: '[name="setImmediate"]', message: 'Use src/support/timers.ts.' },
+  {
+    selector: 'AssignmentExpression[left.type="MemberExpression"] > :function',
+    message:
+      'V8 allocates such a function in the old generation, where it keeps its request alive until a full collection. ' +
+      'Assign a bound method or a named function.',
+  },
+];
 const STATUS_LITERAL = {
   selector: String.raw`BinaryExpression[operator=/^[<>=!]/] > Literal[raw=/^[1-5]\d\d$/]`,
   message: 'Use src/http/status.ts.',

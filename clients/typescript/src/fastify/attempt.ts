@@ -35,6 +35,7 @@ export function wrapHandler(this: { version: string }, routeOptions: { config?: 
   if (parseInt(this.version) < 5) throw new ConfigurationError("mode 'attempt' needs Fastify 5 or later");
   routeOptions.config = { ...config, [IS_WRAPPED]: true };
   const handler = routeOptions.handler as RouteHandlerMethod;
+  // eslint-disable-next-line no-restricted-syntax -- Once per route.
   routeOptions.handler = function (this: FastifyInstance, request: FastifyRequest, reply: FastifyReply) {
     const exchange = new NodeExchange(request, reply, undefined, logOf(request));
     const call = () => handler.call(this, request, reply);

@@ -31,6 +31,7 @@ function contextOf(request: FastifyRequest): RouteContext {
 function wrapHandler(context: RouteContext): void {
   wrapped.add(context);
   const { handler } = context;
+  // eslint-disable-next-line no-restricted-syntax -- Once per route.
   context.handler = (request: Tracked, reply) => {
     if (request[IS_DUE]) throw unsupported();
     const onEnd = request[ON_END];

@@ -48,7 +48,7 @@ export function inTransaction(
       start(raise, run) {
         onHandlerEnd(request, (wasAsync) => run.returned(wasAsync));
         handleError = replaceResponse;
-        request[ON_ERROR] = (error, resume) => {
+        const onError: Protected[typeof ON_ERROR] = (error, resume) => {
           const render = () => {
             handleError = replaceResponse;
             resume();
@@ -56,6 +56,7 @@ export function inTransaction(
           if (raise(error, render)) handleError = () => resume();
           else route.logOf(exchange)(error);
         };
+        request[ON_ERROR] = onError;
         done();
       },
     });

@@ -9,6 +9,22 @@ import { toResponse } from '../web/response.js';
 import { WebExchange } from '../web/transaction.js';
 import { honoFingerprint, outerHeadersOf, setResponse } from './context.js';
 
+const WATCH = Symbol('error watch');
+
+type Watched = { [WATCH]: { error?: Error; onError(error: Error): void } };
+
+// V8 allocates accessors in the old generation, so a closure would keep its request alive until a full collection.
+const WATCHED_ERROR: PropertyDescriptor = {
+  configurable: true,
+  enumerable: true,
+  get(this: Watched) {
+    return this[WATCH].error;
+  },
+  set(this: Watched, error?: Error) {
+    if ((this[WATCH].error = error)) this[WATCH].onError(error);
+  },
+};
+
 export function inTransaction(options: RouteOptions<Context>): MiddlewareHandler {
   const route = new TransactionRoute(options);
   return async (c, next) => {
@@ -64,19 +80,18 @@ class HonoExchange extends WebExchange<Context> {
     const c = this.request;
     let onEnd: () => void;
     const ended = new Promise<void>((resolve) => (onEnd = resolve));
-    let { error } = c;
-    const set = (value?: Error) => {
-      if (!(error = value) || !run.raise(value, () => void ended.then(() => this.capture(run, c.res.clone())))) return;
+    const onError = (error: Error) => {
+      if (!run.raise(error, () => void ended.then(() => this.capture(run, c.res.clone())))) return;
       this.errorHandled = ended;
-      if (run.needsStatus(value)) return;
+      if (run.needsStatus(error)) return;
       // The transaction is rolling back, so the error handler runs outside it, as in the other frameworks.
       errorHandling.enterWith(run.transaction);
       if (run.settings.usesContext) currentTransaction.enterWith(undefined);
     };
-    Object.defineProperty(c, 'error', { get: () => error, set, configurable: true, enumerable: true });
+    Object.defineProperty(Object.assign(c, { [WATCH]: { error: c.error, onError } }), 'error', WATCHED_ERROR);
     const handle = async () => {
       await errorHandling.run(null, this.next).finally(onEnd);
-      if (c.error && run.isUndecided) set(c.error); // Inner middleware has replaced the property.
+      if (c.error && run.isUndecided) onError(c.error); // Inner middleware has replaced the property.
       if (!c.finalized) throw new Error('the handler did not return a response');
       if (run.isUndecided) await this.capture(run, c.res);
     };

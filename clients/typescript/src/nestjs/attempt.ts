@@ -4,7 +4,7 @@ import { AttemptRoute } from '../attempt/route.js';
 import type { RouteOptions } from '../http/options.js';
 import { missingCapture, NodeExchange } from '../node/attempt/exchange.js';
 import type { Run } from '../node/attempt/run.js';
-import type { Reply } from '../node/response.js';
+import { rawResponse, type Reply } from '../node/response.js';
 import { inNextTurn } from '../support/timers.js';
 import type { Context, Next } from './types.js';
 
@@ -14,13 +14,9 @@ export function inAttempt<Request extends object>(options: RouteOptions<Request>
     const reply = context.switchToHttp().getResponse() as Reply & { send(): unknown };
     const exchange = new NodeExchange(context.switchToHttp().getRequest() as Request, reply, missingCapture(reply));
     if (route.bypasses(exchange)) return next.handle();
-    // An outer interceptor has given up, for example after a timeout, and an exception filter is about to respond.
-    let isAbandoned = () => false;
-    const { hasResponded } = exchange;
-    exchange.hasResponded = () => isAbandoned() || hasResponded.call(exchange);
 
     return new Observable((subscriber) => {
-      isAbandoned = () => subscriber.closed;
+      exchange.caller = subscriber;
       const complete = () => {
         subscriber.next(undefined);
         subscriber.complete();
@@ -32,7 +28,7 @@ export function inAttempt<Request extends object>(options: RouteOptions<Request>
           sendPlaceholder() {
             complete();
             // NestJS does not respond for a handler that takes @Res().
-            inNextTurn(() => hasResponded.call(exchange) || reply.send());
+            inNextTurn(() => rawResponse(reply).headersSent || reply.send());
           },
           // A slow interceptor may let NestJS respond after the line above has. Express would throw for that.
           onReplaced() {

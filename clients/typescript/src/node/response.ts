@@ -21,7 +21,8 @@ export const isCallback = (argument: unknown): argument is () => void => typeof 
 export function wrap(target: object, name: string, wrapper: (args: unknown[], original: Method) => unknown): void {
   const methods = target as Record<string, Method>;
   const original = methods[name].bind(target);
-  methods[name] = (...args) => wrapper(args, original);
+  const method: Method = (...args) => wrapper(args, original);
+  methods[name] = method;
 }
 
 export const endListeners = (response: ServerResponse): unknown[] =>

@@ -99,7 +99,8 @@ export class Handling<Request extends object> {
     } catch (thrown) {
       // An ORM or the handler may have replaced the error that explains the rejection.
       const error = this.rejection() ?? thrown;
-      if (await this.rollBack(run.raised && !classify(error))) this.reviewErrorStatus(error, true);
+      if (await this.rollBack(run.raised && !classify(error)))
+        exchange.reviewErrorStatus = this.review.bind(this, error, true);
       throw error;
     }
     if (!commit) {
@@ -111,7 +112,7 @@ export class Handling<Request extends object> {
     try {
       committed = this.isCommitted = await transaction.end(true);
     } catch (error) {
-      this.reviewErrorStatus(error, false);
+      exchange.reviewErrorStatus = this.review.bind(this, error, false);
       throw error;
     } finally {
       await this.binding?.end(committed);
@@ -214,11 +215,9 @@ export class Handling<Request extends object> {
     if (unusedTransaction === 'warn') this.route.warnOnce(this.exchange, `${UNUSED}; ${ALTERNATIVE}`);
   }
 
-  private reviewErrorStatus(cause: unknown, isHandlers: boolean): void {
-    this.exchange.reviewErrorStatus = (status) => {
-      if (!isError(status)) return problem(unfit(DISGUISED, { cause }), this.log);
-      if (isHandlers && this.run.raised) this.warnOfDiscardedWrites(status);
-    };
+  private review(cause: unknown, isHandlers: boolean, status: number): HttpResponse | undefined {
+    if (!isError(status)) return problem(unfit(DISGUISED, { cause }), this.log);
+    if (isHandlers && this.run.raised) this.warnOfDiscardedWrites(status);
   }
 
   private warnOfDiscardedWrites(status: number): void {

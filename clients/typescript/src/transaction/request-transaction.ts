@@ -84,7 +84,7 @@ export class RequestTransaction extends SharedTransaction<PoolClient> {
         resolve();
       };
       // The code that awaited a query may send the next one in the same turn.
-      this.onChange = () => inNextTurn(check);
+      this.onChange = inNextTurn.bind(undefined, check);
       check();
     });
   }

@@ -62,8 +62,7 @@ export class Run {
       () => this.giveUp(`the request did not end within responseTimeoutMs (${settings.responseTimeoutMs})`),
       settings.responseTimeoutMs,
     );
-    // The handler may retry indefinitely.
-    transaction.onFailure = (error) => error instanceof UnavailableError && this.abort(error);
+    transaction.onFailure = this.onFailure.bind(this);
   }
 
   /** Whether the handler has neither responded nor failed. */
@@ -170,6 +169,11 @@ export class Run {
 
   tooLarge(): ResponseNotStoredError {
     return new ResponseNotStoredError(`the response exceeds maxResponseBytes (${this.settings.maxResponseBytes})`);
+  }
+
+  /** The handler may retry indefinitely. */
+  private onFailure(error: Error): void {
+    if (error instanceof UnavailableError) this.abort(error);
   }
 
   private giveUp(reason: string): void {

@@ -35,6 +35,7 @@ export function prepareWatching(pool: Pool): void {
   // pool.query() uses the callback, which would run in the context of the code that has released a client. A new
   // connection must not inherit a request's context either.
   const connect = pool.connect as Method;
+  // eslint-disable-next-line no-restricted-syntax -- Once per pool.
   pool.connect = function (this: Pool, callback?: Method) {
     const watcher = current.getStore();
     if (watcher?.pool === pool) watcher.onUse?.(isExhausted(pool));
@@ -52,6 +53,7 @@ function prepareClient(pool: Pool, client: PoolClient): void {
   if (prepared.has(client)) return;
   prepared.add(client);
   const ownQuery = Object.hasOwn(client, 'query') ? client.query : undefined;
+  // eslint-disable-next-line no-restricted-syntax -- Once per connection.
   client.query = function (this: PoolClient, ...args: unknown[]) {
     const watcher = current.getStore()?.pool === pool ? current.getStore() : undefined;
     watcher?.onUse?.(false);

@@ -21,18 +21,13 @@ interface Part {
 export class MultipartDigest {
   private readonly parts: Part[] = [];
   private readonly parsed: Promise<Error | undefined>;
-  private stop!: (error?: Error) => void;
+  private onParsed!: (error?: Error) => void;
   private parser?: BusboyInstance;
   private unparsed = new Bytes();
   private feeding?: Promise<void>;
 
   constructor(contentType: string) {
-    this.parsed = new Promise((resolve) => {
-      this.stop = (error) => {
-        this.parser = undefined;
-        resolve(error);
-      };
-    });
+    this.parsed = new Promise((resolve) => (this.onParsed = resolve));
     this.guarded(() => (this.parser = this.createParser(contentType)));
   }
 
@@ -48,6 +43,11 @@ export class MultipartDigest {
     const error = await this.parsed;
     if (error) throw error;
     return complete(this.digest());
+  }
+
+  private stop(error?: Error): void {
+    this.parser = undefined;
+    this.onParsed(error);
   }
 
   private createParser(contentType: string): BusboyInstance {

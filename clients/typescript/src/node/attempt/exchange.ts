@@ -29,6 +29,9 @@ export const missingCapture = (reply: Reply): string | undefined =>
   tapOf(rawResponse(reply)) ? undefined : 'add app.use(captureBody) before all other middleware';
 
 export class NodeExchange<Request extends object> extends NodeIncoming<Request> implements Exchange<Request> {
+  /** NestJS: closed if an outer interceptor has given up, so that an exception filter is about to respond. */
+  caller?: { closed: boolean };
+
   constructor(
     request: Request,
     reply: Reply,
@@ -43,7 +46,7 @@ export class NodeExchange<Request extends object> extends NodeIncoming<Request> 
   }
 
   hasResponded(): boolean {
-    return this.response.headersSent;
+    return this.caller?.closed || this.response.headersSent;
   }
 
   /** Rejects with any error that the framework should handle. */

@@ -44,7 +44,7 @@ export class Run {
   ) {
     this.returned = new Promise((resolve) => (this.onReturn = resolve));
     // Middleware may roll back when it learns of the disconnect, so no later response is stored.
-    events.onGiveUp = () => tap.fail();
+    events.onGiveUp = tap.fail.bind(tap);
     const limit = () => events.limit(claim.leaseMs);
     claim.onTimeout = limit;
     response.once('pipe', limit); // Express's sendFile writes nothing after a disconnect.
