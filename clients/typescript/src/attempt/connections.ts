@@ -5,6 +5,7 @@ import { ConfigurationError, UnavailableError } from '../database/errors.js';
 import { classify, markConnectionError } from '../database/server-errors.js';
 import { originalPool } from '../database/shared-transaction/pool.js';
 import { within } from '../support/timers.js';
+import { withEntry } from '../support/troubleshooting.js';
 import { ignore } from '../support/warnings.js';
 
 const MAX_CONNECTIONS = 4;
@@ -56,7 +57,10 @@ export class Connections {
     if (options.attemptPool) guard(this.pool);
     else if (!('unref' in ((options.pool as Source).Client?.prototype ?? {}))) {
       throw new ConfigurationError(
-        "mode 'attempt' needs a pool of node-postgres 8.11 or later, or the option attemptPool",
+        withEntry(
+          "mode 'attempt' needs a pool of node-postgres 8.11 or later, or the option attemptPool",
+          'a-route-is-not-set-up',
+        ),
       );
     }
   }

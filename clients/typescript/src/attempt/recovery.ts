@@ -15,6 +15,7 @@ import {
 import { isConnectionError, sqlstate } from '../database/server-errors.js';
 import { type Argument, Call, integer, interval, jsonb, Key, text } from '../database/statements.js';
 import { ATTEMPT_TIMEOUT_MS } from '../http/options.js';
+import { withEntry } from '../support/troubleshooting.js';
 import { type Log, warnOfKey } from '../support/warnings.js';
 import { type Resolution, RUN_AGAIN, toArguments } from './resolve.js';
 
@@ -122,13 +123,21 @@ export async function recoverAttempts<Tx = ClientBase>(
   if (typeof decide !== 'function') throw new InvalidArgumentError('decide must be a function of the attempt');
   if (!(Number.isFinite(olderThanMs) && attemptTimeoutMs > 0 && olderThanMs > attemptTimeoutMs)) {
     throw new InvalidArgumentError(
-      `olderThanMs must be a number above attemptTimeoutMs (${attemptTimeoutMs}), which must be positive, ` +
-        'because a younger handler may still be running',
+      withEntry(
+        `olderThanMs must be a number above attemptTimeoutMs (${attemptTimeoutMs}), which must be positive, ` +
+          'because a younger handler may still be running',
+        'an-attempt-cannot-start',
+      ),
     );
   }
   const driver = toDriver(database);
   if (await isInOpenTransaction(database)) {
-    throw new InTransactionError('recoverAttempts() commits each verdict, so it cannot run inside a transaction');
+    throw new InTransactionError(
+      withEntry(
+        'recoverAttempts() commits each verdict, so it cannot run inside a transaction',
+        'an-attempt-cannot-start',
+      ),
+    );
   }
 
   const counts = { recovered: 0, runAgain: 0, notYet: 0, abandoned: 0, raced: 0, failed: 0 };

@@ -11,6 +11,7 @@ import { problem } from '../http/problem.js';
 import type { HeaderList, HttpResponse } from '../http/response.js';
 import { type Incoming, Route } from '../http/route.js';
 import { Binding } from '../http/transaction-of.js';
+import { withEntry } from '../support/troubleshooting.js';
 import { ignore } from '../support/warnings.js';
 import { attemptOf, Claim } from './claim.js';
 import { Connections } from './connections.js';
@@ -28,9 +29,11 @@ export interface Exchange<Request> extends Incoming<Request> {
 export type Admission = 'unprotected' | 'responded' | Claim | HttpResponse;
 
 const MAX_POLL_MS = 250;
-const REPEATABLE_DEFAULT =
+const REPEATABLE_DEFAULT = withEntry(
   `the operation ${DEFAULT_OPERATION}, which routes share, is repeatable, so a retry could repeat any handler's writes; ` +
-  'remove repeatable from its contract, and give each route that may run again its own operation option';
+    'remove repeatable from its contract, and give each route that may run again its own operation option',
+  'an-attempt-cannot-start',
+);
 
 export class AttemptRoute<Request extends object> extends Route<Request> {
   readonly #connections = new Connections(this.options);
@@ -51,7 +54,10 @@ export class AttemptRoute<Request extends object> extends Route<Request> {
     try {
       const { key } = await this.identify(exchange, report);
       if (!key) return 'unprotected';
-      if (exchange.missing) throw new ConfigurationError(`mode 'attempt' cannot see the response; ${exchange.missing}`);
+      if (exchange.missing)
+        throw new ConfigurationError(
+          withEntry(`mode 'attempt' cannot see the response; ${exchange.missing}`, 'a-route-is-not-set-up'),
+        );
       const [claim, row] = await this.poll(exchange, key, await this.fingerprint(exchange), report);
       if (row.state !== 'acquired') return await this.replay(exchange, row, report);
       await this.rejectRepeatableDefault((owned = claim));

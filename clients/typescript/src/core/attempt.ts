@@ -11,6 +11,7 @@ import {
 } from '../database/errors.js';
 import { classify, isConnectionError, sqlstate } from '../database/server-errors.js';
 import { AWAIT_DURABILITY, Key, OUTCOME } from '../database/statements.js';
+import { withEntry } from '../support/troubleshooting.js';
 import { ignore } from '../support/warnings.js';
 import { rejectGenerator } from './callback.js';
 import { track, untrack } from './drain.js';
@@ -86,8 +87,11 @@ export async function attempt<R, T, Tx = ClientBase>(
   try {
     if (await isInOpenTransaction(database)) {
       throw new InTransactionError(
-        'attempt() cannot run inside a transaction or an idempotent() route, ' +
-          'because its record must commit before the provider is called',
+        withEntry(
+          'attempt() cannot run inside a transaction or an idempotent() route, ' +
+            'because its record must commit before the provider is called',
+          'an-attempt-cannot-start',
+        ),
       );
     }
     const row = await commit(owner.begin(BEGUN, request, leaseMs, waitTimeoutMs));

@@ -4,6 +4,7 @@ import { ConfigurationError } from '../database/errors.js';
 import { sharedClient } from '../database/shared-transaction/client.js';
 import { requestPool } from '../database/shared-transaction/pool.js';
 import type { SharedTransaction } from '../database/shared-transaction/transaction.js';
+import { withEntry } from '../support/troubleshooting.js';
 import type { Log } from '../support/warnings.js';
 
 const BINDING = Symbol('pg-idempotency');
@@ -59,7 +60,10 @@ export class Binding {
 
 function bindingOf(request: Bound, caller: string): Binding {
   const binding = request[BINDING];
-  if (!binding) throw new ConfigurationError(`${caller}() requires the request of a route that idempotent() protects`);
+  if (!binding)
+    throw new ConfigurationError(
+      withEntry(`${caller}() requires the request of a route that idempotent() protects`, 'a-route-is-not-set-up'),
+    );
   return binding;
 }
 

@@ -3,6 +3,7 @@ import type { Pool } from 'pg';
 import { originalPool } from '../database/shared-transaction/pool.js';
 import type { RouteOptions } from '../http/options.js';
 import { isClientError } from '../http/status.js';
+import { withEntry } from '../support/troubleshooting.js';
 import { warn } from '../support/warnings.js';
 
 export interface LegacySettings {
@@ -14,16 +15,22 @@ export interface LegacySettings {
   keepCommittedWrites: boolean;
 }
 
-const SHARED_QUEUES =
+const SHARED_QUEUES = withEntry(
   "with transactionalPool(), a queue that requests share can run one request's queries in another's transaction, " +
-  'and scopeSetting would then expose its rows; use a plain pool and transactionOf(), or AsyncResource.bind each job';
-const NO_MODE =
+    'and scopeSetting would then expose its rows; use a plain pool and transactionOf(), or AsyncResource.bind each job',
+  'a-write-bypasses-the-transaction',
+);
+const NO_MODE = withEntry(
   'a route was declared without a mode, so it uses transaction mode with the less strict checks of earlier releases, ' +
-  "which can commit a write without its key; set mode: 'attempt' for an existing handler, " +
-  "or mode: 'transaction' for a short one that only works in the database";
-const DISCARDED =
+    "which can commit a write without its key; set mode: 'attempt' for an existing handler, " +
+    "or mode: 'transaction' for a short one that only works in the database",
+  'a-route-is-not-set-up',
+);
+const DISCARDED = withEntry(
   'writes that the handler had committed were rolled back with its error; ' +
-  'set keepCommittedWrites to true to keep them with a 4xx response, or to false to silence this warning';
+    'set keepCommittedWrites to true to keep them with a 4xx response, or to false to silence this warning',
+  'a-handler-cannot-run-in-the-transaction',
+);
 
 const warnedPools = new WeakSet<Pool>();
 

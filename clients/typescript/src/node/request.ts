@@ -9,6 +9,7 @@ import { mayHaveKey } from '../http/key.js';
 import { MAX_REQUEST_BYTES } from '../http/options.js';
 import type { Incoming } from '../http/route.js';
 import { inNextTurn } from '../support/timers.js';
+import { withEntry } from '../support/troubleshooting.js';
 import type { Log } from '../support/warnings.js';
 import { rawResponse, type Reply, wrap } from './response.js';
 
@@ -79,7 +80,12 @@ export async function fingerprint(
 ): Promise<Fingerprint> {
   const observation = observe(request);
   if (!observation)
-    throw new ConfigurationError('the request body was already read; add captureBody before the parser');
+    throw new ConfigurationError(
+      withEntry(
+        'the request body was already read; add captureBody before the parser',
+        'the-request-body-was-already-read',
+      ),
+    );
   const declared = Number(request.headers['content-length']);
   const tooLarge = () => declared > maxRequestBytes || observation.size > maxRequestBytes;
   const isRead = () => observation.size === declared || (hasArrived(request) && !request.readableLength) || tooLarge();

@@ -1,10 +1,15 @@
 // Runs a handler in its request's transaction, and decides whether that commits.
 import { Result } from '../core/result.js';
 import type { Step } from '../database/batch.js';
-import { InvalidArgumentError, ResponseNotStoredError, TransientStatusError } from '../database/errors.js';
+import {
+  ConfigurationError,
+  InvalidArgumentError,
+  ResponseNotStoredError,
+  TransientStatusError,
+} from '../database/errors.js';
 import { classify, IN_FAILED_TRANSACTION, sqlstate } from '../database/server-errors.js';
 import { unwatched, watched } from '../database/shared-transaction/other-connections.js';
-import { ALTERNATIVE, unfit } from '../database/shared-transaction/rejections.js';
+import { misfit, unfit } from '../database/shared-transaction/rejections.js';
 import { type Key, STATE } from '../database/statements.js';
 import type { RouteOptions } from '../http/options.js';
 import { problem } from '../http/problem.js';
@@ -14,6 +19,7 @@ import { isFailure, toStoredResult } from '../http/stored.js';
 import { Binding } from '../http/transaction-of.js';
 import { discardWarning } from '../legacy/route-options.js';
 import { within } from '../support/timers.js';
+import { withEntry } from '../support/troubleshooting.js';
 import type { Log } from '../support/warnings.js';
 import type { Exchange } from './exchange.js';
 import type { RequestTransaction } from './request-transaction.js';
@@ -22,18 +28,21 @@ import { Run, type RunSettings } from './run.js';
 /** How long a response that does not commit waits for a handler that is still running. */
 const BRIEF_MS = 100;
 
+const BYPASS = 'a-write-bypasses-the-transaction';
 const UNUSED =
   "the handler succeeded without using the request's transaction, so a retry can repeat its writes; " +
   "run its queries on transactionOf(request), or set unusedTransaction: 'ignore'";
 const BYPASSED =
   "the handler wrote on another connection of the route's pool, so that write and the key can commit separately; " +
   'run it on transactionOf(request), or on a separate pool if it must survive a rollback';
-const SECOND_CONNECTION =
+const SECOND_CONNECTION = misfit(
   "the handler or a response hook used a second connection of the route's pool while the request held one, " +
-  'which deadlocks once concurrent requests hold them all; ' +
-  `run that query on transactionOf(request) or on a separate pool; ${ALTERNATIVE}`;
-const ABORTED = `the handler reported success in an aborted transaction; ${ALTERNATIVE}`;
-const RETRACTED = `the handler reported success and then rolled back; ${ALTERNATIVE}`;
+    'which deadlocks once concurrent requests hold them all; ' +
+    'run that query on transactionOf(request) or on a separate pool',
+  'concurrent-requests-can-stall',
+);
+const ABORTED = misfit('the handler reported success in an aborted transaction');
+const RETRACTED = misfit('the handler reported success and then rolled back');
 const CANCELLED = 'an outer interceptor reported success while the handler was still running';
 const DISGUISED =
   "an error rolled back the handler's writes, but the application responded to it with a status below 400; " +
@@ -204,19 +213,19 @@ export class Handling<Request extends object> {
     if (!this.run.isUndecided) return undefined; // An error handler may use the pool.
     this.hasBypassed = true;
     if (isOlder || settings.isStrict || options.unusedTransaction === 'error') {
-      return this.transaction.fail(unfit(BYPASSED));
+      return this.transaction.fail(unfit(BYPASSED, BYPASS));
     }
-    this.route.warnOnce(this.exchange, BYPASSED);
+    this.route.warnOnce(this.exchange, withEntry(BYPASSED, BYPASS));
   }
 
   private reportUnused(): void {
     const { unusedTransaction = 'warn' } = this.route.options;
-    if (unusedTransaction === 'error') throw unfit(UNUSED);
-    if (unusedTransaction === 'warn') this.route.warnOnce(this.exchange, `${UNUSED}; ${ALTERNATIVE}`);
+    if (unusedTransaction === 'error') throw unfit(UNUSED, BYPASS);
+    if (unusedTransaction === 'warn') this.route.warnOnce(this.exchange, misfit(UNUSED, BYPASS));
   }
 
   private review(cause: unknown, isHandlers: boolean, status: number): HttpResponse | undefined {
-    if (!isError(status)) return problem(unfit(DISGUISED, { cause }), this.log);
+    if (!isError(status)) return problem(new ConfigurationError(misfit(DISGUISED), { cause }), this.log);
     if (isHandlers && this.run.raised) this.warnOfDiscardedWrites(status);
   }
 

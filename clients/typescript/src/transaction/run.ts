@@ -2,12 +2,13 @@
 import { ResponseNotStoredError, UnavailableError } from '../database/errors.js';
 import { watched, type Watcher } from '../database/shared-transaction/other-connections.js';
 import { currentTransaction } from '../database/shared-transaction/pool.js';
-import { ALTERNATIVE, unfit } from '../database/shared-transaction/rejections.js';
+import { misfit, unfit } from '../database/shared-transaction/rejections.js';
 import { problem } from '../http/problem.js';
 import type { HttpResponse } from '../http/response.js';
 import { isRaisedSuccess } from '../http/thrown.js';
 import type { LegacySettings } from '../legacy/route-options.js';
 import { inNextTurn } from '../support/timers.js';
+import { withEntry } from '../support/troubleshooting.js';
 import { ignore, type Log } from '../support/warnings.js';
 import type { RequestTransaction } from './request-transaction.js';
 
@@ -24,6 +25,7 @@ const TICK_MS = 250;
 const IDLE_TICKS_WITHOUT_CLIENT = 4;
 const IDLE_TICKS = 20;
 
+const NOT_STORED = 'a-response-is-not-stored';
 const POOL_EXHAUSTED =
   "queries were waiting for a connection of the route's pool, which is a deadlock if this request needs their result";
 
@@ -155,7 +157,9 @@ export class Run {
       } else if (this.isStreaming) {
         ticks = Math.min(ticks, IDLE_TICKS_WITHOUT_CLIENT);
       } else if (ticks >= IDLE_TICKS && wasAsync && settings.isStrict) {
-        this.abort(unfit(`the handler has ended, but ${transaction.unfinished() ?? 'it has not responded'}`));
+        this.abort(
+          unfit(`the handler has ended, but ${transaction.unfinished() ?? 'it has not responded'}`, NOT_STORED),
+        );
       }
     }, TICK_MS);
   }
@@ -168,7 +172,9 @@ export class Run {
   }
 
   tooLarge(): ResponseNotStoredError {
-    return new ResponseNotStoredError(`the response exceeds maxResponseBytes (${this.settings.maxResponseBytes})`);
+    return new ResponseNotStoredError(
+      withEntry(`the response exceeds maxResponseBytes (${this.settings.maxResponseBytes})`, NOT_STORED),
+    );
   }
 
   /** The handler may retry indefinitely. */
@@ -177,9 +183,12 @@ export class Run {
   }
 
   private giveUp(reason: string): void {
-    const { transaction } = this;
-    const unfinished = transaction.unfinished() ?? (transaction.pool.waitingCount ? POOL_EXHAUSTED : undefined);
-    this.abort(new ResponseNotStoredError(unfinished ? `${reason}: ${unfinished}; ${ALTERNATIVE}` : reason));
+    const unfinished = this.transaction.unfinished();
+    let message = withEntry(reason, NOT_STORED);
+    if (unfinished) message = misfit(`${reason}: ${unfinished}`, NOT_STORED);
+    else if (this.transaction.pool.waitingCount)
+      message = misfit(`${reason}: ${POOL_EXHAUSTED}`, 'concurrent-requests-can-stall');
+    this.abort(new ResponseNotStoredError(message));
   }
 
   private settle(): boolean {

@@ -3,6 +3,7 @@ import { ConfigurationError } from '../database/errors.js';
 import { bodyDigest } from '../http/fingerprint/body.js';
 import { type Fingerprint, incompleteError, toFingerprint, tooLargeError } from '../http/fingerprint/request.js';
 import { MAX_REQUEST_BYTES } from '../http/options.js';
+import { withEntry } from '../support/troubleshooting.js';
 import { ignore } from '../support/warnings.js';
 
 const clones = new WeakMap<Request, Request[]>();
@@ -18,7 +19,10 @@ export function cloneBody(request: Request): ReadableStream<Uint8Array> | null {
 export async function webFingerprint(request: Request, maxRequestBytes = MAX_REQUEST_BYTES): Promise<Fingerprint> {
   if (request.bodyUsed) {
     throw new ConfigurationError(
-      'the request body was already read; let earlier code, such as a signature check, read request.clone() instead',
+      withEntry(
+        'the request body was already read; let earlier code, such as a signature check, read request.clone() instead',
+        'the-request-body-was-already-read',
+      ),
     );
   }
   const header = (name: string) => request.headers.get(name) ?? undefined;

@@ -1,10 +1,12 @@
 // The errors for a handler or callback that does not fit one transaction.
+import { type Entry, withEntry } from '../../support/troubleshooting.js';
 import { ConfigurationError, ResponseNotStoredError } from '../errors.js';
 
-export const ALTERNATIVE = "a route with mode: 'attempt' runs such code unchanged";
+/** Completes the message about code that does not fit one transaction. */
+export const misfit = (problem: string, entry: Entry = 'a-handler-cannot-run-in-the-transaction'): string =>
+  withEntry(`${problem}; a route with mode: 'attempt' runs such code unchanged`, entry);
 
-export const unfit = (problem: string, options?: ErrorOptions): Error =>
-  new ConfigurationError(`${problem}; ${ALTERNATIVE}`, options);
+export const unfit = (problem: string, entry?: Entry): Error => new ConfigurationError(misfit(problem, entry));
 
 export const endedTransaction = (): Error =>
   unfit(
@@ -25,12 +27,11 @@ export const wroteOnPool = (): Error =>
   unfit(
     'the callback wrote on another connection of the pool, so that write and the key can commit separately; ' +
       "run it on the callback's argument, or on a separate pool if it must survive a rollback",
+    'a-write-bypasses-the-transaction',
   );
 
 export const undoesOthers = (): Error =>
-  new ResponseNotStoredError(
-    `a ROLLBACK would also undo the handler's queries outside that transaction; ${ALTERNATIVE}`,
-  );
+  new ResponseNotStoredError(misfit("a ROLLBACK would also undo the handler's queries outside that transaction"));
 
 export const overlapped = (table: string): Error =>
   unfit(

@@ -1,6 +1,7 @@
 // A transaction that holds a key, and that all the queries of a handler or callback share.
 import type { ClientBase, QueryResult, Submittable } from 'pg';
 import { inNextTurn, nextTurn } from '../../support/timers.js';
+import { withEntry } from '../../support/troubleshooting.js';
 import { ignore, type Log } from '../../support/warnings.js';
 import { acceptsBatches, isText, sendBatch, type Step, type StepResult } from '../batch.js';
 import { queryError } from '../connection.js';
@@ -93,7 +94,11 @@ export class SharedTransaction<Client extends ClientBase = ClientBase> implement
     this.mustClose ||= destroy;
     this.activity++;
     if (destroy && this.cursorOwner === owner) {
-      this.fail(new ResponseNotStoredError('the handler destroyed a client that had an open cursor'));
+      this.fail(
+        new ResponseNotStoredError(
+          withEntry('the handler destroyed a client that had an open cursor', 'a-response-is-not-stored'),
+        ),
+      );
     }
     const discard = () => {
       this.blocks.release(owner, destroy);
@@ -112,7 +117,10 @@ export class SharedTransaction<Client extends ClientBase = ClientBase> implement
   }
 
   closedError(): Error {
-    return tolerate(this.failure ?? new ResponseNotStoredError(ENDED), this.log);
+    return tolerate(
+      this.failure ?? new ResponseNotStoredError(withEntry(ENDED, 'a-handler-cannot-run-in-the-transaction')),
+      this.log,
+    );
   }
 
   /** Rejects in a later turn, so that a loop that retries after every error cannot block the process. */

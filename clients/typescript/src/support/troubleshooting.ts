@@ -1,0 +1,15 @@
+// Points the message of a mistake in set-up or use to its entry in the manual. A test checks that each entry exists.
+
+export type Entry =
+  | 'a-function-is-not-found'
+  | 'a-route-is-not-set-up'
+  | 'the-request-body-was-already-read'
+  | 'a-scope-is-rejected'
+  | 'a-handler-cannot-run-in-the-transaction'
+  | 'a-write-bypasses-the-transaction'
+  | 'concurrent-requests-can-stall'
+  | 'a-response-is-not-stored'
+  | 'an-attempt-cannot-start';
+
+export const withEntry = (message: string, entry: Entry): string =>
+  `${message}. See troubleshooting.md#${entry} in the manual.`;
