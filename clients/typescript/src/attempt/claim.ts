@@ -13,7 +13,7 @@ import {
   TransientStatusError,
   WrongStateError,
 } from '../database/errors.js';
-import { type Key, OUTCOME, STATE, type Statement } from '../database/statements.js';
+import { type Key, OUTCOME, STATE } from '../database/statements.js';
 import type { Report } from '../http/events.js';
 import type { Fingerprint } from '../http/fingerprint/request.js';
 import { ATTEMPT_TIMEOUT_MS, MAX_RESPONSE_BYTES, type RequestOutcome, type RouteOptions } from '../http/options.js';
@@ -123,7 +123,7 @@ export class Claim {
     private readonly log: Log,
   ) {
     // Fastify's logger is off by default, so the warning of a key without an outcome does not use it.
-    this.owner = new Ownership(key, (statement) => this.run(statement), options.log);
+    this.owner = new Ownership(key, (call) => connections.call(call), options.log);
     this.leaseMs = options.leaseMs ?? LEASE_MS;
     this.maxResponseBytes = options.maxResponseBytes ?? MAX_RESPONSE_BYTES;
   }
@@ -136,7 +136,10 @@ export class Claim {
     track(owner);
     try {
       this.leaseEnd = performance.now() + this.leaseMs;
-      const row = await this.run(owner.begin(BEGUN, request, this.leaseMs, BEGIN_WAIT_MS), () => (mayOwn = true));
+      const row = await this.connections.call(
+        owner.begin(BEGUN, request, this.leaseMs, BEGIN_WAIT_MS),
+        () => (mayOwn = true),
+      );
       if (row.state !== 'acquired') return row;
       mayOwn = true;
       await owner.readHistory(Number(row.attempt));
@@ -251,7 +254,10 @@ export class Claim {
 
   private async store({ status, headers, body }: Captured, mayRepeat: boolean): Promise<RequestOutcome> {
     const { owner } = this;
-    const transient = await owner.failIfTransient(status, mayRepeat ? undefined : (check) => this.tryOut(check));
+    const transient = await owner.failIfTransient(
+      status,
+      mayRepeat ? undefined : (check) => this.connections.tryOut(check),
+    );
     if (transient && !mayRepeat) return this.giveUp(`transient status ${status}`, false);
     if (transient) return transient.isReleased ? 'failed' : 'unknown';
 
@@ -259,7 +265,7 @@ export class Claim {
     const response = { status, headers: ownHeaders(headers, this.outerHeaders), body: body ?? Buffer.alloc(0) };
     if (body && this.options.storeBody !== false) {
       try {
-        await this.run(complete(toStoredResult({ storeBody: true }, response)));
+        await this.connections.call(complete(toStoredResult({ storeBody: true }, response)));
         return 'executed';
       } catch (error) {
         if (!(error instanceof InvalidArgumentError)) throw error; // The contract's size limit.
@@ -267,8 +273,8 @@ export class Claim {
     }
     // The marker has another status, so an older database needs a completion that is rolled back for the real one.
     if (isError(status) && !(await owner.isCurrent()))
-      await this.tryOut(complete(new Result(null, { httpStatus: status })));
-    await this.run(complete(toStoredResult({ storeBody: false }, response)));
+      await this.connections.tryOut(complete(new Result(null, { httpStatus: status })));
+    await this.connections.call(complete(toStoredResult({ storeBody: false }, response)));
     return 'executed';
   }
 
@@ -321,7 +327,7 @@ export class Claim {
     const renew = async () => {
       const end = performance.now() + this.leaseMs;
       // The lease survives one failed renewal.
-      const row = await this.run(this.owner.renewal(this.leaseMs)).catch(() => undefined);
+      const row = await this.connections.call(this.owner.renewal(this.leaseMs)).catch(() => undefined);
       if (!this.isRenewing) return;
       if (row) this.leaseEnd = row.state === 'acquired' ? end : 0;
       if (this.leaseEnd) this.renewLater();
@@ -332,18 +338,6 @@ export class Claim {
   private stopRenewing(): void {
     this.isRenewing = false;
     clearTimeout(this.renewal);
-  }
-
-  private run(statement: Statement, onLost?: () => void): Promise<Row> {
-    return this.connections.run((query) => statement.run(query, this.options.scopeSetting), onLost);
-  }
-
-  /** Runs the statement in a transaction that rolls back. */
-  private tryOut(statement: Statement): Promise<Row> {
-    return this.connections.run(async (query) => {
-      await query('BEGIN', []);
-      return statement.run(query, this.options.scopeSetting).finally(() => query('ROLLBACK', []));
-    });
   }
 }
 

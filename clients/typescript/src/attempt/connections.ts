@@ -1,9 +1,12 @@
 // The package's own connections. Each is held for one statement, and never while a handler runs.
 import type { ClientBase, Pool, PoolConfig } from 'pg';
-import { connect, guard, type Query, queryOf } from '../database/connection.js';
+import { sendAlone } from '../database/batch.js';
+import type { Row } from '../database/columns.js';
+import { connect, guard, queryOf } from '../database/connection.js';
 import { ConfigurationError, UnavailableError } from '../database/errors.js';
 import { classify, markConnectionError } from '../database/server-errors.js';
 import { originalPool } from '../database/shared-transaction/pool.js';
+import type { Call } from '../database/statements.js';
 import { within } from '../support/timers.js';
 import { withEntry } from '../support/troubleshooting.js';
 import { ignore } from '../support/warnings.js';
@@ -76,16 +79,30 @@ export class Connections {
     return copyOf(originalPool(pool) as Source);
   }
 
+  /** Commits the call. `onLost` is as in `run`. */
+  call(call: Call, onLost?: () => void): Promise<Row> {
+    return this.run((client) => call.run(() => sendAlone(client, call)), onLost);
+  }
+
+  /** Runs the call in a transaction that rolls back. */
+  tryOut(call: Call): Promise<Row> {
+    return this.run(async (client) => {
+      const query = queryOf(client);
+      await query('BEGIN', []);
+      return call.run(query).finally(() => query('ROLLBACK', []));
+    });
+  }
+
   /**
    * Runs one autocommitted statement. If its connection fails, runs it once more on another, so it must be safe to
    * repeat. `onLost` is called if a statement was sent and may have committed.
    */
-  async run<T extends object>(statement: (query: Query) => Promise<T>, onLost: () => void = ignore): Promise<T> {
+  async run<T extends object>(statement: (client: ClientBase) => Promise<T>, onLost: () => void = ignore): Promise<T> {
     for (let isLast = false; ; isLast = true) {
       const client = await connect(this.pool);
       let isBroken = false;
       try {
-        const result = await within(STATEMENT_TIMEOUT_MS, statement(queryOf(client)));
+        const result = await within(STATEMENT_TIMEOUT_MS, statement(client));
         if (result) return result;
         throw markConnectionError(new Error('the database did not respond'));
       } catch (error) {

@@ -2,6 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { isFinished } from '../core/result.js';
 import type { Row } from '../database/columns.js';
+import { queryOf } from '../database/connection.js';
 import { ConfigurationError, GoneError, InProgressError, UnavailableError } from '../database/errors.js';
 import { AWAIT_DURABILITY, type Key } from '../database/statements.js';
 import { Report } from '../http/events.js';
@@ -54,6 +55,7 @@ export class AttemptRoute<Request extends object> extends Route<Request> {
     try {
       const { key } = await this.identify(exchange, report);
       if (!key) return 'unprotected';
+      key.scopeSetting = this.options.scopeSetting;
       if (exchange.missing)
         throw new ConfigurationError(
           withEntry(`mode 'attempt' cannot see the response; ${exchange.missing}`, 'a-route-is-not-set-up'),
@@ -99,7 +101,7 @@ export class AttemptRoute<Request extends object> extends Route<Request> {
   protected override async replay(exchange: Exchange<Request>, row: Row, report: Report): Promise<HttpResponse> {
     if (isFinished(row)) {
       if (row.response === null) throw new GoneError('the request has ended, and its response is not stored');
-      if (this.options.durableReplays) await this.#connections.run((query) => query(AWAIT_DURABILITY, []));
+      if (this.options.durableReplays) await this.#connections.run((client) => queryOf(client)(AWAIT_DURABILITY, []));
     }
     return super.replay(exchange, row, report);
   }

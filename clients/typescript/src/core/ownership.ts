@@ -4,20 +4,11 @@ import { Columns, type Row } from '../database/columns.js';
 import { isTrue } from '../database/connection.js';
 import { WrongStateError } from '../database/errors.js';
 import { sqlstate } from '../database/server-errors.js';
-import {
-  type Argument,
-  integer,
-  interval,
-  jsonb,
-  type Key,
-  STATE,
-  type Statement,
-  text,
-} from '../database/statements.js';
+import { type Argument, type Call, integer, interval, jsonb, type Key, STATE, text } from '../database/statements.js';
 import { type Log, warnOfKey } from '../support/warnings.js';
 
 /** Runs a statement and commits it. */
-export type Commit = (statement: Statement) => Promise<Row>;
+export type Commit = (statement: Call) => Promise<Row>;
 
 export const LEASE_MS = 30_000;
 /** Outlasts a statement of the key's owner. Without it, a duplicate that meets one writes an error to the server's log. */
@@ -43,12 +34,12 @@ export class Ownership {
     private readonly log?: Log,
   ) {}
 
-  begin(columns: Columns, request: unknown, leaseMs: number, waitTimeoutMs: number | null): Statement {
+  begin(columns: Columns, request: unknown, leaseMs: number, waitTimeoutMs: number | null): Call {
     const args = [jsonb(request), interval(leaseMs), this.token, interval(waitTimeoutMs)];
     return this.key.call('begin_attempt', columns, ...args);
   }
 
-  renewal(leaseMs: number): Statement {
+  renewal(leaseMs: number): Call {
     return this.key.call('renew_attempt', STATE, this.token, interval(leaseMs));
   }
 
@@ -114,7 +105,7 @@ export class Ownership {
   }
 
   /** Runs a call of a function of 0.6.0, or returns undefined on an older database. */
-  private async ifCurrent(call: Statement, commit = this.commit): Promise<Row | undefined> {
+  private async ifCurrent(call: Call, commit = this.commit): Promise<Row | undefined> {
     try {
       return (await this.isCurrent()) ? await commit(call) : undefined;
     } catch (error) {

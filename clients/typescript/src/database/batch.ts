@@ -2,13 +2,15 @@
 // They share one Sync message, so after an error the server skips the rest.
 import type { ClientBase, Connection, FieldDef } from 'pg';
 import type { Row } from './columns.js';
-import { transactionStatus } from './connection.js';
+import { queryError, transactionStatus } from './connection.js';
 import { tokenize } from './sql-text/tokens.js';
 
 export interface Step {
   text: string;
   /** Only a statement with values, even none, gets the columns of its rows. */
   values?: (string | null)[];
+  /** The same statement without casts, which is cheaper to parse. Only a batch can declare the parameters' types. */
+  typed?: { text: string; types: number[] };
 }
 
 /** In a batch, every column is text or null. */
@@ -20,7 +22,11 @@ export interface StepResult {
 type Callback = (error: unknown, result?: unknown) => void;
 
 /** The class `pg.Query`. */
-type Query = new (text: string, callback: Callback) => { text: string; submit(connection: Connection): unknown };
+type Query = new (
+  text: string,
+  values: Step['values'],
+  callback: Callback,
+) => { text: string; submit(connection: Connection): unknown };
 
 /** Marks a batch for every copy of the package in the process. */
 export const BATCH = Symbol.for('pg-idempotency.v1.batch');
@@ -42,9 +48,9 @@ const define = (Base: Query) =>
     #rows: Row[] = [];
     #isRewritten = false;
 
-    /** A wrapper of `query` sees the first statement's text. */
+    /** A wrapper of `query` sees the first statement's text, and the values of a single statement. It may send those. */
     constructor(steps: Step[], results: StepResult[], callback: Callback) {
-      super(steps[0].text, callback);
+      super(steps[0].text, steps.length === 1 ? steps[0].values : undefined, callback);
       this.#steps = steps;
       this.#results = results;
     }
@@ -54,11 +60,15 @@ const define = (Base: Query) =>
       this.isSent = true;
       // A wrapper may have added statements to BEGIN, or replaced it with SAVEPOINT. It must then see COMMIT too.
       const [{ text: first }] = this.#steps;
-      this.#isRewritten = first.startsWith('BEGIN') && !differsOnlyInComments(first, this.text);
+      this.#isRewritten = first.startsWith('BEGIN')
+        ? !differsOnlyInComments(first, this.text)
+        : this.#steps.length === 1 && first !== this.text;
       if (this.#isRewritten) return super.submit(connection);
       connection.stream.cork?.();
-      for (const { text, values } of this.#steps) {
-        connection.parse({ name: '', text, types: [] }, true);
+      for (const step of this.#steps) {
+        const { typed, values } = step;
+        // The declarations of node-postgres are wrong about the types, which are OIDs.
+        connection.parse({ name: '', text: typed?.text ?? step.text, types: (typed?.types ?? []) as never }, true);
         connection.bind({ values }, true);
         if (values) connection.describe({ type: 'P' }, true);
         connection.execute(null, true);
@@ -138,4 +148,16 @@ export function sendBatch(
       cancelUnlessSent();
     }
   });
+}
+
+/** Runs a statement that is safe to repeat, as a batch if the client allows it. */
+export async function sendAlone(client: ClientBase, step: Step): Promise<Row[]> {
+  const results: StepResult[] = [];
+  try {
+    if (acceptsBatches(client) && isText(step))
+      await sendBatch(client, (batch) => client.query(batch), [step], results);
+    return (results[0] ?? (await client.query(step.text, step.values))).rows;
+  } catch (error) {
+    throw queryError(client, error);
+  }
 }

@@ -115,7 +115,7 @@ async function inTransaction<T>(transaction: SharedTransaction, work: Work<T>, f
 async function begin(transaction: SharedTransaction, first?: Call): Promise<Row | undefined> {
   if (!first) return void (await transaction.send('BEGIN'));
   try {
-    return first.read((await transaction.sendAll([{ text: 'BEGIN' }, first.step()]))[1].rows[0]);
+    return first.read((await transaction.sendAll([{ text: 'BEGIN' }, first]))[1].rows[0]);
   } catch (error) {
     throw first.translate(error);
   }

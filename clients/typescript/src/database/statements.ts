@@ -1,7 +1,7 @@
 // The statements that the package sends.
 import { warn } from '../support/warnings.js';
 import type { Step } from './batch.js';
-import { column, Columns, type Row } from './columns.js';
+import { Columns, type Row } from './columns.js';
 import type { Query } from './connection.js';
 import { translateCall } from './server-errors.js';
 
@@ -12,8 +12,11 @@ export const OUTCOME = STATE.and({ replayed: 'replayed', response: 'response', s
 export const AWAIT_DURABILITY =
   "SELECT pg_catalog.pg_logical_emit_message(true, 'idempotency', '') WHERE NOT pg_catalog.pg_is_in_recovery()";
 
-/** Values are sent as text and cast by the server, so custom driver codecs cannot change them. */
-export type Argument = [type: string, value: string | null];
+/** The OIDs of the built-in types. */
+const TYPES = { integer: 23, text: 25, interval: 1186, uuid: 2950, jsonb: 3802 };
+
+/** Values are sent as text and converted by the server, so custom driver codecs cannot change them. */
+export type Argument = [type: keyof typeof TYPES, value: string | null];
 
 export const text = (value: string): Argument => ['text', value];
 export const interval = (ms?: number | null): Argument => ['interval', ms == null ? null : `${ms.toFixed(3)} ms`];
@@ -37,38 +40,40 @@ function toJsonMember(_name: string, member: unknown): unknown {
 
 export const identifier = (name: string): string => `"${name.replaceAll('"', '""')}"`;
 
-/** A statement that returns one row. `scopeSetting` is as in `Call.run`. */
-export interface Statement {
-  run(query: Query, scopeSetting?: string): Promise<Row>;
-}
+const ALLOWED = new Columns({ allowed: "pg_catalog.has_function_privilege(to_regproc, 'EXECUTE') IS TRUE" });
 
-const MAY_CALL =
-  "SELECT (pg_catalog.has_function_privilege(pg_catalog.to_regproc($1::text), 'EXECUTE') IS TRUE)::text AS allowed";
+/** The call of a function. Both of its forms fix every argument's type, so that no overload can capture it. */
+export class Call implements Step {
+  readonly values: (string | null)[];
+  private readonly schema: string;
 
-export class Call implements Statement {
+  /** With `setsScope`, the last argument is not the function's: it names a setting that is set to the first one. */
   constructor(
-    private readonly schema: string | undefined,
+    schema: string | undefined,
     private readonly name: string,
     private readonly columns: Columns,
     private readonly args: Argument[],
-  ) {}
+    private readonly setsScope = false,
+  ) {
+    this.schema = schema ?? DEFAULT_SCHEMA;
+    this.values = args.map(([, value]) => value);
+  }
 
-  /** `scopeSetting` is set to the first argument until the transaction ends, which may be with this statement. */
-  async run(query: Query, scopeSetting?: string): Promise<Row> {
-    return this.read((await this.send(query, scopeSetting))[0]);
+  get text(): string {
+    return this.sql(this.args.map(([type], index) => `$${index + 1}::text::${type}`));
+  }
+
+  get typed(): Step['typed'] {
+    const { args } = this;
+    return { text: this.sql(args.map((_, index) => `$${index + 1}`)), types: args.map(([type]) => TYPES[type]) };
+  }
+
+  async run(query: Query): Promise<Row> {
+    return this.read((await this.send(query))[0]);
   }
 
   async rows(query: Query): Promise<Row[]> {
     return (await this.send(query)).map((row) => this.read(row));
-  }
-
-  private async send(query: Query, scopeSetting?: string): Promise<Row[]> {
-    const { text, values } = this.step(scopeSetting);
-    try {
-      return await query(text, values);
-    } catch (error) {
-      throw this.translate(error);
-    }
   }
 
   /** Converts a row of this call's statement. */
@@ -78,20 +83,28 @@ export class Call implements Statement {
 
   /** Converts an error of this call's statement. */
   translate(error: unknown): unknown {
-    return translateCall(error, this.schema ?? DEFAULT_SCHEMA, this.name);
+    return translateCall(error, this.schema, this.name);
   }
 
-  step(scopeSetting?: string): Required<Step> {
-    const args = this.args.map(([type], index) => `$${index + 1}::text::${type}`);
-    const values = this.args.map(([, value]) => value);
-    if (scopeSetting) args[0] = `pg_catalog.set_config($${values.push(scopeSetting)}::text, ${args[0]}, true)`;
-    const schema = identifier(this.schema ?? DEFAULT_SCHEMA);
-    return { text: `SELECT ${this.columns.sql} FROM ${schema}.${this.name}(${args.join(', ')})`, values };
+  private async send(query: Query): Promise<Row[]> {
+    try {
+      return await query(this.text, this.values);
+    } catch (error) {
+      throw this.translate(error);
+    }
+  }
+
+  private sql(parameters: string[]): string {
+    if (this.setsScope) parameters[0] = `pg_catalog.set_config(${parameters.pop()}, ${parameters[0]}, true)`;
+    return `SELECT ${this.columns.sql} FROM ${identifier(this.schema)}.${this.name}(${parameters.join(', ')})`;
   }
 }
 
 /** Builds the calls for one record. */
 export class Key {
+  /** A setting that each call sets to the scope until its transaction ends. */
+  scopeSetting?: string;
+
   constructor(
     private readonly schema: string | undefined,
     readonly scope: string,
@@ -100,13 +113,16 @@ export class Key {
   ) {}
 
   call(name: string, columns: Columns, ...args: Argument[]): Call {
-    return new Call(this.schema, name, columns, [text(this.scope), text(this.operation), text(this.key), ...args]);
+    const all = [text(this.scope), text(this.operation), text(this.key), ...args];
+    if (this.scopeSetting) all.push(text(this.scopeSetting));
+    return new Call(this.schema, name, columns, all, Boolean(this.scopeSetting));
   }
 
   /** Its column `allowed` says whether the schema has the function, and the role may call it. */
-  mayCall(name: string): Statement {
-    const values = [`${identifier(this.schema ?? DEFAULT_SCHEMA)}.${name}`];
-    return { run: async (query) => ({ allowed: column((await query(MAY_CALL, values))[0], 'allowed') }) };
+  mayCall(name: string): Call {
+    return new Call('pg_catalog', 'to_regproc', ALLOWED, [
+      text(`${identifier(this.schema ?? DEFAULT_SCHEMA)}.${name}`),
+    ]);
   }
 
   reserve(request: unknown, waitTimeoutMs?: number | null, columns = OUTCOME): Call {

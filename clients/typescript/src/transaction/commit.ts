@@ -177,10 +177,10 @@ export class Handling<Request extends object> {
   private async store(key: Key, response: HttpResponse): Promise<boolean> {
     const result = toStoredResult(this.route.options, response);
     const finish = key.finish(result, STATE);
-    const steps: Step[] = [finish.step()];
+    const steps: Step[] = [finish];
     if (result.httpStatus !== response.status && isError(response.status)) {
       // Only the server knows the contract's transient statuses, and the stored status is not the real one.
-      const trial = key.finish(new Result(null, { httpStatus: response.status }), STATE).step();
+      const trial = key.finish(new Result(null, { httpStatus: response.status }), STATE);
       steps.unshift({ text: 'SAVEPOINT pg_idempotency_trial' }, trial, { text: 'ROLLBACK TO pg_idempotency_trial' });
     }
     try {

@@ -76,7 +76,7 @@ export class TransactionRoute<Request extends object> extends Route<Request> imp
 
       const { waitTimeoutMs = 0 } = options;
       const reserve = key.reserve(await this.fingerprint(exchange), waitTimeoutMs, RESERVED);
-      return await this.transact(exchange, report, [...statements, reserve.step()], scope, key, reserve);
+      return await this.transact(exchange, report, [...statements, reserve], scope, key, reserve);
     } catch (error) {
       if (!report.hasRun) report.sendError(error);
       const response = problem(error, this.logOf(exchange));

@@ -70,6 +70,20 @@ for (const [kind, [options, shares]] of Object.entries(CLIENTS)) {
     assert.deepEqual([(await work()).replayed, (await work()).replayed, await rows()], [false, true, ['a', 'c']]);
     assert.doesNotMatch(proxy.texts.join(), /secret/);
   });
+
+  test(`a route in attempt mode works with ${kind}`, async () => {
+    const { pool } = await startProxy(options);
+    const { send, logged } = await route('express', ({ respond }) => Promise.resolve(respond(404)), {
+      pool,
+      mode: 'attempt',
+    });
+    const [first, retry, other] = [
+      await send({ key: 'k' }),
+      await send({ key: 'k' }),
+      await send({ key: 'k', body: '[]' }),
+    ];
+    assert.deepEqual([first.status, retry.replayed, other.reason, logged], [404, true, 'request_mismatch', []]);
+  });
 }
 
 test('once does not commit if a wrapper turns transactions into savepoints, as test libraries do', async () => {
@@ -90,6 +104,16 @@ test('once does not commit if a wrapper turns transactions into savepoints, as t
     await client.query('ROLLBACK');
     client.release();
   }
+});
+
+test("a wrapper's comment reaches the server with the statements of attempt mode", async () => {
+  const proxy = await startProxy(CLIENTS['a wrapper that adds a comment'][0]);
+  const { send } = await route('express', async ({ respond }) => respond(201), { pool: proxy.pool, mode: 'attempt' });
+  assert.equal((await send({ key: 'k' })).status, 201);
+  assert.deepEqual(
+    proxy.texts.map((text) => text.startsWith('/* traced */ SELECT')),
+    [true, true],
+  );
 });
 
 test('a key that is a number is converted as the driver converts it', async () => {
