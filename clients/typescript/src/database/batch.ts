@@ -3,6 +3,7 @@
 import type { ClientBase, Connection, FieldDef } from 'pg';
 import type { Row } from './columns.js';
 import { queryError, transactionStatus } from './connection.js';
+import { parseOnce, type Typed } from './prepared-statements.js';
 import { tokenize } from './sql-text/tokens.js';
 
 export interface Step {
@@ -10,7 +11,7 @@ export interface Step {
   /** Only a statement with values, even none, gets the columns of its rows. */
   values?: (string | null)[];
   /** The same statement without casts, which is cheaper to parse. Only a batch can declare the parameters' types. */
-  typed?: { text: string; types: number[] };
+  typed?: Typed;
 }
 
 /** In a batch, every column is text or null. */
@@ -44,15 +45,17 @@ const define = (Base: Query) =>
     // Private, so that a wrapper that logs the query does not log the values.
     readonly #steps: Step[];
     readonly #results: StepResult[];
+    readonly #prepared?: Set<string>;
     #fields: FieldDef[] = [];
     #rows: Row[] = [];
     #isRewritten = false;
 
     /** A wrapper of `query` sees the first statement's text, and the values of a single statement. It may send those. */
-    constructor(steps: Step[], results: StepResult[], callback: Callback) {
+    constructor(steps: Step[], results: StepResult[], prepared: Set<string> | undefined, callback: Callback) {
       super(steps[0].text, steps.length === 1 ? steps[0].values : undefined, callback);
       this.#steps = steps;
       this.#results = results;
+      this.#prepared = prepared;
     }
 
     submit(connection: Connection): unknown {
@@ -67,9 +70,8 @@ const define = (Base: Query) =>
       connection.stream.cork?.();
       for (const step of this.#steps) {
         const { typed, values } = step;
-        // The declarations of node-postgres are wrong about the types, which are OIDs.
-        connection.parse({ name: '', text: typed?.text ?? step.text, types: (typed?.types ?? []) as never }, true);
-        connection.bind({ values }, true);
+        if (!typed) connection.parse({ name: '', text: step.text, types: [] }, true);
+        connection.bind({ statement: typed && parseOnce(connection, typed, this.#prepared), values }, true);
         if (values) connection.describe({ type: 'P' }, true);
         connection.execute(null, true);
       }
@@ -115,12 +117,14 @@ export const isText = ({ values = [] }: Step): boolean =>
 /**
  * Passes the statements to `query`, the method of a client that `acceptsBatches`, and adds each result to `results` when
  * the server confirms it. A wrapper of `query` may not pass the batch on; then at most the first statement has run.
+ * With `prepared`, the typed statements are named.
  */
 export function sendBatch(
   client: ClientBase,
   query: (batch: never) => unknown,
   steps: Step[],
   results: StepResult[],
+  prepared?: Set<string>,
 ): Promise<void> {
   const base = queryClass(client)!;
   if (!classes.has(base)) classes.set(base, define(base));
@@ -131,7 +135,8 @@ export function sendBatch(
       if ((result as StepResult | undefined)?.command) results.push(result as StepResult);
       resolve();
     };
-    const batch = new (classes.get(base)!)(steps, results, (error, result) => {
+    const batch = new (classes.get(base)!)(steps, results, prepared, (error, result) => {
+      if (error) prepared?.clear();
       if (!batch.isSent) cancelUnlessSent(result);
       else if (error) reject(error);
       else resolve();

@@ -3,6 +3,7 @@ import { warn } from '../support/warnings.js';
 import type { Step } from './batch.js';
 import { Columns, type Row } from './columns.js';
 import type { Query } from './connection.js';
+import type { Typed } from './prepared-statements.js';
 import { translateCall } from './server-errors.js';
 
 export const DEFAULT_SCHEMA = 'idempotency';
@@ -63,7 +64,7 @@ export class Call implements Step {
     return this.sql(this.args.map(([type], index) => `$${index + 1}::text::${type}`));
   }
 
-  get typed(): Step['typed'] {
+  get typed(): Typed {
     const { args } = this;
     return { text: this.sql(args.map((_, index) => `$${index + 1}`)), types: args.map(([type]) => TYPES[type]) };
   }

@@ -153,6 +153,12 @@ export interface RouteOptions<Request> {
   responseTimeoutMs?: number;
   /** Transaction mode: the isolation level of the request's transaction. Default: the database's setting. */
   isolationLevel?: (typeof ISOLATION_LEVELS)[number];
+  /**
+   * Transaction mode: prepares the package's two calls once per connection, which saves CPU time on the server. Behind
+   * PgBouncer in transaction mode, it needs `max_prepared_statements`; otherwise some requests roll back with 503.
+   * Ignored with pg-native. Default: false.
+   */
+  preparedStatements?: boolean;
   /** The schema of the extension or the SQL edition. Default: `idempotency`. */
   schema?: string;
   /**

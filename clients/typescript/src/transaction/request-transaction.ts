@@ -3,6 +3,7 @@ import type { Pool, PoolClient } from 'pg';
 import type { Step, StepResult } from '../database/batch.js';
 import { column, type Row } from '../database/columns.js';
 import { isTrue } from '../database/connection.js';
+import { isLostStatement, lostStatementError, preparedOn } from '../database/prepared-statements.js';
 import { IN_FAILED_TRANSACTION, isConnectionError, sqlstate } from '../database/server-errors.js';
 import { SharedTransaction } from '../database/shared-transaction/transaction.js';
 import type { LegacySettings } from '../legacy/route-options.js';
@@ -24,16 +25,21 @@ const LOCKS = `
     FROM pg_catalog.pg_locks l LEFT JOIN pg_catalog.pg_class c ON c.oid = l.relation
    WHERE l.pid = pg_catalog.pg_backend_pid()`;
 
+export interface TransactionSettings extends LegacySettings {
+  preparedStatements?: boolean;
+}
+
 export class RequestTransaction extends SharedTransaction<PoolClient> {
   declare readonly pool: Pool;
   private readonly keepsWrites: boolean;
   /** Set once `commitAfter` has sent COMMIT. */
   private commit?: Promise<StepResult[]>;
 
-  constructor(pool: Pool, client: PoolClient, { keepCommittedWrites, usesContext }: LegacySettings, log: Log) {
-    const options = { savepoint: 'pg_idempotency_handler', isolate: keepCommittedWrites, autocommits: usesContext };
-    super(pool, client, options, log);
-    this.keepsWrites = keepCommittedWrites;
+  constructor(pool: Pool, client: PoolClient, settings: TransactionSettings, log: Log) {
+    const { keepCommittedWrites: isolate, usesContext: autocommits } = settings;
+    super(pool, client, { savepoint: 'pg_idempotency_handler', isolate, autocommits }, log);
+    this.keepsWrites = isolate;
+    if (settings.preparedStatements) this.prepared = preparedOn(client);
   }
 
   /** Whether the handler has a running query, an open block or a client. */
@@ -47,7 +53,13 @@ export class RequestTransaction extends SharedTransaction<PoolClient> {
     // This savepoint is never released, so it keeps the transaction ID that the handler's first write assigns to it.
     if (this.keepsWrites) all.push({ text: 'SAVEPOINT pg_idempotency_writes' });
     if (this.sendsBatches) all.push({ text: this.blocks.firstSavepoint() });
-    return (await this.sendAll(all))[steps.length - 1].rows[0];
+    const results = await this.sendAll(all).catch(async (error: unknown) => {
+      if (!this.prepared || !isLostStatement(error)) throw error;
+      // Nothing has run yet, and the next batch prepares the statement again.
+      await this.send('ROLLBACK');
+      return this.sendAll(all);
+    });
+    return results[steps.length - 1].rows[0];
   }
 
   /**
@@ -61,7 +73,9 @@ export class RequestTransaction extends SharedTransaction<PoolClient> {
       await commit;
     } catch (error) {
       // After a timeout or a lost connection, which a pooler reports with a SQLSTATE, the COMMIT may have run.
-      if (confirmed.length < steps.length && sqlstate(error) && !isConnectionError(error)) throw error;
+      if (confirmed.length < steps.length && sqlstate(error) && !isConnectionError(error)) {
+        throw this.prepared && isLostStatement(error) ? lostStatementError(error) : error;
+      }
     }
     this.commit = commit;
   }

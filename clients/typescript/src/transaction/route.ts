@@ -32,6 +32,7 @@ export class TransactionRoute<Request extends object> extends Route<Request> imp
     if (options.unusedTransaction !== 'ignore') prepareWatching(this.pool);
     this.settings = {
       ...legacySettings(options),
+      preparedStatements: options.preparedStatements,
       maxResponseBytes: options.maxResponseBytes ?? MAX_RESPONSE_BYTES,
       responseTimeoutMs: options.responseTimeoutMs ?? 60_000,
       rollsBack(status) {

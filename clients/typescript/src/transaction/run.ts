@@ -6,13 +6,12 @@ import { misfit, unfit } from '../database/shared-transaction/rejections.js';
 import { problem } from '../http/problem.js';
 import type { HttpResponse } from '../http/response.js';
 import { isRaisedSuccess } from '../http/thrown.js';
-import type { LegacySettings } from '../legacy/route-options.js';
 import { inNextTurn } from '../support/timers.js';
 import { withEntry } from '../support/troubleshooting.js';
 import { ignore, type Log } from '../support/warnings.js';
-import type { RequestTransaction } from './request-transaction.js';
+import type { RequestTransaction, TransactionSettings } from './request-transaction.js';
 
-export interface RunSettings extends LegacySettings {
+export interface RunSettings extends TransactionSettings {
   maxResponseBytes: number;
   responseTimeoutMs: number;
   /** Whether the status alone decides that the request rolls back. */

@@ -36,6 +36,8 @@ export class SharedTransaction<Client extends ClientBase = ClientBase> implement
   /** The clients that the handler has taken from the pool and not released. */
   protected readonly held = new Set<object>();
   protected cursorOwner?: object;
+  /** Set if the package's calls are named prepared statements. */
+  protected prepared?: Set<string>;
 
   private resolveEnded: (committed: boolean) => void = ignore;
   /** `supervise` replaces the client's method. */
@@ -152,7 +154,7 @@ export class SharedTransaction<Client extends ClientBase = ClientBase> implement
   async sendAll(steps: Step[], results: StepResult[] = []): Promise<StepResult[]> {
     if (steps.length > 1 && (this.sendsBatches &&= steps.every(isText))) {
       try {
-        await unwatched(() => sendBatch(this.client, this.clientQuery, steps, results));
+        await unwatched(() => sendBatch(this.client, this.clientQuery, steps, results, this.prepared));
       } catch (error) {
         throw this.noteError(error);
       }
