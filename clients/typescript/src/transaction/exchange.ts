@@ -1,0 +1,23 @@
+// The interface between an adapter and a route in transaction mode.
+import type { HttpResponse } from '../http/response.js';
+import type { Incoming } from '../http/route.js';
+import type { Run } from './run.js';
+
+export interface Exchange<Request> extends Incoming<Request> {
+  /** The route's path pattern, for warnings. */
+  pattern(): string | undefined;
+  receiveBody(maxBytes: number): Promise<void>;
+  hasClientLeft(): boolean;
+  /** Starts the handler, and reports its response or error to `run`. */
+  start(run: Run): void;
+  /**
+   * Set if an error is passed to the framework after writes were rolled back. The adapter calls it with the status that
+   * the framework chooses, and sends the result instead if there is one.
+   */
+  reviewErrorStatus?: (status: number) => HttpResponse | undefined;
+  /**
+   * Calls `listener` with the status that the framework chooses for the error that `serve` is about to throw, or without
+   * one if that is not visible.
+   */
+  watchErrorStatus?(listener: (status?: number) => void): void;
+}
