@@ -10,7 +10,7 @@ from provider import find_charge
 
 def decide(attempt: http.UnsettledAttempt) -> http.Recovered | http.RunAgain:
     charge = find_charge(attempt.provider_key)
-    if not charge:
+    if not charge:  # Certainly none: find_charge raises an error if it cannot tell.
         return http.RUN_AGAIN
 
     def record(connection: psycopg.Connection) -> None:

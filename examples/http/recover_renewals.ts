@@ -6,7 +6,7 @@ import { findCharge } from './provider.js';
 
 async function decide({ providerKey, scope }: UnsettledAttempt): Promise<Verdict> {
   const id = await findCharge(providerKey);
-  if (!id) return RUN_AGAIN;
+  if (!id) return RUN_AGAIN; // Certainly none: findCharge throws if it cannot tell.
   const headers = { 'content-type': 'application/json' };
   const insert = 'INSERT INTO renewals VALUES ($1, $2) ON CONFLICT DO NOTHING';
   return {

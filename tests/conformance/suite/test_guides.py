@@ -12,7 +12,11 @@ from test_incidents import age
 
 pytestmark = [pytest.mark.once, pytest.mark.direct]
 WITH_RENEWALS = pytest.mark.only("django", "fastapi", "flask", "express", "fastify", "hono", "nestjs")
-JOBS = {"django": [sys.executable, "recover_renewals.py"], "express": ["node", "dist/recover_renewals.js"]}
+JOBS = {
+    "django": [sys.executable, "-c", "import django_recover; django_recover.Command().handle()"],
+    "flask": [sys.executable, "recover_renewals.py"],
+    "express": ["node", "dist/recover_renewals.js"],
+}
 FETCH = """
 import { createOrder, pool, renew } from './dist/fetch_routes.js';
 for (const [handler, key] of [[createOrder, 'a'], [createOrder, 'a'], [renew, 'b'], [renew, 'b']]) {
@@ -35,7 +39,7 @@ def job_role(database):
         SET LOCAL ROLE owner;
         GRANT USAGE ON SCHEMA idempotency TO {role};
         SELECT idempotency.grant_idempotency('{role}', 'operate', scopes => '{{*}}');
-        GRANT INSERT ON renewals TO {role}""")
+        GRANT SELECT, INSERT ON renewals TO {role}""")
     return role
 
 
