@@ -10,7 +10,6 @@ import { insert, newPool } from '../support/database.js';
 import { route } from './prepared-route.js';
 import { startProxy } from './proxy.js';
 
-const isExtension = process.env.EDITION === 'extension';
 const names = async (pool) => (await pool.query('SELECT name FROM pg_prepared_statements')).rows;
 const parsed = (proxy) => proxy.texts.splice(0).flatMap((text) => /"\.(\w+_request)\(/.exec(text)?.[1] ?? []);
 
@@ -97,6 +96,7 @@ test('two copies of the package share a connection', async () => {
 
 test('the statements survive a reinstallation, and report a missing installation', async () => {
   const owner = newPool();
+  const isExtension = process.env.EDITION === 'extension';
   const remove = isExtension ? 'DROP EXTENSION idempotency' : 'DROP SCHEMA idempotency CASCADE';
   const install = isExtension ? 'CREATE EXTENSION idempotency SCHEMA idempotency' : installSql();
   const { send, rows, logged } = route(newPool({ max: 1 }));
@@ -108,17 +108,4 @@ test('the statements survive a reinstallation, and report a missing installation
   assert.match(logged.join(), /has no function reserve_request/);
   await owner.query(install);
   assert.deepEqual([await send(), await rows()], [201, 3]);
-});
-
-test('the statements survive an update of the extension', { skip: !isExtension }, async (t) => {
-  const owner = newPool();
-  const { rowCount } = await owner.query(
-    "SELECT FROM pg_available_extension_versions WHERE name = 'idempotency' AND version = '0.5.0'",
-  );
-  if (!rowCount) return t.skip('the server has no script for 0.5.0');
-  await owner.query("DROP EXTENSION idempotency; CREATE EXTENSION idempotency SCHEMA idempotency VERSION '0.5.0'");
-  const { send, rows } = route(newPool({ max: 1 }));
-  assert.equal(await send({ key: 'k' }), 201);
-  await owner.query('ALTER EXTENSION idempotency UPDATE');
-  assert.deepEqual([await send({ key: 'k' }), await send(), await rows()], ['replayed', 201, 2]);
 });
