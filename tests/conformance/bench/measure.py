@@ -6,69 +6,78 @@ import re
 import subprocess
 import tempfile
 import uuid
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from itertools import product
 from pathlib import Path
 from statistics import median
 
+import psycopg
 from support import App, Client, proxy, until
 
 HERE = Path(__file__).parent
 MODES = ["plain", "transaction", "attempt"]
-# Each application's module and modes. "hand" sends the package's SQL without the package, and "peer" uses Redis.
+# Each application's module and modes. "prepared" is transaction mode with prepared statements, and "peer" uses Redis.
 APPLICATIONS = {
     "django": ("django_bench", MODES),
     "flask": ("flask_bench", MODES),
     "fastapi_psycopg": ("fastapi_bench", [*MODES, "peer"]),
     "fastapi": ("fastapi_bench", [*MODES, "peer"]),
-    "express": ("node_bench", [*MODES, "hand", "peer"]),
-    "fastify": ("node_bench", [*MODES, "hand", "peer"]),
-    "axum": ("axum_bench", [*MODES, "hand"]),
+    "express": ("node_bench", [*MODES, "prepared", "peer"]),
+    "fastify": ("node_bench", [*MODES, "prepared", "peer"]),
+    "axum": ("axum_bench", MODES),
 }
-COLUMNS = {
-    "Unprotected": ("plain", "new"),
-    "Transaction": ("transaction", "new"),
-    "Replay": ("transaction", "same"),
-    "Attempt": ("attempt", "new"),
-    "Redis-based": ("peer", "new"),
-    "Same SQL by hand": ("hand", "new"),
+TITLES = {
+    "plain": "Unprotected",
+    "transaction": "Transaction",
+    "prepared": "Prepared",
+    "attempt": "Attempt",
+    "peer": "Redis-based",
 }
 
 
-def cpu_seconds(app):
-    """The user and system time of the application's processes, without the database's."""
-    pids = subprocess.check_output(["pgrep", "-g", str(app.process.pid)], text=True).split()
-    fields = [Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split() for pid in pids]
-    return sum(int(each[11]) + int(each[12]) for each in fields) / os.sysconf("SC_CLK_TCK")
+def process_status(pid):
+    """The fields of /proc/PID/stat from the third on."""
+    return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
 
 
-def load(app, mode, keys, seconds, connections):
-    """Returns the requests per second and the microseconds of CPU time per request."""
+def cpu_seconds(root):
+    """The user and system time of a process and its children, including those that have exited."""
+    children = subprocess.run(["pgrep", "-P", str(root)], capture_output=True, text=True, check=False).stdout.split()
+    ticks = 0
+    for pid in [*children, root]:
+        with suppress(FileNotFoundError, ProcessLookupError):
+            ticks += sum(map(int, process_status(pid)[11:15]))
+    return ticks / os.sysconf("SC_CLK_TCK")
+
+
+def load(app, mode, seconds, connections):
+    """Returns the requests per second, the application's microseconds per request, and the requests per CPU second."""
     key, client = uuid.uuid4().hex, Client(app, None)
     client.name = "ada"
     first, retry = (client.send("/bench", {"item": "lamp"}, key=key) for _ in range(2))
     assert (first.status, first.body == retry.body) == (201, mode != "plain"), (first, retry)
     arguments = ["-t1", f"-c{connections}", f"-d{seconds}s", "-s", HERE / "requests.lua"]
-    before = cpu_seconds(app)
-    output = subprocess.check_output(["wrk", *arguments, f"http://127.0.0.1:{app.port}/bench", key, keys], text=True)
+    before = {pid: cpu_seconds(pid) for pid in [app.process.pid, *servers]}
+    output = subprocess.check_output(["wrk", *arguments, f"http://127.0.0.1:{app.port}/bench", key], text=True)
+    used = [cpu_seconds(pid) - start for pid, start in before.items()]
     assert "Non-2xx" not in output, output
     requests = int(re.search(r"(\d+) requests in", output)[1])
-    return float(re.search(r"Requests/sec: *(\S+)", output)[1]), (cpu_seconds(app) - before) * 1e6 / requests
+    return float(re.search(r"Requests/sec: *(\S+)", output)[1]), used[0] * 1e6 / requests, requests / sum(used)
 
 
 def measure(name, environment):
     """Returns the results of each round, by number of connections and column."""
     module, modes = APPLICATIONS[name]
     with ExitStack() as running:
-        apps, results = {}, {count: {column: [] for column in COLUMNS.values()} for count in options.connections}
-        for mode in modes:
-            apps[mode] = running.enter_context(closing(App(name, module, HERE, MODE=mode, **environment)))
-            # Warm-up. V8 optimizes a function only after thousands of calls.
-            load(apps[mode], mode, "new", 8 if module == "node_bench" else 1, 8)
-        for connections, _ in product(options.connections, range(options.rounds)):
-            for (mode, keys), rounds in results[connections].items():
-                if mode in apps:
-                    rounds.append(load(apps[mode], mode, keys, options.seconds, connections))
+        apps, results = {}, {count: {title: [] for title in columns} for count in options.connections}
+        for title, (mode, package) in columns.items():
+            if mode in modes and (module == "node_bench" or not package):
+                app = App(name, module, HERE, MODE=mode, PACKAGE=package, **environment)
+                apps[title] = running.enter_context(closing(app)), mode
+                # Warm-up. V8 optimizes a function only after thousands of calls.
+                load(app, mode, 8 if module == "node_bench" else 1, 8)
+        for connections, _, title in product(options.connections, range(options.rounds), apps):
+            results[connections][title].append(load(*apps[title], options.seconds, connections))
     return results
 
 
@@ -90,7 +99,7 @@ def spread(values, form):
 
 def print_table(title, measured, metric):
     print(f"\n{title}. The other columns are relative to the first:\n")
-    print(f"| Application | {' | '.join(COLUMNS)} |\n|---|{'---|' * len(COLUMNS)}")
+    print(f"| Application | {' | '.join(columns)} |\n|---|{'---|' * len(columns)}")
     for name, results in measured.items():
         baseline, *others = ([each[metric] for each in rounds] for rounds in results.values())
         ratios = [spread([a / b for a, b in zip(values, baseline, strict=False)], ".2f") for values in others]
@@ -103,7 +112,17 @@ for option, default in {"--seconds": 2, "--rounds": 3}.items():
 parser.add_argument("--frameworks", nargs="+", type=str.lower, choices=APPLICATIONS, default=list(APPLICATIONS))
 parser.add_argument("--connections", nargs="+", type=int, default=[1, 8])
 parser.add_argument("--latency", nargs="+", type=float, default=[0, 1], help="milliseconds per round trip")
+parser.add_argument("--modes", nargs="+", choices=TITLES, default=list(TITLES), help="measured in addition to plain")
+parser.add_argument("--baseline", type=Path, help="the folder of another built TypeScript package, to compare with")
 options = parser.parse_args()
+
+# Each column's mode, and its package if that is not the installed one.
+columns = {title: (mode, "") for mode, title in TITLES.items() if mode in ["plain", *options.modes]}
+for mode in ["transaction", "attempt"] if options.baseline else []:
+    columns[f"{TITLES[mode]}, baseline"] = (mode, str(options.baseline.resolve()))
+
+with psycopg.connect() as connection:
+    postmaster = int(process_status(connection.info.backend_pid)[1])
 
 with tempfile.TemporaryDirectory() as folder:
     socket = Path(folder, "redis")
@@ -111,6 +130,7 @@ with tempfile.TemporaryDirectory() as folder:
     with subprocess.Popen(command, cwd=folder, stdout=subprocess.DEVNULL) as server:
         try:
             until(socket.exists)
+            servers = [postmaster, server.pid]
             print(f"Median and range of {options.rounds} rounds of {options.seconds} s.")
             for latency in options.latency:
                 with network(socket, latency) as environment:
@@ -119,5 +139,6 @@ with tempfile.TemporaryDirectory() as folder:
                     table = {name: results[count] for name, results in measured.items()}
                     print_table(f"Requests per second; latency: {latency:g} ms, connections: {count}", table, 0)
                     print_table("Microseconds of the application's CPU time per request", table, 1)
+                    print_table("Requests per CPU second of the application, PostgreSQL and Redis", table, 2)
         finally:
             server.terminate()
