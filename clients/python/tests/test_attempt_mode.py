@@ -6,8 +6,9 @@ from concurrent.futures import ThreadPoolExecutor
 import pg_idempotency as package
 import pytest
 from attempt_support import IN_PROGRESS, UNKNOWN, until
-from pg_idempotency._attempt_mode import store
+from pg_idempotency._attempt import store
 from pg_idempotency.http import RUN_AGAIN, Response, resolve_attempt
+from werkzeug.test import EnvironBuilder
 
 
 @pytest.fixture(autouse=True)
@@ -200,3 +201,29 @@ def test_operator_cannot_store_what_would_not_replay(case, database, response):
     with pytest.raises(package.InvalidArgumentError, match="response"):
         resolve_attempt(database, case.scope, "k", response, note="checked")
     assert case.find() == "unknown"
+
+
+def test_stored_client_error_needs_one_more_statement(case, statements):
+    case.respond = lambda _: (402, {}, b"declined")
+    assert (case.serve("flask")().status, statements) == (402, ["begin_attempt", "fail_attempt", "complete_attempt"])
+
+
+def test_closing_a_response_that_another_thread_reads(case):
+    def chunks():
+        yield b"a"
+        reading.set()
+        assert closed.wait(120)
+        yield b"b"
+
+    reading, closed, case.respond = threading.Event(), threading.Event(), lambda _: (201, {}, chunks())
+    send = case.serve("flask")
+    environment = EnvironBuilder(method="POST", data=b"{}", headers={"Idempotency-Key": "k"}).get_environ()
+    body = case.app(environment, lambda *_: None)
+    with ThreadPoolExecutor() as threads:
+        received = threads.submit(b"".join, body)
+        assert reading.wait(120)
+        try:
+            body._relay.drain()
+        finally:
+            closed.set()
+    assert (received.result(), send().body) == (b"ab", b"ab")

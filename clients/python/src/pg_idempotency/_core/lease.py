@@ -1,0 +1,153 @@
+"""The statements of one owner of an attempt, which attempt() and mode="attempt" share."""
+
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from uuid import uuid4
+
+from .._database.statements import OUTCOME, Argument, Call, Key, Result, Row, integer, interval, jsonb, text
+from .._support.log import fields, logger
+from ..errors import ConfigurationError, InProgressError, OutcomeUnknownError, WrongStateError, sqlstate
+
+Send = Callable[[Call], Awaitable[Row]]
+"""Commits one call."""
+DEFAULT_LEASE = 30.0
+DEFAULT_ATTEMPT_TIMEOUT = 900.0
+STATEMENT_WAIT = 0.1
+"""How long a duplicate waits for a statement of the key's owner. Giving up writes an error to the server's log."""
+NOT_STARTED = "the handler did not start"
+OUTCOME_UNKNOWN = "the outcome of the request with this idempotency key is not known yet"
+_BEGUN = (
+    f"{OUTCOME}, provider_key, request::text, attempt, extract(epoch FROM retry_after)::float8, "
+    "pg_catalog.has_function_privilege(pg_catalog.to_regproc("
+    "pg_catalog.concat(pg_catalog.quote_ident(?::text), '.fail_attempt'))::pg_catalog.oid, 'EXECUTE'::text)"
+)
+_LOWEST_TRANSIENT_STATUS = 400
+_UNDEFINED_FUNCTION = "42883"
+_CONVERTED = (
+    "the connection did not return the provider key as a string and the attempt's number as an integer; "
+    "use a connection without custom conversions for the types text and integer"
+)
+
+
+class Lease:
+    """The calls of one owner of an attempt. Its coroutines suspend only if `send` does.
+
+    A note is stored and logged, so it must not contain request data.
+    """
+
+    def __init__(self, key: Key, seconds: float) -> None:
+        self.key, self.seconds, self.duration = key, seconds, interval(seconds)
+        self.token = "?::text::uuid", str(uuid4())
+        # The lease survives one failed renewal.
+        self.renewal_interval = seconds / 3
+        self.may_have_acted = self._has_warned = self._has_marked = False
+        self.is_database_current = False
+        """Whether the database has the functions of 0.6.0. Calling a missing one would log an error on the server."""
+
+    def begin(self, request: object, wait_timeout: float | None) -> Call:
+        arguments = jsonb(request), self.duration, self.token, interval(wait_timeout)
+        return self.key.call("begin_attempt", _BEGUN, *arguments)._replace(column_values=(self.key.schema,))
+
+    def renew(self) -> Call:
+        return self.key.call("renew_attempt", "state", self.token, self.duration)
+
+    def finish(self, result: Result, columns: str = OUTCOME) -> Call:
+        return self.key.finish(result, token=self.token, columns=columns)
+
+    def end(self, function: str, note: str, *arguments: Argument) -> Call:
+        """Ends the ownership without a result."""
+        return self.key.call(function, "state", self.token, text(note), *arguments)
+
+    async def _send_if_current(self, send: Send, call: Call) -> Row | None:
+        """Returns None if the database does not have the function."""
+        try:
+            return await send(call) if self.is_database_current else None
+        except Exception as error:
+            # After an update of the extension, a session can still have the old library.
+            if _UNDEFINED_FUNCTION not in (sqlstate(error), sqlstate(error.__cause__ or error)):
+                raise
+            self.is_database_current = False
+            return None
+
+    async def prepare(self, send: Send, acquired: Row) -> None:
+        """Sets `may_have_acted`. If this raises an error, the key has been given up, and the handler must not run."""
+        try:
+            provider_key, number, self.is_database_current = acquired[4], acquired[6], acquired[8] is True
+            if not (isinstance(provider_key, str) and provider_key and isinstance(number, int)):
+                raise ConfigurationError(_CONVERTED)
+            self.may_have_acted = number > 1
+            if self.may_have_acted:
+                call = self.key.call("attempt_may_have_acted", "may_have_acted", self.token)
+                self.may_have_acted = not (row := await self._send_if_current(send, call)) or row[0] is not False
+        except Exception:
+            await self.give_up(send, NOT_STARTED, is_free=True)
+            raise
+
+    async def fail_if_transient(self, send: Send, status: int) -> str | None:
+        """Ends the attempt if the contract lists the status, and returns its state. A 0.5.0 database gives None."""
+        if status < _LOWEST_TRANSIENT_STATUS:
+            return None
+        note = f"transient status {status}"
+        row = await self._send_if_current(send, self.end("fail_attempt", note, integer(status)))
+        if not row or not row[0]:
+            return None
+        self.warn(note)
+        return str(row[0])
+
+    async def mark_unknown(self, send: Send, note: str) -> None:
+        """Prevents another run, even of a repeatable operation."""
+        self.warn(note)
+        if not self._has_marked:
+            with suppress(WrongStateError):  # An operator has decided.
+                await send(self.end("mark_attempt_unknown", note))
+            self._has_marked = True
+
+    async def give_up(self, send: Send, note: str, *, is_free: bool = False) -> str | None:
+        """Ends a run without a result. Returns "freed" or the key's state, or None if nothing could be recorded."""
+        try:
+            if is_free and not self._has_marked:
+                with suppress(WrongStateError):  # The lease has expired, and a retry has made the key unknown.
+                    await send(self.end("release_attempt", note))
+                    if self.may_have_acted:
+                        self.warn(f"{note}, but an earlier run may have acted")
+                    return "freed"
+            state = await self._fail(send, note)
+        except Exception:
+            self.warn_unrecorded(note)
+            return None
+        except BaseException:
+            self.warn(f"the outcome could not be recorded ({note})")
+            raise
+        if state not in ("completed", "refused", "abandoned"):
+            self.warn(note)
+        return state
+
+    async def _fail(self, send: Send, note: str) -> str:
+        if row := await self._send_if_current(send, self.end("fail_attempt", note)):
+            return str(row[0])
+        for function in "retry_attempt", "mark_attempt_unknown":
+            with suppress(WrongStateError):  # The operation is not repeatable, or the outcome is already unknown.
+                return str((await send(self.end(function, note)))[0])
+        return "unknown"
+
+    def warn(self, reason: str) -> None:
+        """Logs, once for this run, that the key is left without an outcome."""
+        if not self._has_warned:
+            self._has_warned, key = True, self.key
+            line = fields(operation=key.operation, scope=key.scope, key=key.key, reason=reason)
+            logger.warning("idempotency key has no outcome: %s", line)
+
+    def warn_unrecorded(self, note: str) -> None:
+        """Call this while handling the error."""
+        logger.exception("could not record the end of an attempt (%s)", note)
+        self.warn(f"the outcome could not be recorded ({note})")
+
+
+def require_finished(state: str, retry_after: float | None = None) -> None:
+    """Raises the error for a key that has no stored response and that the caller does not own."""
+    if state == "in_progress":
+        error = InProgressError("a request with this idempotency key is in progress")
+        error.retry_after = retry_after
+        raise error
+    if state not in ("completed", "refused"):
+        raise OutcomeUnknownError(OUTCOME_UNKNOWN)

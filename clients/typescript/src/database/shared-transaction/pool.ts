@@ -1,0 +1,79 @@
+// Presents a request's transaction as a node-postgres pool.
+import { AsyncLocalStorage } from 'node:async_hooks';
+import type { Pool } from 'pg';
+import { ignore } from '../../support/warnings.js';
+import { connect } from '../connection.js';
+import { type Callback, override, sharedClient, whenCommitted, withCallback } from './client.js';
+import type { SharedTransaction } from './transaction.js';
+
+// A process can have several copies of the package: Next.js bundles one for pages and one for route handlers, while the
+// application keeps its pool in a global variable. The copies share this state, so that a wrapper works in all of them.
+// Increase the version in these names when SharedTransaction's interface changes.
+const CONTEXT = Symbol.for('pg-idempotency.v1.context');
+export const ORIGINAL = Symbol.for('pg-idempotency.v1.original-pool');
+const TRANSACTION = Symbol.for('pg-idempotency.v1.transaction');
+
+const shared = globalThis as { [CONTEXT]?: AsyncLocalStorage<SharedTransaction | undefined> };
+
+/** Used only with `transactionalPool`. */
+export const currentTransaction = (shared[CONTEXT] ??= new AsyncLocalStorage());
+
+/** Holds the failed transaction while the application's error handler runs. Its queries then use the pool. */
+export const errorHandling = new AsyncLocalStorage<SharedTransaction | null>();
+
+type View = Pool & { [ORIGINAL]?: Pool; [TRANSACTION]?: SharedTransaction };
+
+/** Returns the pool that `transactionalPool` has wrapped, or any other pool itself. */
+export const originalPool = (pool: View): Pool => pool[ORIGINAL] ?? pool;
+
+/** Whether the queries that are sent through this database object run in a request's open transaction. */
+export const isInRequest = (database: object): boolean =>
+  ((database as View)[TRANSACTION] ?? currentTransaction.getStore())?.isOpen ?? false;
+
+/** Returns a pool for one request, whose queries run in its transaction if it has one. */
+export function requestPool(pool: Pool, transaction?: SharedTransaction): Pool {
+  // A library that is set up for one request must not close the application's pool or leave listeners on it.
+  const skip = () => view;
+  const { query, connect } = poolMethods(pool, () => transaction);
+  const view: Pool = override(pool, {
+    query,
+    connect,
+    [TRANSACTION]: transaction,
+    on: skip,
+    once: skip,
+    addListener: skip,
+    end: async (callback?: () => void) => callback?.(),
+  });
+  return view;
+}
+
+export function poolMethods(pool: Pool, find: () => SharedTransaction | undefined) {
+  function route<T>(inside: (transaction: SharedTransaction) => Promise<T>, outside: () => Promise<T>): Promise<T> {
+    const transaction = find();
+    if (!transaction || errorHandling.getStore() === transaction) return withoutContext(outside);
+    return transaction.isOpen ? inside(transaction) : whenCommitted(transaction, () => withoutContext(outside));
+  }
+  return {
+    query: withCallback((statement, values) =>
+      route(
+        (transaction) => transaction.query(transaction, statement, values),
+        () => pool.query(statement, values),
+      ),
+    ),
+    connect(callback?: Callback) {
+      const connecting = route(
+        async (transaction) => sharedClient(transaction, 'held'),
+        () => connect(pool),
+      );
+      if (!callback) return connecting;
+      connecting.then(
+        (client) => callback(undefined, client, (error?: Error) => client.release(error)),
+        (error) => callback(error, undefined, ignore),
+      );
+    },
+  };
+}
+
+/** A new connection must not inherit a request's context. */
+const withoutContext = <T>(work: () => T): T =>
+  currentTransaction.getStore() ? currentTransaction.run(undefined, work) : work();

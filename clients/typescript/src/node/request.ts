@@ -1,0 +1,129 @@
+// The headers and the fingerprint of a Node request.
+import type { IncomingMessage, ServerResponse } from 'node:http';
+import { finished } from 'node:stream';
+import { ConfigurationError } from '../database/errors.js';
+import { Bytes } from '../http/bytes.js';
+import { type BodyDigest, bodyDigest } from '../http/fingerprint/body.js';
+import { type Fingerprint, incompleteError, toFingerprint, tooLargeError } from '../http/fingerprint/request.js';
+import { mayHaveKey } from '../http/key.js';
+import { MAX_REQUEST_BYTES } from '../http/options.js';
+import type { Incoming } from '../http/route.js';
+import { inNextTurn } from '../support/timers.js';
+import { withEntry } from '../support/troubleshooting.js';
+import type { Log } from '../support/warnings.js';
+import { rawResponse, type Reply, wrap } from './response.js';
+
+interface Observation {
+  digest: BodyDigest;
+  size: number;
+  result?: Promise<string>;
+}
+
+const OBSERVATION = Symbol('observation');
+
+type Observed = IncomingMessage & { [OBSERVATION]?: Observation };
+
+/** The request of Express or Fastify, with Node's own objects. */
+export class NodeIncoming<Request extends object> implements Incoming<Request> {
+  readonly method: string;
+  protected readonly raw: IncomingMessage;
+  protected readonly response: ServerResponse;
+
+  constructor(
+    readonly request: Request,
+    protected readonly reply: Reply,
+    readonly log?: Log,
+  ) {
+    this.response = rawResponse(reply);
+    this.raw = (this.response === reply.raw ? (request as { raw?: object }).raw : request) as IncomingMessage;
+    this.method = this.raw.method ?? '';
+  }
+
+  header(name: string): string | undefined {
+    return this.raw.headers[name]?.toString();
+  }
+
+  fingerprint(maxRequestBytes?: number): Promise<Fingerprint> {
+    return fingerprint(this.raw, maxRequestBytes);
+  }
+}
+
+/** Hashes the body of a request that may have a key while any body parser reads it. Call it before the parser. */
+export function observeBody(request: IncomingMessage): void {
+  if (mayHaveKey(request)) observe(request);
+}
+
+function observe(request: Observed): Observation | undefined {
+  if (request[OBSERVATION] || request.readableDidRead) return request[OBSERVATION];
+  const { 'content-type': type, 'content-encoding': encoding } = request.headers;
+  const observation: Observation = { digest: bodyDigest(type, encoding), size: 0 };
+  request[OBSERVATION] = observation;
+  // A 'data' listener would start the stream before the parser is ready.
+  wrap(request, 'emit', (args, emit) => {
+    if (args[0] === 'data' && !observation.result) {
+      const chunk = toBuffer(request, args[1] as Buffer | string);
+      observation.size += chunk.length;
+      observation.digest.update(chunk);
+    }
+    return emit(...args);
+  });
+  return observation;
+}
+
+/**
+ * Returns the request's fingerprint. A body that no parser has read is buffered and remains readable.
+ * Throws `RequestTooLargeError`, or `ConfigurationError` if a parser has read the body unobserved.
+ */
+export async function fingerprint(
+  request: IncomingMessage & { originalUrl?: string },
+  maxRequestBytes = MAX_REQUEST_BYTES,
+): Promise<Fingerprint> {
+  const observation = observe(request);
+  if (!observation)
+    throw new ConfigurationError(
+      withEntry(
+        'the request body was already read; add captureBody before the parser',
+        'the-request-body-was-already-read',
+      ),
+    );
+  const declared = Number(request.headers['content-length']);
+  const tooLarge = () => declared > maxRequestBytes || observation.size > maxRequestBytes;
+  const isRead = () => observation.size === declared || (hasArrived(request) && !request.readableLength) || tooLarge();
+  if (!observation.result && !request.readableEnded && !isRead()) await readAhead(request, isRead);
+  if (tooLarge()) {
+    request.resume();
+    throw tooLargeError(maxRequestBytes);
+  }
+  observation.result ??= observation.digest.finish();
+  return toFingerprint(request.method ?? '', request.originalUrl ?? request.url ?? '', await observation.result);
+}
+
+/** With HTTP/2, `complete` stays false until the body has been consumed. */
+export const hasArrived = (request: IncomingMessage & { stream?: { readableEnded?: boolean } }): boolean =>
+  request.complete || (request.httpVersionMajor === 2 && request.stream?.readableEnded === true);
+
+const toBuffer = (request: IncomingMessage, data: Buffer | string): Buffer =>
+  typeof data === 'string' ? Buffer.from(data, request.readableEncoding ?? undefined) : data;
+
+/** Reads the rest of the body. Unless a parser is consuming it, puts it back before the stream can end. */
+function readAhead(request: IncomingMessage, isRead: () => boolean): Promise<void> {
+  const putBack = !request.listenerCount('data');
+  const body = new Bytes();
+  return new Promise((resolve, reject) => {
+    const done = (error?: Error | null) => {
+      request.off('readable', read);
+      stopWatching();
+      if (error) reject(incompleteError(error));
+      else inNextTurn(resolve); // The stream leaves 'readable' mode asynchronously.
+    };
+    const read = () => {
+      while (request.readableLength) body.append(toBuffer(request, request.read() as Buffer | string));
+      if (!isRead()) return void request.read(0);
+      const encoding = request.readableEncoding ?? undefined;
+      if (putBack && body.length) request.unshift(encoding ? body.view().toString(encoding) : body.view(), encoding);
+      done();
+    };
+    const stopWatching = finished(request, done);
+    request.on('readable', read);
+  });
+}

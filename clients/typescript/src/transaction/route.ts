@@ -1,0 +1,154 @@
+// A route in transaction mode, for all adapters: begins the transaction, reserves the key, and replays.
+import { AsyncResource } from 'node:async_hooks';
+import type { Step } from '../database/batch.js';
+import { connect, guard } from '../database/connection.js';
+import { prepareWatching } from '../database/shared-transaction/other-connections.js';
+import { AWAIT_DURABILITY, type Call, type Key, OUTCOME } from '../database/statements.js';
+import { Report } from '../http/events.js';
+import { SAFE_METHODS } from '../http/key.js';
+import { MAX_REQUEST_BYTES, MAX_RESPONSE_BYTES, type RouteOptions } from '../http/options.js';
+import { problem } from '../http/problem.js';
+import type { HttpResponse } from '../http/response.js';
+import { Route } from '../http/route.js';
+import { isError, isServerError, ruleFor } from '../http/status.js';
+import { raisedStatus } from '../http/thrown.js';
+import { Binding } from '../http/transaction-of.js';
+import { legacySettings } from '../legacy/route-options.js';
+import { warn } from '../support/warnings.js';
+import { Handling, type Policy } from './commit.js';
+import type { Exchange } from './exchange.js';
+import { RequestTransaction } from './request-transaction.js';
+import type { RunSettings } from './run.js';
+
+const RESERVED = OUTCOME.and({ role: "pg_catalog.current_setting('role')" });
+
+export class TransactionRoute<Request extends object> extends Route<Request> implements Policy<Request> {
+  readonly settings: RunSettings;
+  private readonly warned = new Set<string>();
+
+  constructor(options: RouteOptions<Request>) {
+    super(options);
+    guard(this.pool);
+    if (options.unusedTransaction !== 'ignore') prepareWatching(this.pool);
+    this.settings = {
+      ...legacySettings(options),
+      preparedStatements: options.preparedStatements,
+      maxResponseBytes: options.maxResponseBytes ?? MAX_RESPONSE_BYTES,
+      responseTimeoutMs: options.responseTimeoutMs ?? 60_000,
+      rollsBack(status) {
+        const rule = ruleFor(status).transaction;
+        if (rule === 'rollback' || (options.rollbackClientErrors && isError(status))) return true;
+        return rule === 'transient' && !options.keepCommittedWrites;
+      },
+    };
+  }
+
+  /** If this returns true, the adapter calls the handler directly instead of `serve`. */
+  bypasses(exchange: Exchange<Request>): boolean {
+    if (this.mayNeedKey(exchange)) return false;
+    const isRead = SAFE_METHODS.has(exchange.method) && !this.options.scopeSetting;
+    if (!this.settings.usesContext && !isRead) return false;
+    new Binding(exchange.request, this.pool, this.logOf(exchange));
+    return true;
+  }
+
+  /**
+   * Returns the response to send, or undefined if the adapter must call the handler directly.
+   * Rejects, after the rollback, with any error that the framework should handle.
+   */
+  async serve(exchange: Exchange<Request>): Promise<HttpResponse | undefined> {
+    const { options } = this;
+    const report = new Report(options, this.logOf(exchange));
+    try {
+      const { scope, key } = await this.identify(exchange, report, Boolean(options.scopeSetting));
+      if (scope === undefined && this.settings.usesContext) {
+        return void new Binding(exchange.request, this.pool, this.logOf(exchange));
+      }
+      const statements: Step[] = [
+        { text: options.isolationLevel ? `BEGIN ISOLATION LEVEL ${options.isolationLevel}` : 'BEGIN' },
+      ];
+      if (scope !== undefined && options.scopeSetting) {
+        statements.push({ text: 'SELECT pg_catalog.set_config($1, $2, true)', values: [options.scopeSetting, scope] });
+      }
+      if (!key) {
+        await exchange.receiveBody(options.maxRequestBytes ?? MAX_REQUEST_BYTES);
+        return await this.transact(exchange, report, statements, scope);
+      }
+
+      const { waitTimeoutMs = 0 } = options;
+      const reserve = key.reserve(await this.fingerprint(exchange), waitTimeoutMs, RESERVED);
+      return await this.transact(exchange, report, [...statements, reserve], scope, key, reserve);
+    } catch (error) {
+      if (!report.hasRun) report.sendError(error);
+      const response = problem(error, this.logOf(exchange));
+      if (response) report.send(rolledBack(response.status));
+      else reportRaised(exchange, report, error);
+      if (response) return response;
+      throw error;
+    }
+  }
+
+  warnOnce(exchange: Exchange<Request>, problem: string): void {
+    const message = `${exchange.method} ${exchange.pattern() ?? 'request'}: ${problem}`;
+    if (this.warned.has(message)) return;
+    this.warned.add(message);
+    warn(message, this.options.log);
+  }
+
+  private async transact(
+    exchange: Exchange<Request>,
+    report: Report,
+    statements: Step[],
+    scope?: string,
+    key?: Key,
+    reserve?: Call,
+  ): Promise<HttpResponse> {
+    const { pool, settings } = this;
+    const transaction = new RequestTransaction(pool, await connect(pool), settings, this.logOf(exchange));
+    const { scopeSetting } = this.options;
+    if (scopeSetting)
+      transaction.blocks.settings.assign({ name: scopeSetting.toLowerCase(), value: scope, isLocal: true }, 0);
+    let row;
+    try {
+      row = await transaction.begin(statements);
+      if (reserve) row = reserve.read(row);
+    } catch (error) {
+      await transaction.end(false);
+      throw reserve ? reserve.translate(error) : error;
+    }
+    if (key) transaction.blocks.settings.ownRole = row.role as string;
+    if (!key || row.state === 'acquired') {
+      const handling = new Handling(this, exchange, transaction, key);
+      report.hasRun = true;
+      const response = await handling.respond();
+      report.send(handling.isCommitted ? 'executed' : rolledBack(response.status));
+      return response;
+    }
+    if (this.options.durableReplays) {
+      try {
+        await transaction.commitAfter([{ text: AWAIT_DURABILITY }]);
+      } catch (error) {
+        await transaction.end(false);
+        throw error;
+      }
+      await transaction.end(true);
+    } else {
+      // A replay has written nothing, so it does not wait. The connection returns to the pool after the ROLLBACK.
+      transaction.end(false).catch(this.logOf(exchange));
+    }
+    return this.replay(exchange, row, report);
+  }
+}
+
+const rolledBack = (status: number) => (isServerError(status) ? 'failed' : 'freed');
+
+/** For an error that the framework handles, after the rollback. */
+function reportRaised<Request>(exchange: Exchange<Request>, report: Report, error: unknown): void {
+  if (!report.isExpected) return;
+  // After a rollback of writes, 500 replaces a status below 400.
+  const send = (status = raisedStatus(error)) =>
+    report.send(!isError(status) && exchange.reviewErrorStatus ? 'failed' : rolledBack(status));
+  // A framework may respond from a callback that has lost the request's context.
+  if (exchange.watchErrorStatus) exchange.watchErrorStatus(AsyncResource.bind(send));
+  else send();
+}
