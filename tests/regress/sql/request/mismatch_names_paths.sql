@@ -51,6 +51,10 @@ SELECT length(d.paths) < 200 AS short, right(d.paths, 20) AS paths, d.rust_paths
     jsonb_build_object(repeat('long', 100000), jsonb_build_object('end', 1)), jsonb_build_object(repeat('long', 100000), jsonb_build_object('end', 2))) AS d;
 SELECT length(d.paths) < 200 AS short, right(d.paths, 20) AS paths, d.rust_paths FROM differ(
     jsonb_build_object(repeat('ä€😀', 1000), 1), jsonb_build_object(repeat('ä€😀', 1000), 2)) AS d;
+-- Clients parse this format (clients/cases.json). Commas and periods in a name are not escaped, and a shortened path starts with an ellipsis.
+SELECT d.* FROM differ('{"a. b": 1, "body, soul": 1, "z.": 1}', '{"a. b": 2, "body, soul": 2, "z.": 2}') AS d;
+SELECT left(d.paths, 30) AS paths, d.rust_paths FROM differ(
+    jsonb_build_object('a', 1, repeat('long', 100), 1), jsonb_build_object('a', 2, repeat('long', 100), 2)) AS d;
 -- The error includes no value from either request.
 SELECT d.paths ~ '4111|5222|secret|Ada|Eve' AS shows FROM differ(
     '{"card": "4111", "holder": {"name": "Ada", "pin": 41114111}, "tags": ["secret"]}',
