@@ -1,26 +1,26 @@
 #![doc = include_str!("../README.md")]
 #![cfg_attr(docsrs, feature(doc_cfg))]
+// Some of `core` and `database` is used only by routes.
+#![cfg_attr(not(feature = "axum"), allow(dead_code))]
 
+// Imports go downward: axum, then transaction or attempt, http, core, database. Each log event names its `target`,
+// because applications filter by the module paths of earlier releases.
+#[cfg(feature = "axum")]
 mod attempt;
 #[cfg(feature = "axum")]
 pub mod axum;
-mod error;
-mod install;
-mod key;
-mod once;
-mod outcome;
-mod owner;
-mod running;
-mod sql;
+mod core;
+mod database;
+#[cfg(feature = "axum")]
+mod http;
+#[cfg(feature = "axum")]
 mod transaction;
 
-pub use attempt::{Attempt, Failure, attempt};
-pub use error::{Detail, Error};
-pub use install::{install, install_sql};
-pub use key::{Key, Message};
-pub use once::{consume, once};
-pub use outcome::{Completion, IntoCompletion, Outcome};
-pub use running::drain_attempts;
+pub use crate::core::attempt::{Attempt, Failure, attempt};
+pub use crate::core::drain::drain_attempts;
+pub use crate::core::install::{install, install_sql};
+pub use crate::core::once::{consume, once};
+pub use crate::database::{Completion, Detail, Error, IntoCompletion, Key, Message, Outcome};
 
 #[cfg(all(doctest, feature = "axum"))]
 #[doc = include_str!("../../../docs/rust.md")]

@@ -7,7 +7,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use axum::body::{Body, Bytes, HttpBody};
-use axum::http::{HeaderName, Request, StatusCode};
+use axum::http::{Request, StatusCode};
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -16,9 +16,10 @@ use tokio::sync::oneshot;
 use tower_service::Service;
 use tracing::Instrument;
 
-use super::CurrentAttempt;
+use super::current::CurrentAttempt;
 use super::recorder::{Phase, Progress, announced_length};
-use crate::Error;
+use crate::database::Error;
+use crate::http::stored::is_cors;
 
 /// How long the end of a response waits for a database that does not respond.
 const MAX_DELAY: Duration = Duration::from_secs(10);
@@ -65,7 +66,7 @@ pub(super) struct Ticket {
 
 /// The extension through which a claim finds this layer.
 #[derive(Clone)]
-pub(in crate::axum) struct Captured(Weak<Mutex<Option<Ticket>>>);
+pub(crate) struct Captured(Weak<Mutex<Option<Ticket>>>);
 
 impl Captured {
     /// Drops the ticket if the application has already responded, and that of an earlier run of the handler.
@@ -171,10 +172,6 @@ async fn confirm(Ticket { progress, attempt, status, recorded }: Ticket, mut res
         return response;
     }
     response.map(|body| Body::new(Delayed { body, remaining, progress, recorded: Some(recorded), last: None }))
-}
-
-pub(super) fn is_cors(name: &HeaderName) -> bool {
-    name.as_str().starts_with("access-control-")
 }
 
 type Polled = Option<Result<Frame<Bytes>, axum::BoxError>>;

@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 use tokio::sync::oneshot;
-use uuid::Uuid;
 
-use super::CurrentAttempt;
+use super::current::CurrentAttempt;
 use super::outcome::{self, NOT_STARTED, Reports};
-use crate::axum::config::{Config, DEFAULT_OPERATION};
-use crate::owner::Owner;
-use crate::{Error, Key, sql};
+use crate::core::lease::{Ending, Owner};
+use crate::database::statements::{self, CLAIM_WAIT};
+use crate::database::{Error, Mistake};
+use crate::http::options::{Config, DEFAULT_OPERATION};
 
 const FIRST_POLL: Duration = Duration::from_millis(20);
 const SLOWEST_POLL: Duration = Duration::from_millis(500);
@@ -21,12 +21,6 @@ pub(super) enum Claim {
     Acquired(CurrentAttempt),
     /// The row of the stored outcome.
     Finished(PgRow),
-}
-
-/// Call this before the task is spawned, so that `drain_attempts` cannot miss the run.
-pub(super) fn owner(config: &Config, mut key: Key) -> Owner {
-    key.options.scope_setting.clone_from(&config.scope_setting);
-    Owner::new(config.attempt_pool.get(&config.pool), key, Uuid::new_v4().to_string(), true)
 }
 
 /// Sends the result of the claim, and if the key was acquired, owns it until the outcome is recorded.
@@ -48,19 +42,19 @@ pub(super) async fn own(
     let may_own = owner.running.is_open() || matches!(claim, Err(Error::Unavailable(_)));
     let _ = result.send(claim);
     if may_own {
-        owner.release(NOT_STARTED).await;
+        owner.end(Ending::Release(NOT_STARTED)).await;
     }
 }
 
 /// `begin_attempt` does not wait for a lease, so this polls for `wait_timeout`.
 async fn poll(owner: &mut Owner, fingerprint: &str, is_canceled: impl Fn() -> bool) -> Result<Claim, Error> {
-    // The database's error would reach the client as status 400.
-    if !(Duration::from_millis(1)..=Duration::from_secs(30 * 24 * 3600)).contains(&owner.key.lease) {
-        return Err(Error::configuration("lease must be between 1 millisecond and 30 days"));
+    // The timer that renews the lease has this resolution. The database checks the upper limit.
+    if owner.key.lease < Duration::from_millis(1) {
+        return Err(Error::configuration("lease must be at least 1 millisecond"));
     }
     let (start, mut pause) = (Instant::now(), FIRST_POLL);
     loop {
-        let result = claim(owner, fingerprint).await;
+        let result = claim(owner, fingerprint).await.map_err(Error::blame_options);
         let remaining = owner.key.options.wait_timeout.unwrap_or_default().saturating_sub(start.elapsed());
         if !matches!(result, Err(Error::InProgress(_))) || remaining.is_zero() || is_canceled() {
             return result;
@@ -73,11 +67,11 @@ async fn poll(owner: &mut Owner, fingerprint: &str, is_canceled: impl Fn() -> bo
 
 async fn claim(owner: &mut Owner, fingerprint: &str) -> Result<Claim, Error> {
     let (key, sent) = (&owner.key, Instant::now());
-    let row = owner.run(|| sql::begin_attempt(key, fingerprint, Some(&owner.token), sql::CLAIM_WAIT)).await?;
-    if sql::state(&row)? != "acquired" {
-        sql::require_finished(&row)?;
+    let row = owner.run(|| statements::begin_attempt(key, fingerprint, Some(&owner.token), CLAIM_WAIT)).await?;
+    if !statements::is_acquired(&row) {
+        statements::require_finished(&row)?;
         if key.options.durable_replays {
-            sql::prepare_replay(&mut *owner.pool.acquire().await?, &key.options).await?;
+            statements::prepare_replay(&mut *owner.pool.acquire().await?, &key.options).await?;
         }
         return Ok(Claim::Finished(row));
     }
@@ -93,16 +87,19 @@ async fn claim(owner: &mut Owner, fingerprint: &str) -> Result<Claim, Error> {
 
 /// All routes share the default operation, so its contract must not let a handler run again.
 async fn reject_if_repeatable(owner: &Owner) -> Result<(), Error> {
-    match owner.end("retry_attempt", NOT_STARTED).await {
+    match owner.transition("retry_attempt", NOT_STARTED).await {
         Err(Error::WrongState(_)) => Ok(()),
         Err(error) => Err(error),
         Ok(_) => {
             owner.running.set_open(false);
             owner.running.warn(NOT_STARTED);
-            Err(Error::configuration(format!(
-                "the contract of {DEFAULT_OPERATION} is repeatable, so every route in attempt mode could run twice; \
+            Err(Error::misuse(
+                Mistake::ATTEMPT,
+                &format!(
+                    "the contract of {DEFAULT_OPERATION} is repeatable, so every route in attempt mode could run twice; \
                  turn that off, and set operation on the routes that can run again"
-            )))
+                ),
+            ))
         }
     }
 }

@@ -8,8 +8,9 @@ use axum::extract::{FromRequestParts, OptionalFromRequestParts};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 
-use crate::Error;
-use crate::owner::Lease;
+use crate::core::lease::Lease;
+use crate::database::{Error, Mistake};
+use crate::http::status::{self, Stores};
 
 /// Extracts the attempt of a request in [attempt mode](crate::axum::Mode::Attempt).
 ///
@@ -50,7 +51,7 @@ impl CurrentAttempt {
 
     /// Returns true if an earlier run of this key is unsettled, so the provider may have acted. It is false on the
     /// first run, after [`not_performed`](Self::not_performed) in every earlier run, and after
-    /// [`RunAgain`](super::Resolution::RunAgain). With a database of version 0.5.0, it is true on every later run.
+    /// [`RunAgain`](crate::axum::Resolution::RunAgain). With a database of version 0.5.0, it is true on every later run.
     ///
     /// Such a run should first look up the earlier call. **Its 4xx response, other than 408, makes the key `unknown`**
     /// and is replaced with 409 `outcome_unknown`, unless it calls [`provider_responded`](Self::provider_responded).
@@ -85,8 +86,7 @@ impl CurrentAttempt {
     /// as final, and pays again with a new key. The replacement itself passes.
     pub(super) fn withhold(&self, status: StatusCode) -> bool {
         self.may_have_acted
-            && status.is_client_error()
-            && status != StatusCode::REQUEST_TIMEOUT
+            && status::effects(status).attempt == Stores::IfSettled
             && !self.provider_responded.load(Ordering::Relaxed)
             && self.withheld.set(status).is_ok()
     }
@@ -125,7 +125,8 @@ impl<S: Sync> FromRequestParts<S> for CurrentAttempt {
 
     async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, Error> {
         request.extensions.get().cloned().ok_or_else(|| {
-            Error::configuration(
+            Error::misuse(
+                Mistake::ROUTE_SETUP,
                 "the handler takes CurrentAttempt, but the request has no attempt; set Mode::Attempt and \
                  required(true) on its IdempotencyLayer, or take Option<CurrentAttempt>",
             )

@@ -8,17 +8,18 @@ use futures_util::future::{self, Either};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
-use super::CurrentAttempt;
-use super::capture::is_cors;
+use super::current::CurrentAttempt;
 use super::recorder::{Phase, Progress, Recording};
-use crate::axum::config::Config;
-use crate::axum::event::Observer;
-use crate::axum::{RequestOutcome, stored};
-use crate::owner::{Failed, Owner, reconnecting, transient_note};
-use crate::{Error, sql};
+use crate::core::lease::{Ending, Owner, reconnecting, transient_note};
+use crate::database::{Completion, Error, statements};
+use crate::http::events::{Observer, RequestOutcome};
+use crate::http::options::Config;
+use crate::http::status::{self, Stores};
+use crate::http::stored::{self, is_cors};
 
 pub(super) const NOT_STARTED: &str = "the handler did not start";
 
+const LOG: &str = "pg_idempotency::axum::attempt::outcome";
 const FIRST_RETRY: Duration = Duration::from_millis(100);
 const SLOWEST_RETRY: Duration = Duration::from_secs(5);
 
@@ -40,57 +41,36 @@ pub(super) async fn record(config: &Config, owner: &Owner, attempt: &CurrentAtte
     observer.set(RequestOutcome::Unknown);
     let mut recorded = Some(recorded);
     let ((recording, sent), is_unknown) = holding(config, owner, future::join(handler, status)).await;
-    let step = match (attempt.withheld(), recording, sent) {
-        _ if progress.get() == Phase::NotStarted => Step::Release(NOT_STARTED, RequestOutcome::Failed),
-        (Some(status), _, _) => Step::MarkUnknown(format!(
-            "the request ended with status {} after an unsettled run, without provider_responded",
-            status.as_u16()
-        )),
-        _ if attempt.is_not_performed() => Step::Release("the handler did nothing", RequestOutcome::Freed),
-        (_, Err(_), _) => Step::Fail("the handler stopped without a complete response".into()),
-        (_, _, Err(_)) => Step::Fail("the application did not send the handler's response".into()),
+    // `freed` is the event if the ending lets a retry run again.
+    let end = async |ending: Ending<'_>, freed| {
+        if !is_unknown && owner.end(ending).await { freed } else { RequestOutcome::Unknown }
+    };
+    let fail = async |note: &str| end(Ending::Fail(note), RequestOutcome::Failed).await;
+    observer.set(match (attempt.withheld().map(|status| status.as_u16()), recording, sent) {
+        _ if progress.get() == Phase::NotStarted => end(Ending::Release(NOT_STARTED), RequestOutcome::Failed).await,
+        (Some(status), _, _) => {
+            let note =
+                format!("the request ended with status {status} after an unsettled run, without provider_responded");
+            end(Ending::MarkUnknown(&note), RequestOutcome::Unknown).await
+        }
+        _ if attempt.is_not_performed() => end(Ending::Release("the handler did nothing"), RequestOutcome::Freed).await,
+        (_, Err(_), _) => fail("the handler stopped without a complete response").await,
+        (_, _, Err(_)) => fail("the application did not send the handler's response").await,
         (_, Ok(recording), Ok(sent)) => match failure(config, &recording, sent).await {
-            Some(cause) => Step::Fail(cause),
+            Some(cause) => fail(&cause).await,
             None => match store_patiently(config, owner, recording, &mut recorded).await {
-                Ok(outcome) => Step::Done(outcome),
-                Err(Error::TransientStatus(_)) => Step::Fail(transient_note(sent.as_u16())),
+                Ok(outcome) => outcome,
+                Err(Error::TransientStatus(_)) => fail(&transient_note(sent.as_u16())).await,
                 Err(error) => {
-                    tracing::error!(error = &error as &dyn std::error::Error, "could not store the response");
-                    Step::Fail("the response could not be stored".into())
+                    let error: &(dyn std::error::Error + Sync) = &error;
+                    tracing::error!(target: LOG, error, "could not store the response");
+                    fail("the response could not be stored").await
                 }
             },
         },
-    };
-    observer.set(match step {
-        Step::Done(outcome) => outcome,
-        _ if is_unknown => RequestOutcome::Unknown,
-        Step::Release(note, outcome) if owner.release(note).await => outcome,
-        Step::Release(..) => RequestOutcome::Unknown,
-        Step::Fail(note) => owner.fail(&note).await.into_outcome(),
-        Step::MarkUnknown(note) => {
-            let _ = owner.mark_unknown(&note).await;
-            RequestOutcome::Unknown
-        }
     });
     // The event precedes the end of the response.
     drop((observer, recorded));
-}
-
-/// What remains to be done with the key when the request has ended. The text is the note for its history.
-enum Step {
-    Done(RequestOutcome),
-    Release(&'static str, RequestOutcome),
-    Fail(String),
-    MarkUnknown(String),
-}
-
-impl Failed {
-    fn into_outcome(self) -> RequestOutcome {
-        match self {
-            Self::Released => RequestOutcome::Failed,
-            Self::Unknown => RequestOutcome::Unknown,
-        }
-    }
 }
 
 /// Renews the lease until `attempt_timeout`, and also returns whether it has then made the key unknown. Mere expiry
@@ -117,14 +97,13 @@ async fn holding<T>(config: &Config, owner: &Owner, request: impl Future<Output 
 
 /// Returns why the response is not an outcome. `sent` differs from its status if middleware has replaced it.
 async fn failure(config: &Config, recording: &Recording, sent: StatusCode) -> Option<String> {
-    let (returned, sent) = (recording.head.status.as_u16(), sent.as_u16());
-    if let Some(status) = [returned, sent].into_iter().find(|status| matches!(status, 408 | 500..)) {
-        Some(format!("the request ended with status {status}"))
-    } else if sent >= 300 && sent / 100 > returned / 100 {
-        // Middleware can also report a failed commit by redirecting to an error page.
-        Some(format!("middleware replaced status {returned} with {sent}"))
+    let returned = recording.head.status;
+    if let Some(status) = [returned, sent].into_iter().find(|it| status::effects(*it).attempt == Stores::Never) {
+        Some(format!("the request ended with status {}", status.as_u16()))
+    } else if status::is_worse(sent, returned) {
+        Some(format!("middleware replaced status {} with {}", returned.as_u16(), sent.as_u16()))
     } else if config.is_failure(&recording.head, &recording.body).await {
-        Some(format!("is_failure rejected a response with status {returned}"))
+        Some(format!("is_failure rejected a response with status {}", returned.as_u16()))
     } else {
         None
     }
@@ -137,7 +116,6 @@ async fn store_patiently(
     mut recording: Recording,
     recorded: &mut Option<oneshot::Sender<()>>,
 ) -> Result<RequestOutcome, Error> {
-    // They depend on the origin of each request.
     for name in recording.head.headers.keys().filter(|name| is_cors(name)).cloned().collect::<Vec<_>>() {
         recording.head.headers.remove(name);
     }
@@ -146,7 +124,7 @@ async fn store_patiently(
         match store(config, owner, &recording).await {
             Err(Error::Unavailable(cause)) if start.elapsed() < config.attempt_timeout && !owner.pool.is_closed() => {
                 if recorded.take().is_some() {
-                    tracing::warn!(?cause, "could not store the response yet");
+                    tracing::warn!(target: LOG, ?cause, "could not store the response yet");
                 }
             }
             result => return result,
@@ -158,11 +136,12 @@ async fn store_patiently(
 
 async fn store(config: &Config, owner: &Owner, recording: &Recording) -> Result<RequestOutcome, Error> {
     let status = recording.head.status;
-    if let Some(failed) = owner.fail_if_transient(status.as_u16()).await? {
-        return Ok(failed.into_outcome());
+    if let Some(runs_again) = owner.fail_if_transient(status.as_u16()).await? {
+        return Ok(if runs_again { RequestOutcome::Failed } else { RequestOutcome::Unknown });
     }
     if config.store_body && recording.is_whole {
-        match complete(owner, sql::encode_response(&stored::completion(&recording.head, &recording.body))?).await {
+        match complete(owner, statements::encode_response(&stored::completion(&recording.head, &recording.body))?).await
+        {
             // The response exceeds the contract's size limit.
             Err(Error::InvalidArgument(_)) => {}
             result => return result,
@@ -175,11 +154,11 @@ async fn store(config: &Config, owner: &Owner, recording: &Recording) -> Result<
         };
         reconnecting(&owner.pool, check).await?;
     }
-    complete(owner, sql::encode_response(&stored::marker(status.as_u16()))?).await
+    complete(owner, statements::encode_response(&stored::marker(status.as_u16()))?).await
 }
 
-async fn complete(owner: &Owner, completion: crate::Completion<String>) -> Result<RequestOutcome, Error> {
-    owner.run(|| sql::finish(&owner.key, "state", &completion, Some(&owner.token))).await?;
+async fn complete(owner: &Owner, completion: Completion<String>) -> Result<RequestOutcome, Error> {
+    owner.run(|| statements::finish(&owner.key, "state", &completion, Some(&owner.token))).await?;
     owner.running.set_open(false);
     Ok(RequestOutcome::Executed)
 }

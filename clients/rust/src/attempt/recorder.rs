@@ -5,7 +5,6 @@ use std::mem;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
 use axum::body::{Body, Bytes, HttpBody};
 use axum::http::header::CONTENT_LENGTH;
@@ -16,9 +15,9 @@ use http_body::{Frame, SizeHint};
 use tokio::sync::oneshot;
 use tracing::Instrument;
 
-use super::CurrentAttempt;
-use crate::Error;
-use crate::axum::config::Config;
+use super::current::CurrentAttempt;
+use crate::database::Error;
+use crate::http::options::Config;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Phase {
@@ -52,25 +51,14 @@ pub(super) struct Recording {
 }
 
 /// A run of the handler. Dropping it reports that the handler has stopped without a complete response.
-pub(in crate::axum) struct Run {
-    attempt: CurrentAttempt,
-    progress: Progress,
-    report: Option<oneshot::Sender<Recording>>,
-    limit: usize,
-    timeout: Duration,
+pub(crate) struct Run {
+    pub(super) config: Arc<Config>,
+    pub(super) attempt: CurrentAttempt,
+    pub(super) progress: Progress,
+    pub(super) report: Option<oneshot::Sender<Recording>>,
 }
 
 impl Run {
-    pub(super) fn new(
-        config: &Config,
-        attempt: CurrentAttempt,
-        progress: Progress,
-        report: oneshot::Sender<Recording>,
-    ) -> Self {
-        let (limit, timeout) = (config.max_response_bytes, config.attempt_timeout);
-        Self { attempt, progress, report: Some(report), limit, timeout }
-    }
-
     /// Returns an equal response, whose body is recorded as it is read, unless the response must be withheld.
     pub fn record(self, response: Response) -> Response {
         if self.attempt.withhold(response.status()) {
@@ -159,7 +147,7 @@ impl HttpBody for Recorder {
         let is_last = self.body.is_end_stream();
         match (frame.as_ref().map(|frame| frame.as_ref().map(Frame::data_ref)), &mut self.tape) {
             (Some(Ok(Some(data))), Some(tape)) => {
-                let room = tape.run.limit - tape.bytes.len();
+                let room = tape.run.config.max_response_bytes - tape.bytes.len();
                 tape.bytes.extend_from_slice(&data[..room.min(data.len())]);
                 tape.is_whole &= data.len() <= room;
                 tape.remaining = tape.remaining.map(|remaining| remaining.saturating_sub(data.len() as u64));
@@ -192,7 +180,7 @@ impl Drop for Recorder {
     /// The client has disconnected, or middleware has replaced the body.
     fn drop(&mut self) {
         if let (Some(tape), Ok(runtime)) = (self.tape.take(), tokio::runtime::Handle::try_current()) {
-            let (limit, body) = (tape.run.timeout, mem::take(&mut self.body));
+            let (limit, body) = (tape.run.config.attempt_timeout, mem::take(&mut self.body));
             let drain = async move {
                 let mut recorder = Self { body, tape: Some(tape), first: None };
                 let _ = tokio::time::timeout(limit, recorder.drain()).await;

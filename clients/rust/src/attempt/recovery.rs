@@ -1,31 +1,23 @@
 //! The job that resolves the keys of an operation that have no outcome.
 
-use std::panic::AssertUnwindSafe;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use futures_util::FutureExt;
 use serde::Serialize;
 use sqlx::postgres::PgRow;
-use sqlx::{PgConnection, PgPool, Row};
+use sqlx::{PgPool, Row};
 
-use super::resolve::Decision;
-use super::{Recovered, UnsettledAttempt, Verdict};
-use crate::axum::config::DEFAULT_ATTEMPT_TIMEOUT;
-use crate::error::BoxError;
-use crate::key::Options;
-use crate::running::{describe, quote};
-use crate::transaction::{self, Transaction};
-use crate::{Detail, Error, Key, sql};
-
-/// Small, so that a row is still current when it is decided.
-const PAGE_ROWS: u8 = 100;
-const COLUMNS: &str = "scope, request_key, provider_key, expected_token::text, needs_decision, is_freed, \
-    pg_catalog.jsonb_extract_path_text(request, 'method') AS method, \
-    pg_catalog.jsonb_extract_path_text(request, 'path') AS path, \
-    pg_catalog.date_part('epoch', created_at) AS created_at, pg_catalog.date_part('epoch', last_run_at) AS last_run_at";
+use super::resolve::decision_for;
+use super::verdict::{Recovered, Stored, UnsettledAttempt, Verdict};
+use crate::core::drain::{describe, quote};
+use crate::core::recovery::{self, Decision, PAGE_ROWS, Setback, guarded, list};
+use crate::database::errors::BoxError;
+use crate::database::key::Options;
+use crate::database::{Error, Key, Mistake, transaction};
+use crate::http::options::DEFAULT_ATTEMPT_TIMEOUT;
 
 /// The options of [`recover_attempts`].
 #[derive(Clone, Debug)]
+#[must_use]
 pub struct RecoveryOptions {
     attempt_timeout: Duration,
     calls: Options,
@@ -40,13 +32,11 @@ impl Default for RecoveryOptions {
 impl RecoveryOptions {
     /// Sets the longest [`attempt_timeout`](crate::axum::IdempotencyLayer::attempt_timeout) of the operation's routes.
     /// Default: 15 minutes.
-    #[must_use]
     pub fn attempt_timeout(self, attempt_timeout: Duration) -> Self {
         Self { attempt_timeout, ..self }
     }
 
     /// Sets the schema of the extension or the SQL edition. Default: `idempotency`.
-    #[must_use]
     pub fn schema(mut self, schema: impl Into<String>) -> Self {
         self.calls.schema = schema.into();
         self
@@ -120,17 +110,16 @@ pub async fn recover_attempts<F: Future<Output = Result<Verdict, BoxError>>>(
     options: RecoveryOptions,
 ) -> Result<RecoveryCounts, Error> {
     if older_than <= options.attempt_timeout {
-        return Err(Error::configuration(format!(
-            "older_than ({older_than:?}) must exceed attempt_timeout ({:?}), or a running handler could be resolved; \
+        return Err(Error::misuse(
+            Mistake::ATTEMPT,
+            &format!(
+                "older_than ({older_than:?}) must exceed attempt_timeout ({:?}), or a running handler could be resolved; \
              increase it, or pass the routes' attempt_timeout in the options",
-            options.attempt_timeout
-        )));
-    } else if sql::is_in_transaction() {
-        return Err(Error::InTransaction(Detail::new(
-            "recover_attempts() cannot run inside once(), consume() or a handler that takes Tx, because their locks \
-             would be held while it asks the provider",
-        )));
+                options.attempt_timeout
+            ),
+        ));
     }
+    transaction::require_none("recover_attempts", "their locks would be held while it asks the provider")?;
     let (mut counts, mut after) = (RecoveryCounts::default(), None);
     loop {
         let page = list(pool, &options.calls, operation, older_than, after.as_ref()).await?;
@@ -141,8 +130,9 @@ pub async fn recover_attempts<F: Future<Output = Result<Verdict, BoxError>>>(
                 Ok(()) => {}
                 Err(Setback::Raced) => counts.raced += 1,
                 Err(Setback::Failed(cause)) => {
+                    let message = format!("could not recover an idempotency key: {}", describe(key));
                     let cause = quote(&cause.to_string());
-                    tracing::error!("could not recover an idempotency key: {} error={cause}", describe(key));
+                    tracing::error!(target: "pg_idempotency::axum::attempt::recover", "{message} error={cause}");
                     counts.failed += 1;
                 }
                 Err(Setback::Fatal(error)) => return Err(error),
@@ -152,60 +142,6 @@ pub async fn recover_attempts<F: Future<Output = Result<Verdict, BoxError>>>(
             return Ok(counts);
         }
     }
-}
-
-/// Why a key has not got its verdict.
-enum Setback {
-    Raced,
-    Failed(BoxError),
-    /// The other keys would fail too.
-    Fatal(Error),
-}
-
-impl Setback {
-    fn failed(error: Error) -> Self {
-        Self::Failed(error.into())
-    }
-
-    /// Classifies an error of the crate's own statements.
-    fn of(error: impl Into<Error>) -> Self {
-        let error = error.into();
-        let has_sqlstate = |code| error.cause().is_some_and(|cause| sql::has_sqlstate(cause, code));
-        match error {
-            Error::StaleAttempt(_) | Error::WrongState(_) => Self::Raced,
-            _ if ["55P03", "40001", "40P01"].into_iter().any(has_sqlstate) => Self::Raced,
-            _ if matches!(error, Error::Unavailable(_)) || has_sqlstate("42501") => Self::Fatal(error),
-            _ => Self::Failed(error.into()),
-        }
-    }
-}
-
-async fn list(
-    pool: &PgPool,
-    options: &Options,
-    operation: &str,
-    older_than: Duration,
-    after: Option<&Key>,
-) -> Result<Vec<PgRow>, Error> {
-    let statement = sql::select(options, COLUMNS, "find_recoverable_attempts", "$1, $2::interval, $3, $4, $5")
-        .bind(operation)
-        .bind(sql::interval(older_than))
-        .bind(i32::from(PAGE_ROWS))
-        .bind(after.map(|key| &key.scope))
-        .bind(after.map(|key| &key.key));
-    // A transaction keeps an unnamed statement on one connection of a pooler.
-    let mut transaction = pool.begin().await?;
-    let rows = statement.fetch_all(&mut *transaction).await.map_err(|error| {
-        if !sql::is_not_installed(&error) {
-            return error.into();
-        }
-        let message = format!(
-            "recover_attempts needs version 0.6.0 or later of the database objects in schema \"{}\"; update them",
-            options.schema
-        );
-        Error::Configuration(Detail::caused(message, error))
-    });
-    sql::end(transaction, rows).await
 }
 
 async fn recover<F: Future<Output = Result<Verdict, BoxError>>>(
@@ -222,9 +158,11 @@ async fn recover<F: Future<Output = Result<Verdict, BoxError>>>(
         verdict = guarded("decide", async { decide(attempt).await }).await?;
     }
     let (decision, record, count) = match verdict {
-        Verdict::Recovered(Recovered { response, record }) => {
-            let decision = response.into_decision().await.map_err(Setback::failed)?;
-            (decision, record, &mut counts.recovered)
+        Verdict::Recovered(Recovered { response: Stored::Value(value), record }) => {
+            (Decision::Completed(value), record, &mut counts.recovered)
+        }
+        Verdict::Recovered(Recovered { response: Stored::Http(response), record }) => {
+            (decision_for(*response).await.map_err(Setback::failed)?, record, &mut counts.recovered)
         }
         // Nothing has happened, and the client has not returned.
         Verdict::RunAgain if flag("is_freed")? => (Decision::Abandoned, None, &mut counts.abandoned),
@@ -234,45 +172,9 @@ async fn recover<F: Future<Output = Result<Verdict, BoxError>>>(
             return Ok(());
         }
     };
-    let statement = decision.statement(key, "recover_attempts", row.try_get("expected_token").map_err(Setback::of)?);
-    let connection = transaction::acquire(pool).await.map_err(Setback::of)?;
-    let mut transaction = Transaction::begin(connection, "BEGIN").await.map_err(Setback::of)?;
-    let result = async {
-        let verdict = without_long_wait(transaction.connection(), statement).await.map_err(Setback::of)?;
-        if verdict.try_get("replayed").map_err(Setback::of)? {
-            return Err(Setback::Raced);
-        }
-        if let Some(record) = record {
-            transaction.forbid_commit().await.map_err(Setback::of)?;
-            guarded("record", async { record(transaction.connection()).await }).await?;
-            transaction.allow_commit().await.map_err(Setback::failed)?;
-        }
-        transaction.check().await.map_err(Setback::failed)
-    }
-    .await;
-    if result.is_err() {
-        transaction.roll_back().await;
-        return result;
-    }
-    transaction.commit().await.map_err(Setback::of)?;
+    recovery::settle(pool, key, row, decision, record).await?;
     *count += 1;
     Ok(())
-}
-
-/// A worker that hangs in `record` holds its key's lock, which must not keep other workers from the remaining keys.
-async fn without_long_wait(connection: &mut PgConnection, statement: sql::Statement) -> sqlx::Result<PgRow> {
-    let set = |value| sqlx::query("SELECT pg_catalog.set_config('lock_timeout', $1, true)").bind(value);
-    let usual: String = sqlx::query_scalar("SHOW lock_timeout").fetch_one(&mut *connection).await?;
-    set("1s").execute(&mut *connection).await?;
-    let row = statement.fetch_one(&mut *connection).await?;
-    set(&usual).execute(connection).await?;
-    Ok(row)
-}
-
-/// Runs the application's code, whose panic must not starve the other keys.
-async fn guarded<T>(name: &str, work: impl Future<Output = Result<T, BoxError>>) -> Result<T, Setback> {
-    let result = AssertUnwindSafe(work).catch_unwind().await;
-    result.unwrap_or_else(|_| Err(format!("{name} panicked").into())).map_err(Setback::Failed)
 }
 
 fn unsettled(key: &Key, row: &PgRow) -> sqlx::Result<UnsettledAttempt> {

@@ -3,11 +3,10 @@
 use axum::response::{IntoResponse, Response};
 use sqlx::{Acquire, Postgres};
 
-use crate::axum::{body, stored};
-use crate::{Completion, Detail, Error, Key, sql, transaction};
-
-/// The default of `max_response_bytes`.
-const MAX_BYTES: usize = 8 << 20;
+use crate::core::recovery::Decision;
+use crate::database::{Detail, Error, Key, statements, transaction};
+use crate::http::response::{DEFAULT_MAX_RESPONSE_BYTES, read_body};
+use crate::http::{status, stored};
 
 /// What retries get after [`resolve_attempt`].
 #[derive(Debug)]
@@ -59,43 +58,20 @@ pub fn resolve_attempt<'a, 'c: 'a>(
     async move {
         let decision = match resolution {
             Resolution::RunAgain => Decision::Retry,
-            Resolution::Respond(response) => Decision::complete(response).await?,
+            Resolution::Respond(response) => decision_for(response).await?,
         };
         let mut connection = connection.await?;
-        sql::first_call(&mut connection, &key.options, decision.statement(&key, note, None)).await.map(drop)
+        statements::first_call(&mut connection, &key.options, decision.statement(&key, note, None)).await.map(drop)
     }
 }
 
-/// A verdict of `reconcile_attempt`.
-pub(super) enum Decision {
-    Completed(Completion<String>),
-    Retry,
-    Abandoned,
-}
-
-impl Decision {
-    pub async fn complete(response: Response) -> Result<Self, Error> {
-        let (head, body) = response.into_parts();
-        if !(200..600).contains(&head.status.as_u16()) {
-            let message = format!("the response has status {}; use 200 to 599", head.status.as_u16());
-            return Err(Error::InvalidArgument(Detail::new(message)));
-        }
-        let body = body::read_response(body, MAX_BYTES).await?;
-        sql::encode_response(&stored::completion(&head, &body)).map(Self::Completed)
+pub(super) async fn decision_for(response: Response) -> Result<Decision, Error> {
+    let (head, body) = response.into_parts();
+    // The database would reject a higher status too, but by aborting the caller's transaction.
+    if !status::FINAL.contains(&head.status.as_u16()) {
+        let message = format!("the response has status {}; use 200 to 599", head.status.as_u16());
+        return Err(Error::InvalidArgument(Detail::new(message)));
     }
-
-    pub fn statement(&self, key: &Key, note: &str, expected_token: Option<&str>) -> sql::Statement {
-        let (verdict, completion) = match self {
-            Self::Completed(completion) if completion.refused => ("refused", Some(completion)),
-            Self::Completed(completion) => ("completed", Some(completion)),
-            Self::Retry => ("retry", None),
-            Self::Abandoned => ("abandoned", None),
-        };
-        sql::call(key, "replayed", "reconcile_attempt", "$4, $5, $6::jsonb, $7, $8::uuid")
-            .bind(verdict)
-            .bind(note)
-            .bind(completion.map(|completion| &completion.response))
-            .bind(completion.map(|completion| i32::from(completion.http_status)))
-            .bind(expected_token)
-    }
+    let body = read_body(body, DEFAULT_MAX_RESPONSE_BYTES).await?;
+    statements::encode_response(&stored::completion(&head, &body)).map(Decision::Completed)
 }

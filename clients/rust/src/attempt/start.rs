@@ -1,18 +1,4 @@
-//! Attempt mode: the key is claimed in a committed attempt, and the handler runs unchanged.
-//!
-//! Three parties take part in a request. The layer runs the handler and records its response. `CaptureLayer` keeps the
-//! request running after a disconnect, and reports the status that the application has finally sent. A task owns the
-//! attempt in the database and waits for both; if either is dropped, the task sees a closed channel.
-
-mod capture;
-mod claim;
-mod current;
-mod outcome;
-mod pool;
-mod recorder;
-mod recover;
-mod resolve;
-mod verdict;
+//! Begins a request in attempt mode: claims its key and connects the three parties, or replays its response.
 
 use std::sync::Arc;
 
@@ -22,27 +8,21 @@ use sqlx::Row;
 use tokio::sync::oneshot;
 use tracing::Instrument;
 
-pub(super) use self::capture::Captured;
-use self::capture::Ticket;
-pub use self::capture::{Capture, CaptureLayer};
-use self::claim::Claim;
-pub use self::current::CurrentAttempt;
-use self::outcome::Reports;
-pub(super) use self::pool::AttemptPool;
-use self::recorder::{Phase, Progress, Run};
-pub use self::recover::{RecoveryCounts, RecoveryOptions, recover_attempts};
-pub use self::resolve::{Resolution, resolve_attempt};
-pub use self::verdict::{Recovered, UnsettledAttempt, Verdict};
-use super::config::Config;
-use super::event::Observer;
-use super::identity::{self, IGNORED_KEY, Identity};
-use super::upload::Upload;
-use super::{RequestOutcome, stored};
-use crate::{Detail, Error, Key};
+use super::capture::{Captured, Ticket};
+use super::claim::{self, Claim};
+use super::outcome::Reports;
+use super::recorder::{Phase, Progress, Run};
+use crate::core::lease::Owner;
+use crate::database::{Detail, Error, Key, Mistake};
+use crate::http::events::{Observer, RequestOutcome};
+use crate::http::identity::{self, IGNORED_KEY, Identity};
+use crate::http::options::Config;
+use crate::http::stored;
+use crate::http::upload::Upload;
 
 /// Claims the request's key, if it has one. An error is the response to send instead of running the handler.
-pub(super) async fn start(config: &Arc<Config>, request: &mut Parts, upload: &Upload) -> Result<Option<Run>, Response> {
-    let observer = Observer::new(config);
+pub(crate) async fn start(config: &Arc<Config>, request: &mut Parts, upload: &Upload) -> Result<Option<Run>, Response> {
+    let observer = config.observer();
     match identity::identify(config, request, upload, &observer).await? {
         Identity::NoKey => Ok(None),
         Identity::Ignored => {
@@ -64,13 +44,12 @@ pub(super) async fn start(config: &Arc<Config>, request: &mut Parts, upload: &Up
 async fn claim_key(
     config: &Arc<Config>,
     request: &mut Parts,
-    key: Key,
+    mut key: Key,
     fingerprint: String,
     observer: &Observer,
 ) -> Result<Result<Run, Response>, Error> {
-    let captured = request.extensions.get::<Captured>().ok_or_else(|| {
-        Error::configuration("Mode::Attempt requires CaptureLayer; add it to the router as the outermost layer")
-    })?;
+    let missing = "Mode::Attempt requires CaptureLayer; add it to the router as the outermost layer";
+    let captured = request.extensions.get::<Captured>().ok_or_else(|| Error::misuse(Mistake::ROUTE_SETUP, missing))?;
     let (claim_sender, claim) = oneshot::channel();
     let ((handler_sender, handler), (status_sender, status)) = (oneshot::channel(), oneshot::channel());
     let ((recorded_sender, recorded), progress) = (oneshot::channel(), Progress::default());
@@ -84,7 +63,10 @@ async fn claim_key(
 
     let reports =
         Reports { progress: progress.clone(), handler, status, observer: observer.clone(), recorded: recorded_sender };
-    let owner = claim::owner(config, key);
+    key.options.scope_setting.clone_from(&config.scope_setting);
+    let pool = config.attempt_pool.clone().unwrap_or_else(|| config.derived_pool.get(&config.pool));
+    // Created before the task is spawned, so that `drain_attempts` cannot miss the run.
+    let owner = Owner::new(pool, key, uuid::Uuid::new_v4().to_string(), true);
     tokio::spawn(claim::own(Arc::clone(config), owner, fingerprint, claim_sender, reports).in_current_span());
     let interrupted = |error| Error::Unavailable(Detail::caused("the claim of the key was interrupted", error));
     match claim.await.map_err(interrupted)?? {
@@ -92,7 +74,7 @@ async fn claim_key(
             request.extensions.insert(attempt.clone());
             started.get_or_init(|| attempt.clone());
             progress.set(Phase::Running);
-            Ok(Ok(Run::new(config, attempt, progress, handler_sender)))
+            Ok(Ok(Run { config: Arc::clone(config), attempt, progress, report: Some(handler_sender) }))
         }
         Claim::Finished(row) if row.try_get::<Option<&str>, _>("response")?.is_none() => {
             Err(Error::Gone(Detail::new("the request has ended, and its response was not stored")))

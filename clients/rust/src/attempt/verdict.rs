@@ -7,13 +7,11 @@ use axum::response::{IntoResponse, Response};
 use futures_util::future::BoxFuture;
 use sqlx::PgConnection;
 
-use super::resolve::Decision;
-use crate::error::BoxError;
-use crate::{Completion, Error, IntoCompletion, sql};
+use crate::core::recovery::Record;
+use crate::database::errors::BoxError;
+use crate::database::{Completion, Error, IntoCompletion, statements};
 
-type Record = dyn FnOnce(&mut PgConnection) -> BoxFuture<'_, Result<(), BoxError>> + Send;
-
-/// A key without an outcome, for which [`recover_attempts`](super::recover_attempts) needs a [`Verdict`].
+/// A key without an outcome, for which [`recover_attempts`](crate::axum::recover_attempts) needs a [`Verdict`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct UnsettledAttempt {
@@ -55,15 +53,6 @@ pub(super) enum Stored {
     Value(Completion<String>),
 }
 
-impl Stored {
-    pub async fn into_decision(self) -> Result<Decision, Error> {
-        match self {
-            Self::Http(response) => Decision::complete(*response).await,
-            Self::Value(completion) => Ok(Decision::Completed(completion)),
-        }
-    }
-}
-
 impl Recovered {
     /// **Only for a route in attempt mode**: [`attempt`](crate::attempt) cannot replay it, and needs
     /// [`value`](Self::value). `response` is a value that a handler could return,
@@ -79,7 +68,7 @@ impl Recovered {
     ///
     /// [`Error::ResponseNotStored`] if it cannot be converted to JSON.
     pub fn value(response: impl IntoCompletion) -> Result<Self, Error> {
-        Ok(Self { response: Stored::Value(sql::encode_response(&response.into_completion())?), record: None })
+        Ok(Self { response: Stored::Value(statements::encode_response(&response.into_completion())?), record: None })
     }
 
     /// Runs `record` after the verdict, in its transaction, unless a retry or another worker was faster. If it fails or

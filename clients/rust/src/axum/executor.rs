@@ -5,7 +5,7 @@ use futures_util::stream::BoxStream;
 use sqlx::postgres::{PgQueryResult, PgRow, PgStatement, PgTypeInfo};
 use sqlx::{Describe, Either, Execute, Executor, Postgres, Result, SqlStr};
 
-use super::Tx;
+use super::transaction::Tx;
 
 impl<'c> Executor<'c> for &'c mut Tx {
     type Database = Postgres;

@@ -9,19 +9,28 @@ use axum::http::Response;
 use axum::http::request::Parts;
 use sqlx::PgPool;
 
-use super::attempt::AttemptPool;
-use super::config::{Config, DEFAULT_ATTEMPT_TIMEOUT, DEFAULT_OPERATION};
-use super::fingerprint::Secret;
-use super::identity::KeySource;
-use super::upload::DEFAULT_MAX_REQUEST_BYTES;
-use super::{Idempotency, IsolationLevel, Mode, OutcomeEvent, Scope, UnusedTransaction};
-use crate::Error;
-use crate::key::Options;
+use super::service::Idempotency;
+use crate::database::attempt_pool::DerivedPool;
+use crate::database::key::{DEFAULT_LEASE, Options};
+use crate::database::{Error, Mistake};
+use crate::http::events::OutcomeEvent;
+use crate::http::fingerprint::Secret;
+use crate::http::key::KeySource;
+use crate::http::mode::Mode;
+use crate::http::options::{
+    Config, DEFAULT_ATTEMPT_TIMEOUT, DEFAULT_OPERATION, IsolationLevel, UnusedTransaction, Warning,
+};
+use crate::http::response::DEFAULT_MAX_RESPONSE_BYTES;
+use crate::http::scope::Scope;
+use crate::http::upload::DEFAULT_MAX_REQUEST_BYTES;
 
-const NO_MODE: &str = "an IdempotencyLayer has no mode, so it uses older defaults that can commit half of a \
-    handler's work; set Mode::Attempt, or Mode::Transaction for a short handler that only works on Tx";
+const NO_MODE: Warning = (
+    Mistake::ROUTE_SETUP,
+    "an IdempotencyLayer has no mode, so it uses older defaults that can commit half of a handler's work; set \
+     Mode::Attempt, or Mode::Transaction for a short handler that only works on Tx",
+);
 
-/// Protects routes against retries, in one of two [modes](Mode). The [module](super) describes their rules.
+/// Protects routes against retries, in one of two [modes](Mode). The [module](crate::axum) describes their rules.
 ///
 /// If layers are nested, the innermost one applies. A layer in attempt mode cannot contain another.
 ///
@@ -52,6 +61,7 @@ const NO_MODE: &str = "an IdempotencyLayer has no mode, so it uses older default
 /// }
 /// ```
 #[derive(Clone)]
+#[must_use]
 pub struct IdempotencyLayer(Arc<Config>);
 
 impl IdempotencyLayer {
@@ -71,7 +81,7 @@ impl IdempotencyLayer {
             required: false,
             rollback_client_errors: false,
             max_request_bytes: DEFAULT_MAX_REQUEST_BYTES,
-            max_response_bytes: 8 << 20,
+            max_response_bytes: DEFAULT_MAX_RESPONSE_BYTES,
             response_timeout: Duration::from_secs(60),
             scope_setting: None,
             isolation_level: None,
@@ -80,9 +90,10 @@ impl IdempotencyLayer {
             on_outcome: None,
             store_body: true,
             fingerprint_secret: None,
-            lease: Duration::from_secs(30),
+            lease: DEFAULT_LEASE,
             attempt_timeout: DEFAULT_ATTEMPT_TIMEOUT,
-            attempt_pool: AttemptPool::default(),
+            attempt_pool: None,
+            derived_pool: DerivedPool::default(),
             warned: Arc::default(),
         }))
     }
@@ -90,44 +101,38 @@ impl IdempotencyLayer {
     /// Sets the mode. Without one, the layer uses a transaction, but also commits it after most 4xx responses, and waits
     /// for a spawned task that holds `Tx`. Either can commit half of the work, and logs a warning once per route.
     /// Such a layer also logs a warning when it or a clone first wraps a route.
-    #[must_use]
     pub fn mode(self, mode: Mode) -> Self {
         self.with(|config| config.mode = Some(mode))
     }
 
     /// Names the header that has the key. An invalid name results in status 500. Default: `Idempotency-Key`.
-    #[must_use]
     pub fn key_header(self, name: impl Into<String>) -> Self {
         self.with(|config| config.key_source.header = name.into().into())
     }
 
     /// Takes the key from the request instead of the header. `None` means that there is no key; an empty key or NUL gets
     /// status 400. The function can be called several times, the last time together with the scope function.
-    #[must_use]
     pub fn key_from(self, key: impl Fn(&Parts) -> Option<String> + Send + Sync + 'static) -> Self {
         self.with(|config| config.key_source.function = Some(Arc::new(key)))
     }
 
     /// Treats a response like a 5xx if `test` returns true or panics. The response is sent unchanged. The body is decoded
     /// if it is compressed with gzip or deflate, and in attempt mode it is cut off at `max_response_bytes`.
-    #[must_use]
     pub fn is_failure(self, test: impl Fn(&Response<Bytes>) -> bool + Send + Sync + 'static) -> Self {
         self.with(|config| config.failure_test = Some(Arc::new(test)))
     }
 
     #[doc = include_str!("on_outcome.md")]
-    #[must_use]
     pub fn on_outcome(self, callback: impl Fn(&OutcomeEvent) + Send + Sync + 'static) -> Self {
         self.with(|config| config.on_outcome = Some(Arc::new(callback)))
     }
 
     /// If false, stores neither the body nor the headers of a response, and a retry gets status 410. Default: true.
-    #[must_use]
     pub fn store_body(self, store: bool) -> Self {
         self.with(|config| config.store_body = store)
     }
 
-    /// Keys the [fingerprint's](super::Fingerprint) digests of the query and the body with HMAC-SHA256, so that a copy of
+    /// Keys the [fingerprint's](crate::axum::Fingerprint) digests of the query and the body with HMAC-SHA256, so that a copy of
     /// the database does not allow guessing a password in them. Pass at least 32 random bytes that are kept outside the
     /// database and are the same in every process. Default: plain SHA-256.
     ///
@@ -150,100 +155,85 @@ impl IdempotencyLayer {
     }
 
     /// Sets the operation whose contract applies: a name and a version. Default: `http:v1`.
-    #[must_use]
     pub fn operation(self, operation: impl Into<String>) -> Self {
         self.with(|config| config.operation = operation.into())
     }
 
     /// Rejects a request without a key with status 400, except for `GET`, `HEAD` and `OPTIONS`. Default: false.
-    #[must_use]
     pub fn required(self, required: bool) -> Self {
         self.with(|config| config.required = required)
     }
 
     /// Sets how long a retry waits for the first request before status 409. `None` uses the database's setting,
     /// or does not wait in attempt mode. Default: zero, because waiting retries can occupy the whole pool.
-    #[must_use]
     pub fn wait_timeout(self, timeout: Option<Duration>) -> Self {
         self.with(|config| config.options.wait_timeout = timeout)
     }
 
-    /// Rolls back every 4xx response, even one with [`Commit`](super::Commit). Default: false.
-    #[must_use]
+    /// Rolls back every 4xx response, even one with [`Commit`](crate::axum::Commit). Default: false.
     pub fn rollback_client_errors(self, rollback: bool) -> Self {
         self.with(|config| config.rollback_client_errors = rollback)
     }
 
     /// Limits the body of a request with a key; a larger one gets status 413. Default: 16 MiB. axum's
     /// `DefaultBodyLimit` applies as well.
-    #[must_use]
     pub fn max_request_bytes(self, limit: usize) -> Self {
         self.with(|config| config.max_request_bytes = limit)
     }
 
     /// Limits the response body. A larger one rolls back and gets status 500; in attempt mode it is sent, and a retry
     /// gets 410. Default: 8 MiB.
-    #[must_use]
     pub fn max_response_bytes(self, limit: usize) -> Self {
         self.with(|config| config.max_response_bytes = limit)
     }
 
     /// Limits the time from the handler's return until its response stream has ended and `Tx` has been dropped.
     /// Afterwards the request rolls back and gets status 500. Default: 60 seconds.
-    #[must_use]
     pub fn response_timeout(self, timeout: Duration) -> Self {
         self.with(|config| config.response_timeout = timeout)
     }
 
     /// Sets the schema of the extension or the SQL edition. Default: `idempotency`.
-    #[must_use]
     pub fn schema(self, schema: impl Into<String>) -> Self {
         self.with(|config| config.options.schema = schema.into())
     }
 
     /// Names a PostgreSQL setting that holds the scope during every transaction, for grants and row-level security.
-    #[must_use]
     pub fn scope_setting(self, name: impl Into<String>) -> Self {
         self.with(|config| config.scope_setting = Some(name.into()))
     }
 
     /// Sets the isolation level. Default: the database's setting.
-    #[must_use]
     pub fn isolation_level(self, level: IsolationLevel) -> Self {
         self.with(|config| config.isolation_level = Some(level))
     }
 
     /// Makes a replay wait until the first request's commit is durable, for the SQL edition. Default: false.
-    #[must_use]
     pub fn durable_replays(self, durable: bool) -> Self {
         self.with(|config| config.options.durable_replays = durable)
     }
 
     /// Sets the reaction to a handler that succeeds without using its transaction. Default: a warning.
-    #[must_use]
     pub fn unused_transaction(self, action: UnusedTransaction) -> Self {
         self.with(|config| config.unused_transaction = action)
     }
 
     /// Sets the lease of attempt mode, which is renewed after each third of its length. After a crash, retries get status
     /// 409 `in_progress` until it ends. It must be 1 millisecond to 30 days. Default: 30 seconds.
-    #[must_use]
     pub fn lease(self, lease: Duration) -> Self {
         self.with(|config| config.lease = lease)
     }
 
     /// Limits the time from the claim for which attempt mode renews the lease. The key then becomes `unknown`. The handler
     /// continues, and its response is still stored. Default: 15 minutes.
-    #[must_use]
     pub fn attempt_timeout(self, timeout: Duration) -> Self {
         self.with(|config| config.attempt_timeout = timeout)
     }
 
     /// Sets the pool for the statements of attempt mode. Handlers must not be able to exhaust it. Default: up to four
     /// connections with the settings of the layer's pool, which clones of the layer share.
-    #[must_use]
     pub fn attempt_pool(self, pool: PgPool) -> Self {
-        self.with(|config| config.attempt_pool = AttemptPool::Given(pool))
+        self.with(|config| (config.attempt_pool, config.derived_pool) = (Some(pool), DerivedPool::default()))
     }
 
     fn with(mut self, change: impl FnOnce(&mut Config)) -> Self {

@@ -12,13 +12,17 @@ use axum::response::{IntoResponse, Response};
 use futures_util::future::BoxFuture;
 use tower_service::Service;
 
-use super::config::Config;
-use super::transaction::Exchange;
-use super::upload::Upload;
-use super::{Mode, attempt, identity};
-use crate::sql;
+use crate::attempt::current::CurrentAttempt;
+use crate::attempt::start::start;
+use crate::database::transaction::IN_TRANSACTION;
+use crate::database::{Error, Mistake};
+use crate::http::key::takes_key;
+use crate::http::mode::Mode;
+use crate::http::options::Config;
+use crate::http::upload::Upload;
+use crate::transaction::exchange::Exchange;
 
-/// The service that [`IdempotencyLayer`](super::IdempotencyLayer) creates.
+/// The service that [`IdempotencyLayer`](crate::axum::IdempotencyLayer) creates.
 ///
 /// ```
 /// # use pg_idempotency::axum::{Idempotency, IdempotencyLayer};
@@ -53,13 +57,17 @@ where
         let mut inner = mem::replace(&mut self.inner, clone);
         let (config, (mut parts, mut body)) = (Arc::clone(&self.config), request.map(Body::new).into_parts());
         Box::pin(async move {
-            let upload = identity::takes_key(&parts.method).then(|| {
+            let upload = takes_key(&parts.method).then(|| {
                 // A key function may depend on what an extractor will add to the request.
                 let record = config.key_source.function.is_some() || config.key_source.is_present(&parts);
                 let upload = Upload::new(mem::take(&mut body), config.max_request_bytes, record);
                 body = Body::new(upload.clone());
                 upload
             });
+            if parts.extensions.get::<CurrentAttempt>().is_some() {
+                let message = "a layer in attempt mode cannot contain another IdempotencyLayer";
+                return Ok(Error::misuse(Mistake::ROUTE_SETUP, message).into_response());
+            }
             // Also in attempt mode, where `Tx` is a transaction without a key.
             let exchange = match Exchange::prepare(&config, &mut parts, upload.clone()) {
                 Ok(exchange) => exchange,
@@ -67,7 +75,7 @@ where
             };
             let mut run = None;
             if let (Some(Mode::Attempt), Some(upload)) = (config.mode, &upload) {
-                match attempt::start(&config, &mut parts, upload).await {
+                match start(&config, &mut parts, upload).await {
                     Ok(started) => run = started,
                     Err(response) => return Ok(response),
                 }
@@ -75,7 +83,7 @@ where
 
             let request = Request::from_parts(parts, body);
             let handler = async move { inner.call(request).await.map(IntoResponse::into_response) };
-            let response = sql::IN_TRANSACTION.scope(Cell::new(false), handler).await?;
+            let response = IN_TRANSACTION.scope(Cell::new(false), handler).await?;
             let response = exchange.finish(response).await;
             Ok(match run {
                 Some(run) => run.record(response),

@@ -13,8 +13,8 @@ use futures_util::future::BoxFuture;
 use sqlx::{Acquire, PgConnection, PgTransaction, Postgres};
 use tokio::sync::{OwnedMappedMutexGuard, OwnedMutexGuard};
 
-use super::slot::{Open, Slot, State};
-use crate::Error;
+use crate::database::{Error, Mistake};
+use crate::transaction::slot::{Open, Slot, State};
 
 /// The request's transaction. It dereferences to a [`PgConnection`], so pass `&mut *tx` to sqlx.
 ///
@@ -58,8 +58,9 @@ impl<S: Sync> FromRequestParts<S> for Tx {
     type Rejection = Response;
 
     async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, Response> {
-        let missing = || Error::configuration("the handler takes Tx, but its route has no IdempotencyLayer");
-        let mut slot = request.extensions.get::<Slot>().cloned().ok_or_else(|| missing().into_response())?;
+        let reject = |message| Error::misuse(Mistake::ROUTE_SETUP, message).into_response();
+        let slot = request.extensions.get::<Slot>().cloned();
+        let mut slot = slot.ok_or_else(|| reject("the handler takes Tx, but its route has no IdempotencyLayer"))?;
         let state = slot.acquire(request).await?;
         request.extensions.insert(slot);
         let open = OwnedMutexGuard::try_map(state, |state| match state {
@@ -69,7 +70,7 @@ impl<S: Sync> FromRequestParts<S> for Tx {
         // The layer replaces this rejection with the replay, so that inner middleware does not transform it twice.
         open.map(Self).map_err(|state| match &*state {
             State::Replayed(replay) => replay.status().into_response(),
-            _ => Error::configuration("a handler cannot take both Keyed and Tx").into_response(),
+            _ => reject("a handler cannot take both Keyed and Tx"),
         })
     }
 }

@@ -8,11 +8,11 @@ use serde::de::DeserializeOwned;
 use sqlx::{PgConnection, PgPool, Row};
 use tracing::Instrument;
 
-use crate::error::BoxError;
-use crate::owner::{Lease, Owner, reconnecting};
-use crate::sql::{self, OUTCOME};
-use crate::transaction::{self, Transaction};
-use crate::{Completion, Detail, Error, IntoCompletion, Key, Outcome};
+use super::lease::{Ending, Lease, Owner, reconnecting};
+use crate::database::errors::BoxError;
+use crate::database::statements::{self, OUTCOME};
+use crate::database::transaction::{self, Transaction};
+use crate::database::{Completion, Detail, Error, IntoCompletion, Key, Outcome};
 
 /// The argument of the callback that calls the provider.
 #[derive(Clone, Debug)]
@@ -29,7 +29,7 @@ pub struct Attempt {
 impl Attempt {
     /// Decodes the request as the first caller passed it. It can differ from yours in paths that the contract ignores.
     pub fn request<T: DeserializeOwned>(&self) -> Result<T, Error> {
-        sql::decode("request", &self.request)
+        statements::decode("request", &self.request)
     }
 
     /// Returns true if an earlier run of this key is unsettled, so the provider may have acted. It is false on the
@@ -138,22 +138,17 @@ pub async fn attempt<R: IntoCompletion>(
     record: impl AsyncFnOnce(&mut PgConnection, &R::Response) -> Result<(), BoxError>,
 ) -> Result<Outcome<R::Response>, Error> {
     // Tasks that each hold a connection and wait for a second one can exhaust the pool.
-    if sql::is_in_transaction() {
-        return Err(Error::InTransaction(Detail::new(
-            "attempt() cannot run inside once(), consume() or a handler that takes Tx, because its record must commit \
-             before the provider is called",
-        )));
-    }
-    let request = sql::encode_request(request)?;
+    transaction::require_none("attempt", "its record must commit before the provider is called")?;
+    let request = statements::encode_request(request)?;
     let mut owner = Owner::new(pool.clone(), key, String::new(), false);
     let (key, mut transaction) = (&owner.key, pool.begin().await?);
-    let (begin, sent) =
-        (sql::begin_attempt(key, &request, None, key.options.wait_timeout.unwrap_or(sql::CLAIM_WAIT)), Instant::now());
-    let row = sql::first_call(&mut transaction, &key.options, begin).await?;
-    if !matches!(sql::state(&row), Ok("acquired")) {
-        sql::prepare_replay(&mut transaction, &key.options).await?;
+    let (wait, sent) = (key.options.wait_timeout.unwrap_or(statements::CLAIM_WAIT), Instant::now());
+    let begin = statements::begin_attempt(key, &request, None, wait);
+    let row = statements::first_call(&mut transaction, &key.options, begin).await?;
+    if !statements::is_acquired(&row) {
+        statements::prepare_replay(&mut transaction, &key.options).await?;
         transaction.commit().await?;
-        return sql::require_finished(&row).and_then(|()| sql::outcome(&row));
+        return statements::require_finished(&row).and_then(|()| statements::outcome(&row));
     }
     owner.acquired(&row, sent)?;
     let owner = Arc::new(owner);
@@ -183,7 +178,7 @@ pub async fn attempt<R: IntoCompletion>(
     };
     unfinished.ending = ending;
     match ending {
-        Some(ending) => ending.apply(&owner).await,
+        Some(ending) => _ = owner.end(ending).await,
         None => owner.running.set_open(false),
     }
     unfinished.ending = None;
@@ -195,9 +190,9 @@ async fn store<T: Serialize + DeserializeOwned>(
     owner: &Owner,
     completion: Completion<T>,
     record: impl AsyncFnOnce(&mut PgConnection, &T) -> Result<(), BoxError>,
-) -> (Result<Outcome<T>, Error>, Option<Ending>) {
+) -> (Result<Outcome<T>, Error>, Option<Ending<'static>>) {
     let mut ending = Some(Ending::Fail("the response could not be stored"));
-    let encoded = match sql::encode_response(&completion) {
+    let encoded = match statements::encode_response(&completion) {
         Ok(encoded) => encoded,
         Err(error) => return (Err(error.after_call(None)), ending),
     };
@@ -228,40 +223,24 @@ async fn finish<T: DeserializeOwned>(
             record(transaction.connection(), &response).await.map_err(failed)?;
         }
         transaction.check().await?;
-        let finish = sql::finish(&owner.key, OUTCOME, encoded, Some(&owner.token));
-        sql::outcome(&finish.fetch_one(transaction.connection()).await?)
+        let finish = statements::finish(&owner.key, OUTCOME, encoded, Some(&owner.token));
+        statements::outcome(&finish.fetch_one(transaction.connection()).await?)
     }
     .await;
     transaction.end(result).await
 }
 
-/// How to end an attempt without a response, with the note for its history.
-#[derive(Clone, Copy)]
-enum Ending {
-    Release(&'static str),
-    Fail(&'static str),
-}
-
-impl Ending {
-    async fn apply(self, owner: &Owner) {
-        match self {
-            Self::Release(note) => _ = owner.release(note).await,
-            Self::Fail(note) => _ = owner.fail(note).await,
-        }
-    }
-}
-
 /// Ends the attempt in the background if its future is dropped, so that a retry need not wait for the lease.
 struct Unfinished {
     owner: Arc<Owner>,
-    ending: Option<Ending>,
+    ending: Option<Ending<'static>>,
 }
 
 impl Drop for Unfinished {
     fn drop(&mut self) {
         if let (Some(ending), Ok(runtime)) = (self.ending, tokio::runtime::Handle::try_current()) {
             let owner = Arc::clone(&self.owner);
-            runtime.spawn(async move { ending.apply(&owner).await }.in_current_span());
+            runtime.spawn(async move { owner.end(ending).await }.in_current_span());
         }
     }
 }

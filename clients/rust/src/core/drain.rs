@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use crate::Key;
+use crate::database::Key;
 
 static RUNS: LazyLock<watch::Sender<BTreeMap<u64, Arc<Entry>>>> = LazyLock::new(Default::default);
 
@@ -21,7 +21,8 @@ struct Entry {
 impl Entry {
     fn warn(&self, reason: &str) {
         if !self.warned.swap(true, Relaxed) {
-            tracing::warn!("idempotency key has no outcome: {} reason={}", describe(&self.key), quote(reason));
+            let (key, reason) = (describe(&self.key), quote(reason));
+            tracing::warn!(target: "pg_idempotency::running", "idempotency key has no outcome: {key} reason={reason}");
         }
     }
 }
@@ -48,7 +49,6 @@ impl Running {
         self.entry.is_waiting.store(false, Relaxed);
     }
 
-    #[cfg(feature = "axum")]
     pub fn set_waiting(&self) {
         self.entry.is_waiting.store(true, Relaxed);
     }

@@ -2,13 +2,13 @@
 
 use sqlx::{AssertSqlSafe, Executor, PgPool};
 
-use crate::Error;
+use crate::database::Error;
 
 /// In the repository this file is a symbolic link to the generated edition. `cargo package` copies its target.
-const EDITION: &str = include_str!("idempotency.sql");
+const EDITION: &str = include_str!("../idempotency.sql");
 const _: () = assert!(EDITION.len() > 1000, "git did not create a symbolic link; set core.symlinks to true");
 /// The statement that decides whether to run the edition.
-const SCRIPT: &str = include_str!("install.sql");
+const SCRIPT: &str = include_str!("../install.sql");
 
 /// Installs or updates the SQL edition in `schema`, which is created if necessary. Running it again changes nothing.
 ///

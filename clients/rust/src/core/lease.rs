@@ -1,5 +1,6 @@
-//! What the owner of an attempt does in the database, for `attempt` and for routes in attempt mode.
+//! The owner of an attempt, who renews its lease and ends it, for `attempt` and for routes in attempt mode.
 
+use std::error::Error as StdError;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -8,9 +9,14 @@ use sqlx::postgres::PgRow;
 use sqlx::{PgPool, Row};
 use tokio::sync::Notify;
 
-use crate::running::Running;
-use crate::sql::{self, Statement};
-use crate::{Error, Key};
+use super::drain::Running;
+use crate::database::errors::UNDEFINED_FUNCTION;
+use crate::database::statements::{self, Statement, is_acquired};
+use crate::database::{Error, Key};
+
+const LOG: &str = "pg_idempotency::owner";
+/// The statuses that a contract can list as transient. Other responses need no statement to find that out.
+const MAYBE_TRANSIENT: std::ops::Range<u16> = 400..600;
 
 /// The start and the length of the last confirmed lease, or `None` once the attempt is lost.
 #[derive(Clone, Debug, Default)]
@@ -32,13 +38,15 @@ impl Lease {
     }
 }
 
-/// Where a failed run has left its key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Failed {
-    /// A retry will run again, because the operation is repeatable.
-    Released,
-    /// The key is unknown, or the failure was not recorded.
-    Unknown,
+/// How to end a run without a response, with the note for its history.
+#[derive(Clone, Copy)]
+pub(crate) enum Ending<'a> {
+    /// The run has done nothing.
+    Release(&'a str),
+    /// The run may have acted, so only a repeatable operation runs again.
+    Fail(&'a str),
+    /// Like `Fail`, but even a repeatable operation does not run again.
+    MarkUnknown(&'a str),
 }
 
 pub(crate) struct Owner {
@@ -73,7 +81,8 @@ impl Owner {
 
     /// Returns true if an earlier run of the key is unsettled. The first run needs no statement.
     pub async fn may_have_acted(&self) -> Result<bool, Error> {
-        let ask = || sql::call(&self.key, "may_have_acted", "attempt_may_have_acted", "$4::uuid").bind(&self.token);
+        let ask =
+            || statements::call(&self.key, "may_have_acted", "attempt_may_have_acted", "$4::uuid").bind(&self.token);
         if self.may_have_acted.load(Relaxed)
             && let Some(row) = self.run_unless_legacy(ask).await?
         {
@@ -93,11 +102,13 @@ impl Owner {
             // The lease survives one failed renewal.
             while tokio::time::timeout(self.key.lease / 3, done.notified()).await.is_err() {
                 let sent = Instant::now();
-                match self.run(|| self.call("renew_attempt", "$5::interval").bind(sql::interval(self.key.lease))).await
-                {
-                    Ok(row) if matches!(sql::state(&row), Ok("acquired")) => self.lease.confirm(sent, self.key.lease),
+                let renew = || self.call("renew_attempt", "$5::interval").bind(statements::interval(self.key.lease));
+                match self.run(renew).await {
+                    Ok(row) if is_acquired(&row) => self.lease.confirm(sent, self.key.lease),
                     Ok(_) => self.lease.lose(),
-                    Err(error) => tracing::warn!(error = &error as &dyn std::error::Error, "could not renew the lease"),
+                    Err(error) => {
+                        tracing::warn!(target: LOG, error = &error as &dyn StdError, "could not renew the lease")
+                    }
                 }
             }
         };
@@ -109,9 +120,17 @@ impl Owner {
         futures_util::future::join(work, renewals).await.0
     }
 
-    /// Ends a run that has done nothing. Returns false if that fails; the lease then expires, which is also safe.
-    pub async fn release(&self, note: &str) -> bool {
-        let released = self.end("release_attempt", note).await.inspect_err(log_not_ended).is_ok();
+    /// Returns true if a retry will run again. If a statement fails, the lease expires, which is also safe.
+    pub async fn end(&self, ending: Ending<'_>) -> bool {
+        match ending {
+            Ending::Release(note) => self.release(note).await,
+            Ending::Fail(note) => self.fail(note).await,
+            Ending::MarkUnknown(note) => self.mark_unknown(note).await.is_ok_and(|state| state == "released"),
+        }
+    }
+
+    async fn release(&self, note: &str) -> bool {
+        let released = self.transition("release_attempt", note).await.inspect_err(log_not_ended).is_ok();
         if released {
             self.running.set_open(false);
             if self.may_have_acted.load(Relaxed) {
@@ -121,32 +140,29 @@ impl Owner {
         released
     }
 
-    /// Ends a run that may have acted, without a response. If that fails, the lease expires, which is also safe.
-    pub async fn fail(&self, note: &str) -> Failed {
+    async fn fail(&self, note: &str) -> bool {
         let state = async {
             if let Some(row) = self.run_unless_legacy(|| self.call("fail_attempt", "$5").bind(note)).await? {
                 return Ok(row.try_get("state")?);
             }
-            match self.end("retry_attempt", note).await {
+            match self.transition("retry_attempt", note).await {
                 // The operation is not repeatable.
-                Err(Error::WrongState(_)) => self.end("mark_attempt_unknown", note).await,
+                Err(Error::WrongState(_)) => self.transition("mark_attempt_unknown", note).await,
                 result => result,
             }
         };
         self.failed(&state.await.inspect_err(log_not_ended).unwrap_or_default(), note)
     }
 
-    /// Like `fail`, but even a repeatable operation does not run again.
-    #[cfg(feature = "axum")]
-    pub async fn mark_unknown(&self, note: &str) -> Result<(), Error> {
+    pub async fn mark_unknown(&self, note: &str) -> Result<String, Error> {
         self.running.warn(note);
-        self.end("mark_attempt_unknown", note).await.map(drop).inspect_err(log_not_ended)
+        self.transition("mark_attempt_unknown", note).await.inspect_err(log_not_ended)
     }
 
     /// Fails the run if the contract calls the status transient. Storing the response would reveal that too, but as an
-    /// error in the server's log.
-    pub async fn fail_if_transient(&self, status: u16) -> Result<Option<Failed>, Error> {
-        if !(400..600).contains(&status) {
+    /// error in the server's log. Returns `None` for a final status, and otherwise the same as `end`.
+    pub async fn fail_if_transient(&self, status: u16) -> Result<Option<bool>, Error> {
+        if !MAYBE_TRANSIENT.contains(&status) {
             return Ok(None);
         }
         let note = transient_note(status);
@@ -155,17 +171,17 @@ impl Owner {
         Ok(row.try_get::<Option<&str>, _>("state")?.map(|state| self.failed(state, &note)))
     }
 
-    fn failed(&self, state: &str, note: &str) -> Failed {
+    fn failed(&self, state: &str, note: &str) -> bool {
         // The confirmation of a commit was lost, or another run has ended the key.
         if !matches!(state, "completed" | "refused" | "abandoned") {
             self.running.warn(note);
         }
         self.running.set_open(false);
-        if state == "released" { Failed::Released } else { Failed::Unknown }
+        state == "released"
     }
 
     /// Returns the new state.
-    pub async fn end(&self, function: &str, note: &str) -> Result<String, Error> {
+    pub async fn transition(&self, function: &str, note: &str) -> Result<String, Error> {
         Ok(self.run(|| self.call(function, "$5").bind(note)).await?.try_get("state")?)
     }
 
@@ -181,7 +197,7 @@ impl Owner {
         }
         match self.run(statement).await {
             // After an update, a session that has loaded the older library sees the function but cannot call it.
-            Err(error) if error.cause().is_some_and(|cause| sql::has_sqlstate(cause, sql::UNDEFINED_FUNCTION)) => {
+            Err(error) if error.has_sqlstate(UNDEFINED_FUNCTION) => {
                 self.is_legacy.store(true, Relaxed);
                 Ok(None)
             }
@@ -191,15 +207,15 @@ impl Owner {
 
     async fn run_once(&self, statement: Statement) -> Result<PgRow, Error> {
         if self.autocommit {
-            return sql::first_call(&mut *self.pool.acquire().await?, &self.key.options, statement).await;
+            return statements::first_call(&mut *self.pool.acquire().await?, &self.key.options, statement).await;
         }
         let mut transaction = self.pool.begin().await?;
         let result = statement.fetch_one(&mut *transaction).await.map_err(Error::from);
-        sql::end(transaction, result).await
+        statements::end(transaction, result).await
     }
 
     fn call(&self, function: &str, argument: &str) -> Statement {
-        sql::call(&self.key, "state", function, &format!("$4::uuid, {argument}")).bind(&self.token)
+        statements::call(&self.key, "state", function, &format!("$4::uuid, {argument}")).bind(&self.token)
     }
 }
 
@@ -208,7 +224,7 @@ pub(crate) fn transient_note(status: u16) -> String {
 }
 
 fn log_not_ended(error: &Error) {
-    tracing::debug!(error = error as &dyn std::error::Error, "could not end the attempt");
+    tracing::debug!(target: LOG, error = error as &dyn StdError, "could not end the attempt");
 }
 
 /// Retries after a temporary failure. After a restart of the server, every idle connection of the pool fails once.
@@ -216,6 +232,7 @@ pub(crate) async fn reconnecting<T, F>(pool: &PgPool, action: impl Fn() -> F) ->
 where
     F: Future<Output = Result<T, Error>>,
 {
+    let has_waited = |it: &Error| matches!(it.cause(), Some(sqlx::Error::PoolTimedOut)) || it.has_sqlstate("55P03");
     for _ in 0..=pool.size() {
         match action().await {
             Err(error @ Error::Unavailable(_)) if !has_waited(&error) => {}
@@ -223,8 +240,4 @@ where
         }
     }
     action().await
-}
-
-fn has_waited(error: &Error) -> bool {
-    error.cause().is_some_and(|cause| matches!(cause, sqlx::Error::PoolTimedOut) || sql::has_sqlstate(cause, "55P03"))
 }

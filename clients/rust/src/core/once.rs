@@ -5,9 +5,9 @@ use std::cell::Cell;
 use serde::Serialize;
 use sqlx::{Acquire, PgConnection, Postgres};
 
-use crate::sql::{self, IN_TRANSACTION, OUTCOME};
-use crate::transaction::{self, Transaction};
-use crate::{Error, IntoCompletion, Key, Message, Outcome};
+use crate::database::statements::{self, OUTCOME};
+use crate::database::transaction::{self, IN_TRANSACTION, Transaction};
+use crate::database::{Error, IntoCompletion, Key, Message, Outcome};
 
 /// Runs `work` once per key, in the transaction that stores its response. A retry returns the stored response.
 ///
@@ -56,18 +56,18 @@ pub fn once<'a, 'c: 'a, R: IntoCompletion, E: From<Error>>(
     request: &(impl Serialize + ?Sized),
     work: impl AsyncFnOnce(&mut PgConnection) -> Result<R, E>,
 ) -> impl Future<Output = Result<Outcome<R::Response>, E>> {
-    let (connection, request) = (transaction::acquire(database), sql::encode_request(request));
+    let (connection, request) = (transaction::acquire(database), statements::encode_request(request));
     async move {
         let request = request?;
         let mut transaction = Transaction::begin(connection.await.map_err(Error::from)?, "BEGIN").await?;
         let result: Result<_, E> = async {
-            if let Some(stored) = sql::reserve(&mut transaction, &key, &request).await? {
-                return Ok(sql::outcome(&stored)?);
+            if let Some(stored) = statements::reserve(&mut transaction, &key, &request).await? {
+                return Ok(statements::outcome(&stored)?);
             }
             let response = IN_TRANSACTION.scope(Cell::new(true), work(transaction.connection())).await?;
-            let row = sql::complete(&mut transaction, &key, OUTCOME, &response.into_completion()).await?;
+            let row = statements::complete(&mut transaction, &key, OUTCOME, &response.into_completion()).await?;
             // Decoded before COMMIT, so that a response that could never be replayed rolls back.
-            Ok(sql::outcome(&row)?)
+            Ok(statements::outcome(&row)?)
         }
         .await;
         transaction.end(result).await
@@ -96,12 +96,12 @@ pub fn consume<'a, 'c: 'a, E: From<Error>>(
     content: &(impl Serialize + ?Sized),
     work: impl AsyncFnOnce(&mut PgConnection) -> Result<(), E>,
 ) -> impl Future<Output = Result<bool, E>> {
-    let (connection, content) = (transaction::acquire(database), sql::encode_request(content));
+    let (connection, content) = (transaction::acquire(database), statements::encode_request(content));
     async move {
         let content = content?;
         let mut transaction = Transaction::begin(connection.await.map_err(Error::from)?, "BEGIN").await?;
         let result: Result<_, E> = async {
-            let first = sql::accept(&mut transaction, &message, &content).await?;
+            let first = statements::accept(&mut transaction, &message, &content).await?;
             if first {
                 transaction.forbid_commit().await?;
                 IN_TRANSACTION.scope(Cell::new(true), work(transaction.connection())).await?;

@@ -8,28 +8,15 @@ use tokio::sync::oneshot;
 
 const MAX_CONNECTIONS: u32 = 4;
 
-#[derive(Clone)]
-pub(in crate::axum) enum AttemptPool {
-    Given(PgPool),
-    /// Created by the first request. Dropping the sender ends the task that closes the pool with the application's.
-    Derived(Arc<OnceLock<(PgPool, oneshot::Sender<()>)>>),
-}
+/// Created by the first request. Dropping the sender ends the task that closes the pool with the application's.
+#[derive(Clone, Default)]
+pub(crate) struct DerivedPool(Arc<OnceLock<(PgPool, oneshot::Sender<()>)>>);
 
-impl Default for AttemptPool {
-    fn default() -> Self {
-        Self::Derived(Arc::default())
-    }
-}
-
-impl AttemptPool {
-    pub(super) fn get(&self, application: &PgPool) -> PgPool {
-        let derived = match self {
-            Self::Given(pool) => return pool.clone(),
-            Self::Derived(derived) => derived,
-        };
+impl DerivedPool {
+    pub fn get(&self, application: &PgPool) -> PgPool {
         // Without a cache, sqlx parses and binds separately, and a pooler could use two connections for that.
         let settings = (*application.connect_options()).clone().statement_cache_capacity(32);
-        let (pool, _) = derived.get_or_init(|| {
+        let (pool, _) = self.0.get_or_init(|| {
             // A statement that finds its connection closed is retried, which saves the round trip of a test.
             let options = application.options().clone().test_before_acquire(false);
             let pool = options.min_connections(0).max_connections(MAX_CONNECTIONS).connect_lazy_with(settings.clone());

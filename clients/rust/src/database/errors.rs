@@ -4,7 +4,9 @@ use std::fmt;
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
-use sqlx::postgres::PgDatabaseError;
+use sqlx::postgres::{PgDatabaseError, PgErrorPosition};
+
+use super::troubleshooting::Mistake;
 
 pub(crate) type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -15,6 +17,8 @@ const INVALID_VALUE: [&str; 12] =
 /// Connection failures, shutdown, idle timeout, serialization failure, deadlock, lock timeout, too many connections
 /// and a read-only server.
 const TEMPORARY: [&str; 8] = ["08", "57P", "25P03", "40001", "40P01", "55P03", "53300", "25006"];
+const UNDEFINED_SCHEMA: &str = "3F000";
+pub(crate) const UNDEFINED_FUNCTION: &str = "42883";
 
 macro_rules! reasons {
     ($($(#[$documentation:meta])+ $variant:ident = $reason:literal, $status:literal;)+) => {
@@ -207,6 +211,25 @@ impl Error {
         Self::Configuration(Detail::new(message))
     }
 
+    pub(crate) fn misuse(mistake: Mistake, message: &str) -> Self {
+        Self::configuration(mistake.explain(message))
+    }
+
+    pub(crate) fn not_stored(mistake: Mistake, message: &str) -> Self {
+        Self::ResponseNotStored(Detail::new(mistake.explain(message)))
+    }
+
+    /// Converts `error`, with `message` if the statement's own function or schema does not exist.
+    pub(crate) fn if_not_installed(error: sqlx::Error, message: &str) -> Self {
+        // An error in a trigger that the statement fires has no position in the statement.
+        match reported(&error).map(|reported| (reported.code(), reported.position())) {
+            Some((UNDEFINED_SCHEMA | UNDEFINED_FUNCTION, Some(PgErrorPosition::Original(_)))) => {
+                Self::Configuration(Detail::caused(Mistake::NOT_INSTALLED.explain(message), error))
+            }
+            _ => error.into(),
+        }
+    }
+
     pub(crate) fn in_progress(retry_after: Option<Duration>) -> Self {
         Self::InProgress(Detail { retry_after, ..Detail::new("a request with this idempotency key is in progress") })
     }
@@ -231,21 +254,52 @@ impl Error {
     pub(crate) fn cause(&self) -> Option<&sqlx::Error> {
         self.detail().map_or_else(Some, |detail| detail.source.as_ref()?.downcast_ref())
     }
+
+    pub(crate) fn has_sqlstate(&self, sqlstate: &str) -> bool {
+        self.cause().and_then(reported).is_some_and(|reported| reported.code() == sqlstate)
+    }
+
+    /// A write fails in this way behind a transaction's fence.
+    pub(crate) fn is_read_only(&self) -> bool {
+        self.has_sqlstate("25006")
+    }
+
+    /// For a route's first call. Its operation and lease are options, so a client must not get status 400 for them.
+    pub(crate) fn blame_options(self) -> Self {
+        // NUL, or an interval out of range. The layer has checked the scope and the key for NUL.
+        let is_unreadable = ["22021", "22008", "22015"].iter().any(|sqlstate| self.has_sqlstate(sqlstate));
+        let is_option = |message: &str| message.starts_with("operation must ") || message.starts_with("lease must ");
+        match self {
+            Self::InvalidArgument(detail) if is_unreadable || is_option(&detail.message) => Self::Configuration(detail),
+            error => error,
+        }
+    }
+
+    /// Returns the paths that a mismatch lists, in the format of docs/reference.md#differing-paths.
+    pub(crate) fn differing_paths(&self) -> Option<Vec<&str>> {
+        let detail = reported(self.cause()?)?.detail()?;
+        let list = detail.strip_prefix("Reason: idempotency_request_mismatch. Differing paths: ")?.strip_suffix('.')?;
+        let (mut rest, mut paths) = (list.strip_suffix(", and possibly more").unwrap_or(list), Vec::new());
+        while let Some(end) = [", /", ", …", ", ..."].iter().filter_map(|separator| rest.find(separator)).min() {
+            paths.push(&rest[..end]);
+            rest = &rest[end + ", ".len()..];
+        }
+        paths.push(rest);
+        Some(paths)
+    }
 }
 
-pub(crate) fn server_detail(error: &sqlx::Error) -> Option<&str> {
-    error.as_database_error()?.try_downcast_ref::<PgDatabaseError>()?.detail()
+fn reported(error: &sqlx::Error) -> Option<&PgDatabaseError> {
+    error.as_database_error()?.try_downcast_ref()
 }
 
 /// Citus drops the constraint name of a worker's error, so DETAIL repeats the reason.
-fn server_reason(error: &sqlx::Error) -> Option<&str> {
-    let in_detail = || Some(server_detail(error)?.strip_prefix("Reason: ")?.split_once('.')?.0);
-    error.as_database_error()?.constraint().or_else(in_detail)
+fn server_reason(reported: &PgDatabaseError) -> Option<&str> {
+    reported.constraint().or_else(|| Some(reported.detail()?.strip_prefix("Reason: ")?.split_once('.')?.0))
 }
 
 /// The server has one message for all wrong states. DETAIL names the state, and HINT the remedy.
-fn explained_wrong_state(error: &sqlx::Error) -> Option<String> {
-    let reported = error.as_database_error()?.try_downcast_ref::<PgDatabaseError>()?;
+fn explained_wrong_state(reported: &PgDatabaseError) -> Option<String> {
     let state = reported.detail()?.strip_prefix("Reason: idempotency_wrong_state.")?;
     Some(format!("{}.{state} {}", reported.message(), reported.hint()?))
 }
@@ -272,15 +326,15 @@ impl From<sqlx::Error> for Error {
     fn from(error: sqlx::Error) -> Self {
         use sqlx::Error::{Io, PoolClosed, PoolTimedOut, Tls};
 
-        let reported = error.as_database_error();
+        let reported = reported(&error);
         if let Some(reported) = reported
-            && let Some(variant) = server_reason(&error).and_then(Self::variant)
+            && let Some(variant) = server_reason(reported).and_then(Self::variant)
         {
-            let message = explained_wrong_state(&error).unwrap_or_else(|| reported.message().to_owned());
+            let message = explained_wrong_state(reported).unwrap_or_else(|| reported.message().to_owned());
             return variant(Detail::caused(message, error));
         }
-        let sqlstate = reported.and_then(|reported| reported.code()).unwrap_or_default();
-        if INVALID_VALUE.contains(&&*sqlstate) {
+        let sqlstate = reported.map(PgDatabaseError::code).unwrap_or_default();
+        if INVALID_VALUE.contains(&sqlstate) {
             Self::InvalidArgument(Detail::caused("the request contains a value that the database cannot accept", error))
         } else if matches!(error, Io(_) | Tls(_) | PoolTimedOut | PoolClosed)
             || TEMPORARY.iter().any(|prefix| sqlstate.starts_with(prefix))

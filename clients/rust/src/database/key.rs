@@ -3,6 +3,8 @@
 use std::fmt::Display;
 use std::time::Duration;
 
+pub(crate) const DEFAULT_LEASE: Duration = Duration::from_secs(30);
+
 #[derive(Clone, Debug)]
 pub(crate) struct Options {
     pub schema: String,
@@ -30,6 +32,7 @@ impl Default for Options {
 /// }
 /// ```
 #[derive(Clone, Debug)]
+#[must_use]
 pub struct Key {
     pub(crate) scope: String,
     pub(crate) operation: String,
@@ -46,13 +49,12 @@ impl Key {
             scope: scope.to_string(),
             operation: operation.into(),
             key: key.to_string(),
-            lease: Duration::from_secs(30),
+            lease: DEFAULT_LEASE,
             options: Options::default(),
         }
     }
 
     /// Sets the schema of the extension or the SQL edition. Default: `idempotency`.
-    #[must_use]
     pub fn schema(mut self, schema: impl Into<String>) -> Self {
         self.options.schema = schema.into();
         self
@@ -60,21 +62,18 @@ impl Key {
 
     /// Limits the wait for a transaction that holds the key, after which the call fails with
     /// [`InProgress`](crate::Error). Default: the database's setting for `once`, and 100 ms for `attempt`.
-    #[must_use]
     pub fn wait_timeout(mut self, timeout: Duration) -> Self {
         self.options.wait_timeout = Some(timeout);
         self
     }
 
     /// Makes the commit of a replay wait until the first call's commit is durable. Only the SQL edition needs this.
-    #[must_use]
     pub fn durable_replays(mut self, durable: bool) -> Self {
         self.options.durable_replays = durable;
         self
     }
 
     /// Sets the lease of an attempt, which is renewed while the provider call runs. Default: 30 seconds.
-    #[must_use]
     pub fn lease(mut self, lease: Duration) -> Self {
         self.lease = lease;
         self
@@ -83,6 +82,7 @@ impl Key {
 
 /// Identifies a message for [`consume`](crate::consume).
 #[derive(Clone, Debug)]
+#[must_use]
 pub struct Message {
     pub(crate) subscriber: String,
     pub(crate) id: String,
@@ -96,21 +96,18 @@ impl Message {
     }
 
     /// Like [`Key::schema`].
-    #[must_use]
     pub fn schema(mut self, schema: impl Into<String>) -> Self {
         self.options.schema = schema.into();
         self
     }
 
     /// Like [`Key::wait_timeout`]. Default: the database's setting.
-    #[must_use]
     pub fn wait_timeout(mut self, timeout: Duration) -> Self {
         self.options.wait_timeout = Some(timeout);
         self
     }
 
     /// Like [`Key::durable_replays`], for a duplicate delivery.
-    #[must_use]
     pub fn durable_replays(mut self, durable: bool) -> Self {
         self.options.durable_replays = durable;
         self

@@ -1,34 +1,22 @@
 //! The statements that the crate sends. Values travel as text, so that sqlx needs no further features.
 
-use std::cell::Cell;
 use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use sqlx::postgres::{PgArguments, PgDatabaseError, PgErrorPosition, PgRow};
+use sqlx::postgres::{PgArguments, PgRow};
 use sqlx::query::Query;
 use sqlx::{AssertSqlSafe, Executor, PgConnection, PgTransaction, Postgres, Row};
 
-use crate::key::Options;
-use crate::transaction::{self, Transaction};
-use crate::{Completion, Detail, Error, Key, Message, Outcome};
-
-tokio::task_local! {
-    /// True while this task runs application code in one of the crate's transactions.
-    pub(crate) static IN_TRANSACTION: Cell<bool>;
-}
-
-pub(crate) fn is_in_transaction() -> bool {
-    IN_TRANSACTION.try_with(Cell::get) == Ok(true)
-}
+use super::errors::{Detail, Error};
+use super::key::{Key, Message, Options};
+use super::outcome::{Completion, Outcome};
+use super::transaction::{self, Transaction};
 
 pub(crate) const OUTCOME: &str = "state, replayed, response::text, http_status";
 
 /// How long a claim waits for another request's statement. Giving up writes an error to the server's log.
 pub(crate) const CLAIM_WAIT: Duration = Duration::from_millis(100);
-
-const UNDEFINED_SCHEMA: &str = "3F000";
-pub(crate) const UNDEFINED_FUNCTION: &str = "42883";
 
 pub(crate) type Statement = Query<'static, Postgres, PgArguments>;
 
@@ -57,25 +45,13 @@ pub(crate) async fn first_call(
     statement: Statement,
 ) -> Result<PgRow, Error> {
     statement.fetch_one(connection).await.map_err(|error| {
-        if !is_not_installed(&error) {
-            return error.into();
-        }
         let message = format!(
             "\"idempotency\" is not installed in schema \"{}\"; call pg_idempotency::install, run install_sql in a \
              migration, or pass the schema of an existing installation to schema()",
             options.schema
         );
-        Error::Configuration(Detail::caused(message, error))
+        Error::if_not_installed(error, &message)
     })
-}
-
-pub(crate) fn is_not_installed(error: &sqlx::Error) -> bool {
-    let reported = error.as_database_error().and_then(|error| error.try_downcast_ref::<PgDatabaseError>());
-    // An error in a trigger that the statement fires has no position in the statement.
-    matches!(
-        reported.map(|reported| (reported.code(), reported.position())),
-        Some((UNDEFINED_SCHEMA | UNDEFINED_FUNCTION, Some(PgErrorPosition::Original(_))))
-    )
 }
 
 pub(crate) fn interval(duration: Duration) -> String {
@@ -92,7 +68,7 @@ pub(crate) async fn reserve(within: &mut Transaction<'_>, key: &Key, request: &s
         .bind(key.options.wait_timeout.map(interval))
         .bind(&within.id);
     let row = first_call(within.connection(), &key.options, statement).await?;
-    let is_new = state(&row)? == "acquired";
+    let is_new = is_acquired(&row);
     prepare(within, &key.options, &row, is_new).await?;
     Ok((!is_new).then_some(row))
 }
@@ -116,9 +92,9 @@ pub(crate) async fn complete<T: Serialize>(
 ) -> Result<PgRow, Error> {
     let connection = within.intact()?;
     let statement = finish(key, columns, &encode_response(completion)?, None);
-    statement.fetch_one(connection).await.map_err(|error| match error.into() {
+    statement.fetch_one(connection).await.map_err(|error| match Error::from(error) {
         Error::WrongState(_) => transaction::ended(),
-        error if is_read_only(&error) => transaction::ended(),
+        error if error.is_read_only() => transaction::ended(),
         error => error,
     })
 }
@@ -156,7 +132,7 @@ pub(crate) fn begin_attempt(key: &Key, request: &str, token: Option<&str>, wait_
 
 /// For an attempt that the caller has not acquired, fails unless the row has a stored outcome.
 pub(crate) fn require_finished(row: &PgRow) -> Result<(), Error> {
-    match state(row)? {
+    match row.try_get("state")? {
         "completed" | "refused" => Ok(()),
         "in_progress" => {
             let seconds: Option<f64> = row.try_get("retry_after")?;
@@ -193,34 +169,25 @@ pub(crate) async fn prepare_replay(connection: &mut PgConnection, options: &Opti
     Ok(())
 }
 
-/// A write fails in this way behind a transaction's fence.
-pub(crate) fn is_read_only(error: &Error) -> bool {
-    error.cause().is_some_and(|cause| has_sqlstate(cause, "25006"))
-}
-
-pub(crate) fn has_sqlstate(error: &sqlx::Error, sqlstate: &str) -> bool {
-    error.as_database_error().is_some_and(|error| error.code().as_deref() == Some(sqlstate))
-}
-
 /// Commits if `result` is `Ok`, and otherwise waits for the rollback, which dropping the transaction would only queue.
 pub(crate) async fn end<T>(transaction: PgTransaction<'_>, result: Result<T, Error>) -> Result<T, Error> {
     if result.is_ok() {
         transaction.commit().await?;
     } else if let Err(error) = transaction.rollback().await {
-        tracing::debug!(%error, "could not confirm the rollback");
+        tracing::debug!(target: "pg_idempotency::sql", %error, "could not confirm the rollback");
     }
     result
 }
 
-pub(crate) fn state(row: &PgRow) -> Result<&str, Error> {
-    Ok(row.try_get("state")?)
+pub(crate) fn is_acquired(row: &PgRow) -> bool {
+    matches!(row.try_get("state"), Ok("acquired"))
 }
 
 pub(crate) fn outcome<T: DeserializeOwned>(row: &PgRow) -> Result<Outcome<T>, Error> {
     Ok(Outcome {
         response: decode("response", row.try_get::<Option<&str>, _>("response")?.unwrap_or("null"))?,
         replayed: row.try_get("replayed")?,
-        refused: state(row)? == "refused",
+        refused: row.try_get::<&str, _>("state")? == "refused",
         http_status: http_status(row)?,
     })
 }

@@ -5,6 +5,7 @@
 //! without the key. The *fence* prevents this: the session is read-only by default until this transaction commits.
 //! A pooler rules that out, so two narrower defenses exist for sqlx's rollback: `connection` and `close_if_aborted`.
 
+use std::cell::Cell;
 use std::mem;
 use std::ops::DerefMut;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,7 +17,8 @@ use sqlx::postgres::PgTransactionManager as Manager;
 use sqlx::{Acquire, AssertSqlSafe, Connection, Executor, PgConnection, Postgres, SqlSafeStr};
 use sqlx_core::transaction::TransactionManager;
 
-use crate::{Detail, Error, sql};
+use super::errors::{Detail, Error};
+use super::troubleshooting::Mistake;
 
 /// The fence is session state, so it is raised only if the session belongs to this client. sqlx sends
 /// `extra_float_digits` when it connects, which a pooler does not pass on. Reading its source is slow, so the value
@@ -35,6 +37,21 @@ const REQUIRE_NEW: &str = "SELECT pg_catalog.current_setting('a transaction is a
 
 /// How long a rollback waits for a statement that the application has stopped waiting for.
 const STATEMENT_GRACE: Duration = Duration::from_millis(250);
+
+tokio::task_local! {
+    /// True while this task runs application code in one of the crate's transactions.
+    pub(crate) static IN_TRANSACTION: Cell<bool>;
+}
+
+/// Fails if `function` is called within application code that runs in one of the crate's transactions.
+pub(crate) fn require_none(function: &str, reason: &str) -> Result<(), Error> {
+    if IN_TRANSACTION.try_with(Cell::get) != Ok(true) {
+        return Ok(());
+    }
+    let message =
+        format!("{function}() cannot run inside once(), consume() or a handler that takes Tx, because {reason}");
+    Err(Error::InTransaction(Detail::new(Mistake::ATTEMPT.explain(&message))))
+}
 
 type AnyConnection<'a> = Box<dyn DerefMut<Target = PgConnection> + Send + 'a>;
 
@@ -84,13 +101,13 @@ impl<'a> Transaction<'a> {
             )
         });
         let mut transaction = Self { connection, id, outer, open: true, lost: false };
-        match start(&mut transaction.connection, statement).await {
-            Ok(()) => Ok(transaction),
-            Err(error) if outer == 0 && sql::has_sqlstate(&error, "42704") => Err(Error::configuration(
+        match start(&mut transaction.connection, statement).await.map_err(Error::from) {
+            Err(error) if outer == 0 && error.has_sqlstate("42704") => Err(Error::misuse(
+                Mistake::HANDLER,
                 "the connection was in a transaction that sqlx did not begin, which is now rolled back; call begin() \
                  instead of sending BEGIN",
             )),
-            Err(error) => Err(error.into()),
+            result => result.map(|()| transaction),
         }
     }
 
@@ -111,7 +128,6 @@ impl<'a> Transaction<'a> {
         &mut self.connection
     }
 
-    #[cfg(feature = "axum")]
     pub fn connection_ref(&self) -> &PgConnection {
         &self.connection
     }
@@ -156,9 +172,9 @@ impl<'a> Transaction<'a> {
     /// Reverses `forbid_commit`. Fails if application code has aborted or ended the transaction.
     pub async fn allow_commit(&mut self) -> Result<(), Error> {
         let close = format!("CLOSE pg_idempotency_{}", self.outer);
-        match self.intact()?.execute(AssertSqlSafe(close)).await {
-            Err(error) if sql::has_sqlstate(&error, "34000") => Err(ended()),
-            result => Ok(result.map(drop)?),
+        match self.intact()?.execute(AssertSqlSafe(close)).await.map_err(Error::from) {
+            Err(error) if error.has_sqlstate("34000") => Err(ended()),
+            result => result.map(drop),
         }
     }
 
@@ -233,10 +249,10 @@ impl Drop for Transaction<'_> {
 }
 
 pub(crate) fn ended() -> Error {
-    Error::WrongState(Detail::new(
+    Error::WrongState(Detail::new(Mistake::HANDLER.explain(
         "the transaction ended early, through COMMIT, ROLLBACK, or a savepoint that failed or was canceled; use \
          savepoints and return their errors, or use Mode::Attempt for a handler that manages its own transactions",
-    ))
+    )))
 }
 
 fn start(connection: &mut PgConnection, statement: Option<String>) -> BoxFuture<'_, sqlx::Result<()>> {

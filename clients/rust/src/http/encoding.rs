@@ -1,27 +1,35 @@
-//! Decompresses a stored body for a retry that does not accept its content coding.
+//! The type and the codings of a body, and its decompression for a retry that does not accept them.
 
 use std::io::Read;
 
-use axum::http::header::{ACCEPT_ENCODING, CONTENT_ENCODING};
+use axum::http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_TYPE};
 use axum::http::{HeaderMap, HeaderName};
 use flate2::read::{MultiGzDecoder, ZlibDecoder};
 
-use crate::{Detail, Error};
+use crate::database::{Detail, Error};
 
 /// Decoding this much takes well under a millisecond.
 const STEP_BYTES: u64 = 64 << 10;
 
 /// Returns the elements of a comma-separated header, in lower case.
-pub(super) fn list(headers: &HeaderMap, name: &HeaderName) -> impl Iterator<Item = String> {
+pub(crate) fn list(headers: &HeaderMap, name: &HeaderName) -> impl Iterator<Item = String> {
     let values = headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok());
     values.flat_map(|value| value.split(',')).map(|item| item.trim().to_lowercase()).filter(|item| !item.is_empty())
 }
 
-pub(super) fn codings(headers: &HeaderMap) -> Vec<String> {
+pub(crate) fn content_type(headers: &HeaderMap) -> Option<&str> {
+    str::from_utf8(headers.get(CONTENT_TYPE)?.as_bytes()).ok()
+}
+
+pub(crate) fn media_type(content_type: &str) -> String {
+    content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase()
+}
+
+pub(crate) fn codings(headers: &HeaderMap) -> Vec<String> {
     list(headers, &CONTENT_ENCODING).filter(|coding| coding != "identity").collect()
 }
 
-pub(super) async fn make_acceptable(
+pub(crate) async fn make_acceptable(
     request: &HeaderMap,
     response: &mut HeaderMap,
     body: Vec<u8>,
@@ -40,7 +48,7 @@ pub(super) async fn make_acceptable(
 ///
 /// This yields instead of using Tokio's blocking pool. A transaction can be waiting for the result, while requests that
 /// wait for its locks hold every thread of that pool.
-pub(super) async fn decode_all(codings: &[String], mut body: Vec<u8>, limit: usize) -> Option<Vec<u8>> {
+pub(crate) async fn decode_all(codings: &[String], mut body: Vec<u8>, limit: usize) -> Option<Vec<u8>> {
     for coding in codings.iter().rev() {
         body = decode(coding, &body, limit).await?;
     }

@@ -1,18 +1,20 @@
 //! The event that `on_outcome` receives.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use axum::http::StatusCode;
 use axum::response::Response;
 use tracing::Span;
 
-use super::Mode;
-use super::config::Config;
+use super::mode::Mode;
+use super::status::{is_fault, status_code};
 use super::stored::Marker;
-use crate::{Error, Key};
+use crate::database::{Error, Key};
 
-/// What happened to a request with a key; see [`on_outcome`](super::IdempotencyLayer::on_outcome).
+pub(crate) type OutcomeCallback = dyn Fn(&OutcomeEvent) + Send + Sync;
+
+/// What happened to a request with a key; see [`on_outcome`](crate::axum::IdempotencyLayer::on_outcome).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct OutcomeEvent {
@@ -70,7 +72,7 @@ impl RequestOutcome {
     }
 
     /// For a request whose key was not reserved: its replay, or the error that prevented both.
-    pub(super) fn of_retry(result: Result<&Response, &Error>) -> Self {
+    pub(crate) fn of_retry(result: Result<&Response, &Error>) -> Self {
         match result {
             Ok(replay) if replay.extensions().get::<Marker>().is_some() => Self::Gone,
             Ok(_) => Self::Replayed,
@@ -78,26 +80,21 @@ impl RequestOutcome {
             Err(Error::RequestMismatch(_)) => Self::Mismatch,
             Err(Error::Gone(_) | Error::Abandoned(_)) => Self::Gone,
             Err(Error::OutcomeUnknown(_)) => Self::Unknown,
-            Err(error) => Self::of_rejection(error.http_status()),
+            Err(error) if is_fault(status_code(error.http_status())) => Self::Failed,
+            Err(_) => Self::Rejected,
         }
-    }
-
-    pub(super) fn of_rejection(status: u16) -> Self {
-        if status < 500 { Self::Rejected } else { Self::Failed }
     }
 }
 
 /// Collects a request's event. Dropping the last clone calls `on_outcome`, so it is called exactly once, even after a
 /// panic or a cancellation. It is empty if the layer has no such callback.
 #[derive(Clone, Default)]
-pub(super) struct Observer(Option<Arc<Pending>>);
-
-/// For the request's extensions, which the application may keep.
-#[derive(Clone)]
-pub(super) struct WeakObserver(Weak<Pending>);
+pub(crate) struct Observer(Option<Arc<Pending>>);
 
 struct Pending {
-    config: Arc<Config>,
+    callback: Arc<OutcomeCallback>,
+    operation: String,
+    mode: Mode,
     span: Span,
     state: Mutex<State>,
 }
@@ -111,13 +108,11 @@ struct State {
 }
 
 impl Observer {
-    pub fn new(config: &Arc<Config>) -> Self {
-        let pending = || Pending { config: Arc::clone(config), span: Span::current(), state: Mutex::default() };
-        Self(config.on_outcome.is_some().then(|| Arc::new(pending())))
-    }
-
-    pub fn downgrade(&self) -> WeakObserver {
-        WeakObserver(self.0.as_ref().map_or_else(Weak::new, Arc::downgrade))
+    pub fn new(callback: Option<&Arc<OutcomeCallback>>, operation: &str, mode: Mode) -> Self {
+        Self(callback.cloned().map(|callback| {
+            let (operation, span) = (operation.into(), Span::current());
+            Arc::new(Pending { callback, operation, mode, span, state: Mutex::default() })
+        }))
     }
 
     /// Makes the event due. `key` is `None` if it is invalid.
@@ -129,9 +124,9 @@ impl Observer {
         self.update(|state| state.outcome = Some(outcome));
     }
 
-    /// In transaction mode, a request that has no outcome when it responds was rolled back.
-    pub fn set_if_rolled_back(&self, status: StatusCode) {
-        let outcome = if status.as_u16() < 500 { RequestOutcome::Freed } else { RequestOutcome::Failed };
+    /// Sets `outcome`, or `Failed` for a 5xx status, unless the request already has an outcome.
+    pub fn set_by_status(&self, status: StatusCode, outcome: RequestOutcome) {
+        let outcome = if is_fault(status) { RequestOutcome::Failed } else { outcome };
         self.update(|state| state.outcome = state.outcome.or(Some(outcome)));
     }
 
@@ -142,27 +137,18 @@ impl Observer {
     }
 }
 
-impl WeakObserver {
-    pub fn upgrade(&self) -> Observer {
-        Observer(self.0.upgrade())
-    }
-}
-
 impl Drop for Pending {
     fn drop(&mut self) {
         let state = self.state.get_mut().unwrap_or_else(PoisonError::into_inner);
-        let Some(callback) = self.config.on_outcome.as_ref().filter(|_| state.is_due) else { return };
+        if !state.is_due {
+            return;
+        }
         let (scope, key) = state.key.take().map(|key| (key.scope, key.key)).unzip();
-        let event = OutcomeEvent {
-            outcome: state.outcome.unwrap_or(RequestOutcome::Failed),
-            operation: self.config.operation.clone(),
-            scope,
-            key,
-            mode: self.config.mode.unwrap_or(Mode::Transaction),
-        };
+        let outcome = state.outcome.unwrap_or(RequestOutcome::Failed);
+        let event = OutcomeEvent { outcome, operation: self.operation.clone(), scope, key, mode: self.mode };
         let _entered = self.span.enter();
-        if catch_unwind(AssertUnwindSafe(|| callback(&event))).is_err() {
-            tracing::error!("on_outcome panicked; the request is not affected");
+        if catch_unwind(AssertUnwindSafe(|| (self.callback)(&event))).is_err() {
+            tracing::error!(target: "pg_idempotency::axum::event", "on_outcome panicked; the request is not affected");
         }
     }
 }

@@ -1,23 +1,18 @@
-//! The key, scope and fingerprint of a request, for both modes.
+//! Reads the key of a request from its header, or from the application's function.
 
 use std::borrow::Cow;
 use std::sync::Arc;
 
 use axum::http::request::Parts;
 use axum::http::{HeaderName, Method};
-use axum::response::{IntoResponse, Response};
 
-use super::config::Config;
-use super::event::Observer;
-use super::upload::Upload;
-use super::{Fingerprint, RequestOutcome};
-use crate::{Detail, Error, Key, sql};
+use crate::database::{Detail, Error};
 
 type KeyFunction = dyn Fn(&Parts) -> Option<String> + Send + Sync;
 
 /// Where a request's key comes from. The function replaces the header.
 #[derive(Clone)]
-pub(super) struct KeySource {
+pub(crate) struct KeySource {
     pub header: Cow<'static, str>,
     pub function: Option<Arc<KeyFunction>>,
 }
@@ -61,75 +56,8 @@ impl KeySource {
     }
 }
 
-pub(super) fn takes_key(method: &Method) -> bool {
+pub(crate) fn takes_key(method: &Method) -> bool {
     !matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS)
-}
-
-pub(super) enum Identity {
-    NoKey,
-    /// The request has a key, but its scope is `UNPROTECTED`.
-    Ignored,
-    /// The key and the fingerprint.
-    Keyed(Key, String),
-}
-
-pub(super) const IGNORED_KEY: &str = "an idempotency key was ignored, because the scope function returned \
-    Scope::UNPROTECTED; unless the client is a guest, a retry can repeat its effect, so authenticate before the Tx \
-    extractor runs, or in attempt mode before the layer";
-
-/// Reads the body only if the request has a valid scope and key. `upload` is the body as the layer received it.
-pub(super) async fn identify(
-    config: &Config,
-    request: &Parts,
-    upload: &Upload,
-    observer: &Observer,
-) -> Result<Identity, Response> {
-    let has_key = config.key_source.is_present(request);
-    if !config.required && !has_key {
-        return Ok(Identity::NoKey);
-    }
-    let Some(key) = key(config, request).transpose() else { return Ok(Identity::Ignored) };
-    if has_key {
-        observer.begin(key.as_ref().ok());
-    }
-    let identity = async {
-        let key = key.map_err(Error::into_response)?;
-        let fingerprint = Fingerprint::of(request, upload.read().await?, config.fingerprint_secret.as_ref()).await;
-        let encoded = fingerprint.and_then(|fingerprint| sql::encode_request(&fingerprint));
-        Ok(Identity::Keyed(key, encoded.map_err(Error::into_response)?))
-    };
-    identity.await.inspect_err(|error: &Response| observer.set(RequestOutcome::of_rejection(error.status().as_u16())))
-}
-
-/// Returns `None` for an unprotected request.
-pub(super) fn scope(config: &Config, request: &Parts) -> Result<Option<String>, Error> {
-    match (config.scope)(request).validate()? {
-        None if config.required || config.scope_setting.is_some() => {
-            Err(Error::configuration("Scope::UNPROTECTED conflicts with required and scope_setting"))
-        }
-        scope => Ok(scope),
-    }
-}
-
-fn key(config: &Config, request: &Parts) -> Result<Option<Key>, Error> {
-    let Some(scope) = scope(config, request)? else { return Ok(None) };
-    let operation = &config.operation;
-    // The database's error would reach the client as status 400.
-    if !is_operation(operation) {
-        let message = format!("operation '{operation}' must be a name and a version, such as 'orders:v1'");
-        return Err(Error::configuration(message));
-    }
-    let key = Key::new(scope, operation, config.key_source.read(request)?);
-    Ok(Some(Key { options: config.options.clone(), lease: config.lease, ..key }))
-}
-
-fn is_operation(operation: &str) -> bool {
-    let Some((name, version)) = operation.split_once(":v") else { return false };
-    let alphanumeric = |character: char| character.is_ascii_lowercase() || character.is_ascii_digit();
-    name.starts_with(alphanumeric)
-        && name.chars().all(|character| alphanumeric(character) || "_.-".contains(character))
-        && !version.is_empty()
-        && version.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 fn unquote(value: &[u8]) -> Result<String, String> {

@@ -12,20 +12,25 @@ use axum::http::request::Parts;
 use axum::http::{Response, response};
 use sqlx::PgPool;
 
-use super::attempt::AttemptPool;
+use super::encoding;
+use super::events::{Observer, OutcomeCallback};
 use super::fingerprint::Secret;
-use super::identity::KeySource;
-use super::{OutcomeEvent, Scope, encoding};
-use crate::key::Options;
+use super::key::KeySource;
+use super::mode::Mode;
+use super::scope::Scope;
+use crate::database::Mistake;
+use crate::database::attempt_pool::DerivedPool;
+use crate::database::key::Options;
 
-pub(super) const DEFAULT_OPERATION: &str = "http:v1";
-pub(super) const DEFAULT_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+const LOG: &str = "pg_idempotency::axum::config";
+pub(crate) const DEFAULT_OPERATION: &str = "http:v1";
+pub(crate) const DEFAULT_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
-type OutcomeCallback = dyn Fn(&OutcomeEvent) + Send + Sync;
+pub(crate) type Warning = (Mistake, &'static str);
 type FailureTest = dyn Fn(&Response<Bytes>) -> bool + Send + Sync;
 
 #[derive(Clone)]
-pub(super) struct Config {
+pub(crate) struct Config {
     pub pool: PgPool,
     pub scope: Arc<dyn Fn(&Parts) -> Scope + Send + Sync>,
     pub mode: Option<Mode>,
@@ -46,17 +51,22 @@ pub(super) struct Config {
     pub unused_transaction: UnusedTransaction,
     pub lease: Duration,
     pub attempt_timeout: Duration,
-    pub attempt_pool: AttemptPool,
+    pub attempt_pool: Option<PgPool>,
+    pub derived_pool: DerivedPool,
     /// The warnings that have been logged, with their routes.
     pub warned: Arc<Mutex<HashSet<(&'static str, String)>>>,
 }
 
 impl Config {
+    pub fn observer(&self) -> Observer {
+        Observer::new(self.on_outcome.as_ref(), &self.operation, self.mode.unwrap_or(Mode::Transaction))
+    }
+
     /// Logs the message once per route.
-    pub fn warn(&self, route: Option<&MatchedPath>, message: &'static str) {
+    pub fn warn(&self, route: Option<&MatchedPath>, (mistake, message): Warning) {
         let route = route.map_or("", MatchedPath::as_str);
         if self.warned.lock().unwrap_or_else(PoisonError::into_inner).insert((message, route.into())) {
-            tracing::warn!(route, "{message}");
+            tracing::warn!(target: LOG, route, "{}", mistake.explain(message));
         }
     }
 
@@ -73,31 +83,9 @@ impl Config {
             response.headers_mut().remove(CONTENT_LENGTH);
         }
         catch_unwind(AssertUnwindSafe(|| test(&response))).unwrap_or_else(|_| {
-            tracing::error!("is_failure panicked, so the response counts as a failure");
+            tracing::error!(target: LOG, "is_failure panicked, so the response counts as a failure");
             true
         })
-    }
-}
-
-/// How a route is protected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mode {
-    /// For a short handler whose effects are all writes on [`Tx`](super::Tx). They happen exactly once, and a failed
-    /// request can be retried. Its locks are held until the response is complete.
-    Transaction,
-    /// For an existing handler, or one that calls another system or manages its own transactions. It runs unchanged and
-    /// at most once, but after a crash or a 5xx response an operator must decide. Requires
-    /// [`CaptureLayer`](super::CaptureLayer).
-    Attempt,
-}
-
-impl Mode {
-    /// Returns `transaction` or `attempt`, as the packages of all languages name the modes.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Transaction => "transaction",
-            Self::Attempt => "attempt",
-        }
     }
 }
 
@@ -112,7 +100,7 @@ pub enum IsolationLevel {
     Serializable,
 }
 
-/// What happens when a request with a key succeeds although its handler did not use [`Tx`](super::Tx).
+/// What happens when a request with a key succeeds although its handler did not use [`Tx`](crate::axum::Tx).
 ///
 /// Writes on other connections are not protected. If the handler does not even take `Tx`, no key is reserved, and a
 /// retry runs the handler again. The same holds for a key that [`Scope::UNPROTECTED`] ignores.

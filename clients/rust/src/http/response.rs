@@ -1,39 +1,100 @@
-//! Buffers response bodies, up to a limit.
+//! What a handler can put in its response, and the buffering of that response's body.
 
+use std::convert::Infallible;
+
+use axum::Extension;
 use axum::body::{Body, Bytes, HttpBody};
+use axum::http::header::{CONTENT_TYPE, HeaderName};
+use axum::response::{IntoResponse, IntoResponseParts, Response, ResponseParts};
 use futures_util::StreamExt;
+use serde::Serialize;
 
-use crate::{Detail, Error};
+use super::status::status_code;
+use crate::database::{Detail, Error, Mistake, Outcome};
 
-pub(super) async fn read_response(body: Body, limit: usize) -> Result<Bytes, Error> {
-    let too_large = || Detail::new(format!("the response body exceeds max_response_bytes ({limit})"));
-    read(body, limit)
-        .await
-        .map_err(|error| Error::ResponseNotStored(Detail::caused("the response stream failed", error)))?
-        .ok_or_else(|| Error::ResponseNotStored(too_large()))
+pub(crate) const REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
+pub(crate) const DEFAULT_MAX_RESPONSE_BYTES: usize = 8 << 20;
+
+/// A part of a response that rolls back the request and frees its key, whatever the status.
+///
+/// Use it for a redirect that refuses a request. Without a [mode](crate::axum::IdempotencyLayer::mode), also add it to the
+/// responses of your error type, because an error that becomes a 403 or 404 would commit the writes that preceded it.
+/// In attempt mode, it rolls back [`Tx`](crate::axum::Tx) but does not free the key.
+///
+/// ```
+/// use axum::{http::StatusCode, response::{IntoResponse, Response}};
+/// use pg_idempotency::axum::Rollback;
+///
+/// struct NoSuchAccount;
+///
+/// impl IntoResponse for NoSuchAccount {
+///     fn into_response(self) -> Response {
+///         (StatusCode::NOT_FOUND, Rollback, "no such account").into_response()
+///     }
+/// }
+/// ```
+#[derive(Clone, Copy, Debug)]
+pub struct Rollback;
+
+impl IntoResponseParts for Rollback {
+    type Error = Infallible;
+
+    fn into_response_parts(self, parts: ResponseParts) -> Result<ResponseParts, Infallible> {
+        Extension(self).into_response_parts(parts)
+    }
 }
 
-/// Returns `None` if the body exceeds the limit. Chunks are copied, because a list of one-byte chunks would take many
-/// times the limit.
-async fn read(body: Body, limit: usize) -> Result<Option<Bytes>, axum::Error> {
+/// A part of a 4xx response that commits the request's transaction and stores the response.
+///
+/// With a [mode](crate::axum::IdempotencyLayer::mode), other 4xx responses roll back. It has no effect together with
+/// [`Rollback`] or `rollback_client_errors`, on a 5xx response, or on one of the contract's transient statuses.
+///
+/// ```
+/// use axum::{http::StatusCode, response::IntoResponse};
+/// use pg_idempotency::{Error, axum::{Commit, Tx}};
+///
+/// async fn wrong_pin(mut tx: Tx) -> Result<impl IntoResponse, Error> {
+///     sqlx::query("UPDATE cards SET failures = failures + 1").execute(&mut *tx).await?;
+///     Ok((StatusCode::FORBIDDEN, Commit, "wrong PIN"))
+/// }
+/// ```
+#[derive(Clone, Copy, Debug)]
+pub struct Commit;
+
+impl IntoResponseParts for Commit {
+    type Error = Infallible;
+
+    fn into_response_parts(self, parts: ResponseParts) -> Result<ResponseParts, Infallible> {
+        Extension(self).into_response_parts(parts)
+    }
+}
+
+impl<T: Serialize> IntoResponse for Outcome<T> {
+    fn into_response(self) -> Response {
+        let replayed = self.replayed.then_some([(REPLAYED, "true")]);
+        serde_json::to_vec(&self.response)
+            .map(|body| (status_code(self.http_status), [(CONTENT_TYPE, "application/json")], replayed, body))
+            .map_err(|error| Error::Configuration(Detail::caused("the response cannot be converted to JSON", error)))
+            .into_response()
+    }
+}
+
+/// Chunks are copied, because a list of one-byte chunks would take many times the limit.
+pub(crate) async fn read_body(body: Body, limit: usize) -> Result<Bytes, Error> {
+    let too_large =
+        || Error::not_stored(Mistake::NOT_STORED, &format!("the response body exceeds max_response_bytes ({limit})"));
+    let failed = |error| Error::ResponseNotStored(Detail::caused("the response stream failed", error));
     if body.size_hint().lower() > limit as u64 {
-        return Ok(None);
+        return Err(too_large());
     }
     let (mut chunks, mut buffer) = (body.into_data_stream(), Vec::new());
-    while let Some(chunk) = chunks.next().await.transpose()? {
+    while let Some(chunk) = chunks.next().await.transpose().map_err(failed)? {
         if chunk.len() > limit - buffer.len() {
-            return Ok(None);
+            return Err(too_large());
         }
         buffer.extend_from_slice(&chunk);
         // A stream that is always ready would otherwise keep the thread, and no timeout could end it.
         tokio::task::coop::consume_budget().await;
     }
-    Ok(Some(buffer.into()))
-}
-
-/// Runs a computation whose time grows with a body, without stalling the executor.
-/// Never call this in a transaction: requests that wait for its locks can hold all of these threads.
-pub(super) async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {
-    let interrupted = |error| Error::Unavailable(Detail::caused("a background computation was interrupted", error));
-    tokio::task::spawn_blocking(work).await.map_err(interrupted)
+    Ok(buffer.into())
 }

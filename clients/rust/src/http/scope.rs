@@ -1,6 +1,6 @@
 //! The owner of a key.
 
-use crate::Error;
+use crate::database::{Error, Mistake};
 
 /// What the layer's scope function returns: a string, an integer, a `Uuid`, an `Option` of one of these, or
 /// [`Scope::UNPROTECTED`].
@@ -17,7 +17,7 @@ impl Scope {
     /// `required` or `scope_setting`, it results in status 500.
     ///
     /// A route that authenticates too late would treat every user as a guest, so an ignored key is reported like an
-    /// [unused transaction](super::UnusedTransaction).
+    /// [unused transaction](crate::axum::UnusedTransaction).
     ///
     /// ```
     /// # use pg_idempotency::axum::Scope;
@@ -26,16 +26,16 @@ impl Scope {
     /// ```
     pub const UNPROTECTED: Self = Self(None);
 
-    /// Returns `None` for an unprotected request. The database's error for an invalid scope would become status 400.
-    pub(super) fn validate(self) -> Result<Option<String>, Error> {
+    /// Returns `None` for an unprotected request. The database's limit is repeated, because it does not see the scope
+    /// of a request without a key, which `scope_setting` uses too.
+    pub(crate) fn validate(self) -> Result<Option<String>, Error> {
         match self.0 {
-            Some(name) if name.trim().is_empty() || name.len() > 255 || name.contains('\0') => {
-                Err(Error::configuration(
-                    "the scope function must return an integer, a UUID or a string of 1 to 255 bytes; authenticate \
+            Some(name) if name.trim().is_empty() || name.len() > 255 || name.contains('\0') => Err(Error::misuse(
+                Mistake::SCOPE,
+                "the scope function must return an integer, a UUID or a string of 1 to 255 bytes; authenticate \
                      before the Tx extractor runs (in attempt mode, in middleware outside the layer, such as \
                      middleware::from_extractor), or return Scope::UNPROTECTED for a guest",
-                ))
-            }
+            )),
             name => Ok(name),
         }
     }

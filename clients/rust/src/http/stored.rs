@@ -14,8 +14,10 @@ use sqlx::postgres::PgRow;
 use sqlx::{Connection, Executor, PgConnection, Row};
 
 use super::encoding;
-use super::response::{PROBLEM_JSON, REPLAYED, problem, status_code};
-use crate::{Completion, Detail, Error, Key, sql};
+use super::problem::{PROBLEM_JSON, problem};
+use super::response::REPLAYED;
+use super::status::status_code;
+use crate::database::{Completion, Detail, Error, Key, Mistake, statements};
 
 /// Headers of one transmission, and those with a cookie or credential.
 const NOT_STORED: [&str; 17] = [
@@ -46,15 +48,20 @@ fn is_omitted(name: &HeaderName) -> bool {
     NOT_STORED.contains(&name.as_str()) || name.as_str().starts_with(FORWARDED)
 }
 
+/// Attempt mode does not store these headers, because they depend on the origin of each request.
+pub(crate) fn is_cors(name: &HeaderName) -> bool {
+    name.as_str().starts_with("access-control-")
+}
+
 #[derive(Serialize, Deserialize)]
-pub(super) struct StoredResponse {
+pub(crate) struct StoredResponse {
     version: u32,
     /// Lines of the form `name: value`, with one character per byte (ISO 8859-1).
     headers: Vec<String>,
     body: String,
 }
 
-pub(super) fn completion(response: &response::Parts, body: &[u8]) -> Completion<StoredResponse> {
+pub(crate) fn completion(response: &response::Parts, body: &[u8]) -> Completion<StoredResponse> {
     let hop_by_hop: Vec<_> = encoding::list(&response.headers, &CONNECTION).collect();
     let is_stored = |name: &HeaderName| !is_omitted(name) && !hop_by_hop.iter().any(|listed| listed == name.as_str());
     let line = |(name, value): (&HeaderName, &HeaderValue)| {
@@ -66,51 +73,52 @@ pub(super) fn completion(response: &response::Parts, body: &[u8]) -> Completion<
 }
 
 /// Stored in place of a response. It is an ordinary stored response, so that every release replays it.
-pub(super) fn marker(status: u16) -> Completion<StoredResponse> {
+pub(crate) fn marker(status: u16) -> Completion<StoredResponse> {
     let message = format!("the request ended with status {status}, and its response was not stored");
     let body = BASE64_STANDARD.encode(problem(&Error::Gone(Detail::new(message))));
     let headers = vec![format!("{CONTENT_TYPE}: {PROBLEM_JSON}")];
-    Completion::new(StoredResponse { version: 1, headers, body }).http_status(410)
+    Completion::new(StoredResponse { version: 1, headers, body }).http_status(StatusCode::GONE.as_u16())
 }
 
 /// The extension of a replayed [`marker`].
 #[derive(Clone)]
-pub(super) struct Marker;
+pub(crate) struct Marker;
 
 fn reports_gone(body: &[u8]) -> bool {
     serde_json::from_slice(body).is_ok_and(|body: serde_json::Value| body["error"]["code"] == "idempotency_gone")
 }
 
 /// Fails if the contract calls the status transient, which storing the marker would not reveal. Changes nothing.
-pub(super) async fn check_status(
+pub(crate) async fn check_status(
     connection: &mut PgConnection,
     key: &Key,
     token: Option<&str>,
     status: u16,
 ) -> Result<(), Error> {
-    let statement = sql::finish(key, "state", &Completion::new("0".into()).http_status(status), token);
+    let statement = statements::finish(key, "state", &Completion::new("0".into()).http_status(status), token);
     // A failed savepoint would end the transaction.
     connection.execute("SELECT").await?;
     let mut trial = connection.begin().await?;
     let result = statement.execute(&mut *trial).await.map_err(Error::from);
     trial.rollback().await?;
     match result {
-        Err(error @ (Error::TransientStatus(_) | Error::Unavailable(_))) if !sql::is_read_only(&error) => Err(error),
+        Err(error @ (Error::TransientStatus(_) | Error::Unavailable(_))) if !error.is_read_only() => Err(error),
         _ => Ok(()),
     }
 }
 
 /// `request` holds the headers of the retry, and `limit` applies to a body that must be decompressed for it.
-pub(super) async fn replay(row: PgRow, request: &HeaderMap, limit: usize) -> Result<Response, Error> {
+pub(crate) async fn replay(row: PgRow, request: &HeaderMap, limit: usize) -> Result<Response, Error> {
     let (mut headers, body) = row.try_get::<Option<&str>, _>("response")?.and_then(parse).ok_or_else(|| {
-        Error::configuration(
+        Error::misuse(
+            Mistake::NOT_STORED,
             "the stored response cannot be replayed; the operation must have keep_response = 'whole', and a response \
              with two of the members version, headers and body must have the format of the HTTP adapters",
         )
     })?;
     let body = encoding::make_acceptable(request, &mut headers, body, limit).await?;
     headers.insert(REPLAYED, HeaderValue::from_static("true"));
-    let status = status_code(sql::http_status(&row)?);
+    let status = status_code(statements::http_status(&row)?);
     let is_marker = status == StatusCode::GONE && reports_gone(&body);
     let mut response = (status, is_marker.then_some(Extension(Marker)), Body::from(body)).into_response();
     *response.headers_mut() = headers;

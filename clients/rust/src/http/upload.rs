@@ -16,14 +16,15 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use http_body::{Frame, SizeHint};
 
-use crate::{Detail, Error};
+use crate::database::{Detail, Error, Mistake};
 
-pub(super) const DEFAULT_MAX_REQUEST_BYTES: usize = 16 << 20;
+pub(crate) const DEFAULT_MAX_REQUEST_BYTES: usize = 16 << 20;
 
 /// As a body, it yields what the client has sent, including trailers and errors.
 #[derive(Clone)]
-pub(super) struct Upload(Arc<Mutex<Shared>>);
+pub(crate) struct Upload(Arc<Mutex<Shared>>);
 
+#[derive(Default)]
 struct Shared {
     source: Body,
     limit: usize,
@@ -44,18 +45,7 @@ struct Shared {
 impl Upload {
     /// If `record` is false, `read` fails once the application has read a part of the body.
     pub fn new(source: Body, limit: usize, record: bool) -> Self {
-        Self(Arc::new(Mutex::new(Shared {
-            source,
-            limit,
-            buffer: Vec::new(),
-            delivered: 0,
-            discarded: 0,
-            recording: record,
-            last: None,
-            ended: false,
-            failed: false,
-            displaced: Vec::new(),
-        })))
+        Self(Arc::new(Mutex::new(Shared { source, limit, recording: record, ..Shared::default() })))
     }
 
     /// Waits until the body has arrived, failed or exceeded the limit.
@@ -89,16 +79,15 @@ impl Upload {
                 return Err(too_large().into_response());
             } else if shared.discarded > 0 {
                 let message = "middleware added the idempotency key after the body was read; add it outside the layer";
-                return Err(Error::configuration(message).into_response());
+                return Err(Error::misuse(Mistake::ROUTE_SETUP, message).into_response());
             } else if !shared.failed {
                 return Ok(Bytes::copy_from_slice(&shared.buffer));
             }
             shared.last.take().and_then(Result::err)
         };
         // An outer layer's size limit gets the same response as from axum's extractors.
-        let failure = Self::new(Body::empty(), 0, false);
-        failure.lock().last = Some(Err(cause.unwrap_or_else(|| "the body failed".into())));
-        failure.lock().ended = true;
+        let last = Some(Err(cause.unwrap_or_else(|| "the body failed".into())));
+        let failure = Self(Arc::new(Mutex::new(Shared { last, ended: true, ..Shared::default() })));
         Err(match Bytes::from_request(Request::new(Body::new(failure)), &()).await {
             Err(rejection) if rejection.status() != StatusCode::PAYLOAD_TOO_LARGE => {
                 Error::InvalidArgument(Detail::caused("the request body is incomplete", rejection)).into_response()

@@ -11,24 +11,37 @@ use axum::response::{IntoResponse, Response};
 use tokio::sync::Mutex;
 use tracing::Instrument;
 
-use super::slot::{Open, Slot, State};
-use crate::axum::config::Config;
-use crate::axum::event::Observer;
-use crate::axum::identity::IGNORED_KEY;
-use crate::axum::response::ReadOnly;
-use crate::axum::upload::Upload;
-use crate::axum::{Commit, CurrentAttempt, Mode, RequestOutcome, Rollback, UnusedTransaction, body, stored};
-use crate::{Detail, Error, sql};
+use super::slot::{Open, RETRIED, Slot, State};
+use crate::database::{Detail, Error, Mistake, statements};
+use crate::http::events::{Observer, RequestOutcome};
+use crate::http::identity::IGNORED_KEY;
+use crate::http::mode::Mode;
+use crate::http::options::{Config, UnusedTransaction, Warning};
+use crate::http::problem::ReadOnly;
+use crate::http::response::{Commit, Rollback, read_body};
+use crate::http::status::{self, Commits};
+use crate::http::stored;
+use crate::http::upload::Upload;
 
-const UNUSED: &str = "a request with an idempotency key succeeded without using Tx, so a retry can repeat its \
-    effect; take Tx in the handler and run its queries on it, use Mode::Attempt, or set unused_transaction";
-const CLIENT_ERROR: &str = "a 4xx response committed its transaction, which may hold half of the work if it came \
-    from `?`; set Mode::Transaction, and add Commit to the 4xx responses that must commit";
-const DETACHED: &str = "a task still held Tx when the handler returned, so its failure cannot roll back its \
-    writes; await the task in the handler, or use after_commit or Mode::Attempt with the pool";
+const LOG: &str = "pg_idempotency::axum::transaction::exchange";
+const UNUSED: Warning = (
+    Mistake::BYPASS,
+    "a request with an idempotency key succeeded without using Tx, so a retry can repeat its effect; take Tx in the \
+     handler and run its queries on it, use Mode::Attempt, or set unused_transaction",
+);
+const CLIENT_ERROR: Warning = (
+    Mistake::HANDLER,
+    "a 4xx response committed its transaction, which may hold half of the work if it came from `?`; set \
+     Mode::Transaction, and add Commit to the 4xx responses that must commit",
+);
+const DETACHED: Warning = (
+    Mistake::HANDLER,
+    "a task still held Tx when the handler returned, so its failure cannot roll back its writes; await the task in \
+     the handler, or use after_commit or Mode::Attempt with the pool",
+);
 
 /// One request. Dropping it rolls back the transaction.
-pub(in crate::axum) struct Exchange {
+pub(crate) struct Exchange {
     config: Arc<Config>,
     state: Arc<Mutex<State>>,
     route: Option<MatchedPath>,
@@ -36,23 +49,20 @@ pub(in crate::axum) struct Exchange {
     /// True if the request has a key that `Tx` should reserve.
     has_key: bool,
     /// In attempt mode, the transaction has no key, so its event never becomes due.
-    observer: Observer,
+    observer: Arc<Observer>,
 }
 
 impl Exchange {
     /// `upload` is `None` if the request's method takes no key.
     pub fn prepare(config: &Arc<Config>, request: &mut request::Parts, upload: Option<Upload>) -> Result<Self, Error> {
-        if request.extensions.get::<CurrentAttempt>().is_some() {
-            return Err(Error::configuration("a layer in attempt mode cannot contain another IdempotencyLayer"));
-        }
         let takes_key = upload.is_some();
         let has_key = takes_key && config.mode != Some(Mode::Attempt) && config.key_source.is_present(request);
-        let (state, observer) = (Arc::default(), Observer::new(config));
+        let (state, observer) = (Arc::default(), Arc::new(config.observer()));
         let slot = Slot {
             config: Arc::clone(config),
             upload,
             state: Arc::downgrade(&state),
-            observer: observer.downgrade(),
+            observer: Arc::downgrade(&observer),
             extractions: 0,
         };
         if let Some(outer) = request.extensions.insert(slot) {
@@ -64,7 +74,8 @@ impl Exchange {
 
     pub async fn finish(self, response: Response) -> Response {
         let response = self.end_transaction(response).await.into_response();
-        self.observer.set_if_rolled_back(response.status());
+        // A request that has no outcome yet was rolled back.
+        self.observer.set_by_status(response.status(), RequestOutcome::Freed);
         response
     }
 
@@ -85,7 +96,7 @@ impl Exchange {
 
     /// Leaves the transaction in `self.state` if the response does not qualify for a commit.
     async fn try_commit(&self, response: Response) -> Result<Response, Error> {
-        let succeeded = response.status().as_u16() < 400;
+        let succeeded = status::is_success(response.status());
         let (mut buffer, mut detached) = (true, response.body().size_hint().exact().is_some());
         if let Ok(mut state) = self.state.try_lock() {
             match &mut *state {
@@ -99,7 +110,7 @@ impl Exchange {
         if !self.is_final(&response) {
             return Ok(response);
         } else if detached && self.config.mode.is_some() {
-            return Err(Error::configuration(DETACHED));
+            return Err(Error::misuse(DETACHED.0, DETACHED.1));
         }
 
         // The response stream or a spawned task may still be using `Tx`.
@@ -107,55 +118,54 @@ impl Exchange {
         let mut bytes = Bytes::new();
         let state = tokio::time::timeout(self.config.response_timeout, async {
             if buffer {
-                bytes = body::read_response(mem::take(&mut body), self.config.max_response_bytes).await?;
+                bytes = read_body(mem::take(&mut body), self.config.max_response_bytes).await?;
                 body = bytes.clone().into();
                 // The body now has a length, and the server aborts a response that has both framings.
                 parts.headers.remove(TRANSFER_ENCODING);
             }
             Ok::<_, Error>(self.state.lock().await)
         });
-        let mut state = state.await.map_err(|_| {
-            not_stored("the response stream did not end, or Tx was not dropped, within response_timeout")
-        })??;
+        let late = "the response stream did not end, or Tx was not dropped, within response_timeout";
+        let mut state = state.await.map_err(|_| Error::not_stored(Mistake::NOT_STORED, late))??;
 
         if let State::Open(open) = &mut *state
             && self.store(open, &parts, &bytes).await?
             && let State::Open(open) = mem::take(&mut *state)
         {
             let unmarked = open.used && !succeeded && parts.extensions.get::<Commit>().is_none();
-            commit(open, self.observer.clone()).await?;
-            for message in [unmarked.then_some(CLIENT_ERROR), detached.then_some(DETACHED)].into_iter().flatten() {
-                self.config.warn(self.route.as_ref(), message);
+            commit(open, Arc::clone(&self.observer)).await?;
+            for warning in [unmarked.then_some(CLIENT_ERROR), detached.then_some(DETACHED)].into_iter().flatten() {
+                self.config.warn(self.route.as_ref(), warning);
             }
         }
         Ok(Response::from_parts(parts, body))
     }
 
     fn is_final(&self, response: &Response) -> bool {
-        response.extensions().get::<Rollback>().is_none()
-            && match response.status().as_u16() {
-                ..=399 => true,
-                500.. => false,
-                _ if self.config.rollback_client_errors => false,
-                _ if response.extensions().get::<Commit>().is_some() => true,
-                401 | 408 | 409 | 425 | 429 => false,
-                _ => self.config.mode.is_none(),
-            }
+        let (status, marks) = (response.status(), response.extensions());
+        let effects = status::effects(status);
+        match if self.config.mode.is_some() { effects.transaction } else { effects.without_mode } {
+            _ if marks.get::<Rollback>().is_some() => false,
+            _ if self.config.rollback_client_errors && status.is_client_error() => false,
+            Commits::Always => true,
+            Commits::IfMarked => marks.get::<Commit>().is_some(),
+            Commits::Never => false,
+        }
     }
 
     /// Returns false if the transaction must roll back, although the response may still be sent.
     async fn store(&self, open: &mut Open, response: &response::Parts, body: &Bytes) -> Result<bool, Error> {
-        let succeeded = response.status.as_u16() < 400;
+        let succeeded = status::is_success(response.status);
         if self.takes_key && self.config.mode != Some(Mode::Attempt) && self.config.is_failure(response, body).await {
             return Ok(false);
         } else if open.retried {
-            return Err(Open::retry_error());
+            return Err(Error::misuse(Mistake::ROUTE_SETUP, RETRIED));
         } else if succeeded && open.key.is_some() && !open.used {
             self.report(UNUSED)?;
         } else if succeeded && open.key_ignored {
             self.report(IGNORED_KEY)?;
         }
-        let failed = |message| if succeeded { Err(not_stored(message)) } else { Ok(false) };
+        let failed = |message| if succeeded { Err(Error::not_stored(Mistake::HANDLER, message)) } else { Ok(false) };
         if open.panicked {
             return failed("the handler reported success although the code that held Tx had panicked");
         }
@@ -163,7 +173,7 @@ impl Exchange {
             Ok(()) => Ok(true),
             Err(Error::TransientStatus(_)) => Ok(false),
             Err(Error::InvalidArgument(detail)) => Err(Error::ResponseNotStored(detail)),
-            Err(Error::Database(error)) if sql::has_sqlstate(&error, "25P02") => {
+            Err(error) if error.has_sqlstate("25P02") => {
                 failed("the handler reported success in an aborted transaction")
             }
             Err(error) => Err(error),
@@ -180,25 +190,21 @@ impl Exchange {
             }
             stored::marker(response.status.as_u16())
         };
-        sql::complete(&mut open.transaction, key, "state", &completion).await.map(drop)
+        statements::complete(&mut open.transaction, key, "state", &completion).await.map(drop)
     }
 
     /// Reports a successful request that its key has not protected.
-    fn report(&self, message: &'static str) -> Result<(), Error> {
+    fn report(&self, warning: Warning) -> Result<(), Error> {
         match self.config.unused_transaction {
-            UnusedTransaction::Error => return Err(Error::configuration(message)),
-            UnusedTransaction::Warn => self.config.warn(self.route.as_ref(), message),
+            UnusedTransaction::Error => return Err(Error::misuse(warning.0, warning.1)),
+            UnusedTransaction::Warn => self.config.warn(self.route.as_ref(), warning),
             UnusedTransaction::Ignore => {}
         }
         Ok(())
     }
 }
 
-fn not_stored(message: &str) -> Error {
-    Error::ResponseNotStored(Detail::new(message))
-}
-
-async fn commit(Open { transaction, after_commit, .. }: Open, observer: Observer) -> Result<(), Error> {
+async fn commit(Open { transaction, after_commit, .. }: Open, observer: Arc<Observer>) -> Result<(), Error> {
     let commit = async move { transaction.commit().await.inspect(|()| observer.set(RequestOutcome::Executed)) };
     if after_commit.is_empty() {
         return commit.await;
@@ -208,7 +214,7 @@ async fn commit(Open { transaction, after_commit, .. }: Open, observer: Observer
         commit.await?;
         for task in after_commit {
             if let Err(error) = tokio::spawn(task.in_current_span()).await {
-                tracing::error!(%error, "an after_commit task failed");
+                tracing::error!(target: LOG, %error, "an after_commit task failed");
             }
         }
         Ok(())

@@ -8,29 +8,33 @@ use axum::response::{IntoResponse, Response};
 use futures_util::future::BoxFuture;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
-use crate::axum::config::Config;
-use crate::axum::event::{Observer, WeakObserver};
-use crate::axum::identity::{self, Identity};
-use crate::axum::upload::Upload;
-use crate::axum::{IsolationLevel, Mode, RequestOutcome, stored};
-use crate::transaction::Transaction;
-use crate::{Error, Key, sql};
+use crate::database::transaction::{IN_TRANSACTION, Transaction};
+use crate::database::{Error, Key, Mistake, statements};
+use crate::http::events::{Observer, RequestOutcome};
+use crate::http::identity::{self, Identity};
+use crate::http::mode::Mode;
+use crate::http::options::{Config, IsolationLevel};
+use crate::http::stored;
+use crate::http::upload::Upload;
+
+pub(super) const RETRIED: &str = "middleware inside IdempotencyLayer ran the handler again, which would commit the \
+    writes of both runs; add that middleware outside the layer, or use Mode::Attempt with the pool";
 
 /// Only the layer's future and a `Tx` keep the state alive, so the transaction rolls back when both are dropped, even
 /// if the application keeps the request.
 #[derive(Clone)]
-pub(in crate::axum) struct Slot {
+pub(crate) struct Slot {
     pub config: Arc<Config>,
     /// The body, if the request's method takes a key.
     pub(super) upload: Option<Upload>,
     pub(super) state: Weak<Mutex<State>>,
-    pub(super) observer: WeakObserver,
+    pub(super) observer: Weak<Observer>,
     /// How often `Tx` was extracted from this copy of the request.
     pub(super) extractions: usize,
 }
 
 #[derive(Default)]
-pub(super) enum State {
+pub(crate) enum State {
     #[default]
     Unused,
     /// An inner layer or the `Keyed` extractor handles the key.
@@ -39,7 +43,7 @@ pub(super) enum State {
     Replayed(Response),
 }
 
-pub(super) struct Open {
+pub(crate) struct Open {
     pub transaction: Transaction<'static>,
     /// The key that the transaction has reserved.
     pub key: Option<Key>,
@@ -51,15 +55,6 @@ pub(super) struct Open {
     pub after_commit: Vec<BoxFuture<'static, ()>>,
 }
 
-impl Open {
-    pub fn retry_error() -> Error {
-        Error::configuration(
-            "middleware inside IdempotencyLayer ran the handler again, which would commit the writes of both runs; add \
-             that middleware outside the layer, or use Mode::Attempt with the pool",
-        )
-    }
-}
-
 impl Slot {
     /// Tells the layer that its key is handled elsewhere. Fails if its transaction has begun.
     pub fn delegate(&self) -> Result<(), Error> {
@@ -69,21 +64,24 @@ impl Slot {
                 *state = State::Delegated;
                 Ok(())
             }
-            _ => Err(Error::configuration("Keyed or a second IdempotencyLayer cannot follow the extraction of Tx")),
+            _ => Err(Error::misuse(
+                Mistake::ROUTE_SETUP,
+                "Keyed or a second IdempotencyLayer cannot follow the extraction of Tx",
+            )),
         }
     }
 
     /// Begins the transaction, and reserves or replays the key, unless that has been done.
-    pub(super) async fn acquire(&mut self, request: &Parts) -> Result<OwnedMutexGuard<State>, Response> {
-        let reject = |message| Error::configuration(message).into_response();
+    pub async fn acquire(&mut self, request: &Parts) -> Result<OwnedMutexGuard<State>, Response> {
+        let reject = |message| Error::misuse(Mistake::HANDLER, message).into_response();
         let state = self.state.upgrade().ok_or_else(|| reject("Tx was extracted after its request had ended"))?;
         let mut state = state.try_lock_owned().map_err(|_| {
             reject("Tx was extracted while another Tx of this request exists; drop the first one earlier")
         })?;
         if matches!(*state, State::Unused) {
-            let observer = self.observer.upgrade();
+            let observer = self.observer.upgrade().unwrap_or_default();
             let identity = self.receive(request, &observer).await?;
-            let begun = self.begin(request, identity).await;
+            let begun = self.begin(request, identity).await.map_err(Error::blame_options);
             match &begun {
                 Ok(State::Replayed(replay)) => observer.set(RequestOutcome::of_retry(Ok(replay))),
                 Ok(_) => {}
@@ -91,13 +89,13 @@ impl Slot {
             }
             *state = begun.map_err(Error::into_response)?;
             // Fails only in a task that the application has spawned, where `attempt` could not see the flag anyway.
-            let _ = sql::IN_TRANSACTION.try_with(|flag| flag.set(true));
+            let _ = IN_TRANSACTION.try_with(|flag| flag.set(true));
         }
         if let State::Open(open) = &mut *state {
             // A copy that was made before an earlier extraction is how middleware retries.
             open.retried |= open.used && self.extractions != open.extractions;
             if open.retried {
-                return Err(Open::retry_error().into_response());
+                return Err(Error::misuse(Mistake::ROUTE_SETUP, RETRIED).into_response());
             }
             open.extractions += 1;
             self.extractions = open.extractions;
@@ -134,21 +132,13 @@ impl Slot {
         let key_ignored = matches!(identity, Identity::Ignored);
         let mut key = None;
         if let Identity::Keyed(reserved, fingerprint) = identity
-            && let Some(row) = sql::reserve(&mut transaction, key.insert(reserved), &fingerprint).await?
+            && let Some(row) = statements::reserve(&mut transaction, key.insert(reserved), &fingerprint).await?
         {
             transaction.commit().await?;
             return stored::replay(row, &request.headers, config.max_response_bytes).await.map(State::Replayed);
         }
-        Ok(State::Open(Open {
-            transaction,
-            key,
-            key_ignored,
-            extractions: 0,
-            used: false,
-            retried: false,
-            panicked: false,
-            after_commit: Vec::new(),
-        }))
+        let (extractions, used, retried, panicked, after_commit) = Default::default();
+        Ok(State::Open(Open { transaction, key, key_ignored, extractions, used, retried, panicked, after_commit }))
     }
 }
 

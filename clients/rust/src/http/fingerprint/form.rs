@@ -53,3 +53,8 @@ pub(super) fn escape(bytes: impl Iterator<Item = u8>) -> impl Iterator<Item = u8
         }
     })
 }
+
+pub(super) fn hex(bytes: impl IntoIterator<Item = u8>) -> String {
+    let digits = bytes.into_iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
+}

@@ -6,16 +6,15 @@ mod multipart;
 
 use axum::body::Bytes;
 use axum::extract::OriginalUri;
-use axum::http::header::CONTENT_TYPE;
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderValue};
 use hmac::{Hmac, KeyInit, Mac};
 use percent_encoding::percent_decode;
 use serde::Serialize;
 use sha2::{Digest, Sha256};
 
-use super::{body, encoding};
-use crate::Error;
+use self::form::hex;
+use super::encoding::{self, content_type, media_type};
+use crate::database::{Detail, Error};
 
 /// Larger JSON and URL-encoded bodies are hashed as bytes.
 const MAX_PARSED_BYTES: usize = 16 << 20;
@@ -41,7 +40,7 @@ pub struct Fingerprint {
 
 /// The option `fingerprint_secret`. It does not implement `Debug`, so that no log can show it.
 #[derive(Clone)]
-pub(super) struct Secret(Hmac<Sha256>);
+pub(crate) struct Secret(Hmac<Sha256>);
 
 impl Secret {
     pub fn new(secret: &[u8]) -> Result<Self, Error> {
@@ -52,19 +51,21 @@ impl Secret {
     }
 
     fn sign(&self, digest: &str) -> String {
-        format!("hmac:{}", hex_bytes(self.0.clone().chain_update(digest).finalize().into_bytes()))
+        format!("hmac:{}", hex(self.0.clone().chain_update(digest).finalize().into_bytes()))
     }
 }
 
 impl Fingerprint {
-    pub(super) async fn of(request: &Parts, bytes: Bytes, secret: Option<&Secret>) -> Result<Self, Error> {
+    pub(crate) async fn of(request: &Parts, bytes: Bytes, secret: Option<&Secret>) -> Result<Self, Error> {
         // A compressed body is compared as it was sent.
         let content_type = content_type(&request.headers).filter(|_| encoding::codings(&request.headers).is_empty());
         let body = if bytes.len() <= MAX_INLINE_BYTES {
             body_digest(content_type.unwrap_or_default(), bytes)
         } else {
             let content_type = content_type.unwrap_or_default().to_owned();
-            body::compute(move || body_digest(&content_type, bytes)).await?
+            // No transaction is open yet. Requests that wait for its locks could hold all of these threads.
+            let computed = tokio::task::spawn_blocking(move || body_digest(&content_type, bytes)).await;
+            computed.map_err(|it| Error::Unavailable(Detail::caused("a background computation was interrupted", it)))?
         };
         // A nested router sees only the rest of the path.
         let uri = request.extensions.get().map_or(&request.uri, |OriginalUri(uri)| uri);
@@ -99,23 +100,6 @@ fn body_digest(content_type: &str, body: Bytes) -> Result<String, Error> {
     }
 }
 
-fn content_type(headers: &HeaderMap) -> Option<&str> {
-    str::from_utf8(headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes)?).ok()
-}
-
-fn media_type(content_type: &str) -> String {
-    content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase()
-}
-
 fn label(kind: &str, hash: Sha256) -> String {
-    format!("{kind}:{}", hex(hash))
-}
-
-fn hex(hash: Sha256) -> String {
-    hex_bytes(hash.finalize())
-}
-
-fn hex_bytes(bytes: impl IntoIterator<Item = u8>) -> String {
-    let digits = bytes.into_iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
+    format!("{kind}:{}", hex(hash.finalize()))
 }

@@ -6,9 +6,9 @@ use axum::body::Bytes;
 use futures_util::{FutureExt, stream};
 use sha2::{Digest, Sha256};
 
-use super::form::Pairs;
-use super::{content_type, hex, media_type};
-use crate::{Detail, Error};
+use super::form::{Pairs, hex};
+use crate::database::{Detail, Error};
+use crate::http::encoding::{content_type, media_type};
 
 const MAX_PARTS: usize = 100_000;
 
@@ -45,7 +45,7 @@ async fn parse(header: &str, body: Bytes) -> multer::Result<Vec<Part>> {
         while let Some(chunk) = field.chunk().await? {
             content.update(chunk);
         }
-        let mut value = hex(content);
+        let mut value = hex(content.finalize());
         let file = field.file_name().and_then(|path| path.rsplit(['/', '\\']).next()).unwrap_or_default();
         if !file.is_empty() {
             let media = media_type(content_type(field.headers()).unwrap_or_default());

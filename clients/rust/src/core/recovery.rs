@@ -1,0 +1,144 @@
+//! Lists the keys that have no outcome, and stores the verdict for one of them.
+
+use std::panic::AssertUnwindSafe;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use sqlx::postgres::PgRow;
+use sqlx::{PgConnection, PgPool, Row};
+
+use crate::database::errors::BoxError;
+use crate::database::key::Options;
+use crate::database::transaction::{self, Transaction};
+use crate::database::{Completion, Error, Key, statements};
+
+/// Small, so that a row is still current when it is decided.
+pub(crate) const PAGE_ROWS: u8 = 100;
+const COLUMNS: &str = "scope, request_key, provider_key, expected_token::text, needs_decision, is_freed, \
+    pg_catalog.jsonb_extract_path_text(request, 'method') AS method, \
+    pg_catalog.jsonb_extract_path_text(request, 'path') AS path, \
+    pg_catalog.date_part('epoch', created_at) AS created_at, pg_catalog.date_part('epoch', last_run_at) AS last_run_at";
+
+pub(crate) type Record = dyn FnOnce(&mut PgConnection) -> BoxFuture<'_, Result<(), BoxError>> + Send;
+
+/// A verdict of `reconcile_attempt`.
+pub(crate) enum Decision {
+    Completed(Completion<String>),
+    Retry,
+    Abandoned,
+}
+
+impl Decision {
+    pub fn statement(&self, key: &Key, note: &str, expected_token: Option<&str>) -> statements::Statement {
+        let (verdict, completion) = match self {
+            Self::Completed(completion) if completion.refused => ("refused", Some(completion)),
+            Self::Completed(completion) => ("completed", Some(completion)),
+            Self::Retry => ("retry", None),
+            Self::Abandoned => ("abandoned", None),
+        };
+        statements::call(key, "replayed", "reconcile_attempt", "$4, $5, $6::jsonb, $7, $8::uuid")
+            .bind(verdict)
+            .bind(note)
+            .bind(completion.map(|completion| &completion.response))
+            .bind(completion.map(|completion| i32::from(completion.http_status)))
+            .bind(expected_token)
+    }
+}
+
+/// Why a key has not got its verdict.
+pub(crate) enum Setback {
+    Raced,
+    Failed(BoxError),
+    /// The other keys would fail too.
+    Fatal(Error),
+}
+
+impl Setback {
+    pub fn failed(error: Error) -> Self {
+        Self::Failed(error.into())
+    }
+
+    /// Classifies an error of the crate's own statements.
+    pub fn of(error: impl Into<Error>) -> Self {
+        let error = error.into();
+        match error {
+            Error::StaleAttempt(_) | Error::WrongState(_) => Self::Raced,
+            _ if ["55P03", "40001", "40P01"].iter().any(|code| error.has_sqlstate(code)) => Self::Raced,
+            _ if matches!(error, Error::Unavailable(_)) || error.has_sqlstate("42501") => Self::Fatal(error),
+            _ => Self::Failed(error.into()),
+        }
+    }
+}
+
+pub(crate) async fn list(
+    pool: &PgPool,
+    options: &Options,
+    operation: &str,
+    older_than: Duration,
+    after: Option<&Key>,
+) -> Result<Vec<PgRow>, Error> {
+    let statement = statements::select(options, COLUMNS, "find_recoverable_attempts", "$1, $2::interval, $3, $4, $5")
+        .bind(operation)
+        .bind(statements::interval(older_than))
+        .bind(i32::from(PAGE_ROWS))
+        .bind(after.map(|key| &key.scope))
+        .bind(after.map(|key| &key.key));
+    // A transaction keeps an unnamed statement on one connection of a pooler.
+    let mut transaction = pool.begin().await?;
+    let rows = statement.fetch_all(&mut *transaction).await.map_err(|error| {
+        let message = format!(
+            "recover_attempts needs version 0.6.0 or later of the database objects in schema \"{}\"; update them",
+            options.schema
+        );
+        Error::if_not_installed(error, &message)
+    });
+    statements::end(transaction, rows).await
+}
+
+/// Commits the decision for a `row` of [`list`], together with the writes of `record`.
+pub(crate) async fn settle(
+    pool: &PgPool,
+    key: &Key,
+    row: &PgRow,
+    decision: Decision,
+    record: Option<Box<Record>>,
+) -> Result<(), Setback> {
+    let statement = decision.statement(key, "recover_attempts", row.try_get("expected_token").map_err(Setback::of)?);
+    let connection = transaction::acquire(pool).await.map_err(Setback::of)?;
+    let mut transaction = Transaction::begin(connection, "BEGIN").await.map_err(Setback::of)?;
+    let result = async {
+        let verdict = without_long_wait(transaction.connection(), statement).await.map_err(Setback::of)?;
+        if verdict.try_get("replayed").map_err(Setback::of)? {
+            return Err(Setback::Raced);
+        }
+        if let Some(record) = record {
+            transaction.forbid_commit().await.map_err(Setback::of)?;
+            guarded("record", async { record(transaction.connection()).await }).await?;
+            transaction.allow_commit().await.map_err(Setback::failed)?;
+        }
+        transaction.check().await.map_err(Setback::failed)
+    }
+    .await;
+    if result.is_err() {
+        transaction.roll_back().await;
+        return result;
+    }
+    transaction.commit().await.map_err(Setback::of)
+}
+
+/// A worker that hangs in `record` holds its key's lock, which must not keep other workers from the remaining keys.
+async fn without_long_wait(connection: &mut PgConnection, statement: statements::Statement) -> sqlx::Result<PgRow> {
+    let set = |value| sqlx::query("SELECT pg_catalog.set_config('lock_timeout', $1, true)").bind(value);
+    let usual: String = sqlx::query_scalar("SHOW lock_timeout").fetch_one(&mut *connection).await?;
+    set("1s").execute(&mut *connection).await?;
+    let row = statement.fetch_one(&mut *connection).await?;
+    set(&usual).execute(connection).await?;
+    Ok(row)
+}
+
+/// Runs the application's code, whose panic must not starve the other keys.
+pub(crate) async fn guarded<T>(name: &str, work: impl Future<Output = Result<T, BoxError>>) -> Result<T, Setback> {
+    let result = AssertUnwindSafe(work).catch_unwind().await;
+    result.unwrap_or_else(|_| Err(format!("{name} panicked").into())).map_err(Setback::Failed)
+}

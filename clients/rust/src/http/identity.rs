@@ -1,0 +1,65 @@
+//! Identifies a request by its scope, key and fingerprint, for both modes.
+
+use axum::http::request::Parts;
+use axum::response::{IntoResponse, Response};
+
+use super::events::{Observer, RequestOutcome};
+use super::fingerprint::Fingerprint;
+use super::options::{Config, Warning};
+use super::upload::Upload;
+use crate::database::{Error, Key, Mistake, statements};
+
+pub(crate) enum Identity {
+    NoKey,
+    /// The request has a key, but its scope is `UNPROTECTED`.
+    Ignored,
+    /// The key and the fingerprint.
+    Keyed(Key, String),
+}
+
+pub(crate) const IGNORED_KEY: Warning = (
+    Mistake::SCOPE,
+    "an idempotency key was ignored, because the scope function returned Scope::UNPROTECTED; unless the client is a \
+     guest, a retry can repeat its effect, so authenticate before the Tx extractor runs, or in attempt mode before \
+     the layer",
+);
+
+/// Reads the body only if the request has a valid scope and key. `upload` is the body as the layer received it.
+pub(crate) async fn identify(
+    config: &Config,
+    request: &Parts,
+    upload: &Upload,
+    observer: &Observer,
+) -> Result<Identity, Response> {
+    let has_key = config.key_source.is_present(request);
+    if !config.required && !has_key {
+        return Ok(Identity::NoKey);
+    }
+    let Some(key) = key(config, request).transpose() else { return Ok(Identity::Ignored) };
+    if has_key {
+        observer.begin(key.as_ref().ok());
+    }
+    let identity = async {
+        let key = key.map_err(Error::into_response)?;
+        let fingerprint = Fingerprint::of(request, upload.read().await?, config.fingerprint_secret.as_ref()).await;
+        let encoded = fingerprint.and_then(|fingerprint| statements::encode_request(&fingerprint));
+        Ok(Identity::Keyed(key, encoded.map_err(Error::into_response)?))
+    };
+    identity.await.inspect_err(|error: &Response| observer.set_by_status(error.status(), RequestOutcome::Rejected))
+}
+
+/// Returns `None` for an unprotected request.
+pub(crate) fn scope(config: &Config, request: &Parts) -> Result<Option<String>, Error> {
+    match (config.scope)(request).validate()? {
+        None if config.required || config.scope_setting.is_some() => {
+            Err(Error::misuse(Mistake::SCOPE, "Scope::UNPROTECTED conflicts with required and scope_setting"))
+        }
+        scope => Ok(scope),
+    }
+}
+
+fn key(config: &Config, request: &Parts) -> Result<Option<Key>, Error> {
+    let Some(scope) = scope(config, request)? else { return Ok(None) };
+    let key = Key::new(scope, &config.operation, config.key_source.read(request)?);
+    Ok(Some(Key { options: config.options.clone(), lease: config.lease, ..key }))
+}
