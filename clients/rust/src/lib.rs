@@ -1,7 +1,7 @@
 #![doc = include_str!("../README.md")]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 // Some of `core` and `database` is used only by routes.
-#![cfg_attr(not(feature = "axum"), allow(dead_code))]
+#![cfg_attr(not(feature = "axum"), allow(dead_code, unused_imports))]
 
 // Imports go downward: axum, then transaction or attempt, http, core, database. Each log event names its `target`,
 // because applications filter by the module paths of earlier releases.

@@ -2,7 +2,7 @@
 
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -16,7 +16,6 @@ use tokio::sync::oneshot;
 use tower_service::Service;
 use tracing::Instrument;
 
-use super::current::CurrentAttempt;
 use super::recorder::{Phase, Progress, announced_length};
 use crate::database::Error;
 use crate::http::stored::is_cors;
@@ -57,9 +56,7 @@ pub struct Capture<S>(S);
 
 /// This layer's ends of a request's channels.
 pub(super) struct Ticket {
-    pub progress: Progress,
-    /// Set when the handler starts.
-    pub attempt: Arc<OnceLock<CurrentAttempt>>,
+    pub progress: Arc<Progress>,
     pub status: oneshot::Sender<StatusCode>,
     pub recorded: oneshot::Receiver<()>,
 }
@@ -79,11 +76,10 @@ impl Captured {
     /// Keeps a request running after a disconnect, for a handler that calls `attempt` itself.
     pub fn persist(&self) {
         if let Some(slot) = self.0.upgrade() {
-            let progress = Progress::default();
+            let progress = Arc::new(Progress::default());
             progress.set(Phase::Running);
             lock(&slot).get_or_insert(Ticket {
                 progress,
-                attempt: Arc::default(),
                 status: oneshot::channel().0,
                 recorded: oneshot::channel().1,
             });
@@ -154,9 +150,9 @@ impl<T: Send> Drop for Persistent<T> {
 }
 
 /// Delays the end of the response until the outcome is recorded, so that an immediate retry is a replay.
-async fn confirm(Ticket { progress, attempt, status, recorded }: Ticket, mut response: Response) -> Response {
+async fn confirm(Ticket { progress, status, recorded }: Ticket, mut response: Response) -> Response {
     // Middleware can turn the handler's error into a 4xx response.
-    if attempt.get().is_some_and(|attempt| attempt.withhold(response.status())) {
+    if progress.attempt.get().is_some_and(|attempt| attempt.withhold(response.status())) {
         let withheld = std::mem::replace(&mut response, Error::outcome_unknown().into_response());
         let cors = withheld.headers().iter().filter(|(name, _)| is_cors(name));
         response.headers_mut().extend(cors.map(|(name, value)| (name.clone(), value.clone())));
@@ -180,7 +176,7 @@ type Polled = Option<Result<Frame<Bytes>, axum::BoxError>>;
 struct Delayed {
     body: Body,
     remaining: Option<u64>,
-    progress: Progress,
+    progress: Arc<Progress>,
     recorded: Option<BoxFuture<'static, ()>>,
     last: Option<Polled>,
 }

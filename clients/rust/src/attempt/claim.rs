@@ -12,7 +12,8 @@ use super::outcome::{self, NOT_STARTED, Reports};
 use crate::core::lease::{Ending, Owner};
 use crate::database::statements::{self, CLAIM_WAIT};
 use crate::database::{Error, Mistake};
-use crate::http::options::{Config, DEFAULT_OPERATION};
+use crate::http::Config;
+use crate::http::options::DEFAULT_OPERATION;
 
 const FIRST_POLL: Duration = Duration::from_millis(20);
 const SLOWEST_POLL: Duration = Duration::from_millis(500);
@@ -93,13 +94,10 @@ async fn reject_if_repeatable(owner: &Owner) -> Result<(), Error> {
         Ok(_) => {
             owner.running.set_open(false);
             owner.running.warn(NOT_STARTED);
-            Err(Error::misuse(
-                Mistake::ATTEMPT,
-                &format!(
-                    "the contract of {DEFAULT_OPERATION} is repeatable, so every route in attempt mode could run twice; \
+            Err(Mistake::ATTEMPT.error(&format!(
+                "the contract of {DEFAULT_OPERATION} is repeatable, so every route in attempt mode could run twice; \
                  turn that off, and set operation on the routes that can run again"
-                ),
-            ))
+            )))
         }
     }
 }

@@ -10,7 +10,7 @@ use axum::http::request::Parts;
 
 use crate::core::lease::Lease;
 use crate::database::{Error, Mistake};
-use crate::http::status::{self, Stores};
+use crate::http::status::{self, Final};
 
 /// Extracts the attempt of a request in [attempt mode](crate::axum::Mode::Attempt).
 ///
@@ -51,7 +51,8 @@ impl CurrentAttempt {
 
     /// Returns true if an earlier run of this key is unsettled, so the provider may have acted. It is false on the
     /// first run, after [`not_performed`](Self::not_performed) in every earlier run, and after
-    /// [`RunAgain`](crate::axum::Resolution::RunAgain). With a database of version 0.5.0, it is true on every later run.
+    /// [`RunAgain`](crate::axum::Resolution::RunAgain). With a database of version 0.5.0, it is true on every later
+    /// run.
     ///
     /// Such a run should first look up the earlier call. **Its 4xx response, other than 408, makes the key `unknown`**
     /// and is replaced with 409 `outcome_unknown`, unless it calls [`provider_responded`](Self::provider_responded).
@@ -86,7 +87,7 @@ impl CurrentAttempt {
     /// as final, and pays again with a new key. The replacement itself passes.
     pub(super) fn withhold(&self, status: StatusCode) -> bool {
         self.may_have_acted
-            && status::effects(status).attempt == Stores::IfSettled
+            && status::effects(status).attempt == Final::IfSettled
             && !self.provider_responded.load(Ordering::Relaxed)
             && self.withheld.set(status).is_ok()
     }
@@ -125,8 +126,7 @@ impl<S: Sync> FromRequestParts<S> for CurrentAttempt {
 
     async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, Error> {
         request.extensions.get().cloned().ok_or_else(|| {
-            Error::misuse(
-                Mistake::ROUTE_SETUP,
+            Mistake::ROUTE_SETUP.error(
                 "the handler takes CurrentAttempt, but the request has no attempt; set Mode::Attempt and \
                  required(true) on its IdempotencyLayer, or take Option<CurrentAttempt>",
             )

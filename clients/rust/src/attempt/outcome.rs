@@ -1,6 +1,7 @@
 //! Holds the lease while the handler runs, and then decides and records the outcome.
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::http::StatusCode;
@@ -12,10 +13,9 @@ use super::current::CurrentAttempt;
 use super::recorder::{Phase, Progress, Recording};
 use crate::core::lease::{Ending, Owner, reconnecting, transient_note};
 use crate::database::{Completion, Error, statements};
-use crate::http::events::{Observer, RequestOutcome};
-use crate::http::options::Config;
-use crate::http::status::{self, Stores};
+use crate::http::status::{self, Final};
 use crate::http::stored::{self, is_cors};
+use crate::http::{Config, Observer, RequestOutcome};
 
 pub(super) const NOT_STARTED: &str = "the handler did not start";
 
@@ -25,7 +25,7 @@ const SLOWEST_RETRY: Duration = Duration::from_secs(5);
 
 /// The owner's ends of a request's channels.
 pub(super) struct Reports {
-    pub progress: Progress,
+    pub progress: Arc<Progress>,
     /// Closed if the handler or its response stream has stopped early.
     pub handler: oneshot::Receiver<Recording>,
     /// Closed if the application has responded before the handler, or not at all.
@@ -98,7 +98,7 @@ async fn holding<T>(config: &Config, owner: &Owner, request: impl Future<Output 
 /// Returns why the response is not an outcome. `sent` differs from its status if middleware has replaced it.
 async fn failure(config: &Config, recording: &Recording, sent: StatusCode) -> Option<String> {
     let returned = recording.head.status;
-    if let Some(status) = [returned, sent].into_iter().find(|it| status::effects(*it).attempt == Stores::Never) {
+    if let Some(status) = [returned, sent].into_iter().find(|it| status::effects(*it).attempt == Final::Never) {
         Some(format!("the request ended with status {}", status.as_u16()))
     } else if status::is_worse(sent, returned) {
         Some(format!("middleware replaced status {} with {}", returned.as_u16(), sent.as_u16()))

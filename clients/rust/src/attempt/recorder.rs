@@ -3,7 +3,7 @@
 use std::future::poll_fn;
 use std::mem;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::task::{Context, Poll, ready};
 
 use axum::body::{Body, Bytes, HttpBody};
@@ -17,7 +17,7 @@ use tracing::Instrument;
 
 use super::current::CurrentAttempt;
 use crate::database::Error;
-use crate::http::options::Config;
+use crate::http::Config;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Phase {
@@ -29,16 +29,20 @@ pub(super) enum Phase {
     Stopped,
 }
 
-#[derive(Clone, Default)]
-pub(super) struct Progress(Arc<Mutex<Phase>>);
+#[derive(Default)]
+pub(super) struct Progress {
+    phase: Mutex<Phase>,
+    /// Set when the handler starts.
+    pub attempt: OnceLock<CurrentAttempt>,
+}
 
 impl Progress {
     pub fn get(&self) -> Phase {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.phase.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn set(&self, phase: Phase) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = phase;
+        *self.phase.lock().unwrap_or_else(PoisonError::into_inner) = phase;
     }
 }
 
@@ -54,7 +58,7 @@ pub(super) struct Recording {
 pub(crate) struct Run {
     pub(super) config: Arc<Config>,
     pub(super) attempt: CurrentAttempt,
-    pub(super) progress: Progress,
+    pub(super) progress: Arc<Progress>,
     pub(super) report: Option<oneshot::Sender<Recording>>,
 }
 

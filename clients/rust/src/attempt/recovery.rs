@@ -10,9 +10,7 @@ use super::resolve::decision_for;
 use super::verdict::{Recovered, Stored, UnsettledAttempt, Verdict};
 use crate::core::drain::{describe, quote};
 use crate::core::recovery::{self, Decision, PAGE_ROWS, Setback, guarded, list};
-use crate::database::errors::BoxError;
-use crate::database::key::Options;
-use crate::database::{Error, Key, Mistake, transaction};
+use crate::database::{BoxError, Error, Key, Mistake, Options, transaction};
 use crate::http::options::DEFAULT_ATTEMPT_TIMEOUT;
 
 /// The options of [`recover_attempts`].
@@ -110,14 +108,11 @@ pub async fn recover_attempts<F: Future<Output = Result<Verdict, BoxError>>>(
     options: RecoveryOptions,
 ) -> Result<RecoveryCounts, Error> {
     if older_than <= options.attempt_timeout {
-        return Err(Error::misuse(
-            Mistake::ATTEMPT,
-            &format!(
-                "older_than ({older_than:?}) must exceed attempt_timeout ({:?}), or a running handler could be resolved; \
+        return Err(Mistake::ATTEMPT.error(&format!(
+            "older_than ({older_than:?}) must exceed attempt_timeout ({:?}), or a running handler could be resolved; \
              increase it, or pass the routes' attempt_timeout in the options",
-                options.attempt_timeout
-            ),
-        ));
+            options.attempt_timeout
+        )));
     }
     transaction::require_none("recover_attempts", "their locks would be held while it asks the provider")?;
     let (mut counts, mut after) = (RecoveryCounts::default(), None);
@@ -151,21 +146,24 @@ async fn recover<F: Future<Output = Result<Verdict, BoxError>>>(
     decide: &mut impl FnMut(UnsettledAttempt) -> F,
     counts: &mut RecoveryCounts,
 ) -> Result<(), Setback> {
-    let flag = |name| row.try_get::<bool, _>(name).map_err(Setback::of);
     let mut verdict = Verdict::RunAgain;
-    if flag("needs_decision")? {
-        let attempt = unsettled(key, row).map_err(Setback::of)?;
+    if row.try_get("needs_decision")? {
+        let attempt = unsettled(key, row)?;
         verdict = guarded("decide", async { decide(attempt).await }).await?;
     }
     let (decision, record, count) = match verdict {
         Verdict::Recovered(Recovered { response: Stored::Value(value), record }) => {
             (Decision::Completed(value), record, &mut counts.recovered)
         }
+        Verdict::Recovered(_) if row.try_get("is_not_http")? => {
+            return Err(Setback::Failed("attempt() cannot replay Recovered::new; use Recovered::value".into()));
+        }
         Verdict::Recovered(Recovered { response: Stored::Http(response), record }) => {
-            (decision_for(*response).await.map_err(Setback::failed)?, record, &mut counts.recovered)
+            let decision = decision_for(*response).await.map_err(|error| Setback::Failed(error.into()))?;
+            (decision, record, &mut counts.recovered)
         }
         // Nothing has happened, and the client has not returned.
-        Verdict::RunAgain if flag("is_freed")? => (Decision::Abandoned, None, &mut counts.abandoned),
+        Verdict::RunAgain if row.try_get("is_freed")? => (Decision::Abandoned, None, &mut counts.abandoned),
         Verdict::RunAgain => (Decision::Retry, None, &mut counts.run_again),
         Verdict::NotYet => {
             counts.not_yet += 1;

@@ -68,7 +68,7 @@ pub fn resolve_attempt<'a, 'c: 'a>(
 pub(super) async fn decision_for(response: Response) -> Result<Decision, Error> {
     let (head, body) = response.into_parts();
     // The database would reject a higher status too, but by aborting the caller's transaction.
-    if !status::FINAL.contains(&head.status.as_u16()) {
+    if !status::STORABLE.contains(&head.status.as_u16()) {
         let message = format!("the response has status {}; use 200 to 599", head.status.as_u16());
         return Err(Error::InvalidArgument(Detail::new(message)));
     }

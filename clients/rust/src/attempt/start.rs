@@ -14,11 +14,8 @@ use super::outcome::Reports;
 use super::recorder::{Phase, Progress, Run};
 use crate::core::lease::Owner;
 use crate::database::{Detail, Error, Key, Mistake};
-use crate::http::events::{Observer, RequestOutcome};
 use crate::http::identity::{self, IGNORED_KEY, Identity};
-use crate::http::options::Config;
-use crate::http::stored;
-use crate::http::upload::Upload;
+use crate::http::{Config, Observer, RequestOutcome, Upload, stored};
 
 /// Claims the request's key, if it has one. An error is the response to send instead of running the handler.
 pub(crate) async fn start(config: &Arc<Config>, request: &mut Parts, upload: &Upload) -> Result<Option<Run>, Response> {
@@ -26,7 +23,7 @@ pub(crate) async fn start(config: &Arc<Config>, request: &mut Parts, upload: &Up
     match identity::identify(config, request, upload, &observer).await? {
         Identity::NoKey => Ok(None),
         Identity::Ignored => {
-            config.warn(request.extensions.get(), IGNORED_KEY);
+            config.warn(request.extensions.get(), Mistake::SCOPE, IGNORED_KEY);
             Ok(None)
         }
         Identity::Keyed(key, fingerprint) => {
@@ -49,17 +46,11 @@ async fn claim_key(
     observer: &Observer,
 ) -> Result<Result<Run, Response>, Error> {
     let missing = "Mode::Attempt requires CaptureLayer; add it to the router as the outermost layer";
-    let captured = request.extensions.get::<Captured>().ok_or_else(|| Error::misuse(Mistake::ROUTE_SETUP, missing))?;
+    let captured = request.extensions.get::<Captured>().ok_or_else(|| Mistake::ROUTE_SETUP.error(missing))?;
     let (claim_sender, claim) = oneshot::channel();
     let ((handler_sender, handler), (status_sender, status)) = (oneshot::channel(), oneshot::channel());
-    let ((recorded_sender, recorded), progress) = (oneshot::channel(), Progress::default());
-    let started = Arc::default();
-    captured.register(Ticket {
-        progress: progress.clone(),
-        attempt: Arc::clone(&started),
-        status: status_sender,
-        recorded,
-    });
+    let ((recorded_sender, recorded), progress) = (oneshot::channel(), Arc::new(Progress::default()));
+    captured.register(Ticket { progress: progress.clone(), status: status_sender, recorded });
 
     let reports =
         Reports { progress: progress.clone(), handler, status, observer: observer.clone(), recorded: recorded_sender };
@@ -72,7 +63,7 @@ async fn claim_key(
     match claim.await.map_err(interrupted)?? {
         Claim::Acquired(attempt) => {
             request.extensions.insert(attempt.clone());
-            started.get_or_init(|| attempt.clone());
+            progress.attempt.get_or_init(|| attempt.clone());
             progress.set(Phase::Running);
             Ok(Ok(Run { config: Arc::clone(config), attempt, progress, report: Some(handler_sender) }))
         }

@@ -8,8 +8,7 @@ use futures_util::future::BoxFuture;
 use sqlx::PgConnection;
 
 use crate::core::recovery::Record;
-use crate::database::errors::BoxError;
-use crate::database::{Completion, Error, IntoCompletion, statements};
+use crate::database::{BoxError, Completion, Error, IntoCompletion, statements};
 
 /// A key without an outcome, for which [`recover_attempts`](crate::axum::recover_attempts) needs a [`Verdict`].
 #[derive(Clone, Debug)]
@@ -55,8 +54,8 @@ pub(super) enum Stored {
 
 impl Recovered {
     /// **Only for a route in attempt mode**: [`attempt`](crate::attempt) cannot replay it, and needs
-    /// [`value`](Self::value). `response` is a value that a handler could return,
-    /// with a status of 200 to 599 and at most 8 MiB.
+    /// [`value`](Self::value). The key counts as `failed` if its stored request is clearly not an HTTP fingerprint.
+    /// `response` is a value that a handler could return, with a status of 200 to 599 and at most 8 MiB.
     pub fn new(response: impl IntoResponse) -> Self {
         Self { response: Stored::Http(Box::new(response.into_response())), record: None }
     }

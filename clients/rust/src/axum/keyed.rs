@@ -6,19 +6,19 @@ use axum::response::{IntoResponse, Response};
 
 use crate::attempt::capture::Captured;
 use crate::database::Error;
-use crate::http::fingerprint::Fingerprint;
 use crate::http::key::KeySource;
-use crate::http::upload::{DEFAULT_MAX_REQUEST_BYTES, Upload};
+use crate::http::upload::DEFAULT_MAX_REQUEST_BYTES;
+use crate::http::{Fingerprint, Upload};
 use crate::transaction::slot::Slot;
 
 /// Extracts the key and the fingerprint of a request, along with another extractor for its body.
 ///
-/// Use it instead of [`Tx`](crate::axum::Tx) in a route that calls [`attempt`](crate::attempt). It needs no layer, but
+/// Use it instead of [`Tx`](super::Tx) in a route that calls [`attempt`](crate::attempt). It needs no layer, but
 /// follows a layer's `key_header`, `key_from`, `max_request_bytes` and `fingerprint_secret`. A missing or malformed key
 /// gets status 400, and a body over 16 MiB gets 413. If the handler ignores the body, use `Keyed<Body>`.
 /// Without such a layer, the fingerprint has plain digests, so add one if the request contains a password.
 ///
-/// Add [`CaptureLayer`](crate::axum::CaptureLayer) to the router. Otherwise a disconnect cancels the provider call, and leaves
+/// Add [`CaptureLayer`](super::CaptureLayer) to the router. Otherwise a disconnect cancels the provider call, and leaves
 /// the attempt unsettled.
 ///
 /// ```

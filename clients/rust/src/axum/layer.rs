@@ -10,27 +10,18 @@ use axum::http::request::Parts;
 use sqlx::PgPool;
 
 use super::service::Idempotency;
-use crate::database::attempt_pool::DerivedPool;
-use crate::database::key::{DEFAULT_LEASE, Options};
-use crate::database::{Error, Mistake};
-use crate::http::events::OutcomeEvent;
+use crate::database::{DEFAULT_LEASE, DerivedPool, Error, Mistake, Options};
 use crate::http::fingerprint::Secret;
 use crate::http::key::KeySource;
-use crate::http::mode::Mode;
-use crate::http::options::{
-    Config, DEFAULT_ATTEMPT_TIMEOUT, DEFAULT_OPERATION, IsolationLevel, UnusedTransaction, Warning,
-};
+use crate::http::options::{DEFAULT_ATTEMPT_TIMEOUT, DEFAULT_OPERATION};
 use crate::http::response::DEFAULT_MAX_RESPONSE_BYTES;
-use crate::http::scope::Scope;
 use crate::http::upload::DEFAULT_MAX_REQUEST_BYTES;
+use crate::http::{Config, IsolationLevel, Mode, OutcomeEvent, Scope, UnusedTransaction};
 
-const NO_MODE: Warning = (
-    Mistake::ROUTE_SETUP,
-    "an IdempotencyLayer has no mode, so it uses older defaults that can commit half of a handler's work; set \
-     Mode::Attempt, or Mode::Transaction for a short handler that only works on Tx",
-);
+const NO_MODE: &str = "an IdempotencyLayer has no mode, so it uses older defaults that can commit half of a handler's \
+    work; set Mode::Attempt, or Mode::Transaction for a short handler that only works on Tx";
 
-/// Protects routes against retries, in one of two [modes](Mode). The [module](crate::axum) describes their rules.
+/// Protects routes against retries, in one of two [modes](Mode). The [module](super) describes their rules.
 ///
 /// If layers are nested, the innermost one applies. A layer in attempt mode cannot contain another.
 ///
@@ -132,7 +123,7 @@ impl IdempotencyLayer {
         self.with(|config| config.store_body = store)
     }
 
-    /// Keys the [fingerprint's](crate::axum::Fingerprint) digests of the query and the body with HMAC-SHA256, so that a copy of
+    /// Keys the [fingerprint's](super::Fingerprint) digests of the query and the body with HMAC-SHA256, so that a copy of
     /// the database does not allow guessing a password in them. Pass at least 32 random bytes that are kept outside the
     /// database and are the same in every process. Default: plain SHA-256.
     ///
@@ -247,7 +238,7 @@ impl<S> tower_layer::Layer<S> for IdempotencyLayer {
 
     fn layer(&self, inner: S) -> Idempotency<S> {
         if self.0.mode.is_none() {
-            self.0.warn(None, NO_MODE);
+            self.0.warn(None, Mistake::ROUTE_SETUP, NO_MODE);
         }
         Idempotency { inner, config: Arc::clone(&self.0) }
     }

@@ -17,9 +17,6 @@ pub use crate::attempt::current::CurrentAttempt;
 pub use crate::attempt::recovery::{RecoveryCounts, RecoveryOptions, recover_attempts};
 pub use crate::attempt::resolve::{Resolution, resolve_attempt};
 pub use crate::attempt::verdict::{Recovered, UnsettledAttempt, Verdict};
-pub use crate::http::events::{OutcomeEvent, RequestOutcome};
-pub use crate::http::fingerprint::Fingerprint;
-pub use crate::http::mode::Mode;
-pub use crate::http::options::{IsolationLevel, UnusedTransaction};
-pub use crate::http::response::{Commit, Rollback};
-pub use crate::http::scope::Scope;
+pub use crate::http::{
+    Commit, Fingerprint, IsolationLevel, Mode, OutcomeEvent, RequestOutcome, Rollback, Scope, UnusedTransaction,
+};

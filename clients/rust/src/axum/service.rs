@@ -14,12 +14,10 @@ use tower_service::Service;
 
 use crate::attempt::current::CurrentAttempt;
 use crate::attempt::start::start;
+use crate::database::Mistake;
 use crate::database::transaction::IN_TRANSACTION;
-use crate::database::{Error, Mistake};
 use crate::http::key::takes_key;
-use crate::http::mode::Mode;
-use crate::http::options::Config;
-use crate::http::upload::Upload;
+use crate::http::{Config, Mode, Upload};
 use crate::transaction::exchange::Exchange;
 
 /// The service that [`IdempotencyLayer`](crate::axum::IdempotencyLayer) creates.
@@ -66,7 +64,7 @@ where
             });
             if parts.extensions.get::<CurrentAttempt>().is_some() {
                 let message = "a layer in attempt mode cannot contain another IdempotencyLayer";
-                return Ok(Error::misuse(Mistake::ROUTE_SETUP, message).into_response());
+                return Ok(Mistake::ROUTE_SETUP.error(message).into_response());
             }
             // Also in attempt mode, where `Tx` is a transaction without a key.
             let exchange = match Exchange::prepare(&config, &mut parts, upload.clone()) {

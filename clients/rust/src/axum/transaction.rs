@@ -13,7 +13,7 @@ use futures_util::future::BoxFuture;
 use sqlx::{Acquire, PgConnection, PgTransaction, Postgres};
 use tokio::sync::{OwnedMappedMutexGuard, OwnedMutexGuard};
 
-use crate::database::{Error, Mistake};
+use crate::database::Mistake;
 use crate::transaction::slot::{Open, Slot, State};
 
 /// The request's transaction. It dereferences to a [`PgConnection`], so pass `&mut *tx` to sqlx.
@@ -58,7 +58,7 @@ impl<S: Sync> FromRequestParts<S> for Tx {
     type Rejection = Response;
 
     async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, Response> {
-        let reject = |message| Error::misuse(Mistake::ROUTE_SETUP, message).into_response();
+        let reject = |message| Mistake::ROUTE_SETUP.error(message).into_response();
         let slot = request.extensions.get::<Slot>().cloned();
         let mut slot = slot.ok_or_else(|| reject("the handler takes Tx, but its route has no IdempotencyLayer"))?;
         let state = slot.acquire(request).await?;

@@ -9,10 +9,9 @@ use sqlx::{PgConnection, PgPool, Row};
 use tracing::Instrument;
 
 use super::lease::{Ending, Lease, Owner, reconnecting};
-use crate::database::errors::BoxError;
 use crate::database::statements::{self, OUTCOME};
 use crate::database::transaction::{self, Transaction};
-use crate::database::{Completion, Detail, Error, IntoCompletion, Key, Outcome};
+use crate::database::{BoxError, Completion, Detail, Error, IntoCompletion, Key, Outcome};
 
 /// The argument of the callback that calls the provider.
 #[derive(Clone, Debug)]
@@ -166,46 +165,39 @@ pub async fn attempt<R: IntoCompletion>(
     };
     unfinished.ending = Some(Ending::Fail("the call was canceled or panicked"));
     let (result, ending) = match owner.renewing(call(current)).await.map(R::into_completion) {
-        Ok(completion) => store(&owner, completion, record).await,
+        Ok(completion) => (store(&owner, completion, record).await, Ending::Fail("the response could not be stored")),
         Err(Failure { cause, may_have_acted: true }) => {
             let detail = Detail::caused("the provider may have been called, but the result was not stored", cause);
-            (Err(Error::ResponseNotStored(detail)), Some(Ending::Fail("the call failed")))
+            (Err(Error::ResponseNotStored(detail)), Ending::Fail("the call failed"))
         }
         Err(Failure { cause, may_have_acted: false }) => {
             let detail = Detail::caused("the provider did nothing; retry with the same key", cause);
-            (Err(Error::NotPerformed(detail)), Some(Ending::Release("the provider did nothing")))
+            (Err(Error::NotPerformed(detail)), Ending::Release("the provider did nothing"))
         }
     };
-    unfinished.ending = ending;
-    match ending {
-        Some(ending) => _ = owner.end(ending).await,
-        None => owner.running.set_open(false),
+    if owner.running.is_open() {
+        unfinished.ending = Some(ending);
+        owner.end(ending).await;
     }
     unfinished.ending = None;
     result
 }
 
-/// Also returns how to end the attempt, if it is still open.
 async fn store<T: Serialize + DeserializeOwned>(
     owner: &Owner,
     completion: Completion<T>,
     record: impl AsyncFnOnce(&mut PgConnection, &T) -> Result<(), BoxError>,
-) -> (Result<Outcome<T>, Error>, Option<Ending<'static>>) {
-    let mut ending = Some(Ending::Fail("the response could not be stored"));
-    let encoded = match statements::encode_response(&completion) {
-        Ok(encoded) => encoded,
-        Err(error) => return (Err(error.after_call(None)), ending),
-    };
-    let result = match owner.fail_if_transient(encoded.http_status).await {
-        Ok(None) => finish(owner, &encoded, completion.response, record).await.inspect(|_| ending = None),
+) -> Result<Outcome<T>, Error> {
+    let encoded = statements::encode_response(&completion).map_err(|error| error.after_call(None))?;
+    let status = encoded.http_status;
+    let result = match owner.fail_if_transient(status).await {
+        Ok(None) => finish(owner, &encoded, completion.response, record).await,
         Ok(Some(_)) => {
-            ending = None;
-            let message = format!("a response with status {} is not final", encoded.http_status);
-            Err(Error::TransientStatus(Detail::new(message)))
+            Err(Error::TransientStatus(Detail::new(format!("a response with status {status} is not final"))))
         }
         Err(error) => Err(error),
     };
-    (result.map_err(|error| error.after_call(Some(encoded.response))), ending)
+    result.map_err(|error| error.after_call(Some(encoded.response)))
 }
 
 async fn finish<T: DeserializeOwned>(
@@ -227,7 +219,7 @@ async fn finish<T: DeserializeOwned>(
         statements::outcome(&finish.fetch_one(transaction.connection()).await?)
     }
     .await;
-    transaction.end(result).await
+    transaction.end(result).await.inspect(|_| owner.running.set_open(false))
 }
 
 /// Ends the attempt in the background if its future is dropped, so that a retry need not wait for the lease.

@@ -10,9 +10,8 @@ use sqlx::{PgPool, Row};
 use tokio::sync::Notify;
 
 use super::drain::Running;
-use crate::database::errors::UNDEFINED_FUNCTION;
 use crate::database::statements::{self, Statement, is_acquired};
-use crate::database::{Error, Key};
+use crate::database::{Error, Key, UNDEFINED_FUNCTION};
 
 const LOG: &str = "pg_idempotency::owner";
 /// The statuses that a contract can list as transient. Other responses need no statement to find that out.
@@ -54,7 +53,7 @@ pub(crate) struct Owner {
     pub key: Key,
     pub token: String,
     pub lease: Lease,
-    /// If false, each statement gets a transaction, which keeps an unnamed statement on one connection of a pooler.
+    /// If false, each statement gets a transaction, because the pool may have no statement cache.
     autocommit: bool,
     pub running: Running,
     /// True unless all earlier runs of the key are known to be settled.
@@ -123,35 +122,34 @@ impl Owner {
     /// Returns true if a retry will run again. If a statement fails, the lease expires, which is also safe.
     pub async fn end(&self, ending: Ending<'_>) -> bool {
         match ending {
-            Ending::Release(note) => self.release(note).await,
-            Ending::Fail(note) => self.fail(note).await,
+            Ending::Release(note) => {
+                let released = self.transition("release_attempt", note).await.inspect_err(log_not_ended).is_ok();
+                if released {
+                    self.running.set_open(false);
+                    if self.may_have_acted.load(Relaxed) {
+                        self.running.warn("this run did nothing, but an earlier run is unsettled");
+                    }
+                }
+                released
+            }
+            Ending::Fail(note) => {
+                let state = self.fail(note).await.inspect_err(log_not_ended);
+                self.failed(&state.unwrap_or_default(), note)
+            }
             Ending::MarkUnknown(note) => self.mark_unknown(note).await.is_ok_and(|state| state == "released"),
         }
     }
 
-    async fn release(&self, note: &str) -> bool {
-        let released = self.transition("release_attempt", note).await.inspect_err(log_not_ended).is_ok();
-        if released {
-            self.running.set_open(false);
-            if self.may_have_acted.load(Relaxed) {
-                self.running.warn("this run did nothing, but an earlier run is unsettled");
-            }
+    /// Returns the new state.
+    async fn fail(&self, note: &str) -> Result<String, Error> {
+        if let Some(row) = self.run_unless_legacy(|| self.call("fail_attempt", "$5").bind(note)).await? {
+            return Ok(row.try_get("state")?);
         }
-        released
-    }
-
-    async fn fail(&self, note: &str) -> bool {
-        let state = async {
-            if let Some(row) = self.run_unless_legacy(|| self.call("fail_attempt", "$5").bind(note)).await? {
-                return Ok(row.try_get("state")?);
-            }
-            match self.transition("retry_attempt", note).await {
-                // The operation is not repeatable.
-                Err(Error::WrongState(_)) => self.transition("mark_attempt_unknown", note).await,
-                result => result,
-            }
-        };
-        self.failed(&state.await.inspect_err(log_not_ended).unwrap_or_default(), note)
+        match self.transition("retry_attempt", note).await {
+            // The operation is not repeatable.
+            Err(Error::WrongState(_)) => self.transition("mark_attempt_unknown", note).await,
+            result => result,
+        }
     }
 
     pub async fn mark_unknown(&self, note: &str) -> Result<String, Error> {
@@ -209,9 +207,7 @@ impl Owner {
         if self.autocommit {
             return statements::first_call(&mut *self.pool.acquire().await?, &self.key.options, statement).await;
         }
-        let mut transaction = self.pool.begin().await?;
-        let result = statement.fetch_one(&mut *transaction).await.map_err(Error::from);
-        statements::end(transaction, result).await
+        Ok(statements::fetch_pooled(&self.pool, statement).await?.pop().ok_or(sqlx::Error::RowNotFound)?)
     }
 
     fn call(&self, function: &str, argument: &str) -> Statement {

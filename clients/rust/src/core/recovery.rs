@@ -8,16 +8,15 @@ use futures_util::future::BoxFuture;
 use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, PgPool, Row};
 
-use crate::database::errors::BoxError;
-use crate::database::key::Options;
 use crate::database::transaction::{self, Transaction};
-use crate::database::{Completion, Error, Key, statements};
+use crate::database::{BoxError, Completion, Error, Key, Mistake, Options, statements};
 
 /// Small, so that a row is still current when it is decided.
 pub(crate) const PAGE_ROWS: u8 = 100;
 const COLUMNS: &str = "scope, request_key, provider_key, expected_token::text, needs_decision, is_freed, \
     pg_catalog.jsonb_extract_path_text(request, 'method') AS method, \
     pg_catalog.jsonb_extract_path_text(request, 'path') AS path, \
+    pg_catalog.jsonb_exists_any(request, '{method,path,query,body}') IS FALSE AS is_not_http, \
     pg_catalog.date_part('epoch', created_at) AS created_at, pg_catalog.date_part('epoch', last_run_at) AS last_run_at";
 
 pub(crate) type Record = dyn FnOnce(&mut PgConnection) -> BoxFuture<'_, Result<(), BoxError>> + Send;
@@ -54,13 +53,9 @@ pub(crate) enum Setback {
     Fatal(Error),
 }
 
-impl Setback {
-    pub fn failed(error: Error) -> Self {
-        Self::Failed(error.into())
-    }
-
-    /// Classifies an error of the crate's own statements.
-    pub fn of(error: impl Into<Error>) -> Self {
+/// Classifies an error of the crate's own statements.
+impl<E: Into<Error>> From<E> for Setback {
+    fn from(error: E) -> Self {
         let error = error.into();
         match error {
             Error::StaleAttempt(_) | Error::WrongState(_) => Self::Raced,
@@ -84,16 +79,13 @@ pub(crate) async fn list(
         .bind(i32::from(PAGE_ROWS))
         .bind(after.map(|key| &key.scope))
         .bind(after.map(|key| &key.key));
-    // A transaction keeps an unnamed statement on one connection of a pooler.
-    let mut transaction = pool.begin().await?;
-    let rows = statement.fetch_all(&mut *transaction).await.map_err(|error| {
+    statements::fetch_pooled(pool, statement).await.map_err(|error| {
         let message = format!(
             "recover_attempts needs version 0.6.0 or later of the database objects in schema \"{}\"; update them",
             options.schema
         );
-        Error::if_not_installed(error, &message)
-    });
-    statements::end(transaction, rows).await
+        Mistake::if_not_installed(error, &message)
+    })
 }
 
 /// Commits the decision for a `row` of [`list`], together with the writes of `record`.
@@ -104,27 +96,24 @@ pub(crate) async fn settle(
     decision: Decision,
     record: Option<Box<Record>>,
 ) -> Result<(), Setback> {
-    let statement = decision.statement(key, "recover_attempts", row.try_get("expected_token").map_err(Setback::of)?);
-    let connection = transaction::acquire(pool).await.map_err(Setback::of)?;
-    let mut transaction = Transaction::begin(connection, "BEGIN").await.map_err(Setback::of)?;
+    let statement = decision.statement(key, "recover_attempts", row.try_get("expected_token")?);
+    let connection = transaction::acquire(pool).await?;
+    let mut transaction = Transaction::begin(connection, "BEGIN").await?;
+    let failed = |error: Error| Setback::Failed(error.into());
     let result = async {
-        let verdict = without_long_wait(transaction.connection(), statement).await.map_err(Setback::of)?;
-        if verdict.try_get("replayed").map_err(Setback::of)? {
+        let verdict = without_long_wait(transaction.connection(), statement).await?;
+        if verdict.try_get("replayed")? {
             return Err(Setback::Raced);
         }
         if let Some(record) = record {
-            transaction.forbid_commit().await.map_err(Setback::of)?;
+            transaction.forbid_commit().await?;
             guarded("record", async { record(transaction.connection()).await }).await?;
-            transaction.allow_commit().await.map_err(Setback::failed)?;
+            transaction.allow_commit().await.map_err(failed)?;
         }
-        transaction.check().await.map_err(Setback::failed)
+        transaction.check().await.map_err(failed)
     }
     .await;
-    if result.is_err() {
-        transaction.roll_back().await;
-        return result;
-    }
-    transaction.commit().await.map_err(Setback::of)
+    transaction.end(result).await
 }
 
 /// A worker that hangs in `record` holds its key's lock, which must not keep other workers from the remaining keys.

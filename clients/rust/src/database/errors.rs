@@ -4,9 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
-use sqlx::postgres::{PgDatabaseError, PgErrorPosition};
-
-use super::troubleshooting::Mistake;
+use sqlx::postgres::PgDatabaseError;
 
 pub(crate) type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -17,7 +15,6 @@ const INVALID_VALUE: [&str; 12] =
 /// Connection failures, shutdown, idle timeout, serialization failure, deadlock, lock timeout, too many connections
 /// and a read-only server.
 const TEMPORARY: [&str; 8] = ["08", "57P", "25P03", "40001", "40P01", "55P03", "53300", "25006"];
-const UNDEFINED_SCHEMA: &str = "3F000";
 pub(crate) const UNDEFINED_FUNCTION: &str = "42883";
 
 macro_rules! reasons {
@@ -211,25 +208,6 @@ impl Error {
         Self::Configuration(Detail::new(message))
     }
 
-    pub(crate) fn misuse(mistake: Mistake, message: &str) -> Self {
-        Self::configuration(mistake.explain(message))
-    }
-
-    pub(crate) fn not_stored(mistake: Mistake, message: &str) -> Self {
-        Self::ResponseNotStored(Detail::new(mistake.explain(message)))
-    }
-
-    /// Converts `error`, with `message` if the statement's own function or schema does not exist.
-    pub(crate) fn if_not_installed(error: sqlx::Error, message: &str) -> Self {
-        // An error in a trigger that the statement fires has no position in the statement.
-        match reported(&error).map(|reported| (reported.code(), reported.position())) {
-            Some((UNDEFINED_SCHEMA | UNDEFINED_FUNCTION, Some(PgErrorPosition::Original(_)))) => {
-                Self::Configuration(Detail::caused(Mistake::NOT_INSTALLED.explain(message), error))
-            }
-            _ => error.into(),
-        }
-    }
-
     pub(crate) fn in_progress(retry_after: Option<Duration>) -> Self {
         Self::InProgress(Detail { retry_after, ..Detail::new("a request with this idempotency key is in progress") })
     }
@@ -289,7 +267,7 @@ impl Error {
     }
 }
 
-fn reported(error: &sqlx::Error) -> Option<&PgDatabaseError> {
+pub(super) fn reported(error: &sqlx::Error) -> Option<&PgDatabaseError> {
     error.as_database_error()?.try_downcast_ref()
 }
 

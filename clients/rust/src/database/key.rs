@@ -20,6 +20,30 @@ impl Default for Options {
     }
 }
 
+macro_rules! option_setters {
+    () => {
+        /// Sets the schema of the extension or the SQL edition. Default: `idempotency`.
+        pub fn schema(mut self, schema: impl Into<String>) -> Self {
+            self.options.schema = schema.into();
+            self
+        }
+
+        /// Limits the wait for a transaction that holds the key, after which the call fails with
+        /// [`InProgress`](crate::Error). Default: the database's setting, but 100 ms for `attempt`.
+        pub fn wait_timeout(mut self, timeout: Duration) -> Self {
+            self.options.wait_timeout = Some(timeout);
+            self
+        }
+
+        /// Makes the commit of a replay, or of a duplicate delivery, wait until the first call's commit is durable.
+        /// Only the SQL edition needs this.
+        pub fn durable_replays(mut self, durable: bool) -> Self {
+            self.options.durable_replays = durable;
+            self
+        }
+    };
+}
+
 /// Identifies a request for [`once`](crate::once) or [`attempt`](crate::attempt).
 ///
 /// ```
@@ -54,24 +78,7 @@ impl Key {
         }
     }
 
-    /// Sets the schema of the extension or the SQL edition. Default: `idempotency`.
-    pub fn schema(mut self, schema: impl Into<String>) -> Self {
-        self.options.schema = schema.into();
-        self
-    }
-
-    /// Limits the wait for a transaction that holds the key, after which the call fails with
-    /// [`InProgress`](crate::Error). Default: the database's setting for `once`, and 100 ms for `attempt`.
-    pub fn wait_timeout(mut self, timeout: Duration) -> Self {
-        self.options.wait_timeout = Some(timeout);
-        self
-    }
-
-    /// Makes the commit of a replay wait until the first call's commit is durable. Only the SQL edition needs this.
-    pub fn durable_replays(mut self, durable: bool) -> Self {
-        self.options.durable_replays = durable;
-        self
-    }
+    option_setters!();
 
     /// Sets the lease of an attempt, which is renewed while the provider call runs. Default: 30 seconds.
     pub fn lease(mut self, lease: Duration) -> Self {
@@ -95,21 +102,5 @@ impl Message {
         Self { subscriber: subscriber.into(), id: id.to_string(), options: Options::default() }
     }
 
-    /// Like [`Key::schema`].
-    pub fn schema(mut self, schema: impl Into<String>) -> Self {
-        self.options.schema = schema.into();
-        self
-    }
-
-    /// Like [`Key::wait_timeout`]. Default: the database's setting.
-    pub fn wait_timeout(mut self, timeout: Duration) -> Self {
-        self.options.wait_timeout = Some(timeout);
-        self
-    }
-
-    /// Like [`Key::durable_replays`], for a duplicate delivery.
-    pub fn durable_replays(mut self, durable: bool) -> Self {
-        self.options.durable_replays = durable;
-        self
-    }
+    option_setters!();
 }

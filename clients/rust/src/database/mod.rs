@@ -1,14 +1,17 @@
 //! The statements, their arguments and results, sqlx's transactions and pools, and errors.
 
-pub mod attempt_pool;
-pub mod errors;
-pub mod key;
+mod attempt_pool;
+mod errors;
+mod key;
 mod outcome;
 pub mod statements;
 pub mod transaction;
 mod troubleshooting;
 
+pub(crate) use attempt_pool::DerivedPool;
+pub(crate) use errors::{BoxError, UNDEFINED_FUNCTION};
 pub use errors::{Detail, Error};
+pub(crate) use key::{DEFAULT_LEASE, Options};
 pub use key::{Key, Message};
 pub use outcome::{Completion, IntoCompletion, Outcome};
 pub(crate) use troubleshooting::Mistake;

@@ -6,12 +6,13 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sqlx::postgres::{PgArguments, PgRow};
 use sqlx::query::Query;
-use sqlx::{AssertSqlSafe, Executor, PgConnection, PgTransaction, Postgres, Row};
+use sqlx::{AssertSqlSafe, Executor, PgConnection, PgPool, Postgres, Row};
 
 use super::errors::{Detail, Error};
 use super::key::{Key, Message, Options};
 use super::outcome::{Completion, Outcome};
 use super::transaction::{self, Transaction};
+use super::troubleshooting::Mistake;
 
 pub(crate) const OUTCOME: &str = "state, replayed, response::text, http_status";
 
@@ -50,7 +51,7 @@ pub(crate) async fn first_call(
              migration, or pass the schema of an existing installation to schema()",
             options.schema
         );
-        Error::if_not_installed(error, &message)
+        Mistake::if_not_installed(error, &message)
     })
 }
 
@@ -169,14 +170,17 @@ pub(crate) async fn prepare_replay(connection: &mut PgConnection, options: &Opti
     Ok(())
 }
 
-/// Commits if `result` is `Ok`, and otherwise waits for the rollback, which dropping the transaction would only queue.
-pub(crate) async fn end<T>(transaction: PgTransaction<'_>, result: Result<T, Error>) -> Result<T, Error> {
-    if result.is_ok() {
+/// Runs one statement in a transaction, which keeps an unnamed statement on one connection of a pooler.
+pub(crate) async fn fetch_pooled(pool: &PgPool, statement: Statement) -> sqlx::Result<Vec<PgRow>> {
+    let mut transaction = pool.begin().await?;
+    let rows = statement.fetch_all(&mut *transaction).await;
+    // Dropping the transaction would only queue its rollback.
+    if rows.is_ok() {
         transaction.commit().await?;
     } else if let Err(error) = transaction.rollback().await {
         tracing::debug!(target: "pg_idempotency::sql", %error, "could not confirm the rollback");
     }
-    result
+    rows
 }
 
 pub(crate) fn is_acquired(row: &PgRow) -> bool {

@@ -102,8 +102,7 @@ impl<'a> Transaction<'a> {
         });
         let mut transaction = Self { connection, id, outer, open: true, lost: false };
         match start(&mut transaction.connection, statement).await.map_err(Error::from) {
-            Err(error) if outer == 0 && error.has_sqlstate("42704") => Err(Error::misuse(
-                Mistake::HANDLER,
+            Err(error) if outer == 0 && error.has_sqlstate("42704") => Err(Mistake::HANDLER.error(
                 "the connection was in a transaction that sqlx did not begin, which is now rolled back; call begin() \
                  instead of sending BEGIN",
             )),

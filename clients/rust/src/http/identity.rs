@@ -5,7 +5,7 @@ use axum::response::{IntoResponse, Response};
 
 use super::events::{Observer, RequestOutcome};
 use super::fingerprint::Fingerprint;
-use super::options::{Config, Warning};
+use super::options::Config;
 use super::upload::Upload;
 use crate::database::{Error, Key, Mistake, statements};
 
@@ -17,12 +17,9 @@ pub(crate) enum Identity {
     Keyed(Key, String),
 }
 
-pub(crate) const IGNORED_KEY: Warning = (
-    Mistake::SCOPE,
-    "an idempotency key was ignored, because the scope function returned Scope::UNPROTECTED; unless the client is a \
-     guest, a retry can repeat its effect, so authenticate before the Tx extractor runs, or in attempt mode before \
-     the layer",
-);
+pub(crate) const IGNORED_KEY: &str = "an idempotency key was ignored, because the scope function returned \
+    Scope::UNPROTECTED; unless the client is a guest, a retry can repeat its effect, so authenticate before the Tx \
+    extractor runs, or in attempt mode before the layer";
 
 /// Reads the body only if the request has a valid scope and key. `upload` is the body as the layer received it.
 pub(crate) async fn identify(
@@ -52,7 +49,7 @@ pub(crate) async fn identify(
 pub(crate) fn scope(config: &Config, request: &Parts) -> Result<Option<String>, Error> {
     match (config.scope)(request).validate()? {
         None if config.required || config.scope_setting.is_some() => {
-            Err(Error::misuse(Mistake::SCOPE, "Scope::UNPROTECTED conflicts with required and scope_setting"))
+            Err(Mistake::SCOPE.error("Scope::UNPROTECTED conflicts with required and scope_setting"))
         }
         scope => Ok(scope),
     }

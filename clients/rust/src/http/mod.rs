@@ -1,15 +1,25 @@
 //! What the two modes share: a request's key and fingerprint, stored responses, options, errors and events.
 
 pub mod encoding;
-pub mod events;
+mod events;
 pub mod fingerprint;
 pub mod identity;
 pub mod key;
-pub mod mode;
+mod mode;
 pub mod options;
 pub mod problem;
 pub mod response;
-pub mod scope;
+mod scope;
 pub mod status;
 pub mod stored;
 pub mod upload;
+
+pub(crate) use events::Observer;
+pub use events::{OutcomeEvent, RequestOutcome};
+pub use fingerprint::Fingerprint;
+pub use mode::Mode;
+pub(crate) use options::Config;
+pub use options::{IsolationLevel, UnusedTransaction};
+pub use response::{Commit, Rollback};
+pub use scope::Scope;
+pub(crate) use upload::Upload;

@@ -18,15 +18,12 @@ use super::fingerprint::Secret;
 use super::key::KeySource;
 use super::mode::Mode;
 use super::scope::Scope;
-use crate::database::Mistake;
-use crate::database::attempt_pool::DerivedPool;
-use crate::database::key::Options;
+use crate::database::{DerivedPool, Mistake, Options};
 
 const LOG: &str = "pg_idempotency::axum::config";
 pub(crate) const DEFAULT_OPERATION: &str = "http:v1";
 pub(crate) const DEFAULT_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
-pub(crate) type Warning = (Mistake, &'static str);
 type FailureTest = dyn Fn(&Response<Bytes>) -> bool + Send + Sync;
 
 #[derive(Clone)]
@@ -63,7 +60,7 @@ impl Config {
     }
 
     /// Logs the message once per route.
-    pub fn warn(&self, route: Option<&MatchedPath>, (mistake, message): Warning) {
+    pub fn warn(&self, route: Option<&MatchedPath>, mistake: Mistake, message: &'static str) {
         let route = route.map_or("", MatchedPath::as_str);
         if self.warned.lock().unwrap_or_else(PoisonError::into_inner).insert((message, route.into())) {
             tracing::warn!(target: LOG, route, "{}", mistake.explain(message));

@@ -17,9 +17,9 @@ pub(crate) const DEFAULT_MAX_RESPONSE_BYTES: usize = 8 << 20;
 
 /// A part of a response that rolls back the request and frees its key, whatever the status.
 ///
-/// Use it for a redirect that refuses a request. Without a [mode](crate::axum::IdempotencyLayer::mode), also add it to the
-/// responses of your error type, because an error that becomes a 403 or 404 would commit the writes that preceded it.
-/// In attempt mode, it rolls back [`Tx`](crate::axum::Tx) but does not free the key.
+/// Use it for a redirect that refuses a request. Without a [mode](crate::axum::IdempotencyLayer::mode), also add it
+/// to the responses of your error type, because an error that becomes a 403 or 404 would commit the writes that
+/// preceded it. In attempt mode, it rolls back [`Tx`](crate::axum::Tx) but does not free the key.
 ///
 /// ```
 /// use axum::{http::StatusCode, response::{IntoResponse, Response}};
@@ -82,7 +82,7 @@ impl<T: Serialize> IntoResponse for Outcome<T> {
 /// Chunks are copied, because a list of one-byte chunks would take many times the limit.
 pub(crate) async fn read_body(body: Body, limit: usize) -> Result<Bytes, Error> {
     let too_large =
-        || Error::not_stored(Mistake::NOT_STORED, &format!("the response body exceeds max_response_bytes ({limit})"));
+        || Mistake::NOT_STORED.not_stored(&format!("the response body exceeds max_response_bytes ({limit})"));
     let failed = |error| Error::ResponseNotStored(Detail::caused("the response stream failed", error));
     if body.size_hint().lower() > limit as u64 {
         return Err(too_large());

@@ -29,15 +29,14 @@ impl Scope {
     /// Returns `None` for an unprotected request. The database's limit is repeated, because it does not see the scope
     /// of a request without a key, which `scope_setting` uses too.
     pub(crate) fn validate(self) -> Result<Option<String>, Error> {
-        match self.0 {
-            Some(name) if name.trim().is_empty() || name.len() > 255 || name.contains('\0') => Err(Error::misuse(
-                Mistake::SCOPE,
-                "the scope function must return an integer, a UUID or a string of 1 to 255 bytes; authenticate \
-                     before the Tx extractor runs (in attempt mode, in middleware outside the layer, such as \
-                     middleware::from_extractor), or return Scope::UNPROTECTED for a guest",
-            )),
-            name => Ok(name),
+        if self.0.as_ref().is_some_and(|name| name.trim().is_empty() || name.len() > 255 || name.contains('\0')) {
+            return Err(Mistake::SCOPE.error(
+                "the scope function must return an integer, a UUID or a string of 1 to 255 bytes; authenticate before \
+                 the Tx extractor runs (in attempt mode, in middleware outside the layer, such as \
+                 middleware::from_extractor), or return Scope::UNPROTECTED for a guest",
+            ));
         }
+        Ok(self.0)
     }
 }
 

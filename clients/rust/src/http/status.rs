@@ -4,8 +4,8 @@ use std::ops::Range;
 
 use axum::http::StatusCode;
 
-/// The statuses that can end a request.
-pub(crate) const FINAL: Range<u16> = 200..600;
+/// The statuses that an operator can store.
+pub(crate) const STORABLE: Range<u16> = 200..600;
 
 const UNAUTHORIZED: u16 = 401;
 const REQUEST_TIMEOUT: u16 = 408;
@@ -13,41 +13,33 @@ const CONFLICT: u16 = 409;
 const TOO_EARLY: u16 = 425;
 const TOO_MANY_REQUESTS: u16 = 429;
 
-/// Whether a transaction commits, which stores the response.
-#[derive(Clone, Copy)]
-pub(crate) enum Commits {
+/// When a response is final. Then it is stored, and a transaction commits. Otherwise a transaction rolls back, and an
+/// attempt has failed and may have acted.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Final {
     Always,
     /// Only if the response has `Commit`.
     IfMarked,
-    Never,
-}
-
-/// Whether an attempt stores the response.
-#[derive(Clone, Copy, PartialEq)]
-pub(crate) enum Stores {
-    Always,
-    /// Not after an unsettled run, unless the provider has responded.
+    /// Not after an unsettled run of the attempt, unless the provider has responded.
     IfSettled,
-    /// The run has failed, and may have acted.
     Never,
 }
 
 /// A row of the table.
 pub(crate) struct Effects {
-    pub transaction: Commits,
-    pub without_mode: Commits,
-    pub attempt: Stores,
+    pub transaction: Final,
+    pub without_mode: Final,
+    pub attempt: Final,
 }
 
 pub(crate) fn effects(status: StatusCode) -> Effects {
+    use Final::{Always, IfMarked, IfSettled, Never};
     let (transaction, without_mode, attempt) = match status.as_u16() {
-        _ if is_success(status) => (Commits::Always, Commits::Always, Stores::Always),
-        _ if is_fault(status) => (Commits::Never, Commits::Never, Stores::Never),
-        REQUEST_TIMEOUT => (Commits::IfMarked, Commits::IfMarked, Stores::Never),
-        UNAUTHORIZED | CONFLICT | TOO_EARLY | TOO_MANY_REQUESTS => {
-            (Commits::IfMarked, Commits::IfMarked, Stores::IfSettled)
-        }
-        _ => (Commits::IfMarked, Commits::Always, Stores::IfSettled),
+        _ if is_success(status) => (Always, Always, Always),
+        _ if is_fault(status) => (Never, Never, Never),
+        REQUEST_TIMEOUT => (IfMarked, IfMarked, Never),
+        UNAUTHORIZED | CONFLICT | TOO_EARLY | TOO_MANY_REQUESTS => (IfMarked, IfMarked, IfSettled),
+        _ => (IfMarked, Always, IfSettled),
     };
     Effects { transaction, without_mode, attempt }
 }

@@ -110,8 +110,7 @@ pub(crate) async fn check_status(
 /// `request` holds the headers of the retry, and `limit` applies to a body that must be decompressed for it.
 pub(crate) async fn replay(row: PgRow, request: &HeaderMap, limit: usize) -> Result<Response, Error> {
     let (mut headers, body) = row.try_get::<Option<&str>, _>("response")?.and_then(parse).ok_or_else(|| {
-        Error::misuse(
-            Mistake::NOT_STORED,
+        Mistake::NOT_STORED.error(
             "the stored response cannot be replayed; the operation must have keep_response = 'whole', and a response \
              with two of the members version, headers and body must have the format of the HTTP adapters",
         )

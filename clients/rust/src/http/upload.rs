@@ -79,7 +79,7 @@ impl Upload {
                 return Err(too_large().into_response());
             } else if shared.discarded > 0 {
                 let message = "middleware added the idempotency key after the body was read; add it outside the layer";
-                return Err(Error::misuse(Mistake::ROUTE_SETUP, message).into_response());
+                return Err(Mistake::ROUTE_SETUP.error(message).into_response());
             } else if !shared.failed {
                 return Ok(Bytes::copy_from_slice(&shared.buffer));
             }

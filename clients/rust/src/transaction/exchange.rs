@@ -13,32 +13,19 @@ use tracing::Instrument;
 
 use super::slot::{Open, RETRIED, Slot, State};
 use crate::database::{Detail, Error, Mistake, statements};
-use crate::http::events::{Observer, RequestOutcome};
 use crate::http::identity::IGNORED_KEY;
-use crate::http::mode::Mode;
-use crate::http::options::{Config, UnusedTransaction, Warning};
 use crate::http::problem::ReadOnly;
-use crate::http::response::{Commit, Rollback, read_body};
-use crate::http::status::{self, Commits};
-use crate::http::stored;
-use crate::http::upload::Upload;
+use crate::http::response::read_body;
+use crate::http::status::{self, Final};
+use crate::http::{Commit, Config, Mode, Observer, RequestOutcome, Rollback, UnusedTransaction, Upload, stored};
 
 const LOG: &str = "pg_idempotency::axum::transaction::exchange";
-const UNUSED: Warning = (
-    Mistake::BYPASS,
-    "a request with an idempotency key succeeded without using Tx, so a retry can repeat its effect; take Tx in the \
-     handler and run its queries on it, use Mode::Attempt, or set unused_transaction",
-);
-const CLIENT_ERROR: Warning = (
-    Mistake::HANDLER,
-    "a 4xx response committed its transaction, which may hold half of the work if it came from `?`; set \
-     Mode::Transaction, and add Commit to the 4xx responses that must commit",
-);
-const DETACHED: Warning = (
-    Mistake::HANDLER,
-    "a task still held Tx when the handler returned, so its failure cannot roll back its writes; await the task in \
-     the handler, or use after_commit or Mode::Attempt with the pool",
-);
+const UNUSED: &str = "a request with an idempotency key succeeded without using Tx, so a retry can repeat its effect; \
+    take Tx in the handler and run its queries on it, use Mode::Attempt, or set unused_transaction";
+const CLIENT_ERROR: &str = "a 4xx response committed its transaction, which may hold half of the work if it came from \
+    `?`; set Mode::Transaction, and add Commit to the 4xx responses that must commit";
+const DETACHED: &str = "a task still held Tx when the handler returned, so its failure cannot roll back its writes; \
+    await the task in the handler, or use after_commit or Mode::Attempt with the pool";
 
 /// One request. Dropping it rolls back the transaction.
 pub(crate) struct Exchange {
@@ -101,7 +88,9 @@ impl Exchange {
         if let Ok(mut state) = self.state.try_lock() {
             match &mut *state {
                 State::Replayed(replay) => return Ok(mem::take(replay)),
-                State::Unused if self.has_key && succeeded => return self.report(UNUSED).map(|()| response),
+                State::Unused if self.has_key && succeeded => {
+                    return self.report(Mistake::BYPASS, UNUSED).map(|()| response);
+                }
                 State::Unused | State::Delegated => return Ok(response),
                 // A response to GET is never stored, so it may be large or endless.
                 State::Open(_) => (buffer, detached) = (self.takes_key, false),
@@ -110,7 +99,7 @@ impl Exchange {
         if !self.is_final(&response) {
             return Ok(response);
         } else if detached && self.config.mode.is_some() {
-            return Err(Error::misuse(DETACHED.0, DETACHED.1));
+            return Err(Mistake::HANDLER.error(DETACHED));
         }
 
         // The response stream or a spawned task may still be using `Tx`.
@@ -126,7 +115,7 @@ impl Exchange {
             Ok::<_, Error>(self.state.lock().await)
         });
         let late = "the response stream did not end, or Tx was not dropped, within response_timeout";
-        let mut state = state.await.map_err(|_| Error::not_stored(Mistake::NOT_STORED, late))??;
+        let mut state = state.await.map_err(|_| Mistake::NOT_STORED.not_stored(late))??;
 
         if let State::Open(open) = &mut *state
             && self.store(open, &parts, &bytes).await?
@@ -134,8 +123,8 @@ impl Exchange {
         {
             let unmarked = open.used && !succeeded && parts.extensions.get::<Commit>().is_none();
             commit(open, Arc::clone(&self.observer)).await?;
-            for warning in [unmarked.then_some(CLIENT_ERROR), detached.then_some(DETACHED)].into_iter().flatten() {
-                self.config.warn(self.route.as_ref(), warning);
+            for message in [unmarked.then_some(CLIENT_ERROR), detached.then_some(DETACHED)].into_iter().flatten() {
+                self.config.warn(self.route.as_ref(), Mistake::HANDLER, message);
             }
         }
         Ok(Response::from_parts(parts, body))
@@ -147,9 +136,9 @@ impl Exchange {
         match if self.config.mode.is_some() { effects.transaction } else { effects.without_mode } {
             _ if marks.get::<Rollback>().is_some() => false,
             _ if self.config.rollback_client_errors && status.is_client_error() => false,
-            Commits::Always => true,
-            Commits::IfMarked => marks.get::<Commit>().is_some(),
-            Commits::Never => false,
+            Final::Always => true,
+            Final::IfMarked => marks.get::<Commit>().is_some(),
+            Final::IfSettled | Final::Never => false,
         }
     }
 
@@ -159,13 +148,13 @@ impl Exchange {
         if self.takes_key && self.config.mode != Some(Mode::Attempt) && self.config.is_failure(response, body).await {
             return Ok(false);
         } else if open.retried {
-            return Err(Error::misuse(Mistake::ROUTE_SETUP, RETRIED));
+            return Err(Mistake::ROUTE_SETUP.error(RETRIED));
         } else if succeeded && open.key.is_some() && !open.used {
-            self.report(UNUSED)?;
+            self.report(Mistake::BYPASS, UNUSED)?;
         } else if succeeded && open.key_ignored {
-            self.report(IGNORED_KEY)?;
+            self.report(Mistake::SCOPE, IGNORED_KEY)?;
         }
-        let failed = |message| if succeeded { Err(Error::not_stored(Mistake::HANDLER, message)) } else { Ok(false) };
+        let failed = |message| if succeeded { Err(Mistake::HANDLER.not_stored(message)) } else { Ok(false) };
         if open.panicked {
             return failed("the handler reported success although the code that held Tx had panicked");
         }
@@ -194,10 +183,10 @@ impl Exchange {
     }
 
     /// Reports a successful request that its key has not protected.
-    fn report(&self, warning: Warning) -> Result<(), Error> {
+    fn report(&self, mistake: Mistake, message: &'static str) -> Result<(), Error> {
         match self.config.unused_transaction {
-            UnusedTransaction::Error => return Err(Error::misuse(warning.0, warning.1)),
-            UnusedTransaction::Warn => self.config.warn(self.route.as_ref(), warning),
+            UnusedTransaction::Error => return Err(mistake.error(message)),
+            UnusedTransaction::Warn => self.config.warn(self.route.as_ref(), mistake, message),
             UnusedTransaction::Ignore => {}
         }
         Ok(())

@@ -10,12 +10,8 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use crate::database::transaction::{IN_TRANSACTION, Transaction};
 use crate::database::{Error, Key, Mistake, statements};
-use crate::http::events::{Observer, RequestOutcome};
 use crate::http::identity::{self, Identity};
-use crate::http::mode::Mode;
-use crate::http::options::{Config, IsolationLevel};
-use crate::http::stored;
-use crate::http::upload::Upload;
+use crate::http::{Config, IsolationLevel, Mode, Observer, RequestOutcome, Upload, stored};
 
 pub(super) const RETRIED: &str = "middleware inside IdempotencyLayer ran the handler again, which would commit the \
     writes of both runs; add that middleware outside the layer, or use Mode::Attempt with the pool";
@@ -64,16 +60,15 @@ impl Slot {
                 *state = State::Delegated;
                 Ok(())
             }
-            _ => Err(Error::misuse(
-                Mistake::ROUTE_SETUP,
-                "Keyed or a second IdempotencyLayer cannot follow the extraction of Tx",
-            )),
+            _ => {
+                Err(Mistake::ROUTE_SETUP.error("Keyed or a second IdempotencyLayer cannot follow the extraction of Tx"))
+            }
         }
     }
 
     /// Begins the transaction, and reserves or replays the key, unless that has been done.
     pub async fn acquire(&mut self, request: &Parts) -> Result<OwnedMutexGuard<State>, Response> {
-        let reject = |message| Error::misuse(Mistake::HANDLER, message).into_response();
+        let reject = |message| Mistake::HANDLER.error(message).into_response();
         let state = self.state.upgrade().ok_or_else(|| reject("Tx was extracted after its request had ended"))?;
         let mut state = state.try_lock_owned().map_err(|_| {
             reject("Tx was extracted while another Tx of this request exists; drop the first one earlier")
@@ -95,7 +90,7 @@ impl Slot {
             // A copy that was made before an earlier extraction is how middleware retries.
             open.retried |= open.used && self.extractions != open.extractions;
             if open.retried {
-                return Err(Error::misuse(Mistake::ROUTE_SETUP, RETRIED).into_response());
+                return Err(Mistake::ROUTE_SETUP.error(RETRIED).into_response());
             }
             open.extractions += 1;
             self.extractions = open.extractions;

@@ -10,7 +10,7 @@ use pg_idempotency::axum::{CaptureLayer, Keyed, Mode, Tx};
 use serde_json::Value;
 use sqlx::Executor;
 
-use crate::support::{Database, app, insert, keyed, send, send_body};
+use crate::support::{Database, app, insert, key, keyed, send, send_body};
 
 fn cases(section: &str) -> Vec<Value> {
     let file: Value = serde_json::from_str(include_str!("../../../cases.json")).unwrap();
@@ -123,6 +123,19 @@ async fn errors() {
         let problem = axum::body::to_bytes(response.into_body(), usize::MAX).await.unwrap();
         assert_eq!(serde_json::from_slice::<Value>(&problem).unwrap()["detail"], case["message"]);
     }
+}
+
+#[tokio::test]
+async fn mismatch_of_members_with_punctuation() {
+    let database = Database::new(1).await;
+    let call = async |value: i32| {
+        let request = serde_json::json!({"a. b": value, "body, soul": value, "path": value, "query.": value});
+        pg_idempotency::once(&database.pool, key("k"), &request, async |_| Ok::<_, Error>(())).await
+    };
+    call(1).await.unwrap();
+    let problem = axum::body::to_bytes(call(2).await.into_response().into_body(), usize::MAX).await.unwrap();
+    let detail = &serde_json::from_slice::<Value>(&problem).unwrap()["detail"];
+    assert_eq!(detail, "idempotency key reused with different request: the path differs");
 }
 
 #[tokio::test]

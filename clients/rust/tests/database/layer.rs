@@ -70,6 +70,40 @@ async fn unprotected_scope_ignores_the_key() {
 }
 
 #[tokio::test]
+async fn options_that_the_database_rejects_are_not_the_fault_of_the_client() {
+    use crate::support::app;
+    for database in [Database::new(1).await, Database::legacy(1).await] {
+        let day = Duration::from_secs(24 * 3600);
+        for mode in [Mode::Transaction, Mode::Attempt] {
+            for operation in ["orders", "", "Orders:v1", "nul\0:v1"] {
+                let response = send(&app(order, database.layer().mode(mode).operation(operation)), keyed("k")).await;
+                assert_eq!(response.problem(), configuration(), "{mode:?} {operation:?}");
+            }
+            let response = send(&app(order, database.layer().mode(mode)), keyed("k".repeat(256))).await;
+            assert_eq!(response.problem(), (400, "invalid_argument".into()));
+        }
+        for lease in [day * 31, Duration::MAX] {
+            let response = send(&app(order, database.attempt_layer().lease(lease)), keyed("k")).await;
+            assert_eq!(response.problem(), configuration(), "{lease:?}");
+        }
+        assert!(database.take_orders().await.is_empty());
+        assert_eq!(send(&app(order, database.attempt_layer().lease(day * 30)), keyed("k")).await.status, 200);
+    }
+}
+
+#[tokio::test]
+async fn mistakes_name_their_troubleshooting_entry() {
+    let (database, (log, _guard)) = (Database::new(1).await, Log::capture());
+    send(&app(order, database.layer().schema("missing")), keyed("k")).await;
+    for end in [
+        "only works on Tx. See troubleshooting.md#a-route-is-not-set-up in the manual.",
+        "to schema(). See troubleshooting.md#a-function-is-not-found in the manual.",
+    ] {
+        assert_eq!(log.count(end), 1, "{end}");
+    }
+}
+
+#[tokio::test]
 async fn unused_transaction_is_reported() {
     let (database, (log, _guard)) = (Database::new(2).await, Log::capture());
     let routes = |layer| {

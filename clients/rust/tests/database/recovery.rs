@@ -160,6 +160,8 @@ async fn function_attempt_replays_a_recovered_value() {
         attempt(&database.pool, Key::new("ada", OPERATION, name), &(), call, async |_, _| Ok(())).await
     };
     assert!(pay("charged").await.is_err() && pay("declined").await.is_err());
+    let as_route = recover(&database.pool, async |unsettled| Ok(charged(unsettled, "SELECT"))).await;
+    assert_eq!((as_route.unwrap(), database.take_orders().await), (json!({"failed": 2}), vec![]));
     let counts = recover(&database.pool, async |unsettled| {
         Ok(Verdict::Recovered(match &*unsettled.key {
             "charged" => Recovered::value(unsettled.key)?,
@@ -170,6 +172,23 @@ async fn function_attempt_replays_a_recovered_value() {
     for (name, refused, status) in [("charged", false, 200), ("declined", true, 422)] {
         let outcome = pay(name).await.unwrap();
         assert_eq!((&*outcome.response, outcome.refused, outcome.http_status), (name, refused, status));
+    }
+}
+
+#[tokio::test]
+async fn route_is_recovered_although_its_request_is_not_stored() {
+    if std::env::var("EDITION").as_deref() != Ok("extension") {
+        return;
+    }
+    let database = Database::new(1).await;
+    for (key, setting) in [
+        ("digest", r#"{"keep_request": "digest"}"#),
+        ("redacted", r#"{"keep_request": "redacted", "redacted_request_paths": ["/method", "/path"]}"#),
+    ] {
+        database.text(&format!("idempotency.configure_operation('{OPERATION}', '{setting}')")).await;
+        let _ = failed_requests(&database, &[key]).await;
+        let counts = recover(&database.pool, async |attempt| Ok(charged(attempt, "SELECT"))).await;
+        assert_eq!(counts.unwrap(), json!({"recovered": 1}), "{key}");
     }
 }
 
