@@ -11,7 +11,7 @@ file() { # PATH: writes standard input to this file of the stub tree.
     cat >"$TREE/$1"
 }
 fresh() {
-    rm -rf "$TREE/src"
+    rm -rf "$TREE/src" "$TREE/clients"
     echo 'mod value;' | file src/lib.rs
 }
 
@@ -107,3 +107,24 @@ echo 'fn f(&self) { self.heap.close() }' | file src/store/spi.rs
 echo 'use crate::store::heap::Direct;' | file src/store/spi/a.rs
 check 'one access path uses the other' \
     'paths src/store/heap/a.rs spi|paths src/store/heap/mod.rs Store|paths src/store/spi.rs heap|paths src/store/spi/a.rs heap' "$(found paths)"
+
+fresh
+CRATE=clients/rust/src
+echo 'mod http; pub use crate::core::once::once;' | file $CRATE/lib.rs
+echo 'pub fn once() {}' | file $CRATE/core/once.rs
+echo 'mod key; pub mod options; pub use key::Key;' | file $CRATE/http/mod.rs
+echo 'use super::options::{self, Config}; use axum::http::{self as web}; pub(crate) struct Key;' | file $CRATE/http/key.rs
+echo 'use crate::{core::{once::once}}; // super::Key' | file $CRATE/http/options.rs
+echo 'use crate::http::Key;' | file $CRATE/attempt/a.rs
+check "the crate's imports go downward" '' "$(found imports cycles)"
+echo 'use crate::once;' | file $CRATE/http/options.rs
+echo 'fn f() { crate::transaction::slot::f() }' | file $CRATE/attempt/a.rs
+echo 'use crate::{core::{self, once}};' | file $CRATE/database/a.rs
+check 'imports through lib.rs, of the other mode and upwards' \
+    "imports $CRATE/attempt/a.rs transaction|imports $CRATE/database/a.rs core|imports $CRATE/http/options.rs lib" "$(found imports)"
+echo 'fn f(key: super::key::Key) {}' | file $CRATE/http/options.rs
+check 'a cycle in one room' "cycles $CRATE/http/key.rs $CRATE/http/options.rs" "$(found cycles)"
+echo 'use crate::http as room; fn f(key: room::key::Key) {}' | file $CRATE/http/options.rs
+check '  fails through an imported module' no "$(is_clean cycles)"
+echo 'use super::Key;' | file $CRATE/http/options.rs
+check '  and through a re-export' "cycles $CRATE/http/key.rs $CRATE/http/mod.rs $CRATE/http/options.rs" "$(found cycles)"

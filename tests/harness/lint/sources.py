@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""What no compiler checks about the sources: where things may be.
+"""What no compiler checks about the sources of the extension and of the crate: where things may be.
 
     sources.py ROOT [CHECK...]     all checks, or these; offenders are printed, one a line
 
@@ -7,13 +7,17 @@ unsafe     'unsafe' is written only below src/pg and src/store/heap.
 boundary   A function of pg::unguarded is called only inside pg_guard_ffi_boundary, or in an 'unsafe fn' whose
            documentation says 'Called inside `pg_guard_ffi_boundary`'; one whose own says 'Raises no error', anywhere.
 length     No file of src/ has more than 400 lines.
-imports    No room imports one that is above it. Tests may.
+imports    No room imports one that is above it or on the same floor. Tests may. In the crate, lib.rs is the top floor,
+           so its re-exports cannot hide an import.
+cycles     The files of the crate import each other in no cycle. A re-export in a mod.rs is an import of that file.
 paths      The access paths store/heap and store/spi do not name each other. store/heap does not name Store either,
            through which it could call the methods of store/spi without an import.
 """
+import graphlib
 import pathlib
 import re
 import sys
+from collections.abc import Iterator
 
 MOST_LINES = 400
 UNSAFE_ROOMS = ("src/pg/", "src/store/heap/")
@@ -22,6 +26,12 @@ FOREIGN_NAMES = {"src/store/heap": {"spi", "Store"}, "src/store/spi": {"heap"}}
 ROOMS = (
     "limits value pg json error identity contract balance body record settings grant store once attempt request account message maintenance"
 ).split()
+CRATE = "clients/rust/"
+# The floors of each source tree, lowest first.
+FLOORS = {
+    "": [[room] for room in ROOMS],
+    CRATE: [["database"], ["core"], ["http"], ["transaction", "attempt"], ["axum"], ["lib"]],
+}
 
 
 class Source:
@@ -32,6 +42,10 @@ class Source:
         self.text = path.read_text(encoding="utf-8")
         self.code = blank(self.text)
         self.is_test = self.name.endswith("tests.rs") or "/tests/" in self.name
+        self.tree, _, inside = self.name.partition("src/")
+        parts = tuple(inside.removesuffix(".rs").split("/"))
+        self.room = parts[0]
+        self.module = parts[:-1] if parts[-1] == "mod" or parts == ("lib",) else parts
 
     def line(self, at):
         return self.text.count("\n", 0, at) + 1
@@ -119,33 +133,56 @@ def length(sources):
 
 def imports(sources):
     for source in sources:
-        parts = pathlib.PurePosixPath(source.name).with_suffix("").parts[1:]
-        if source.is_test or parts[0] in ("lib", "sql", "bin", "server_tests"):
+        floor = {room: number for number, rooms in enumerate(FLOORS[source.tree]) for room in rooms}
+        if source.is_test or source.room in ("lib", "sql", "bin", "server_tests"):
             continue
-        if parts[0] not in ROOMS:
+        if source.room not in floor:
             yield f"imports {source.name} is in no room"
             continue
-        module = parts[:-1] if parts[-1] == "mod" else parts
-        code = without_tests(source.code)
-        for room in sorted(imported(code, len(module))):
-            if room in ROOMS and ROOMS.index(room) > ROOMS.index(parts[0]):
+        for path in imported(source):
+            room = path[0] if path and path[0] in floor else "lib"
+            if room != source.room and floor.get(room, -1) >= floor[source.room]:
                 yield f"imports {source.name} {room}"
 
 
-def imported(code, depth):
-    """First words of the paths that begin at the crate, also those that climb up to it."""
-    up = r"super::" * depth
-    for found in re.finditer(rf"\bcrate::|(?<!super::)\b{up}(?!super)" if depth else r"\bcrate::", code):
-        if code[found.end() : found.end() + 1] == "{":
-            group = code[found.end() + 1 : closing(code, found.end())]
-            nested = 0
-            while nested != len(group):
-                nested, group = len(group), re.sub(r"\{[^{}]*\}", "", group)
-            yield from (word.strip().split("::")[0].strip() for word in group.split(","))
-        else:
-            word = re.match(r"\w+", code[found.end() :])
-            if word:
-                yield word[0]
+def cycles(sources: list[Source]) -> Iterator[str]:
+    files = {source.module: source for source in sources if source.tree == CRATE}
+    graph = {}
+    for source in files.values():
+        # A path belongs to the innermost module that it passes.
+        passed = ([path[:end] for end in range(len(path) + 1) if path[:end] in files] for path in imported(source))
+        graph[source.name] = sorted({files[modules[-1]].name for modules in passed if modules} - {source.name})
+    try:
+        graphlib.TopologicalSorter(graph).prepare()
+    except graphlib.CycleError as error:
+        yield "cycles " + " ".join(sorted(set(error.args[1])))
+
+
+def imported(source: Source) -> Iterator[tuple[str, ...]]:
+    """The paths that the code names within its own crate, from that crate's root."""
+    code, module = without_tests(source.code), source.module
+    known = {"crate": (), "self": module, "super": module[:-1]}
+    known |= {name: (*module, name) for name in re.findall(r"\bmod\s+(\w+)\s*;", code)}
+    uses = [leaf for tree in re.findall(r"\buse\s+([^;]*);", code) for leaf in leaves(tree)]
+    elsewhere = re.findall(r"(?<![\w:])\w+(?:::\w+)+", re.sub(r"\buse\s[^;]*;|\bpub\([^)]*\)", "", code))
+    for written, name in [*uses, *((path, "") for path in elsewhere)]:
+        first, *rest = written.split("::")
+        if first in known:
+            path = known[first]
+            for word in rest:
+                path = path[:-1] if word == "super" and path else (*path, word)
+            known[name] = path  # A later path can begin with the imported name.
+            yield path
+
+
+def leaves(tree: str) -> Iterator[tuple[str, str]]:
+    """The paths of a use declaration, each with the name that it binds."""
+    group = re.compile(r"((?:\w+::)*)\{([^{}]*)\}")
+    while group.search(tree):
+        tree = group.sub(lambda found: ",".join(found[1] + it for it in re.findall(r"[^,\s][^,]*", found[2])), tree)
+    for leaf in filter(None, map(str.split, tree.split(","))):
+        path = leaf[0].removesuffix("::self")
+        yield path, leaf[2] if len(leaf) > 2 else path.rpartition("::")[2]
 
 
 def without_tests(code):
@@ -162,12 +199,12 @@ def paths(sources):
                     yield f"paths {source.name} {name}"
 
 
-CHECKS = {"unsafe": unsafe, "boundary": boundary, "length": length, "imports": imports, "paths": paths}
+CHECKS = {check.__name__: check for check in (unsafe, boundary, length, imports, cycles, paths)}
 
 
 def main(root, *wanted):
     root = pathlib.Path(root)
-    sources = [Source(root, path) for path in sorted((root / "src").rglob("*.rs"))]
+    sources = [Source(root, path) for tree in FLOORS for path in sorted((root / tree / "src").rglob("*.rs"))]
     if not sources:
         sys.exit(f"no sources in {root}/src")
     found = [line for name in wanted or CHECKS for line in sorted(set(CHECKS[name](sources)))]
