@@ -86,7 +86,7 @@ class TestSource:
             lines = (ROOT / path).read_text().splitlines()
             assert len(lines) <= 400 and max(map(len, lines)) <= 120, f"{path} exceeds 400 lines or 120 columns"
 
-    @pytest.mark.parametrize("name", [f"sources_{rule}" for rule in "unsafe boundary length imports paths".split()])
+    @pytest.mark.parametrize("name", [f"sources_{it}" for it in "unsafe boundary length imports cycles paths".split()])
     def test_layout(self, sh, name):
         sh.run('python3 -B tests/harness/lint/sources.py "$ROOT" "$1"', name.removeprefix("sources_"))
 
