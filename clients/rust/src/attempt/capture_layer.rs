@@ -1,4 +1,4 @@
-//! The outer part of attempt mode.
+//! The outer part of attempt mode: survives a disconnect, and delays the end of a response until it is recorded.
 
 use std::future::poll_fn;
 use std::pin::Pin;

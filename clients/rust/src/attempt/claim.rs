@@ -8,7 +8,7 @@ use sqlx::postgres::PgRow;
 use tokio::sync::oneshot;
 
 use super::current::CurrentAttempt;
-use super::outcome::{self, NOT_STARTED, Reports};
+use super::finish::{self, NOT_STARTED, Reports};
 use crate::core::lease::{Ending, Owner};
 use crate::database::statements::{self, CLAIM_WAIT};
 use crate::database::{Error, Mistake};
@@ -36,7 +36,7 @@ pub(super) async fn own(
     if let Ok(Claim::Acquired(attempt)) = &claim {
         let attempt = attempt.clone();
         let _ = result.send(claim);
-        return outcome::record(&config, &owner, &attempt, reports).await;
+        return finish::record(&config, &owner, &attempt, reports).await;
     }
     drop(reports);
     // The claim may have committed although its result was lost.
@@ -55,7 +55,7 @@ async fn poll(owner: &mut Owner, fingerprint: &str, is_canceled: impl Fn() -> bo
     }
     let (start, mut pause) = (Instant::now(), FIRST_POLL);
     loop {
-        let result = claim(owner, fingerprint).await.map_err(Error::blame_options);
+        let result = claim(owner, fingerprint).await.map_err(|error| error.blame_options(&owner.key.operation));
         let remaining = owner.key.options.wait_timeout.unwrap_or_default().saturating_sub(start.elapsed());
         if !matches!(result, Err(Error::InProgress(_))) || remaining.is_zero() || is_canceled() {
             return result;

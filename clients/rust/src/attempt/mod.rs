@@ -4,10 +4,10 @@
 //! request running after a disconnect, and reports the status that the application has finally sent. A task owns the
 //! attempt in the database and waits for both; if either is dropped, the task sees a closed channel.
 
-pub mod capture;
+pub mod capture_layer;
 mod claim;
 pub mod current;
-mod outcome;
+mod finish;
 pub mod recorder;
 pub mod recovery;
 pub mod resolve;

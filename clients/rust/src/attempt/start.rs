@@ -8,9 +8,9 @@ use sqlx::Row;
 use tokio::sync::oneshot;
 use tracing::Instrument;
 
-use super::capture::{Captured, Ticket};
+use super::capture_layer::{Captured, Ticket};
 use super::claim::{self, Claim};
-use super::outcome::Reports;
+use super::finish::Reports;
 use super::recorder::{Phase, Progress, Run};
 use crate::core::lease::Owner;
 use crate::database::{Detail, Error, Key, Mistake};

@@ -4,12 +4,12 @@ use axum::body::Body;
 use axum::extract::{FromRequest, Request};
 use axum::response::{IntoResponse, Response};
 
-use crate::attempt::capture::Captured;
+use crate::attempt::capture_layer::Captured;
 use crate::database::Error;
 use crate::http::key::KeySource;
 use crate::http::upload::DEFAULT_MAX_REQUEST_BYTES;
 use crate::http::{Fingerprint, Upload};
-use crate::transaction::slot::Slot;
+use crate::transaction::begin::Slot;
 
 /// Extracts the key and the fingerprint of a request, along with another extractor for its body.
 ///

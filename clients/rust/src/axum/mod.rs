@@ -12,7 +12,7 @@ pub use layer::IdempotencyLayer;
 pub use service::Idempotency;
 pub use transaction::Tx;
 
-pub use crate::attempt::capture::{Capture, CaptureLayer};
+pub use crate::attempt::capture_layer::{Capture, CaptureLayer};
 pub use crate::attempt::current::CurrentAttempt;
 pub use crate::attempt::recovery::{RecoveryCounts, RecoveryOptions, recover_attempts};
 pub use crate::attempt::resolve::{Resolution, resolve_attempt};

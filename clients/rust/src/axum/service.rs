@@ -18,7 +18,7 @@ use crate::database::Mistake;
 use crate::database::transaction::IN_TRANSACTION;
 use crate::http::key::takes_key;
 use crate::http::{Config, Mode, Upload};
-use crate::transaction::exchange::Exchange;
+use crate::transaction::commit::Exchange;
 
 /// The service that [`IdempotencyLayer`](crate::axum::IdempotencyLayer) creates.
 ///

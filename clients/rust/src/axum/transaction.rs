@@ -14,7 +14,7 @@ use sqlx::{Acquire, PgConnection, PgTransaction, Postgres};
 use tokio::sync::{OwnedMappedMutexGuard, OwnedMutexGuard};
 
 use crate::database::Mistake;
-use crate::transaction::slot::{Open, Slot, State};
+use crate::transaction::begin::{Open, Slot, State};
 
 /// The request's transaction. It dereferences to a [`PgConnection`], so pass `&mut *tx` to sqlx.
 ///

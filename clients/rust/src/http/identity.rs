@@ -32,7 +32,11 @@ pub(crate) async fn identify(
     if !config.required && !has_key {
         return Ok(Identity::NoKey);
     }
-    let Some(key) = key(config, request).transpose() else { return Ok(Identity::Ignored) };
+    let Some(scope) = scope(config, request).transpose() else { return Ok(Identity::Ignored) };
+    let key = scope.and_then(|scope| {
+        let key = Key::new(scope, &config.operation, config.key_source.read(request)?);
+        Ok(Key { options: config.options.clone(), lease: config.lease, ..key })
+    });
     if has_key {
         observer.begin(key.as_ref().ok());
     }
@@ -53,10 +57,4 @@ pub(crate) fn scope(config: &Config, request: &Parts) -> Result<Option<String>, 
         }
         scope => Ok(scope),
     }
-}
-
-fn key(config: &Config, request: &Parts) -> Result<Option<Key>, Error> {
-    let Some(scope) = scope(config, request)? else { return Ok(None) };
-    let key = Key::new(scope, &config.operation, config.key_source.read(request)?);
-    Ok(Some(Key { options: config.options.clone(), lease: config.lease, ..key }))
 }

@@ -1,4 +1,4 @@
-//! What the status of a handler's response does in each mode. No other file compares such a status with a number.
+//! What the status of a handler's response does in each mode.
 
 use std::ops::Range;
 
@@ -18,9 +18,9 @@ const TOO_MANY_REQUESTS: u16 = 429;
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Final {
     Always,
-    /// Only if the response has `Commit`.
+    /// For a transaction: only if the response has `Commit`.
     IfMarked,
-    /// Not after an unsettled run of the attempt, unless the provider has responded.
+    /// For an attempt: not after an unsettled run, unless the provider has responded.
     IfSettled,
     Never,
 }

@@ -1,4 +1,4 @@
-//! The state of a request's transaction, which the layer shares with the extractor.
+//! Begins a request's transaction, and reserves or replays its key. The layer shares that state with the extractor.
 
 use std::sync::{Arc, Weak};
 
@@ -76,7 +76,7 @@ impl Slot {
         if matches!(*state, State::Unused) {
             let observer = self.observer.upgrade().unwrap_or_default();
             let identity = self.receive(request, &observer).await?;
-            let begun = self.begin(request, identity).await.map_err(Error::blame_options);
+            let begun = self.begin(request, identity).await.map_err(|it| it.blame_options(&self.config.operation));
             match &begun {
                 Ok(State::Replayed(replay)) => observer.set(RequestOutcome::of_retry(Ok(replay))),
                 Ok(_) => {}
@@ -132,8 +132,16 @@ impl Slot {
             transaction.commit().await?;
             return stored::replay(row, &request.headers, config.max_response_bytes).await.map(State::Replayed);
         }
-        let (extractions, used, retried, panicked, after_commit) = Default::default();
-        Ok(State::Open(Open { transaction, key, key_ignored, extractions, used, retried, panicked, after_commit }))
+        Ok(State::Open(Open {
+            transaction,
+            key,
+            key_ignored,
+            extractions: 0,
+            used: false,
+            retried: false,
+            panicked: false,
+            after_commit: Vec::new(),
+        }))
     }
 }
 

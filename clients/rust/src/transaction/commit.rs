@@ -11,7 +11,7 @@ use axum::response::{IntoResponse, Response};
 use tokio::sync::Mutex;
 use tracing::Instrument;
 
-use super::slot::{Open, RETRIED, Slot, State};
+use super::begin::{Open, RETRIED, Slot, State};
 use crate::database::{Detail, Error, Mistake, statements};
 use crate::http::identity::IGNORED_KEY;
 use crate::http::problem::ReadOnly;

@@ -1,4 +1,4 @@
 //! Transaction mode: the handler's writes, the key and the response commit together.
 
-pub mod exchange;
-pub mod slot;
+pub mod begin;
+pub mod commit;

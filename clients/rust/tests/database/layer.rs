@@ -92,10 +92,12 @@ async fn options_that_the_database_rejects_are_not_the_fault_of_the_client() {
 }
 
 #[tokio::test]
-async fn mistakes_name_their_troubleshooting_entry() {
+async fn mistakes_name_their_option_or_troubleshooting_entry() {
     let (database, (log, _guard)) = (Database::new(1).await, Log::capture());
     send(&app(order, database.layer().schema("missing")), keyed("k")).await;
+    send(&app(order, database.layer().mode(Mode::Transaction).operation("orders")), keyed("k")).await;
     for end in [
+        r#"the layer for "orders" has an invalid option error.sources=[operation must be a name"#,
         "only works on Tx. See troubleshooting.md#a-route-is-not-set-up in the manual.",
         "to schema(). See troubleshooting.md#a-function-is-not-found in the manual.",
     ] {
