@@ -5,7 +5,8 @@ use sqlx::{Acquire, Postgres};
 
 use crate::core::recovery::Decision;
 use crate::database::{Detail, Error, Key, statements, transaction};
-use crate::http::response::{DEFAULT_MAX_RESPONSE_BYTES, read_body};
+use crate::http::options::DEFAULT_MAX_RESPONSE_BYTES;
+use crate::http::response::read_body;
 use crate::http::{status, stored};
 
 /// What retries get after [`resolve_attempt`].

@@ -7,7 +7,7 @@ use axum::response::{IntoResponse, Response};
 use crate::attempt::capture_layer::Captured;
 use crate::database::Error;
 use crate::http::key::KeySource;
-use crate::http::upload::DEFAULT_MAX_REQUEST_BYTES;
+use crate::http::options::DEFAULT_MAX_REQUEST_BYTES;
 use crate::http::{Fingerprint, Upload};
 use crate::transaction::begin::Slot;
 

@@ -10,12 +10,8 @@ use axum::http::request::Parts;
 use sqlx::PgPool;
 
 use super::service::Idempotency;
-use crate::database::{DEFAULT_LEASE, DerivedPool, Error, Mistake, Options};
+use crate::database::{DerivedPool, Error, Mistake};
 use crate::http::fingerprint::Secret;
-use crate::http::key::KeySource;
-use crate::http::options::{DEFAULT_ATTEMPT_TIMEOUT, DEFAULT_OPERATION};
-use crate::http::response::DEFAULT_MAX_RESPONSE_BYTES;
-use crate::http::upload::DEFAULT_MAX_REQUEST_BYTES;
 use crate::http::{Config, IsolationLevel, Mode, OutcomeEvent, Scope, UnusedTransaction};
 
 const NO_MODE: &str = "an IdempotencyLayer has no mode, so it uses older defaults that can commit half of a handler's \
@@ -62,31 +58,7 @@ impl IdempotencyLayer {
     /// extractors have set. In attempt mode, it is called when the request reaches the layer.
     /// Without a key, it is called only for `required` and `scope_setting`.
     pub fn new<S: Into<Scope>>(pool: PgPool, scope: impl Fn(&Parts) -> S + Send + Sync + 'static) -> Self {
-        Self(Arc::new(Config {
-            pool,
-            scope: Arc::new(move |request| scope(request).into()),
-            mode: None,
-            key_source: KeySource::default(),
-            operation: DEFAULT_OPERATION.into(),
-            options: Options { wait_timeout: Some(Duration::ZERO), ..Options::default() },
-            required: false,
-            rollback_client_errors: false,
-            max_request_bytes: DEFAULT_MAX_REQUEST_BYTES,
-            max_response_bytes: DEFAULT_MAX_RESPONSE_BYTES,
-            response_timeout: Duration::from_secs(60),
-            scope_setting: None,
-            isolation_level: None,
-            unused_transaction: UnusedTransaction::Warn,
-            failure_test: None,
-            on_outcome: None,
-            store_body: true,
-            fingerprint_secret: None,
-            lease: DEFAULT_LEASE,
-            attempt_timeout: DEFAULT_ATTEMPT_TIMEOUT,
-            attempt_pool: None,
-            derived_pool: DerivedPool::default(),
-            warned: Arc::default(),
-        }))
+        Self(Arc::new(Config::new(pool, move |request| scope(request).into())))
     }
 
     /// Sets the mode. Without one, the layer uses a transaction, but also commits it after most 4xx responses, and waits

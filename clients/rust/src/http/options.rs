@@ -1,4 +1,4 @@
-//! The values of a layer's options.
+//! A layer's options and their defaults.
 
 use std::collections::HashSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -18,11 +18,13 @@ use super::fingerprint::Secret;
 use super::key::KeySource;
 use super::mode::Mode;
 use super::scope::Scope;
-use crate::database::{DerivedPool, Mistake, Options};
+use crate::database::{DEFAULT_LEASE, DerivedPool, Mistake, Options};
 
 const LOG: &str = "pg_idempotency::axum::config";
 pub(crate) const DEFAULT_OPERATION: &str = "http:v1";
 pub(crate) const DEFAULT_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+pub(crate) const DEFAULT_MAX_REQUEST_BYTES: usize = 16 << 20;
+pub(crate) const DEFAULT_MAX_RESPONSE_BYTES: usize = 8 << 20;
 
 type FailureTest = dyn Fn(&Response<Bytes>) -> bool + Send + Sync;
 
@@ -55,6 +57,34 @@ pub(crate) struct Config {
 }
 
 impl Config {
+    pub fn new(pool: PgPool, scope: impl Fn(&Parts) -> Scope + Send + Sync + 'static) -> Self {
+        Self {
+            pool,
+            scope: Arc::new(scope),
+            mode: None,
+            key_source: KeySource::default(),
+            operation: DEFAULT_OPERATION.into(),
+            options: Options { wait_timeout: Some(Duration::ZERO), ..Options::default() },
+            required: false,
+            rollback_client_errors: false,
+            max_request_bytes: DEFAULT_MAX_REQUEST_BYTES,
+            max_response_bytes: DEFAULT_MAX_RESPONSE_BYTES,
+            response_timeout: Duration::from_secs(60),
+            scope_setting: None,
+            isolation_level: None,
+            unused_transaction: UnusedTransaction::Warn,
+            failure_test: None,
+            on_outcome: None,
+            store_body: true,
+            fingerprint_secret: None,
+            lease: DEFAULT_LEASE,
+            attempt_timeout: DEFAULT_ATTEMPT_TIMEOUT,
+            attempt_pool: None,
+            derived_pool: DerivedPool::default(),
+            warned: Arc::default(),
+        }
+    }
+
     pub fn observer(&self) -> Observer {
         Observer::new(self.on_outcome.as_ref(), &self.operation, self.mode.unwrap_or(Mode::Transaction))
     }

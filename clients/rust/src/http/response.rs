@@ -13,7 +13,6 @@ use super::status::status_code;
 use crate::database::{Detail, Error, Mistake, Outcome};
 
 pub(crate) const REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
-pub(crate) const DEFAULT_MAX_RESPONSE_BYTES: usize = 8 << 20;
 
 /// A part of a response that rolls back the request and frees its key, whatever the status.
 ///

@@ -18,8 +18,6 @@ use http_body::{Frame, SizeHint};
 
 use crate::database::{Detail, Error, Mistake};
 
-pub(crate) const DEFAULT_MAX_REQUEST_BYTES: usize = 16 << 20;
-
 /// As a body, it yields what the client has sent, including trailers and errors.
 #[derive(Clone)]
 pub(crate) struct Upload(Arc<Mutex<Shared>>);
