@@ -1,0 +1,78 @@
+//! An operator's decision about a key whose outcome is unknown.
+
+use axum::response::{IntoResponse, Response};
+use sqlx::{Acquire, Postgres};
+
+use crate::core::recovery::Decision;
+use crate::database::{Detail, Error, Key, statements, transaction};
+use crate::http::options::DEFAULT_MAX_RESPONSE_BYTES;
+use crate::http::response::read_body;
+use crate::http::{status, stored};
+
+/// What retries get after [`resolve_attempt`].
+#[derive(Debug)]
+pub enum Resolution {
+    /// The request took effect or failed permanently, and retries receive this response.
+    Respond(Response),
+    /// The request had no effect, and the next retry runs the handler.
+    RunAgain,
+}
+
+impl Resolution {
+    /// Creates [`Resolution::Respond`] from a value that a handler could return.
+    pub fn respond(response: impl IntoResponse) -> Self {
+        Self::Respond(response.into_response())
+    }
+}
+
+/// Resolves a key whose attempt is unknown, expired or released. The role needs `operate` access.
+///
+/// `key` has the request's scope, the route's operation (by default `http:v1`), the client's key and the schema. `note`
+/// gives the reason, and is kept in the attempt's history. `database` is as for [`once`](crate::once).
+///
+/// # Errors
+///
+/// [`Error::InvalidArgument`] if the status is not 200 to 599 or the body exceeds the contract's limit,
+/// [`Error::ResponseNotStored`] if the body fails or exceeds 8 MiB, and [`Error::WrongState`] if the attempt is
+/// running or has ended, or if no attempt has this key. Nothing is changed then.
+///
+/// ```
+/// use axum::{Json, http::StatusCode};
+/// use pg_idempotency::axum::{Resolution, resolve_attempt};
+/// use pg_idempotency::{Error, Key};
+///
+/// async fn resolve(pool: &sqlx::PgPool, scope: &str, key: &str, charge: Option<String>) -> Result<(), Error> {
+///     let resolution = match charge {
+///         Some(id) => Resolution::respond((StatusCode::CREATED, Json(serde_json::json!({"charge": id})))),
+///         None => Resolution::RunAgain,
+///     };
+///     resolve_attempt(pool, Key::new(scope, "http:v1", key), resolution, "compared with the provider's list").await
+/// }
+/// ```
+pub fn resolve_attempt<'a, 'c: 'a>(
+    database: impl Acquire<'c, Database = Postgres> + 'a,
+    key: Key,
+    resolution: Resolution,
+    note: &'a str,
+) -> impl Future<Output = Result<(), Error>> + Send + 'a {
+    let connection = transaction::acquire(database);
+    async move {
+        let decision = match resolution {
+            Resolution::RunAgain => Decision::Retry,
+            Resolution::Respond(response) => decision_for(response).await?,
+        };
+        let mut connection = connection.await?;
+        statements::first_call(&mut connection, &key.options, decision.statement(&key, note, None)).await.map(drop)
+    }
+}
+
+pub(super) async fn decision_for(response: Response) -> Result<Decision, Error> {
+    let (head, body) = response.into_parts();
+    // The database would reject a higher status too, but by aborting the caller's transaction.
+    if !status::STORABLE.contains(&head.status.as_u16()) {
+        let message = format!("the response has status {}; use 200 to 599", head.status.as_u16());
+        return Err(Error::InvalidArgument(Detail::new(message)));
+    }
+    let body = read_body(body, DEFAULT_MAX_RESPONSE_BYTES).await?;
+    statements::encode_response(&stored::completion(&head, &body)).map(Decision::Completed)
+}

@@ -1,0 +1,239 @@
+//! The owner of an attempt, who renews its lease and ends it, for `attempt` and for routes in attempt mode.
+
+use std::error::Error as StdError;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use sqlx::postgres::PgRow;
+use sqlx::{PgPool, Row};
+use tokio::sync::Notify;
+
+use super::drain::Running;
+use crate::database::statements::{self, Statement, is_acquired};
+use crate::database::{Error, Key, UNDEFINED_FUNCTION};
+
+const LOG: &str = "pg_idempotency::owner";
+/// The statuses that a contract can list as transient. Other responses need no statement to find that out.
+const MAYBE_TRANSIENT: std::ops::Range<u16> = 400..600;
+
+/// The start and the length of the last confirmed lease, or `None` once the attempt is lost.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Lease(Arc<Mutex<Option<(Instant, Duration)>>>);
+
+impl Lease {
+    /// `sent` is the time before the statement was sent, so that the lease ends here no later than in the database.
+    pub fn confirm(&self, sent: Instant, length: Duration) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((sent, length));
+    }
+
+    pub fn lose(&self) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    }
+
+    /// Also true if no renewal has succeeded in time, as when it waits for a connection.
+    pub fn is_lost(&self) -> bool {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).is_none_or(|(sent, length)| sent.elapsed() >= length)
+    }
+}
+
+/// How to end a run without a response, with the note for its history.
+#[derive(Clone, Copy)]
+pub(crate) enum Ending<'a> {
+    /// The run has done nothing.
+    Release(&'a str),
+    /// The run may have acted, so only a repeatable operation runs again.
+    Fail(&'a str),
+    /// Like `Fail`, but even a repeatable operation does not run again.
+    MarkUnknown(&'a str),
+}
+
+pub(crate) struct Owner {
+    pub pool: PgPool,
+    pub key: Key,
+    pub token: String,
+    pub lease: Lease,
+    /// If false, each statement gets a transaction, because the pool may have no statement cache.
+    autocommit: bool,
+    pub running: Running,
+    /// True unless all earlier runs of the key are known to be settled.
+    may_have_acted: AtomicBool,
+    /// True if the functions of version 0.6.0 cannot be called.
+    is_legacy: AtomicBool,
+}
+
+impl Owner {
+    /// Registers a run that is about to claim its key.
+    pub fn new(pool: PgPool, key: Key, token: String, autocommit: bool) -> Self {
+        let (running, (lease, may_have_acted, is_legacy)) = (Running::new(&key), Default::default());
+        Self { pool, key, token, lease, autocommit, running, may_have_acted, is_legacy }
+    }
+
+    /// Reads the row with which `begin_attempt`, sent at `sent`, has acquired the key.
+    pub fn acquired(&mut self, row: &PgRow, sent: Instant) -> Result<(), Error> {
+        self.lease.confirm(sent, self.key.lease);
+        self.token = row.try_get("token")?;
+        self.is_legacy = AtomicBool::new(row.try_get("is_legacy")?);
+        self.may_have_acted = AtomicBool::new(row.try_get::<i32, _>("attempt")? > 1);
+        Ok(())
+    }
+
+    /// Returns true if an earlier run of the key is unsettled. The first run needs no statement.
+    pub async fn may_have_acted(&self) -> Result<bool, Error> {
+        let ask =
+            || statements::call(&self.key, "may_have_acted", "attempt_may_have_acted", "$4::uuid").bind(&self.token);
+        if self.may_have_acted.load(Relaxed)
+            && let Some(row) = self.run_unless_legacy(ask).await?
+        {
+            self.may_have_acted.store(row.try_get(0)?, Relaxed);
+        }
+        Ok(self.may_have_acted.load(Relaxed))
+    }
+
+    pub fn is_legacy(&self) -> bool {
+        self.is_legacy.load(Relaxed)
+    }
+
+    /// Runs `work`, and then waits for a running renewal, which holds a lock on the record.
+    pub async fn renewing<T>(&self, work: impl Future<Output = T>) -> T {
+        let done = Notify::new();
+        let renewals = async {
+            // The lease survives one failed renewal.
+            while tokio::time::timeout(self.key.lease / 3, done.notified()).await.is_err() {
+                let sent = Instant::now();
+                let renew = || self.call("renew_attempt", "$5::interval").bind(statements::interval(self.key.lease));
+                match self.run(renew).await {
+                    Ok(row) if is_acquired(&row) => self.lease.confirm(sent, self.key.lease),
+                    Ok(_) => self.lease.lose(),
+                    Err(error) => {
+                        tracing::warn!(target: LOG, error = &error as &dyn StdError, "could not renew the lease")
+                    }
+                }
+            }
+        };
+        let work = async {
+            let result = work.await;
+            done.notify_one();
+            result
+        };
+        futures_util::future::join(work, renewals).await.0
+    }
+
+    /// Returns true if a retry will run again. If a statement fails, the lease expires, which is also safe.
+    pub async fn end(&self, ending: Ending<'_>) -> bool {
+        match ending {
+            Ending::Release(note) => {
+                let released = self.transition("release_attempt", note).await.inspect_err(log_not_ended).is_ok();
+                if released {
+                    self.running.set_open(false);
+                    if self.may_have_acted.load(Relaxed) {
+                        self.running.warn("this run did nothing, but an earlier run is unsettled");
+                    }
+                }
+                released
+            }
+            Ending::Fail(note) => {
+                let state = self.fail(note).await.inspect_err(log_not_ended);
+                self.failed(&state.unwrap_or_default(), note)
+            }
+            Ending::MarkUnknown(note) => self.mark_unknown(note).await.is_ok_and(|state| state == "released"),
+        }
+    }
+
+    /// Returns the new state.
+    async fn fail(&self, note: &str) -> Result<String, Error> {
+        if let Some(row) = self.run_unless_legacy(|| self.call("fail_attempt", "$5").bind(note)).await? {
+            return Ok(row.try_get("state")?);
+        }
+        match self.transition("retry_attempt", note).await {
+            // The operation is not repeatable.
+            Err(Error::WrongState(_)) => self.transition("mark_attempt_unknown", note).await,
+            result => result,
+        }
+    }
+
+    pub async fn mark_unknown(&self, note: &str) -> Result<String, Error> {
+        self.running.warn(note);
+        self.transition("mark_attempt_unknown", note).await.inspect_err(log_not_ended)
+    }
+
+    /// Fails the run if the contract calls the status transient. Storing the response would reveal that too, but as an
+    /// error in the server's log. Returns `None` for a final status, and otherwise the same as `end`.
+    pub async fn fail_if_transient(&self, status: u16) -> Result<Option<bool>, Error> {
+        if !MAYBE_TRANSIENT.contains(&status) {
+            return Ok(None);
+        }
+        let note = transient_note(status);
+        let fail = || self.call("fail_attempt", "$5, $6").bind(&note).bind(i32::from(status));
+        let Some(row) = self.run_unless_legacy(fail).await? else { return Ok(None) };
+        Ok(row.try_get::<Option<&str>, _>("state")?.map(|state| self.failed(state, &note)))
+    }
+
+    fn failed(&self, state: &str, note: &str) -> bool {
+        // The confirmation of a commit was lost, or another run has ended the key.
+        if !matches!(state, "completed" | "refused" | "abandoned") {
+            self.running.warn(note);
+        }
+        self.running.set_open(false);
+        state == "released"
+    }
+
+    /// Returns the new state.
+    pub async fn transition(&self, function: &str, note: &str) -> Result<String, Error> {
+        Ok(self.run(|| self.call(function, "$5").bind(note)).await?.try_get("state")?)
+    }
+
+    /// Commits one statement. The token makes it safe to send it again.
+    pub async fn run(&self, statement: impl Fn() -> Statement) -> Result<PgRow, Error> {
+        reconnecting(&self.pool, || self.run_once(statement())).await
+    }
+
+    /// Runs a function of version 0.6.0, or returns `None`.
+    async fn run_unless_legacy(&self, statement: impl Fn() -> Statement) -> Result<Option<PgRow>, Error> {
+        if self.is_legacy() {
+            return Ok(None);
+        }
+        match self.run(statement).await {
+            // After an update, a session that has loaded the older library sees the function but cannot call it.
+            Err(error) if error.has_sqlstate(UNDEFINED_FUNCTION) => {
+                self.is_legacy.store(true, Relaxed);
+                Ok(None)
+            }
+            result => result.map(Some),
+        }
+    }
+
+    async fn run_once(&self, statement: Statement) -> Result<PgRow, Error> {
+        if self.autocommit {
+            return statements::first_call(&mut *self.pool.acquire().await?, &self.key.options, statement).await;
+        }
+        Ok(statements::fetch_pooled(&self.pool, statement).await?.pop().ok_or(sqlx::Error::RowNotFound)?)
+    }
+
+    fn call(&self, function: &str, argument: &str) -> Statement {
+        statements::call(&self.key, "state", function, &format!("$4::uuid, {argument}")).bind(&self.token)
+    }
+}
+
+pub(crate) fn transient_note(status: u16) -> String {
+    format!("the status {status} is transient")
+}
+
+fn log_not_ended(error: &Error) {
+    tracing::debug!(target: LOG, error = error as &dyn StdError, "could not end the attempt");
+}
+
+/// Retries after a temporary failure. After a restart of the server, every idle connection of the pool fails once.
+pub(crate) async fn reconnecting<T, F>(pool: &PgPool, action: impl Fn() -> F) -> Result<T, Error>
+where
+    F: Future<Output = Result<T, Error>>,
+{
+    let has_waited = |it: &Error| matches!(it.cause(), Some(sqlx::Error::PoolTimedOut)) || it.has_sqlstate("55P03");
+    for _ in 0..=pool.size() {
+        match action().await {
+            Err(error @ Error::Unavailable(_)) if !has_waited(&error) => {}
+            result => return result,
+        }
+    }
+    action().await
+}

@@ -1,0 +1,36 @@
+//! The connections of attempt mode. If handlers could exhaust them, no lease would be renewed and no response stored.
+
+use std::sync::{Arc, OnceLock};
+
+use futures_util::future::{Either, select};
+use sqlx::PgPool;
+use tokio::sync::oneshot;
+
+const MAX_CONNECTIONS: u32 = 4;
+
+/// Created by the first request. Dropping the sender ends the task that closes the pool with the application's.
+#[derive(Clone, Default)]
+pub(crate) struct DerivedPool(Arc<OnceLock<(PgPool, oneshot::Sender<()>)>>);
+
+impl DerivedPool {
+    pub fn get(&self, application: &PgPool) -> PgPool {
+        // Without a cache, sqlx parses and binds separately, and a pooler could use two connections for that.
+        let settings = (*application.connect_options()).clone().statement_cache_capacity(32);
+        let (pool, _) = self.0.get_or_init(|| {
+            // A statement that finds its connection closed is retried, which saves the round trip of a test.
+            let options = application.options().clone().test_before_acquire(false);
+            let pool = options.min_connections(0).max_connections(MAX_CONNECTIONS).connect_lazy_with(settings.clone());
+            let (closed, own) = (application.close_event(), pool.clone());
+            let (in_use, dropped) = oneshot::channel();
+            tokio::spawn(async move {
+                if let Either::Left(_) = select(closed, dropped).await {
+                    own.close().await;
+                }
+            });
+            (pool, in_use)
+        });
+        // The application may have rotated its password.
+        pool.set_connect_options(settings);
+        pool.clone()
+    }
+}

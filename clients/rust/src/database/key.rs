@@ -1,0 +1,106 @@
+//! What identifies a request or a message, with the options of the call.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+pub(crate) const DEFAULT_LEASE: Duration = Duration::from_secs(30);
+
+#[derive(Clone, Debug)]
+pub(crate) struct Options {
+    pub schema: String,
+    pub wait_timeout: Option<Duration>,
+    pub durable_replays: bool,
+    /// The setting that each call for a key sets to its scope.
+    pub scope_setting: Option<String>,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self { schema: "idempotency".into(), wait_timeout: None, durable_replays: false, scope_setting: None }
+    }
+}
+
+macro_rules! option_setters {
+    () => {
+        /// Sets the schema of the extension or the SQL edition. Default: `idempotency`.
+        pub fn schema(mut self, schema: impl Into<String>) -> Self {
+            self.options.schema = schema.into();
+            self
+        }
+
+        /// Limits the wait for a transaction that holds the key, after which the call fails with
+        /// [`InProgress`](crate::Error). Default: the database's setting, but 100 ms for `attempt`.
+        pub fn wait_timeout(mut self, timeout: Duration) -> Self {
+            self.options.wait_timeout = Some(timeout);
+            self
+        }
+
+        /// Makes the commit of a replay, or of a duplicate delivery, wait until the first call's commit is durable.
+        /// Only the SQL edition needs this.
+        pub fn durable_replays(mut self, durable: bool) -> Self {
+            self.options.durable_replays = durable;
+            self
+        }
+    };
+}
+
+/// Identifies a request for [`once`](crate::once) or [`attempt`](crate::attempt).
+///
+/// ```
+/// use std::time::Duration;
+/// use pg_idempotency::Key;
+///
+/// /// A retry of a running order waits for two seconds, and then fails with `InProgress`.
+/// fn order_key(tenant: i64, user: i64, header: &str) -> Key {
+///     Key::new(format!("{tenant}:{user}"), "order:v1", header).wait_timeout(Duration::from_secs(2))
+/// }
+/// ```
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct Key {
+    pub(crate) scope: String,
+    pub(crate) operation: String,
+    pub(crate) key: String,
+    pub(crate) lease: Duration,
+    pub(crate) options: Options,
+}
+
+impl Key {
+    /// `scope` is the authenticated user or tenant, `operation` is a name with a version, and `key` is chosen by the
+    /// client. Each has 1 to 255 bytes; otherwise the call fails with [`InvalidArgument`](crate::Error).
+    pub fn new(scope: impl Display, operation: impl Into<String>, key: impl Display) -> Self {
+        Self {
+            scope: scope.to_string(),
+            operation: operation.into(),
+            key: key.to_string(),
+            lease: DEFAULT_LEASE,
+            options: Options::default(),
+        }
+    }
+
+    option_setters!();
+
+    /// Sets the lease of an attempt, which is renewed while the provider call runs. Default: 30 seconds.
+    pub fn lease(mut self, lease: Duration) -> Self {
+        self.lease = lease;
+        self
+    }
+}
+
+/// Identifies a message for [`consume`](crate::consume).
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct Message {
+    pub(crate) subscriber: String,
+    pub(crate) id: String,
+    pub(crate) options: Options,
+}
+
+impl Message {
+    /// `subscriber` names the consumer, and `id` is the same on every delivery. Each has 1 to 255 bytes.
+    pub fn new(subscriber: impl Into<String>, id: impl Display) -> Self {
+        Self { subscriber: subscriber.into(), id: id.to_string(), options: Options::default() }
+    }
+
+    option_setters!();
+}

@@ -1,0 +1,154 @@
+//! The event that `on_outcome` receives.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use axum::http::StatusCode;
+use axum::response::Response;
+use tracing::Span;
+
+use super::mode::Mode;
+use super::status::{is_fault, status_code};
+use super::stored::Marker;
+use crate::database::{Error, Key};
+
+pub(crate) type OutcomeCallback = dyn Fn(&OutcomeEvent) + Send + Sync;
+
+/// What happened to a request with a key; see [`on_outcome`](crate::axum::IdempotencyLayer::on_outcome).
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct OutcomeEvent {
+    /// How the request ended.
+    pub outcome: RequestOutcome,
+    /// The route's operation.
+    pub operation: String,
+    /// `None` if the scope or the key is invalid.
+    pub scope: Option<String>,
+    /// `None` if the scope or the key is invalid. The client chooses it, so never use it as a metric's label.
+    pub key: Option<String>,
+    /// [`Mode::Transaction`] for a layer without a mode.
+    pub mode: Mode,
+}
+
+/// How a request with a key ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum RequestOutcome {
+    /// The handler ran, and the key is completed.
+    Executed,
+    /// A stored response was sent.
+    Replayed,
+    /// Status 409: another request holds the key.
+    InProgress,
+    /// Status 422: the key was used for another request.
+    Mismatch,
+    /// Status 410: the key was canceled, or its response is not stored.
+    Gone,
+    /// The request left the key `unknown`, could not record its outcome, or got status 409 `outcome_unknown`.
+    Unknown,
+    /// The handler ran without effect: it called `not_performed`, or rolled back with a status below 500.
+    Freed,
+    /// Another failure that a retry may resolve: a rollback after a 5xx response, a panic or a disconnect, a failed run
+    /// of a repeatable route, or an unavailable database.
+    Failed,
+    /// The layer rejected the request before it reserved the key, as for a malformed key or an oversized body.
+    Rejected,
+}
+
+impl RequestOutcome {
+    /// Returns the name that the packages of all languages use, such as `in_progress`.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Executed => "executed",
+            Self::Replayed => "replayed",
+            Self::InProgress => "in_progress",
+            Self::Mismatch => "mismatch",
+            Self::Gone => "gone",
+            Self::Unknown => "unknown",
+            Self::Freed => "freed",
+            Self::Failed => "failed",
+            Self::Rejected => "rejected",
+        }
+    }
+
+    /// For a request whose key was not reserved: its replay, or the error that prevented both.
+    pub(crate) fn of_retry(result: Result<&Response, &Error>) -> Self {
+        match result {
+            Ok(replay) if replay.extensions().get::<Marker>().is_some() => Self::Gone,
+            Ok(_) => Self::Replayed,
+            Err(Error::InProgress(_)) => Self::InProgress,
+            Err(Error::RequestMismatch(_)) => Self::Mismatch,
+            Err(Error::Gone(_) | Error::Abandoned(_)) => Self::Gone,
+            Err(Error::OutcomeUnknown(_)) => Self::Unknown,
+            Err(error) if is_fault(status_code(error.http_status())) => Self::Failed,
+            Err(_) => Self::Rejected,
+        }
+    }
+}
+
+/// Collects a request's event. Dropping the last clone calls `on_outcome`, so it is called exactly once, even after a
+/// panic or a cancellation. It is empty if the layer has no such callback.
+#[derive(Clone, Default)]
+pub(crate) struct Observer(Option<Arc<Pending>>);
+
+struct Pending {
+    callback: Arc<OutcomeCallback>,
+    operation: String,
+    mode: Mode,
+    span: Span,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// False until the request is known to be protected and to have a key.
+    is_due: bool,
+    key: Option<Key>,
+    outcome: Option<RequestOutcome>,
+}
+
+impl Observer {
+    pub fn new(callback: Option<&Arc<OutcomeCallback>>, operation: &str, mode: Mode) -> Self {
+        Self(callback.cloned().map(|callback| {
+            let (operation, span) = (operation.into(), Span::current());
+            Arc::new(Pending { callback, operation, mode, span, state: Mutex::default() })
+        }))
+    }
+
+    /// Makes the event due. `key` is `None` if it is invalid.
+    pub fn begin(&self, key: Option<&Key>) {
+        self.update(|state| *state = State { is_due: true, key: key.cloned(), outcome: None });
+    }
+
+    pub fn set(&self, outcome: RequestOutcome) {
+        self.update(|state| state.outcome = Some(outcome));
+    }
+
+    /// Sets `outcome`, or `Failed` for a 5xx status, unless the request already has an outcome.
+    pub fn set_by_status(&self, status: StatusCode, outcome: RequestOutcome) {
+        let outcome = if is_fault(status) { RequestOutcome::Failed } else { outcome };
+        self.update(|state| state.outcome = state.outcome.or(Some(outcome)));
+    }
+
+    fn update(&self, change: impl FnOnce(&mut State)) {
+        if let Some(pending) = &self.0 {
+            change(&mut pending.state.lock().unwrap_or_else(PoisonError::into_inner));
+        }
+    }
+}
+
+impl Drop for Pending {
+    fn drop(&mut self) {
+        let state = self.state.get_mut().unwrap_or_else(PoisonError::into_inner);
+        if !state.is_due {
+            return;
+        }
+        let (scope, key) = state.key.take().map(|key| (key.scope, key.key)).unzip();
+        let outcome = state.outcome.unwrap_or(RequestOutcome::Failed);
+        let event = OutcomeEvent { outcome, operation: self.operation.clone(), scope, key, mode: self.mode };
+        let _entered = self.span.enter();
+        if catch_unwind(AssertUnwindSafe(|| (self.callback)(&event))).is_err() {
+            tracing::error!(target: "pg_idempotency::axum::event", "on_outcome panicked; the request is not affected");
+        }
+    }
+}

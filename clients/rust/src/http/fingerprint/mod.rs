@@ -1,0 +1,105 @@
+//! The request fingerprint. docs/http-reference.md defines it; a change would make retries mismatch.
+
+mod form;
+mod json;
+mod multipart;
+
+use axum::body::Bytes;
+use axum::extract::OriginalUri;
+use axum::http::request::Parts;
+use hmac::{Hmac, KeyInit, Mac};
+use percent_encoding::percent_decode;
+use serde::Serialize;
+use sha2::{Digest, Sha256};
+
+use self::form::hex;
+use super::encoding::{self, content_type, media_type};
+use crate::database::{Detail, Error};
+
+/// Larger JSON and URL-encoded bodies are hashed as bytes.
+const MAX_PARSED_BYTES: usize = 16 << 20;
+/// Up to this size, hashing takes about a millisecond at most, so it does not need another thread.
+const MAX_INLINE_BYTES: usize = 16 << 10;
+
+/// Identifies an HTTP request by its method, its path, and digests of its query and body.
+///
+/// The Python and TypeScript packages compute the same value.
+///
+/// ```
+/// async fn show(request: pg_idempotency::axum::Keyed<String>) -> axum::Json<pg_idempotency::axum::Fingerprint> {
+///     axum::Json(request.fingerprint)
+/// }
+/// ```
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Fingerprint {
+    method: String,
+    path: String,
+    query: String,
+    body: String,
+}
+
+/// The option `fingerprint_secret`. It does not implement `Debug`, so that no log can show it.
+#[derive(Clone)]
+pub(crate) struct Secret(Hmac<Sha256>);
+
+impl Secret {
+    pub fn new(secret: &[u8]) -> Result<Self, Error> {
+        let keyed = Hmac::new_from_slice(secret).ok().filter(|_| !secret.is_empty());
+        keyed.map(Self).ok_or_else(|| {
+            Error::configuration("fingerprint_secret is empty; pass at least 32 random bytes, or omit the option")
+        })
+    }
+
+    fn sign(&self, digest: &str) -> String {
+        format!("hmac:{}", hex(self.0.clone().chain_update(digest).finalize().into_bytes()))
+    }
+}
+
+impl Fingerprint {
+    pub(crate) async fn of(request: &Parts, bytes: Bytes, secret: Option<&Secret>) -> Result<Self, Error> {
+        // A compressed body is compared as it was sent.
+        let content_type = content_type(&request.headers).filter(|_| encoding::codings(&request.headers).is_empty());
+        let body = if bytes.len() <= MAX_INLINE_BYTES {
+            body_digest(content_type.unwrap_or_default(), bytes)
+        } else {
+            let content_type = content_type.unwrap_or_default().to_owned();
+            // No transaction is open yet. Requests that wait for its locks could hold all of these threads.
+            let computed = tokio::task::spawn_blocking(move || body_digest(&content_type, bytes)).await;
+            computed.map_err(|it| Error::Unavailable(Detail::caused("a background computation was interrupted", it)))?
+        };
+        // A nested router sees only the rest of the path.
+        let uri = request.extensions.get().map_or(&request.uri, |OriginalUri(uri)| uri);
+        let mut fingerprint = Self {
+            method: request.method.to_string(),
+            path: form::escape(percent_decode(uri.path().as_bytes())).map(char::from).collect(),
+            query: label("form", form::digest(uri.query().unwrap_or_default().as_bytes())),
+            body: body?,
+        };
+        if let Some(secret) = secret {
+            fingerprint.query = secret.sign(&fingerprint.query);
+            fingerprint.body = secret.sign(&fingerprint.body);
+        }
+        Ok(fingerprint)
+    }
+}
+
+fn body_digest(content_type: &str, body: Bytes) -> Result<String, Error> {
+    let media = media_type(content_type);
+    let parsed = body.len() <= MAX_PARSED_BYTES;
+    if media == "multipart/form-data" {
+        Ok(label("multipart", multipart::digest(content_type, body)?))
+    } else if parsed && media == "application/x-www-form-urlencoded" {
+        Ok(label("form", form::digest(&body)))
+    } else if parsed
+        && (media == "application/json" || media.ends_with("+json"))
+        && let Some(hash) = json::digest(&body)
+    {
+        Ok(label("json", hash))
+    } else {
+        Ok(label("bytes", Sha256::new_with_prefix(&body)))
+    }
+}
+
+fn label(kind: &str, hash: Sha256) -> String {
+    format!("{kind}:{}", hex(hash.finalize()))
+}

@@ -1,0 +1,149 @@
+//! A layer's options and their defaults.
+
+use std::collections::HashSet;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use axum::body::Bytes;
+use axum::extract::MatchedPath;
+use axum::http::header::{CONTENT_ENCODING, CONTENT_LENGTH};
+use axum::http::request::Parts;
+use axum::http::{Response, response};
+use sqlx::PgPool;
+
+use super::encoding;
+use super::events::{Observer, OutcomeCallback};
+use super::fingerprint::Secret;
+use super::key::KeySource;
+use super::mode::Mode;
+use super::scope::Scope;
+use crate::database::{DEFAULT_LEASE, DerivedPool, Mistake, Options};
+
+const LOG: &str = "pg_idempotency::axum::config";
+pub(crate) const DEFAULT_OPERATION: &str = "http:v1";
+pub(crate) const DEFAULT_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+pub(crate) const DEFAULT_MAX_REQUEST_BYTES: usize = 16 << 20;
+pub(crate) const DEFAULT_MAX_RESPONSE_BYTES: usize = 8 << 20;
+
+type FailureTest = dyn Fn(&Response<Bytes>) -> bool + Send + Sync;
+
+#[derive(Clone)]
+pub(crate) struct Config {
+    pub pool: PgPool,
+    pub scope: Arc<dyn Fn(&Parts) -> Scope + Send + Sync>,
+    pub mode: Option<Mode>,
+    pub key_source: KeySource,
+    pub operation: String,
+    pub options: Options,
+    pub required: bool,
+    pub failure_test: Option<Arc<FailureTest>>,
+    pub on_outcome: Option<Arc<OutcomeCallback>>,
+    pub store_body: bool,
+    pub fingerprint_secret: Option<Secret>,
+    pub max_request_bytes: usize,
+    pub max_response_bytes: usize,
+    pub scope_setting: Option<String>,
+    pub rollback_client_errors: bool,
+    pub response_timeout: Duration,
+    pub isolation_level: Option<IsolationLevel>,
+    pub unused_transaction: UnusedTransaction,
+    pub lease: Duration,
+    pub attempt_timeout: Duration,
+    pub attempt_pool: Option<PgPool>,
+    pub derived_pool: DerivedPool,
+    /// The warnings that have been logged, with their routes.
+    pub warned: Arc<Mutex<HashSet<(&'static str, String)>>>,
+}
+
+impl Config {
+    pub fn new(pool: PgPool, scope: impl Fn(&Parts) -> Scope + Send + Sync + 'static) -> Self {
+        Self {
+            pool,
+            scope: Arc::new(scope),
+            mode: None,
+            key_source: KeySource::default(),
+            operation: DEFAULT_OPERATION.into(),
+            options: Options { wait_timeout: Some(Duration::ZERO), ..Options::default() },
+            required: false,
+            rollback_client_errors: false,
+            max_request_bytes: DEFAULT_MAX_REQUEST_BYTES,
+            max_response_bytes: DEFAULT_MAX_RESPONSE_BYTES,
+            response_timeout: Duration::from_secs(60),
+            scope_setting: None,
+            isolation_level: None,
+            unused_transaction: UnusedTransaction::Warn,
+            failure_test: None,
+            on_outcome: None,
+            store_body: true,
+            fingerprint_secret: None,
+            lease: DEFAULT_LEASE,
+            attempt_timeout: DEFAULT_ATTEMPT_TIMEOUT,
+            attempt_pool: None,
+            derived_pool: DerivedPool::default(),
+            warned: Arc::default(),
+        }
+    }
+
+    pub fn observer(&self) -> Observer {
+        Observer::new(self.on_outcome.as_ref(), &self.operation, self.mode.unwrap_or(Mode::Transaction))
+    }
+
+    /// Logs the message once per route.
+    pub fn warn(&self, route: Option<&MatchedPath>, mistake: Mistake, message: &'static str) {
+        let route = route.map_or("", MatchedPath::as_str);
+        if self.warned.lock().unwrap_or_else(PoisonError::into_inner).insert((message, route.into())) {
+            tracing::warn!(target: LOG, route, "{}", mistake.explain(message));
+        }
+    }
+
+    /// Applies the option `is_failure`.
+    pub async fn is_failure(&self, head: &response::Parts, body: &Bytes) -> bool {
+        let Some(test) = &self.failure_test else { return false };
+        let mut response = Response::from_parts(head.clone(), body.clone());
+        let codings = encoding::codings(&head.headers);
+        if !codings.is_empty()
+            && let Some(decoded) = encoding::decode_all(&codings, body.to_vec(), self.max_response_bytes).await
+        {
+            *response.body_mut() = decoded.into();
+            response.headers_mut().remove(CONTENT_ENCODING);
+            response.headers_mut().remove(CONTENT_LENGTH);
+        }
+        catch_unwind(AssertUnwindSafe(|| test(&response))).unwrap_or_else(|_| {
+            tracing::error!(target: LOG, "is_failure panicked, so the response counts as a failure");
+            true
+        })
+    }
+}
+
+/// The isolation level of a request's transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IsolationLevel {
+    /// `READ COMMITTED`.
+    ReadCommitted,
+    /// `REPEATABLE READ`.
+    RepeatableRead,
+    /// `SERIALIZABLE`.
+    Serializable,
+}
+
+/// What happens when a request with a key succeeds although its handler did not use [`Tx`](crate::axum::Tx).
+///
+/// Writes on other connections are not protected. If the handler does not even take `Tx`, no key is reserved, and a
+/// retry runs the handler again. The same holds for a key that [`Scope::UNPROTECTED`] ignores.
+///
+/// ```
+/// # use pg_idempotency::axum::{IdempotencyLayer, UnusedTransaction};
+/// # fn configure(layer: IdempotencyLayer) {
+/// let layer = layer.unused_transaction(if cfg!(test) { UnusedTransaction::Error } else { UnusedTransaction::Warn });
+/// # }
+/// ```
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UnusedTransaction {
+    /// Logs a warning, once per route.
+    Warn,
+    /// Rolls back and responds with status 500. Use this in tests.
+    Error,
+    /// Does nothing.
+    Ignore,
+}
