@@ -23,6 +23,7 @@ JOBS = {
     "axum": [f"{os.environ.get('AXUM_PROGRAMS')}/axum-recover"],
 }
 HAS_BEGUN = "SELECT FROM payments WHERE order_id = %s"
+RUNNING = "SELECT FROM idempotency.idempotency_record WHERE scope = %s AND state = 'pending' AND lease_until > now()"
 
 
 @pytest.fixture(scope="session")
@@ -91,6 +92,9 @@ def test_rolling_restart_leaves_no_key_unknown(name, database, provider, generat
 
     def leave_during_the_charge(instance):
         wait(clients)
+        # Requests whose clients have left can still be queued, and would occupy every thread during the pause.
+        assert load([instance], 1, patience=120)[0].result() == 201
+        until(lambda: not database.execute(RUNNING, [customer.name]).rowcount)
         provider.responding.clear()
         for order in customer.new_orders(3):
             with closing(request(instance, order)):
