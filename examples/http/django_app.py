@@ -89,7 +89,7 @@ def create_order(request: Request) -> Response:
 @api_view(["POST"])
 @idempotent(scope=lambda request: request.user.pk, mode="attempt", operation="renew:v1", required=True)
 def renew(request: Request) -> Response:
-    charge = charge_card(request.data["cents"], current_attempt(request))
+    charge = charge_card(request.data.get("cents"), current_attempt(request))
     if not charge:
         return Response({"error": "card declined"}, status=402)
     Renewal.objects.get_or_create(charge=charge, customer=request.user.pk)

@@ -52,7 +52,7 @@ def create_order() -> ResponseReturnValue:
 @app.post("/renewals")
 @idempotent(mode="attempt", operation="renew:v1", required=True)
 def renew() -> ResponseReturnValue:
-    charge = charge_card(request.get_json()["cents"], current_attempt())
+    charge = charge_card(request.get_json().get("cents"), current_attempt())
     if not charge:
         return {"error": "card declined"}, 402
     db.session.merge(Renewal(charge=charge, customer=g.customer))

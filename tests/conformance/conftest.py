@@ -53,13 +53,13 @@ def database():
 
 
 class Provider(BaseHTTPRequestHandler):
-    """Deduplicates by key, and declines 402 cents and rejects -1. The first request for some other amounts fails."""
+    """Deduplicates by key, declines 402 cents, and rejects -1 or none. The first request for some amounts fails."""
 
     LOST = {500: "charged", 502: "declined", 503: "not received"}
 
     def do_POST(self):
         key, body = self.headers["Idempotency-Key"], self.rfile.read(int(self.headers["Content-Length"]))
-        calls, charges, cents = self.server.calls, self.server.charges, json.loads(body)["cents"]
+        calls, charges, cents = self.server.calls, self.server.charges, json.loads(body).get("cents") or -1
         lost = key not in calls and self.LOST.get(cents)
         calls.append(key)
         self.server.responding.wait(120)

@@ -60,6 +60,13 @@ def test_renewal_is_replayed(client, provider, cents, status, rows):
     assert (retry.body, len(provider.calls), client.count("renewals")) == (first.body, 1, rows)
 
 
+@WITH_RENEWALS
+def test_renewal_without_an_amount_leaves_no_unknown_key(client, provider):
+    first, retry = (client.retry("/renewals", {"amount": 100}, key="k") for _ in range(2))
+    assert first.status == retry.status and first.status in (402, 422)
+    assert not provider.charges
+
+
 @pytest.mark.only(*JOBS)
 def test_job_resolves_unknown_renewals(app, client, provider, job_role):
     amounts = {"charged": 500, "not received": 503}
