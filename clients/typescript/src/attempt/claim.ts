@@ -214,16 +214,14 @@ export class Claim {
     if (this.finished) return this.finished;
     clearTimeout(this.timeout);
     track(this.owner); // After attemptTimeoutMs, it no longer was.
-    const onEnd = (result?: RequestOutcome) => {
-      this.conclude(result);
-      untrack(this.owner);
-    };
+    const onEnd = this.conclude.bind(this);
     return (this.finished = this.decide(outcome, hasStopped).then((ending) => this.persist(ending, this.log, onEnd)));
   }
 
   private conclude(result?: RequestOutcome): void {
     if (!result) this.owner.warn(NOT_RECORDED);
     this.report.send(result ?? 'unknown');
+    untrack(this.owner);
   }
 
   private async decide(outcome: Captured | string, hasStopped: boolean): Promise<Ending> {
@@ -315,11 +313,7 @@ export class Claim {
     this.stopRenewing();
     const note = `the handler did not end within attemptTimeoutMs (${ms})`;
     // The handler may never end, so neither the report nor drainAttempts waits for it any longer.
-    const onEnd = (result?: RequestOutcome) => {
-      if (this.finished) return;
-      this.conclude(result);
-      untrack(this.owner);
-    };
+    const onEnd = (result?: RequestOutcome) => this.finished || this.conclude(result);
     void this.persist(() => this.giveUp(note, false), this.log, onEnd).then(() => this.onTimeout());
   }
 

@@ -11,7 +11,6 @@ import { DEFAULT_OPERATION } from '../http/options.js';
 import { problem } from '../http/problem.js';
 import type { HeaderList, HttpResponse } from '../http/response.js';
 import { type Incoming, Route } from '../http/route.js';
-import { Binding } from '../http/transaction-of.js';
 import { withEntry } from '../support/troubleshooting.js';
 import { ignore } from '../support/warnings.js';
 import { attemptOf, Claim } from './claim.js';
@@ -42,7 +41,7 @@ export class AttemptRoute<Request extends object> extends Route<Request> {
   /** If this returns true, the adapter calls the handler directly instead of `admit`. */
   bypasses(incoming: Incoming<Request>): boolean {
     // A handler that was written for transaction mode keeps working, on the pool.
-    new Binding(incoming.request, this.pool, this.logOf(incoming));
+    this.bindPool(incoming);
     // If a request passes two protected routes, the first one's claim covers both.
     return !this.mayNeedKey(incoming) || attemptOf(incoming.request) !== undefined;
   }

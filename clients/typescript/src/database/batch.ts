@@ -2,7 +2,7 @@
 // They share one Sync message, so after an error the server skips the rest.
 import type { ClientBase, Connection, FieldDef } from 'pg';
 import type { Row } from './columns.js';
-import { queryError, transactionStatus } from './connection.js';
+import { queryError, queryOf, transactionStatus } from './connection.js';
 import { parseOnce, type Typed } from './prepared-statements.js';
 import { tokenize } from './sql-text/tokens.js';
 
@@ -138,7 +138,7 @@ export function sendBatch(
     const batch = new (classes.get(base)!)(steps, results, prepared, (error, result) => {
       if (error) prepared?.clear();
       if (!batch.isSent) cancelUnlessSent(result);
-      else if (error) reject(error);
+      else if (error) reject(queryError(client, error));
       else resolve();
     });
     // The driver returns the batch. A wrapper that expects a promise instead may fail, although the batch is running.
@@ -158,11 +158,6 @@ export function sendBatch(
 /** Runs a statement that is safe to repeat, as a batch if the client allows it. */
 export async function sendAlone(client: ClientBase, step: Step): Promise<Row[]> {
   const results: StepResult[] = [];
-  try {
-    if (acceptsBatches(client) && isText(step))
-      await sendBatch(client, (batch) => client.query(batch), [step], results);
-    return (results[0] ?? (await client.query(step.text, step.values))).rows;
-  } catch (error) {
-    throw queryError(client, error);
-  }
+  if (acceptsBatches(client) && isText(step)) await sendBatch(client, (batch) => client.query(batch), [step], results);
+  return results[0]?.rows ?? queryOf(client)(step.text, step.values ?? []);
 }

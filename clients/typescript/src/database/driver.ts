@@ -65,8 +65,7 @@ async function transact<T>(database: Pool | ClientBase, work: Work<T>, first?: C
     return exclusive(database, async () => {
       const isOpen = await isInTransaction(database);
       const transaction = callbackTransaction(database);
-      if (isOpen) return inSavepoint(transaction, work);
-      return inTransaction(transaction, work, first);
+      return isOpen ? inSavepoint(transaction, work) : inTransaction(transaction, work, first);
     });
   }
   guard(database);

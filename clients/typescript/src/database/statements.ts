@@ -46,17 +46,15 @@ const ALLOWED = new Columns({ allowed: "pg_catalog.has_function_privilege(to_reg
 /** The call of a function. Both of its forms fix every argument's type, so that no overload can capture it. */
 export class Call implements Step {
   readonly values: (string | null)[];
-  private readonly schema: string;
 
   /** With `setsScope`, the last argument is not the function's: it names a setting that is set to the first one. */
   constructor(
-    schema: string | undefined,
+    private readonly schema: string | undefined,
     private readonly name: string,
     private readonly columns: Columns,
     private readonly args: Argument[],
     private readonly setsScope = false,
   ) {
-    this.schema = schema ?? DEFAULT_SCHEMA;
     this.values = args.map(([, value]) => value);
   }
 
@@ -70,34 +68,30 @@ export class Call implements Step {
   }
 
   async run(query: Query): Promise<Row> {
-    return this.read((await this.send(query))[0]);
+    return (await this.rows(query))[0] ?? this.read();
   }
 
   async rows(query: Query): Promise<Row[]> {
-    return (await this.send(query)).map((row) => this.read(row));
-  }
-
-  /** Converts a row of this call's statement. */
-  read(row: Row): Row {
-    return this.columns.read(row);
-  }
-
-  /** Converts an error of this call's statement. */
-  translate(error: unknown): unknown {
-    return translateCall(error, this.schema, this.name);
-  }
-
-  private async send(query: Query): Promise<Row[]> {
     try {
-      return await query(this.text, this.values);
+      return (await query(this.text, this.values)).map((row) => this.read(row));
     } catch (error) {
       throw this.translate(error);
     }
   }
 
+  /** Converts a row of this call's statement. */
+  read(row?: Row): Row {
+    return this.columns.read(row);
+  }
+
+  /** Converts an error of this call's statement. */
+  translate(error: unknown): unknown {
+    return translateCall(error, this.schema ?? DEFAULT_SCHEMA, this.name);
+  }
+
   private sql(parameters: string[]): string {
     if (this.setsScope) parameters[0] = `pg_catalog.set_config(${parameters.pop()}, ${parameters[0]}, true)`;
-    return `SELECT ${this.columns.sql} FROM ${identifier(this.schema)}.${this.name}(${parameters.join(', ')})`;
+    return `SELECT ${this.columns.sql} FROM ${identifier(this.schema ?? DEFAULT_SCHEMA)}.${this.name}(${parameters.join(', ')})`;
   }
 }
 

@@ -13,6 +13,7 @@ import { addKeySource, checkKey, KEY_HEADER, parseKey, SAFE_METHODS } from './ke
 import { checkOptions, DEFAULT_OPERATION, MAX_RESPONSE_BYTES, type RouteOptions, scopeName } from './options.js';
 import type { HttpResponse } from './response.js';
 import { toReplay } from './stored.js';
+import { Binding } from './transaction-of.js';
 
 /** What an adapter provides for one request. `request` is the argument of `scope`, `transactionOf` and `attemptOf`. */
 export interface Incoming<Request> {
@@ -25,7 +26,7 @@ export interface Incoming<Request> {
   fingerprint(maxRequestBytes?: number): Promise<Fingerprint>;
 }
 
-export abstract class Route<Request> {
+export abstract class Route<Request extends object> {
   // Fastify's request refers to this object. Logging it must not show the options, which can include a secret.
   readonly #options: RouteOptions<Request>;
   readonly #secret?: KeyObject;
@@ -47,6 +48,11 @@ export abstract class Route<Request> {
 
   logOf({ log }: Incoming<Request>): Log {
     return this.options.log ?? log ?? console.error;
+  }
+
+  /** Makes `transactionOf` return the pool, for a request that has no transaction. */
+  protected bindPool(incoming: Incoming<Request>): void {
+    new Binding(incoming.request, this.pool, this.logOf(incoming));
   }
 
   /** Returns false if it is known, without calling `keyFrom`, that the request runs without a key. */

@@ -17,12 +17,13 @@ export const rawResponse = (reply: Reply): ServerResponse =>
 
 export const isCallback = (argument: unknown): argument is () => void => typeof argument === 'function';
 
-/** Replaces an object's method. `wrapper` gets the arguments and the previous method. */
-export function wrap(target: object, name: string, wrapper: (args: unknown[], original: Method) => unknown): void {
+/** Replaces an object's method. `wrapper` gets the arguments and the previous method, which is also returned. */
+export function wrap(target: object, name: string, wrapper: (args: unknown[], original: Method) => unknown): Method {
   const methods = target as Record<string, Method>;
   const original = methods[name].bind(target);
   const method: Method = (...args) => wrapper(args, original);
   methods[name] = method;
+  return original;
 }
 
 export const endListeners = (response: ServerResponse): unknown[] =>

@@ -11,9 +11,9 @@ import { classify, IN_FAILED_TRANSACTION, sqlstate } from '../database/server-er
 import { unwatched, watched } from '../database/shared-transaction/other-connections.js';
 import { misfit, unfit } from '../database/shared-transaction/rejections.js';
 import { type Key, STATE } from '../database/statements.js';
-import type { RouteOptions } from '../http/options.js';
 import { problem } from '../http/problem.js';
 import type { HttpResponse } from '../http/response.js';
+import type { Route } from '../http/route.js';
 import { isError, ruleFor } from '../http/status.js';
 import { isFailure, toStoredResult } from '../http/stored.js';
 import { Binding } from '../http/transaction-of.js';
@@ -49,10 +49,8 @@ const DISGUISED =
   'to keep the writes, send that response from the handler, or throw an error that has its status';
 
 /** The parts of a route that its requests need. */
-export interface Policy<Request> {
-  readonly options: RouteOptions<Request>;
+interface Policy<Request extends object> extends Route<Request> {
   readonly settings: RunSettings;
-  logOf(exchange: Exchange<Request>): Log;
   warnOnce(exchange: Exchange<Request>, problem: string): void;
 }
 

@@ -11,7 +11,7 @@ import { inNextTurn, nextTurn, within } from '../support/timers.js';
 import { ignore, type Log } from '../support/warnings.js';
 
 /** How long a failed request lets the handler finish its queries before it closes the connection. */
-const GRACE_MS = 1000;
+export const FAILURE_GRACE_MS = 1000;
 /** How long the server may take for ROLLBACK. */
 const ROLLBACK_MS = 5000;
 
@@ -109,12 +109,7 @@ export class RequestTransaction extends SharedTransaction<PoolClient> {
     const finish = async () => {
       while (this.pending && this.isOpen) await this.queue.then(() => nextTurn());
     };
-    await within(GRACE_MS, finish());
-  }
-
-  /** Like `drain`, for a transaction that will roll back. */
-  async drainBriefly(onWait: () => void): Promise<void> {
-    await within(GRACE_MS, this.drain(onWait));
+    await within(FAILURE_GRACE_MS, finish());
   }
 
   /** Rolls back the blocks that a failed handler has left open, and stops waiting for its clients. */

@@ -12,17 +12,16 @@ import type { HttpResponse } from '../http/response.js';
 import { Route } from '../http/route.js';
 import { isError, isServerError, ruleFor } from '../http/status.js';
 import { raisedStatus } from '../http/thrown.js';
-import { Binding } from '../http/transaction-of.js';
 import { legacySettings } from '../legacy/route-options.js';
 import { warn } from '../support/warnings.js';
-import { Handling, type Policy } from './commit.js';
+import { Handling } from './commit.js';
 import type { Exchange } from './exchange.js';
 import { RequestTransaction } from './request-transaction.js';
 import type { RunSettings } from './run.js';
 
 const RESERVED = OUTCOME.and({ role: "pg_catalog.current_setting('role')" });
 
-export class TransactionRoute<Request extends object> extends Route<Request> implements Policy<Request> {
+export class TransactionRoute<Request extends object> extends Route<Request> {
   readonly settings: RunSettings;
   private readonly warned = new Set<string>();
 
@@ -48,7 +47,7 @@ export class TransactionRoute<Request extends object> extends Route<Request> imp
     if (this.mayNeedKey(exchange)) return false;
     const isRead = SAFE_METHODS.has(exchange.method) && !this.options.scopeSetting;
     if (!this.settings.usesContext && !isRead) return false;
-    new Binding(exchange.request, this.pool, this.logOf(exchange));
+    this.bindPool(exchange);
     return true;
   }
 
@@ -61,23 +60,11 @@ export class TransactionRoute<Request extends object> extends Route<Request> imp
     const report = new Report(options, this.logOf(exchange));
     try {
       const { scope, key } = await this.identify(exchange, report, Boolean(options.scopeSetting));
-      if (scope === undefined && this.settings.usesContext) {
-        return void new Binding(exchange.request, this.pool, this.logOf(exchange));
-      }
-      const statements: Step[] = [
-        { text: options.isolationLevel ? `BEGIN ISOLATION LEVEL ${options.isolationLevel}` : 'BEGIN' },
-      ];
-      if (scope !== undefined && options.scopeSetting) {
-        statements.push({ text: 'SELECT pg_catalog.set_config($1, $2, true)', values: [options.scopeSetting, scope] });
-      }
-      if (!key) {
-        await exchange.receiveBody(options.maxRequestBytes ?? MAX_REQUEST_BYTES);
-        return await this.transact(exchange, report, statements, scope);
-      }
-
+      if (scope === undefined && this.settings.usesContext) return void this.bindPool(exchange);
+      if (!key) await exchange.receiveBody(options.maxRequestBytes ?? MAX_REQUEST_BYTES);
       const { waitTimeoutMs = 0 } = options;
-      const reserve = key.reserve(await this.fingerprint(exchange), waitTimeoutMs, RESERVED);
-      return await this.transact(exchange, report, [...statements, reserve], scope, key, reserve);
+      const reserve = key?.reserve(await this.fingerprint(exchange), waitTimeoutMs, RESERVED);
+      return await this.transact(exchange, report, scope, key, reserve);
     } catch (error) {
       if (!report.hasRun) report.sendError(error);
       const response = problem(error, this.logOf(exchange));
@@ -95,26 +82,24 @@ export class TransactionRoute<Request extends object> extends Route<Request> imp
     warn(message, this.options.log);
   }
 
-  private async transact(
-    exchange: Exchange<Request>,
-    report: Report,
-    statements: Step[],
-    scope?: string,
-    key?: Key,
-    reserve?: Call,
-  ): Promise<HttpResponse> {
+  private async transact(exchange: Exchange<Request>, report: Report, scope?: string, key?: Key, reserve?: Call) {
     const { pool, settings } = this;
+    const { isolationLevel, scopeSetting, durableReplays } = this.options;
     const transaction = new RequestTransaction(pool, await connect(pool), settings, this.logOf(exchange));
-    const { scopeSetting } = this.options;
-    if (scopeSetting)
+    const steps: Step[] = [{ text: isolationLevel ? `BEGIN ISOLATION LEVEL ${isolationLevel}` : 'BEGIN' }];
+    if (scopeSetting) {
+      steps.push({ text: 'SELECT pg_catalog.set_config($1, $2, true)', values: [scopeSetting, scope!] });
       transaction.blocks.settings.assign({ name: scopeSetting.toLowerCase(), value: scope, isLocal: true }, 0);
+    }
     let row;
     try {
-      row = await transaction.begin(statements);
+      row = await transaction.begin(reserve ? [...steps, reserve] : steps);
       if (reserve) row = reserve.read(row);
+      if (key && row.state !== 'acquired' && durableReplays)
+        await transaction.commitAfter([{ text: AWAIT_DURABILITY }]);
     } catch (error) {
       await transaction.end(false);
-      throw reserve ? reserve.translate(error) : error;
+      throw reserve && !row ? reserve.translate(error) : error;
     }
     if (key) transaction.blocks.settings.ownRole = row.role as string;
     if (!key || row.state === 'acquired') {
@@ -124,18 +109,9 @@ export class TransactionRoute<Request extends object> extends Route<Request> imp
       report.send(handling.isCommitted ? 'executed' : rolledBack(response.status));
       return response;
     }
-    if (this.options.durableReplays) {
-      try {
-        await transaction.commitAfter([{ text: AWAIT_DURABILITY }]);
-      } catch (error) {
-        await transaction.end(false);
-        throw error;
-      }
-      await transaction.end(true);
-    } else {
-      // A replay has written nothing, so it does not wait. The connection returns to the pool after the ROLLBACK.
-      transaction.end(false).catch(this.logOf(exchange));
-    }
+    if (durableReplays) await transaction.end(true);
+    // This replay has written nothing, so it does not wait. The connection returns to the pool after the ROLLBACK.
+    else transaction.end(false).catch(this.logOf(exchange));
     return this.replay(exchange, row, report);
   }
 }

@@ -6,10 +6,10 @@ import { misfit, unfit } from '../database/shared-transaction/rejections.js';
 import { problem } from '../http/problem.js';
 import type { HttpResponse } from '../http/response.js';
 import { isRaisedSuccess } from '../http/thrown.js';
-import { inNextTurn } from '../support/timers.js';
+import { inNextTurn, within } from '../support/timers.js';
 import { withEntry } from '../support/troubleshooting.js';
 import { ignore, type Log } from '../support/warnings.js';
-import type { RequestTransaction, TransactionSettings } from './request-transaction.js';
+import { FAILURE_GRACE_MS, type RequestTransaction, type TransactionSettings } from './request-transaction.js';
 
 export interface RunSettings extends TransactionSettings {
   maxResponseBytes: number;
@@ -99,7 +99,7 @@ export class Run {
     };
     const drain = () => {
       if (!this.cancelled && !this.settings.rollsBack(response.status)) return transaction.drain(onWait);
-      this.grace = transaction.drainBriefly(onWait);
+      this.grace = within(FAILURE_GRACE_MS, transaction.drain(onWait));
     };
     // Queries that directly follow the response are included, and an error that does so still causes a rollback.
     void Promise.resolve()

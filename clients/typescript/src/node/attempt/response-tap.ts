@@ -49,8 +49,7 @@ export class Tap {
 
   constructor(private readonly response: ServerResponse) {
     for (const name of ['writeHead', 'write', 'end'] as const) {
-      this.original[name] = (response[name] as Method).bind(response);
-      wrap(response, name, (args, original) => (this.layer?.[name] ?? original)(...args));
+      this.original[name] = wrap(response, name, (args, original) => (this.layer?.[name] ?? original)(...args));
     }
   }
 
