@@ -28,6 +28,7 @@ export default {
         { path: '^src/', pathNot: ['^src/$1/', inside(ROOMS.slice(index + 1).flat())] },
       ),
     ),
+    forbid('frameworks-are-separate', { path: ENTRY_POINTS }, { path: inside(ROOMS[0]), pathNot: '^src/$1/' }),
     forbid('no-import-of-entry-point', { pathNot: ENTRY_POINTS }, { path: ENTRY_POINTS }),
     forbid('modes-are-separate', mode('attempt'), mode('transaction')),
     forbid('modes-are-separate', mode('transaction'), mode('attempt')),

@@ -168,6 +168,11 @@ test('a wrapper that another copy of the package has created joins the transacti
   }
 });
 
+check('writeHead with an undefined value in a list', 500, 0, async (req, res) => {
+  await write();
+  res.writeHead(201, ['x-value', undefined]).end();
+});
+
 test('a query after the commit uses the pool', async () => {
   await post((req, res) => event(res.end(), 'finish').then(() => write()));
   await until(() => count(scope));

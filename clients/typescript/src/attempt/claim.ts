@@ -1,7 +1,8 @@
 // One request's ownership of a key: it begins the attempt, renews the lease and records the outcome.
 import { setTimeout as sleep } from 'node:timers/promises';
 import { track, untrack } from '../core/drain.js';
-import { BEGIN_WAIT_MS, LEASE_MS, NOT_RECORDED, Ownership } from '../core/ownership.js';
+import { Lease, LEASE_MS } from '../core/lease.js';
+import { BEGIN_WAIT_MS, NOT_RECORDED, Ownership } from '../core/ownership.js';
 import { Result } from '../core/result.js';
 import type { Row } from '../database/columns.js';
 import {
@@ -88,7 +89,7 @@ class Attempt implements RouteAttempt {
   }
 
   get leaseLost(): boolean {
-    return performance.now() > this.#claim.leaseEnd;
+    return performance.now() > this.#claim.lease.end;
   }
 }
 
@@ -99,7 +100,7 @@ export class Claim {
   readonly owner: Ownership;
   readonly leaseMs: number;
   readonly maxResponseBytes: number;
-  leaseEnd = 0;
+  readonly lease: Lease;
   /** The status of the response that `substitute` has replaced. */
   replacedStatus?: number;
   /** Called if the handler is still running at `attemptTimeoutMs`. */
@@ -107,9 +108,7 @@ export class Claim {
 
   private outerHeaders: HeaderList = [];
   private deadline = 0;
-  private renewal?: NodeJS.Timeout;
   private timeout?: NodeJS.Timeout;
-  private isRenewing = false;
   private isNotPerformed = false;
   private hasProviderResponded = false;
   private isTimedOut = false;
@@ -125,6 +124,7 @@ export class Claim {
     // Fastify's logger is off by default, so the warning of a key without an outcome does not use it.
     this.owner = new Ownership(key, (call) => connections.call(call), options.log);
     this.leaseMs = options.leaseMs ?? LEASE_MS;
+    this.lease = new Lease(this.leaseMs, () => connections.call(this.owner.renewal(this.leaseMs)));
     this.maxResponseBytes = options.maxResponseBytes ?? MAX_RESPONSE_BYTES;
   }
 
@@ -135,7 +135,6 @@ export class Claim {
     let isOwner = false;
     track(owner);
     try {
-      this.leaseEnd = performance.now() + this.leaseMs;
       const row = await this.connections.call(
         owner.begin(BEGUN, request, this.leaseMs, BEGIN_WAIT_MS),
         () => (mayOwn = true),
@@ -162,8 +161,7 @@ export class Claim {
     this.outerHeaders = outerHeaders;
     this.deadline = performance.now() + attemptTimeoutMs;
     this.timeout = setTimeout(() => this.timeOut(attemptTimeoutMs), attemptTimeoutMs).unref();
-    this.isRenewing = true;
-    this.renewLater();
+    this.lease.start(false);
   }
 
   declare(fact: 'isNotPerformed' | 'hasProviderResponded'): void {
@@ -292,13 +290,13 @@ export class Claim {
           if (isFinal) return undefined;
           resolve();
           await sleep(delayMs, undefined, { ref: false });
-          return retry(Math.min(2 * delayMs, this.leaseMs / 3), false);
+          return retry(Math.min(2 * delayMs, this.lease.intervalMs), false);
         }
       };
       void retry(50, true)
         .catch(() => undefined) // The application's log function has failed.
         .then((result) => {
-          this.stopRenewing();
+          void this.lease.stop();
           onEnd(result);
           resolve();
         });
@@ -309,29 +307,12 @@ export class Claim {
   /** Expiry alone would let a retry run a repeatable handler while this one is still running. */
   private timeOut(ms: number): void {
     this.isTimedOut = true;
-    this.leaseEnd = 0;
-    this.stopRenewing();
+    this.lease.end = 0;
+    void this.lease.stop();
     const note = `the handler did not end within attemptTimeoutMs (${ms})`;
     // The handler may never end, so neither the report nor drainAttempts waits for it any longer.
     const onEnd = (result?: RequestOutcome) => this.finished || this.conclude(result);
     void this.persist(() => this.giveUp(note, false), this.log, onEnd).then(() => this.onTimeout());
-  }
-
-  private renewLater(): void {
-    const renew = async () => {
-      const end = performance.now() + this.leaseMs;
-      // The lease survives one failed renewal.
-      const row = await this.connections.call(this.owner.renewal(this.leaseMs)).catch(() => undefined);
-      if (!this.isRenewing) return;
-      if (row) this.leaseEnd = row.state === 'acquired' ? end : 0;
-      if (this.leaseEnd) this.renewLater();
-    };
-    this.renewal = setTimeout(renew, this.leaseMs / 3).unref();
-  }
-
-  private stopRenewing(): void {
-    this.isRenewing = false;
-    clearTimeout(this.renewal);
   }
 }
 

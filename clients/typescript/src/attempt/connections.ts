@@ -1,14 +1,14 @@
 // The package's own connections. Each is held for one statement, and never while a handler runs.
 import type { ClientBase, Pool, PoolConfig } from 'pg';
-import { sendAlone } from '../database/batch.js';
 import type { Row } from '../database/columns.js';
 import { connect, guard, queryOf } from '../database/connection.js';
-import { ConfigurationError, UnavailableError } from '../database/errors.js';
+import { UnavailableError } from '../database/errors.js';
+import { declareTypes } from '../database/prepared-statements.js';
 import { classify, markConnectionError } from '../database/server-errors.js';
+import { setupError } from '../database/setup-error.js';
 import { originalPool } from '../database/shared-transaction/pool.js';
 import type { Call } from '../database/statements.js';
 import { within } from '../support/timers.js';
-import { withEntry } from '../support/troubleshooting.js';
 import { ignore } from '../support/warnings.js';
 
 const MAX_CONNECTIONS = 4;
@@ -59,11 +59,9 @@ export class Connections {
   constructor(private readonly options: { pool: Pool; attemptPool?: Pool }) {
     if (options.attemptPool) guard(this.pool);
     else if (!('unref' in ((options.pool as Source).Client?.prototype ?? {}))) {
-      throw new ConfigurationError(
-        withEntry(
-          "mode 'attempt' needs a pool of node-postgres 8.11 or later, or the option attemptPool",
-          'a-route-is-not-set-up',
-        ),
+      throw setupError(
+        "mode 'attempt' needs a pool of node-postgres 8.11 or later, or the option attemptPool",
+        'a-route-is-not-set-up',
       );
     }
   }
@@ -81,7 +79,7 @@ export class Connections {
 
   /** Commits the call. `onLost` is as in `run`. */
   call(call: Call, onLost?: () => void): Promise<Row> {
-    return this.run((client) => call.run(() => sendAlone(client, call)), onLost);
+    return this.run((client) => call.run(queryOf(declareTypes(client, call))), onLost);
   }
 
   /** Runs the call in a transaction that rolls back. */

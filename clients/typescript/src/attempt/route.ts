@@ -4,6 +4,7 @@ import { isFinished } from '../core/result.js';
 import type { Row } from '../database/columns.js';
 import { queryOf } from '../database/connection.js';
 import { ConfigurationError, GoneError, InProgressError, UnavailableError } from '../database/errors.js';
+import { setupError } from '../database/setup-error.js';
 import { AWAIT_DURABILITY, type Key } from '../database/statements.js';
 import { Report } from '../http/events.js';
 import type { Fingerprint } from '../http/fingerprint/request.js';
@@ -56,9 +57,7 @@ export class AttemptRoute<Request extends object> extends Route<Request> {
       if (!key) return 'unprotected';
       key.scopeSetting = this.options.scopeSetting;
       if (exchange.missing)
-        throw new ConfigurationError(
-          withEntry(`mode 'attempt' cannot see the response; ${exchange.missing}`, 'a-route-is-not-set-up'),
-        );
+        throw setupError(`mode 'attempt' cannot see the response; ${exchange.missing}`, 'a-route-is-not-set-up');
       const [claim, row] = await this.poll(exchange, key, await this.fingerprint(exchange), report);
       if (row.state !== 'acquired') return await this.replay(exchange, row, report);
       await this.rejectRepeatableDefault((owned = claim));

@@ -12,11 +12,11 @@ import {
 import { classify, isConnectionError, sqlstate } from '../database/server-errors.js';
 import { AWAIT_DURABILITY, Key, OUTCOME } from '../database/statements.js';
 import { withEntry } from '../support/troubleshooting.js';
-import { ignore } from '../support/warnings.js';
 import { rejectGenerator } from './callback.js';
 import { track, untrack } from './drain.js';
+import { Lease, LEASE_MS } from './lease.js';
 import type { Options } from './once.js';
-import { BEGIN_WAIT_MS, type Commit, LEASE_MS, NOT_RECORDED, Ownership } from './ownership.js';
+import { BEGIN_WAIT_MS, type Commit, NOT_RECORDED, Ownership } from './ownership.js';
 import { isFinished, type Outcome, type Result, toOutcome, toResult, unfinishedError } from './result.js';
 
 /** The argument of the function that calls the provider. */
@@ -112,11 +112,14 @@ export async function attempt<R, T, Tx = ClientBase>(
       mayHaveActed: owner.mayHaveActed,
       leaseLost: false,
     };
-    const renew = async () => {
-      current.leaseLost ||= (await commit(owner.renewal(leaseMs))).state !== 'acquired';
-    };
-    // The lease survives one failed renewal.
-    return await perform(driver, owner, () => repeating(renew, leaseMs / 3, () => fn(current)), options);
+    const lease = new Lease(leaseMs, async () => {
+      const renewed = await commit(owner.renewal(leaseMs));
+      current.leaseLost ||= renewed.state !== 'acquired';
+      return renewed;
+    });
+    lease.start(true);
+    const call = async () => fn(current);
+    return await perform(driver, owner, () => call().finally(() => lease.stop()), options);
   } finally {
     untrack(owner);
   }
@@ -193,19 +196,5 @@ async function complete<T, Tx>(
       }
       await sleep(RECONNECT_DELAYS_MS[tries]);
     }
-  }
-}
-
-/** Calls `task` at intervals while `work` runs, and waits for a running call before it returns. */
-async function repeating<T>(task: () => Promise<void>, intervalMs: number, work: () => T | PromiseLike<T>): Promise<T> {
-  const stop = new AbortController();
-  const loop = (async () => {
-    while (await sleep(intervalMs, true, { signal: stop.signal }).catch(() => false)) await task().catch(ignore);
-  })();
-  try {
-    return await work();
-  } finally {
-    stop.abort();
-    await loop;
   }
 }

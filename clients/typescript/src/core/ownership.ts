@@ -10,7 +10,6 @@ import { type Log, warnOfKey } from '../support/warnings.js';
 /** Runs a statement and commits it. */
 export type Commit = (statement: Call) => Promise<Row>;
 
-export const LEASE_MS = 30_000;
 /** Outlasts a statement of the key's owner. Without it, a duplicate that meets one writes an error to the server's log. */
 export const BEGIN_WAIT_MS = 100;
 export const NOT_RECORDED = 'the outcome could not be recorded';

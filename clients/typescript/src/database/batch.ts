@@ -2,7 +2,7 @@
 // They share one Sync message, so after an error the server skips the rest.
 import type { ClientBase, Connection, FieldDef } from 'pg';
 import type { Row } from './columns.js';
-import { queryError, queryOf, transactionStatus } from './connection.js';
+import { transactionStatus } from './connection.js';
 import { parseOnce, type Typed } from './prepared-statements.js';
 import { tokenize } from './sql-text/tokens.js';
 
@@ -10,7 +10,7 @@ export interface Step {
   text: string;
   /** Only a statement with values, even none, gets the columns of its rows. */
   values?: (string | null)[];
-  /** The same statement without casts, which is cheaper to parse. Only a batch can declare the parameters' types. */
+  /** The same statement without casts, which is cheaper to parse. The protocol must then declare its types. */
   typed?: Typed;
 }
 
@@ -23,11 +23,7 @@ export interface StepResult {
 type Callback = (error: unknown, result?: unknown) => void;
 
 /** The class `pg.Query`. */
-type Query = new (
-  text: string,
-  values: Step['values'],
-  callback: Callback,
-) => { text: string; submit(connection: Connection): unknown };
+type Query = new (text: string, callback: Callback) => { text: string; submit(connection: Connection): unknown };
 
 /** Marks a batch for every copy of the package in the process. */
 export const BATCH = Symbol.for('pg-idempotency.v1.batch');
@@ -50,9 +46,9 @@ const define = (Base: Query) =>
     #rows: Row[] = [];
     #isRewritten = false;
 
-    /** A wrapper of `query` sees the first statement's text, and the values of a single statement. It may send those. */
+    /** A wrapper of `query` sees the first statement's text. */
     constructor(steps: Step[], results: StepResult[], prepared: Set<string> | undefined, callback: Callback) {
-      super(steps[0].text, steps.length === 1 ? steps[0].values : undefined, callback);
+      super(steps[0].text, callback);
       this.#steps = steps;
       this.#results = results;
       this.#prepared = prepared;
@@ -63,9 +59,7 @@ const define = (Base: Query) =>
       this.isSent = true;
       // A wrapper may have added statements to BEGIN, or replaced it with SAVEPOINT. It must then see COMMIT too.
       const [{ text: first }] = this.#steps;
-      this.#isRewritten = first.startsWith('BEGIN')
-        ? !differsOnlyInComments(first, this.text)
-        : this.#steps.length === 1 && first !== this.text;
+      this.#isRewritten = first.startsWith('BEGIN') && !differsOnlyInComments(first, this.text);
       if (this.#isRewritten) return super.submit(connection);
       connection.stream.cork?.();
       for (const step of this.#steps) {
@@ -138,7 +132,7 @@ export function sendBatch(
     const batch = new (classes.get(base)!)(steps, results, prepared, (error, result) => {
       if (error) prepared?.clear();
       if (!batch.isSent) cancelUnlessSent(result);
-      else if (error) reject(queryError(client, error));
+      else if (error) reject(error);
       else resolve();
     });
     // The driver returns the batch. A wrapper that expects a promise instead may fail, although the batch is running.
@@ -153,11 +147,4 @@ export function sendBatch(
       cancelUnlessSent();
     }
   });
-}
-
-/** Runs a statement that is safe to repeat, as a batch if the client allows it. */
-export async function sendAlone(client: ClientBase, step: Step): Promise<Row[]> {
-  const results: StepResult[] = [];
-  if (acceptsBatches(client) && isText(step)) await sendBatch(client, (batch) => client.query(batch), [step], results);
-  return results[0]?.rows ?? queryOf(client)(step.text, step.values ?? []);
 }

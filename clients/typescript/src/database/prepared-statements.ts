@@ -1,4 +1,4 @@
-// The named statements of the option `preparedStatements`.
+// The Parse messages of the package's calls: their parameters' types, and the names of `preparedStatements`.
 import { createHash } from 'node:crypto';
 import type { ClientBase, Connection } from 'pg';
 import { withEntry } from '../support/troubleshooting.js';
@@ -49,3 +49,22 @@ export function parseOnce(connection: Connection, statement: Typed, prepared?: S
 export const isLostStatement = (error: unknown): boolean => sqlstate(error) === INVALID_STATEMENT_NAME;
 
 export const lostStatementError = (cause: unknown): Error => new UnavailableError(LOST, { cause });
+
+const typedForms = new Map<string, Typed>();
+const declaring = new WeakSet<Connection>();
+
+/**
+ * Makes the client send the statement without casts, outside a batch. Only the Parse message is replaced, so a wrapper
+ * of `query` sees an ordinary query. One that changes the text keeps the casts, as does pg-native.
+ */
+export function declareTypes(client: ClientBase, statement: { text: string; typed: Typed }): ClientBase {
+  const { connection } = client as { connection?: Connection };
+  const { text } = statement;
+  if (!typedForms.has(text)) typedForms.set(text, statement.typed);
+  if (typeof connection?.parse !== 'function' || declaring.has(connection)) return client;
+  declaring.add(connection);
+  const parse = connection.parse.bind(connection);
+  // eslint-disable-next-line no-restricted-syntax -- Once per connection.
+  connection.parse = (message, more) => parse({ ...message, ...typedForms.get(message.text) } as never, more);
+  return client;
+}

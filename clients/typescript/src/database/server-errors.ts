@@ -1,6 +1,6 @@
 // Reads the errors of the server and its drivers, and translates them to this package's classes.
 import * as errors from './errors.js';
-import { withEntry } from '../support/troubleshooting.js';
+import { setupError } from './setup-error.js';
 
 const BY_REASON = new Map(Object.values(errors).map((type) => [new type().reason, type]));
 // Connection failures, shutdown, serialization failure, deadlock, lock timeout, too many connections, read-only server.
@@ -59,12 +59,10 @@ export function translateCall(error: unknown, schema: string, name: string): unk
   const cause = driverError(error);
   // Only an error in the statement itself has a position; one in a trigger that the statement fires has none.
   if (!UNDEFINED_SCHEMA_OR_FUNCTION.test(sqlstate(error)) || !cause?.position) return translate(error);
-  return new errors.ConfigurationError(
-    withEntry(
-      `schema "${schema}" has no function ${name}, so "idempotency" is not installed there or is too old; ` +
-        'run installSql() in a migration, or pass the schema of an existing installation as the option schema',
-      'a-function-is-not-found',
-    ),
+  return setupError(
+    `schema "${schema}" has no function ${name}, so "idempotency" is not installed there or is too old; ` +
+      'run installSql() in a migration, or pass the schema of an existing installation as the option schema',
+    'a-function-is-not-found',
     { cause },
   );
 }

@@ -8,11 +8,10 @@ import type {
   RouteShorthandOptions,
 } from 'fastify';
 import { AttemptRoute } from '../attempt/route.js';
-import { ConfigurationError } from '../database/errors.js';
+import { setupError } from '../database/setup-error.js';
 import type { RouteOptions } from '../http/options.js';
 import { NodeExchange } from '../node/attempt/exchange.js';
 import { isThenable, type Run } from '../node/attempt/run.js';
-import { withEntry } from '../support/troubleshooting.js';
 import { ignore } from '../support/warnings.js';
 
 const INSTALL = "add app.addHook('onRoute', wrapHandler) before the route";
@@ -33,8 +32,7 @@ export function wrapHandler(this: { version: string }, routeOptions: { config?: 
   const config = routeOptions.config as Config | undefined;
   const route = config?.[ROUTE];
   if (!route || config[IS_WRAPPED]) return;
-  if (parseInt(this.version) < 5)
-    throw new ConfigurationError(withEntry("mode 'attempt' needs Fastify 5 or later", 'a-route-is-not-set-up'));
+  if (parseInt(this.version) < 5) throw setupError("mode 'attempt' needs Fastify 5 or later", 'a-route-is-not-set-up');
   routeOptions.config = { ...config, [IS_WRAPPED]: true };
   const handler = routeOptions.handler as RouteHandlerMethod;
   // eslint-disable-next-line no-restricted-syntax -- Once per route.

@@ -2,8 +2,8 @@
 import type { Pool } from 'pg';
 import { isPool } from '../database/connection.js';
 import { ConfigurationError } from '../database/errors.js';
+import { setupError } from '../database/setup-error.js';
 import { MAX_TIMER_MS } from '../support/timers.js';
-import { withEntry } from '../support/troubleshooting.js';
 import { HEADER_NAME, type HttpResponse } from './response.js';
 
 /**
@@ -223,17 +223,16 @@ export function scopeName<Request>(
 ): string | undefined {
   if (scope === UNPROTECTED) {
     if (!required && !scopeSetting) return undefined;
-    throw new ConfigurationError(
-      withEntry('scope must not return UNPROTECTED on a route with required or scopeSetting', 'a-scope-is-rejected'),
+    throw setupError(
+      'scope must not return UNPROTECTED on a route with required or scopeSetting',
+      'a-scope-is-rejected',
     );
   }
   const isName = typeof scope === 'string' || typeof scope === 'bigint' || Number.isSafeInteger(scope);
   const name = isName ? String(scope) : '';
   if (name.trim() && !name.includes('\0') && Buffer.byteLength(name) <= MAX_SCOPE_BYTES) return name;
-  throw new ConfigurationError(
-    withEntry(
-      'scope must return a string of 1 to 255 bytes or an integer; authenticate first, or return UNPROTECTED for a guest',
-      'a-scope-is-rejected',
-    ),
+  throw setupError(
+    'scope must return a string of 1 to 255 bytes or an integer; authenticate first, or return UNPROTECTED for a guest',
+    'a-scope-is-rejected',
   );
 }

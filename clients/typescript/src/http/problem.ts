@@ -3,6 +3,7 @@ import { STATUS_CODES } from 'node:http';
 import { OutcomeUnknownError, RequestMismatchError } from '../database/errors.js';
 import { classify, differingPaths, sqlstate } from '../database/server-errors.js';
 import type { HeaderList, HttpResponse } from './response.js';
+import { isServerError } from './status.js';
 
 /** Adds the parts of the fingerprint that differ, as the server's DETAIL lists them. */
 function describeMismatch(error: RequestMismatchError): string {
@@ -22,11 +23,15 @@ export function problem(error: unknown, log: (error: unknown) => void = console.
   const known = classify(error);
   if (!known) return undefined;
   const status = known.httpStatus;
-  if (status >= 500 || (status === 400 && sqlstate(known.cause))) log(known);
+  if (isServerError(status) || (status === 400 && sqlstate(known.cause))) log(known);
   const message = known instanceof RequestMismatchError ? describeMismatch(known) : known.message;
-  const detail = status >= 500 ? 'the server could not complete the request; retry with the same key' : message;
+  const detail = isServerError(status) ? 'the server could not complete the request; retry with the same key' : message;
   // Stripe's SDKs recognize a failure by the "error" member.
-  const summary = { type: status >= 500 ? 'api_error' : 'idempotency_error', code: known.reason, message: detail };
+  const summary = {
+    type: isServerError(status) ? 'api_error' : 'idempotency_error',
+    code: known.reason,
+    message: detail,
+  };
   const headers: HeaderList = [['content-type', 'application/problem+json']];
   // An unknown outcome lasts until an operator resolves it.
   if (status === 503 || (status === 409 && !(known instanceof OutcomeUnknownError))) headers.push(['retry-after', '1']);

@@ -13,7 +13,10 @@ interface Rule {
 const [UNAUTHORIZED, REQUEST_TIMEOUT, CONFLICT, TOO_EARLY, TOO_MANY_REQUESTS] = [401, 408, 409, 425, 429];
 const [NO_CONTENT, RESET_CONTENT, NOT_MODIFIED] = [204, 205, 304];
 
-/** A status overrides its class. In both modes, the operation's contract can list further transient statuses. */
+/**
+ * A status overrides its class. Transaction mode must commit every 2xx and 3xx, because a client takes those as done.
+ * In both modes, the operation's contract can list further transient statuses.
+ */
 const RULES: Record<string, Rule> = {
   '1xx': { transaction: 'rollback', attempt: 'unsettled' },
   '2xx': { transaction: 'commit', attempt: 'store' },

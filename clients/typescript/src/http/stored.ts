@@ -1,7 +1,7 @@
 // The stored response: its format, the headers that it leaves out, and its replay.
 import { Result } from '../core/result.js';
-import { ConfigurationError, GoneError } from '../database/errors.js';
-import { withEntry } from '../support/troubleshooting.js';
+import { GoneError } from '../database/errors.js';
+import { setupError } from '../database/setup-error.js';
 import type { Log } from '../support/warnings.js';
 import { acceptable } from './encoding.js';
 import { MAX_RESPONSE_BYTES, type RouteOptions } from './options.js';
@@ -81,11 +81,9 @@ export function toReplay(status: number, json: string | null): HttpResponse {
     response = { status, headers: [['content-type', 'application/json']], body: Buffer.from(json) };
   }
   if (!response) {
-    throw new ConfigurationError(
-      withEntry(
-        "the stored response cannot be replayed; the operation must have keep_response = 'whole'",
-        'a-response-is-not-stored',
-      ),
+    throw setupError(
+      "the stored response cannot be replayed; the operation must have keep_response = 'whole'",
+      'a-response-is-not-stored',
     );
   }
   const body = hasBody(status) ? response.body : Buffer.alloc(0);

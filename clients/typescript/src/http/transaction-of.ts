@@ -1,10 +1,9 @@
 // What a handler can get from its request: the transaction, and callbacks that follow its COMMIT.
 import type { ClientBase, Pool } from 'pg';
-import { ConfigurationError } from '../database/errors.js';
+import { setupError } from '../database/setup-error.js';
 import { sharedClient } from '../database/shared-transaction/client.js';
 import { requestPool } from '../database/shared-transaction/pool.js';
 import type { SharedTransaction } from '../database/shared-transaction/transaction.js';
-import { withEntry } from '../support/troubleshooting.js';
 import type { Log } from '../support/warnings.js';
 
 const BINDING = Symbol('pg-idempotency');
@@ -61,9 +60,7 @@ export class Binding {
 function bindingOf(request: Bound, caller: string): Binding {
   const binding = request[BINDING];
   if (!binding)
-    throw new ConfigurationError(
-      withEntry(`${caller}() requires the request of a route that idempotent() protects`, 'a-route-is-not-set-up'),
-    );
+    throw setupError(`${caller}() requires the request of a route that idempotent() protects`, 'a-route-is-not-set-up');
   return binding;
 }
 

@@ -1,7 +1,7 @@
 // The headers and the fingerprint of a Node request.
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { finished } from 'node:stream';
-import { ConfigurationError } from '../database/errors.js';
+import { setupError } from '../database/setup-error.js';
 import { Bytes } from '../http/bytes.js';
 import { type BodyDigest, bodyDigest } from '../http/fingerprint/body.js';
 import { type Fingerprint, incompleteError, toFingerprint, tooLargeError } from '../http/fingerprint/request.js';
@@ -9,7 +9,6 @@ import { mayHaveKey } from '../http/key.js';
 import { MAX_REQUEST_BYTES } from '../http/options.js';
 import type { Incoming } from '../http/route.js';
 import { inNextTurn } from '../support/timers.js';
-import { withEntry } from '../support/troubleshooting.js';
 import type { Log } from '../support/warnings.js';
 import { rawResponse, type Reply, wrap } from './response.js';
 
@@ -80,11 +79,9 @@ export async function fingerprint(
 ): Promise<Fingerprint> {
   const observation = observe(request);
   if (!observation)
-    throw new ConfigurationError(
-      withEntry(
-        'the request body was already read; add captureBody before the parser',
-        'the-request-body-was-already-read',
-      ),
+    throw setupError(
+      'the request body was already read; add captureBody before the parser',
+      'the-request-body-was-already-read',
     );
   const declared = Number(request.headers['content-length']);
   const tooLarge = () => declared > maxRequestBytes || observation.size > maxRequestBytes;

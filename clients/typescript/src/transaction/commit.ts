@@ -152,7 +152,8 @@ export class Handling<Request extends object> {
     const rejection = this.rejection();
     if (rejection) throw rejection;
     if (run.cancelled && !isError(status)) throw unfit(CANCELLED);
-    if (run.grace || (await this.hasFailed(response))) return false;
+    const rule = ruleFor(status).transaction;
+    if (rule === 'rollback' || run.grace || (await this.isFailure(response))) return false;
     if (!isError(status)) {
       if (transaction.failure) throw transaction.failure;
       if (run.retracted) throw new ResponseNotStoredError(RETRACTED);
@@ -160,14 +161,14 @@ export class Handling<Request extends object> {
       if (key && !transaction.blocks.count && !this.hasBypassed) this.reportUnused();
     } else {
       if (transaction.failure) return false;
-      const isFinal = !run.raised && ruleFor(status).transaction === 'commit';
+      const isFinal = !run.raised && rule === 'commit';
       if (!isFinal && !(options.keepCommittedWrites && (await transaction.hasWritten()))) return false;
     }
     return !key || this.store(key, response);
   }
 
   /** The transaction waits for `isFailure` too. */
-  private hasFailed(response: HttpResponse): Promise<boolean> {
+  private isFailure(response: HttpResponse): Promise<boolean> {
     const watcher = this.run.watcher && { pool: this.transaction.pool, onUse: this.onPoolUse };
     return watched(watcher, () => isFailure(this.route.options, response, this.log));
   }

@@ -1,9 +1,8 @@
 // The body and the fingerprint of a Fetch API request.
-import { ConfigurationError } from '../database/errors.js';
+import { setupError } from '../database/setup-error.js';
 import { bodyDigest } from '../http/fingerprint/body.js';
 import { type Fingerprint, incompleteError, toFingerprint, tooLargeError } from '../http/fingerprint/request.js';
 import { MAX_REQUEST_BYTES } from '../http/options.js';
-import { withEntry } from '../support/troubleshooting.js';
 import { ignore } from '../support/warnings.js';
 
 const clones = new WeakMap<Request, Request[]>();
@@ -18,11 +17,9 @@ export function cloneBody(request: Request): ReadableStream<Uint8Array> | null {
 /** Reads a clone of the request, so that the handler can still read the body. */
 export async function webFingerprint(request: Request, maxRequestBytes = MAX_REQUEST_BYTES): Promise<Fingerprint> {
   if (request.bodyUsed) {
-    throw new ConfigurationError(
-      withEntry(
-        'the request body was already read; let earlier code, such as a signature check, read request.clone() instead',
-        'the-request-body-was-already-read',
-      ),
+    throw setupError(
+      'the request body was already read; let earlier code, such as a signature check, read request.clone() instead',
+      'the-request-body-was-already-read',
     );
   }
   const header = (name: string) => request.headers.get(name) ?? undefined;

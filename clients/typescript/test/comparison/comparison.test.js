@@ -31,7 +31,7 @@ for (const framework of FRAMEWORKS) {
           );
         }
 
-        for (let index = 0; index < cases(isFull ? 25 : 10); index++) {
+        for (let index = 0; index < (isFull ? cases(8, 250) : cases(3, 100)); index++) {
           const { steps, rejected } = generateSteps(random);
           test(`generated: ${steps.map((step) => step.join(' ')).join(', ')}`, () =>
             compare(toHandler(steps), { rejected }));

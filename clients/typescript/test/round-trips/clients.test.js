@@ -116,6 +116,21 @@ test("a wrapper's comment reaches the server with the statements of attempt mode
   );
 });
 
+test('a handler in attempt mode starts only after a wrapper has committed its claim', async () => {
+  let commits = 0;
+  const { pool } = await startProxy(
+    wrapping(async (query, ...args) => {
+      await query('BEGIN');
+      const result = await query(...args);
+      await query('COMMIT');
+      commits++;
+      return result;
+    }),
+  );
+  const { send } = await route('express', async ({ respond }) => respond(201, { commits }), { pool, mode: 'attempt' });
+  assert.deepEqual([(await send({ key: 'k' })).body, commits], ['{"commits":1}', 2]);
+});
+
 test('a key that is a number is converted as the driver converts it', async () => {
   const { pool } = await startProxy();
   await once(pool, 7, 'work:v1', 42, {}, () => 1);

@@ -29,14 +29,15 @@ test('the overloads capture calls that have neither casts nor types', async () =
   }
 });
 
-/** Each entry has the class of the pool's clients, and whether the package can declare the types. */
+/** Each entry has the class of the pool's clients, and whether types are declared in transaction and attempt mode. */
 const CLIENTS = {
-  'node-postgres': [pg.Client, true],
-  'a client that does not speak the protocol, like pg-native': [
+  'node-postgres': [pg.Client, true, true],
+  'a client that accepts no batch': [
     class extends pg.Client {
       static Query = class {};
     },
     false,
+    true,
   ],
   'a wrapper that copies every query': [
     class extends pg.Client {
@@ -45,12 +46,22 @@ const CLIENTS = {
       }
     },
     false,
+    true,
+  ],
+  'a wrapper that changes every text': [
+    class extends pg.Client {
+      query(text, ...rest) {
+        return super.query(`/* traced */ ${text.trim()}`, ...rest);
+      }
+    },
+    false,
+    false,
   ],
 };
 
 const create = ({ write, respond }) => write('a').then(() => respond(201));
 
-for (const [kind, [Client, declaresTypes]] of Object.entries(CLIENTS)) {
+for (const [kind, [Client, inTransaction, inAttempt]] of Object.entries(CLIENTS)) {
   for (const options of [{}, { preparedStatements: true }, { mode: 'attempt', scopeSetting: 'app.tenant' }]) {
     test(`no overload captures the calls of a route with ${JSON.stringify(options)} and ${kind}`, async () => {
       const proxy = await startProxy({ Client });
@@ -58,7 +69,10 @@ for (const [kind, [Client, declaresTypes]] of Object.entries(CLIENTS)) {
       const [first, retry] = [await send({ key: 'k' }), await send({ key: 'k' })];
       assert.deepEqual([first.status, retry.replayed, await rows(), logged], [201, true, ['a'], []]);
       const calls = proxy.texts.filter((text) => text.includes('"idempotency".'));
-      assert.deepEqual(new Set(calls.map((text) => /\$\d::/.test(text))), new Set([!declaresTypes]));
+      assert.deepEqual(
+        new Set(calls.map((text) => /\$\d::/.test(text))),
+        new Set([!(options.mode ? inAttempt : inTransaction)]),
+      );
     });
   }
 }

@@ -14,5 +14,5 @@ export function generator(seed = Number(process.env.SEED ?? 1)) {
   };
 }
 
-/** `LONG=1` generates ten times as many cases. */
-export const cases = (count) => (process.env.LONG === '1' ? 10 * count : count);
+/** `LONG=1` generates more cases. */
+export const cases = (count, long = 10 * count) => (process.env.LONG === '1' ? long : count);

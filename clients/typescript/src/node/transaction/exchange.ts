@@ -2,11 +2,10 @@
 import type { Exchange } from '../../transaction/exchange.js';
 import type { TransactionRoute } from '../../transaction/route.js';
 import type { Run } from '../../transaction/run.js';
-import { keepBody } from '../disconnect.js';
 import { NodeIncoming } from '../request.js';
 import { wrap } from '../response.js';
+import { keepBody, receiveNodeBody } from '../upload.js';
 import { HeldResponse } from './held-response.js';
-import { receiveNodeBody } from './upload.js';
 
 /** The requests of Express and Fastify name their route in different places. */
 type Routed = object & { route?: { path?: unknown }; routeOptions?: { url?: string } };

@@ -2,7 +2,7 @@
 import { errorMonitor } from 'node:events';
 import type { ServerResponse } from 'node:http';
 import { ResponseNotStoredError } from '../../database/errors.js';
-import { type HeaderList, type HttpResponse, isStreamHeader, toGroups, toList } from '../../http/response.js';
+import { type HeaderList, type HttpResponse, isStreamHeader, toGroups } from '../../http/response.js';
 import { hasLength, isValidStatus } from '../../http/status.js';
 import { inNextTurn } from '../../support/timers.js';
 import type { Run } from '../../transaction/run.js';
@@ -197,8 +197,18 @@ function checkStatus(status: number): number {
   throw Object.assign(new RangeError(`Invalid status code: ${status}`), { code: 'ERR_HTTP_INVALID_STATUS_CODE' });
 }
 
-/** Accepts the forms that writeHead does. An object's names and values stay as they are. */
-function setHeaders(response: ServerResponse, headers?: HeaderMap | unknown[]): void {
-  if (Array.isArray(headers)) for (const [name, value] of toGroups(toList(headers))) response.setHeader(name, value);
-  else for (const name in headers) if (headers[name] !== undefined) response.setHeader(name, headers[name]);
+/** Accepts the forms that writeHead does: an object, a list of pairs, or a list of alternating names and values. */
+function setHeaders(response: ServerResponse, headers?: HeaderMap | string[] | string[][]): void {
+  if (!Array.isArray(headers)) {
+    for (const name in headers) if (headers[name] !== undefined) response.setHeader(name, headers[name]);
+    return;
+  }
+  const list = (Array.isArray(headers[0]) ? headers.flat() : headers) as string[];
+  const seen = new Set<string>();
+  for (let index = 0; index < list.length; index += 2) {
+    const name = list[index].toLowerCase();
+    if (seen.has(name)) response.appendHeader(name, list[index + 1]);
+    else response.setHeader(name, list[index + 1]);
+    seen.add(name);
+  }
 }
