@@ -98,7 +98,6 @@ type Ending = () => Promise<RequestOutcome>;
 
 export class Claim {
   readonly owner: Ownership;
-  readonly leaseMs: number;
   readonly maxResponseBytes: number;
   readonly lease: Lease;
   /** The status of the response that `substitute` has replaced. */
@@ -123,8 +122,7 @@ export class Claim {
   ) {
     // Fastify's logger is off by default, so the warning of a key without an outcome does not use it.
     this.owner = new Ownership(key, (call) => connections.call(call), options.log);
-    this.leaseMs = options.leaseMs ?? LEASE_MS;
-    this.lease = new Lease(this.leaseMs, () => connections.call(this.owner.renewal(this.leaseMs)));
+    this.lease = new Lease(options.leaseMs ?? LEASE_MS, () => connections.call(this.owner.renewal(this.lease.ms)));
     this.maxResponseBytes = options.maxResponseBytes ?? MAX_RESPONSE_BYTES;
   }
 
@@ -135,10 +133,8 @@ export class Claim {
     let isOwner = false;
     track(owner);
     try {
-      const row = await this.connections.call(
-        owner.begin(BEGUN, request, this.leaseMs, BEGIN_WAIT_MS),
-        () => (mayOwn = true),
-      );
+      const call = owner.begin(BEGUN, request, this.lease.ms, BEGIN_WAIT_MS);
+      const row = await this.connections.call(call, () => (mayOwn = true));
       if (row.state !== 'acquired') return row;
       mayOwn = true;
       await owner.readHistory(Number(row.attempt));
@@ -249,11 +245,8 @@ export class Claim {
   }
 
   private async store({ status, headers, body }: Captured, mayRepeat: boolean): Promise<RequestOutcome> {
-    const { owner } = this;
-    const transient = await owner.failIfTransient(
-      status,
-      mayRepeat ? undefined : (check) => this.connections.tryOut(check),
-    );
+    const { owner, connections } = this;
+    const transient = await owner.failIfTransient(status, mayRepeat ? undefined : (call) => connections.tryOut(call));
     if (transient && !mayRepeat) return this.giveUp(`transient status ${status}`, false);
     if (transient) return transient.isReleased ? 'failed' : 'unknown';
 
@@ -261,7 +254,7 @@ export class Claim {
     const response = { status, headers: ownHeaders(headers, this.outerHeaders), body: body ?? Buffer.alloc(0) };
     if (body && this.options.storeBody !== false) {
       try {
-        await this.connections.call(complete(toStoredResult({ storeBody: true }, response)));
+        await connections.call(complete(toStoredResult({ storeBody: true }, response)));
         return 'executed';
       } catch (error) {
         if (!(error instanceof InvalidArgumentError)) throw error; // The contract's size limit.
@@ -269,8 +262,8 @@ export class Claim {
     }
     // The marker has another status, so an older database needs a completion that is rolled back for the real one.
     if (isError(status) && !(await owner.isCurrent()))
-      await this.connections.tryOut(complete(new Result(null, { httpStatus: status })));
-    await this.connections.call(complete(toStoredResult({ storeBody: false }, response)));
+      await connections.tryOut(complete(new Result(null, { httpStatus: status })));
+    await connections.call(complete(toStoredResult({ storeBody: false }, response)));
     return 'executed';
   }
 
@@ -279,7 +272,7 @@ export class Claim {
    * `onEnd` gets its result, or nothing if it has failed for good.
    */
   private persist(ending: Ending, log: Log, onEnd: (result?: RequestOutcome) => void): Promise<void> {
-    const end = Math.max(this.deadline, performance.now() + this.leaseMs);
+    const end = Math.max(this.deadline, performance.now() + this.lease.ms);
     const firstTry = new Promise<void>((resolve) => {
       const retry = async (delayMs: number, isFirst: boolean): Promise<RequestOutcome | undefined> => {
         try {

@@ -15,7 +15,7 @@ export class Lease {
 
   /** The lease counts from now. */
   constructor(
-    private readonly ms: number,
+    readonly ms: number,
     private readonly renew: () => Promise<Row>,
   ) {
     this.intervalMs = ms / 3;

@@ -2,7 +2,7 @@
 import type { NextFunction, Request, RequestHandler } from 'express';
 import { AttemptRoute } from '../attempt/route.js';
 import type { RouteOptions } from '../http/options.js';
-import { missingCapture, NodeExchange } from '../node/attempt/exchange.js';
+import { NodeExchange } from '../node/attempt/exchange.js';
 import { inNextTurn } from '../support/timers.js';
 import { isNextError, toError } from './next.js';
 
@@ -12,7 +12,7 @@ export function inAttempt<Params, ResBody, ReqBody, Query>(
 ): RequestHandler<Params, ResBody, ReqBody, Query> {
   const route = new AttemptRoute(options);
   return (request, response, next) => {
-    const exchange = new NodeExchange(request as unknown as Request, response, missingCapture(response));
+    const exchange = new NodeExchange(request as unknown as Request, response);
     if (route.bypasses(exchange)) return handler(request, response, next);
     const call = async (next: NextFunction) => {
       try {

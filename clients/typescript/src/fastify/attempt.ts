@@ -22,7 +22,10 @@ const IS_WRAPPED = Symbol('wrapped');
 
 type Config = { [ROUTE]?: AttemptRoute<FastifyRequest>; [IS_WRAPPED]?: true };
 
-const logOf = (request: FastifyRequest) => (error: unknown) => request.log.error(error);
+function exchangeOf(request: FastifyRequest, reply: FastifyReply, missing?: string) {
+  const exchange = new NodeExchange(request, reply, (error) => request.log.error(error));
+  return Object.assign(exchange, { missing });
+}
 
 /**
  * An onRoute hook that attempt mode requires: `app.addHook('onRoute', wrapHandler)`, before the routes. The key is
@@ -37,7 +40,7 @@ export function wrapHandler(this: { version: string }, routeOptions: { config?: 
   const handler = routeOptions.handler as RouteHandlerMethod;
   // eslint-disable-next-line no-restricted-syntax -- Once per route.
   routeOptions.handler = function (this: FastifyInstance, request: FastifyRequest, reply: FastifyReply) {
-    const exchange = new NodeExchange(request, reply, undefined, logOf(request));
+    const exchange = exchangeOf(request, reply);
     const call = () => handler.call(this, request, reply);
     return route.bypasses(exchange) ? call() : serve(route, exchange, reply, call);
   };
@@ -50,7 +53,7 @@ export function inAttempt(
   const route = new AttemptRoute(options);
   const requireWrapper: preHandlerHookHandler = (request, reply, done) => {
     if ((request.routeOptions.config as Config)[IS_WRAPPED]) return done();
-    const exchange = new NodeExchange(request, reply, INSTALL, logOf(request));
+    const exchange = exchangeOf(request, reply, INSTALL);
     if (route.bypasses(exchange)) return done();
     exchange.serve(route, { bypass: done, start: ignore, sendPlaceholder: () => void reply.send() }).catch(done);
   };

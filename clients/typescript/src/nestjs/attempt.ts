@@ -2,7 +2,7 @@
 import { Observable, type Subscriber } from 'rxjs';
 import { AttemptRoute } from '../attempt/route.js';
 import type { RouteOptions } from '../http/options.js';
-import { missingCapture, NodeExchange } from '../node/attempt/exchange.js';
+import { NodeExchange } from '../node/attempt/exchange.js';
 import type { Run } from '../node/attempt/run.js';
 import { rawResponse, type Reply } from '../node/response.js';
 import { inNextTurn } from '../support/timers.js';
@@ -12,7 +12,7 @@ export function inAttempt<Request extends object>(options: RouteOptions<Request>
   const route = new AttemptRoute(options);
   return (context: Context, next: Next): Observable<unknown> => {
     const reply = context.switchToHttp().getResponse() as Reply & { send(): unknown };
-    const exchange = new NodeExchange(context.switchToHttp().getRequest() as Request, reply, missingCapture(reply));
+    const exchange = new NodeExchange(context.switchToHttp().getRequest() as Request, reply);
     if (route.bypasses(exchange)) return next.handle();
 
     return new Observable((subscriber) => {

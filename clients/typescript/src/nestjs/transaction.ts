@@ -17,9 +17,9 @@ export function inTransaction<Request extends object>(options: RouteOptions<Requ
     if (route.bypasses(exchange)) return next.handle();
 
     return new Observable((subscriber) => {
+      exchange.caller = subscriber;
       void exchange.serve(route, {
         bypass: () => void next.handle().subscribe(subscriber),
-        isCancelled: () => subscriber.closed,
         start(raise, run) {
           let hasResult = false;
           subscriber.add(() => hasResult || run.cancel()); // An outer timeout unsubscribes.

@@ -25,6 +25,8 @@ type Observed = IncomingMessage & { [OBSERVATION]?: Observation };
 /** The request of Express or Fastify, with Node's own objects. */
 export class NodeIncoming<Request extends object> implements Incoming<Request> {
   readonly method: string;
+  /** NestJS: closed if an outer interceptor has given up, so that an exception filter is about to respond. */
+  caller?: { closed: boolean };
   protected readonly raw: IncomingMessage;
   protected readonly response: ServerResponse;
 

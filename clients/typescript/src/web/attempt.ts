@@ -130,7 +130,7 @@ class Pump {
   private leave(): void {
     if (this.isGone) return;
     this.isGone = true;
-    this.patience = setTimeout(() => this.giveUp(), this.claim.leaseMs).unref();
+    this.patience = setTimeout(() => this.giveUp(), this.claim.lease.ms).unref();
     this.onDemand();
   }
 

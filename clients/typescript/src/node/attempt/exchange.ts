@@ -3,9 +3,8 @@ import { Claim } from '../../attempt/claim.js';
 import { Replacement } from '../../attempt/headers.js';
 import type { AttemptRoute, Exchange } from '../../attempt/route.js';
 import { type HeaderList, toGroups, toList } from '../../http/response.js';
-import { ignore, type Log } from '../../support/warnings.js';
+import { ignore } from '../../support/warnings.js';
 import { NodeIncoming } from '../request.js';
-import { rawResponse, type Reply } from '../response.js';
 import { keepBody } from '../upload.js';
 import { EndEvents } from './end-events.js';
 import { Tap, tapOf } from './response-tap.js';
@@ -24,22 +23,8 @@ export interface Handler {
   onSkipped?(): void;
 }
 
-/** Says how to install `captureBody`, unless the response has passed it. */
-export const missingCapture = (reply: Reply): string | undefined =>
-  tapOf(rawResponse(reply)) ? undefined : 'add app.use(captureBody) before all other middleware';
-
 export class NodeExchange<Request extends object> extends NodeIncoming<Request> implements Exchange<Request> {
-  /** NestJS: closed if an outer interceptor has given up, so that an exception filter is about to respond. */
-  caller?: { closed: boolean };
-
-  constructor(
-    request: Request,
-    reply: Reply,
-    readonly missing?: string,
-    log?: Log,
-  ) {
-    super(request, reply, log);
-  }
+  missing = tapOf(this.response) ? undefined : ('add app.use(captureBody) before all other middleware' as string);
 
   outerHeaders(): HeaderList {
     return toList(this.reply.getHeaders());

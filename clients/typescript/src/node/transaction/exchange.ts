@@ -13,8 +13,6 @@ type Routed = object & { route?: { path?: unknown }; routeOptions?: { url?: stri
 export interface Handler {
   /** Starts the application's handler, and reports its errors to `raise`. Its response is captured. */
   start(raise: (error: unknown, render: () => void) => boolean, run: Run): void;
-  /** Whether outer middleware has already stopped waiting for the handler. */
-  isCancelled?(): boolean;
   /** Runs the handler without protection. */
   bypass(): void;
   /** Passes an error to the framework, after the rollback. */
@@ -81,7 +79,7 @@ export class NodeExchange<Request extends object> extends NodeIncoming<Request> 
 
   start(run: Run): void {
     const { raw, reply, held } = this;
-    if (this.response.writableEnded || this.handler.isCancelled?.()) throw TOO_LATE;
+    if (this.response.writableEnded || this.caller?.closed) throw TOO_LATE;
     this.run = run;
     if (run.settings.usesContext && !raw.readableEnded) {
       // Stream events do not inherit the context of the code that added their listeners.
