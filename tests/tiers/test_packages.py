@@ -12,7 +12,8 @@ TYPESCRIPT = {
     "extension/oldest": "npm run test:oldest",
     "extension/database": "node --test test/{cases,drivers,handlers,routes}.test.js"
     " test/attempt/{claims,function,unsettled,recover}.test.js",
-    "extension/pgbouncer": 'CLIENTS_INSTALL=1 "$ROOT/tests/clients/pgbouncer/pooled" node test/round-trips/pgbouncer.js',
+    "extension/pgbouncer": 'CLIENTS_INSTALL=1 "$ROOT/tests/clients/pgbouncer/pooled"'
+    " node test/round-trips/pgbouncer.js",
 }
 RUST = {
     "fmt": "need_component rustfmt; in_crate cargo fmt --all --check -- --config-path rustfmt.toml",
