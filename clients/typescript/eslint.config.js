@@ -2,10 +2,11 @@ import js from '@eslint/js';
 import globals from 'globals';
 import typescript from 'typescript-eslint';
 
+const TO_PROPERTY = 'AssignmentExpression[left.type="MemberExpression"]';
 const RESTRICTED = [
   { selector: '[name="setImmediate"]', message: 'Use src/support/timers.ts.' },
   {
-    selector: 'AssignmentExpression[left.type="MemberExpression"] > :function',
+    selector: `${TO_PROPERTY} > :function, ${TO_PROPERTY} > TSAsExpression > :function`,
     message:
       'V8 allocates such a function in the old generation, where it keeps its request alive until a full collection. ' +
       'Assign a bound method or a named function.',

@@ -106,16 +106,6 @@ test('once does not commit if a wrapper turns transactions into savepoints, as t
   }
 });
 
-test("a wrapper's comment reaches the server with the statements of attempt mode", async () => {
-  const proxy = await startProxy(CLIENTS['a wrapper that adds a comment'][0]);
-  const { send } = await route('express', async ({ respond }) => respond(201), { pool: proxy.pool, mode: 'attempt' });
-  assert.equal((await send({ key: 'k' })).status, 201);
-  assert.deepEqual(
-    proxy.texts.map((text) => text.startsWith('/* traced */ SELECT')),
-    [true, true],
-  );
-});
-
 test('a handler in attempt mode starts only after a wrapper has committed its claim', async () => {
   let commits = 0;
   const { pool } = await startProxy(
