@@ -23,13 +23,15 @@ interface Capture {
   hasResponded?: true;
 }
 
-const captures = new WeakMap<Context, Capture>();
+// A WeakMap's value would be promoted to the old generation, with everything that it refers to.
+const CAPTURE = Symbol('capture');
+
+type Captured = Context & { [CAPTURE]?: Capture };
 
 /** Middleware that attempt mode requires: `app.use(captureResponse)`, first. It stores responses and sends replays. */
-export const captureResponse: MiddlewareHandler = async (c, next) => {
-  if (captures.has(c)) return next();
-  const capture: Capture = {};
-  captures.set(c, capture);
+export const captureResponse: MiddlewareHandler = async (c: Captured, next) => {
+  if (c[CAPTURE]) return next();
+  const capture: Capture = (c[CAPTURE] = {});
   try {
     await next();
   } catch (error) {
@@ -55,8 +57,8 @@ async function abandon({ claim, running }: Capture): Promise<void> {
 
 export function inAttempt(options: RouteOptions<Context>): MiddlewareHandler {
   const route = new AttemptRoute(options);
-  return async (c, next) => {
-    const capture = captures.get(c);
+  return async (c: Captured, next) => {
+    const capture = c[CAPTURE];
     const exchange: Exchange<Context> = {
       request: c,
       method: c.req.method,
