@@ -3,7 +3,7 @@ import type { ClientBase } from 'pg';
 import { Columns } from '../database/columns.js';
 import { isTrue } from '../database/connection.js';
 import { type Database, keyedTransaction } from '../database/driver.js';
-import { endedTransaction } from '../database/shared-transaction/rejections.js';
+import { endedTransaction } from '../database/shared-transaction/rejection-errors.js';
 import { type Argument, AWAIT_DURABILITY, Call, interval, jsonb, text } from '../database/statements.js';
 import { runCallback } from './callback.js';
 import type { Options } from './once.js';

@@ -6,7 +6,7 @@ import { exclusive } from './concurrent-calls.js';
 import { connect, guard, isInTransaction, isPool, isTrue, probeTransaction, type Query } from './connection.js';
 import { callbackTransaction, supervise } from './shared-transaction/callback.js';
 import { isInRequest } from './shared-transaction/pool.js';
-import { abortedLate } from './shared-transaction/rejections.js';
+import { abortedLate } from './shared-transaction/rejection-errors.js';
 import type { SharedTransaction } from './shared-transaction/transaction.js';
 import type { Call } from './statements.js';
 

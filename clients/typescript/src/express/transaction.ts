@@ -1,7 +1,7 @@
 // Runs an Express handler in the transaction that stores its key.
 import type { NextFunction, Request, RequestHandler } from 'express';
 import type { ClientBase } from 'pg';
-import { unfit } from '../database/shared-transaction/rejections.js';
+import { unfit } from '../database/shared-transaction/rejection-errors.js';
 import type { RouteOptions } from '../http/options.js';
 import { NodeExchange } from '../node/transaction/exchange.js';
 import { TransactionRoute } from '../transaction/route.js';

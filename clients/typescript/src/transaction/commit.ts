@@ -8,8 +8,8 @@ import {
   TransientStatusError,
 } from '../database/errors.js';
 import { classify, IN_FAILED_TRANSACTION, sqlstate } from '../database/server-errors.js';
-import { unwatched, watched } from '../database/shared-transaction/other-connections.js';
-import { misfit, unfit } from '../database/shared-transaction/rejections.js';
+import { watched } from '../database/shared-transaction/other-connections.js';
+import { misfit, unfit } from '../database/shared-transaction/rejection-errors.js';
 import { type Key, STATE } from '../database/statements.js';
 import { problem } from '../http/problem.js';
 import type { HttpResponse } from '../http/response.js';
@@ -19,28 +19,15 @@ import { isFailure, toStoredResult } from '../http/stored.js';
 import { Binding } from '../http/transaction-of.js';
 import { discardWarning } from '../legacy/route-options.js';
 import { within } from '../support/timers.js';
-import { withEntry } from '../support/troubleshooting.js';
 import type { Log } from '../support/warnings.js';
 import type { Exchange } from './exchange.js';
 import type { RequestTransaction } from './request-transaction.js';
 import { Run, type RunSettings } from './run.js';
+import { UseChecks } from './unused-transaction.js';
 
 /** How long a response that does not commit waits for a handler that is still running. */
 const BRIEF_MS = 100;
 
-const BYPASS = 'a-write-bypasses-the-transaction';
-const UNUSED =
-  "the handler succeeded without using the request's transaction, so a retry can repeat its writes; " +
-  "run its queries on transactionOf(request), or set unusedTransaction: 'ignore'";
-const BYPASSED =
-  "the handler wrote on another connection of the route's pool, so that write and the key can commit separately; " +
-  'run it on transactionOf(request), or on a separate pool if it must survive a rollback';
-const SECOND_CONNECTION = misfit(
-  "the handler or a response hook used a second connection of the route's pool while the request held one, " +
-    'which deadlocks once concurrent requests hold them all; ' +
-    'run that query on transactionOf(request) or on a separate pool',
-  'concurrent-requests-can-stall',
-);
 const ABORTED = misfit('the handler reported success in an aborted transaction');
 const RETRACTED = misfit('the handler reported success and then rolled back');
 const CANCELLED = 'an outer interceptor reported success while the handler was still running';
@@ -59,9 +46,8 @@ export class Handling<Request extends object> {
 
   private readonly run: Run;
   private readonly log: Log;
+  private readonly checks: UseChecks;
   private binding?: Binding;
-  private hasBypassed = false;
-  private hasUsedPool = false;
 
   constructor(
     private readonly route: Policy<Request>,
@@ -71,13 +57,7 @@ export class Handling<Request extends object> {
   ) {
     this.log = route.logOf(exchange);
     this.run = new Run(transaction, route.settings, this.log, () => exchange.hasClientLeft());
-    if (route.options.unusedTransaction !== 'ignore') {
-      this.run.watcher = {
-        pool: transaction.pool,
-        onWrite: key && ((isOlder) => this.onBypass(isOlder)),
-        onUse: (mustWait) => this.run.isAwaited && this.onPoolUse(mustWait),
-      };
-    }
+    this.checks = new UseChecks(route.options, this.run, Boolean(key), route.warnOnce.bind(route, exchange));
   }
 
   /** Runs the handler and ends the transaction. A status below 400 implies a COMMIT, unless nothing was written. */
@@ -85,8 +65,7 @@ export class Handling<Request extends object> {
     try {
       return await this.runToEnd();
     } finally {
-      // Only now is it known that the connection was not for a write, which has a more exact message.
-      if (this.hasUsedPool && !this.hasBypassed) this.route.warnOnce(this.exchange, SECOND_CONNECTION);
+      this.checks.afterRequest();
     }
   }
 
@@ -158,7 +137,7 @@ export class Handling<Request extends object> {
       if (transaction.failure) throw transaction.failure;
       if (run.retracted) throw new ResponseNotStoredError(RETRACTED);
       if (run.raised && !(await transaction.hasWritten())) return false;
-      if (key && !transaction.blocks.count && !this.hasBypassed) this.reportUnused();
+      if (key) this.checks.afterSuccess();
     } else {
       if (transaction.failure) return false;
       const isFinal = !run.raised && rule === 'commit';
@@ -169,7 +148,7 @@ export class Handling<Request extends object> {
 
   /** The transaction waits for `isFailure` too. */
   private isFailure(response: HttpResponse): Promise<boolean> {
-    const watcher = this.run.watcher && { pool: this.transaction.pool, onUse: this.onPoolUse };
+    const watcher = this.run.watcher && { pool: this.transaction.pool, onUse: this.checks.onPoolUse };
     return watched(watcher, () => isFailure(this.route.options, response, this.log));
   }
 
@@ -199,28 +178,6 @@ export class Handling<Request extends object> {
   private rejection(): Error | undefined {
     const { failure } = this.transaction;
     return failure instanceof ResponseNotStoredError ? undefined : failure;
-  }
-
-  /** A request that must wait may never end, so it is reported at once. */
-  private readonly onPoolUse = (mustWait: boolean): void => {
-    this.hasUsedPool = true;
-    if (mustWait) unwatched(() => this.route.warnOnce(this.exchange, SECOND_CONNECTION));
-  };
-
-  private onBypass(isOlder: boolean): Error | undefined {
-    const { options, settings } = this.route;
-    if (!this.run.isUndecided) return undefined; // An error handler may use the pool.
-    this.hasBypassed = true;
-    if (isOlder || settings.isStrict || options.unusedTransaction === 'error') {
-      return this.transaction.fail(unfit(BYPASSED, BYPASS));
-    }
-    this.route.warnOnce(this.exchange, withEntry(BYPASSED, BYPASS));
-  }
-
-  private reportUnused(): void {
-    const { unusedTransaction = 'warn' } = this.route.options;
-    if (unusedTransaction === 'error') throw unfit(UNUSED, BYPASS);
-    if (unusedTransaction === 'warn') this.route.warnOnce(this.exchange, misfit(UNUSED, BYPASS));
   }
 
   private review(cause: unknown, isHandlers: boolean, status: number): HttpResponse | undefined {

@@ -2,7 +2,7 @@
 import { ResponseNotStoredError, UnavailableError } from '../database/errors.js';
 import { watched, type Watcher } from '../database/shared-transaction/other-connections.js';
 import { currentTransaction } from '../database/shared-transaction/pool.js';
-import { misfit, unfit } from '../database/shared-transaction/rejections.js';
+import { misfit, unfit } from '../database/shared-transaction/rejection-errors.js';
 import { problem } from '../http/problem.js';
 import type { HttpResponse } from '../http/response.js';
 import { isRaisedSuccess } from '../http/thrown.js';

@@ -7,7 +7,7 @@ import { sharedClient } from './client.js';
 import { tolerate } from './late-queries.js';
 import { prepareWatching, watched } from './other-connections.js';
 import { isInRequest, originalPool } from './pool.js';
-import { leftOpen, wroteOnPool } from './rejections.js';
+import { leftOpen, wroteOnPool } from './rejection-errors.js';
 import { SharedTransaction } from './transaction.js';
 
 // A test's fake timers may replace the method later.

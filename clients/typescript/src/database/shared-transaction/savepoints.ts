@@ -6,7 +6,7 @@ import { IN_FAILED_TRANSACTION, sqlstate, unavailableError } from '../server-err
 import { FUNCTION_LOCK } from '../sql-text/access.js';
 import { type Command, isBoundary, parse, type Statement, textOf } from '../sql-text/commands.js';
 import { Footprint, SessionLocks } from './overlap.js';
-import { endedTransaction, leakedSetting, nestedBegin, overlapped, undoesOthers } from './rejections.js';
+import { endedTransaction, leakedSetting, nestedBegin, overlapped, undoesOthers } from './rejection-errors.js';
 import { Settings } from './settings.js';
 
 export interface Connection {

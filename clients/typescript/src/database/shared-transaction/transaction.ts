@@ -10,7 +10,7 @@ import { IN_FAILED_TRANSACTION, sqlstate, translate } from '../server-errors.js'
 import type { Statement } from '../sql-text/commands.js';
 import { ENDED, tolerate } from './late-queries.js';
 import { unwatched } from './other-connections.js';
-import { endedTransaction } from './rejections.js';
+import { endedTransaction } from './rejection-errors.js';
 import { type BlockOptions, Blocks, type Connection } from './savepoints.js';
 
 export class SharedTransaction<Client extends ClientBase = ClientBase> implements Connection {

@@ -1,0 +1,67 @@
+// The checks of the option `unusedTransaction`: a handler that ignores its transaction, or uses other connections.
+import { unwatched } from '../database/shared-transaction/other-connections.js';
+import { misfit, unfit } from '../database/shared-transaction/rejection-errors.js';
+import type { RouteOptions } from '../http/options.js';
+import { withEntry } from '../support/troubleshooting.js';
+import type { Run } from './run.js';
+
+const BYPASS = 'a-write-bypasses-the-transaction';
+const UNUSED =
+  "the handler succeeded without using the request's transaction, so a retry can repeat its writes; " +
+  "run its queries on transactionOf(request), or set unusedTransaction: 'ignore'";
+const BYPASSED =
+  "the handler wrote on another connection of the route's pool, so that write and the key can commit separately; " +
+  'run it on transactionOf(request), or on a separate pool if it must survive a rollback';
+const SECOND_CONNECTION = misfit(
+  "the handler or a response hook used a second connection of the route's pool while the request held one, " +
+    'which deadlocks once concurrent requests hold them all; ' +
+    'run that query on transactionOf(request) or on a separate pool',
+  'concurrent-requests-can-stall',
+);
+
+export class UseChecks {
+  private hasBypassed = false;
+  private hasUsedPool = false;
+
+  constructor(
+    private readonly options: RouteOptions<never>,
+    private readonly run: Run,
+    hasKey: boolean,
+    private readonly warnOnce: (problem: string) => void,
+  ) {
+    if (options.unusedTransaction === 'ignore') return;
+    run.watcher = {
+      pool: run.transaction.pool,
+      onWrite: hasKey ? (isOlder) => this.onBypass(isOlder) : undefined,
+      onUse: (mustWait) => run.isAwaited && this.onPoolUse(mustWait),
+    };
+  }
+
+  /** A request that must wait may never end, so it is reported at once. */
+  readonly onPoolUse = (mustWait: boolean): void => {
+    this.hasUsedPool = true;
+    if (mustWait) unwatched(() => this.warnOnce(SECOND_CONNECTION));
+  };
+
+  afterSuccess(): void {
+    const { unusedTransaction = 'warn' } = this.options;
+    if (this.run.transaction.blocks.count || this.hasBypassed) return;
+    if (unusedTransaction === 'error') throw unfit(UNUSED, BYPASS);
+    if (unusedTransaction === 'warn') this.warnOnce(misfit(UNUSED, BYPASS));
+  }
+
+  /** Only now is it known that the connection was not for a write, which has a more exact message. */
+  afterRequest(): void {
+    if (this.hasUsedPool && !this.hasBypassed) this.warnOnce(SECOND_CONNECTION);
+  }
+
+  private onBypass(isOlder: boolean): Error | undefined {
+    const { run, options } = this;
+    if (!run.isUndecided) return undefined; // An error handler may use the pool.
+    this.hasBypassed = true;
+    if (isOlder || run.settings.isStrict || options.unusedTransaction === 'error') {
+      return run.transaction.fail(unfit(BYPASSED, BYPASS));
+    }
+    this.warnOnce(withEntry(BYPASSED, BYPASS));
+  }
+}
