@@ -1,7 +1,8 @@
 // One request's ownership of a key: it begins the attempt, renews the lease and records the outcome.
 import { setTimeout as sleep } from 'node:timers/promises';
 import { track, untrack } from '../core/drain.js';
-import { BEGIN_WAIT_MS, LEASE_MS, NOT_RECORDED, Ownership } from '../core/ownership.js';
+import { Lease, LEASE_MS } from '../core/lease.js';
+import { BEGIN_WAIT_MS, NOT_RECORDED, Ownership } from '../core/ownership.js';
 import { Result } from '../core/result.js';
 import type { Row } from '../database/columns.js';
 import {
@@ -88,7 +89,7 @@ class Attempt implements RouteAttempt {
   }
 
   get leaseLost(): boolean {
-    return performance.now() > this.#claim.leaseEnd;
+    return performance.now() > this.#claim.lease.end;
   }
 }
 
@@ -97,9 +98,8 @@ type Ending = () => Promise<RequestOutcome>;
 
 export class Claim {
   readonly owner: Ownership;
-  readonly leaseMs: number;
   readonly maxResponseBytes: number;
-  leaseEnd = 0;
+  readonly lease: Lease;
   /** The status of the response that `substitute` has replaced. */
   replacedStatus?: number;
   /** Called if the handler is still running at `attemptTimeoutMs`. */
@@ -107,9 +107,7 @@ export class Claim {
 
   private outerHeaders: HeaderList = [];
   private deadline = 0;
-  private renewal?: NodeJS.Timeout;
   private timeout?: NodeJS.Timeout;
-  private isRenewing = false;
   private isNotPerformed = false;
   private hasProviderResponded = false;
   private isTimedOut = false;
@@ -124,7 +122,7 @@ export class Claim {
   ) {
     // Fastify's logger is off by default, so the warning of a key without an outcome does not use it.
     this.owner = new Ownership(key, (call) => connections.call(call), options.log);
-    this.leaseMs = options.leaseMs ?? LEASE_MS;
+    this.lease = new Lease(options.leaseMs ?? LEASE_MS, () => connections.call(this.owner.renewal(this.lease.ms)));
     this.maxResponseBytes = options.maxResponseBytes ?? MAX_RESPONSE_BYTES;
   }
 
@@ -135,11 +133,8 @@ export class Claim {
     let isOwner = false;
     track(owner);
     try {
-      this.leaseEnd = performance.now() + this.leaseMs;
-      const row = await this.connections.call(
-        owner.begin(BEGUN, request, this.leaseMs, BEGIN_WAIT_MS),
-        () => (mayOwn = true),
-      );
+      const call = owner.begin(BEGUN, request, this.lease.ms, BEGIN_WAIT_MS);
+      const row = await this.connections.call(call, () => (mayOwn = true));
       if (row.state !== 'acquired') return row;
       mayOwn = true;
       await owner.readHistory(Number(row.attempt));
@@ -162,8 +157,7 @@ export class Claim {
     this.outerHeaders = outerHeaders;
     this.deadline = performance.now() + attemptTimeoutMs;
     this.timeout = setTimeout(() => this.timeOut(attemptTimeoutMs), attemptTimeoutMs).unref();
-    this.isRenewing = true;
-    this.renewLater();
+    this.lease.start(false);
   }
 
   declare(fact: 'isNotPerformed' | 'hasProviderResponded'): void {
@@ -214,16 +208,14 @@ export class Claim {
     if (this.finished) return this.finished;
     clearTimeout(this.timeout);
     track(this.owner); // After attemptTimeoutMs, it no longer was.
-    const onEnd = (result?: RequestOutcome) => {
-      this.conclude(result);
-      untrack(this.owner);
-    };
+    const onEnd = this.conclude.bind(this);
     return (this.finished = this.decide(outcome, hasStopped).then((ending) => this.persist(ending, this.log, onEnd)));
   }
 
   private conclude(result?: RequestOutcome): void {
     if (!result) this.owner.warn(NOT_RECORDED);
     this.report.send(result ?? 'unknown');
+    untrack(this.owner);
   }
 
   private async decide(outcome: Captured | string, hasStopped: boolean): Promise<Ending> {
@@ -253,11 +245,8 @@ export class Claim {
   }
 
   private async store({ status, headers, body }: Captured, mayRepeat: boolean): Promise<RequestOutcome> {
-    const { owner } = this;
-    const transient = await owner.failIfTransient(
-      status,
-      mayRepeat ? undefined : (check) => this.connections.tryOut(check),
-    );
+    const { owner, connections } = this;
+    const transient = await owner.failIfTransient(status, mayRepeat ? undefined : (call) => connections.tryOut(call));
     if (transient && !mayRepeat) return this.giveUp(`transient status ${status}`, false);
     if (transient) return transient.isReleased ? 'failed' : 'unknown';
 
@@ -265,7 +254,7 @@ export class Claim {
     const response = { status, headers: ownHeaders(headers, this.outerHeaders), body: body ?? Buffer.alloc(0) };
     if (body && this.options.storeBody !== false) {
       try {
-        await this.connections.call(complete(toStoredResult({ storeBody: true }, response)));
+        await connections.call(complete(toStoredResult({ storeBody: true }, response)));
         return 'executed';
       } catch (error) {
         if (!(error instanceof InvalidArgumentError)) throw error; // The contract's size limit.
@@ -273,8 +262,8 @@ export class Claim {
     }
     // The marker has another status, so an older database needs a completion that is rolled back for the real one.
     if (isError(status) && !(await owner.isCurrent()))
-      await this.connections.tryOut(complete(new Result(null, { httpStatus: status })));
-    await this.connections.call(complete(toStoredResult({ storeBody: false }, response)));
+      await connections.tryOut(complete(new Result(null, { httpStatus: status })));
+    await connections.call(complete(toStoredResult({ storeBody: false }, response)));
     return 'executed';
   }
 
@@ -283,7 +272,7 @@ export class Claim {
    * `onEnd` gets its result, or nothing if it has failed for good.
    */
   private persist(ending: Ending, log: Log, onEnd: (result?: RequestOutcome) => void): Promise<void> {
-    const end = Math.max(this.deadline, performance.now() + this.leaseMs);
+    const end = Math.max(this.deadline, performance.now() + this.lease.ms);
     const firstTry = new Promise<void>((resolve) => {
       const retry = async (delayMs: number, isFirst: boolean): Promise<RequestOutcome | undefined> => {
         try {
@@ -294,13 +283,13 @@ export class Claim {
           if (isFinal) return undefined;
           resolve();
           await sleep(delayMs, undefined, { ref: false });
-          return retry(Math.min(2 * delayMs, this.leaseMs / 3), false);
+          return retry(Math.min(2 * delayMs, this.lease.intervalMs), false);
         }
       };
       void retry(50, true)
         .catch(() => undefined) // The application's log function has failed.
         .then((result) => {
-          this.stopRenewing();
+          void this.lease.stop();
           onEnd(result);
           resolve();
         });
@@ -311,33 +300,12 @@ export class Claim {
   /** Expiry alone would let a retry run a repeatable handler while this one is still running. */
   private timeOut(ms: number): void {
     this.isTimedOut = true;
-    this.leaseEnd = 0;
-    this.stopRenewing();
+    this.lease.end = 0;
+    void this.lease.stop();
     const note = `the handler did not end within attemptTimeoutMs (${ms})`;
     // The handler may never end, so neither the report nor drainAttempts waits for it any longer.
-    const onEnd = (result?: RequestOutcome) => {
-      if (this.finished) return;
-      this.conclude(result);
-      untrack(this.owner);
-    };
+    const onEnd = (result?: RequestOutcome) => this.finished || this.conclude(result);
     void this.persist(() => this.giveUp(note, false), this.log, onEnd).then(() => this.onTimeout());
-  }
-
-  private renewLater(): void {
-    const renew = async () => {
-      const end = performance.now() + this.leaseMs;
-      // The lease survives one failed renewal.
-      const row = await this.connections.call(this.owner.renewal(this.leaseMs)).catch(() => undefined);
-      if (!this.isRenewing) return;
-      if (row) this.leaseEnd = row.state === 'acquired' ? end : 0;
-      if (this.leaseEnd) this.renewLater();
-    };
-    this.renewal = setTimeout(renew, this.leaseMs / 3).unref();
-  }
-
-  private stopRenewing(): void {
-    this.isRenewing = false;
-    clearTimeout(this.renewal);
   }
 }
 

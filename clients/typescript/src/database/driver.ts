@@ -6,7 +6,7 @@ import { exclusive } from './concurrent-calls.js';
 import { connect, guard, isInTransaction, isPool, isTrue, probeTransaction, type Query } from './connection.js';
 import { callbackTransaction, supervise } from './shared-transaction/callback.js';
 import { isInRequest } from './shared-transaction/pool.js';
-import { abortedLate } from './shared-transaction/rejections.js';
+import { abortedLate } from './shared-transaction/rejection-errors.js';
 import type { SharedTransaction } from './shared-transaction/transaction.js';
 import type { Call } from './statements.js';
 
@@ -65,8 +65,7 @@ async function transact<T>(database: Pool | ClientBase, work: Work<T>, first?: C
     return exclusive(database, async () => {
       const isOpen = await isInTransaction(database);
       const transaction = callbackTransaction(database);
-      if (isOpen) return inSavepoint(transaction, work);
-      return inTransaction(transaction, work, first);
+      return isOpen ? inSavepoint(transaction, work) : inTransaction(transaction, work, first);
     });
   }
   guard(database);

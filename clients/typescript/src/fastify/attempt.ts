@@ -8,11 +8,10 @@ import type {
   RouteShorthandOptions,
 } from 'fastify';
 import { AttemptRoute } from '../attempt/route.js';
-import { ConfigurationError } from '../database/errors.js';
+import { setupError } from '../database/setup-error.js';
 import type { RouteOptions } from '../http/options.js';
 import { NodeExchange } from '../node/attempt/exchange.js';
 import { isThenable, type Run } from '../node/attempt/run.js';
-import { withEntry } from '../support/troubleshooting.js';
 import { ignore } from '../support/warnings.js';
 
 const INSTALL = "add app.addHook('onRoute', wrapHandler) before the route";
@@ -23,7 +22,10 @@ const IS_WRAPPED = Symbol('wrapped');
 
 type Config = { [ROUTE]?: AttemptRoute<FastifyRequest>; [IS_WRAPPED]?: true };
 
-const logOf = (request: FastifyRequest) => (error: unknown) => request.log.error(error);
+function exchangeOf(request: FastifyRequest, reply: FastifyReply, missing?: string) {
+  const exchange = new NodeExchange(request, reply, (error) => request.log.error(error));
+  return Object.assign(exchange, { missing });
+}
 
 /**
  * An onRoute hook that attempt mode requires: `app.addHook('onRoute', wrapHandler)`, before the routes. The key is
@@ -33,13 +35,12 @@ export function wrapHandler(this: { version: string }, routeOptions: { config?: 
   const config = routeOptions.config as Config | undefined;
   const route = config?.[ROUTE];
   if (!route || config[IS_WRAPPED]) return;
-  if (parseInt(this.version) < 5)
-    throw new ConfigurationError(withEntry("mode 'attempt' needs Fastify 5 or later", 'a-route-is-not-set-up'));
+  if (parseInt(this.version) < 5) throw setupError("mode 'attempt' needs Fastify 5 or later", 'a-route-is-not-set-up');
   routeOptions.config = { ...config, [IS_WRAPPED]: true };
   const handler = routeOptions.handler as RouteHandlerMethod;
   // eslint-disable-next-line no-restricted-syntax -- Once per route.
   routeOptions.handler = function (this: FastifyInstance, request: FastifyRequest, reply: FastifyReply) {
-    const exchange = new NodeExchange(request, reply, undefined, logOf(request));
+    const exchange = exchangeOf(request, reply);
     const call = () => handler.call(this, request, reply);
     return route.bypasses(exchange) ? call() : serve(route, exchange, reply, call);
   };
@@ -52,7 +53,7 @@ export function inAttempt(
   const route = new AttemptRoute(options);
   const requireWrapper: preHandlerHookHandler = (request, reply, done) => {
     if ((request.routeOptions.config as Config)[IS_WRAPPED]) return done();
-    const exchange = new NodeExchange(request, reply, INSTALL, logOf(request));
+    const exchange = exchangeOf(request, reply, INSTALL);
     if (route.bypasses(exchange)) return done();
     exchange.serve(route, { bypass: done, start: ignore, sendPlaceholder: () => void reply.send() }).catch(done);
   };

@@ -106,14 +106,19 @@ test('once does not commit if a wrapper turns transactions into savepoints, as t
   }
 });
 
-test("a wrapper's comment reaches the server with the statements of attempt mode", async () => {
-  const proxy = await startProxy(CLIENTS['a wrapper that adds a comment'][0]);
-  const { send } = await route('express', async ({ respond }) => respond(201), { pool: proxy.pool, mode: 'attempt' });
-  assert.equal((await send({ key: 'k' })).status, 201);
-  assert.deepEqual(
-    proxy.texts.map((text) => text.startsWith('/* traced */ SELECT')),
-    [true, true],
+test('a handler in attempt mode starts only after a wrapper has committed its claim', async () => {
+  let commits = 0;
+  const { pool } = await startProxy(
+    wrapping(async (query, ...args) => {
+      await query('BEGIN');
+      const result = await query(...args);
+      await query('COMMIT');
+      commits++;
+      return result;
+    }),
   );
+  const { send } = await route('express', async ({ respond }) => respond(201, { commits }), { pool, mode: 'attempt' });
+  assert.deepEqual([(await send({ key: 'k' })).body, commits], ['{"commits":1}', 2]);
 });
 
 test('a key that is a number is converted as the driver converts it', async () => {
