@@ -1,2 +1,2 @@
 \set account random(1, :accounts)
-SELECT response FROM request_result WHERE account_id = :account AND operation = :operation AND request_key = :seeded;
+SELECT amount, balance FROM typed.debit WHERE account_id = :account AND request_key = :seeded;

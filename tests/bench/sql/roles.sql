@@ -1,8 +1,10 @@
--- An application's role and not a superuser, so that grants are looked up as they would be; and the
--- same once more for going through SPI, and for calls that are not counted.
-CREATE ROLE bench LOGIN;
-CREATE ROLE bench_spi LOGIN;
+-- The callers are not superusers, so that their grants are looked up as an application's would be.
+CREATE ROLE bench LOGIN IN ROLE pg_read_all_stats;
+CREATE ROLE bench_spi LOGIN IN ROLE bench;
 ALTER ROLE bench_spi SET idempotency.table_access = 'spi';
-CREATE ROLE bench_uncounted LOGIN;
-ALTER ROLE bench_uncounted SET idempotency.track_counts = off;
-GRANT pg_read_all_stats TO bench, bench_spi, bench_uncounted;
+
+-- For these roles, the same scripts call the SQL edition.
+CREATE ROLE bench_edition LOGIN IN ROLE bench;
+ALTER ROLE bench_edition SET search_path = edition;
+CREATE ROLE bench_edition_lz4 LOGIN IN ROLE bench;
+ALTER ROLE bench_edition_lz4 SET search_path = edition;

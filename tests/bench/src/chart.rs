@@ -8,21 +8,65 @@ use plotters::coord::Shift;
 use plotters::prelude::*;
 use plotters::style::text_anchor::{HPos, Pos, VPos};
 
-use crate::load::{Contender, BARE, BY_APP, BY_HAND, DEBIT, ONE_STATEMENT};
-use crate::measures::calls;
+use crate::load::{
+    Contender, BARE, BY_HAND, DEBIT, DEBIT_EDITION, DEBIT_SPI, ONE_STATEMENT, RUN_MINIMAL,
+    RUN_ONCE, RUN_ONCE_EDITION, RUN_SQL_ONCE, TYPED,
+};
+use crate::measures::calls::{ATTEMPTS, DURABLE_ATTEMPTS, EDITION, EXTENSION, RESERVATIONS};
+use crate::measures::throughput::{ASYNCHRONOUS, SYNCHRONOUS};
 use crate::report::{median, number, range, Rate, Report};
 
-/// The groups to draw, each with its unit and whether lower is better.
-const PANELS: [(&str, &str, bool); 5] = [
-    ("new calls, async commit", "calls per second", false),
-    ("new calls, sync commit", "calls per second", false),
-    ("new debit, in backend", "microseconds per call", true),
-    ("replays", "calls per second", false),
-    ("replay, in backend", "microseconds per call", true),
+/// A panel's title, its group in the report, and the contenders to draw. An empty list selects all.
+pub type Panel = (&'static str, &'static str, &'static [Contender]);
+
+const DEBITS: &[Contender] = &[
+    DEBIT,
+    DEBIT_SPI,
+    DEBIT_EDITION,
+    BARE,
+    TYPED,
+    ONE_STATEMENT,
+    BY_HAND,
+];
+const EFFECTS: &[Contender] = &[RUN_ONCE, RUN_SQL_ONCE, RUN_ONCE_EDITION, RUN_MINIMAL];
+
+/// The chart of docs/benchmarks.md.
+pub const FIGURES: &[Panel] = &[
+    (
+        "Debits per second, asynchronous commit",
+        ASYNCHRONOUS,
+        DEBITS,
+    ),
+    ("Debits per second, synchronous commit", SYNCHRONOUS, DEBITS),
+    (
+        "Effects per second, asynchronous commit",
+        ASYNCHRONOUS,
+        EFFECTS,
+    ),
+    (
+        "Effects per second, synchronous commit",
+        SYNCHRONOUS,
+        EFFECTS,
+    ),
+    ("Reservations per second, fsync off", RESERVATIONS, &[]),
+    ("Attempts per second, fsync off", ATTEMPTS, &[]),
+    ("Attempts per second, fsync on", DURABLE_ATTEMPTS, &[]),
 ];
 
-/// The README's debit comparison: hand-written alternatives, the extension, and an unprotected UPDATE.
-const HEADLINE: [Contender; 5] = [BY_APP, BY_HAND, ONE_STATEMENT, DEBIT, BARE];
+/// The chart of the README: each call with its hardest baseline.
+pub const HEADLINE: &[Panel] = &[
+    (
+        "Debits per second, asynchronous commit",
+        ASYNCHRONOUS,
+        &[DEBIT, DEBIT_EDITION, TYPED],
+    ),
+    (
+        "Effects per second, asynchronous commit",
+        ASYNCHRONOUS,
+        &[RUN_ONCE, RUN_ONCE_EDITION, RUN_MINIMAL],
+    ),
+    ("Attempts per second, fsync off", ATTEMPTS, &[]),
+];
 
 const WIDTH: u32 = 860;
 const LABELS: i32 = 230;
@@ -32,62 +76,33 @@ const BAR: i32 = 18;
 const STEP: i32 = 26;
 
 const OURS: RGBColor = RGBColor(31, 119, 180);
+const OUR_EDITION: RGBColor = RGBColor(140, 190, 225);
 const OTHERS: RGBColor = RGBColor(160, 160, 160);
 const INK: RGBColor = RGBColor(40, 40, 40);
 
 type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
 
-pub fn draw(path: &Path, report: &Report) -> Result<()> {
-    let panels: Vec<_> = PANELS
+/// Draws the panels that were measured, each with its fastest contender first.
+pub fn draw(path: &Path, report: &Report, panels: &[Panel]) -> Result<()> {
+    let panels: Vec<_> = panels
         .iter()
-        .map(|(group, unit, less)| {
-            let rates = report.rates.iter().filter(|rate| rate.group == *group);
-            let better = if *less {
-                "less is better"
-            } else {
-                "more is better"
+        .map(|(title, group, contenders)| {
+            let is_drawn = |rate: &&Rate| {
+                rate.group == *group
+                    && (contenders.is_empty() || contenders.iter().any(|one| one.name == rate.name))
             };
-            (
-                format!("{group}: {unit}, {better}"),
-                rates.collect::<Vec<_>>(),
-            )
+            let mut rates: Vec<_> = report.rates.iter().filter(is_drawn).collect();
+            rates.sort_by(|a, b| median(&b.samples).total_cmp(&median(&a.samples)));
+            (*title, rates)
         })
         .filter(|(_, rates)| !rates.is_empty())
         .collect();
-    draw_panels(path, &panels)
-}
-
-/// The chart of the README: debits, reservations and attempts. Draws nothing if debits were not measured.
-pub fn draw_headline(path: &Path, report: &Report) -> Result<()> {
-    let (group, _, _) = PANELS[0];
-    let rate_of = |contender: Contender| {
-        let mut rates = report.rates.iter();
-        rates.find(|rate| rate.group == group && rate.name == contender.name)
-    };
-    let mut rates: Vec<_> = HEADLINE.into_iter().filter_map(rate_of).collect();
-    if rates.len() < HEADLINE.len() {
-        return Ok(());
-    }
-    rates.sort_by(|a, b| median(&a.samples).total_cmp(&median(&b.samples)));
-    let mut panels = vec![("debits per second, async commit".to_owned(), rates)];
-    for (group, title) in [
-        (calls::RESERVATIONS, "reservations per second, fsync off"),
-        (calls::ATTEMPTS, "attempts per second, fsync off"),
-    ] {
-        let rates = report.rates.iter().filter(|rate| rate.group == group);
-        panels.push((title.to_owned(), rates.collect()));
-    }
-    panels.retain(|(_, rates)| !rates.is_empty());
-    draw_panels(path, &panels)
-}
-
-fn draw_panels(path: &Path, panels: &[(String, Vec<&Rate>)]) -> Result<()> {
     let height: i32 = panels.iter().map(|(_, rates)| panel_height(rates)).sum();
     let root = SVGBackend::new(path, (WIDTH, (height + 10).max(20) as u32)).into_drawing_area();
-    paint(root, panels).with_context(|| format!("cannot draw {}", path.display()))
+    paint(root, &panels).with_context(|| format!("cannot draw {}", path.display()))
 }
 
-fn paint(root: Area<'_>, panels: &[(String, Vec<&Rate>)]) -> Result<()> {
+fn paint(root: Area<'_>, panels: &[(&str, Vec<&Rate>)]) -> Result<()> {
     // An opaque background keeps the chart readable in dark themes.
     root.fill(&WHITE)?;
     let mut rest = root.clone();
@@ -137,11 +152,14 @@ fn panel(area: &Area<'_>, title: &str, rates: &[&Rate]) -> Result<()> {
     Ok(())
 }
 
-/// Highlights the extension's bars.
+/// Highlights the bars of the two editions.
 fn colour(name: &str) -> RGBColor {
-    match name {
-        "debit_once" | "run_once" | "replay" | calls::EXTENSION => OURS,
-        _ => OTHERS,
+    if name.ends_with(EDITION) {
+        OUR_EDITION
+    } else if name == EXTENSION || name.contains("_once") {
+        OURS
+    } else {
+        OTHERS
     }
 }
 

@@ -10,15 +10,14 @@ use crate::Bench;
 const BALANCE: i64 = 1_000_000_000_000;
 
 /// The schemas that have an `account` table. Each contender uses a separate one.
-const ACCOUNTS: [&str; 8] = [
+const ACCOUNTS: [&str; 7] = [
     "public",
     "bare",
     "effect",
-    "by_hand",
     "one_statement",
-    "by_app",
-    "general",
-    "plain_insert",
+    "typed",
+    "by_hand",
+    "minimal",
 ];
 
 /// Creates the roles. They are server-wide, so call this once per run.
@@ -38,6 +37,16 @@ pub fn create(server: &Server, name: &str, accounts: u64) -> Result<()> {
         .try_for_each(|schema| add_accounts(server, name, schema, accounts))
 }
 
+/// Installs the SQL edition next to the extension, with a copy of its accounts and records.
+pub fn add_edition(server: &Server, name: &str) -> Result<()> {
+    let edition = include_str!("../../../sql/hosted/idempotency.sql");
+    server.run(
+        name,
+        &format!("SET idempotency_sql.install_schema = edition;\n{edition}"),
+    )?;
+    server.run(name, include_str!("../sql/edition.sql"))
+}
+
 /// Fills the table `account` of a schema.
 pub fn add_accounts(server: &Server, name: &str, schema: &str, accounts: u64) -> Result<()> {
     server.run(
@@ -49,16 +58,10 @@ pub fn add_accounts(server: &Server, name: &str, schema: &str, accounts: u64) ->
 }
 
 /// An SQL expression for a random key in the format that the pgbench scripts use.
-pub const RANDOM_KEY: &str = "(1e18 + trunc(random() * 8e18))::numeric(19, 0)::text";
+const RANDOM_KEY: &str = "(1e18 + trunc(random() * 8e18))::numeric(19, 0)::text";
 
-/// Inserts records that look like debits of random accounts. `key` and `created_at` are SQL expressions.
-pub fn add_debits(
-    bench: &Bench,
-    name: &str,
-    records: u64,
-    key: &str,
-    created_at: &str,
-) -> Result<()> {
+/// Inserts records that look like debits of random accounts. `created_at` is an SQL expression.
+pub fn add_debits(bench: &Bench, name: &str, records: u64, created_at: &str) -> Result<()> {
     let accounts = bench.accounts;
     bench.server.run(
         name,
@@ -66,7 +69,7 @@ pub fn add_debits(
             "-- The foreign key holds by construction.
              SET session_replication_role = replica;
              INSERT INTO request_result (account_id, operation, request_key, request, response, created_at)
-             SELECT 1 + trunc(random() * {accounts})::bigint, 'debit:v1', {key},
+             SELECT 1 + trunc(random() * {accounts})::bigint, 'debit:v1', {RANDOM_KEY},
                     '{{\"amount\": 1}}', '{{\"balance\": 999999999999}}', {created_at}
                FROM generate_series(1, {records})"
         ),
@@ -84,18 +87,16 @@ pub fn seed(server: &Server, name: &str, accounts: u64) -> Result<()> {
         name,
         &format!(
             "SELECT count(debit_once(n, 'replay', 1)) FROM generate_series(1, {accounts}) AS n;
-             INSERT INTO by_hand.request_result SELECT * FROM request_result;
              INSERT INTO one_statement.request_result SELECT * FROM request_result;
-             INSERT INTO by_app.request_result SELECT * FROM request_result;
+             INSERT INTO typed.debit SELECT account_id, request_key, 1, {BALANCE} - 1 FROM request_result;
+             INSERT INTO by_hand.debit TABLE typed.debit;
              INSERT INTO idempotency_record
                     (scope, operation, request_key, state, request, response, http_status, completed_at)
              SELECT account_id::text, 'take:v1', request_key, 'completed', request, response, 200, created_at
                FROM request_result;
-             INSERT INTO general.record SELECT * FROM idempotency_record;
-             INSERT INTO plain_insert.record SELECT * FROM idempotency_record"
+             INSERT INTO minimal.record SELECT scope, operation, request_key, request, response FROM idempotency_record"
         ),
-    )?;
-    server.settle(name)
+    )
 }
 
 /// Checks that each role's calls use the intended access path, since the results would otherwise be mislabeled.

@@ -6,10 +6,10 @@ use std::process::Command;
 
 use anyhow::{bail, Context, Result};
 
-use crate::server::{Server, CALLER, SPI_CALLER, UNCOUNTED_CALLER};
+use crate::server::{Server, CALLER, EDITION_CALLER, SPI_CALLER};
 
 /// An order of 8 kB, which scripts use as `:large`.
-pub const LARGE_BODY: &str = include_str!("../scripts/order.json");
+const LARGE_BODY: &str = include_str!("../scripts/order.json");
 
 /// One variant in a comparison: a script in `scripts/`, and the role that runs it.
 #[derive(Clone, Copy)]
@@ -28,36 +28,36 @@ pub const fn contender(name: &'static str, script: &'static str) -> Contender {
     }
 }
 
-pub const BARE: Contender = contender("bare UPDATE", "bare_update");
+impl Contender {
+    /// The same script, calling the SQL edition.
+    pub const fn in_edition(self, name: &'static str) -> Self {
+        Self {
+            name,
+            user: EDITION_CALLER,
+            ..self
+        }
+    }
+}
+
 pub const DEBIT: Contender = contender("debit_once", "debit_once");
-pub const DEBIT_ASCENDING: Contender = contender("debit_once, UUIDv7", "debit_ascending");
+pub const DEBIT_EDITION: Contender = DEBIT.in_edition("debit_once, SQL edition");
 pub const DEBIT_SPI: Contender = Contender {
     user: SPI_CALLER,
-    ..contender("debit_once, table_access = spi", "debit_once")
+    ..contender("debit_once, SPI", "debit_once")
 };
-pub const DEBIT_UNCOUNTED: Contender = Contender {
-    user: UNCOUNTED_CALLER,
-    ..contender("debit_once, track_counts = off", "debit_once")
-};
-pub const BY_HAND: Contender = contender("PL/pgSQL by hand", "by_hand");
-pub const ONE_STATEMENT: Contender = contender("one SQL statement", "one_statement");
-pub const BY_APP: Contender = contender("application, 5 round trips", "by_app");
-pub const EFFECT: Contender = contender("the effect of run_once alone", "effect");
+pub const BARE: Contender = contender("bare UPDATE", "bare_update");
+pub const TYPED: Contender = contender("one statement, typed table", "typed");
+pub const ONE_STATEMENT: Contender = contender("one statement, same table", "one_statement");
+pub const BY_HAND: Contender = contender("PL/pgSQL function, typed table", "by_hand");
+
 pub const RUN_ONCE: Contender = contender("run_once", "run_once");
-pub const GENERAL: Contender = contender("general routine by hand", "general");
-pub const PLAIN_INSERT: Contender = contender("the effect and one INSERT", "plain_insert");
+pub const RUN_ONCE_EDITION: Contender = RUN_ONCE.in_edition("run_once, SQL edition");
 pub const RUN_SQL_ONCE: Contender = contender("run_sql_once", "run_sql_once");
-pub const STORED_REPLY: Contender = contender("primary-key SELECT", "stored_reply");
+pub const RUN_MINIMAL: Contender = contender("one statement, minimal table", "run_minimal");
+
 pub const REPLAY: Contender = contender("replay", "replay");
-pub const REPLAY_SPI: Contender = Contender {
-    user: SPI_CALLER,
-    ..contender("replay, table_access = spi", "replay")
-};
-pub const REPLAY_UNCOUNTED: Contender = Contender {
-    user: UNCOUNTED_CALLER,
-    ..contender("replay, track_counts = off", "replay")
-};
-pub const REPLAY_BY_HAND: Contender = contender("replay, PL/pgSQL by hand", "replay_by_hand");
+pub const REPLAY_EDITION: Contender = REPLAY.in_edition("replay, SQL edition");
+pub const STORED_REPLY: Contender = contender("SELECT by primary key", "stored_reply");
 
 #[derive(Clone, Copy)]
 pub enum Length {
@@ -130,8 +130,7 @@ impl Load<'_> {
             .join(contender.script)
             .with_extension("sql");
         let operation = match contender.script {
-            "run_once" | "run_sql_once" | "general" | "plain_insert" => "take:v1",
-            "replay_large" | "replay_large_by_hand" => "traced:v1",
+            name if name.starts_with("run_") => "take:v1",
             name if name.starts_with("reserve") || name.starts_with("attempt") => "order:v1",
             _ => "debit:v1",
         };

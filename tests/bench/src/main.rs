@@ -58,10 +58,10 @@ struct Options {
     rounds: usize,
     #[arg(long, default_value_t = 100_000)]
     accounts: u64,
-    /// The number of records for measuring disk space. Default: 200,000, or 1,000,000 with --long.
+    /// The number of records for measuring WAL, purging and imports. Default: 200,000, or 1,000,000 with --long.
     #[arg(long)]
     rows: Option<u64>,
-    /// Measures growth to ten million records instead of one million, and space and memory at one million.
+    /// Measures growth to ten million records instead of one million, and WAL and memory at one million.
     #[arg(long)]
     long: bool,
     /// Runs only these comma-separated benchmarks (see --list), and saves results in the subdirectory `partial`.
@@ -166,6 +166,8 @@ fn run() -> Result<bool> {
         database::roles(&bench.server)?;
         database::create(&bench.server, DATABASE, bench.accounts)?;
         database::seed(&bench.server, DATABASE, bench.accounts)?;
+        database::add_edition(&bench.server, DATABASE)?;
+        bench.server.settle(DATABASE)?;
         database::check_ways(&bench.server, DATABASE)
     })?;
     for measure in MEASURES {
@@ -199,8 +201,8 @@ fn keep(out: &Path, report: &Report) -> Result<()> {
     let chart = out.join("figures.svg");
     fs::write(&figures, report.markdown())
         .with_context(|| format!("cannot write {}", figures.display()))?;
-    chart::draw(&chart, report)?;
-    chart::draw_headline(&out.join("headline.svg"), report)?;
+    chart::draw(&chart, report, chart::FIGURES)?;
+    chart::draw(&out.join("headline.svg"), report, chart::HEADLINE)?;
     println!("kept in {} and {}", figures.display(), chart.display());
     Ok(())
 }

@@ -4,7 +4,7 @@
 use anyhow::Result;
 
 use crate::load::{Contender, Length, Load};
-use crate::report::{Rate, Report};
+use crate::report::{Rate, Reach, Report};
 use crate::server::Server;
 
 /// One sample per round for each contender.
@@ -73,6 +73,15 @@ impl Rounds {
             .zip(self.of(second))
             .map(|(a, b)| a / b)
             .collect()
+    }
+
+    /// Adds the ratio of `call` to `baseline` to the report, if both were measured.
+    pub fn compare(&self, report: &mut Report, group: &str, call: Contender, baseline: Contender) {
+        let ratios = self.ratios(call, baseline);
+        if !ratios.is_empty() {
+            let name = format!("{group}: {} / {}", call.name, baseline.name);
+            report.figure(name, Reach::Told, ratios);
+        }
     }
 
     /// Adds each contender's samples to the report, under the heading `group`.

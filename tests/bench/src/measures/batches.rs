@@ -1,131 +1,105 @@
-//! Measures messages per second on one connection, by batch size. Compares accepting a batch with a hand-written
-//! multi-row INSERT, and also measures batches that run an effect.
+//! Measures messages per second on one connection, by batch size, in both editions and with hand-written SQL.
 
+use std::collections::HashMap;
 use std::error::Error;
 use std::time::Instant;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use postgres::types::private::BytesMut;
 use postgres::types::{IsNull, ToSql, Type};
 
-use crate::load::Contender;
-use crate::report::{Reach, Report};
+use crate::load::{contender, Contender};
+use crate::report::Report;
 use crate::rounds;
-use crate::server::CALLER;
 use crate::{Bench, DATABASE};
 
 const UNIT: &str = "/s";
-const SIZES: [usize; 4] = [1, 10, 100, 1000];
 /// The number of messages per run, enough to take at least 0.1 seconds.
-const MESSAGES: usize = 10_000;
+const MESSAGES: usize = 30_000;
 /// The maximum number of calls per run, which limits runs with small batches.
-const CALLS: usize = 1_000;
-
-const fn contender(name: &'static str, script: &'static str) -> Contender {
-    Contender {
-        name,
-        script,
-        user: CALLER,
-    }
-}
+const CALLS: usize = 5_000;
 
 const SINGLE: Contender = contender(
     "accept_message",
     "SELECT accept_message('bench', ($1::text[])[1], ($2::jsonb[])[1])",
+);
+const SINGLE_INSERT: Contender = contender(
+    "INSERT",
+    "INSERT INTO inbox.message (subscriber, message_id, message) \
+     VALUES ('bench', ($1::text[])[1], ($2::jsonb[])[1]) ON CONFLICT DO NOTHING",
 );
 const ACCEPT: Contender = contender(
     "accept_messages",
     "SELECT count(*) FROM accept_messages('bench', $1, $2) WHERE verdict = 'accepted'",
 );
 const INSERT: Contender = contender(
-    "multi-row INSERT by hand",
+    "multi-row INSERT",
     "INSERT INTO inbox.message (subscriber, message_id, message) \
      SELECT 'bench', m.* FROM unnest($1::text[], $2::jsonb[]) AS m ON CONFLICT DO NOTHING",
 );
 const CONSUME: Contender = contender(
-    "consume_batch, effect for the set",
+    "consume_batch",
     "SELECT count(*) FROM consume_batch('bench', $1, $2, 'inbox.put(text[],jsonb[])') WHERE verdict = 'applied'",
 );
 const CONSUME_BY_HAND: Contender = contender(
-    "one statement by hand",
+    "one statement",
     "WITH new AS (INSERT INTO inbox.message (subscriber, message_id, message) \
      SELECT 'bench', m.* FROM unnest($1::text[], $2::jsonb[]) AS m ON CONFLICT DO NOTHING RETURNING message_id, message) \
      INSERT INTO inbox.parcel_by_hand SELECT message_id, (message ->> 'grams')::int FROM new",
 );
-const CONSUME_EACH: Contender = contender(
-    "consume_batch, effect for each",
-    "SELECT count(*) FROM consume_batch('bench', $1, $2, 'inbox.put(jsonb)') WHERE verdict = 'applied'",
-);
+
+/// The report's group, the batch size, the baseline and the calls. The SQL edition has no `consume_batch`.
+const COMPARISONS: [(&str, usize, Contender, &[Contender]); 3] = [
+    (
+        "accepting one message",
+        1,
+        SINGLE_INSERT,
+        &[SINGLE, SINGLE.in_edition("SQL edition")],
+    ),
+    (
+        "accepting batches of 100",
+        100,
+        INSERT,
+        &[ACCEPT, ACCEPT.in_edition("SQL edition")],
+    ),
+    ("consuming batches of 100", 100, CONSUME_BY_HAND, &[CONSUME]),
+];
 
 pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
     bench.server.settle(DATABASE)?;
-    let mut single = Vec::new();
-    for size in SIZES {
-        let mut contenders = vec![ACCEPT, INSERT];
-        if size == 1 {
-            contenders.push(SINGLE);
-        }
-        if size >= 100 {
-            contenders.extend([CONSUME, CONSUME_BY_HAND, CONSUME_EACH]);
-        }
-        let rates = rates(bench, &contenders, size)?;
-        for contender in &contenders {
-            let name = format!("{}, {size} a batch", contender.name);
-            report.rate("messages", name, UNIT, rates.of(*contender).to_vec());
-        }
-        let reach = if size >= 100 {
-            Reach::AtLeast(0.8)
-        } else {
-            Reach::Told
-        };
-        report.figure(
-            format!("accept_messages / multi-row INSERT, {size} a batch"),
-            reach,
-            rates.ratios(ACCEPT, INSERT),
-        );
-        if size >= 100 {
-            report.figure(
-                format!("consume_batch / one statement by hand, {size} a batch"),
-                reach,
-                rates.ratios(CONSUME, CONSUME_BY_HAND),
-            );
-        }
-        if size == 1 {
-            single = rates.of(SINGLE).to_vec();
-        }
-        if size == 1000 {
-            let batch = rates.of(ACCEPT).iter().zip(&single);
-            report.figure(
-                "a message of accept_messages, 1,000 a batch / accept_message",
-                Reach::AtMost(0.33),
-                batch.map(|(batch, single)| single / batch).collect(),
-            );
+    for (group, size, baseline, calls) in COMPARISONS {
+        let rates = rates(bench, group, &[&[baseline], calls].concat(), size)?;
+        rates.tell(report, group, UNIT);
+        for call in calls {
+            rates.compare(report, group, *call, baseline);
         }
     }
     Ok(())
 }
 
 /// Measures messages per second, with one asynchronously committed transaction per call.
-fn rates(bench: &Bench, contenders: &[Contender], size: usize) -> Result<rounds::Rounds> {
-    let mut session = bench.server.session(DATABASE, CALLER)?;
-    session.batch_execute("SET synchronous_commit = off")?;
-    let mut prepared = Vec::new();
+fn rates(
+    bench: &Bench,
+    group: &str,
+    contenders: &[Contender],
+    size: usize,
+) -> Result<rounds::Rounds> {
+    let mut sessions = HashMap::new();
     for contender in contenders {
-        prepared.push((contender.name, session.prepare(contender.script)?));
+        let mut session = bench.server.session(DATABASE, contender.user)?;
+        session.batch_execute("SET synchronous_commit = off")?;
+        let statement = session.prepare(contender.script)?;
+        sessions.insert(contender.name, (session, statement));
     }
     let calls = (MESSAGES / size).min(CALLS);
     let mut run = |contender: Contender, round: &str| -> Result<f64> {
         let batches: Vec<_> = (0..calls)
-            .map(|call| batch(&format!("{}-{size}-{round}-{call}", contender.name), size))
+            .map(|call| batch(&format!("{group}-{round}-{call}"), size))
             .collect();
-        let statement = prepared
-            .iter()
-            .find(|(name, _)| *name == contender.name)
-            .map(|(_, statement)| statement)
-            .expect("a statement for each contender");
+        let (session, statement) = sessions.get_mut(contender.name).context("no session")?;
         let started = Instant::now();
         for (ids, messages) in &batches {
-            session.execute(statement, &[ids, messages])?;
+            session.execute(&*statement, &[ids, messages])?;
         }
         Ok((calls * size) as f64 / started.elapsed().as_secs_f64())
     };

@@ -1,87 +1,69 @@
-//! Reservations, attempts and large bodies, compared with hand-written SQL that makes the same writes, and with a
-//! minimal table.
+//! Reservations, attempts and large bodies in both editions, compared with hand-written SQL on a minimal table.
 
 use anyhow::Result;
 
-use crate::load::{contender, Contender, Load, LARGE_BODY};
-use crate::report::{Reach, Report};
-use crate::server::OWNER;
+use crate::load::{contender, Contender, Load};
+use crate::report::Report;
+use crate::server::LZ4_EDITION_CALLER;
 use crate::{database, rounds, Bench};
 
 /// The report's group for `reserve_request` and `complete_request`.
-pub const RESERVATIONS: &str = "reserve and complete, fsync off";
-/// The report's group for `begin_attempt` and `complete_attempt`.
-pub const ATTEMPTS: &str = "begin and complete an attempt, fsync off";
-/// The name of the extension's contender in each group.
-pub const EXTENSION: &str = "the extension";
+pub const RESERVATIONS: &str = "reservations, fsync off";
+/// The report's groups for `begin_attempt` and `complete_attempt`.
+pub const ATTEMPTS: &str = "attempts, fsync off";
+pub const DURABLE_ATTEMPTS: &str = "attempts, fsync on";
+/// The names of the editions' contenders in each group.
+pub const EXTENSION: &str = "extension";
+pub const EDITION: &str = "SQL edition";
 
-const BY_HAND: &str = "hand-written SQL";
-const MINIMAL: &str = "a minimal table";
 const DATABASE: &str = "calls";
 
 pub fn reserve(bench: &Bench, report: &mut Report) -> Result<()> {
     without_fsync(bench, || {
-        let baselines = [
-            (contender(BY_HAND, "reserve_by_hand"), Reach::AtLeast(1.1)),
-            (contender(MINIMAL, "reserve_minimal"), Reach::Told),
-        ];
-        compare(bench, report, RESERVATIONS, "reserve", &baselines)
+        compare(
+            bench,
+            report,
+            RESERVATIONS,
+            &editions("reserve"),
+            "reserve_minimal",
+        )
     })
 }
 
 pub fn large(bench: &Bench, report: &mut Report) -> Result<()> {
+    let mut calls = editions("reserve_large");
+    let has_lz4 = "SELECT count(*) FROM pg_settings WHERE name = 'default_toast_compression' AND 'lz4' = ANY (enumvals)";
+    if bench.server.number("postgres", has_lz4)? > 0 {
+        calls.push(Contender {
+            user: LZ4_EDITION_CALLER,
+            ..contender("SQL edition with lz4", "reserve_large")
+        });
+    } else {
+        report.skip("SQL edition with lz4: this server was built without lz4");
+    }
     without_fsync(bench, || {
-        let mut baselines = vec![(
-            contender(BY_HAND, "reserve_large_by_hand"),
-            Reach::AtLeast(1.4),
-        )];
-        let lz4_tables = "SELECT count(to_regclass('handwritten.record_lz4'))";
-        if bench.server.number(DATABASE, lz4_tables)? > 0 {
-            baselines.push((
-                contender("hand-written SQL with lz4", "reserve_large_lz4"),
-                Reach::Told,
-            ));
-        } else {
-            report.skip("hand-written SQL with lz4: this server was built without lz4");
-        }
-        let group = "reserve and complete, 8 kB bodies, fsync off";
-        compare(bench, report, group, "reserve_large", &baselines)
+        let group = "reservations of 8 kB, fsync off";
+        compare(bench, report, group, &calls, "reserve_large_minimal")
     })
 }
 
 pub fn attempts(bench: &Bench, report: &mut Report) -> Result<()> {
-    let baseline = contender(BY_HAND, "attempt_by_hand");
-    let minimal = (contender(MINIMAL, "attempt_minimal"), Reach::Told);
-    without_fsync(bench, || {
-        let baselines = [(baseline, Reach::AtLeast(1.0)), minimal];
-        compare(bench, report, ATTEMPTS, "attempt", &baselines)
-    })?;
-    in_new_database(bench, || {
-        let group = "begin and complete an attempt, fsync on";
-        let baselines = [(baseline, Reach::Told), minimal];
-        compare(bench, report, group, "attempt", &baselines)
-    })
-}
-
-pub fn ignored(bench: &Bench, report: &mut Report) -> Result<()> {
-    without_fsync(bench, || {
-        let mut session = bench.server.session(DATABASE, OWNER)?;
-        session.execute(
-            "CALL handwritten.store_traced($1::text::jsonb)",
-            &[&LARGE_BODY],
-        )?;
-        let baseline = (
-            contender(BY_HAND, "replay_large_by_hand"),
-            Reach::AtLeast(1.0),
-        );
+    let mut measure = |group| {
         compare(
             bench,
             report,
-            "replay of 8 kB with an ignored path",
-            "replay_large",
-            &[baseline],
+            group,
+            &editions("attempt"),
+            "attempt_minimal",
         )
-    })
+    };
+    without_fsync(bench, || measure(ATTEMPTS))?;
+    in_new_database(bench, || measure(DURABLE_ATTEMPTS))
+}
+
+fn editions(script: &'static str) -> Vec<Contender> {
+    let extension = contender(EXTENSION, script);
+    vec![extension, extension.in_edition(EDITION)]
 }
 
 /// Attempts ignore `synchronous_commit = off`, so only `fsync` takes the disk out of both sides of a comparison.
@@ -99,32 +81,31 @@ fn in_new_database(bench: &Bench, work: impl FnOnce() -> Result<()>) -> Result<(
     )?;
     let result = server
         .run(DATABASE, include_str!("../../sql/calls.sql"))
+        .and_then(|()| database::add_edition(server, DATABASE))
         .and_then(|()| work());
     database::drop(server, DATABASE)?;
     result
 }
 
-/// Reports the rate of `script`, and its ratio to the rate of each baseline.
+/// Reports the ratio of each call's rate to that of the script `baseline`.
 fn compare(
     bench: &Bench,
     report: &mut Report,
     group: &'static str,
-    script: &'static str,
-    baselines: &[(Contender, Reach)],
+    calls: &[Contender],
+    baseline: &'static str,
 ) -> Result<()> {
     bench.server.settle(DATABASE)?;
-    let extension = contender(EXTENSION, script);
-    let mut contenders: Vec<_> = baselines.iter().map(|(baseline, _)| *baseline).collect();
-    contenders.push(extension);
+    let baseline = contender("minimal table", baseline);
+    let contenders = [&[baseline], calls].concat();
     let load = Load {
         synchronous: true,
         ..bench.load(DATABASE)
     };
     let rounds = rounds::rates(&bench.server, load, &contenders, bench.rounds)?;
     rounds.tell(report, group, "/s");
-    for (baseline, target) in baselines {
-        let name = format!("{group} / {}", baseline.name);
-        report.figure(name, *target, rounds.ratios(extension, *baseline));
+    for call in calls {
+        rounds.compare(report, group, *call, baseline);
     }
     Ok(())
 }

@@ -24,7 +24,7 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
         server.run(DATABASE, &source)?;
     }
     let mut ratios = Vec::new();
-    for _ in 0..bench.rounds.min(3) {
+    for _ in 0..bench.rounds.min(5) {
         let seconds = [import(server, sizes[0])?, import(server, sizes[1])?];
         for (rows, seconds) in sizes.into_iter().zip(seconds) {
             report.sample(

@@ -1,25 +1,20 @@
 //! The list of benchmarks, in report order.
 
-mod backend;
 mod batches;
 pub mod calls;
 mod cluster;
-mod footprint;
 mod growth;
-mod hosted;
 mod import;
 mod memory;
 mod multixacts;
 mod pooler;
 mod positions;
-mod profile;
 mod purge;
 mod purge_late;
 mod purge_scale;
-mod replication;
 mod silence;
 mod steady;
-mod throughput;
+pub mod throughput;
 mod views;
 mod wal;
 
@@ -59,19 +54,7 @@ pub const MEASURES: &[Measure] = &[
     measure("reserve", "reserve and complete", calls::reserve),
     measure("large", "reserve and complete, 8 kB bodies", calls::large),
     measure("attempts", "begin and complete an attempt", calls::attempts),
-    measure(
-        "ignored",
-        "replay of 8 kB with an ignored path",
-        calls::ignored,
-    ),
-    measure("profile", "whose code a call runs", profile::run),
-    measure("backend", "one call, in the backend", backend::run),
     measure("replay", "replays", throughput::replays),
-    measure(
-        "standby",
-        "replays under synchronous replication",
-        replication::run,
-    ),
     measure("silence", "what a replay writes", silence::run),
     measure("hot", "one hot account, 32 clients", throughput::hot),
     measure(
@@ -81,10 +64,8 @@ pub const MEASURES: &[Measure] = &[
     ),
     measure("batches", "messages by the batch", batches::run),
     measure("positions", "a long log in one transaction", positions::run),
-    measure("hosted", "the SQL edition", hosted::run),
     measure("pooler", "10,000 clients behind a pooler", pooler::run),
     measure("cluster", "three Citus nodes", cluster::run),
-    measure("footprint", "WAL and space of a debit", footprint::run),
     measure("wal", "WAL of requests, purging and vacuum", wal::run),
     measure("growth", "rate as records grow", growth::run),
     measure(

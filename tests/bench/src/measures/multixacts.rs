@@ -2,9 +2,8 @@
 
 use anyhow::Result;
 
-use crate::load::{Contender, Length, Load, BY_HAND, DEBIT};
+use crate::load::{Length, Load, DEBIT};
 use crate::report::{Reach, Report};
-use crate::rounds;
 use crate::server::NEXT_MULTIXACT;
 use crate::{Bench, DATABASE};
 
@@ -25,18 +24,14 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
         bench.server.run(DATABASE, "CHECKPOINT")?;
         bench.server.number(DATABASE, NEXT_MULTIXACT)
     };
-    let a_call = |contender: Contender, _| {
-        let before = next()?;
-        let done = load.run(&bench.server, contender)?;
-        Ok((next()? - before) as f64 / done.transactions as f64)
-    };
     bench.server.settle(DATABASE)?;
-    let found = rounds::alternate(&[DEBIT, BY_HAND], 1, a_call)?;
-    found.tell(report, "multixacts a debit, 16 clients on 8 accounts", "");
+    let before = next()?;
+    let done = load.run(&bench.server, DEBIT)?;
+    let per_debit = (next()? - before) as f64 / done.transactions as f64;
     report.figure(
         "multixacts a debit, 16 clients on 8 accounts",
         Reach::AtMost(0.0),
-        found.of(DEBIT).to_vec(),
+        vec![per_debit],
     );
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! 10,000 clients call concurrently through a pooler. Measures how many server connections they need, and how much
+//! 10,000 clients call concurrently through a pooler. Measures how long they wait, and how much
 //! their retries delay other clients. Commits are synchronous.
 
 use std::time::Duration;
@@ -7,15 +7,14 @@ use anyhow::{ensure, Context, Result};
 use tokio::runtime::{Builder, Runtime};
 
 use crate::pool::{CallResult, Debit, Pool};
-use crate::report::{Reach, Report};
+use crate::report::Report;
 use crate::server::{Server, CALLER};
 use crate::{database, Bench};
 
 const DATABASE: &str = "pooled";
 const CLIENTS: usize = 10_000;
-const POOL_SIZES: [u32; 3] = [4, 16, 64];
-const USUAL_POOL_SIZE: u32 = 16;
-const WAIT_TIMEOUTS: [&str; 4] = ["-1", "2s", "100ms", "0"];
+const POOL_SIZE: u32 = 16;
+const WAIT_TIMEOUTS: [&str; 3] = ["-1", "100ms", "0"];
 /// How long a slow first call holds its key.
 const HELD: Duration = Duration::from_secs(3);
 /// The account that clients use when they share a key.
@@ -41,32 +40,23 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
         pool: runtime.block_on(Pool::connect(port, DATABASE, CLIENTS))?,
         runtime,
     };
-    let mut ratios = Vec::new();
     for round in 0..bench.rounds.min(5) {
-        for size in POOL_SIZES {
-            let ratio = clients.send_and_retry(size, round, report)?;
-            if size == USUAL_POOL_SIZE {
-                ratios.push(ratio);
-            }
-        }
+        clients.send_and_retry(round, report)?;
         for timeout in WAIT_TIMEOUTS {
             let seconds = clients.retry_a_held_key(timeout, round)?;
             let group = "1,000 debits among 9,000 retries of a key held for 3 s";
             report.sample(group, &format!("wait_timeout = {timeout}"), "s", seconds);
         }
     }
-    let name = "10,000 clients at once, time of their retries / of their first calls";
-    report.figure(name, Reach::Told, ratios);
     drop(clients);
     database::drop(server, DATABASE)
 }
 
 impl Clients<'_> {
-    /// Measures first calls, their retries, and one new key sent by all clients. Returns the ratio of the retries'
-    /// duration to the first calls'.
-    fn send_and_retry(&self, size: u32, round: usize, report: &mut Report) -> Result<f64> {
-        self.configure(size, "-1")?;
-        let key = format!("{size} connections, round {round}");
+    /// Measures first calls and their retries.
+    fn send_and_retry(&self, round: usize, report: &mut Report) -> Result<()> {
+        self.configure("-1")?;
+        let key = format!("round {round}");
         let first = self.send(&key, CLIENTS, |client| client)?;
         let again = self.send(&key, 0, |client| client)?;
         let mut pairs = first.iter().zip(&again);
@@ -74,21 +64,16 @@ impl Clients<'_> {
             pairs.all(|(a, b)| a.response == b.response),
             "a retry got another response"
         );
-        let shared = self.send(&format!("shared, {key}"), 1, |_| SHARED)?;
-        for (group, results) in [
-            ("10,000 new debits at once", &first),
-            ("10,000 retries at once", &again),
-            ("10,000 calls with one new key", &shared),
-        ] {
-            report.sample(group, &format!("{size} connections"), "s", slowest(results));
+        for (name, results) in [("new debits", &first), ("replays", &again)] {
+            report.sample("10,000 clients at once", name, "s", slowest(results));
         }
-        Ok(slowest(&again) / slowest(&first))
+        Ok(())
     }
 
     /// 90% of the clients retry a key whose first call is slow. Returns the seconds until the rest have their
     /// responses.
     fn retry_a_held_key(&self, timeout: &str, round: usize) -> Result<f64> {
-        self.configure(USUAL_POOL_SIZE, timeout)?;
+        self.configure(timeout)?;
         let key = format!("held, {timeout}, round {round}");
         let mut holder = self.server.session(DATABASE, CALLER)?;
         holder.batch_execute("BEGIN")?;
@@ -104,11 +89,11 @@ impl Clients<'_> {
         Ok(slowest(&results))
     }
 
-    fn configure(&self, size: u32, timeout: &str) -> Result<()> {
+    fn configure(&self, timeout: &str) -> Result<()> {
         let setting =
             format!("ALTER DATABASE {DATABASE} SET idempotency.wait_timeout = '{timeout}'");
         self.server.run(DATABASE, &setting)?;
-        self.runtime.block_on(self.pool.resize(size))?;
+        self.runtime.block_on(self.pool.resize(POOL_SIZE))?;
         // Warms up the pool, because the pooler opens server connections only when clients are waiting.
         self.send_unchecked("warming", |client| client).map(drop)
     }

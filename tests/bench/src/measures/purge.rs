@@ -6,7 +6,6 @@ use anyhow::{bail, Context, Result};
 
 use crate::database;
 use crate::load::{Length, Load, DEBIT};
-use crate::measures::profile;
 use crate::report::{number, Reach, Report};
 use crate::server::Server;
 use crate::Bench;
@@ -39,13 +38,6 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
         fill(bench, expired, PAST_RETENTION)?;
         let (from, to) = purge(server, DATABASE, expired)?;
         rates.push(expired as f64 / (to - from));
-    }
-
-    if profile::is_available(report) {
-        fill(bench, expired, PAST_RETENTION)?;
-        profile::during(bench, report, "purge", || {
-            purge(server, DATABASE, expired).map(drop)
-        })?;
     }
 
     let rate = rates.iter().copied().fold(f64::INFINITY, f64::min);
@@ -108,7 +100,7 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
 
 /// Adds records whose `created_at` is the given SQL expression.
 fn fill(bench: &Bench, records: u64, created_at: &str) -> Result<()> {
-    database::add_debits(bench, DATABASE, records, database::RANDOM_KEY, created_at)?;
+    database::add_debits(bench, DATABASE, records, created_at)?;
     // Resets the purge summaries, which do not account for rows that plain SQL has backdated.
     bench
         .server

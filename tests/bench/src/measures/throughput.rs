@@ -3,11 +3,16 @@
 use anyhow::Result;
 
 use crate::load::{
-    Load, BARE, BY_APP, BY_HAND, DEBIT, DEBIT_SPI, EFFECT, GENERAL, ONE_STATEMENT, PLAIN_INSERT,
-    REPLAY, REPLAY_BY_HAND, REPLAY_SPI, RUN_ONCE, RUN_SQL_ONCE, STORED_REPLY,
+    Contender, Load, BARE, BY_HAND, DEBIT, DEBIT_EDITION, DEBIT_SPI, ONE_STATEMENT, REPLAY,
+    REPLAY_EDITION, RUN_MINIMAL, RUN_ONCE, RUN_ONCE_EDITION, RUN_SQL_ONCE, STORED_REPLY, TYPED,
 };
 use crate::report::{Reach, Report};
-use crate::{database, rounds, Bench, DATABASE};
+use crate::rounds::{self, Rounds};
+use crate::{database, Bench, DATABASE};
+
+/// The report's groups for first calls.
+pub const ASYNCHRONOUS: &str = "asynchronous commit";
+pub const SYNCHRONOUS: &str = "synchronous commit";
 
 const UNIT: &str = "/s";
 /// The number of clients that contend for the hot account.
@@ -17,71 +22,47 @@ const CROWD: u64 = 32;
 /// otherwise grow twice as fast as the baselines' tables.
 const SECOND_DATABASE: &str = "second";
 
+/// The contenders with either kind of commit. Each is next to its hardest baseline, so that both run under similar
+/// background load.
+const FIRST_CALLS: [Contender; 9] = [
+    BARE,
+    BY_HAND,
+    ONE_STATEMENT,
+    DEBIT,
+    TYPED,
+    DEBIT_EDITION,
+    RUN_ONCE_EDITION,
+    RUN_MINIMAL,
+    RUN_ONCE,
+];
+
+/// Each call and its baseline.
+const COMPARISONS: [(Contender, Contender); 9] = [
+    (DEBIT, TYPED),
+    (DEBIT, ONE_STATEMENT),
+    (DEBIT, BY_HAND),
+    (DEBIT, BARE),
+    (DEBIT_SPI, TYPED),
+    (DEBIT_EDITION, TYPED),
+    (RUN_ONCE, RUN_MINIMAL),
+    (RUN_SQL_ONCE, RUN_MINIMAL),
+    (RUN_ONCE_EDITION, RUN_MINIMAL),
+];
+
 pub fn asynchronous(bench: &Bench, report: &mut Report) -> Result<()> {
     database::create(&bench.server, SECOND_DATABASE, bench.accounts)?;
     database::seed(&bench.server, SECOND_DATABASE, bench.accounts)?;
+    bench.server.settle(SECOND_DATABASE)?;
     bench.server.settle(DATABASE)?;
-    let contenders = [
-        BARE,
-        DEBIT,
-        EFFECT,
-        RUN_ONCE,
-        GENERAL,
-        PLAIN_INSERT,
-        RUN_SQL_ONCE,
-        DEBIT_SPI,
-        ONE_STATEMENT,
-        BY_HAND,
-        BY_APP,
-    ];
+    let second = [RUN_SQL_ONCE, DEBIT_SPI];
+    let contenders = [&FIRST_CALLS[..], &second].concat();
     let rounds = rounds::rates_at(&contenders, bench.rounds, |contender| {
-        let is_second = [DEBIT_SPI.name, RUN_SQL_ONCE.name].contains(&contender.name);
+        let is_second = second.iter().any(|other| other.name == contender.name);
         let database = if is_second { SECOND_DATABASE } else { DATABASE };
         (&bench.server, bench.load(database))
     })?;
-    database::drop(&bench.server, SECOND_DATABASE)?;
-    rounds.tell(report, "new calls, async commit", UNIT);
-    report.figure(
-        "new debit / bare UPDATE, async commit",
-        Reach::AtLeast(0.9),
-        rounds.ratios(DEBIT, BARE),
-    );
-    report.figure(
-        "new debit / one SQL statement, async commit",
-        Reach::AtLeast(1.5),
-        rounds.ratios(DEBIT, ONE_STATEMENT),
-    );
-    report.figure(
-        "new debit by plain SQL / PL/pgSQL by hand, async commit",
-        Reach::AtLeast(1.0),
-        rounds.ratios(DEBIT_SPI, BY_HAND),
-    );
-    report.figure(
-        "run_once / its effect and one INSERT, async commit",
-        Reach::AtLeast(1.0),
-        rounds.ratios(RUN_ONCE, PLAIN_INSERT),
-    );
-    report.figure(
-        "new debit / PL/pgSQL by hand, async commit",
-        Reach::Told,
-        rounds.ratios(DEBIT, BY_HAND),
-    );
-    report.figure(
-        "run_once with that UPDATE / bare UPDATE, async commit",
-        Reach::Told,
-        rounds.ratios(RUN_ONCE, BARE),
-    );
-    report.figure(
-        "run_once / general routine by hand, async commit",
-        Reach::AtLeast(1.15),
-        rounds.ratios(RUN_ONCE, GENERAL),
-    );
-    report.figure(
-        "run_sql_once with that UPDATE / bare UPDATE, async commit",
-        Reach::Told,
-        rounds.ratios(RUN_SQL_ONCE, BARE),
-    );
-    Ok(())
+    report_first_calls(report, ASYNCHRONOUS, &rounds);
+    database::drop(&bench.server, SECOND_DATABASE)
 }
 
 pub fn synchronous(bench: &Bench, report: &mut Report) -> Result<()> {
@@ -90,34 +71,21 @@ pub fn synchronous(bench: &Bench, report: &mut Report) -> Result<()> {
         synchronous: true,
         ..bench.load(DATABASE)
     };
-    let rounds = rounds::rates(
-        &bench.server,
-        load,
-        &[BARE, DEBIT, ONE_STATEMENT, BY_HAND],
-        bench.rounds,
-    )?;
-    rounds.tell(report, "new calls, sync commit", UNIT);
-    report.figure(
-        "new debit / bare UPDATE, sync commit",
-        Reach::AtLeast(0.95),
-        rounds.ratios(DEBIT, BARE),
-    );
-    report.figure(
-        "new debit / one SQL statement, sync commit",
-        Reach::AtLeast(1.3),
-        rounds.ratios(DEBIT, ONE_STATEMENT),
-    );
-    report.figure(
-        "new debit / PL/pgSQL by hand, sync commit",
-        Reach::Told,
-        rounds.ratios(DEBIT, BY_HAND),
-    );
+    let rounds = rounds::rates(&bench.server, load, &FIRST_CALLS, bench.rounds)?;
+    report_first_calls(report, SYNCHRONOUS, &rounds);
     Ok(())
+}
+
+fn report_first_calls(report: &mut Report, group: &'static str, rounds: &Rounds) {
+    rounds.tell(report, group, UNIT);
+    for (call, baseline) in COMPARISONS {
+        rounds.compare(report, group, call, baseline);
+    }
 }
 
 pub fn replays(bench: &Bench, report: &mut Report) -> Result<()> {
     bench.server.settle(DATABASE)?;
-    let contenders = [STORED_REPLY, REPLAY, REPLAY_SPI, REPLAY_BY_HAND];
+    let contenders = [REPLAY, STORED_REPLY, REPLAY_EDITION];
     let rounds = rounds::rates(
         &bench.server,
         bench.load(DATABASE),
@@ -125,11 +93,9 @@ pub fn replays(bench: &Bench, report: &mut Report) -> Result<()> {
         bench.rounds,
     )?;
     rounds.tell(report, "replays", UNIT);
-    report.figure(
-        "replay / primary-key SELECT of the reply",
-        Reach::AtLeast(0.9),
-        rounds.ratios(REPLAY, STORED_REPLY),
-    );
+    for call in [REPLAY, REPLAY_EDITION] {
+        rounds.compare(report, "replays", call, STORED_REPLY);
+    }
     Ok(())
 }
 

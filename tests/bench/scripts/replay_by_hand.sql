@@ -1,2 +1,0 @@
-\set account random(1, :accounts)
-SELECT by_hand.debit_once(:account, :seeded, :amount);
