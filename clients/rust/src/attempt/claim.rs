@@ -1,0 +1,103 @@
+//! The task that claims a key. It is separate from the request, so that no cancellation can lose a claim.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use sqlx::Row;
+use sqlx::postgres::PgRow;
+use tokio::sync::oneshot;
+
+use super::current::CurrentAttempt;
+use super::outcome::{self, NOT_STARTED, Reports};
+use crate::core::lease::{Ending, Owner};
+use crate::database::statements::{self, CLAIM_WAIT};
+use crate::database::{Error, Mistake};
+use crate::http::Config;
+use crate::http::options::DEFAULT_OPERATION;
+
+const FIRST_POLL: Duration = Duration::from_millis(20);
+const SLOWEST_POLL: Duration = Duration::from_millis(500);
+
+pub(super) enum Claim {
+    Acquired(CurrentAttempt),
+    /// The row of the stored outcome.
+    Finished(PgRow),
+}
+
+/// Sends the result of the claim, and if the key was acquired, owns it until the outcome is recorded.
+pub(super) async fn own(
+    config: Arc<Config>,
+    mut owner: Owner,
+    fingerprint: String,
+    result: oneshot::Sender<Result<Claim, Error>>,
+    reports: Reports,
+) {
+    let claim = poll(&mut owner, &fingerprint, || result.is_closed()).await;
+    if let Ok(Claim::Acquired(attempt)) = &claim {
+        let attempt = attempt.clone();
+        let _ = result.send(claim);
+        return outcome::record(&config, &owner, &attempt, reports).await;
+    }
+    drop(reports);
+    // The claim may have committed although its result was lost.
+    let may_own = owner.running.is_open() || matches!(claim, Err(Error::Unavailable(_)));
+    let _ = result.send(claim);
+    if may_own {
+        owner.end(Ending::Release(NOT_STARTED)).await;
+    }
+}
+
+/// `begin_attempt` does not wait for a lease, so this polls for `wait_timeout`.
+async fn poll(owner: &mut Owner, fingerprint: &str, is_canceled: impl Fn() -> bool) -> Result<Claim, Error> {
+    // The timer that renews the lease has this resolution. The database checks the upper limit.
+    if owner.key.lease < Duration::from_millis(1) {
+        return Err(Error::configuration("lease must be at least 1 millisecond"));
+    }
+    let (start, mut pause) = (Instant::now(), FIRST_POLL);
+    loop {
+        let result = claim(owner, fingerprint).await.map_err(Error::blame_options);
+        let remaining = owner.key.options.wait_timeout.unwrap_or_default().saturating_sub(start.elapsed());
+        if !matches!(result, Err(Error::InProgress(_))) || remaining.is_zero() || is_canceled() {
+            return result;
+        }
+        owner.running.set_waiting();
+        tokio::time::sleep(pause.min(remaining)).await;
+        pause = SLOWEST_POLL.min(pause * 2);
+    }
+}
+
+async fn claim(owner: &mut Owner, fingerprint: &str) -> Result<Claim, Error> {
+    let (key, sent) = (&owner.key, Instant::now());
+    let row = owner.run(|| statements::begin_attempt(key, fingerprint, Some(&owner.token), CLAIM_WAIT)).await?;
+    if !statements::is_acquired(&row) {
+        statements::require_finished(&row)?;
+        if key.options.durable_replays {
+            statements::prepare_replay(&mut *owner.pool.acquire().await?, &key.options).await?;
+        }
+        return Ok(Claim::Finished(row));
+    }
+    owner.running.set_open(true);
+    owner.acquired(&row, sent)?;
+    let may_have_acted = owner.may_have_acted().await?;
+    if may_have_acted && owner.key.operation == DEFAULT_OPERATION {
+        reject_if_repeatable(owner).await?;
+    }
+    let (provider_key, number) = (row.try_get("provider_key")?, row.try_get("attempt")?);
+    Ok(Claim::Acquired(CurrentAttempt::new(provider_key, number, may_have_acted, owner.lease.clone())))
+}
+
+/// All routes share the default operation, so its contract must not let a handler run again.
+async fn reject_if_repeatable(owner: &Owner) -> Result<(), Error> {
+    match owner.transition("retry_attempt", NOT_STARTED).await {
+        Err(Error::WrongState(_)) => Ok(()),
+        Err(error) => Err(error),
+        Ok(_) => {
+            owner.running.set_open(false);
+            owner.running.warn(NOT_STARTED);
+            Err(Mistake::ATTEMPT.error(&format!(
+                "the contract of {DEFAULT_OPERATION} is repeatable, so every route in attempt mode could run twice; \
+                 turn that off, and set operation on the routes that can run again"
+            )))
+        }
+    }
+}

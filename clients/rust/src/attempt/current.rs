@@ -1,0 +1,143 @@
+//! The handler's view of its attempt.
+
+use std::convert::Infallible;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use axum::extract::{FromRequestParts, OptionalFromRequestParts};
+use axum::http::StatusCode;
+use axum::http::request::Parts;
+
+use crate::core::lease::Lease;
+use crate::database::{Error, Mistake};
+use crate::http::status::{self, Final};
+
+/// Extracts the attempt of a request in [attempt mode](crate::axum::Mode::Attempt).
+///
+/// A request without a key has no attempt, and gets status 500. Unless the layer has `required(true)`, take
+/// `Option<CurrentAttempt>`.
+///
+/// ```
+/// use axum::{extract::State, http::StatusCode};
+/// use pg_idempotency::axum::CurrentAttempt;
+/// # async fn charge(_: &str) -> std::io::Result<String> { Ok(String::new()) }
+///
+/// /// If the route's operation is repeatable, this can run again, so the row is unique for the provider's charge.
+/// async fn pay(State(pool): State<sqlx::PgPool>, attempt: CurrentAttempt) -> Result<String, StatusCode> {
+///     let id = charge(&attempt.provider_key).await.map_err(|_| StatusCode::BAD_GATEWAY)?;
+///     let insert = sqlx::query("INSERT INTO payments (charge) VALUES ($1) ON CONFLICT DO NOTHING").bind(&id);
+///     insert.execute(&pool).await.map_err(|_| StatusCode::INTERNAL_SERVER_ERROR)?;
+///     Ok(id)
+/// }
+/// ```
+#[derive(Clone, Debug)]
+pub struct CurrentAttempt {
+    /// The idempotency key to send to the provider. It is the same on every run for this key.
+    pub provider_key: String,
+    /// Counts the claims of this key, from 1.
+    pub number: i32,
+    lease: Lease,
+    may_have_acted: bool,
+    not_performed: Arc<AtomicBool>,
+    provider_responded: Arc<AtomicBool>,
+    withheld: Arc<OnceLock<StatusCode>>,
+}
+
+impl CurrentAttempt {
+    pub(super) fn new(provider_key: String, number: i32, may_have_acted: bool, lease: Lease) -> Self {
+        let (not_performed, provider_responded, withheld) = Default::default();
+        Self { provider_key, number, lease, may_have_acted, not_performed, provider_responded, withheld }
+    }
+
+    /// Returns true if an earlier run of this key is unsettled, so the provider may have acted. It is false on the
+    /// first run, after [`not_performed`](Self::not_performed) in every earlier run, and after
+    /// [`RunAgain`](crate::axum::Resolution::RunAgain). With a database of version 0.5.0, it is true on every later
+    /// run.
+    ///
+    /// Such a run should first look up the earlier call. **Its 4xx response, other than 408, makes the key `unknown`**
+    /// and is replaced with 409 `outcome_unknown`, unless it calls [`provider_responded`](Self::provider_responded).
+    /// A 2xx or 3xx response is stored, so without a provider call it can hide the earlier one.
+    ///
+    /// ```
+    /// # use axum::http::StatusCode;
+    /// # async fn find_charge(_: &str) -> Result<Option<String>, StatusCode> { Ok(None) }
+    /// # async fn charge(_: &str) -> Result<Option<String>, StatusCode> { Ok(None) }
+    /// # async fn check_stock() -> Result<(), StatusCode> { Ok(()) }
+    /// async fn pay(attempt: pg_idempotency::axum::CurrentAttempt) -> Result<String, StatusCode> {
+    ///     if attempt.may_have_acted() && let Some(id) = find_charge(&attempt.provider_key).await? {
+    ///         return Ok(id);
+    ///     }
+    ///     check_stock().await?;
+    ///     let id = charge(&attempt.provider_key).await?;
+    ///     attempt.provider_responded();
+    ///     id.ok_or(StatusCode::PAYMENT_REQUIRED)
+    /// }
+    /// ```
+    pub fn may_have_acted(&self) -> bool {
+        self.may_have_acted
+    }
+
+    /// Declares that the response reports what the provider did with the provider key, such as a decline. Call it
+    /// before the handler returns. It matters only if [`may_have_acted`](Self::may_have_acted) is true.
+    pub fn provider_responded(&self) {
+        self.provider_responded.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns true if a response with this status must be replaced, and remembers that. A client takes a 4xx response
+    /// as final, and pays again with a new key. The replacement itself passes.
+    pub(super) fn withhold(&self, status: StatusCode) -> bool {
+        self.may_have_acted
+            && status::effects(status).attempt == Final::IfSettled
+            && !self.provider_responded.load(Ordering::Relaxed)
+            && self.withheld.set(status).is_ok()
+    }
+
+    pub(super) fn withheld(&self) -> Option<StatusCode> {
+        self.withheld.get().copied()
+    }
+
+    /// Returns true if the lease was lost or has run out, or after `attempt_timeout`. Start no further provider calls
+    /// then.
+    pub fn lease_lost(&self) -> bool {
+        self.lease.is_lost()
+    }
+
+    /// Declares that the handler has done nothing and will do nothing. When it has ended, the key is freed, and its
+    /// response is sent but not stored. This does not settle an [earlier run](Self::may_have_acted).
+    ///
+    /// ```
+    /// # use axum::http::StatusCode;
+    /// async fn pay(attempt: pg_idempotency::axum::CurrentAttempt) -> StatusCode {
+    ///     attempt.not_performed();
+    ///     StatusCode::TOO_MANY_REQUESTS
+    /// }
+    /// ```
+    pub fn not_performed(&self) {
+        self.not_performed.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_not_performed(&self) -> bool {
+        self.not_performed.load(Ordering::Relaxed)
+    }
+}
+
+impl<S: Sync> FromRequestParts<S> for CurrentAttempt {
+    type Rejection = Error;
+
+    async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, Error> {
+        request.extensions.get().cloned().ok_or_else(|| {
+            Mistake::ROUTE_SETUP.error(
+                "the handler takes CurrentAttempt, but the request has no attempt; set Mode::Attempt and \
+                 required(true) on its IdempotencyLayer, or take Option<CurrentAttempt>",
+            )
+        })
+    }
+}
+
+impl<S: Sync> OptionalFromRequestParts<S> for CurrentAttempt {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Option<Self>, Infallible> {
+        Ok(request.extensions.get().cloned())
+    }
+}

@@ -1,0 +1,164 @@
+//! Holds the lease while the handler runs, and then decides and records the outcome.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::http::StatusCode;
+use futures_util::future::{self, Either};
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
+
+use super::current::CurrentAttempt;
+use super::recorder::{Phase, Progress, Recording};
+use crate::core::lease::{Ending, Owner, reconnecting, transient_note};
+use crate::database::{Completion, Error, statements};
+use crate::http::status::{self, Final};
+use crate::http::stored::{self, is_cors};
+use crate::http::{Config, Observer, RequestOutcome};
+
+pub(super) const NOT_STARTED: &str = "the handler did not start";
+
+const LOG: &str = "pg_idempotency::axum::attempt::outcome";
+const FIRST_RETRY: Duration = Duration::from_millis(100);
+const SLOWEST_RETRY: Duration = Duration::from_secs(5);
+
+/// The owner's ends of a request's channels.
+pub(super) struct Reports {
+    pub progress: Arc<Progress>,
+    /// Closed if the handler or its response stream has stopped early.
+    pub handler: oneshot::Receiver<Recording>,
+    /// Closed if the application has responded before the handler, or not at all.
+    pub status: oneshot::Receiver<StatusCode>,
+    pub observer: Observer,
+    /// Dropping this lets the end of the response leave.
+    pub recorded: oneshot::Sender<()>,
+}
+
+pub(super) async fn record(config: &Config, owner: &Owner, attempt: &CurrentAttempt, reports: Reports) {
+    let Reports { progress, handler, status, observer, recorded } = reports;
+    // The event if the runtime shuts down first.
+    observer.set(RequestOutcome::Unknown);
+    let mut recorded = Some(recorded);
+    let ((recording, sent), is_unknown) = holding(config, owner, future::join(handler, status)).await;
+    // `freed` is the event if the ending lets a retry run again.
+    let end = async |ending: Ending<'_>, freed| {
+        if !is_unknown && owner.end(ending).await { freed } else { RequestOutcome::Unknown }
+    };
+    let fail = async |note: &str| end(Ending::Fail(note), RequestOutcome::Failed).await;
+    observer.set(match (attempt.withheld().map(|status| status.as_u16()), recording, sent) {
+        _ if progress.get() == Phase::NotStarted => end(Ending::Release(NOT_STARTED), RequestOutcome::Failed).await,
+        (Some(status), _, _) => {
+            let note =
+                format!("the request ended with status {status} after an unsettled run, without provider_responded");
+            end(Ending::MarkUnknown(&note), RequestOutcome::Unknown).await
+        }
+        _ if attempt.is_not_performed() => end(Ending::Release("the handler did nothing"), RequestOutcome::Freed).await,
+        (_, Err(_), _) => fail("the handler stopped without a complete response").await,
+        (_, _, Err(_)) => fail("the application did not send the handler's response").await,
+        (_, Ok(recording), Ok(sent)) => match failure(config, &recording, sent).await {
+            Some(cause) => fail(&cause).await,
+            None => match store_patiently(config, owner, recording, &mut recorded).await {
+                Ok(outcome) => outcome,
+                Err(Error::TransientStatus(_)) => fail(&transient_note(sent.as_u16())).await,
+                Err(error) => {
+                    let error: &(dyn std::error::Error + Sync) = &error;
+                    tracing::error!(target: LOG, error, "could not store the response");
+                    fail("the response could not be stored").await
+                }
+            },
+        },
+    });
+    // The event precedes the end of the response.
+    drop((observer, recorded));
+}
+
+/// Renews the lease until `attempt_timeout`, and also returns whether it has then made the key unknown. Mere expiry
+/// would let a repeatable handler run twice concurrently.
+async fn holding<T>(config: &Config, owner: &Owner, request: impl Future<Output = T>) -> (T, bool) {
+    let mut request = pin!(request);
+    if let Ok(ended) = owner.renewing(timeout(config.attempt_timeout, &mut request)).await {
+        return (ended, false);
+    }
+    owner.lease.lose();
+    let mark = pin!(async {
+        loop {
+            match owner.mark_unknown("the handler exceeded attempt_timeout").await {
+                Err(Error::Unavailable(_)) => sleep(FIRST_RETRY * 10).await,
+                result => return result.is_ok(),
+            }
+        }
+    });
+    match future::select(request, mark).await {
+        Either::Left((ended, _)) => (ended, false),
+        Either::Right((is_unknown, request)) => (request.await, is_unknown),
+    }
+}
+
+/// Returns why the response is not an outcome. `sent` differs from its status if middleware has replaced it.
+async fn failure(config: &Config, recording: &Recording, sent: StatusCode) -> Option<String> {
+    let returned = recording.head.status;
+    if let Some(status) = [returned, sent].into_iter().find(|it| status::effects(*it).attempt == Final::Never) {
+        Some(format!("the request ended with status {}", status.as_u16()))
+    } else if status::is_worse(sent, returned) {
+        Some(format!("middleware replaced status {} with {}", returned.as_u16(), sent.as_u16()))
+    } else if config.is_failure(&recording.head, &recording.body).await {
+        Some(format!("is_failure rejected a response with status {}", returned.as_u16()))
+    } else {
+        None
+    }
+}
+
+/// After a temporary failure, lets the response leave, and continues trying for `attempt_timeout`.
+async fn store_patiently(
+    config: &Config,
+    owner: &Owner,
+    mut recording: Recording,
+    recorded: &mut Option<oneshot::Sender<()>>,
+) -> Result<RequestOutcome, Error> {
+    for name in recording.head.headers.keys().filter(|name| is_cors(name)).cloned().collect::<Vec<_>>() {
+        recording.head.headers.remove(name);
+    }
+    let (start, mut pause) = (Instant::now(), FIRST_RETRY);
+    loop {
+        match store(config, owner, &recording).await {
+            Err(Error::Unavailable(cause)) if start.elapsed() < config.attempt_timeout && !owner.pool.is_closed() => {
+                if recorded.take().is_some() {
+                    tracing::warn!(target: LOG, ?cause, "could not store the response yet");
+                }
+            }
+            result => return result,
+        }
+        sleep(pause).await;
+        pause = SLOWEST_RETRY.min(pause * 2);
+    }
+}
+
+async fn store(config: &Config, owner: &Owner, recording: &Recording) -> Result<RequestOutcome, Error> {
+    let status = recording.head.status;
+    if let Some(runs_again) = owner.fail_if_transient(status.as_u16()).await? {
+        return Ok(if runs_again { RequestOutcome::Failed } else { RequestOutcome::Unknown });
+    }
+    if config.store_body && recording.is_whole {
+        match complete(owner, statements::encode_response(&stored::completion(&recording.head, &recording.body))?).await
+        {
+            // The response exceeds the contract's size limit.
+            Err(Error::InvalidArgument(_)) => {}
+            result => return result,
+        }
+    }
+    if owner.is_legacy() && status.is_client_error() {
+        let check = || async {
+            let mut connection = owner.pool.acquire().await?;
+            stored::check_status(&mut connection, &owner.key, Some(&owner.token), status.as_u16()).await
+        };
+        reconnecting(&owner.pool, check).await?;
+    }
+    complete(owner, statements::encode_response(&stored::marker(status.as_u16()))?).await
+}
+
+async fn complete(owner: &Owner, completion: Completion<String>) -> Result<RequestOutcome, Error> {
+    owner.run(|| statements::finish(&owner.key, "state", &completion, Some(&owner.token))).await?;
+    owner.running.set_open(false);
+    Ok(RequestOutcome::Executed)
+}

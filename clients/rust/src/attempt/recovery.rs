@@ -1,0 +1,191 @@
+//! The job that resolves the keys of an operation that have no outcome.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use serde::Serialize;
+use sqlx::postgres::PgRow;
+use sqlx::{PgPool, Row};
+
+use super::resolve::decision_for;
+use super::verdict::{Recovered, Stored, UnsettledAttempt, Verdict};
+use crate::core::drain::{describe, quote};
+use crate::core::recovery::{self, Decision, PAGE_ROWS, Setback, guarded, list};
+use crate::database::{BoxError, Error, Key, Mistake, Options, transaction};
+use crate::http::options::DEFAULT_ATTEMPT_TIMEOUT;
+
+/// The options of [`recover_attempts`].
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct RecoveryOptions {
+    attempt_timeout: Duration,
+    calls: Options,
+}
+
+impl Default for RecoveryOptions {
+    fn default() -> Self {
+        Self { attempt_timeout: DEFAULT_ATTEMPT_TIMEOUT, calls: Options::default() }
+    }
+}
+
+impl RecoveryOptions {
+    /// Sets the longest [`attempt_timeout`](crate::axum::IdempotencyLayer::attempt_timeout) of the operation's routes.
+    /// Default: 15 minutes.
+    pub fn attempt_timeout(self, attempt_timeout: Duration) -> Self {
+        Self { attempt_timeout, ..self }
+    }
+
+    /// Sets the schema of the extension or the SQL edition. Default: `idempotency`.
+    pub fn schema(mut self, schema: impl Into<String>) -> Self {
+        self.calls.schema = schema.into();
+        self
+    }
+}
+
+/// The number of keys with each result in one call of [`recover_attempts`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct RecoveryCounts {
+    /// A response was stored.
+    pub recovered: u64,
+    /// The next retry runs the handler.
+    pub run_again: u64,
+    /// `decide` returned [`Verdict::NotYet`].
+    pub not_yet: u64,
+    /// The key was free, and its client did not return within the retention. A retry now gets status 410.
+    pub abandoned: u64,
+    /// A retry or another worker was faster, or has held the key for more than a second.
+    pub raced: u64,
+    /// `decide` or `record` failed or panicked, or the response could not be stored. The key is unchanged, and logged.
+    pub failed: u64,
+}
+
+/// Resolves the keys of `operation` that have no outcome. Schedule it like the purge; workers may overlap.
+///
+/// It calls `decide` once for each key whose latest run began more than `older_than` ago and holds no lease. No
+/// transaction or lock is open meanwhile. Give your provider calls a timeout, because keys are decided one at a time. A
+/// freed key that was never unsettled is ended without `decide` after the operation's retention.
+///
+/// For a key of the function [`attempt`](crate::attempt), use [`Recovered::value`] instead of [`Recovered::new`].
+///
+/// `older_than` must exceed the routes' `attempt_timeout`. No age proves that a frozen handler has stopped, so make the
+/// application's rows unique on the provider key. The role needs `operate` access; do not give that to the web role.
+///
+/// # Errors
+///
+/// | Error | Cause |
+/// |---|---|
+/// | [`Error::Configuration`] | `older_than` is too short, or the database is older than version 0.6.0 |
+/// | [`Error::InTransaction`] | The task is inside `once`, `consume` or a handler that took `Tx` |
+/// | [`Error::Scope`] or [`Error::Database`] | The role lacks `operate` access |
+/// | [`Error::Unavailable`] | The connection was lost. The verdicts until then are committed |
+///
+/// # Example
+///
+/// ```
+/// use std::time::Duration;
+/// use axum::http::StatusCode;
+/// use pg_idempotency::axum::{Recovered, RecoveryCounts, UnsettledAttempt, Verdict, recover_attempts};
+/// # async fn find_charge(_: &str) -> std::io::Result<Option<String>> { Ok(None) }
+///
+/// async fn recover(pool: &sqlx::PgPool) -> Result<RecoveryCounts, pg_idempotency::Error> {
+///     let decide = async |attempt: UnsettledAttempt| {
+///         let Some(charge) = find_charge(&attempt.provider_key).await? else { return Ok(Verdict::RunAgain) };
+///         let recovered = Recovered::new((StatusCode::CREATED, charge.clone()));
+///         Ok(Verdict::Recovered(recovered.record(|tx| Box::pin(async move {
+///             let insert = sqlx::query("INSERT INTO payments VALUES ($1, $2) ON CONFLICT DO NOTHING");
+///             insert.bind(attempt.provider_key).bind(charge).execute(tx).await?;
+///             Ok(())
+///         }))))
+///     };
+///     recover_attempts(pool, "charge:v1", decide, Duration::from_secs(20 * 60), Default::default()).await
+/// }
+/// ```
+pub async fn recover_attempts<F: Future<Output = Result<Verdict, BoxError>>>(
+    pool: &PgPool,
+    operation: &str,
+    mut decide: impl FnMut(UnsettledAttempt) -> F,
+    older_than: Duration,
+    options: RecoveryOptions,
+) -> Result<RecoveryCounts, Error> {
+    if older_than <= options.attempt_timeout {
+        return Err(Mistake::ATTEMPT.error(&format!(
+            "older_than ({older_than:?}) must exceed attempt_timeout ({:?}), or a running handler could be resolved; \
+             increase it, or pass the routes' attempt_timeout in the options",
+            options.attempt_timeout
+        )));
+    }
+    transaction::require_none("recover_attempts", "their locks would be held while it asks the provider")?;
+    let (mut counts, mut after) = (RecoveryCounts::default(), None);
+    loop {
+        let page = list(pool, &options.calls, operation, older_than, after.as_ref()).await?;
+        for row in &page {
+            let (scope, name): (&str, &str) = (row.try_get("scope")?, row.try_get("request_key")?);
+            let key = after.insert(Key { options: options.calls.clone(), ..Key::new(scope, operation, name) });
+            match recover(pool, key, row, &mut decide, &mut counts).await {
+                Ok(()) => {}
+                Err(Setback::Raced) => counts.raced += 1,
+                Err(Setback::Failed(cause)) => {
+                    let message = format!("could not recover an idempotency key: {}", describe(key));
+                    let cause = quote(&cause.to_string());
+                    tracing::error!(target: "pg_idempotency::axum::attempt::recover", "{message} error={cause}");
+                    counts.failed += 1;
+                }
+                Err(Setback::Fatal(error)) => return Err(error),
+            }
+        }
+        if page.len() < PAGE_ROWS.into() {
+            return Ok(counts);
+        }
+    }
+}
+
+async fn recover<F: Future<Output = Result<Verdict, BoxError>>>(
+    pool: &PgPool,
+    key: &Key,
+    row: &PgRow,
+    decide: &mut impl FnMut(UnsettledAttempt) -> F,
+    counts: &mut RecoveryCounts,
+) -> Result<(), Setback> {
+    let mut verdict = Verdict::RunAgain;
+    if row.try_get("needs_decision")? {
+        let attempt = unsettled(key, row)?;
+        verdict = guarded("decide", async { decide(attempt).await }).await?;
+    }
+    let (decision, record, count) = match verdict {
+        Verdict::Recovered(Recovered { response: Stored::Value(value), record }) => {
+            (Decision::Completed(value), record, &mut counts.recovered)
+        }
+        Verdict::Recovered(_) if row.try_get("is_not_http")? => {
+            return Err(Setback::Failed("attempt() cannot replay Recovered::new; use Recovered::value".into()));
+        }
+        Verdict::Recovered(Recovered { response: Stored::Http(response), record }) => {
+            let decision = decision_for(*response).await.map_err(|error| Setback::Failed(error.into()))?;
+            (decision, record, &mut counts.recovered)
+        }
+        // Nothing has happened, and the client has not returned.
+        Verdict::RunAgain if row.try_get("is_freed")? => (Decision::Abandoned, None, &mut counts.abandoned),
+        Verdict::RunAgain => (Decision::Retry, None, &mut counts.run_again),
+        Verdict::NotYet => {
+            counts.not_yet += 1;
+            return Ok(());
+        }
+    };
+    recovery::settle(pool, key, row, decision, record).await?;
+    *count += 1;
+    Ok(())
+}
+
+fn unsettled(key: &Key, row: &PgRow) -> sqlx::Result<UnsettledAttempt> {
+    let time = |name| -> sqlx::Result<SystemTime> {
+        Ok(UNIX_EPOCH + Duration::try_from_secs_f64(row.try_get(name)?).unwrap_or_default())
+    };
+    Ok(UnsettledAttempt {
+        scope: key.scope.clone(),
+        key: key.key.clone(),
+        provider_key: row.try_get("provider_key")?,
+        method: row.try_get("method")?,
+        path: row.try_get("path")?,
+        created_at: time("created_at")?,
+        last_run_at: time("last_run_at")?,
+    })
+}

@@ -1,0 +1,238 @@
+//! Work outside the database: calls to a provider.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use sqlx::{PgConnection, PgPool, Row};
+use tracing::Instrument;
+
+use super::lease::{Ending, Lease, Owner, reconnecting};
+use crate::database::statements::{self, OUTCOME};
+use crate::database::transaction::{self, Transaction};
+use crate::database::{BoxError, Completion, Detail, Error, IntoCompletion, Key, Outcome};
+
+/// The argument of the callback that calls the provider.
+#[derive(Clone, Debug)]
+pub struct Attempt {
+    /// The idempotency key to send to the provider. It is the same on every retry.
+    pub provider_key: String,
+    /// Counts the owners of this key, from 1.
+    pub number: i32,
+    request: String,
+    may_have_acted: bool,
+    lease: Lease,
+}
+
+impl Attempt {
+    /// Decodes the request as the first caller passed it. It can differ from yours in paths that the contract ignores.
+    pub fn request<T: DeserializeOwned>(&self) -> Result<T, Error> {
+        statements::decode("request", &self.request)
+    }
+
+    /// Returns true if an earlier run of this key is unsettled, so the provider may have acted. It is false on the
+    /// first run, after [`Failure::not_performed`] in every earlier run, and after the verdict `retry`. With a database
+    /// of version 0.5.0, it is true on every later run.
+    ///
+    /// If it is true, **return only the provider's own refusal**. A refusal from your checks would be stored as final,
+    /// and hide what the earlier run did.
+    pub fn may_have_acted(&self) -> bool {
+        self.may_have_acted
+    }
+
+    /// Returns true if the lease was lost, or has run out without a renewal. Start no further provider calls then.
+    pub fn lease_lost(&self) -> bool {
+        self.lease.is_lost()
+    }
+}
+
+/// The error of a provider call. `?` converts any error into a failure after which the provider may have acted.
+///
+/// ```
+/// use pg_idempotency::Failure;
+///
+/// fn charge_id(status: u16, body: &str) -> Result<u64, Failure> {
+///     if status == 429 {
+///         return Err(Failure::not_performed("the provider's rate limit was reached"));
+///     }
+///     Ok(body.parse()?)
+/// }
+/// ```
+#[derive(Debug)]
+pub struct Failure {
+    cause: BoxError,
+    may_have_acted: bool,
+}
+
+impl Failure {
+    /// Declares that the provider certainly did nothing, so that a retry may call it again.
+    pub fn not_performed(cause: impl Into<BoxError>) -> Self {
+        Self { cause: cause.into(), may_have_acted: false }
+    }
+}
+
+impl<E: Into<BoxError>> From<E> for Failure {
+    fn from(cause: E) -> Self {
+        Self { cause: cause.into(), may_have_acted: true }
+    }
+}
+
+/// Commits a record of the attempt, calls a provider through `call`, and stores the response.
+///
+/// `record` runs in the transaction that stores the response, unless the response is a refusal. The lease is renewed
+/// on the same task while `call` runs, so `call` must not block its thread. If connections were closed during the call,
+/// the response is stored on a new one; `record` runs at most once.
+///
+/// # Errors
+///
+/// | Error | Meaning |
+/// |---|---|
+/// | [`Error::InProgress`], [`Error::OutcomeUnknown`], [`Error::RequestMismatch`] | `call` did not run; see [`Error::retry_after`] |
+/// | [`Error::InTransaction`] | The task is inside `once`, `consume` or a handler that took `Tx`; `call` did not run |
+/// | [`Error::NotPerformed`] | `call` returned [`Failure::not_performed`], and the attempt was released |
+/// | [`Error::ResponseNotStored`] | `call` or `record` failed otherwise; its error is the source |
+///
+/// If `call` has returned a response, the error says that the provider was called, and has it as [`Error::response`].
+///
+/// After any other failure than `not_performed`, the attempt is unsettled: a retry calls the provider with the same
+/// provider key if the operation is `repeatable`, and otherwise fails with `OutcomeUnknown`.
+///
+/// # Cancellation
+///
+/// Dropping the future after `call` has started, as a timeout or a client's disconnection does, or a panic, ends the
+/// attempt at once like any other failure. To let the call finish instead, run it in a task, as below. At shutdown,
+/// [`drain_attempts`](crate::drain_attempts) waits in both cases.
+///
+/// # Example
+///
+/// ```
+/// use pg_idempotency::{Error, Key, attempt};
+/// # async fn charge(_: &str, _: i64) -> std::io::Result<String> { Ok(String::new()) }
+///
+/// /// If this future is dropped, the task continues, and a retry receives its response.
+/// async fn pay_uninterrupted(pool: sqlx::PgPool, user: String, key: String) -> Result<String, axum::BoxError> {
+///     Ok(tokio::spawn(async move { pay(&pool, &user, &key, 500).await }).await??)
+/// }
+///
+/// async fn pay(pool: &sqlx::PgPool, user: &str, key: &str, cents: i64) -> Result<String, Error> {
+///     let outcome = attempt(
+///         pool,
+///         Key::new(user, "charge:v1", key),
+///         &cents,
+///         async |attempt| Ok(charge(&attempt.provider_key, cents).await?),
+///         async |tx, charge: &String| {
+///             sqlx::query("INSERT INTO payments VALUES ($1, $2)").bind(charge).bind(user).execute(tx).await?;
+///             Ok(())
+///         },
+///     );
+///     Ok(outcome.await?.response)
+/// }
+/// ```
+pub async fn attempt<R: IntoCompletion>(
+    pool: &PgPool,
+    key: Key,
+    request: &(impl Serialize + ?Sized),
+    call: impl AsyncFnOnce(Attempt) -> Result<R, Failure>,
+    record: impl AsyncFnOnce(&mut PgConnection, &R::Response) -> Result<(), BoxError>,
+) -> Result<Outcome<R::Response>, Error> {
+    // Tasks that each hold a connection and wait for a second one can exhaust the pool.
+    transaction::require_none("attempt", "its record must commit before the provider is called")?;
+    let request = statements::encode_request(request)?;
+    let mut owner = Owner::new(pool.clone(), key, String::new(), false);
+    let (key, mut transaction) = (&owner.key, pool.begin().await?);
+    let (wait, sent) = (key.options.wait_timeout.unwrap_or(statements::CLAIM_WAIT), Instant::now());
+    let begin = statements::begin_attempt(key, &request, None, wait);
+    let row = statements::first_call(&mut transaction, &key.options, begin).await?;
+    if !statements::is_acquired(&row) {
+        statements::prepare_replay(&mut transaction, &key.options).await?;
+        transaction.commit().await?;
+        return statements::require_finished(&row).and_then(|()| statements::outcome(&row));
+    }
+    owner.acquired(&row, sent)?;
+    let owner = Arc::new(owner);
+    let mut unfinished =
+        Unfinished { owner: Arc::clone(&owner), ending: Some(Ending::Release("the call did not start")) };
+    transaction.commit().await?;
+
+    owner.running.set_open(true);
+    let current = Attempt {
+        provider_key: row.try_get("provider_key")?,
+        number: row.try_get("attempt")?,
+        request: row.try_get("request")?,
+        may_have_acted: owner.may_have_acted().await?,
+        lease: owner.lease.clone(),
+    };
+    unfinished.ending = Some(Ending::Fail("the call was canceled or panicked"));
+    let (result, ending) = match owner.renewing(call(current)).await.map(R::into_completion) {
+        Ok(completion) => (store(&owner, completion, record).await, Ending::Fail("the response could not be stored")),
+        Err(Failure { cause, may_have_acted: true }) => {
+            let detail = Detail::caused("the provider may have been called, but the result was not stored", cause);
+            (Err(Error::ResponseNotStored(detail)), Ending::Fail("the call failed"))
+        }
+        Err(Failure { cause, may_have_acted: false }) => {
+            let detail = Detail::caused("the provider did nothing; retry with the same key", cause);
+            (Err(Error::NotPerformed(detail)), Ending::Release("the provider did nothing"))
+        }
+    };
+    if owner.running.is_open() {
+        unfinished.ending = Some(ending);
+        owner.end(ending).await;
+    }
+    unfinished.ending = None;
+    result
+}
+
+async fn store<T: Serialize + DeserializeOwned>(
+    owner: &Owner,
+    completion: Completion<T>,
+    record: impl AsyncFnOnce(&mut PgConnection, &T) -> Result<(), BoxError>,
+) -> Result<Outcome<T>, Error> {
+    let encoded = statements::encode_response(&completion).map_err(|error| error.after_call(None))?;
+    let status = encoded.http_status;
+    let result = match owner.fail_if_transient(status).await {
+        Ok(None) => finish(owner, &encoded, completion.response, record).await,
+        Ok(Some(_)) => {
+            Err(Error::TransientStatus(Detail::new(format!("a response with status {status} is not final"))))
+        }
+        Err(error) => Err(error),
+    };
+    result.map_err(|error| error.after_call(Some(encoded.response)))
+}
+
+async fn finish<T: DeserializeOwned>(
+    owner: &Owner,
+    encoded: &Completion<String>,
+    response: T,
+    record: impl AsyncFnOnce(&mut PgConnection, &T) -> Result<(), BoxError>,
+) -> Result<Outcome<T>, Error> {
+    // The pool's connections may have been closed during the call. `record` can run only once, so it is not retried.
+    let begin = || async { Transaction::begin(transaction::acquire(&owner.pool).await?, "BEGIN").await };
+    let mut transaction = reconnecting(&owner.pool, begin).await?;
+    let result = async {
+        if !encoded.refused {
+            let failed = |cause| Error::ResponseNotStored(Detail::caused("record failed", cause));
+            record(transaction.connection(), &response).await.map_err(failed)?;
+        }
+        transaction.check().await?;
+        let finish = statements::finish(&owner.key, OUTCOME, encoded, Some(&owner.token));
+        statements::outcome(&finish.fetch_one(transaction.connection()).await?)
+    }
+    .await;
+    transaction.end(result).await.inspect(|_| owner.running.set_open(false))
+}
+
+/// Ends the attempt in the background if its future is dropped, so that a retry need not wait for the lease.
+struct Unfinished {
+    owner: Arc<Owner>,
+    ending: Option<Ending<'static>>,
+}
+
+impl Drop for Unfinished {
+    fn drop(&mut self) {
+        if let (Some(ending), Ok(runtime)) = (self.ending, tokio::runtime::Handle::try_current()) {
+            let owner = Arc::clone(&self.owner);
+            runtime.spawn(async move { owner.end(ending).await }.in_current_span());
+        }
+    }
+}

@@ -1,0 +1,218 @@
+//! The statements that the crate sends. Values travel as text, so that sqlx needs no further features.
+
+use std::time::Duration;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use sqlx::postgres::{PgArguments, PgRow};
+use sqlx::query::Query;
+use sqlx::{AssertSqlSafe, Executor, PgConnection, PgPool, Postgres, Row};
+
+use super::errors::{Detail, Error};
+use super::key::{Key, Message, Options};
+use super::outcome::{Completion, Outcome};
+use super::transaction::{self, Transaction};
+use super::troubleshooting::Mistake;
+
+pub(crate) const OUTCOME: &str = "state, replayed, response::text, http_status";
+
+/// How long a claim waits for another request's statement. Giving up writes an error to the server's log.
+pub(crate) const CLAIM_WAIT: Duration = Duration::from_millis(100);
+
+pub(crate) type Statement = Query<'static, Postgres, PgArguments>;
+
+pub(crate) fn select(options: &Options, columns: &str, function: &str, arguments: &str) -> Statement {
+    let schema = options.schema.replace('"', "\"\"");
+    sqlx::query(AssertSqlSafe(format!("SELECT {columns} FROM \"{schema}\".{function}({arguments})")))
+}
+
+/// Calls a function whose first three arguments identify the record. The caller binds `arguments`, from `$4`.
+pub(crate) fn call(key: &Key, columns: &str, function: &str, arguments: &str) -> Statement {
+    // An argument is evaluated before the function checks its grants.
+    let scope = key.options.scope_setting.as_ref().map_or("$1".into(), |name| {
+        let name = name.replace('\\', r"\\").replace('\'', "''");
+        format!("CASE WHEN pg_catalog.set_config(E'{name}', $1, true) IS NOT NULL THEN $1 END")
+    });
+    select(&key.options, columns, function, &format!("{scope}, $2, $3, {arguments}"))
+        .bind(&key.scope)
+        .bind(&key.operation)
+        .bind(&key.key)
+}
+
+/// Runs the first call for a key or message, which is the one that finds an installation missing.
+pub(crate) async fn first_call(
+    connection: &mut PgConnection,
+    options: &Options,
+    statement: Statement,
+) -> Result<PgRow, Error> {
+    statement.fetch_one(connection).await.map_err(|error| {
+        let message = format!(
+            "\"idempotency\" is not installed in schema \"{}\"; call pg_idempotency::install, run install_sql in a \
+             migration, or pass the schema of an existing installation to schema()",
+            options.schema
+        );
+        Mistake::if_not_installed(error, &message)
+    })
+}
+
+pub(crate) fn interval(duration: Duration) -> String {
+    format!("{} microseconds", duration.as_micros())
+}
+
+/// Returns `None` if the key is now reserved, and otherwise the row of the stored outcome.
+///
+/// The fence can be lowered this early, because an unfinished reservation cannot commit.
+pub(crate) async fn reserve(within: &mut Transaction<'_>, key: &Key, request: &str) -> Result<Option<PgRow>, Error> {
+    let columns = format!("{OUTCOME}, {} AS fence", transaction::lower_fence("$6"));
+    let statement = call(key, &columns, "reserve_request", "$4::jsonb, $5::interval")
+        .bind(request)
+        .bind(key.options.wait_timeout.map(interval))
+        .bind(&within.id);
+    let row = first_call(within.connection(), &key.options, statement).await?;
+    let is_new = is_acquired(&row);
+    prepare(within, &key.options, &row, is_new).await?;
+    Ok((!is_new).then_some(row))
+}
+
+/// Prepares the transaction for application code if the key or message is new, and otherwise for a replay.
+async fn prepare(within: &mut Transaction<'_>, options: &Options, row: &PgRow, is_new: bool) -> Result<(), Error> {
+    if !is_new {
+        prepare_replay(within.connection(), options).await?;
+    } else if row.try_get::<Option<&str>, _>("fence")?.is_none() {
+        within.close_if_aborted().await?;
+    }
+    Ok(())
+}
+
+/// Stores the response of a reserved key. Fails if application code has aborted or ended the transaction.
+pub(crate) async fn complete<T: Serialize>(
+    within: &mut Transaction<'_>,
+    key: &Key,
+    columns: &str,
+    completion: &Completion<T>,
+) -> Result<PgRow, Error> {
+    let connection = within.intact()?;
+    let statement = finish(key, columns, &encode_response(completion)?, None);
+    statement.fetch_one(connection).await.map_err(|error| match Error::from(error) {
+        Error::WrongState(_) => transaction::ended(),
+        error if error.is_read_only() => transaction::ended(),
+        error => error,
+    })
+}
+
+/// Returns true for the first delivery.
+pub(crate) async fn accept(within: &mut Transaction<'_>, message: &Message, content: &str) -> Result<bool, Error> {
+    let columns = format!("*, {} AS fence", transaction::lower_fence("$5"));
+    let statement = select(&message.options, &columns, "accept_message", "$1, $2, $3::jsonb, $4::interval")
+        .bind(&message.subscriber)
+        .bind(&message.id)
+        .bind((content != "null").then_some(content))
+        .bind(message.options.wait_timeout.map(interval))
+        .bind(&within.id);
+    let row = first_call(within.connection(), &message.options, statement).await?;
+    let first = row.try_get(0)?;
+    prepare(within, &message.options, &row, first).await?;
+    Ok(first)
+}
+
+/// Builds the call that begins an attempt. The database generates a token if there is none.
+pub(crate) fn begin_attempt(key: &Key, request: &str, token: Option<&str>, wait_timeout: Duration) -> Statement {
+    let columns = format!(
+        "{OUTCOME}, token::text, provider_key, request::text, attempt, \
+         pg_catalog.date_part('epoch', retry_after) AS retry_after, \
+         pg_catalog.has_function_privilege(\
+             pg_catalog.to_regproc(pg_catalog.quote_ident($8) || '.fail_attempt'), 'EXECUTE') IS NOT TRUE AS is_legacy"
+    );
+    call(key, &columns, "begin_attempt", "$4::jsonb, $5::interval, $6::uuid, $7::interval")
+        .bind(request)
+        .bind(interval(key.lease))
+        .bind(token)
+        .bind(interval(wait_timeout))
+        .bind(&key.options.schema)
+}
+
+/// For an attempt that the caller has not acquired, fails unless the row has a stored outcome.
+pub(crate) fn require_finished(row: &PgRow) -> Result<(), Error> {
+    match row.try_get("state")? {
+        "completed" | "refused" => Ok(()),
+        "in_progress" => {
+            let seconds: Option<f64> = row.try_get("retry_after")?;
+            Err(Error::in_progress(seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok())))
+        }
+        _ => Err(Error::outcome_unknown()),
+    }
+}
+
+pub(crate) fn encode_response<T: Serialize>(completion: &Completion<T>) -> Result<Completion<String>, Error> {
+    let response = serde_json::to_string(&completion.response)
+        .map_err(|error| Error::ResponseNotStored(Detail::caused("the response cannot be converted to JSON", error)))?;
+    Ok(Completion { response, refused: completion.refused, http_status: completion.http_status })
+}
+
+/// Builds the call that stores the response of a request, or of the attempt that `token` owns.
+pub(crate) fn finish(key: &Key, columns: &str, completion: &Completion<String>, token: Option<&str>) -> Statement {
+    let verb = if completion.refused { "refuse" } else { "complete" };
+    let statement = match token {
+        None => call(key, columns, &format!("{verb}_request"), "$4::jsonb, $5"),
+        Some(token) => call(key, columns, &format!("{verb}_attempt"), "$4::uuid, $5::jsonb, $6").bind(token),
+    };
+    statement.bind(&completion.response).bind(i32::from(completion.http_status))
+}
+
+/// A transaction that has written WAL waits at COMMIT until all earlier commits are durable. A standby cannot
+/// write, and does not need to.
+pub(crate) async fn prepare_replay(connection: &mut PgConnection, options: &Options) -> Result<(), Error> {
+    if options.durable_replays {
+        let emit = "SELECT pg_catalog.pg_logical_emit_message(true, 'idempotency', '') \
+            WHERE NOT pg_catalog.pg_is_in_recovery()";
+        connection.execute(emit).await?;
+    }
+    Ok(())
+}
+
+/// Runs one statement in a transaction, which keeps an unnamed statement on one connection of a pooler.
+pub(crate) async fn fetch_pooled(pool: &PgPool, statement: Statement) -> sqlx::Result<Vec<PgRow>> {
+    let mut transaction = pool.begin().await?;
+    let rows = statement.fetch_all(&mut *transaction).await;
+    // Dropping the transaction would only queue its rollback.
+    if rows.is_ok() {
+        transaction.commit().await?;
+    } else if let Err(error) = transaction.rollback().await {
+        tracing::debug!(target: "pg_idempotency::sql", %error, "could not confirm the rollback");
+    }
+    rows
+}
+
+pub(crate) fn is_acquired(row: &PgRow) -> bool {
+    matches!(row.try_get("state"), Ok("acquired"))
+}
+
+pub(crate) fn outcome<T: DeserializeOwned>(row: &PgRow) -> Result<Outcome<T>, Error> {
+    Ok(Outcome {
+        response: decode("response", row.try_get::<Option<&str>, _>("response")?.unwrap_or("null"))?,
+        replayed: row.try_get("replayed")?,
+        refused: row.try_get::<&str, _>("state")? == "refused",
+        http_status: http_status(row)?,
+    })
+}
+
+pub(crate) fn http_status(row: &PgRow) -> Result<u16, Error> {
+    let status: Option<i32> = row.try_get("http_status")?;
+    Ok(status.and_then(|status| status.try_into().ok()).unwrap_or(200))
+}
+
+pub(crate) fn encode_request(request: &(impl Serialize + ?Sized)) -> Result<String, Error> {
+    serde_json::to_string(request)
+        .map_err(|error| Error::Configuration(Detail::caused("the request cannot be converted to JSON", error)))
+}
+
+pub(crate) fn decode<T: DeserializeOwned>(subject: &str, json: &str) -> Result<T, Error> {
+    // serde's message is omitted, because it quotes the stored value.
+    serde_json::from_str(json).map_err(|_| {
+        Error::configuration(format!(
+            "the stored {subject} cannot be decoded as {}; the type must accept every {subject} that this version of \
+             the operation has stored, and the contract must have keep_{subject} = 'whole'",
+            std::any::type_name::<T>()
+        ))
+    })
+}

@@ -1,0 +1,64 @@
+//! The responses for the crate's own errors.
+
+use axum::Extension;
+use axum::http::StatusCode;
+use axum::http::header::{CONTENT_TYPE, RETRY_AFTER};
+use axum::response::{IntoResponse, Response};
+use serde_json::json;
+
+use super::response::Rollback;
+use super::status::status_code;
+use crate::database::Error;
+
+/// Marks the response to a write that failed in a read-only transaction.
+#[derive(Clone)]
+pub(crate) struct ReadOnly;
+
+const LOG: &str = "pg_idempotency::axum::response";
+pub(crate) const PROBLEM_JSON: &str = "application/problem+json";
+
+impl IntoResponse for Error {
+    fn into_response(self) -> Response {
+        let status = status_code(self.http_status());
+        let error: &dyn std::error::Error = &self;
+        if status.is_server_error() {
+            tracing::error!(target: LOG, error, reason = self.reason(), "could not complete the request");
+        } else if matches!(self, Self::InvalidArgument(_)) && error.source().is_some() {
+            tracing::warn!(target: LOG, error, "rejected a value in the request");
+        }
+        if self.reason().is_none() {
+            return (status, Rollback, ()).into_response();
+        }
+        let is_temporary = matches!(status, StatusCode::CONFLICT | StatusCode::SERVICE_UNAVAILABLE);
+        let retry_after = (is_temporary && !matches!(self, Self::OutcomeUnknown(_))).then_some([(RETRY_AFTER, "1")]);
+        let read_only = self.is_read_only().then_some(Extension(ReadOnly));
+        (status, Rollback, read_only, [(CONTENT_TYPE, PROBLEM_JSON)], retry_after, problem(&self)).into_response()
+    }
+}
+
+pub(crate) fn problem(error: &Error) -> String {
+    let status = status_code(error.http_status());
+    let (kind, detail) = if status.is_server_error() {
+        ("api_error", "the server could not complete the request; retry with the same key".into())
+    } else {
+        ("idempotency_error", format!("{error}{}", differing_parts(error).unwrap_or_default()))
+    };
+    // Stripe's SDKs recognize a failure by the "error" member.
+    let problem = json!({
+        "title": status.canonical_reason(),
+        "status": status.as_u16(),
+        "detail": detail,
+        "error": {"type": kind, "code": error.reason(), "message": detail},
+    });
+    problem.to_string()
+}
+
+fn differing_parts(error: &Error) -> Option<String> {
+    let paths = error.differing_paths()?;
+    let differs = |part: &&str| paths.iter().any(|path| path.strip_prefix('/') == Some(part));
+    let parts: Vec<_> = ["method", "path", "query", "body"].into_iter().filter(differs).collect();
+    Some(match parts.split_last()? {
+        (only, []) => format!(": the {only} differs"),
+        (last, others) => format!(": the {} and {last} differ", others.join(", ")),
+    })
+}

@@ -1,0 +1,63 @@
+//! What the status of a handler's response does in each mode. No other file compares such a status with a number.
+
+use std::ops::Range;
+
+use axum::http::StatusCode;
+
+/// The statuses that an operator can store.
+pub(crate) const STORABLE: Range<u16> = 200..600;
+
+const UNAUTHORIZED: u16 = 401;
+const REQUEST_TIMEOUT: u16 = 408;
+const CONFLICT: u16 = 409;
+const TOO_EARLY: u16 = 425;
+const TOO_MANY_REQUESTS: u16 = 429;
+
+/// When a response is final. Then it is stored, and a transaction commits. Otherwise a transaction rolls back, and an
+/// attempt has failed and may have acted.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Final {
+    Always,
+    /// Only if the response has `Commit`.
+    IfMarked,
+    /// Not after an unsettled run of the attempt, unless the provider has responded.
+    IfSettled,
+    Never,
+}
+
+/// A row of the table.
+pub(crate) struct Effects {
+    pub transaction: Final,
+    pub without_mode: Final,
+    pub attempt: Final,
+}
+
+pub(crate) fn effects(status: StatusCode) -> Effects {
+    use Final::{Always, IfMarked, IfSettled, Never};
+    let (transaction, without_mode, attempt) = match status.as_u16() {
+        _ if is_success(status) => (Always, Always, Always),
+        _ if is_fault(status) => (Never, Never, Never),
+        REQUEST_TIMEOUT => (IfMarked, IfMarked, Never),
+        UNAUTHORIZED | CONFLICT | TOO_EARLY | TOO_MANY_REQUESTS => (IfMarked, IfMarked, IfSettled),
+        _ => (IfMarked, Always, IfSettled),
+    };
+    Effects { transaction, without_mode, attempt }
+}
+
+pub(crate) fn is_success(status: StatusCode) -> bool {
+    status < StatusCode::BAD_REQUEST
+}
+
+/// Unlike `is_server_error`, this includes the statuses above 599.
+pub(crate) fn is_fault(status: StatusCode) -> bool {
+    status >= StatusCode::INTERNAL_SERVER_ERROR
+}
+
+/// Middleware reports a failed commit with an error, or by redirecting to an error page.
+pub(crate) fn is_worse(sent: StatusCode, returned: StatusCode) -> bool {
+    sent >= StatusCode::MULTIPLE_CHOICES && sent.as_u16() / 100 > returned.as_u16() / 100
+}
+
+pub(crate) fn status_code(status: u16) -> StatusCode {
+    StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
+}

@@ -1,0 +1,213 @@
+//! Ends a request's transaction according to its response.
+
+use std::mem;
+use std::sync::Arc;
+
+use axum::body::{Bytes, HttpBody};
+use axum::extract::MatchedPath;
+use axum::http::header::TRANSFER_ENCODING;
+use axum::http::{request, response};
+use axum::response::{IntoResponse, Response};
+use tokio::sync::Mutex;
+use tracing::Instrument;
+
+use super::slot::{Open, RETRIED, Slot, State};
+use crate::database::{Detail, Error, Mistake, statements};
+use crate::http::identity::IGNORED_KEY;
+use crate::http::problem::ReadOnly;
+use crate::http::response::read_body;
+use crate::http::status::{self, Final};
+use crate::http::{Commit, Config, Mode, Observer, RequestOutcome, Rollback, UnusedTransaction, Upload, stored};
+
+const LOG: &str = "pg_idempotency::axum::transaction::exchange";
+const UNUSED: &str = "a request with an idempotency key succeeded without using Tx, so a retry can repeat its effect; \
+    take Tx in the handler and run its queries on it, use Mode::Attempt, or set unused_transaction";
+const CLIENT_ERROR: &str = "a 4xx response committed its transaction, which may hold half of the work if it came from \
+    `?`; set Mode::Transaction, and add Commit to the 4xx responses that must commit";
+const DETACHED: &str = "a task still held Tx when the handler returned, so its failure cannot roll back its writes; \
+    await the task in the handler, or use after_commit or Mode::Attempt with the pool";
+
+/// One request. Dropping it rolls back the transaction.
+pub(crate) struct Exchange {
+    config: Arc<Config>,
+    state: Arc<Mutex<State>>,
+    route: Option<MatchedPath>,
+    takes_key: bool,
+    /// True if the request has a key that `Tx` should reserve.
+    has_key: bool,
+    /// In attempt mode, the transaction has no key, so its event never becomes due.
+    observer: Arc<Observer>,
+}
+
+impl Exchange {
+    /// `upload` is `None` if the request's method takes no key.
+    pub fn prepare(config: &Arc<Config>, request: &mut request::Parts, upload: Option<Upload>) -> Result<Self, Error> {
+        let takes_key = upload.is_some();
+        let has_key = takes_key && config.mode != Some(Mode::Attempt) && config.key_source.is_present(request);
+        let (state, observer) = (Arc::default(), Arc::new(config.observer()));
+        let slot = Slot {
+            config: Arc::clone(config),
+            upload,
+            state: Arc::downgrade(&state),
+            observer: Arc::downgrade(&observer),
+            extractions: 0,
+        };
+        if let Some(outer) = request.extensions.insert(slot) {
+            outer.delegate()?;
+        }
+        let route = request.extensions.get().cloned();
+        Ok(Self { config: Arc::clone(config), state, route, takes_key, has_key, observer })
+    }
+
+    pub async fn finish(self, response: Response) -> Response {
+        let response = self.end_transaction(response).await.into_response();
+        // A request that has no outcome yet was rolled back.
+        self.observer.set_by_status(response.status(), RequestOutcome::Freed);
+        response
+    }
+
+    async fn end_transaction(&self, response: Response) -> Result<Response, Error> {
+        let result = self.try_commit(response).await;
+        // If the application still holds `Tx`, the transaction rolls back when that is dropped.
+        let remaining = self.state.try_lock().map(|mut state| mem::take(&mut *state));
+        let Ok(State::Open(Open { mut transaction, .. })) = remaining else { return result };
+        // A write that the fence has stopped would look like a temporary failure.
+        let is_read_only = result.as_ref().is_ok_and(|response| response.extensions().get::<ReadOnly>().is_some());
+        let checked = if is_read_only { transaction.check().await } else { Ok(()) };
+        transaction.roll_back().await;
+        match checked {
+            Err(ended @ Error::WrongState(_)) => Err(ended),
+            _ => result,
+        }
+    }
+
+    /// Leaves the transaction in `self.state` if the response does not qualify for a commit.
+    async fn try_commit(&self, response: Response) -> Result<Response, Error> {
+        let succeeded = status::is_success(response.status());
+        let (mut buffer, mut detached) = (true, response.body().size_hint().exact().is_some());
+        if let Ok(mut state) = self.state.try_lock() {
+            match &mut *state {
+                State::Replayed(replay) => return Ok(mem::take(replay)),
+                State::Unused if self.has_key && succeeded => {
+                    return self.report(Mistake::BYPASS, UNUSED).map(|()| response);
+                }
+                State::Unused | State::Delegated => return Ok(response),
+                // A response to GET is never stored, so it may be large or endless.
+                State::Open(_) => (buffer, detached) = (self.takes_key, false),
+            }
+        }
+        if !self.is_final(&response) {
+            return Ok(response);
+        } else if detached && self.config.mode.is_some() {
+            return Err(Mistake::HANDLER.error(DETACHED));
+        }
+
+        // The response stream or a spawned task may still be using `Tx`.
+        let (mut parts, mut body) = response.into_parts();
+        let mut bytes = Bytes::new();
+        let state = tokio::time::timeout(self.config.response_timeout, async {
+            if buffer {
+                bytes = read_body(mem::take(&mut body), self.config.max_response_bytes).await?;
+                body = bytes.clone().into();
+                // The body now has a length, and the server aborts a response that has both framings.
+                parts.headers.remove(TRANSFER_ENCODING);
+            }
+            Ok::<_, Error>(self.state.lock().await)
+        });
+        let late = "the response stream did not end, or Tx was not dropped, within response_timeout";
+        let mut state = state.await.map_err(|_| Mistake::NOT_STORED.not_stored(late))??;
+
+        if let State::Open(open) = &mut *state
+            && self.store(open, &parts, &bytes).await?
+            && let State::Open(open) = mem::take(&mut *state)
+        {
+            let unmarked = open.used && !succeeded && parts.extensions.get::<Commit>().is_none();
+            commit(open, Arc::clone(&self.observer)).await?;
+            for message in [unmarked.then_some(CLIENT_ERROR), detached.then_some(DETACHED)].into_iter().flatten() {
+                self.config.warn(self.route.as_ref(), Mistake::HANDLER, message);
+            }
+        }
+        Ok(Response::from_parts(parts, body))
+    }
+
+    fn is_final(&self, response: &Response) -> bool {
+        let (status, marks) = (response.status(), response.extensions());
+        let effects = status::effects(status);
+        match if self.config.mode.is_some() { effects.transaction } else { effects.without_mode } {
+            _ if marks.get::<Rollback>().is_some() => false,
+            _ if self.config.rollback_client_errors && status.is_client_error() => false,
+            Final::Always => true,
+            Final::IfMarked => marks.get::<Commit>().is_some(),
+            Final::IfSettled | Final::Never => false,
+        }
+    }
+
+    /// Returns false if the transaction must roll back, although the response may still be sent.
+    async fn store(&self, open: &mut Open, response: &response::Parts, body: &Bytes) -> Result<bool, Error> {
+        let succeeded = status::is_success(response.status);
+        if self.takes_key && self.config.mode != Some(Mode::Attempt) && self.config.is_failure(response, body).await {
+            return Ok(false);
+        } else if open.retried {
+            return Err(Mistake::ROUTE_SETUP.error(RETRIED));
+        } else if succeeded && open.key.is_some() && !open.used {
+            self.report(Mistake::BYPASS, UNUSED)?;
+        } else if succeeded && open.key_ignored {
+            self.report(Mistake::SCOPE, IGNORED_KEY)?;
+        }
+        let failed = |message| if succeeded { Err(Mistake::HANDLER.not_stored(message)) } else { Ok(false) };
+        if open.panicked {
+            return failed("the handler reported success although the code that held Tx had panicked");
+        }
+        match self.complete(open, response, body).await {
+            Ok(()) => Ok(true),
+            Err(Error::TransientStatus(_)) => Ok(false),
+            Err(Error::InvalidArgument(detail)) => Err(Error::ResponseNotStored(detail)),
+            Err(error) if error.has_sqlstate("25P02") => {
+                failed("the handler reported success in an aborted transaction")
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn complete(&self, open: &mut Open, response: &response::Parts, body: &[u8]) -> Result<(), Error> {
+        let Some(key) = &open.key else { return open.transaction.check().await };
+        let completion = if self.config.store_body {
+            stored::completion(response, body)
+        } else {
+            if response.status.is_client_error() {
+                stored::check_status(open.transaction.intact()?, key, None, response.status.as_u16()).await?;
+            }
+            stored::marker(response.status.as_u16())
+        };
+        statements::complete(&mut open.transaction, key, "state", &completion).await.map(drop)
+    }
+
+    /// Reports a successful request that its key has not protected.
+    fn report(&self, mistake: Mistake, message: &'static str) -> Result<(), Error> {
+        match self.config.unused_transaction {
+            UnusedTransaction::Error => return Err(mistake.error(message)),
+            UnusedTransaction::Warn => self.config.warn(self.route.as_ref(), mistake, message),
+            UnusedTransaction::Ignore => {}
+        }
+        Ok(())
+    }
+}
+
+async fn commit(Open { transaction, after_commit, .. }: Open, observer: Arc<Observer>) -> Result<(), Error> {
+    let commit = async move { transaction.commit().await.inspect(|()| observer.set(RequestOutcome::Executed)) };
+    if after_commit.is_empty() {
+        return commit.await;
+    }
+    // In a separate task, because the server drops this future if the client disconnects during COMMIT.
+    let committing = async {
+        commit.await?;
+        for task in after_commit {
+            if let Err(error) = tokio::spawn(task.in_current_span()).await {
+                tracing::error!(target: LOG, %error, "an after_commit task failed");
+            }
+        }
+        Ok(())
+    };
+    let interrupted = |error| Error::Unavailable(Detail::caused("the commit was interrupted", error));
+    tokio::spawn(committing.in_current_span()).await.map_err(interrupted)?
+}
