@@ -14,7 +14,7 @@ use crate::{database, Bench};
 const DATABASE: &str = "pooled";
 const CLIENTS: usize = 10_000;
 const POOL_SIZE: u32 = 16;
-const WAIT_TIMEOUTS: [&str; 3] = ["-1", "100ms", "0"];
+const WAIT_TIMEOUTS: [&str; 2] = ["100ms", "0"];
 /// How long a slow first call holds its key.
 const HELD: Duration = Duration::from_secs(3);
 /// The account that clients use when they share a key.
