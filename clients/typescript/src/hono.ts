@@ -1,13 +1,14 @@
 // The Fetch API adapter as Hono middleware.
 import type { Context, MiddlewareHandler } from 'hono';
-import { inAttempt } from './http/attempt/hono.js';
+import { inAttempt } from './hono/attempt.js';
+import { outerHeadersOf, setResponse } from './hono/context.js';
+import { inTransaction } from './hono/transaction.js';
 import type { RouteOptions } from './http/options.js';
-import { problem } from './http/response.js';
-import { inTransaction, replace } from './http/transaction/hono.js';
-import { toResponse } from './http/web.js';
+import { problem } from './http/problem.js';
+import { toResponse } from './web/response.js';
 
-export * from './adapter.js';
-export { captureResponse } from './http/attempt/hono.js';
+export * from './shared-exports.js';
+export { captureResponse } from './hono/attempt.js';
 
 /** The options of a protected route. */
 export type Options = RouteOptions<Context>;
@@ -29,8 +30,8 @@ export function idempotency(defaults: Options) {
 
 /** Middleware that turns this package's errors and temporary database failures into problem+json responses. */
 export const mapErrors: MiddlewareHandler = async (c, next) => {
-  const outerHeaders = new Headers(c.newResponse(null).headers); // Reading c.res would change the handler's response.
+  const outerHeaders = outerHeadersOf(c);
   await next();
   const mapped = c.error && problem(c.error);
-  if (mapped) replace(c, toResponse(mapped, outerHeaders));
+  if (mapped) setResponse(c, toResponse(mapped, outerHeaders));
 };

@@ -1,9 +1,9 @@
 // The options of a protected route.
 import type { Pool } from 'pg';
-import { isPool } from '../driver.js';
-import { ConfigurationError } from '../errors.js';
-import { MAX_TIMER_MS } from '../turn.js';
-import { addKeySource } from './key.js';
+import { isPool } from '../database/connection.js';
+import { ConfigurationError } from '../database/errors.js';
+import { MAX_TIMER_MS } from '../support/timers.js';
+import { withEntry } from '../support/troubleshooting.js';
 import { HEADER_NAME, type HttpResponse } from './response.js';
 
 /**
@@ -153,6 +153,12 @@ export interface RouteOptions<Request> {
   responseTimeoutMs?: number;
   /** Transaction mode: the isolation level of the request's transaction. Default: the database's setting. */
   isolationLevel?: (typeof ISOLATION_LEVELS)[number];
+  /**
+   * Transaction mode: prepares the package's two calls once per connection, which saves CPU time on the server. Behind
+   * PgBouncer in transaction mode, it needs `max_prepared_statements`; otherwise some requests roll back with 503.
+   * Ignored with pg-native. Default: false.
+   */
+  preparedStatements?: boolean;
   /** The schema of the extension or the SQL edition. Default: `idempotency`. */
   schema?: string;
   /**
@@ -169,8 +175,11 @@ export interface RouteOptions<Request> {
 
 export const DEFAULT_OPERATION = 'http:v1';
 export const ATTEMPT_TIMEOUT_MS = 900_000;
+export const MAX_REQUEST_BYTES = 16 * 1024 * 1024;
+export const MAX_RESPONSE_BYTES = 8 * 1024 * 1024;
+const MAX_SCOPE_BYTES = 255;
 
-/** Throws `ConfigurationError` for the first invalid option. Makes `captureBody` observe the route's keyed requests. */
+/** Throws `ConfigurationError` for the first invalid option. */
 export function checkOptions<Request>(options: RouteOptions<Request>): void {
   const { pool, scope, operation = DEFAULT_OPERATION, isolationLevel, unusedTransaction } = options;
   const reject = (message: string) => {
@@ -205,7 +214,6 @@ export function checkOptions<Request>(options: RouteOptions<Request>): void {
     }
   }
   if (options.attemptPool && !isPool(options.attemptPool)) reject('attemptPool must be a node-postgres Pool');
-  addKeySource(options);
 }
 
 /** Returns the scope's name, or undefined for `UNPROTECTED`. */
@@ -215,12 +223,17 @@ export function scopeName<Request>(
 ): string | undefined {
   if (scope === UNPROTECTED) {
     if (!required && !scopeSetting) return undefined;
-    throw new ConfigurationError('scope must not return UNPROTECTED on a route with required or scopeSetting');
+    throw new ConfigurationError(
+      withEntry('scope must not return UNPROTECTED on a route with required or scopeSetting', 'a-scope-is-rejected'),
+    );
   }
   const isName = typeof scope === 'string' || typeof scope === 'bigint' || Number.isSafeInteger(scope);
   const name = isName ? String(scope) : '';
-  if (name.trim() && !name.includes('\0') && Buffer.byteLength(name) <= 255) return name;
+  if (name.trim() && !name.includes('\0') && Buffer.byteLength(name) <= MAX_SCOPE_BYTES) return name;
   throw new ConfigurationError(
-    'scope must return a string of 1 to 255 bytes or an integer; authenticate first, or return UNPROTECTED for a guest',
+    withEntry(
+      'scope must return a string of 1 to 255 bytes or an integer; authenticate first, or return UNPROTECTED for a guest',
+      'a-scope-is-rejected',
+    ),
   );
 }

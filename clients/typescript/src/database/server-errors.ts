@@ -1,0 +1,89 @@
+// Reads the errors of the server and its drivers, and translates them to this package's classes.
+import * as errors from './errors.js';
+import { withEntry } from '../support/troubleshooting.js';
+
+const BY_REASON = new Map(Object.values(errors).map((type) => [new type().reason, type]));
+// Connection failures, shutdown, serialization failure, deadlock, lock timeout, too many connections, read-only server.
+const TEMPORARY = /^(08|57P|25P03|40001|40P01|55P03|53300|25006)/;
+// The data exceptions that describe an unacceptable value. Others, such as an exhausted sequence, are server faults.
+const INVALID_VALUE = /^22(001|003|007|008|009|015|021|023|032|P02|P03|P05)$/;
+const UNDEFINED_SCHEMA_OR_FUNCTION = /^(3F000|42883)$/;
+const REASON = /^Reason: (idempotency_\w+)\. ?/;
+const connectionErrors = new WeakSet<object>();
+
+export const IN_FAILED_TRANSACTION = '25P02';
+
+type Field = 'severity' | 'code' | 'constraint' | 'constraint_name' | 'detail' | 'hint' | 'position';
+type DriverError = Error & Partial<Record<Field, string>>;
+
+/** Unwraps the errors of Drizzle and Sequelize, but not an application's own: it has already chosen a response. */
+function driverError(error: unknown): DriverError | undefined {
+  if (!(error instanceof Error)) return undefined;
+  if ('sql' in error && 'original' in error && error.original instanceof Error) return error.original;
+  return 'query' in error && error.cause instanceof Error ? error.cause : error;
+}
+
+export function sqlstate(error: unknown): string {
+  const cause = driverError(error);
+  return (cause?.severity && cause.code) ?? '';
+}
+
+/** node-postgres reports a failed connection with plain errors, so they are marked where they occur. */
+export function markConnectionError(error: unknown): unknown {
+  if (error instanceof Error) connectionErrors.add(error);
+  return error;
+}
+
+/** Whether the connection has failed, or the server has closed it. */
+export function isConnectionError(error: unknown): boolean {
+  const cause = driverError(error);
+  return cause !== undefined && (connectionErrors.has(cause) || /^(08|57P|25P03)/.test(sqlstate(cause)));
+}
+
+/** Returns an error that has a reason as its class, and any other error unchanged. */
+export function translate(error: unknown): unknown {
+  const cause = driverError(error);
+  // Citus drops the constraint name of a worker's error.
+  const inDetail = cause?.severity && REASON.exec(cause.detail ?? '')?.[1];
+  const type = BY_REASON.get(cause?.constraint ?? cause?.constraint_name ?? inDetail ?? '');
+  if (!cause || !type) return error;
+  return new type(type === errors.WrongStateError ? explained(cause) : cause.message, { cause });
+}
+
+/** The server has one message for all wrong states. DETAIL names the state, and HINT the remedy. */
+const explained = ({ message, detail, hint }: DriverError): string =>
+  [`${message}.`, detail?.replace(REASON, ''), hint].filter(Boolean).join(' ');
+
+/** Like `translate`, and reports a missing installation. Only for the package's own call of the function `name`. */
+export function translateCall(error: unknown, schema: string, name: string): unknown {
+  const cause = driverError(error);
+  // Only an error in the statement itself has a position; one in a trigger that the statement fires has none.
+  if (!UNDEFINED_SCHEMA_OR_FUNCTION.test(sqlstate(error)) || !cause?.position) return translate(error);
+  return new errors.ConfigurationError(
+    withEntry(
+      `schema "${schema}" has no function ${name}, so "idempotency" is not installed there or is too old; ` +
+        'run installSql() in a migration, or pass the schema of an existing installation as the option schema',
+      'a-function-is-not-found',
+    ),
+    { cause },
+  );
+}
+
+/** Recognizes error reasons, unacceptable values and temporary failures. */
+export function classify(error: unknown): errors.IdempotencyError | undefined {
+  const cause = driverError(translate(error));
+  if (!cause || cause instanceof errors.IdempotencyError) return cause;
+  if (INVALID_VALUE.test(sqlstate(cause))) {
+    return new errors.InvalidArgumentError('the request contains a value that the database cannot accept', { cause });
+  }
+  return connectionErrors.has(cause) || TEMPORARY.test(sqlstate(cause)) ? unavailableError(cause) : undefined;
+}
+
+export const unavailableError = (cause: unknown): errors.UnavailableError =>
+  new errors.UnavailableError('the database could not complete the request', { cause });
+
+/** The paths that the DETAIL of a mismatch lists, in the format that docs/reference.md defines. */
+export function differingPaths({ cause }: errors.RequestMismatchError): string[] {
+  const list = /Differing paths: (.*?)(?:, and possibly more)?\.$/s.exec((cause as DriverError)?.detail ?? '')?.[1];
+  return list?.split(/, (?=\/|…|\.\.\.)/) ?? [];
+}

@@ -1,0 +1,144 @@
+// The statements that the package sends.
+import { warn } from '../support/warnings.js';
+import type { Step } from './batch.js';
+import { Columns, type Row } from './columns.js';
+import type { Query } from './connection.js';
+import type { Typed } from './prepared-statements.js';
+import { translateCall } from './server-errors.js';
+
+export const DEFAULT_SCHEMA = 'idempotency';
+export const STATE = new Columns({ state: 'state' });
+export const OUTCOME = STATE.and({ replayed: 'replayed', response: 'response', status: 'http_status' });
+/** Makes COMMIT wait until all earlier commits are durable. A standby cannot write the message. */
+export const AWAIT_DURABILITY =
+  "SELECT pg_catalog.pg_logical_emit_message(true, 'idempotency', '') WHERE NOT pg_catalog.pg_is_in_recovery()";
+
+/** The OIDs of the built-in types. */
+const TYPES = { integer: 23, text: 25, interval: 1186, uuid: 2950, jsonb: 3802 };
+
+/** Values are sent as text and converted by the server, so custom driver codecs cannot change them. */
+export type Argument = [type: keyof typeof TYPES, value: string | null];
+
+export const text = (value: string): Argument => ['text', value];
+export const interval = (ms?: number | null): Argument => ['interval', ms == null ? null : `${ms.toFixed(3)} ms`];
+export const integer = (value: number): Argument => ['integer', String(value)];
+export const jsonb = (value: unknown): Argument => ['jsonb', JSON.stringify(value ?? null, toJsonMember)];
+
+let hasWarnedOfCollection = false;
+
+function toJsonMember(_name: string, member: unknown): unknown {
+  if (typeof member === 'bigint') return String(member);
+  // Converting them would turn the retries of stored requests into mismatches.
+  if (!hasWarnedOfCollection && (member instanceof Map || member instanceof Set)) {
+    hasWarnedOfCollection = true;
+    warn(
+      'a Map or Set in a request, message or response is stored as {}, so its content is neither compared nor replayed; ' +
+        'convert it to an object or array, which changes the request of keys that are already stored',
+    );
+  }
+  return member;
+}
+
+export const identifier = (name: string): string => `"${name.replaceAll('"', '""')}"`;
+
+const ALLOWED = new Columns({ allowed: "pg_catalog.has_function_privilege(to_regproc, 'EXECUTE') IS TRUE" });
+
+/** The call of a function. Both of its forms fix every argument's type, so that no overload can capture it. */
+export class Call implements Step {
+  readonly values: (string | null)[];
+  private readonly schema: string;
+
+  /** With `setsScope`, the last argument is not the function's: it names a setting that is set to the first one. */
+  constructor(
+    schema: string | undefined,
+    private readonly name: string,
+    private readonly columns: Columns,
+    private readonly args: Argument[],
+    private readonly setsScope = false,
+  ) {
+    this.schema = schema ?? DEFAULT_SCHEMA;
+    this.values = args.map(([, value]) => value);
+  }
+
+  get text(): string {
+    return this.sql(this.args.map(([type], index) => `$${index + 1}::text::${type}`));
+  }
+
+  get typed(): Typed {
+    const { args } = this;
+    return { text: this.sql(args.map((_, index) => `$${index + 1}`)), types: args.map(([type]) => TYPES[type]) };
+  }
+
+  async run(query: Query): Promise<Row> {
+    return this.read((await this.send(query))[0]);
+  }
+
+  async rows(query: Query): Promise<Row[]> {
+    return (await this.send(query)).map((row) => this.read(row));
+  }
+
+  /** Converts a row of this call's statement. */
+  read(row: Row): Row {
+    return this.columns.read(row);
+  }
+
+  /** Converts an error of this call's statement. */
+  translate(error: unknown): unknown {
+    return translateCall(error, this.schema, this.name);
+  }
+
+  private async send(query: Query): Promise<Row[]> {
+    try {
+      return await query(this.text, this.values);
+    } catch (error) {
+      throw this.translate(error);
+    }
+  }
+
+  private sql(parameters: string[]): string {
+    if (this.setsScope) parameters[0] = `pg_catalog.set_config(${parameters.pop()}, ${parameters[0]}, true)`;
+    return `SELECT ${this.columns.sql} FROM ${identifier(this.schema)}.${this.name}(${parameters.join(', ')})`;
+  }
+}
+
+/** Builds the calls for one record. */
+export class Key {
+  /** A setting that each call sets to the scope until its transaction ends. */
+  scopeSetting?: string;
+
+  constructor(
+    private readonly schema: string | undefined,
+    readonly scope: string,
+    readonly operation: string,
+    readonly key: string,
+  ) {}
+
+  call(name: string, columns: Columns, ...args: Argument[]): Call {
+    const all = [text(this.scope), text(this.operation), text(this.key), ...args];
+    if (this.scopeSetting) all.push(text(this.scopeSetting));
+    return new Call(this.schema, name, columns, all, Boolean(this.scopeSetting));
+  }
+
+  /** Its column `allowed` says whether the schema has the function, and the role may call it. */
+  mayCall(name: string): Call {
+    return new Call('pg_catalog', 'to_regproc', ALLOWED, [
+      text(`${identifier(this.schema ?? DEFAULT_SCHEMA)}.${name}`),
+    ]);
+  }
+
+  reserve(request: unknown, waitTimeoutMs?: number | null, columns = OUTCOME): Call {
+    return this.call('reserve_request', columns, jsonb(request), interval(waitTimeoutMs));
+  }
+
+  /** With `token`, finishes an attempt. */
+  finish(
+    result: { response: unknown; httpStatus: number; refused: boolean },
+    columns: Columns,
+    token?: Argument,
+  ): Call {
+    const verb = result.refused ? 'refuse' : 'complete';
+    const values = [jsonb(result.response), integer(result.httpStatus)];
+    if (token) return this.call(`${verb}_attempt`, columns, token, ...values);
+    return this.call(`${verb}_request`, columns, ...values);
+  }
+}

@@ -1,0 +1,63 @@
+// The body and the fingerprint of a Fetch API request.
+import { ConfigurationError } from '../database/errors.js';
+import { bodyDigest } from '../http/fingerprint/body.js';
+import { type Fingerprint, incompleteError, toFingerprint, tooLargeError } from '../http/fingerprint/request.js';
+import { MAX_REQUEST_BYTES } from '../http/options.js';
+import { withEntry } from '../support/troubleshooting.js';
+import { ignore } from '../support/warnings.js';
+
+const clones = new WeakMap<Request, Request[]>();
+
+/** Returns a copy of the body. With undici 6.20, which Node.js bundles, collecting a clone cancels the original's body. */
+export function cloneBody(request: Request): ReadableStream<Uint8Array> | null {
+  const clone = request.clone();
+  clones.set(request, [...(clones.get(request) ?? []), clone]);
+  return clone.body;
+}
+
+/** Reads a clone of the request, so that the handler can still read the body. */
+export async function webFingerprint(request: Request, maxRequestBytes = MAX_REQUEST_BYTES): Promise<Fingerprint> {
+  if (request.bodyUsed) {
+    throw new ConfigurationError(
+      withEntry(
+        'the request body was already read; let earlier code, such as a signature check, read request.clone() instead',
+        'the-request-body-was-already-read',
+      ),
+    );
+  }
+  const header = (name: string) => request.headers.get(name) ?? undefined;
+  if (Number(header('content-length')) > maxRequestBytes) throw tooLargeError(maxRequestBytes);
+  const digest = bodyDigest(header('content-type'), header('content-encoding'));
+  const isWhole = await read(cloneBody(request), maxRequestBytes, (chunk) => digest.update(chunk)).catch((cause) => {
+    throw incompleteError(cause);
+  });
+  if (!isWhole) throw tooLargeError(maxRequestBytes);
+  const { pathname, search } = new URL(request.url);
+  return toFingerprint(request.method, pathname + search, await digest.finish());
+}
+
+/** Returns false if the stream exceeds the limit. Cancels the stream then, or when `aborted` rejects. */
+export async function read(
+  stream: ReadableStream<Uint8Array> | null,
+  maxBytes: number,
+  onChunk: (chunk: Buffer) => void,
+  aborted?: Promise<unknown>,
+): Promise<boolean> {
+  if (!stream) return true;
+  const reader = stream.getReader();
+  // The cancellation of a clone does not resolve until the original is canceled too.
+  const cancel = () => void reader.cancel().catch(ignore);
+  aborted?.catch(cancel);
+  for (let size = 0; ;) {
+    const { done, value } = await reader.read();
+    if (done) return true;
+    const chunk = ArrayBuffer.isView(value)
+      ? Buffer.from(value.buffer, value.byteOffset, value.byteLength)
+      : Buffer.from(value);
+    if ((size += chunk.length) > maxBytes) {
+      cancel();
+      return false;
+    }
+    onChunk(chunk);
+  }
+}
