@@ -4,6 +4,7 @@ import { isFinished } from '../core/result.js';
 import type { Row } from '../database/columns.js';
 import { queryOf } from '../database/connection.js';
 import { ConfigurationError, GoneError, InProgressError, UnavailableError } from '../database/errors.js';
+import { setupError } from '../database/setup-error.js';
 import { AWAIT_DURABILITY, type Key } from '../database/statements.js';
 import { Report } from '../http/events.js';
 import type { Fingerprint } from '../http/fingerprint/request.js';
@@ -11,7 +12,6 @@ import { DEFAULT_OPERATION } from '../http/options.js';
 import { problem } from '../http/problem.js';
 import type { HeaderList, HttpResponse } from '../http/response.js';
 import { type Incoming, Route } from '../http/route.js';
-import { Binding } from '../http/transaction-of.js';
 import { withEntry } from '../support/troubleshooting.js';
 import { ignore } from '../support/warnings.js';
 import { attemptOf, Claim } from './claim.js';
@@ -42,7 +42,7 @@ export class AttemptRoute<Request extends object> extends Route<Request> {
   /** If this returns true, the adapter calls the handler directly instead of `admit`. */
   bypasses(incoming: Incoming<Request>): boolean {
     // A handler that was written for transaction mode keeps working, on the pool.
-    new Binding(incoming.request, this.pool, this.logOf(incoming));
+    this.bindPool(incoming);
     // If a request passes two protected routes, the first one's claim covers both.
     return !this.mayNeedKey(incoming) || attemptOf(incoming.request) !== undefined;
   }
@@ -57,9 +57,7 @@ export class AttemptRoute<Request extends object> extends Route<Request> {
       if (!key) return 'unprotected';
       key.scopeSetting = this.options.scopeSetting;
       if (exchange.missing)
-        throw new ConfigurationError(
-          withEntry(`mode 'attempt' cannot see the response; ${exchange.missing}`, 'a-route-is-not-set-up'),
-        );
+        throw setupError(`mode 'attempt' cannot see the response; ${exchange.missing}`, 'a-route-is-not-set-up');
       const [claim, row] = await this.poll(exchange, key, await this.fingerprint(exchange), report);
       if (row.state !== 'acquired') return await this.replay(exchange, row, report);
       await this.rejectRepeatableDefault((owned = claim));

@@ -11,9 +11,9 @@ import { classify, IN_FAILED_TRANSACTION, sqlstate } from '../database/server-er
 import { unwatched, watched } from '../database/shared-transaction/other-connections.js';
 import { misfit, unfit } from '../database/shared-transaction/rejections.js';
 import { type Key, STATE } from '../database/statements.js';
-import type { RouteOptions } from '../http/options.js';
 import { problem } from '../http/problem.js';
 import type { HttpResponse } from '../http/response.js';
+import type { Route } from '../http/route.js';
 import { isError, ruleFor } from '../http/status.js';
 import { isFailure, toStoredResult } from '../http/stored.js';
 import { Binding } from '../http/transaction-of.js';
@@ -49,10 +49,8 @@ const DISGUISED =
   'to keep the writes, send that response from the handler, or throw an error that has its status';
 
 /** The parts of a route that its requests need. */
-export interface Policy<Request> {
-  readonly options: RouteOptions<Request>;
+interface Policy<Request extends object> extends Route<Request> {
   readonly settings: RunSettings;
-  logOf(exchange: Exchange<Request>): Log;
   warnOnce(exchange: Exchange<Request>, problem: string): void;
 }
 
@@ -154,7 +152,8 @@ export class Handling<Request extends object> {
     const rejection = this.rejection();
     if (rejection) throw rejection;
     if (run.cancelled && !isError(status)) throw unfit(CANCELLED);
-    if (run.grace || (await this.hasFailed(response))) return false;
+    const rule = ruleFor(status).transaction;
+    if (rule === 'rollback' || run.grace || (await this.isFailure(response))) return false;
     if (!isError(status)) {
       if (transaction.failure) throw transaction.failure;
       if (run.retracted) throw new ResponseNotStoredError(RETRACTED);
@@ -162,14 +161,14 @@ export class Handling<Request extends object> {
       if (key && !transaction.blocks.count && !this.hasBypassed) this.reportUnused();
     } else {
       if (transaction.failure) return false;
-      const isFinal = !run.raised && ruleFor(status).transaction === 'commit';
+      const isFinal = !run.raised && rule === 'commit';
       if (!isFinal && !(options.keepCommittedWrites && (await transaction.hasWritten()))) return false;
     }
     return !key || this.store(key, response);
   }
 
   /** The transaction waits for `isFailure` too. */
-  private hasFailed(response: HttpResponse): Promise<boolean> {
+  private isFailure(response: HttpResponse): Promise<boolean> {
     const watcher = this.run.watcher && { pool: this.transaction.pool, onUse: this.onPoolUse };
     return watched(watcher, () => isFailure(this.route.options, response, this.log));
   }
