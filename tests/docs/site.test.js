@@ -1,4 +1,4 @@
-/* global document, innerWidth, location */
+/* global document, getComputedStyle, innerWidth, location */
 // Checks the built site in headless Chromium. The tier 'site' runs it in target/site, and sets CHROMIUM and ROOT.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
@@ -45,6 +45,16 @@ async function openTab(t, width) {
 }
 
 const read = (path) => readFileSync(join(process.env.ROOT, path), 'utf8');
+const manual = readdirSync(join(process.env.ROOT, 'docs')).filter((name) => name.endsWith('.md'));
+
+/** Returns the addresses of a search's results. */
+async function search(page, query) {
+  await page.goto(`${base}api-python.html`);
+  await page.getByPlaceholder('Search').fill(query);
+  await page.keyboard.press('Enter');
+  await page.getByText(/Search finished|did not match/).waitFor();
+  return page.locator('ul.search > li > a').evaluateAll((links) => links.map((link) => link.href));
+}
 
 test('every page loads only files of the site, has no broken link, and fits a phone', async (t) => {
   const page = await openTab(t, 360);
@@ -59,7 +69,7 @@ test('every page loads only files of the site, has no broken link, and fits a ph
     await page.goto(base + name);
     const { overflow, targets } = await page.evaluate(() => ({
       // The theme clips what leaves the article, so the document's own width would not show it.
-      overflow: [...document.querySelectorAll('html, article')].some(
+      overflow: [...document.querySelectorAll('html, article, table')].some(
         (element) => element.getBoundingClientRect().left + element.scrollWidth > innerWidth,
       ),
       targets: [...document.links].filter((link) => link.origin === location.origin).map((link) => link.pathname),
@@ -74,7 +84,7 @@ test('every page loads only files of the site, has no broken link, and fits a ph
 test('every mermaid block becomes a diagram', async (t) => {
   const page = await openTab(t, 1280);
   let total = 0;
-  for (const name of readdirSync(join(process.env.ROOT, 'docs')).filter((each) => each.endsWith('.md'))) {
+  for (const name of manual) {
     const blocks = read(`docs/${name}`).match(/^```mermaid$/gm)?.length;
     if (!blocks) continue;
     await page.goto(base + name.replace(/md$/, 'html'));
@@ -90,15 +100,88 @@ for (const [query, result] of [
   ['transactionalPool', 'typescript/index.html#ts-index-transactionalpool'],
 ]) {
   test(`the search finds ${query}`, async (t) => {
-    const page = await openTab(t, 1280);
-    await page.goto(`${base}index.html`);
-    await page.getByPlaceholder('Search').fill(query);
-    await page.keyboard.press('Enter');
-    await page.getByText('Search finished').waitFor();
-    const found = await page.locator('ul.search > li > a').evaluateAll((links) => links.map((link) => link.href));
+    const found = await search(await openTab(t, 1280), query);
     assert.ok(found.slice(0, 5).includes(base + result), found.join('\n'));
   });
 }
+
+for (const [query, explanation] of [
+  ['409', 'The first request is still running'],
+  ['422', 'The key was used for a different request'],
+  ['22023', 'The key was used with a different request'],
+  ['42501', 'The role has no grant for the scope'],
+  ['SQLSTATE 55P03', 'Another transaction or an attempt holds the key'],
+]) {
+  test(`the search explains ${query}`, async (t) => {
+    const page = await openTab(t, 1280);
+    await search(page, query);
+    const firstResults = page.locator('ul.search > li:nth-child(-n + 5)');
+    // Each summary arrives separately.
+    const count = await firstResults.count();
+    if (count) await firstResults.locator('.context').nth(count - 1).waitFor();
+    assert.match((await firstResults.allTextContents()).join('\n'), new RegExp(explanation));
+  });
+}
+
+test('on a desktop, 88 columns of code fit, and a longer line wraps instead of scrolling', async (t) => {
+  const page = await openTab(t, 1280);
+  await page.goto(`${base}quick-start.html`);
+  const [short, full, long] = await page.locator('article pre').first().evaluate((block) =>
+    [1, 17, 40].map((words) => {
+      block.textContent = `${'word '.repeat(words)}end`;
+      return { width: block.scrollWidth, height: block.scrollHeight };
+    }),
+  );
+  assert.deepEqual(full, short);
+  assert.equal(long.width, short.width);
+});
+
+test("a phone shows an option's meaning at full width, with its column's heading", async (t) => {
+  const page = await openTab(t, 360);
+  await page.goto(`${base}http-reference.html`);
+  const meaning = page.locator('td', { hasText: 'The header that contains the key' });
+  const { x, width } = await meaning.boundingBox();
+  assert.ok(x >= 0 && x + width <= 360 && width > 240, `the meaning is at ${x}, and ${width} wide`);
+  assert.match(await meaning.evaluate((cell) => getComputedStyle(cell, '::before').content), /Meaning/);
+});
+
+test('a button copies a code block', async (t) => {
+  const page = await openTab(t, 1280);
+  await page.context().grantPermissions(['clipboard-read', 'clipboard-write']);
+  await page.goto(`${base}index.html`);
+  const button = page.locator('.highlight-py button');
+  assert.equal(await button.count(), 1);
+  await button.click();
+  const copied = await page.evaluate(() => navigator.clipboard.readText());
+  assert.equal(copied, read('docs/index.md').match(/^```py\n(.*?)\n```$/ms)[1]);
+});
+
+test("each of GitHub's alerts becomes a callout", () => {
+  const count = (text, pattern) => text.match(pattern)?.length ?? 0;
+  const alerts = manual.map((name) => [name, count(read(`docs/${name}`), /^ *> \[!\w+\]$/gm)]);
+  const html = (name) => readFileSync(join('html', name.replace(/md$/, 'html')), 'utf8');
+  assert.ok(alerts.some(([, number]) => number));
+  assert.deepEqual(manual.map((name) => [name, count(html(name), /class="admonition-title"/g)]), alerts);
+});
+
+test('the API pages start with the entry point, and show no private name', () => {
+  const html = (name) => readFileSync(join('html', name), 'utf8').match(/<article.*<\/article>/s)[0];
+  const first = (name) => html(name).match(/<dt class="sig[^>]* id="[\w.]*\.(\w+)"|<h3>(\w+)/).slice(1).join('');
+  const starts = {
+    'python/pg_idempotency.html': 'once',
+    'python/pg_idempotency.django.html': 'idempotent',
+    'typescript/index.html': 'once',
+    'typescript/fastify.html': 'idempotency',
+    'typescript/nestjs.html': 'idempotency',
+  };
+  const pages = readdirSync('html', { recursive: true }).filter((name) => /^(python|typescript)\/./.test(name));
+  const isPrivate = /(?<=pg_idempotency[\w.]*\.|>)_[a-z][\w.]*|\bsrc\/[\w/.]+/g;
+  const privateNames = pages.flatMap((name) => html(name).match(isPrivate) ?? []);
+  assert.deepEqual(
+    { starts: Object.fromEntries(Object.keys(starts).map((name) => [name, first(name)])), privateNames },
+    { starts, privateNames: [] },
+  );
+});
 
 test("a heading has GitHub's anchor", async (t) => {
   const page = await openTab(t, 1280);

@@ -23,5 +23,6 @@ pub use crate::core::once::{consume, once};
 pub use crate::database::{Completion, Detail, Error, IntoCompletion, Key, Message, Outcome};
 
 #[cfg(all(doctest, feature = "axum"))]
+#[doc = include_str!("../../../docs/axum.md")]
 #[doc = include_str!("../../../docs/rust.md")]
 struct Manual;
