@@ -3,11 +3,9 @@
 from enum import Enum
 from typing import Final
 
-from flask import Response
-
 from .._database.drivers import driver
 from .._database.statements import DEFAULT_SCHEMA, Key
-from .._http.stored import DEFAULT_OPERATION, replayable
+from .._http.stored import DEFAULT_OPERATION, Response, replayable
 
 
 class RunAgain(Enum):
