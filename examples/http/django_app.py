@@ -1,7 +1,7 @@
 """A Django REST framework project in one file."""
 
-# For brevity, the views index request.data without validating it in a serializer.
-# mypy: disable-error-code="call-overload"
+# For brevity, the views read request.data without validating it in a serializer.
+# mypy: disable-error-code="call-overload, union-attr"
 
 import os
 from dataclasses import dataclass

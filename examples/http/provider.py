@@ -6,7 +6,7 @@ import requests
 from pg_idempotency import Attempt, RouteAttempt
 
 
-def charge_card(cents: int, attempt: Attempt | RouteAttempt | None) -> str | None:
+def charge_card(cents: int | None, attempt: Attempt | RouteAttempt | None) -> str | None:
     """Returns the ID of the charge, or None if the provider has refused it. A failed call raises an exception."""
     headers = {"Idempotency-Key": attempt.provider_key} if attempt else {}
     response = requests.post(os.environ["PROVIDER_URL"], json={"cents": cents}, headers=headers, timeout=20)
