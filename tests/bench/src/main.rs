@@ -23,7 +23,7 @@ use anyhow::{bail, Context, Result};
 use clap::Parser;
 
 use crate::load::{Length, Load};
-use crate::measures::{MEASURES, STEADY};
+use crate::measures::{MEASURES, RETIRED, STEADY};
 use crate::report::{Failure, Report};
 use crate::server::Server;
 
@@ -123,12 +123,12 @@ fn run() -> Result<bool> {
         }
         return Ok(true);
     }
-    if let Some(unknown) = options
-        .only
-        .iter()
-        .find(|name| !MEASURES.iter().any(|measure| measure.name == **name))
-    {
-        bail!("no measure '{unknown}'; --list tells them");
+    for name in &options.only {
+        if RETIRED.contains(&name.as_str()) {
+            eprintln!("warning: skipping '{name}', which has been removed; see --list");
+        } else if !MEASURES.iter().any(|measure| measure.name == name) {
+            bail!("there is no benchmark '{name}'; see --list");
+        }
     }
     if options.only.len() > 1 && options.only.iter().any(|name| name == STEADY) {
         bail!("run '{STEADY}' alone: its server settings would distort the other measures");

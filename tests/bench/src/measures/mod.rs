@@ -40,6 +40,16 @@ const fn measure(
 /// The benchmark that needs different server settings, and is therefore not part of a complete run.
 pub const STEADY: &str = "steady";
 
+/// Names of earlier releases, which a script may still pass.
+pub const RETIRED: &[&str] = &[
+    "backend",
+    "footprint",
+    "hosted",
+    "ignored",
+    "profile",
+    "standby",
+];
+
 pub const MEASURES: &[Measure] = &[
     measure(
         "async",
