@@ -10,7 +10,7 @@ PYTHON = {
 TYPESCRIPT = {
     "sql_edition/all": "npm test --ignore-scripts",
     "extension/oldest": "npm run test:oldest",
-    "extension/database": "node --test test/{cases,drivers,handlers,routes}.test.js"
+    "extension/database": "node --test --test-reporter=spec test/{cases,drivers,handlers,routes}.test.js"
     " test/attempt/{claims,function,unsettled,recover}.test.js",
     "extension/pgbouncer": 'CLIENTS_INSTALL=1 "$ROOT/tests/clients/pgbouncer/pooled"'
     " node test/round-trips/pgbouncer.js",
