@@ -6,6 +6,7 @@ import re
 import subprocess
 import tempfile
 import uuid
+from collections import deque
 from contextlib import ExitStack, closing, contextmanager, suppress
 from itertools import product
 from pathlib import Path
@@ -76,8 +77,12 @@ def measure(name, environment):
                 apps[title] = running.enter_context(closing(app)), mode
                 # Warm-up. V8 optimizes a function only after thousands of calls.
                 load(app, mode, 8 if module == "node_bench" else 1, 8)
-        for connections, _, title in product(options.connections, range(options.rounds), apps):
-            results[connections][title].append(load(*apps[title], options.seconds, connections))
+        titles = deque(apps)
+        for connections, _ in product(options.connections, range(options.rounds)):
+            for title in titles:
+                results[connections][title].append(load(*apps[title], options.seconds, connections))
+            # A run pays for the checkpoints and vacuums that its predecessor has caused.
+            titles.rotate()
     return results
 
 
