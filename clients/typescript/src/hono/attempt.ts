@@ -15,12 +15,21 @@ const INSTALL = 'add app.use(captureResponse) before all other middleware';
 const isHono3 = (c: Context) => 'runtime' in c;
 
 /** What a route passes to `captureResponse`. */
-interface Capture {
+class Capture {
   replacement?: Replacement;
-  claim?: Claim;
   /** Set while the handler runs. */
   running?: Promise<void>;
   hasResponded?: true;
+  // Logging the context must not show the claim's options, which can include a secret.
+  #claim?: Claim;
+
+  get claim(): Claim | undefined {
+    return this.#claim;
+  }
+
+  set claim(claim: Claim) {
+    this.#claim = claim;
+  }
 }
 
 // A WeakMap's value would be promoted to the old generation, with everything that it refers to.
@@ -31,7 +40,7 @@ type Captured = Context & { [CAPTURE]?: Capture };
 /** Middleware that attempt mode requires: `app.use(captureResponse)`, first. It stores responses and sends replays. */
 export const captureResponse: MiddlewareHandler = async (c: Captured, next) => {
   if (c[CAPTURE]) return next();
-  const capture: Capture = (c[CAPTURE] = {});
+  const capture = (c[CAPTURE] = new Capture());
   try {
     await next();
   } catch (error) {
