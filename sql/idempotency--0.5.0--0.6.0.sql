@@ -55,7 +55,8 @@ DECLARE
         $command$LOCK TABLE ONLY @extschema@.processed_message IN ACCESS SHARE MODE$command$,
         $command$LOCK TABLE ONLY @extschema@.accepted_message IN ACCESS SHARE MODE$command$,
         $command$LOCK TABLE ONLY @extschema@.idempotency_attempt_history IN ACCESS SHARE MODE$command$,
-        $command$LOCK TABLE ONLY @extschema@.idempotency_late_transaction IN ACCESS SHARE MODE$command$
+        $command$LOCK TABLE ONLY @extschema@.idempotency_late_transaction IN ACCESS SHARE MODE$command$,
+        $command$LOCK TABLE ONLY @extschema@.idempotency_grant IN ACCESS SHARE MODE$command$
     ];
 BEGIN
     FOR try IN 1..100 LOOP
@@ -111,7 +112,9 @@ BEGIN
             {entry_id,uuid}, {happened_at,timestamptz}, {event,text}, {attempt,int4}, {token,uuid}, {note,text},
             {role,text}, {login_role,text}, {application_name,text}}'),
         ('@extschema@.idempotency_late_transaction', false, '{{transaction_id,xid}, {seen_at,timestamptz},
-            {last_transaction_id,xid}, {started_at,timestamptz}, {ignores_range,bool}}')
+            {last_transaction_id,xid}, {started_at,timestamptz}, {ignores_range,bool}}'),
+        ('@extschema@.idempotency_grant', false, '{{role,regrole}, {access,text}, {scopes,text[]},
+            {scope_setting,text}}')
     LOOP
         EXECUTE format('LOCK TABLE ONLY %s IN ACCESS SHARE MODE', relation);
         IF is_altered AND pg_get_partkeydef(relation::regclass) IS NOT NULL THEN
@@ -265,6 +268,32 @@ BEGIN ATOMIC
            ) AS l (levels, names)
       JOIN @extschema@.idempotency_object() AS o ON o.name = ANY (l.names)
      CROSS JOIN LATERAL unnest(l.levels) AS a (access);
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_sync_privileges(role regrole) RETURNS void
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    -- Serialize grant changes, because they all update the same system catalog rows.
+    SELECT @extschema@.idempotency_execute(ARRAY[format('LOCK TABLE %s IN SHARE ROW EXCLUSIVE MODE',
+        '@extschema@.idempotency_grant'::regclass)]);
+    -- Delete the grants of dropped roles. They would be dumped as OIDs, which may belong to other roles on the server
+    -- where the dump is restored.
+    DELETE FROM @extschema@.idempotency_grant AS g
+     WHERE NOT EXISTS (SELECT FROM pg_roles AS r WHERE r.oid = g.role::oid);
+    -- Skip a dropped role, which has no privileges, and the table owner, whose privileges never change.
+    SELECT @extschema@.idempotency_execute(array_agg(p.command))
+      FROM (SELECT format(CASE WHEN bool_or(g.role IS NOT NULL) THEN 'GRANT %s TO %s'
+                               ELSE 'REVOKE %s FROM %s' END, l.privilege, r.oid::regrole)
+              FROM pg_roles AS r
+             CROSS JOIN @extschema@.idempotency_privilege() AS l
+              LEFT JOIN @extschema@.idempotency_grant AS g
+                ON g.access = l.access
+               AND g.role = idempotency_sync_privileges.role
+             WHERE r.oid = idempotency_sync_privileges.role::oid
+               AND r.rolname <> CURRENT_USER
+             GROUP BY l.privilege, r.oid
+             ORDER BY l.privilege) AS p (command);
 END;
 
 CREATE VIEW @extschema@.idempotency_attempt_events WITH (security_barrier) AS

@@ -126,6 +126,9 @@ CREATE FUNCTION @extschema@.idempotency_sync_privileges(role regrole) RETURNS vo
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
+    -- Serialize grant changes, because they all update the same system catalog rows.
+    SELECT @extschema@.idempotency_execute(ARRAY[format('LOCK TABLE %s IN SHARE ROW EXCLUSIVE MODE',
+        '@extschema@.idempotency_grant'::regclass)]);
     -- Delete the grants of dropped roles. They would be dumped as OIDs, which may belong to other roles on the server
     -- where the dump is restored.
     DELETE FROM @extschema@.idempotency_grant AS g
@@ -209,7 +212,7 @@ RETURNS void
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    -- Serialize grant changes, because they all update the same system catalog rows.
+    -- Take the lock of idempotency_sync_privileges() before writing, because upgrading to it could deadlock.
     SELECT @extschema@.idempotency_execute(ARRAY[format('LOCK TABLE %s IN SHARE ROW EXCLUSIVE MODE',
         '@extschema@.idempotency_grant'::regclass)]);
     DELETE FROM @extschema@.idempotency_grant AS g

@@ -30,6 +30,7 @@ step a_begin { BEGIN; }
 step a_grant { SELECT told($$SELECT grant_idempotency('idempotency_test_one', 'use', ARRAY['*'])$$); }
 step a_revoke { SELECT told($$SELECT revoke_idempotency('idempotency_test_one', 'use')$$); }
 step a_owner { SELECT told('SELECT idempotency_sync_owner()'); }
+step a_sync { SELECT told('SELECT idempotency_sync_grants()'); }
 step a_commit { COMMIT; }
 step a_rollback { ROLLBACK; }
 
@@ -37,6 +38,7 @@ session two
 step b_grant { SELECT told($$SELECT grant_idempotency('idempotency_test_two', 'use', ARRAY['*'])$$); }
 step b_revoke { SELECT told($$SELECT revoke_idempotency('idempotency_test_two', 'use')$$); }
 step b_owner { SELECT told('SELECT idempotency_sync_owner()'); }
+step b_sync { SELECT told('SELECT idempotency_sync_grants()'); }
 step b_same { SELECT told($$SELECT grant_idempotency('idempotency_test_one', 'use', ARRAY['1'])$$); }
 
 session caller
@@ -52,3 +54,4 @@ permutation a_grant b_grant a_begin a_revoke b_revoke c_debit a_commit total
 permutation a_begin a_grant b_same a_commit total
 permutation a_begin a_owner b_grant a_commit total
 permutation a_begin a_grant b_owner a_commit total
+permutation a_grant a_begin a_sync b_sync c_debit a_commit total
