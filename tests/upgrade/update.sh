@@ -17,6 +17,7 @@ copy by_owner for_owner bank
 copy by_owner edited bank
 copy by_superuser in_use
 copy by_superuser read
+copy by_superuser importing
 make_empty elsewhere
 make_empty changed
 sql -d changed <<'SQL'
@@ -140,6 +141,22 @@ if [ "$EARLIER" != 0.1.0 ]; then
     wait $! || fail "a reader has failed: $(cat "$WORK/read")"
     step 'the update does not deadlock with a reader that locks a table'
 fi
+
+# An import starts before the update commits, and then calls the new internal functions. It may fail, but as a whole.
+IMPORT="SELECT import_messages('late', 'SELECT n, now() FROM generate_series(1, 2) AS n')"
+IMPORTED="SELECT count(*) FROM accepted_message WHERE subscriber = 'late'"
+sql -d importing -1 -c 'ALTER EXTENSION idempotency UPDATE' -c 'LOCK TABLE accepted_message' -c "DO \$\$ BEGIN
+    WHILE NOT EXISTS (SELECT FROM pg_locks WHERE NOT granted) LOOP PERFORM pg_sleep(0.1); END LOOP; END \$\$" &
+until [ "$(sql -d importing -c "SELECT count(*) FROM pg_stat_activity WHERE datname = 'importing' AND wait_event = 'PgSleep'")" = 1 ]; do
+    kill -0 $! || fail 'the update has failed'
+    sleep 0.1
+done
+if ! sql -d importing -c "$IMPORT" >/dev/null 2>&1; then
+    check 'an import that failed during the update stored nothing' 0 "$(sql -d importing -c "$IMPORTED")"
+    sql -d importing -c "$IMPORT" >/dev/null
+fi
+wait $!
+check 'an import during the update completes, at the latest when it is run again' 2 "$(sql -d importing -c "$IMPORTED")"
 
 # The released update to 0.4.0 made one of two readers undroppable, on PostgreSQL 17 and later.
 if [ "$EARLIER" = 0.3.0 ]; then

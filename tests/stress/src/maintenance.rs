@@ -4,7 +4,7 @@ use rand::rngs::StdRng;
 use rand::Rng;
 
 use crate::edition::Edition;
-use crate::session::{Failure, Session};
+use crate::session::{Failure, Rejection, Session};
 
 pub const MAINTENANCE: &str = "maintenance calls";
 
@@ -41,6 +41,16 @@ const SQL_EDITION_CALLS: &[&str] = &["SELECT grant_idempotency('stress_reader', 
 /// Creates the role that the grant calls need.
 pub const ROLE: &str =
     "DO $$ BEGIN CREATE ROLE stress_reader; EXCEPTION WHEN duplicate_object THEN END $$";
+
+/// Whether a call failed because it began before an update of the extension: its function did not exist yet, or an
+/// import called the updated internal functions, as docs/operations.md warns.
+pub fn predates_update(rejection: &Rejection) -> bool {
+    match rejection.sqlstate.as_str() {
+        "42883" => true,
+        "42703" => rejection.message.contains("import_"),
+        _ => false,
+    }
+}
 
 pub async fn send(
     session: &Session,

@@ -162,7 +162,7 @@ impl Worker {
         match sent {
             Ok(()) => self.counts.add(name),
             Err(Failure::Rejected(rejection))
-                if rejection.sqlstate == "42883" && self.may_lack_functions() => {}
+                if self.may_lack_functions() && maintenance::predates_update(&rejection) => {}
             Err(Failure::Rejected(rejection)) => self.history.violation(rejection.to_string()),
             Err(Failure::Lost) => return,
             Err(_) => {}
