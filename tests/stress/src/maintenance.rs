@@ -4,7 +4,7 @@ use rand::rngs::StdRng;
 use rand::Rng;
 
 use crate::edition::Edition;
-use crate::session::{Failure, Rejection, Session};
+use crate::session::{Failure, Session};
 
 pub const MAINTENANCE: &str = "maintenance calls";
 
@@ -42,19 +42,11 @@ const SQL_EDITION_CALLS: &[&str] = &["SELECT grant_idempotency('stress_reader', 
 pub const ROLE: &str =
     "DO $$ BEGIN CREATE ROLE stress_reader; EXCEPTION WHEN duplicate_object THEN END $$";
 
-/// Whether a call failed because it began before an update of the extension: its function did not exist yet, or an
-/// import called the updated internal functions, as docs/operations.md warns.
-pub fn predates_update(rejection: &Rejection) -> bool {
-    match rejection.sqlstate.as_str() {
-        "42883" => true,
-        "42703" => rejection.message.contains("import_"),
-        _ => false,
-    }
-}
-
+/// Sends a random call. `is_updated` says whether the extension may be updated concurrently.
 pub async fn send(
     session: &Session,
     edition: Edition,
+    is_updated: bool,
     client: usize,
     rng: &mut StdRng,
 ) -> Result<(), Failure> {
@@ -65,7 +57,15 @@ pub async fn send(
     let call = calls[rng.random_range(0..calls.len())]
         .replace("{n}", &client.to_string())
         .replace("{k}", &rng.random_range(0..1000).to_string());
-    match session.batch(&call).await {
+    let mut result = session.batch(&call).await;
+    // As docs/operations.md says, an import that overlaps an update can fail, and must then succeed when it runs again.
+    if is_updated
+        && call.contains("import_")
+        && matches!(&result, Err(Failure::Rejected(rejection)) if rejection.sqlstate == "42703")
+    {
+        result = session.batch(&call).await;
+    }
+    match result {
         Err(Failure::Rejected(mut rejection)) => {
             rejection.message = format!("{}: {call}", rejection.message);
             Err(Failure::Rejected(rejection))

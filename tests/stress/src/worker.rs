@@ -157,12 +157,13 @@ impl Worker {
         let sent = if name == BAD_INPUTS {
             bad_input::send(&session, rng).await
         } else {
-            maintenance::send(&session, self.target.edition, self.number, rng).await
+            let is_updated = self.may_lack_functions();
+            maintenance::send(&session, self.target.edition, is_updated, self.number, rng).await
         };
         match sent {
             Ok(()) => self.counts.add(name),
             Err(Failure::Rejected(rejection))
-                if self.may_lack_functions() && maintenance::predates_update(&rejection) => {}
+                if rejection.sqlstate == "42883" && self.may_lack_functions() => {}
             Err(Failure::Rejected(rejection)) => self.history.violation(rejection.to_string()),
             Err(Failure::Lost) => return,
             Err(_) => {}
