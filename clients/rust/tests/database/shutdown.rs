@@ -138,5 +138,7 @@ async fn sigterm_loses_no_outcome() {
     server.terminate().await;
     let log = server.exit();
     let warning = r#"operation="http:v1" scope="ada" key="4" reason="still running at the drain limit""#;
-    assert!(log.ends_with(&format!("{warning}\n2 remain\n")) && log.lines().count() == 2, "{log}");
+    // If the duplicate claims again before the process exits, it finds the pool closed and ends with 503.
+    let lines: Vec<_> = log.lines().filter(|line| !line.contains("closed pool")).collect();
+    assert!(matches!(lines[..], [first, "1 remain" | "2 remain"] if first.ends_with(warning)), "{log}");
 }
