@@ -41,9 +41,9 @@ session second
 setup { SET idempotency.wait_timeout = '50 ms'; }
 step s_debit { SELECT * FROM told($$SELECT debit_once(1, 'k', 20)$$); }
 step s_other { SELECT * FROM told($$SELECT debit_once(1, 'k', 21)$$); }
+step s_done { SELECT; }
 
 session oracle
-step later { SELECT FROM pg_sleep(0.3); }
 step total { TABLE total; }
 
 # Even a session's first call waits for no table that it does not use, and locks the others in that order.
@@ -51,5 +51,5 @@ permutation o_begin o_others f_debit o_commit total
 permutation o_begin o_records s_debit(*) o_whole o_commit total
 permutation o_begin o_records f_debit o_whole o_commit total
 permutation o_begin o_messages f_consume o_whole o_commit total
-permutation o_begin o_account f_debit s_debit(*) later o_commit total s_debit s_other
+permutation o_begin o_account f_debit s_debit(*) s_done o_commit total s_debit s_other
 permutation o_begin o_records f_debit o_account o_commit total
