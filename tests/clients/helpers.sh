@@ -14,6 +14,8 @@ for library in common setup distribution cluster; do
     # shellcheck source=/dev/null
     . "$CLIENTS/../../scripts/lib/$library.sh"
 done
+# shellcheck source=/dev/null
+. "$CLIENTS/../harness/assertions.sh"
 CLIENTS_CACHE=${CLIENTS_CACHE:-$TARGET/clients/$(basename "$HERE")}
 mkdir -p "$CLIENTS_CACHE"
 WORK=$(mktemp -d /tmp/idem.XXXXXX)

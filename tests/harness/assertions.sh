@@ -11,6 +11,14 @@ check_match() {
     [[ $3 =~ $2 ]] || assertion_failed "$@"
     printf -- '- %s\n' "$1"
 }
+# wait_for EXPECTED COMMAND...: runs COMMAND until it prints EXPECTED. The limit, in seconds, only ends a test that hangs.
+wait_for() {
+    local printed deadline=$((SECONDS + ${TEST_TIMEOUT:-300}))
+    while printed=$("${@:2}") || true; [ "$printed" != "$1" ]; do
+        [ "$SECONDS" -lt "$deadline" ] || assertion_failed "timed out waiting for: ${*:2}" "$1" "$printed"
+        sleep 0.05
+    done
+}
 assertion_failed() {
     printf 'FAILED: %s\n  expected: %s\n  actual:   %s\n' "$1" "$2" "$3"
     exit 1

@@ -12,13 +12,6 @@ for library in ../../scripts/lib/{common,cluster}.sh ../harness/assertions.sh; d
 done
 LEVELS=(off local remote_write on remote_apply)
 run() { sql "${@/#/--command=}"; }
-await() { # QUERY: waits until it returns true.
-    for _ in $(seq 1200); do
-        if [ "$(run "$1")" = t ]; then return; fi
-        sleep 0.05
-    done
-    die "never true: $1"
-}
 # call FUNCTION KEY: prints a call that changes the key.
 call() {
     local key="'s', 'pay:v1', '$2'" token="md5('$2')::uuid"
@@ -70,7 +63,7 @@ run 'SELECT FROM pg_switch_wal()' CHECKPOINT "SELECT FROM pg_create_physical_rep
 "$CLUSTER_BIN/pg_receivewal" --directory "$RECEIVED" --slot standby --status-interval 1 --no-loop 2>/dev/null &
 on_exit kill $!
 run "ALTER SYSTEM SET synchronous_standby_names = '*'" 'SELECT FROM pg_reload_conf()'
-await "SELECT sync_state = 'sync' FROM pg_stat_replication"
+wait_for t run "SELECT sync_state = 'sync' FROM pg_stat_replication"
 # The checkpointer tells the sessions that a standby is required, and reloads the configuration before a checkpoint.
 run CHECKPOINT
 check 'a control commits at remote_write' 1 \
@@ -82,9 +75,9 @@ waits() {
     local result=$RECEIVED/result session
     run "SET synchronous_commit = $level" "${@:2}" 2>"$result" &
     session=$!
-    await "SELECT count(*) = 1 $WAITING"
+    wait_for t run "SELECT count(*) = 1 $WAITING"
     if [ "$level" = remote_write ]; then
-        await "SELECT write_lsn >= '$(run 'SELECT pg_current_wal_flush_lsn()')' FROM pg_stat_replication"
+        wait_for t run "SELECT write_lsn >= '$(run 'SELECT pg_current_wal_flush_lsn()')' FROM pg_stat_replication"
     fi
     run "SELECT FROM (SELECT pg_cancel_backend(pid) $WAITING) AS canceled"
     wait $session

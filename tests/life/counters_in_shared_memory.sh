@@ -68,20 +68,12 @@ hold() { # STATEMENT...
     printf '%s\n' "$@" '\echo @' >&"${HOLDER[1]}"
     while read -r line <&"${HOLDER[0]}" && [ "$line" != @ ]; do :; done
 }
-waiting() { # COUNT: waits until that many sessions are waiting for the holder's transaction.
-    for _ in $(seq 200); do
-        [ "$(run -c "SELECT count(*) FROM pg_locks WHERE locktype = 'transactionid' AND NOT granted")" = "$1" ] && return
-        sleep 0.05
-    done
-    echo "FAILED: nobody waits"
-    exit 1
-}
 waited=0 late=0
 for access in auto spi; do
     set_access="SET idempotency.table_access = $access"
     hold 'BEGIN;' "SELECT accept_message('s', '$access');"
     run -c "$set_access" -c "SELECT accept_message('s', '$access')" >/dev/null &
-    waiting 1
+    wait_for 1 run -c "SELECT count(*) FROM pg_locks WHERE locktype = 'transactionid' AND NOT granted"
     waited=$((waited + 1))
     check_match "$access: a call that waits is counted while it waits" "^[0-9]+ [0-9]+ $waited $late\$" "$(totals accept:v1)"
     late=$((late + 1))
@@ -109,19 +101,15 @@ run -c 'DROP DATABASE other' -c "SELECT run_sql_once('s', 'reclaimed:v1', 'k', '
 check_match 'the slot of a dropped database is reused' '^1 0 0 0$' "$(totals reclaimed:v1)"
 
 # Killing a backend causes crash recovery, which resets the counters.
-pid=""
-"$PSQL" -X -q -A -t -d counted -c "SELECT debit_once(1, 'victim', 1)" -c 'SELECT pg_sleep(60)' >/dev/null 2>&1 &
-for _ in $(seq 200); do
-    pid=$(run -c "SELECT pid FROM pg_stat_activity WHERE query LIKE '%pg_sleep(60)%' AND pid <> pg_backend_pid()")
-    [ -n "$pid" ] && break
-    sleep 0.05
-done
+"$PSQL" -X -q -A -t -d counted -c "SELECT debit_once(1, 'victim', 1)" -c 'SELECT pg_sleep(600)' >/dev/null 2>&1 &
+sleeper="FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
+wait_for 1 run -c "SELECT count(*) $sleeper"
+pid=$(run -c "SELECT pid $sleeper")
 kill -9 "$pid"
 wait "$!" || true
-for _ in $(seq 200); do
-    run -c 'SELECT 1' >/dev/null && break
-    sleep 0.1
-done
+# The postmaster accepts connections until it has reaped the process.
+wait_for no succeeds kill -0 "$pid"
+wait_for 1 run -c 'SELECT 1'
 check_match 'after a crash: counted from zero, and calls are made' '^0 1 0 0$' "$(run -c "SELECT debit_once(1, 'victim', 1)" >/dev/null; totals debit:v1)"
 "$PSQL" -X -q -d postgres -c 'ALTER SYSTEM RESET shared_preload_libraries'
 echo ok

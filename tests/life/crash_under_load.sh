@@ -53,13 +53,7 @@ load() { # ROUND
     LOAD=$!
     told "$1" &
     TELLER=$!
-    for _ in $(seq 200); do
-        [ "$(wc -l <"$WORK/told.$1" 2>/dev/null || echo 0)" -gt 150 ] && return
-        sleep 0.1
-    done
-    echo 'FAILED: the load does not run'
-    cat "$WORK/pgbench"
-    exit 1
+    wait_for yes succeeds grep -q "^told $1 151 " "$WORK/told.$1"
 }
 ends() {
     wait "$LOAD" || true
@@ -69,12 +63,7 @@ ends() {
         echo 'FAILED: an error under load'
         exit 1
     fi
-    for _ in $(seq 300); do
-        [ "$(run -c 'SELECT 1' || true)" = 1 ] && return
-        sleep 0.1
-    done
-    echo 'FAILED: the server does not come back'
-    exit 1
+    wait_for 1 run -c 'SELECT 1'
 }
 holds() { # WHEN
     check "$1: money is conserved" 0 "$(run -c "SELECT 8000000 - (SELECT sum((request ->> 'amount')::bigint) FROM request_result)
@@ -113,12 +102,8 @@ kill -9 "$postmaster"
     # shellcheck source=/dev/null
     . "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib/cluster.sh"
     # Retries, because the killed postmaster's children hold its shared memory until they exit.
-    for _ in $(seq 100); do
-        cluster_ctl start -w -t 60 --log "$CLUSTER/server.log" && exit
-        sleep 0.2
-    done
-    exit 1
-) || { echo 'FAILED: the server does not start again'; exit 1; }
+    wait_for yes succeeds cluster_ctl start -w -t 60 --log "$CLUSTER/server.log"
+)
 ends
 holds 'the server is killed'
 check 'and it goes on' '{"balance": 1}' "$(run -c 'UPDATE account SET balance = 2 WHERE account_id = 1' -c "SELECT debit_once(1, 'after', 1)")"

@@ -57,12 +57,12 @@ given_up() {
         coproc HOLDER { PGAPPNAME=holder "$PSQL" -X -q -A -t -d given_up >/dev/null 2>&1; }
         local input=${HOLDER[1]} process=$HOLDER_PID
         printf '%s;\n' BEGIN "${holder[@]//KEY/k$N}" "SET application_name = 'ready'" >&"$input"
-        until_one "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'ready' OR (application_name = 'holder' AND wait_event_type IS NOT NULL AND wait_event IN ('advisory'))"
+        wait_for 1 run -c "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'ready' OR (application_name = 'holder' AND wait_event_type IS NOT NULL AND wait_event IN ('advisory'))"
         # The call is blocked until the test releases it, so statement_timeout expires during the wait.
         PGAPPNAME=caller run -c "SET statement_timeout = '$([ "$way" = statement_timeout ] && echo 700ms || echo 0)'" -c "${call//KEY/k$N}" >"$WORK/caller" 2>&1 &
         local caller=$!
         if [ "$way" != statement_timeout ]; then
-            until_one "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'caller' AND wait_event_type IN ('Lock', 'Timeout')"
+            wait_for 1 run -c "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'caller' AND wait_event_type IN ('Lock', 'Timeout')"
             run -c "SELECT pg_${way}_backend(pid) FROM pg_stat_activity WHERE application_name = 'caller'" >/dev/null
         fi
         wait "$caller" || true
@@ -72,22 +72,16 @@ given_up() {
         *) check "$place, $way" 'ERROR:  57014' "$got" ;;
         esac
         check "$place, $way: the holder is still there" 1 "$(run -c "SELECT count(*) FROM pg_stat_activity WHERE application_name IN ('ready', 'holder')")"
-        check "$place, $way: no lock is left but the holder's" 0 "$(run -c "SELECT count(*) FROM pg_locks AS l JOIN pg_stat_activity AS a USING (pid) WHERE a.application_name NOT IN ('ready', 'holder', 'keeper') AND pid <> pg_backend_pid() AND a.backend_type = 'client backend'")"
+        # Only the holder's locks remain. A backend releases its locks after it has sent the error.
+        wait_for 0 run -c "SELECT count(*) FROM pg_locks AS l JOIN pg_stat_activity AS a USING (pid) WHERE a.application_name NOT IN ('ready', 'holder', 'keeper') AND pid <> pg_backend_pid() AND a.backend_type = 'client backend'"
         run -c "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name IN ('ready', 'holder')" >/dev/null
         eval "exec $input>&-"
         wait "$process" 2>/dev/null || true
+        wait_for 0 run -c "SELECT count(*) FROM pg_stat_activity WHERE application_name IN ('ready', 'holder')"
         check "$place, $way: nothing is stored" 0 "$(run -c "SELECT (SELECT count(*) FROM request_result WHERE request_key = 'k$N') + (SELECT count(*) FROM processed_message WHERE message_id = md5('k$N')::uuid)
             + (SELECT count(*) FROM idempotency_record WHERE request_key = 'k$N') + (SELECT count(*) FROM effect WHERE key = 'k$N')")"
         check "$place, $way: then it is performed, once" "$(printf 'f\nt')" "$(run -c "${again//KEY/k$N}" -c "${again//KEY/k$N}")"
     done
-}
-until_one() {
-    for _ in $(seq 600); do
-        [ "$(run -c "$1")" = 1 ] && return
-        sleep 0.05
-    done
-    printf 'FAILED: not met: %s\n' "$1"
-    exit 1
 }
 debit="SELECT debit_once(1, 'KEY', 1)"
 debit_again="SELECT replayed FROM debit_request(1, 'KEY', 1)"
@@ -114,7 +108,7 @@ done
 # The holder is paused in the middle of its speculative insert.
 run -c 'CREATE INDEX own ON idempotency_record (gate(created_at))'
 PGAPPNAME=keeper run -c 'SELECT pg_advisory_lock(1)' -c 'SELECT pg_sleep(600)' >/dev/null 2>&1 &
-until_one "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND granted"
+wait_for 1 run -c "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND granted"
 given_up 'a speculative holder' "SET app.gate = 'closed'" "$request" -- "$request" "$request_again"
 given_up 'a speculative holder, with a bound' "SET app.gate = 'closed'" "$request" -- "$bounded $request" "$request_again"
 check 'money is conserved' t "$(run -c 'SELECT balance = 1000000 - (SELECT count(*) FROM request_result) + (SELECT count(*) FROM processed_message) FROM account')"

@@ -49,12 +49,7 @@ standby_ctl start -w -t 60 --log "$STANDBY/server.log" || { tail -n 30 "$STANDBY
 caught_up() {
     local until
     until=$(PGHOST=$PRIMARY run -c 'SELECT pg_current_wal_lsn()')
-    for _ in $(seq 300); do
-        [ "$(on_standby -c "SELECT pg_last_wal_replay_lsn() >= '$until'")" = t ] && return
-        sleep 0.1
-    done
-    echo 'FAILED: the standby does not catch up'
-    exit 1
+    wait_for t on_standby -c "SELECT pg_last_wal_replay_lsn() >= '$until'"
 }
 caught_up
 check_match 'it is a standby' '^t$' "$(on_standby -c 'SELECT pg_is_in_recovery()')"
@@ -92,10 +87,7 @@ check_match 'so is that it is gone, and a rebuilt table' $'^900\ndirect$' "$(ask
 check_match 'a later debit is replayed' '^904$' "$(ask "SELECT debit_once(1, 'later', 1) ->> 'balance';")"
 # With WAL replay paused, the standby does not find the primary's newer keys, and must not run their effects.
 on_standby -c 'SELECT pg_wal_replay_pause()' >/dev/null
-for _ in $(seq 300); do
-    [ "$(on_standby -c 'SELECT pg_get_wal_replay_pause_state()')" = paused ] && break
-    sleep 0.1
-done
+wait_for paused on_standby -c 'SELECT pg_get_wal_replay_pause_state()'
 check_match 'the primary debits while the standby is paused' '^[{]"balance": 903[}]$' "$(PGHOST=$PRIMARY run -c "SELECT debit_once(1, 'unseen', 1)")"
 check_match 'which is not known there' '^0$' "$(on_standby -c "SELECT count(*) FROM find_request('1', 'debit:v1', 'unseen')")"
 check_match 'nor performed' 'ERROR:  25006' "$(on_standby -c "SELECT debit_once(1, 'unseen', 1)")"

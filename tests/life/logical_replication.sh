@@ -32,12 +32,7 @@ everything="SELECT 'account', account_id::text, balance::text, NULL, NULL FROM a
 caught_up() { # [SLOT]
     local until slot=${1:-to_subscriber}
     until=$(run publisher -c 'SELECT pg_current_wal_lsn()')
-    for _ in $(seq 300); do
-        [ "$(run publisher -c "SELECT confirmed_flush_lsn >= '$until' FROM pg_replication_slots WHERE slot_name = '$slot'")" = t ] && return
-        sleep 0.1
-    done
-    echo 'FAILED: the subscriber does not catch up'
-    exit 1
+    wait_for t run publisher -c "SELECT confirmed_flush_lsn >= '$until' FROM pg_replication_slots WHERE slot_name = '$slot'"
 }
 equal() { # DESCRIPTION: checks that the subscriber has the same rows as the publisher.
     caught_up
@@ -130,10 +125,8 @@ run subscriber <<SQL
 CREATE SUBSCRIPTION of_trust CONNECTION 'host=$PGHOST port=$PGPORT user=$PGUSER dbname=publisher' PUBLICATION trust
     WITH (create_slot = false, slot_name = 'of_trust');
 SQL
-for _ in $(seq 300); do
-    [ "$(run subscriber -c "SELECT count(*) FROM pg_subscription_rel AS r JOIN pg_subscription AS s ON s.oid = r.srsubid WHERE s.subname = 'of_trust' AND r.srsubstate = 'r'")" = 2 ] && break
-    sleep 0.1
-done
+wait_for 2 run subscriber -c "SELECT count(*) FROM pg_subscription_rel AS r JOIN pg_subscription AS s ON s.oid = r.srsubid
+    WHERE s.subname = 'of_trust' AND r.srsubstate = 'r'"
 live 'a grant that is copied at first is noticed' completed
 live 'and a contract' 'ERROR:  22023' toolong
 change "SELECT alter_operation('test:v1', max_key_bytes => 7)"

@@ -74,10 +74,7 @@ while [ -z "$victim" ] && kill -0 "$load"; do
 done
 kill -9 "$victim"
 if wait "$load"; then echo 'FAILED: nothing was killed'; exit 1; fi
-for _ in $(seq 300); do
-    if [ "$(run -c 'SELECT 1' || true)" = 1 ]; then break; fi
-    sleep 0.1
-done
+wait_for 1 run -c 'SELECT 1'
 holds 'a crash in the middle'
 
 # The background job incremented PHASE only in its subshell.

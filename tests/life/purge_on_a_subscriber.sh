@@ -20,11 +20,8 @@ SQL
 local_rows="SELECT (SELECT md5(string_agg(p::text, ';' ORDER BY p.relation::oid)) FROM idempotency_purge_state AS p),
     (SELECT md5(string_agg(l::text, ';' ORDER BY l.seen_at)) FROM idempotency_late_transaction AS l),
     (SELECT secret FROM idempotency_provider_secret)"
-arrives() { # DESCRIPTION QUERY: checks that QUERY returns true on the subscriber within a minute.
-    for _ in $(seq 600); do
-        [ "$(run subscriber -c "$2")" = t ] && break
-        sleep 0.1
-    done
+arrives() { # DESCRIPTION QUERY: checks that QUERY returns true on the subscriber, after replication.
+    wait_for t run subscriber -c "$2"
     check "$1" t "$(run subscriber -c "$2")"
 }
 

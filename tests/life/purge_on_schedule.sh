@@ -64,10 +64,7 @@ check 'it is taken' 'purger|*/10 * * * *' "$(run -c 'SELECT username, schedule F
 # Instead of waiting for the schedule, run the same command at server start.
 PGUSER=purger run -c "SELECT cron.schedule(jobname, '@reboot', command) FROM cron.job" >/dev/null
 restart_with ''
-for _ in $(seq 300); do
-    [ "$(run -c "SELECT count(*) FROM cron.job_run_details WHERE end_time IS NOT NULL")" = 0 ] || break
-    sleep 0.1
-done
+wait_for t run -c 'SELECT count(end_time) > 0 FROM cron.job_run_details'
 check 'the job has run' 'succeeded|CALL' "$(run -c 'SELECT status, return_message FROM cron.job_run_details')"
 check 'and purged all' 0 "$(expired accepted_message)"
 check 'which shows in the progress' t "$(run -c "SELECT sum(records_purged) = 2500 FROM idempotency_purge_progress")"

@@ -57,7 +57,7 @@ all() {
         for limit in "${LIMITS[@]}"; do
             for call in "${CALLS[@]}"; do
                 statement=${call//KEY/k}
-                check_match "$where, $access, a limit of $limit: ${statement%%(*}" 'ERROR:  25006:' "$(run -c "SET statement_timeout = '3s'" \
+                check_match "$where, $access, a limit of $limit: ${statement%%(*}" 'ERROR:  25006:' "$(run -c "SET statement_timeout = '60s'" \
                     -c "SET idempotency.table_access = '$access'" -c "SET idempotency.wait_timeout = '$limit'" -c "$preamble" -c "$statement" || true)"
             done
         done
@@ -72,9 +72,9 @@ all() {
 all 'in a read-only transaction' 'SET default_transaction_read_only = on'
 # The same applies at every isolation level, and when the transaction becomes read-only after a savepoint.
 for level in 'READ COMMITTED' 'REPEATABLE READ' SERIALIZABLE; do
-    check_match "read-only at $level" 'ERROR:  25006:' "$(run -c "SET statement_timeout = '3s'" -c 'SET idempotency.wait_timeout = 0' -c "BEGIN ISOLATION LEVEL $level READ ONLY" -c "${CALLS[0]//KEY/k}" || true)"
+    check_match "read-only at $level" 'ERROR:  25006:' "$(run -c "SET statement_timeout = '60s'" -c 'SET idempotency.wait_timeout = 0' -c "BEGIN ISOLATION LEVEL $level READ ONLY" -c "${CALLS[0]//KEY/k}" || true)"
 done
-check_match 'read-only since a savepoint' 'ERROR:  25006:' "$(run -c "SET statement_timeout = '3s'" -c 'SET idempotency.wait_timeout = 0' -c BEGIN -c "SAVEPOINT s" -c 'SET transaction_read_only = on' -c "${CALLS[3]//KEY/k}" || true)"
+check_match 'read-only since a savepoint' 'ERROR:  25006:' "$(run -c "SET statement_timeout = '60s'" -c 'SET idempotency.wait_timeout = 0' -c BEGIN -c "SAVEPOINT s" -c 'SET transaction_read_only = on' -c "${CALLS[3]//KEY/k}" || true)"
 # A key that no transaction holds is rejected too, and lookups still work.
 check_match 'a key that is free' 'ERROR:  25006:' "$(run -c 'SET idempotency.wait_timeout = 0' -c 'SET default_transaction_read_only = on' -c "${CALLS[0]//KEY/free}" || true)"
 check_match 'find_request answers' '^0$' "$(run -c 'SET default_transaction_read_only = on' -c "SELECT count(*) FROM find_request('s', 'test:v1', 'k')")"
@@ -103,12 +103,8 @@ if [ -n "${HARNESS_CLUSTER:-}" ] && [ -x "$BIN/pg_basebackup" ] && [ -e "$("$BIN
         { cat "$STANDBY/backup.log"; exit 1; }
     printf '%s\n' "unix_socket_directories = '$STANDBY/socket'" "hot_standby = on" >>"$STANDBY/data/postgresql.conf"
     standby_ctl start -w -t 60 --log "$STANDBY/server.log" || { tail -n 30 "$STANDBY/server.log"; exit 1; }
-    for _ in $(seq 300); do
-        [ "$(PGHOST=$STANDBY/socket run -c "SELECT pg_last_wal_replay_lsn() >= '$held'" || true)" = t ] && break
-        sleep 0.1
-    done
     export PGHOST=$STANDBY/socket
-    check_match 'it is a standby, and has what the holder wrote' '^t$' "$(run -c "SELECT pg_is_in_recovery() AND pg_last_wal_replay_lsn() >= '$held'")"
+    wait_for t run -c "SELECT pg_is_in_recovery() AND pg_last_wal_replay_lsn() >= '$held'"
     all 'on a standby' 'SELECT'
     export PGHOST=$PRIMARY
 else

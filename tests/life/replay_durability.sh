@@ -25,22 +25,17 @@ run() { # STATEMENT...: runs them in one session, and prints results and errors.
 }
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/../harness/assertions.sh"
-await() { # QUERY: waits until it returns true.
-    for _ in $(seq 1200); do
-        if [ "$(run "$1")" = t ]; then return; fi
-        sleep 0.05
-    done
-    die "never true: $1"
-}
 require_standbys() {
     sql -c "ALTER SYSTEM SET synchronous_standby_names = '$1'" -c 'SELECT pg_reload_conf()' >/dev/null
-    await "SELECT current_setting('synchronous_standby_names') = '$1'"
+    wait_for t run "SELECT current_setting('synchronous_standby_names') = '$1'"
+    # The checkpointer updates the shared flag for synchronous standbys. It reloads the configuration before a checkpoint.
+    run CHECKPOINT
 }
 WAITING="FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND backend_type = 'client backend'"
 start_waiting() { # STATEMENT...: starts them in the background, and returns once they wait for the standby.
     run "$@" >"$STANDBY/result" &
     WAITER=$!
-    await "SELECT count(*) = 1 $WAITING"
+    wait_for t run "SELECT count(*) = 1 $WAITING"
 }
 check_waiter() {
     wait "$WAITER"
@@ -85,7 +80,7 @@ printf '%s\n' "unix_socket_directories = '$STANDBY'" >>"$STANDBY/data/postgresql
 printf '%s\n' "synchronous_standby_names = 'absent'" >>"$STANDBY/data/postgresql.auto.conf"
 standby_ctl start
 require_standbys '*'
-await "SELECT sync_state = 'sync' FROM pg_stat_replication"
+wait_for t run "SELECT sync_state = 'sync' FROM pg_stat_replication"
 for level in remote_write on remote_apply; do
     call="SELECT accept_message('s', '$level')"
     check_match "a replay succeeds at $level" $'^t\nf$' "$(run 'SET synchronous_commit = off' "$call" "SET synchronous_commit = $level" "$call")"
@@ -93,7 +88,7 @@ done
 check_match 'the standby has applied that record, and never waits' '^f$' "$(PGHOST=$STANDBY run "$NO_WAIT" "$call")"
 
 PGHOST=$STANDBY run 'SELECT pg_wal_replay_pause()' >/dev/null
-PGHOST=$STANDBY await "SELECT pg_get_wal_replay_pause_state() = 'paused'"
+PGHOST=$STANDBY wait_for t run "SELECT pg_get_wal_replay_pause_state() = 'paused'"
 call="SELECT accept_message('s', 'paused')"
 start_waiting "$call" "$call" 'SET synchronous_commit = remote_apply' "$call"
 PGHOST=$STANDBY run 'SELECT pg_wal_replay_resume()' >/dev/null
@@ -183,10 +178,8 @@ check_waiter 'clearing synchronous_standby_names ends the wait' '^900$'
 run BEGIN 'SELECT pg_advisory_xact_lock(1)' "PREPARE TRANSACTION 'pause'" >/dev/null
 run "$NO_WAIT" "DO \$\$ BEGIN PERFORM pg_advisory_lock(1); PERFORM accept_message('s', 'unreplicated'); END \$\$" >"$STANDBY/procedure" &
 PROCEDURE=$!
-await "SELECT count(*) = 1 FROM pg_stat_activity WHERE wait_event = 'advisory'"
+wait_for t run "SELECT count(*) = 1 FROM pg_stat_activity WHERE wait_event = 'advisory'"
 require_standbys '*'
-# The checkpointer updates the shared flag for synchronous standbys. It reloads the configuration before a checkpoint.
-run CHECKPOINT
 run 'SET synchronous_commit = local' "SELECT accept_message('s', 'unreplicated')" "ROLLBACK PREPARED 'pause'" >/dev/null
 wait "$PROCEDURE"
 check_match 'a procedure that began before the standby was required waits' "$TIMED_OUT" "$(cat "$STANDBY/procedure")"

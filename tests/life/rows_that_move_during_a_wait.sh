@@ -9,14 +9,6 @@ trap 'rm -rf "$WORK"' EXIT
 run() { "$PSQL" -X -q -A -t -v ON_ERROR_STOP=1 -d moved "$@" 2>&1; }
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/../harness/assertions.sh"
-until_one() { # QUERY: waits until it returns 1.
-    for _ in $(seq 300); do
-        [ "$(run -c "$1")" = 1 ] && return
-        sleep 0.1
-    done
-    printf 'FAILED: this does not come true: %s\n' "$1"
-    exit 1
-}
 if [ -z "${HARNESS_CLUSTER:-}" ]; then
     echo 'SKIPPED: no cluster of the harness to restart with old_snapshot_threshold'
     exit 77
@@ -35,7 +27,7 @@ check 'the accounts stand first' '(0,1) (0,2)' "$(run -c "SELECT string_agg(ctid
 coproc HOLDER { PGAPPNAME=holder "$PSQL" -X -q -A -t -d moved 2>&1; }
 holder=$HOLDER_PID
 printf '%s\n' 'BEGIN;' 'LOCK TABLE request_result IN SHARE MODE;' >&"${HOLDER[1]}"
-until_one "SELECT count(*) FROM pg_locks WHERE mode = 'ShareLock' AND relation = 'request_result'::regclass AND granted"
+wait_for 1 run -c "SELECT count(*) FROM pg_locks WHERE mode = 'ShareLock' AND relation = 'request_result'::regclass AND granted"
 calls=()
 account=0
 for access in auto spi; do
@@ -43,7 +35,7 @@ for access in auto spi; do
     PGAPPNAME=caller run -c "SET idempotency.table_access = '$access'" -c "SELECT debit_once($account, 'k', 10)" >"$WORK/$access" &
     calls+=($!)
 done
-until_one "SELECT count(*) - 1 FROM pg_stat_activity WHERE application_name = 'caller' AND wait_event_type = 'Lock'"
+wait_for 2 run -c "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'caller' AND wait_event_type = 'Lock'"
 run -c 'BEGIN' -c 'DELETE FROM account WHERE account_id < 3' -c 'INSERT INTO account VALUES (1, 1000), (2, 1000)' -c 'COMMIT'
 freed=
 for _ in $(seq 60); do

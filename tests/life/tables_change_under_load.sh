@@ -115,13 +115,8 @@ run -c 'DROP TRIGGER see ON request_result'
 for table in account request_result; do
     what=vacuum
     if [ "$table" = request_result ]; then what=analyze; fi
-    for _ in $(seq 300); do
-        [ "$(run -c "SELECT auto${what}_count > 0 FROM pg_stat_user_tables WHERE relname = '$table'")" = t ] && continue 2
-        run -c "SELECT debit_once(1, 'more ' || random(), 3)" >/dev/null
-        sleep 0.1
-    done
-    echo "FAILED: autovacuum does not come to $table"
-    exit 1
+    wait_for t run -c "DO \$\$ BEGIN PERFORM debit_once(1, 'more ' || random(), 3); END \$\$" \
+        -c "SELECT auto${what}_count > 0 FROM pg_stat_user_tables WHERE relname = '$table'"
 done
 echo '- autovacuum has come to account and request_result'
 echo ok

@@ -22,12 +22,7 @@ SQL
 
 # ---- a pool of four connections
 until_sessions() { # COUNT CONDITION: waits until exactly COUNT of the role's sessions match CONDITION.
-    for _ in $(seq 200); do
-        if [ "$(run -c "SELECT count(*) FROM pg_stat_activity WHERE usename = 'idempotency_test_app' AND $2")" = "$1" ]; then return; fi
-        sleep 0.05
-    done
-    echo "FAILED: there are no $1 sessions where $2"
-    exit 1
+    wait_for "$1" run -c "SELECT count(*) FROM pg_stat_activity WHERE usename = 'idempotency_test_app' AND $2"
 }
 mkfifo "$WORK/holder"
 PGUSER=idempotency_test_app "$PSQL" -X -q -A -t -d pool <"$WORK/holder" >/dev/null 2>&1 &

@@ -9,15 +9,6 @@ trap 'rm -rf "$WORK"' EXIT
 run() { "$PSQL" -X -q -A -t -v ON_ERROR_STOP=1 -d wt "$@" 2>&1; }
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/../harness/assertions.sh"
-# Waits until a query returns 1.
-until_one() {
-    for _ in $(seq 200); do
-        [ "$(run -c "$1")" = 1 ] && return
-        sleep 0.05
-    done
-    printf 'FAILED: never came true: %s\n' "$1"
-    exit 1
-}
 "$PSQL" -X -q -d postgres -c 'CREATE DATABASE wt TEMPLATE template0'
 run <<'SQL' >/dev/null
 CREATE EXTENSION idempotency;
@@ -32,11 +23,11 @@ winner_and_loser() {
     printf '%s\n' 'BEGIN;' "${debit//KEY/$1};" "${command//KEY/$1};" 'SELECT pg_sleep(600);' |
         PGAPPNAME=winner run >"$WORK/winner" 2>&1 &
     WINNER=$!
-    until_one "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'winner' AND wait_event = 'PgSleep'"
+    wait_for 1 run -c "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'winner' AND wait_event = 'PgSleep'"
     printf '%s\n' "SET idempotency.wait_timeout = '${2:-60s}';" "${debit//KEY/$1};" "${command//KEY/$1};" |
         PGAPPNAME=loser run >"$WORK/loser" 2>&1 &
     LOSER=$!
-    until_one "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'loser' AND wait_event = 'transactionid'"
+    wait_for 1 run -c "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'loser' AND wait_event = 'transactionid'"
 }
 stored() { run -F ' ' -c "SELECT balance, (SELECT count(*) FROM request_result), (SELECT count(*) FROM idempotency_record), (SELECT count(*) FROM effect) FROM account"; }
 

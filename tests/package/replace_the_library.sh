@@ -60,7 +60,6 @@ sql -c 'CREATE EXTENSION idempotency' -c 'INSERT INTO account VALUES (1, 1000)'
 begin a
 cp "$WORK/release.so" "$library"
 say "  its session answers: $(ask "SELECT debit_once(1, 'b', 1) IS NOT NULL")"
-crashed() { grep -q 'was terminated by signal' "$CLUSTER/server.log"; }
-for _ in $(seq 100); do if crashed; then break; fi; sleep 0.1; done
-check "written over by 'cp', it crashes the server" yes "$(succeeds crashed)"
+# Overwriting the library with cp crashes the server.
+wait_for yes succeeds grep 'was terminated by signal' "$CLUSTER/server.log"
 cluster_stop

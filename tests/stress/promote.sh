@@ -11,6 +11,8 @@ for library in common cluster; do
     # shellcheck source=/dev/null
     . "$HERE/../../scripts/lib/$library.sh"
 done
+# shellcheck source=/dev/null
+. "$HERE/../harness/assertions.sh"
 : "${CLIENT_BIN:?}" "${PSQL:?}"
 
 # The data and WAL directories may be symbolic links to separate file systems.
@@ -28,14 +30,7 @@ on_standby() {
     as_server_user env -i PATH=/usr/bin:/bin LC_ALL=C "$CLUSTER_BIN/pg_ctl" --pgdata "$standby" "$@" \
         >>"$CLUSTER/pg_ctl.log" 2>&1 </dev/null
 }
-await() { # QUERY: waits until it returns true.
-    local tries
-    for tries in $(seq 200); do
-        if [ "$(ask -c "$1" || true)" = t ]; then return; fi
-        sleep 0.05
-    done
-    die "after $tries tries: $1"
-}
+await() { wait_for t ask -c "$1" >&2; }
 give_up() {
     [ -e "$standby" ] || return 0
     on_standby stop -m immediate || true
@@ -65,8 +60,10 @@ on_standby start -w -t 60 --log "$CLUSTER/server.log" -o '-c port=5433 -c hot_st
 # From here on, a commit is acknowledged only after the standby has it.
 ask -c "ALTER SYSTEM SET synchronous_standby_names = '*'" -c 'SELECT pg_reload_conf()' >/dev/null
 await "SELECT count(*) = 1 FROM pg_stat_replication WHERE sync_state = 'sync'"
-sleep 0.1
+# Commits begin to wait only when the checkpointer has reloaded the setting, which it does before a checkpoint.
+ask -c CHECKPOINT
 await "SELECT flush_lsn >= '$(ask -c 'SELECT pg_current_wal_lsn()')' FROM pg_stat_replication"
+# The clients commit for a while with the standby attached.
 sleep 0.3
 
 if [ -n "$account" ]; then

@@ -48,3 +48,12 @@ def test_results(tmp_path, options, counts, status, text):
     result = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
     assert result.returncode == status, result.stdout
     assert result.stdout.strip().endswith(counts) and text in result.stdout + result.stderr
+
+
+def test_wait_for(sh):
+    """It continues after a failed command, and ends the script at its limit."""
+    code = """. tests/harness/assertions.sh
+              third() { echo >>"$OUT/calls"; [ "$(wc -l <"$OUT/calls")" -ge 3 ] && echo ready; }
+              wait_for ready third; wc -l <"$OUT/calls"
+              TEST_TIMEOUT=0 wait_for never third; echo continued"""
+    assert sh.attempt(code) == (1, "3\nFAILED: timed out waiting for: third\n  expected: never\n  actual:   ready\n")

@@ -154,10 +154,7 @@ EXECUTE attempt;
 EXECUTE keys('live');
 \echo call $CALLS
 SQL
-    for _ in $(seq 300); do
-        if grep -qx "call $CALLS" "$WORK/answers"; then break; fi
-        sleep 0.1
-    done
+    wait_for "call $CALLS" grep -x "call $CALLS" "$WORK/answers"
     check "a session from before, when: $1" "$2" "$(sed "0,/^call $((CALLS - 1))\$/d;/^call $CALLS\$/,\$d" <(say 'call 0' && cat "$WORK/answers") | paste -sd ' ')"
 }
 FIRST='t completed|f|7 completed t completed|f|7 completed 2'

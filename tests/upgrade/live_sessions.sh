@@ -38,11 +38,7 @@ on_exit kill $load $new_sessions
 run_more_calls() { # Waits until the load has made 100 more calls.
     local wanted
     wanted=$(($(sql -d live -c 'SELECT last_value FROM calls') + 100))
-    for _ in $(seq 300); do
-        if [ "$(sql -d live -c 'SELECT last_value FROM calls')" -gt $wanted ]; then return; fi
-        sleep 0.1
-    done
-    fail 'no calls are made any more'
+    wait_for t sql -d live -c "SELECT last_value > $wanted FROM calls"
 }
 
 open_session

@@ -6,6 +6,8 @@ ROOT=$(cd "$(dirname "${BASH_SOURCE[0]}")/../../.." && pwd -P)
 FILE=$ROOT/sql/hosted/idempotency.sql
 # shellcheck source=/dev/null
 . "$ROOT/scripts/lib/common.sh"
+# shellcheck source=/dev/null
+. "$ROOT/tests/harness/assertions.sh"
 WORK=$(mktemp -d)
 trap 'rm -rf "$WORK"' EXIT
 
@@ -27,13 +29,7 @@ new_database() {
 }
 dump() { "$CLUSTER_BIN/pg_dump" -U tenant "$@" | grep -vE '^\\(un)?restrict '; }
 # await_lock [CONDITION]: waits until a session waits for a lock that meets the condition on pg_locks.
-await_lock() {
-    for _ in $(seq 600); do
-        if [ "$(as tenant -c "SELECT count(*) FROM pg_locks WHERE NOT granted AND ${1:-true}")" != 0 ]; then return; fi
-        sleep 0.1
-    done
-    die 'no session is waiting'
-}
+await_lock() { wait_for t as tenant -c "SELECT count(*) > 0 FROM pg_locks WHERE NOT granted AND ${1:-true}"; }
 
 as postgres -c 'CREATE ROLE tenant LOGIN' -c 'CREATE ROLE app LOGIN' -c 'CREATE ROLE operator LOGIN'
 new_database hosted

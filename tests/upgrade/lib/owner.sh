@@ -21,11 +21,7 @@ bound() {
 }
 
 await() { # DATABASE CONDITION: waits until a session in that database satisfies the condition.
-    for _ in $(seq 600); do
-        if [ "$(sql -d "$1" -c "SELECT count(*) FROM pg_stat_activity WHERE datname = '$1' AND $2")" != 0 ]; then return; fi
-        sleep 0.1
-    done
-    check "a session with $2" found "not found $(cat "$WORK/blocker" "$WORK/waited")"
+    wait_for t sql -d "$1" -c "SELECT count(*) > 0 FROM pg_stat_activity WHERE datname = '$1' AND $2"
 }
 # while_waiting DATABASE BLOCKER STATEMENT COMMAND...: as the owner, runs STATEMENT, which must succeed. It waits for a
 # transaction that has run BLOCKER, and that is rolled back after COMMAND.
