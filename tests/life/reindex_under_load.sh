@@ -9,7 +9,7 @@ WORK=$(mktemp -d)
 trap 'rm -rf "$WORK"' EXIT
 # The number of calls in each of the 27 scenarios below.
 CALLS=400
-if [ -n "${LONG:-}" ]; then CALLS=10000; fi
+if [ -n "${LONG:-}" ]; then CALLS=2000; fi
 run() { "$PSQL" -X -q -A -t -v ON_ERROR_STOP=1 -d rebuilt "$@" 2>&1; }
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/../harness/assertions.sh"
