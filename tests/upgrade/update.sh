@@ -3,6 +3,8 @@
 # installation, including comments and grants, and every retry must return its original result.
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
+# shellcheck source=/dev/null
+. "$HERE/lib/owner.sh"
 make_roles
 make_owner
 # make_empty DATABASE: creates a database with the extension in a schema whose name needs quoting, and no data.
@@ -91,8 +93,6 @@ update for_owner postgres bank
 same_catalogs fresh_owner for_owner
 replays for_owner bank
 
-await_sleep() { wait_for 1 sql -d "$1" -c "SELECT count(*) FROM pg_stat_activity WHERE datname = '$1' AND wait_event = 'PgSleep'"; }
-
 # A transaction makes a call before the update, and commits while the update is waiting for it, or after it. It stays
 # open long enough that the extension must record a late commit.
 cat >"$WORK/open" <<'SQL'
@@ -109,7 +109,7 @@ END $$;
 COMMIT;
 SQL
 PGUSER=app sql -d in_use -f "$WORK/open" >"$WORK/opened" 2>&1 &
-await_sleep in_use
+await in_use "wait_event = 'PgSleep'"
 sql -d in_use -c 'ALTER EXTENSION idempotency UPDATE'
 wait $! || fail "a call that was open has failed: $(cat "$WORK/opened")"
 check 'a call that was open when the update began has committed' "$CURRENT completed" \
@@ -131,7 +131,7 @@ SQL
 # The update from 0.1.0 does not retry its locks.
 if [ "$EARLIER" != 0.1.0 ]; then
     sql -d read -f "$WORK/reader" >"$WORK/read" 2>&1 &
-    await_sleep read
+    await read "wait_event = 'PgSleep'"
     sql -d read -c 'ALTER EXTENSION idempotency UPDATE'
     wait $! || fail "a reader has failed: $(cat "$WORK/read")"
     step 'the update does not deadlock with a reader that locks a table'
@@ -142,7 +142,7 @@ IMPORT="SELECT import_messages('late', 'SELECT n, now() FROM generate_series(1, 
 IMPORTED="SELECT count(*) FROM accepted_message WHERE subscriber = 'late'"
 sql -d importing -1 -c 'ALTER EXTENSION idempotency UPDATE' -c 'LOCK TABLE accepted_message' -c "DO \$\$ BEGIN
     WHILE NOT EXISTS (SELECT FROM pg_locks WHERE NOT granted) LOOP PERFORM pg_sleep(0.1); END LOOP; END \$\$" &
-await_sleep importing
+await importing "wait_event = 'PgSleep'"
 if ! sql -d importing -c "$IMPORT" >/dev/null 2>&1; then
     check 'an import that failed during the update stored nothing' 0 "$(sql -d importing -c "$IMPORTED")"
     sql -d importing -c "$IMPORT" >/dev/null
