@@ -277,6 +277,8 @@ BEGIN ATOMIC
     -- Serialize grant changes, because they all update the same system catalog rows.
     SELECT @extschema@.idempotency_execute(ARRAY[format('LOCK TABLE %s IN SHARE ROW EXCLUSIVE MODE',
         '@extschema@.idempotency_grant'::regclass)]);
+    -- Above READ COMMITTED, the snapshot can still show a revoked grant. Locking its row raises 40001.
+    SELECT FROM @extschema@.idempotency_grant AS g WHERE g.role = idempotency_sync_privileges.role FOR KEY SHARE;
     -- Delete the grants of dropped roles. They would be dumped as OIDs, which may belong to other roles on the server
     -- where the dump is restored.
     DELETE FROM @extschema@.idempotency_grant AS g

@@ -43,6 +43,8 @@ RETURN @extschema@.idempotency_is_wholesale(grantee)
                           AND a.grantee = $1
                         GROUP BY level HAVING count(DISTINCT p.oid) = 2);
 
+-- Above READ COMMITTED, pg_proc can still show a revoked grant, whose privileges would then be granted again.
+-- has_function_privilege() reads the current catalog.
 CREATE VIEW @extschema@.idempotency_grant AS
     SELECT DISTINCT a.grantee::regrole AS role, m.access, '{*}'::text[] AS scopes, NULL::text AS scope_setting
       FROM (VALUES ('use', '@extschema@.idempotency_access_use'::regproc),
@@ -51,7 +53,8 @@ CREATE VIEW @extschema@.idempotency_grant AS
                    ('operate', '@extschema@.idempotency_access_operate'::regproc)) AS m (access, marker)
       JOIN pg_proc AS p ON p.oid = m.marker
      CROSS JOIN LATERAL aclexplode(p.proacl) AS a
-     WHERE a.grantee <> p.proowner AND NOT @extschema@.idempotency_is_stray(a.grantee, ARRAY[m.access], 'f');
+     WHERE a.grantee <> p.proowner AND NOT @extschema@.idempotency_is_stray(a.grantee, ARRAY[m.access], 'f')
+       AND has_function_privilege(a.grantee, m.marker, 'EXECUTE');
 
 -- Whether a role is a member of a function's owner, or inherits a privilege on the function that is not stray.
 CREATE FUNCTION @extschema@.idempotency_is_granted(role name, routine oid, levels text[]) RETURNS bool
