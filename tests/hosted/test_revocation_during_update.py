@@ -9,7 +9,7 @@ SET_UP = """sql -c 'CREATE SCHEMA idempotency; CREATE ROLE kept; CREATE ROLE rev
 UPDATE = r"""sql <<'SQL'
 BEGIN ISOLATION LEVEL REPEATABLE READ;
 SELECT 'snapshot taken';
-\! "$PSQL" -X -c "SELECT revoke_idempotency('revoked')"
+\! "$PSQL" -X -c "$REVOCATION"
 \i sql/hosted/idempotency.sql
 COMMIT;
 SQL"""
@@ -17,11 +17,14 @@ GRANTEES = """SELECT DISTINCT a.grantee::regrole FROM idempotency_sql_acls() AS 
                WHERE a.grantee <> o.owner"""
 
 
-@pytest.mark.parametrize("release", ["0.3.0", "0.5.0"])
+@pytest.mark.parametrize("release", ["0.2.0", "0.3.0", "0.5.0"])
 def test_revocation_during_update(sh, database, release):
     def run(code, *arguments):
         return sh.run(f"export PGOPTIONS='-c search_path=idempotency'; {code}", *arguments)
 
+    sh.env["REVOCATION"] = "SELECT revoke_idempotency('revoked')"
+    if release == "0.2.0":  # It has no revoke_idempotency().
+        sh.env["REVOCATION"] = "REVOKE ALL ON ALL FUNCTIONS IN SCHEMA idempotency FROM revoked"
     run(SET_UP, release)
     run(UPDATE)
     assert run('sql -c "$1"', GRANTEES) == "kept"

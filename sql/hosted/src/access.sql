@@ -43,8 +43,8 @@ RETURN @extschema@.idempotency_is_wholesale(grantee)
                           AND a.grantee = $1
                         GROUP BY level HAVING count(DISTINCT p.oid) = 2);
 
--- Above READ COMMITTED, pg_proc can still show a revoked grant, whose privileges would then be granted again.
--- has_function_privilege() reads the current catalog.
+-- Above READ COMMITTED, pg_proc can still show a revoked grant. has_function_privilege() reads the current catalog,
+-- and hides that grant unless the role inherits the privilege.
 CREATE VIEW @extschema@.idempotency_grant AS
     SELECT DISTINCT a.grantee::regrole AS role, m.access, '{*}'::text[] AS scopes, NULL::text AS scope_setting
       FROM (VALUES ('use', '@extschema@.idempotency_access_use'::regproc),

@@ -118,12 +118,16 @@ BEGIN
 END $$;
 
 -- Grants each grantee the privileges of its access levels. Each element of skipped is an access level and an object,
--- separated by a space, whose privilege is not granted.
+-- separated by a space, whose privilege is not granted. A privilege that the snapshot shows is not granted again,
+-- because it may have been revoked since.
 CREATE FUNCTION @extschema@.idempotency_complete_grants(skipped text[]) RETURNS void
-LANGUAGE sql AS $$
+LANGUAGE sql SET jit = off AS $$
     SELECT idempotency_execute(array_agg(format('GRANT %s TO %s', p.privilege, g.role)))
       FROM idempotency_grant AS g JOIN idempotency_privilege() AS p USING (access)
      WHERE p.access || ' ' || p.object <> ALL (skipped)
+       AND (g.role::oid, p.object) NOT IN (
+           SELECT a.grantee, o.object FROM idempotency_sql_acls() AS o, aclexplode(o.acl) AS a
+            WHERE a.grantor = o.owner AND a.privilege_type IN ('EXECUTE', 'SELECT'))
 $$;
 
 CREATE FUNCTION @extschema@.idempotency_sync_grants() RETURNS void

@@ -145,7 +145,7 @@ BEGIN
         SELECT string_agg(CASE a.grantee WHEN 0 THEN 'PUBLIC' ELSE a.grantee::regrole::text END, ', ') INTO old_grantees
           FROM pg_proc AS p, aclexplode(p.proacl) AS a
          WHERE p.oid = to_regprocedure('idempotency_reserve(text, text, text, jsonb, interval, bool)')
-           AND a.grantee <> p.proowner;
+           AND a.grantee <> p.proowner AND has_function_privilege(a.grantee, p.oid, 'EXECUTE');
         installed_version := '0.2.0';
         changed := '{TABLE idempotency_record}';
         old_objects := ARRAY[
