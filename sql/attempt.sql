@@ -280,6 +280,14 @@ COMMENT ON FUNCTION @extschema@.attempt_may_have_acted(text, text, text, uuid) I
     'Returns whether another run than the token''s may have called the provider: an earlier run is unsettled, or the '
     'token is stale; reads only and never waits. Errors: 22023 invalid argument, 42501 scope not granted';
 
+CREATE FUNCTION @extschema@.needs_reconciliation(operation text) RETURNS bool
+LANGUAGE c VOLATILE PARALLEL UNSAFE
+AS 'MODULE_PATHNAME', 'idempotency_needs_reconciliation_0_7';
+
+COMMENT ON FUNCTION @extschema@.needs_reconciliation(text) IS
+    'Returns the setting reconcile of an operation: whether an attempt with an unknown outcome waits for a verdict, '
+    'instead of expiring; reads only and never waits. Errors: 22023 invalid argument, 42501 no scope granted';
+
 CREATE FUNCTION @extschema@.find_attempt(
     scope text,
     operation text,

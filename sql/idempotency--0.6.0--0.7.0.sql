@@ -26,6 +26,18 @@ SELECT set_config('idempotency_update.ddl_propagation', current_setting('citus.e
        set_config('citus.enable_ddl_propagation', 'off', true)
   FROM pg_extension WHERE extname = 'citus';
 
+DO $do$
+BEGIN
+    CREATE FUNCTION @extschema@.idempotency_is_loaded() RETURNS void
+    LANGUAGE c AS 'MODULE_PATHNAME', 'idempotency_needs_reconciliation_0_7';
+    DROP FUNCTION @extschema@.idempotency_is_loaded();
+EXCEPTION WHEN undefined_function THEN
+    RAISE EXCEPTION USING ERRCODE = 'object_not_in_prerequisite_state',
+        MESSAGE = 'this session has the library of an earlier version of "idempotency"',
+        HINT = 'Update from a new session. If idempotency is in shared_preload_libraries, restart the server first.';
+END
+$do$;
+
 -- Application transactions lock these relations in any order, and one of them could be the victim of a deadlock. So
 -- only the first lock is awaited in full; if another is busy, all are released and that one is taken first.
 DO $do$
@@ -33,7 +45,15 @@ DECLARE
     caller_timeout CONSTANT text := current_setting('lock_timeout');
     command text;
     commands text[] := ARRAY[
-        $command$LOCK TABLE ONLY @extschema@.operation_contract IN ACCESS SHARE MODE$command$
+        $command$ALTER VIEW @extschema@.idempotency_metrics RESET (check_option)$command$,
+        $command$ALTER VIEW @extschema@.idempotency_recoverable_attempt RESET (check_option)$command$,
+        $command$ALTER VIEW @extschema@.idempotency_attention RESET (check_option)$command$,
+        $command$ALTER VIEW @extschema@.idempotency_unfinished_attempt RESET (check_option)$command$,
+        $command$ALTER VIEW @extschema@.idempotency_operations RESET (check_option)$command$,
+        $command$LOCK TABLE @extschema@.operation_contract$command$,
+        $command$LOCK TABLE ONLY @extschema@.idempotency_record IN ACCESS SHARE MODE$command$,
+        $command$LOCK TABLE ONLY @extschema@.operation_contract IN ACCESS SHARE MODE$command$,
+        $command$LOCK TABLE ONLY @extschema@.idempotency_attempt_history IN ACCESS SHARE MODE$command$
     ];
 BEGIN
     FOR try IN 1..100 LOOP
@@ -68,12 +88,20 @@ DECLARE
     problem text;
 BEGIN
     FOR relation, is_altered, columns IN VALUES
-        ('@extschema@.operation_contract', false, '{{operation,text}, {retention,interval},
+        ('@extschema@.idempotency_record', false, '{{scope,text}, {operation,text}, {request_key,text}, {state,text},
+            {request,jsonb}, {response,jsonb}, {http_status,int4}, {sqlstate,text}, {message,text}, {detail,text},
+            {hint,text}, {comparison,jsonb}, {created_at,timestamptz}, {completed_at,timestamptz}, {attempt,int4},
+            {token,uuid}, {lease_until,timestamptz}, {recovery_point,text}, {recovery_data,jsonb},
+            {provider_key,text}}'),
+        ('@extschema@.operation_contract', true, '{{operation,text}, {retention,interval},
             {tombstone_retention,interval}, {retry_window,interval}, {save_refusals,bool}, {refusal_sqlstates,text[]},
             {transient_statuses,int4[]}, {key_required,bool}, {max_key_bytes,int4}, {max_request_bytes,int4},
             {max_response_bytes,int4}, {lease,interval}, {repeatable,bool}, {ignored_paths,text[]},
             {default_values,jsonb}, {keep_request,text}, {redacted_request_paths,text[]}, {keep_response,text},
-            {redacted_response_paths,text[]}, {repeatable_for,interval}, {wait_timeout,interval}}')
+            {redacted_response_paths,text[]}, {repeatable_for,interval}, {wait_timeout,interval}}'),
+        ('@extschema@.idempotency_attempt_history', false, '{{scope,text}, {operation,text}, {request_key,text},
+            {entry_id,uuid}, {happened_at,timestamptz}, {event,text}, {attempt,int4}, {token,uuid}, {note,text},
+            {role,text}, {login_role,text}, {application_name,text}}')
     LOOP
         EXECUTE format('LOCK TABLE ONLY %s IN ACCESS SHARE MODE', relation);
         IF is_altered AND pg_get_partkeydef(relation::regclass) IS NOT NULL THEN
@@ -115,9 +143,662 @@ SELECT set_config('idempotency_update.members', array_agg(concat(d.classid, '/',
 
 -- Steps of the update from 0.6.0 that cannot be derived. See "Changing the SQL interface" in CONTRIBUTING.md.
 
+-- The table's constraint stays. The server passes it NULL for the new column, as a new installation does explicitly.
+-- Covers: TABLE operation_contract
+-- Locks: operation_contract
+ALTER TABLE @extschema@.operation_contract ADD COLUMN reconcile bool;
+
+-- On Citus, this script runs on every node without propagating its statements, so it also alters the node's shard.
+DO $do$
+DECLARE
+    shard text;
+BEGIN
+    IF to_regclass('pg_catalog.pg_dist_shard') IS NULL THEN
+        RETURN;
+    END IF;
+    FOR shard IN
+        SELECT concat('@extschema@.operation_contract_', s.shardid)
+          FROM pg_dist_shard AS s JOIN pg_dist_placement USING (shardid) JOIN pg_dist_local_group USING (groupid)
+         WHERE s.logicalrelid = '@extschema@.operation_contract'::regclass
+    LOOP
+        -- The owner could have replaced the shard, and altering a partitioned table would evaluate its key.
+        EXECUTE format('LOCK TABLE ONLY %s', shard);
+        IF pg_get_partkeydef(shard::regclass) IS NOT NULL THEN
+            RAISE object_not_in_prerequisite_state USING
+                MESSAGE = format('cannot update extension "idempotency": table %s is partitioned', shard),
+                HINT = 'Undo that change and repeat the update, or restore a dump into a new database.';
+        END IF;
+        EXECUTE format('ALTER TABLE %s ADD COLUMN reconcile bool', shard);
+    END LOOP;
+END
+$do$;
+
+CREATE OR REPLACE VIEW @extschema@.idempotency_operations WITH (security_barrier) AS
+    SELECT o.operation, o.built_in, o.defined,
+           e.retention, e.tombstone_retention, e.retry_window, e.save_refusals, e.refusal_sqlstates,
+           e.transient_statuses, e.key_required, e.max_key_bytes, e.max_request_bytes, e.max_response_bytes, e.lease,
+           e.repeatable, e.ignored_paths, e.default_values, e.keep_request, e.redacted_request_paths, e.keep_response,
+           e.redacted_response_paths, e.repeatable_for, e.wait_timeout, e.reconcile
+      FROM (SELECT COALESCE(c.operation, b.operation) AS operation,
+                   b.operation IS NOT NULL AS built_in,
+                   c.operation IS NOT NULL AS defined,
+                   @extschema@.idempotency_contract_settings(c) AS given
+              FROM (SELECT n COLLATE "C" FROM @extschema@.idempotency_built_in_operations() AS n) AS b (operation)
+              FULL JOIN @extschema@.operation_contract AS c ON c.operation = b.operation) AS o
+     CROSS JOIN LATERAL jsonb_populate_record(NULL::@extschema@.operation_contract,
+               @extschema@.idempotency_contract_defaults() || o.given) AS e;
+
+CREATE FUNCTION @extschema@.needs_reconciliation(operation text) RETURNS bool
+LANGUAGE c VOLATILE PARALLEL UNSAFE
+AS 'MODULE_PATHNAME', 'idempotency_needs_reconciliation_0_7';
+
+COMMENT ON FUNCTION @extschema@.needs_reconciliation(text) IS
+    'Returns the setting reconcile of an operation: whether an attempt with an unknown outcome waits for a verdict, '
+    'instead of expiring; reads only and never waits. Errors: 22023 invalid argument, 42501 no scope granted';
+
+CREATE FUNCTION @extschema@.idempotency_check_reconcile(contract @extschema@.operation_contract, settings jsonb)
+RETURNS void
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+SET intervalstyle = postgres
+AS $function$
+DECLARE
+    schema CONSTANT text := (
+        SELECT e.extnamespace::regnamespace FROM pg_extension AS e WHERE e.extname = 'idempotency');
+    is_built_in bool;
+    unresolved int8;
+BEGIN
+    contract := jsonb_populate_record(contract, settings);
+    IF contract.reconcile IS NOT FALSE THEN
+        RETURN;
+    END IF;
+    EXECUTE format('SELECT $1 IN (SELECT %s.idempotency_built_in_operations())', schema)
+       INTO is_built_in USING contract.operation;
+    IF is_built_in THEN
+        EXECUTE format('SELECT %s.idempotency_raise($1, $2, $3, $4)', schema)
+          USING '22023', 'setting is not supported for a built-in operation',
+                'Built-in operations have no attempts. Remove the setting reconcile.', 'idempotency_invalid_argument';
+    END IF;
+    IF contract.retention IS NULL THEN
+        RAISE WARNING 'operation "%" has no retention, so its keys are never purged', contract.operation USING
+            HINT = 'Set a retention too, as in {"reconcile": false, "retention": "7 days"}.';
+    END IF;
+    EXECUTE format('SELECT count(*) FROM %s.idempotency_unfinished_attempt WHERE operation = %L AND kind IS NOT NULL',
+                   schema, contract.operation) INTO unresolved;
+    IF unresolved > 0 THEN
+        RAISE WARNING 'operation "%" has unresolved keys, which will now expire', contract.operation USING
+            DETAIL = format('Keys without an outcome: %s.', unresolved),
+            HINT = 'If they may include payments, set reconcile to true again, and settle the keys that '
+                   'idempotency_attention lists with reconcile_attempt().';
+    END IF;
+END
+$function$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_check_reconcile(@extschema@.operation_contract, jsonb) IS
+    'Internal: checks new settings after which an operation is not reconciled, and warns about their consequences';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_prepare_attempts(settings jsonb) RETURNS void
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT @extschema@.create_provider_secret()
+     WHERE settings -> 'lease' <> 'null' OR settings -> 'repeatable' <> 'null'
+        OR settings -> 'repeatable_for' <> 'null' OR settings -> 'reconcile' <> 'null';
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.configure_operation(operation text, settings jsonb) RETURNS void
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT @extschema@.idempotency_require_owner();
+    SELECT @extschema@.idempotency_raise('22023'::text, 'operation must not be null'::text,
+                                         'Pass a name and a version, as in place-order:v1.'::text,
+                                         'idempotency_invalid_argument'::text)
+     WHERE operation IS NULL;
+    SELECT @extschema@.idempotency_check_default_values(settings -> 'default_values');
+    SELECT @extschema@.idempotency_raise('22023'::text, p.problem, p.advice, 'idempotency_invalid_argument'::text)
+      FROM @extschema@.idempotency_settings_problem(NULL::@extschema@.operation_contract, settings) AS p
+     WHERE p.problem IS NOT NULL;
+    SELECT @extschema@.idempotency_check_reconcile(@extschema@.idempotency_insert_contract(
+               jsonb_populate_record(NULL::@extschema@.operation_contract, jsonb_build_object('operation', operation))),
+               settings);
+    SELECT @extschema@.idempotency_raise('40001'::text, 'operation was dropped concurrently'::text,
+               'Retry the transaction.'::text, NULL::text)
+     WHERE NOT @extschema@.idempotency_change_contract(operation, settings);
+    SELECT @extschema@.idempotency_check_intervals(settings), @extschema@.idempotency_prepare_attempts(settings);
+END;
+
+CREATE FUNCTION @extschema@.idempotency_purge_unfinished(
+    records regclass,
+    max_rows int4,
+    OUT purged int8,
+    OUT tombstones tid[]
+) RETURNS record
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+-- Citus sends timestamps to workers as text in the session's DateStyle, so use an unambiguous format.
+SET DateStyle = ISO
+AS $function$
+DECLARE
+    schema CONSTANT text := (
+        SELECT e.extnamespace::regnamespace FROM pg_extension AS e WHERE e.extname = 'idempotency');
+    -- The end of the lease of record r. A release sets the lease to -infinity, so its time comes from the history.
+    ended_at CONSTANT text := format($$
+        CASE WHEN r.lease_until <> '-infinity' THEN r.lease_until
+             ELSE COALESCE((SELECT max(h.happened_at) FROM %s.idempotency_attempt_history AS h
+                             WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key),
+                           r.created_at) END$$, schema);
+    mark_gone text;
+    shard_id text;
+    contract record;
+    is_due text;
+    shard record;
+    batch record;
+BEGIN
+    purged := 0;
+    EXECUTE format($$
+        SELECT t.mark_gone, CASE WHEN %1$s.idempotency_is_distributed($1)
+                                 THEN format('get_shard_id_for_distribution_column(%%L, scope)', $1)
+                                 ELSE 'scope IS NULL' END
+          FROM %1$s.idempotency_record_tables() AS t WHERE t.built_in IS NULL
+        $$, schema) INTO mark_gone, shard_id USING records;
+    -- The lock keeps the contract from changing until this batch commits.
+    FOR contract IN EXECUTE format($$
+        SELECT c.operation, %1$s.idempotency_before(c.retention, '0'::interval) AS expired_before,
+               %1$s.idempotency_before(c.retention, c.tombstone_retention) AS forgotten_before
+          FROM %1$s.operation_contract AS c
+         WHERE NOT c.reconcile AND c.retention IS NOT NULL
+           AND %1$s.idempotency_are_positive(c.retention, c.tombstone_retention, c.retry_window, c.lease)
+           FOR SHARE SKIP LOCKED
+        $$, schema)
+    LOOP
+        is_due := format($$r.operation = %1$L AND r.state IN ('pending', 'unknown') AND %2$s < %3$L$$,
+                         contract.operation, ended_at, contract.expired_before);
+        -- The index of unfinished records serves the range of leases. A hundred extra candidates keep a few locked
+        -- records from hiding the others.
+        FOR shard IN EXECUTE format($$
+            WITH candidate AS MATERIALIZED (
+                SELECT r.scope, r.ctid AS item FROM ONLY %1$s AS r
+                 WHERE r.lease_until >= '-infinity' AND r.lease_until < %2$L AND %3$s LIMIT %4$s)
+            SELECT array_agg(DISTINCT scope) AS scopes, array_agg(item) AS items FROM candidate GROUP BY %5$s
+            $$, records, contract.expired_before, is_due, max_rows - purged + 100, shard_id)
+        LOOP
+            -- A candidate may have changed, or its shard may have moved, so the condition is checked again. A change
+            -- that commits during this statement gives the record a ctid that the statement's snapshot cannot see.
+            EXECUTE format($$
+                WITH locked AS MATERIALIZED (
+                    SELECT r.ctid AS item, %3$s AS ended_at FROM ONLY %2$s AS r
+                     WHERE r.scope = ANY (%4$L) AND r.ctid = ANY (%5$L) AND (%6$s) IS TRUE
+                     LIMIT %7$s FOR UPDATE OF r SKIP LOCKED
+                ), deleted AS (
+                    DELETE FROM ONLY %2$s AS r USING locked AS l
+                     WHERE r.scope = ANY (%4$L) AND r.ctid = l.item
+                       AND l.ended_at < COALESCE(%8$L, 'infinity'::timestamptz)
+                    RETURNING r.scope, r.operation, r.request_key, NULL::tid AS item
+                ), marked AS (
+                    UPDATE ONLY %2$s AS r SET %9$s, lease_until = NULL, completed_at = l.ended_at FROM locked AS l
+                     WHERE r.scope = ANY (%4$L) AND r.ctid = l.item AND l.ended_at >= %8$L::timestamptz
+                    RETURNING r.scope, r.operation, r.request_key, r.ctid AS item
+                ), purged AS (
+                    TABLE deleted UNION ALL TABLE marked
+                ), history AS (
+                    DELETE FROM %1$s.idempotency_attempt_history AS h USING purged AS r
+                     WHERE h.scope = ANY (%4$L)
+                       AND h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
+                )
+                SELECT count(*) AS purged, array_agg(item) FILTER (WHERE item IS NOT NULL) AS tombstones FROM purged
+                $$, schema, records, ended_at, shard.scopes, shard.items, is_due, max_rows - purged,
+                    contract.forgotten_before, mark_gone) INTO batch;
+            purged := purged + batch.purged;
+            tombstones := tombstones || batch.tombstones;
+            IF purged = max_rows THEN
+                RETURN;
+            END IF;
+        END LOOP;
+    END LOOP;
+END
+$function$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_purge_unfinished(regclass, int4) IS
+    'Internal: purges up to max_rows expired attempts that nobody reconciles, and returns their number and the '
+    'positions of the tombstones that it has written';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_privilege(
+    OUT access text,
+    OUT privilege text
+) RETURNS SETOF record
+LANGUAGE sql STABLE PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT a.access, o.privilege
+      FROM (VALUES
+        (ARRAY['use'], ARRAY[
+            'debit_once', 'debit_request', 'consume_once',
+            'accept_message', 'accept_messages', 'accept_position', 'accept_positions', 'find_position',
+            'consume_batch', 'run_once', 'run_sql_once', 'reserve_request', 'complete_request', 'refuse_request',
+            'abandon_request', 'current_request', 'begin_attempt', 'renew_attempt', 'checkpoint_attempt',
+            'complete_attempt', 'refuse_attempt', 'mark_attempt_unknown', 'release_attempt', 'retry_attempt',
+            'fail_attempt', 'attempt_may_have_acted', 'needs_reconciliation',
+            'idempotency_last_table_access', 'idempotency_latest_access', 'idempotency_node_group',
+            'idempotency_with_wait_timeout']),
+        (ARRAY['use', 'support', 'operate'], ARRAY['find_request']),
+        (ARRAY['use', 'read', 'support', 'operate'], ARRAY['find_attempt']),
+        (ARRAY['read', 'support', 'operate'], ARRAY[
+            'idempotency_operations', 'idempotency_keys', 'idempotency_attention', 'idempotency_metrics',
+            'idempotency_estimate', 'idempotency_purge_progress', 'explain_request',
+            -- The functions that the views above and explain_request() call as the current user.
+            'idempotency_built_in_operations', 'idempotency_contract_defaults', 'idempotency_contract_settings',
+            'idempotency_has_access', 'idempotency_before', 'idempotency_fate', 'idempotency_debit_state',
+            'idempotency_credit_state', 'idempotency_acceptance_state', 'idempotency_sees_account',
+            'idempotency_counters', 'idempotency_call_counts', 'idempotency_next_statement',
+            'idempotency_look', 'idempotency_read_distributed']),
+        (ARRAY['operate'], ARRAY[
+            'reconcile_attempt', 'claim_stale_attempts', 'forget_scope', 'forget_request',
+            'find_recoverable_attempts', 'idempotency_recoverable_attempt', 'idempotency_check_recovery',
+            'purge_idempotency', 'purge_idempotency_batch', 'reset_purge_summaries', 'idempotency_attempt_events'])
+           ) AS l (levels, names)
+      JOIN @extschema@.idempotency_object() AS o ON o.name = ANY (l.names)
+     CROSS JOIN LATERAL unnest(l.levels) AS a (access);
+END;
+
+CREATE OR REPLACE VIEW @extschema@.idempotency_unfinished_attempt AS
+    SELECT r.scope, r.operation, r.request_key, r.state, r.attempt, r.recovery_point, a.released, a.unsettled_from,
+           (SELECT concat('role ', h.role, ', application ' || NULLIF(h.application_name, ''))
+              FROM @extschema@.idempotency_attempt_history AS h
+             WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
+               AND h.attempt = r.attempt AND h.event = ANY (ARRAY['begun', 'taken_over'])
+             ORDER BY h.happened_at DESC LIMIT 1) AS owner,
+           a.released_at, k.kind,
+           LEAST(a.unsettled_from, CASE WHEN h.runs > 1 THEN h.first_at END) AS since,
+           (SELECT h.entry_id
+              FROM @extschema@.idempotency_attempt_history AS h
+             WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
+               AND h.attempt = r.attempt
+             ORDER BY h.event = 'reconciled_retry' DESC, h.happened_at DESC LIMIT 1) AS entry_id,
+           r.created_at, COALESCE(h.last_run_at, r.created_at) AS last_run_at,
+           a.unsettled_from IS NOT NULL OR h.all_releases < h.all_runs AS was_unsettled, c.retention
+      FROM @extschema@.idempotency_record AS r
+      LEFT JOIN @extschema@.operation_contract AS c ON c.operation = r.operation
+     -- The runs since the last reconciliation. The attempt number also counts them, in case the history was truncated.
+     CROSS JOIN LATERAL (
+           SELECT GREATEST(r.attempt - COALESCE(max(h.reconciled), 0),
+                           count(*) FILTER (WHERE h.event = ANY (ARRAY['begun', 'taken_over'])
+                                              AND h.attempt > h.reconciled)) AS runs,
+                  count(*) FILTER (WHERE h.event = 'released' AND h.attempt > h.reconciled) AS releases,
+                  min(h.happened_at) FILTER (WHERE h.attempt > h.reconciled) AS first_at,
+                  max(h.happened_at) AS last_at,
+                  -- The same for all runs.
+                  GREATEST(r.attempt, count(*) FILTER (WHERE h.event = ANY (ARRAY['begun', 'taken_over']))) AS all_runs,
+                  count(*) FILTER (WHERE h.event = 'released') AS all_releases,
+                  max(h.happened_at) FILTER (WHERE h.event = ANY (ARRAY['begun', 'taken_over'])) AS last_run_at,
+                  -- Citus allows only immutable functions in the two subqueries below.
+                  clock_timestamp() AS now,
+                  date_part('epoch', clock_timestamp()) - date_part('epoch', max(h.happened_at)) AS paused_for,
+                  date_part('epoch', max(h.happened_at))
+                  - date_part('epoch', min(h.happened_at) FILTER (WHERE h.attempt > h.reconciled)) AS lasted_for
+             FROM (SELECT h.event, h.attempt, h.happened_at,
+                          COALESCE(max(h.attempt) FILTER (WHERE h.event = 'reconciled_retry' AND h.attempt <= r.attempt)
+                                   OVER (PARTITION BY h.scope), 0) AS reconciled
+                     FROM @extschema@.idempotency_attempt_history AS h
+                    WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key) AS h) AS h
+     CROSS JOIN LATERAL (
+           SELECT r.lease_until = '-infinity' AS released,
+                  CASE WHEN r.lease_until = '-infinity' THEN COALESCE(h.last_at, r.created_at) END AS released_at,
+                  CASE WHEN r.lease_until <> '-infinity' THEN r.lease_until
+                       -- A released attempt's outcome is in doubt unless every run ended with release_attempt().
+                       WHEN r.state = 'unknown' OR h.releases < h.runs THEN COALESCE(h.last_at, r.created_at)
+                  END AS unsettled_from) AS a
+     CROSS JOIN LATERAL (
+           SELECT CASE WHEN NOT c.reconcile THEN NULL
+                       WHEN r.state = 'unknown' THEN 'unknown'
+                       WHEN a.unsettled_from <= h.now THEN 'stale'
+                       -- Retries count as continuing until they have paused for longer than they have lasted. That
+                       -- covers a doubling delay, and soon ends for a client that gives up.
+                       WHEN h.runs > 2 AND h.first_at IS NOT NULL AND (NOT a.released OR h.paused_for < h.lasted_for)
+                       THEN 'retrying'
+                  END AS kind) AS k
+     -- Finished records have no lease. The range makes the planner choose the partial index even without statistics.
+     WHERE r.lease_until IS NOT NULL AND r.lease_until >= '-infinity' AND r.lease_until <= 'infinity'
+       AND r.state = ANY (ARRAY['pending', 'unknown'])
+       -- An attempt that nobody reconciles needs no attention after its lease has ended, because the purge removes it.
+       AND (c.reconcile IS NOT FALSE OR r.lease_until > now());
+
+COMMENT ON VIEW @extschema@.idempotency_unfinished_attempt IS
+    'Internal: attempts of all scopes that are running or wait for an outcome; unsettled_from is the end of the lease '
+    'or the time of the release, NULL if it was safely released; kind and since are those of idempotency_attention';
+
+CREATE OR REPLACE VIEW @extschema@.idempotency_attention WITH (security_barrier) AS
+    SELECT a.kind, r.scope, r.operation, r.request_key,
+           CASE WHEN r.kind IS NULL THEN r.released_at + make_interval(secs => date_part('epoch', r.retention))
+                ELSE r.since END AS since,
+           concat(
+               format(
+                   CASE WHEN a.kind = 'unknown' THEN 'The outcome of attempt %s is unknown, and retries are rejected.'
+                        WHEN a.kind = 'retrying' THEN 'The request keeps being retried without an outcome, and has '
+                                                      'reached attempt %s.'
+                        WHEN a.kind = 'released' THEN 'Attempt %s was released and has not been resumed within the '
+                                                      'retention.'
+                        WHEN r.released THEN 'Attempt %s was released for a retry, and the provider may already '
+                                             'have been called.'
+                        ELSE 'The lease of attempt %s has expired: its owner may have failed before or after '
+                             'it called the provider.' END,
+                   r.attempt),
+               ' Its last checkpoint was ' || quote_literal(r.recovery_point) || '.',
+               ' Its owner was ' || r.owner || '.',
+               CASE a.kind WHEN 'unknown' THEN ' Ask'
+                           WHEN 'retrying' THEN ' Fix the cause, or stop the retries, let the lease end, and ask'
+                           ELSE ' Unless a retry finishes it, ask' END,
+               ' the provider for the outcome, with the provider_key that idempotency_keys shows, and record it.'
+           ) AS situation,
+           -- The last argument identifies the state that this row shows, so the verdict fails after any later run.
+           regexp_replace(@extschema@.idempotency_next_statement(a.kind, r.scope, r.operation, r.request_key),
+                          '''[^'']*''[)];$', quote_nullable(r.entry_id) || ');') AS next_statement
+      FROM @extschema@.idempotency_unfinished_attempt AS r
+     CROSS JOIN LATERAL (SELECT COALESCE(r.kind, 'released')) AS a (kind)
+     -- A purge does not delete these released attempts, because their work may still have to be done.
+     WHERE (r.kind IS NOT NULL OR r.released_at < @extschema@.idempotency_before(r.retention, '0'::interval))
+       AND ((SELECT @extschema@.idempotency_has_access('read'::text, NULL::text))
+            OR @extschema@.idempotency_has_access('read'::text, r.scope))
+    UNION ALL
+    SELECT 'prepared', NULL, NULL, NULL, p.since, p.situation, p.next_statement
+      FROM @extschema@.idempotency_prepared_transaction AS p
+     WHERE (SELECT @extschema@.idempotency_has_access('read'::text, NULL::text))
+    UNION ALL
+    SELECT 'purge', NULL, e.operation, NULL, e.expired_since,
+           format('About %s records have expired and are not purged.', e.expired_records),
+           @extschema@.idempotency_next_statement('purge'::text, NULL::text, NULL::text, NULL::text)
+      FROM @extschema@.idempotency_estimate AS e
+     WHERE e.expired_records > 0
+       AND (SELECT @extschema@.idempotency_has_access('read'::text, NULL::text));
+
+CREATE OR REPLACE VIEW @extschema@.idempotency_recoverable_attempt WITH (security_barrier) AS
+    SELECT r.scope, r.operation, r.request_key, r.created_at, r.last_run_at, r.entry_id, r.was_unsettled,
+           r.unsettled_from IS NULL AS is_freed
+      FROM @extschema@.idempotency_unfinished_attempt AS r
+     -- A freed attempt with a checkpoint has done part of its work, which only a new owner can continue.
+     WHERE (r.kind = ANY (ARRAY['unknown', 'stale'])
+            OR r.unsettled_from IS NULL AND r.recovery_point IS NULL
+               AND r.released_at < @extschema@.idempotency_before(r.retention, '0'::interval))
+       AND ((SELECT @extschema@.idempotency_has_access('operate'::text, NULL::text))
+            OR @extschema@.idempotency_has_access('operate'::text, r.scope));
+
+CREATE OR REPLACE VIEW @extschema@.idempotency_metrics WITH (security_barrier) AS
+    WITH counter AS (
+        SELECT * FROM @extschema@.idempotency_call_counts()
+    ), absence AS (
+        SELECT (SELECT c.not_counted_because FROM counter AS c WHERE c.operation IS NULL) AS reason
+    ), estimate AS (
+        SELECT * FROM @extschema@.idempotency_estimate
+    ), attempt AS (
+        SELECT r.operation,
+               count(*) FILTER (WHERE r.state = 'pending' AND r.unsettled_from > clock_timestamp()) AS running,
+               count(*) FILTER (WHERE r.kind = 'stale') AS stale,
+               count(*) FILTER (WHERE r.kind = 'unknown') AS unknown,
+               min(r.since) FILTER (WHERE r.kind IS NOT NULL) AS unsettled_since
+          FROM (SELECT u.operation, u.state, u.unsettled_from, u.kind, u.since
+                  FROM @extschema@.idempotency_unfinished_attempt AS u OFFSET 0) AS r
+         GROUP BY r.operation
+    )
+    SELECT o.operation,
+           CASE WHEN b.reason IS NULL THEN COALESCE(c.executed, 0) END AS executed_total,
+           CASE WHEN b.reason IS NULL THEN COALESCE(c.replayed, 0) END AS replayed_total,
+           CASE WHEN b.reason IS NULL THEN COALESCE(c.refused, 0) END AS refused_total,
+           CASE WHEN b.reason IS NULL THEN COALESCE(c.mismatched, 0) END AS mismatched_total,
+           CASE WHEN b.reason IS NULL THEN COALESCE(c.gone, 0) END AS gone_total,
+           CASE WHEN b.reason IS NULL THEN COALESCE(c.waited, 0) END AS waited_total,
+           CASE WHEN b.reason IS NULL THEN COALESCE(c.in_progress, 0) END AS in_progress_total,
+           CASE WHEN b.reason IS NULL THEN COALESCE(c.oldest_replay, 0) / 1e6::float8 END AS replay_age_seconds,
+           date_part('epoch', k.retention) AS retention_seconds,
+           COALESCE(a.running, 0) AS running_attempts,
+           COALESCE(a.stale, 0) AS stale_attempts,
+           COALESCE(a.unknown, 0) AS unknown_attempts,
+           COALESCE(date_part('epoch', clock_timestamp() - a.unsettled_since), 0) AS unsettled_age_seconds,
+           COALESCE(e.records, 0) AS records,
+           COALESCE(e.expired_records, 0) AS expired_records,
+           COALESCE(date_part('epoch', clock_timestamp() - e.expired_since), 0) AS expired_age_seconds,
+           COALESCE(e.size_bytes, 0) AS size_bytes,
+           c.counted_since,
+           b.reason AS not_counted_because,
+           clock_timestamp() AS scraped_at,
+           CASE WHEN b.reason IS NULL THEN COALESCE(c.without_key, 0) END AS without_key
+      FROM (SELECT c.operation COLLATE "C" FROM counter AS c WHERE c.operation IS NOT NULL
+            UNION SELECT k.operation FROM @extschema@.operation_contract AS k
+            -- Include operations with open attempts, because the estimate's sample can miss an operation that has few
+            -- records.
+            UNION SELECT a.operation FROM attempt AS a
+            UNION SELECT e.operation FROM estimate AS e) AS o (operation)
+     CROSS JOIN absence AS b
+      LEFT JOIN counter AS c ON c.operation = o.operation
+      LEFT JOIN attempt AS a ON a.operation = o.operation
+      LEFT JOIN estimate AS e ON e.operation = o.operation
+      LEFT JOIN @extschema@.operation_contract AS k ON k.operation = o.operation
+     WHERE (SELECT @extschema@.idempotency_has_access('read'::text, NULL::text));
+
+COMMENT ON COLUMN @extschema@.idempotency_metrics.stale_attempts IS
+    'Attempts whose lease has expired, or that were released although the provider may have been called; 0 if the '
+    'operation is not reconciled';
+
+COMMENT ON COLUMN @extschema@.idempotency_metrics.unknown_attempts IS
+    'Attempts whose outcome is unknown; 0 if the operation is not reconciled';
+
+CREATE OR REPLACE FUNCTION @extschema@.explain_request(
+    scope text,
+    operation text,
+    request_key text
+) RETURNS SETOF text
+LANGUAGE sql VOLATILE PARALLEL UNSAFE ROWS 3
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT t.line
+      FROM @extschema@.idempotency_look(scope, operation, request_key) AS l
+      -- The session or prepared transaction that holds the key.
+      LEFT JOIN LATERAL (
+               SELECT k.pid, p.gid,
+                      (SELECT count(*) FROM pg_locks AS w
+                        WHERE w.locktype = 'transactionid' AND NOT w.granted
+                          AND w.transactionid = k.transactionid) AS waiting
+                 FROM pg_locks AS k
+                 LEFT JOIN pg_prepared_xacts AS p ON k.pid IS NULL
+                  AND EXISTS (SELECT FROM pg_locks AS t
+                               WHERE t.virtualtransaction = k.virtualtransaction
+                                 AND t.transactionid = p.transaction AND t.pid IS NULL)
+                WHERE k.locktype = 'transactionid' AND k.granted
+                  AND k.transactionid::text = l.holder::text
+                LIMIT 1) AS h ON true
+      -- The root of the chain of sessions that block the key's holder. pg_blocking_pids() reports a prepared
+      -- transaction as 0.
+      LEFT JOIN LATERAL (
+               WITH RECURSIVE blocker (pid) AS (
+                   SELECT h.pid
+                    UNION
+                   SELECT n.pid FROM blocker AS b CROSS JOIN LATERAL unnest(pg_blocking_pids(b.pid)) AS n (pid)
+               )
+               SELECT CASE WHEN b.pid <> 0 THEN b.pid END AS pid,
+                      CASE WHEN b.pid = 0
+                           THEN (SELECT p.gid
+                                   FROM blocker AS o
+                                   JOIN pg_locks AS w ON w.pid = o.pid AND NOT w.granted
+                                   JOIN pg_locks AS g ON g.pid IS NULL AND g.granted
+                                    AND ROW(g.locktype, g.database, g.relation, g.page, g.tuple,
+                                            g.transactionid, g.classid, g.objid, g.objsubid)::text =
+                                        ROW(w.locktype, w.database, w.relation, w.page, w.tuple,
+                                            w.transactionid, w.classid, w.objid, w.objsubid)::text
+                                   JOIN pg_locks AS t ON t.virtualtransaction = g.virtualtransaction AND t.pid IS NULL
+                                   JOIN pg_prepared_xacts AS p ON p.transaction = t.transactionid
+                                  LIMIT 1) END AS gid
+                 FROM blocker AS b
+                WHERE b.pid <> h.pid AND cardinality(pg_blocking_pids(b.pid)) = 0
+                ORDER BY b.pid
+                LIMIT 1) AS b ON h.pid IS NOT NULL
+     CROSS JOIN LATERAL (
+               SELECT max(d.who) FILTER (WHERE v.is_holder) AS holder,
+                      max(d.who) FILTER (WHERE NOT v.is_holder) AS blocker
+                 FROM (VALUES (true, h.pid, h.gid), (false, b.pid, b.gid)) AS v (is_holder, pid, gid)
+                 LEFT JOIN pg_stat_activity AS a ON a.pid = v.pid
+                 LEFT JOIN pg_prepared_xacts AS p ON p.gid = v.gid
+                CROSS JOIN LATERAL (SELECT CASE WHEN v.pid IS NOT NULL
+                      THEN format('Session %s (%s)', v.pid,
+                               concat_ws(', ', 'role ' || a.usename,
+                                   'application ' || CASE WHEN a.application_name <> '' THEN a.application_name END,
+                                   a.state || ' for ' ||
+                                       date_trunc('second', clock_timestamp() - a.state_change)::text,
+                                   'wait event ' || a.wait_event))
+                      WHEN v.gid IS NOT NULL THEN format('Prepared transaction %L (role %s)', v.gid, p.owner) END)
+                AS d (who)) AS s
+     CROSS JOIN LATERAL (
+               SELECT l.state = 'pending' AND l.lease_until <= clock_timestamp() AND l.lease_until <> '-infinity'
+           ) AS u (is_stale)
+     -- Access read includes this view, but not needs_reconciliation().
+     CROSS JOIN LATERAL (
+               SELECT NOT EXISTS (SELECT FROM @extschema@.idempotency_operations AS o
+                                   WHERE o.operation = explain_request.operation AND NOT o.reconcile)
+           ) AS c (is_reconciled)
+     CROSS JOIN LATERAL (VALUES
+        (1, l.state IS NULL AND l.holder IS NULL,
+            'There is no record: the key is new, its record was purged without a tombstone, '
+            'or the transaction that used it was rolled back. A call with it is performed.'),
+        (1, l.state IS NULL AND l.holder IS NULL AND pg_is_in_recovery(),
+            'This server is a standby: recent transactions of its primary may not be replicated yet.'),
+        (1, l.state = 'completed',
+            format(CASE WHEN operation = ANY (ARRAY['consume:v1', 'accept:v1'])
+                        THEN 'Applied at %s%s. A redelivery changes nothing, %s.'
+                        ELSE 'Completed at %s%s. Retries get the stored response, %s.' END, l.completed_at,
+                ', with status ' || l.http_status::text,
+                COALESCE('at least until ' || l.expires_at::text, 'indefinitely'))),
+        (1, l.state = 'refused',
+            format('Refused at %s, with status %s%s. Retries get the same refusal, %s.', l.completed_at, l.http_status,
+                ' and SQLSTATE ' || l.sqlstate,
+                COALESCE('at least until ' || l.expires_at::text, 'indefinitely'))),
+        (1, l.state = 'abandoned',
+            format('Abandoned at %s by abandon_request(): nothing was performed, and calls with the key are rejected.',
+                COALESCE(l.completed_at, l.created_at))),
+        (1, l.state = 'gone',
+            'Only a tombstone is left, because the record was purged or erased: '
+            'whether the request was performed or abandoned is no longer known. A retry is rejected.'),
+        (1, l.state = 'pending' AND l.attempt IS NULL,
+            'The current transaction has reserved the key and not finished the request. '
+            'If it has not, the record was modified outside the extension: see verify_idempotency().'),
+        (1, l.state = 'pending' AND l.attempt IS NOT NULL AND l.lease_until IS NULL,
+            format('Attempt %s has no lease, and cannot be continued. '
+                   'The record was modified outside the extension: see verify_idempotency().', l.attempt)),
+        (1, l.state = 'pending' AND l.lease_until > clock_timestamp(),
+            format('Attempt %s is in progress: its lease expires at %s. Until then other callers have to wait.',
+                l.attempt, l.lease_until)),
+        -- Refer to idempotency_attention instead of reading it, which would lock all record tables.
+        (1, l.state = 'pending' AND l.lease_until = '-infinity',
+            format('Attempt %s was released. If idempotency_attention lists it, '
+                   'the provider may already have been called, and it is treated like an expired lease. '
+                   'Otherwise the next caller takes it over.', l.attempt)),
+        (1, u.is_stale,
+            format('The lease of attempt %s expired at %s. %s', l.attempt, l.lease_until,
+                CASE WHEN l.repeatable THEN 'The operation is repeatable: '
+                                            'the next caller takes it over, unless repeatable_for has passed.'
+                     ELSE 'The operation is not repeatable: the next call sets its state to unknown.' END)),
+        (1, l.state = 'unknown',
+            format('The outcome of attempt %s is unknown: the provider may have been called. '
+                   'Retries are rejected until it is reconciled%s.', l.attempt,
+                   CASE WHEN NOT c.is_reconciled THEN ' or purged' END)),
+        (2, (l.state = 'unknown' OR u.is_stale) AND NOT c.is_reconciled,
+            'The operation has the setting "reconcile": false, so the key needs no verdict. '
+            'It is purged when the retention has passed since the end of its lease.'),
+        (2, l.state = 'unknown' AND c.is_reconciled,
+            concat('Next: ', @extschema@.idempotency_next_statement('unknown'::text, scope, operation, request_key))),
+        (2, u.is_stale AND c.is_reconciled,
+            concat('Next: ', @extschema@.idempotency_next_statement('stale'::text, scope, operation, request_key))),
+        (3, s.holder IS NOT NULL,
+            CASE WHEN l.state IS NULL
+                 THEN format('%s holds the key%s, and has not committed. Calls with the key wait for it%s.', s.holder,
+                          ' since ' || l.held_since::text,
+                          CASE WHEN h.waiting > 0 THEN format(': %s now', h.waiting) END)
+                 ELSE format('%s is changing or deleting this record, and has not committed.', s.holder) END),
+        (3, l.holder < 0,
+            format('A transaction on Citus node %s holds the key and has not committed. '
+                   'Call explain_request() on that node to identify it.', -l.holder)),
+        (3, l.holder > 0 AND s.holder IS NULL,
+            CASE WHEN pg_is_in_recovery() THEN 'A transaction of the primary holds the key, and has not committed.'
+                 ELSE 'The transaction that held the key has just ended: call explain_request() again.' END),
+        (4, s.blocker IS NOT NULL,
+            format('That session is itself blocked. The root blocker is: %s.', s.blocker)),
+        (5, COALESCE(b.pid, h.pid) IS NOT NULL AND b.gid IS NULL,
+            format('To end that session and roll back its transaction: SELECT pg_terminate_backend(%s);',
+                COALESCE(b.pid, h.pid))),
+        -- Other parts of the distributed transaction may have committed, and only the node that began it knows whether
+        -- they did.
+        (5, COALESCE(b.gid, h.gid) ~ '^citus(_[0-9]+){4}$',
+            'It belongs to Citus, so never end it manually. Next, as a superuser: '
+            'SELECT run_command_on_all_nodes(''SELECT recover_prepared_transactions()'');'),
+        (5, COALESCE(b.gid, h.gid) !~ '^citus(_[0-9]+){4}$',
+            format('Next, unless its transaction manager is going to commit it: ROLLBACK PREPARED %L;',
+                COALESCE(b.gid, h.gid)))
+           ) AS t (n, is_so, line)
+     WHERE t.is_so
+     ORDER BY t.n;
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_distribute_views() RETURNS void
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+SET quote_all_identifiers = off
+AS $function$
+DECLARE
+    schema CONSTANT text := (
+        SELECT e.extnamespace::regnamespace FROM pg_extension AS e WHERE e.extname = 'idempotency');
+    target text;
+    source text;
+    query text;
+BEGIN
+    FOR target, source IN VALUES
+        ('idempotency_keys', 'idempotency_keys'), ('idempotency_estimate', 'idempotency_estimate'),
+        ('idempotency_attempt_events', 'idempotency_attempt_events'),
+        ('idempotency_attention', 'idempotency_unfinished_attempt'),
+        ('idempotency_metrics', 'idempotency_unfinished_attempt'),
+        ('idempotency_recoverable_attempt', 'idempotency_unfinished_attempt'),
+        ('idempotency_attention', 'idempotency_prepared_transaction'),
+        ('idempotency_metrics', 'operation_contract'), ('idempotency_operations', 'operation_contract')
+    LOOP
+        SELECT format('SELECT * FROM %s.idempotency_read_distributed(%L::text) AS distributed (%s)', schema, source,
+                      string_agg(format('%I %s%s', a.attname, a.atttypid::regtype,
+                                        ' COLLATE ' || NULLIF(a.attcollation, 0)::regcollation),
+                                 ', ' ORDER BY a.attnum))
+          INTO query
+          FROM pg_attribute AS a
+         WHERE a.attrelid = format('%s.%I', schema, source)::regclass AND a.attnum > 0 AND NOT a.attisdropped;
+        IF target <> source THEN
+            -- The view keeps its definition, and only the relation in its FROM clauses is replaced. Quoted text is
+            -- skipped, because it can contain names that the tables' owner has chosen.
+            SELECT string_agg(CASE w.word[1] WHEN format('%s.%I', schema, source) THEN format('(%s)', query)
+                                             ELSE w.word[1] END, '' ORDER BY w.n)
+              INTO query
+              FROM regexp_matches(pg_get_viewdef(format('%s.%I', schema, target)::regclass, true),
+                                  $$(?:"[^"]*"|'[^']*'|[^"' ])+| +$$, 'g') WITH ORDINALITY AS w (word, n);
+        END IF;
+        EXECUTE format('CREATE OR REPLACE VIEW %s.%I WITH (security_barrier) AS %s', schema, target, query);
+    END LOOP;
+END
+$function$;
+
 -- On a Citus cluster, replaced views must read the shards as the table owner again.
 SELECT @extschema@.idempotency_distribute_views()
  WHERE @extschema@.idempotency_is_distributed('@extschema@.idempotency_grant_change'::regclass);
+
+-- The owner may have altered or replaced a released table, so missing objects are skipped.
+DO $do$
+DECLARE
+    command text;
+BEGIN
+    FOREACH command IN ARRAY ARRAY[
+        $command$COMMENT ON COLUMN @extschema@.operation_contract.reconcile IS
+    'Whether an attempt without an outcome is kept and reported until it is reconciled; otherwise it is purged when '
+    'the retention has passed since the end of its lease'$command$
+    ]::text[] LOOP
+        BEGIN
+            EXECUTE command;
+        EXCEPTION WHEN undefined_table OR undefined_column OR undefined_object OR wrong_object_type THEN
+            NULL;
+        END;
+    END LOOP;
+END
+$do$;
 
 -- New objects get the owners and privileges of a fresh installation, regardless of who runs the update and of default
 -- privileges. Only the table owner gets privileges here: pg_dump omits grants that an extension script makes, so the

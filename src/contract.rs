@@ -44,6 +44,8 @@ pub struct Contract {
     /// `idempotency.wait_timeout` applies.
     #[serde(with = "microseconds")]
     pub wait_timeout: Option<i64>,
+    /// Whether an attempt without an outcome waits for a verdict. Otherwise it expires like a finished record.
+    pub reconcile: bool,
 }
 
 impl Default for Contract {
@@ -68,6 +70,7 @@ impl Default for Contract {
             redacted_response_paths: Paths::default(),
             repeatable_for: None,
             wait_timeout: None,
+            reconcile: true,
         }
     }
 }

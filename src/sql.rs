@@ -83,9 +83,14 @@ pgrx::extension_sql_file!(
     requires = ["retention"]
 );
 pgrx::extension_sql_file!(
+    "../sql/maintenance/purge_unfinished.sql",
+    name = "purge_unfinished",
+    requires = ["purge"]
+);
+pgrx::extension_sql_file!(
     "../sql/maintenance/citus_grants.sql",
     name = "citus_grants",
-    requires = ["purge"]
+    requires = ["purge_unfinished"]
 );
 pgrx::extension_sql_file!(
     "../sql/maintenance/citus_calls.sql",

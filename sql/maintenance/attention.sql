@@ -43,8 +43,9 @@ CREATE VIEW @extschema@.idempotency_unfinished_attempt AS
                AND h.attempt = r.attempt
              ORDER BY h.event = 'reconciled_retry' DESC, h.happened_at DESC LIMIT 1) AS entry_id,
            r.created_at, COALESCE(h.last_run_at, r.created_at) AS last_run_at,
-           a.unsettled_from IS NOT NULL OR h.all_releases < h.all_runs AS was_unsettled
+           a.unsettled_from IS NOT NULL OR h.all_releases < h.all_runs AS was_unsettled, c.retention
       FROM @extschema@.idempotency_record AS r
+      LEFT JOIN @extschema@.operation_contract AS c ON c.operation = r.operation
      -- The runs since the last reconciliation. The attempt number also counts them, in case the history was truncated.
      CROSS JOIN LATERAL (
            SELECT GREATEST(r.attempt - COALESCE(max(h.reconciled), 0),
@@ -75,7 +76,8 @@ CREATE VIEW @extschema@.idempotency_unfinished_attempt AS
                        WHEN r.state = 'unknown' OR h.releases < h.runs THEN COALESCE(h.last_at, r.created_at)
                   END AS unsettled_from) AS a
      CROSS JOIN LATERAL (
-           SELECT CASE WHEN r.state = 'unknown' THEN 'unknown'
+           SELECT CASE WHEN NOT c.reconcile THEN NULL
+                       WHEN r.state = 'unknown' THEN 'unknown'
                        WHEN a.unsettled_from <= h.now THEN 'stale'
                        -- Retries count as continuing until they have paused for longer than they have lasted. That
                        -- covers a doubling delay, and soon ends for a client that gives up.
@@ -84,14 +86,16 @@ CREATE VIEW @extschema@.idempotency_unfinished_attempt AS
                   END AS kind) AS k
      -- Finished records have no lease. The range makes the planner choose the partial index even without statistics.
      WHERE r.lease_until IS NOT NULL AND r.lease_until >= '-infinity' AND r.lease_until <= 'infinity'
-       AND r.state = ANY (ARRAY['pending', 'unknown']);
+       AND r.state = ANY (ARRAY['pending', 'unknown'])
+       -- An attempt that nobody reconciles needs no attention after its lease has ended, because the purge removes it.
+       AND (c.reconcile IS NOT FALSE OR r.lease_until > now());
 COMMENT ON VIEW @extschema@.idempotency_unfinished_attempt IS
-    'Internal: pending and unknown attempts of all scopes; unsettled_from is the end of the lease or the time of the '
-    'release, NULL if it was safely released; kind and since are those of idempotency_attention';
+    'Internal: attempts of all scopes that are running or wait for an outcome; unsettled_from is the end of the lease '
+    'or the time of the release, NULL if it was safely released; kind and since are those of idempotency_attention';
 
 CREATE VIEW @extschema@.idempotency_attention WITH (security_barrier) AS
     SELECT a.kind, r.scope, r.operation, r.request_key,
-           CASE WHEN r.kind IS NULL THEN r.released_at + make_interval(secs => date_part('epoch', c.retention))
+           CASE WHEN r.kind IS NULL THEN r.released_at + make_interval(secs => date_part('epoch', r.retention))
                 ELSE r.since END AS since,
            concat(
                format(
@@ -116,10 +120,9 @@ CREATE VIEW @extschema@.idempotency_attention WITH (security_barrier) AS
            regexp_replace(@extschema@.idempotency_next_statement(a.kind, r.scope, r.operation, r.request_key),
                           '''[^'']*''[)];$', quote_nullable(r.entry_id) || ');') AS next_statement
       FROM @extschema@.idempotency_unfinished_attempt AS r
-      LEFT JOIN @extschema@.operation_contract AS c ON c.operation = r.operation
      CROSS JOIN LATERAL (SELECT COALESCE(r.kind, 'released')) AS a (kind)
-     -- A purge never deletes released attempts, because their work may still have to be done.
-     WHERE (r.kind IS NOT NULL OR r.released_at < @extschema@.idempotency_before(c.retention, '0'::interval))
+     -- A purge does not delete these released attempts, because their work may still have to be done.
+     WHERE (r.kind IS NOT NULL OR r.released_at < @extschema@.idempotency_before(r.retention, '0'::interval))
        AND ((SELECT @extschema@.idempotency_has_access('read'::text, NULL::text))
             OR @extschema@.idempotency_has_access('read'::text, r.scope))
     UNION ALL

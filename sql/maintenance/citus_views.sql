@@ -149,8 +149,7 @@ BEGIN
         ('idempotency_attention', 'idempotency_unfinished_attempt'),
         ('idempotency_metrics', 'idempotency_unfinished_attempt'),
         ('idempotency_recoverable_attempt', 'idempotency_unfinished_attempt'),
-        ('idempotency_recoverable_attempt', 'operation_contract'),
-        ('idempotency_attention', 'idempotency_prepared_transaction'), ('idempotency_attention', 'operation_contract'),
+        ('idempotency_attention', 'idempotency_prepared_transaction'),
         ('idempotency_metrics', 'operation_contract'), ('idempotency_operations', 'operation_contract')
     LOOP
         SELECT format('SELECT * FROM %s.idempotency_read_distributed(%L::text) AS distributed (%s)', schema, source,

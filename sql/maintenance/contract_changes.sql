@@ -271,8 +271,9 @@ BEGIN ATOMIC
     SELECT @extschema@.idempotency_raise('22023'::text, p.problem, p.advice, 'idempotency_invalid_argument'::text)
       FROM @extschema@.idempotency_settings_problem(NULL::@extschema@.operation_contract, settings) AS p
      WHERE p.problem IS NOT NULL;
-    SELECT @extschema@.idempotency_insert_contract(
-               jsonb_populate_record(NULL::@extschema@.operation_contract, jsonb_build_object('operation', operation)));
+    SELECT @extschema@.idempotency_check_reconcile(@extschema@.idempotency_insert_contract(
+               jsonb_populate_record(NULL::@extschema@.operation_contract, jsonb_build_object('operation', operation))),
+               settings);
     SELECT @extschema@.idempotency_raise('40001'::text, 'operation was dropped concurrently'::text,
                'Retry the transaction.'::text, NULL::text)
      WHERE NOT @extschema@.idempotency_change_contract(operation, settings);

@@ -115,13 +115,54 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_check_intervals(jsonb) IS
     'Internal: rejects intervals that are not positive in seconds, and warns about those without a unit';
 
+-- Call this before the contract is changed, because the view then omits the attempts that are counted here.
+CREATE FUNCTION @extschema@.idempotency_check_reconcile(contract @extschema@.operation_contract, settings jsonb)
+RETURNS void
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+SET intervalstyle = postgres
+AS $function$
+DECLARE
+    schema CONSTANT text := (
+        SELECT e.extnamespace::regnamespace FROM pg_extension AS e WHERE e.extname = 'idempotency');
+    is_built_in bool;
+    unresolved int8;
+BEGIN
+    contract := jsonb_populate_record(contract, settings);
+    IF contract.reconcile IS NOT FALSE THEN
+        RETURN;
+    END IF;
+    EXECUTE format('SELECT $1 IN (SELECT %s.idempotency_built_in_operations())', schema)
+       INTO is_built_in USING contract.operation;
+    IF is_built_in THEN
+        EXECUTE format('SELECT %s.idempotency_raise($1, $2, $3, $4)', schema)
+          USING '22023', 'setting is not supported for a built-in operation',
+                'Built-in operations have no attempts. Remove the setting reconcile.', 'idempotency_invalid_argument';
+    END IF;
+    IF contract.retention IS NULL THEN
+        RAISE WARNING 'operation "%" has no retention, so its keys are never purged', contract.operation USING
+            HINT = 'Set a retention too, as in {"reconcile": false, "retention": "7 days"}.';
+    END IF;
+    EXECUTE format('SELECT count(*) FROM %s.idempotency_unfinished_attempt WHERE operation = %L AND kind IS NOT NULL',
+                   schema, contract.operation) INTO unresolved;
+    IF unresolved > 0 THEN
+        RAISE WARNING 'operation "%" has unresolved keys, which will now expire', contract.operation USING
+            DETAIL = format('Keys without an outcome: %s.', unresolved),
+            HINT = 'If they may include payments, set reconcile to true again, and settle the keys that '
+                   'idempotency_attention lists with reconcile_attempt().';
+    END IF;
+END
+$function$;
+COMMENT ON FUNCTION @extschema@.idempotency_check_reconcile(@extschema@.operation_contract, jsonb) IS
+    'Internal: checks new settings after which an operation is not reconciled, and warns about their consequences';
+
 CREATE FUNCTION @extschema@.idempotency_prepare_attempts(settings jsonb) RETURNS void
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT @extschema@.create_provider_secret()
      WHERE settings -> 'lease' <> 'null' OR settings -> 'repeatable' <> 'null'
-        OR settings -> 'repeatable_for' <> 'null';
+        OR settings -> 'repeatable_for' <> 'null' OR settings -> 'reconcile' <> 'null';
 END;
 COMMENT ON FUNCTION @extschema@.idempotency_prepare_attempts(jsonb) IS
     'Internal: creates the provider secret if the settings include one that applies to attempts';

@@ -1,7 +1,7 @@
 -- Contracts of operations. The defaults are in the library.
 --
--- A new setting is a column at the end of the table, and is set with configure_operation(). The regression test
--- configure_operation checks that the column lists here and in contract_changes.sql are complete.
+-- A new setting is a column at the end of the table, and is set and checked by configure_operation(). The regression
+-- test configure_operation checks that the view idempotency_operations shows every setting.
 
 CREATE TABLE @extschema@.operation_contract (
     operation text COLLATE "C" NOT NULL,
@@ -25,6 +25,7 @@ CREATE TABLE @extschema@.operation_contract (
     redacted_response_paths text[] COLLATE "C",
     repeatable_for interval,
     wait_timeout interval,
+    reconcile bool,
     CONSTRAINT operation_contract_pkey PRIMARY KEY (operation)
 );
 SELECT pg_extension_config_dump('@extschema@.operation_contract', '');
@@ -77,6 +78,9 @@ COMMENT ON COLUMN @extschema@.operation_contract.repeatable_for IS
 COMMENT ON COLUMN @extschema@.operation_contract.wait_timeout IS
     'How long a call without a wait_timeout argument waits for a transaction that holds its key; NULL means '
     'idempotency.wait_timeout';
+COMMENT ON COLUMN @extschema@.operation_contract.reconcile IS
+    'Whether an attempt without an outcome is kept and reported until it is reconciled; otherwise it is purged when '
+    'the retention has passed since the end of its lease';
 COMMENT ON CONSTRAINT operation_contract_pkey ON @extschema@.operation_contract IS 'One contract per operation';
 COMMENT ON INDEX @extschema@.operation_contract_pkey IS 'Used to look up a contract at the first call of each session';
 
@@ -219,13 +223,15 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_check_contract(@extschema@.operation_contract) IS
     'Internal: validates a contract, for the check constraint of operation_contract';
 
--- Lists the columns because a whole-row reference would have a different type on a Citus shard.
+-- Lists the columns because a whole-row reference would have a different type on a Citus shard. Columns that were added
+-- after 0.3.0 are passed as NULL, as the server does for the constraint of an updated table. An update therefore need
+-- not replace the constraint, which would read the table as a superuser.
 ALTER TABLE @extschema@.operation_contract ADD CONSTRAINT operation_contract_check
     CHECK (@extschema@.idempotency_check_contract(ROW(
         operation, retention, tombstone_retention, retry_window, save_refusals, refusal_sqlstates, transient_statuses,
         key_required, max_key_bytes, max_request_bytes, max_response_bytes, lease, repeatable, ignored_paths,
         default_values, keep_request, redacted_request_paths, keep_response, redacted_response_paths, repeatable_for,
-        wait_timeout
+        wait_timeout, NULL
     )::@extschema@.operation_contract));
 COMMENT ON CONSTRAINT operation_contract_check ON @extschema@.operation_contract IS
     'Validates every contract, also one that is written by SQL';
@@ -270,7 +276,7 @@ CREATE VIEW @extschema@.idempotency_operations WITH (security_barrier) AS
            e.retention, e.tombstone_retention, e.retry_window, e.save_refusals, e.refusal_sqlstates,
            e.transient_statuses, e.key_required, e.max_key_bytes, e.max_request_bytes, e.max_response_bytes, e.lease,
            e.repeatable, e.ignored_paths, e.default_values, e.keep_request, e.redacted_request_paths, e.keep_response,
-           e.redacted_response_paths, e.repeatable_for, e.wait_timeout
+           e.redacted_response_paths, e.repeatable_for, e.wait_timeout, e.reconcile
       FROM (SELECT COALESCE(c.operation, b.operation) AS operation,
                    b.operation IS NOT NULL AS built_in,
                    c.operation IS NOT NULL AS defined,

@@ -88,6 +88,11 @@ BEGIN ATOMIC
      CROSS JOIN LATERAL (
                SELECT l.state = 'pending' AND l.lease_until <= clock_timestamp() AND l.lease_until <> '-infinity'
            ) AS u (is_stale)
+     -- Access read includes this view, but not needs_reconciliation().
+     CROSS JOIN LATERAL (
+               SELECT NOT EXISTS (SELECT FROM @extschema@.idempotency_operations AS o
+                                   WHERE o.operation = explain_request.operation AND NOT o.reconcile)
+           ) AS c (is_reconciled)
      CROSS JOIN LATERAL (VALUES
         (1, l.state IS NULL AND l.holder IS NULL,
             'There is no record: the key is new, its record was purged without a tombstone, '
@@ -131,10 +136,14 @@ BEGIN ATOMIC
                      ELSE 'The operation is not repeatable: the next call sets its state to unknown.' END)),
         (1, l.state = 'unknown',
             format('The outcome of attempt %s is unknown: the provider may have been called. '
-                   'Retries are rejected until it is reconciled.', l.attempt)),
-        (2, l.state = 'unknown',
+                   'Retries are rejected until it is reconciled%s.', l.attempt,
+                   CASE WHEN NOT c.is_reconciled THEN ' or purged' END)),
+        (2, (l.state = 'unknown' OR u.is_stale) AND NOT c.is_reconciled,
+            'The operation has the setting "reconcile": false, so the key needs no verdict. '
+            'It is purged when the retention has passed since the end of its lease.'),
+        (2, l.state = 'unknown' AND c.is_reconciled,
             concat('Next: ', @extschema@.idempotency_next_statement('unknown'::text, scope, operation, request_key))),
-        (2, u.is_stale,
+        (2, u.is_stale AND c.is_reconciled,
             concat('Next: ', @extschema@.idempotency_next_statement('stale'::text, scope, operation, request_key))),
         (3, s.holder IS NOT NULL,
             CASE WHEN l.state IS NULL

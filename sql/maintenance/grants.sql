@@ -97,7 +97,7 @@ BEGIN ATOMIC
             'consume_batch', 'run_once', 'run_sql_once', 'reserve_request', 'complete_request', 'refuse_request',
             'abandon_request', 'current_request', 'begin_attempt', 'renew_attempt', 'checkpoint_attempt',
             'complete_attempt', 'refuse_attempt', 'mark_attempt_unknown', 'release_attempt', 'retry_attempt',
-            'fail_attempt', 'attempt_may_have_acted',
+            'fail_attempt', 'attempt_may_have_acted', 'needs_reconciliation',
             'idempotency_last_table_access', 'idempotency_latest_access', 'idempotency_node_group',
             'idempotency_with_wait_timeout']),
         (ARRAY['use', 'support', 'operate'], ARRAY['find_request']),

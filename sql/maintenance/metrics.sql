@@ -47,8 +47,8 @@ CREATE VIEW @extschema@.idempotency_metrics WITH (security_barrier) AS
     ), attempt AS (
         SELECT r.operation,
                count(*) FILTER (WHERE r.state = 'pending' AND r.unsettled_from > clock_timestamp()) AS running,
-               count(*) FILTER (WHERE r.state = 'pending' AND r.unsettled_from <= clock_timestamp()) AS stale,
-               count(*) FILTER (WHERE r.state = 'unknown') AS unknown,
+               count(*) FILTER (WHERE r.kind = 'stale') AS stale,
+               count(*) FILTER (WHERE r.kind = 'unknown') AS unknown,
                min(r.since) FILTER (WHERE r.kind IS NOT NULL) AS unsettled_since
           FROM (SELECT u.operation, u.state, u.unsettled_from, u.kind, u.since
                   FROM @extschema@.idempotency_unfinished_attempt AS u OFFSET 0) AS r
@@ -111,8 +111,10 @@ COMMENT ON COLUMN @extschema@.idempotency_metrics.retention_seconds IS
     'Retention of the operation; NULL means indefinitely';
 COMMENT ON COLUMN @extschema@.idempotency_metrics.running_attempts IS 'Attempts with a valid lease';
 COMMENT ON COLUMN @extschema@.idempotency_metrics.stale_attempts IS
-    'Attempts whose lease has expired, or that were released although the provider may have been called';
-COMMENT ON COLUMN @extschema@.idempotency_metrics.unknown_attempts IS 'Attempts whose outcome is unknown';
+    'Attempts whose lease has expired, or that were released although the provider may have been called; 0 if the '
+    'operation is not reconciled';
+COMMENT ON COLUMN @extschema@.idempotency_metrics.unknown_attempts IS
+    'Attempts whose outcome is unknown; 0 if the operation is not reconciled';
 COMMENT ON COLUMN @extschema@.idempotency_metrics.unsettled_age_seconds IS
     'Time for which the oldest stale, retrying or unknown attempt has had no outcome';
 COMMENT ON COLUMN @extschema@.idempotency_metrics.records IS 'Estimated number of records';

@@ -4,11 +4,10 @@ CREATE VIEW @extschema@.idempotency_recoverable_attempt WITH (security_barrier) 
     SELECT r.scope, r.operation, r.request_key, r.created_at, r.last_run_at, r.entry_id, r.was_unsettled,
            r.unsettled_from IS NULL AS is_freed
       FROM @extschema@.idempotency_unfinished_attempt AS r
-      LEFT JOIN @extschema@.operation_contract AS c ON c.operation = r.operation
      -- A freed attempt with a checkpoint has done part of its work, which only a new owner can continue.
      WHERE (r.kind = ANY (ARRAY['unknown', 'stale'])
             OR r.unsettled_from IS NULL AND r.recovery_point IS NULL
-               AND r.released_at < @extschema@.idempotency_before(c.retention, '0'::interval))
+               AND r.released_at < @extschema@.idempotency_before(r.retention, '0'::interval))
        AND ((SELECT @extschema@.idempotency_has_access('operate'::text, NULL::text))
             OR @extschema@.idempotency_has_access('operate'::text, r.scope));
 COMMENT ON VIEW @extschema@.idempotency_recoverable_attempt IS

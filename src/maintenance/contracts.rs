@@ -1,22 +1,32 @@
-//! The function that returns the default contract settings, and the trigger that invalidates cached contracts and
-//! grants.
+//! The functions that return contract settings, and the trigger that invalidates cached contracts and grants.
 
 use crate::contract::Contract;
 use crate::error::Result;
+use crate::grant::Access;
+use crate::identity::Operation;
+use crate::once::permission;
 use crate::pg::call::FunctionCall;
 use crate::pg::{extension, jsonb};
 use crate::store::layout::CONTRACT;
-use crate::value::Value;
+use crate::value::{Text, Value};
 use pgrx::pg_sys::Datum;
 
 sql_functions! {
     idempotency_contract_defaults_0_1() = defaults;
     idempotency_invalidate_cache_0_1() = changed;
+    idempotency_needs_reconciliation_0_7(Text) = needs_reconciliation;
 }
 
 pub fn defaults(call: &FunctionCall<'_>) -> Result<Datum> {
     let defaults = jsonb::copy(call.memory(), &Contract::defaults());
     Ok(call.value(Value::Json(defaults)))
+}
+
+fn needs_reconciliation<'a>(call: &FunctionCall<'a>, operation: Option<Text<'a>>) -> Result<Datum> {
+    let operation = Operation::parse(operation)?;
+    let store = permission::open_for_any_scope(call, Access::Use)?;
+    let contract = permission::contract_of(call, &store, operation)?;
+    Ok(call.value(Value::Bool(contract.reconcile)))
 }
 
 pub fn changed(call: &FunctionCall<'_>) -> Result<Datum> {

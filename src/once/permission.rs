@@ -1,7 +1,7 @@
 //! Checks the caller's access to a scope, and opens the store.
 
 use crate::contract::Contract;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::grant::{self, Access, Scopes};
 use crate::identity::{Operation, RecordTable};
 use crate::pg::call::FunctionCall;
@@ -51,6 +51,17 @@ pub fn open<'a>(
         Access::Read | Access::Support => store.for_inspection(),
         Access::Use | Access::Operate => store,
     })
+}
+
+/// Opens the store to read something that belongs to no scope. Fails with 42501 unless the caller has a grant of
+/// `access`.
+pub fn open_for_any_scope<'a>(call: &FunctionCall<'a>, access: Access) -> Result<Store<'a>> {
+    let store = Store::open(call.function(), call.memory())?;
+    let caller = CallerGrants::of_current_user(store.installation(), call.memory())?;
+    if !caller.free && caller.grants.iter().all(|grant| grant.access != access) {
+        return Err(Error::Scope);
+    }
+    Ok(store)
 }
 
 /// Whether the caller has `access` to `scope`, or to every scope if `scope` is `None`.

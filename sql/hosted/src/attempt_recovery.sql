@@ -42,6 +42,14 @@ BEGIN
     may_have_acted := r.token IS DISTINCT FROM token OR idempotency_unsettled_from(r) IS NOT NULL;
 END $$;
 
+CREATE FUNCTION @extschema@.needs_reconciliation(operation text) RETURNS bool
+LANGUAGE plpgsql @as_owner@ AS $$
+#variable_conflict use_variable
+BEGIN
+    PERFORM idempotency_check_operation(operation);
+    RETURN NOT EXISTS (SELECT FROM operation_contract AS c WHERE c.operation = operation AND NOT c.reconcile);
+END $$;
+
 CREATE FUNCTION @extschema@.idempotency_check_page(operation text, older_than interval, max_rows int4) RETURNS void
 LANGUAGE plpgsql @as_owner@ AS $$
 BEGIN

@@ -7,7 +7,7 @@ RETURN '{"save_refusals": false, "refusal_sqlstates": ["P0001"], "transient_stat
          "max_key_bytes": @default_key_bytes@, "max_request_bytes": @default_body_bytes@,
          "max_response_bytes": @default_body_bytes@, "lease": "@default_lease_seconds@ seconds", "repeatable": false,
          "ignored_paths": [], "default_values": {}, "keep_request": "whole", "redacted_request_paths": [],
-         "keep_response": "whole", "redacted_response_paths": []}'::jsonb;
+         "keep_response": "whole", "redacted_response_paths": [], "reconcile": true}'::jsonb;
 
 -- Rejects a contract that uses a setting that this edition lacks. The supported settings are listed, so that a setting
 -- added to the extension is rejected until it is implemented here.
@@ -22,7 +22,7 @@ BEGIN
        AND s.key NOT IN ('operation', 'retention', 'tombstone_retention', 'retry_window', 'save_refusals',
                          'refusal_sqlstates', 'transient_statuses', 'key_required', 'max_key_bytes',
                          'max_request_bytes', 'max_response_bytes', 'lease', 'repeatable', 'repeatable_for',
-                         'wait_timeout');
+                         'wait_timeout', 'reconcile');
     IF setting IS NOT NULL THEN
         RAISE feature_not_supported USING
             MESSAGE = format('setting %s of operation "%s" is not supported by the SQL edition',

@@ -13,7 +13,8 @@ LANGUAGE sql STABLE AS $$
             accept_messages, accept_position, accept_positions, find_position, run_once, run_sql_once, reserve_request,
             complete_request, refuse_request, find_request, abandon_request, current_request, begin_attempt,
             renew_attempt, checkpoint_attempt, complete_attempt, refuse_attempt, mark_attempt_unknown, release_attempt,
-            retry_attempt, fail_attempt, attempt_may_have_acted, idempotency_attempt_for_use}'::text[]),
+            retry_attempt, fail_attempt, attempt_may_have_acted, needs_reconciliation,
+            idempotency_attempt_for_use}'::text[]),
         -- run_once() and run_sql_once() call these with the caller's privileges.
         ('{use}', '{idempotency_run, idempotency_begin_effect, idempotency_end_effect, idempotency_call,
             idempotency_call_function, idempotency_call_command, idempotency_check_command, idempotency_effect_name,

@@ -29,6 +29,7 @@ DECLARE
     -- The privileges of the installed version, each as an access level and an object.
     old_privileges pg_catalog.text[] := '{}';
     old_grantees pg_catalog.text;
+    lacks_reconcile boolean := false;
     parts pg_catalog.jsonb;
     definition pg_catalog.text[];
     item pg_catalog.text;
@@ -165,6 +166,14 @@ BEGIN
             'FUNCTION grant_idempotency(regrole, text, text[], text)'];
     END IF;
 
+    -- Version 0.7.0 added a column.
+    IF 'TABLE operation_contract' = ANY (old_objects) AND NOT EXISTS (
+           SELECT FROM pg_attribute AS a
+            WHERE a.attrelid = to_regclass('operation_contract') AND a.attname = 'reconcile') THEN
+        lacks_reconcile := true;
+        changed := changed || '{TABLE operation_contract}';
+    END IF;
+
     -- Complete the statements.
     objects := ARRAY(SELECT DISTINCT definitions[n][1] COLLATE "C" FROM generate_subscripts(definitions, 1) AS n
                       ORDER BY 1);
@@ -254,6 +263,8 @@ BEGIN
             idempotency_debit, idempotency_outcome_of, idempotency_reserve, idempotency_finish, idempotency_is_own,
             idempotency_reservations, idempotency_require_finished, idempotency_check_command,
             idempotency_accepted_state, idempotency_accept, idempotency_functions;
+    ELSIF lacks_reconcile THEN
+        ALTER TABLE operation_contract ADD COLUMN IF NOT EXISTS reconcile bool;
     END IF;
 
     -- Create new objects, and replace installed routines and views. An unrelated object of the same name causes an

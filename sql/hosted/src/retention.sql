@@ -123,7 +123,12 @@ BEGIN
         p.next_block := 0;
     END IF;
     until := p.next_block + LEAST(4096, p.blocks_total - p.blocks_read, p.blocks_total - p.next_block);
-    IF until > p.next_block THEN
+    -- A round first purges the table's unfinished attempts, and reads blocks when none is left.
+    IF p.blocks_read = 0 AND p.next_item = 0
+       AND COALESCE(pg_partition_root(p.relation), p.relation) = 'idempotency_record'::regclass THEN
+        purged := (@extschema@.idempotency_purge_unfinished(p.relation, max_rows)).purged;
+    END IF;
+    IF until > p.next_block AND purged = 0 THEN
         batch := idempotency_purge_range(p.relation, format('(%s,%s)', p.next_block, p.next_item)::tid,
                                          format('(%s,0)', until)::tid, max_rows);
         IF batch.has_retention THEN

@@ -131,6 +131,11 @@ impl<'a> Store<'a> {
         if claimed.progress.blocks_total == 0 && !is_sharded {
             self.warn_if_not_empty(claimed)?;
         }
+        let unfinished = self.purge_unfinished(claimed, max_rows)?;
+        if unfinished > 0 {
+            claimed.progress.records_purged += unfinished;
+            return Ok(unfinished);
+        }
         let summaries = is_updated && claimed.progress.blocks_total >= MIN_SUMMARIZED_BLOCKS;
         let [mut start, mut end] = claimed.progress.remaining();
         if summaries {
@@ -156,6 +161,19 @@ impl<'a> Store<'a> {
             self.on_progress(OnPurge::SummarizeBlocks, &blocks, &[])?;
         }
         Ok(batch.purged)
+    }
+
+    /// Purges one batch of the attempts that nobody reconciles, and returns their number. A round does this until none
+    /// is left, before it reads the table's blocks.
+    fn purge_unfinished(&self, claimed: &Claimed, max_rows: i32) -> Result<i64> {
+        let is_wanted = claimed.table.built_in.is_none()
+            && claimed.progress.is_at_start()
+            && extension::has_column(self.installation.contracts()?.oid, c"reconcile");
+        if !is_wanted {
+            return Ok(0);
+        }
+        let arguments = [claimed.id(), Value::Int(max_rows)];
+        Ok(self.numbers::<1>(OnPurge::PurgeUnfinished, &arguments)?[0])
     }
 
     fn warn_if_not_empty(&self, claimed: &Claimed) -> Result<()> {

@@ -24,6 +24,8 @@ pub enum OnPurge {
     IsSharded,
     BeginShardRound,
     PurgeShards,
+    /// Purges the expired attempts of operations that are not reconciled. Requires the SQL objects of 0.7.0.
+    PurgeUnfinished,
 }
 
 /// The result types of [`OnPurge::Claim`]: the OIDs of the table and of `idempotency_purge_state`, the fields of
@@ -137,6 +139,13 @@ pub fn of(action: OnPurge, schema: &str) -> Statement {
                 "SELECT purged, unavailable FROM {schema}.idempotency_purge_shards({relation}, $2, $3, $4, $5)"
             ),
             parameters: vec![Bigint, Bigint, Bigint, Int, Int],
+        },
+        OnPurge::PurgeUnfinished => Statement {
+            text: format!(
+                "SELECT u.purged FROM {schema}.idempotency_purge_unfinished({relation}, $2) AS u, \
+                 {schema}.idempotency_drop_summaries({relation}, u.tombstones)"
+            ),
+            parameters: vec![Bigint, Int],
         },
     }
 }

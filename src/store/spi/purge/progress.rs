@@ -31,6 +31,11 @@ impl Progress {
         [self.next_block, end.min(self.blocks_total)]
     }
 
+    /// Whether the round has not yet passed any record.
+    pub fn is_at_start(&self) -> bool {
+        self.blocks_passed == 0 && self.next_item == 0
+    }
+
     pub fn skip_to(&mut self, block: i64) {
         if block > self.next_block {
             self.blocks_passed += block - self.next_block;

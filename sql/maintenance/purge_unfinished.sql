@@ -1,0 +1,98 @@
+-- Purging of attempts that never finished, for operations with "reconcile": false. These records have no completion
+-- time, so the scan of blocks in purge.sql passes over them. Both editions and Citus use this step instead.
+
+-- records is idempotency_record or one of its partitions. The statements are built at run time, because Citus locks
+-- rows only in a statement that names a single shard by constants.
+CREATE FUNCTION @extschema@.idempotency_purge_unfinished(
+    records regclass,
+    max_rows int4,
+    OUT purged int8,
+    OUT tombstones tid[]
+) RETURNS record
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+-- Citus sends timestamps to workers as text in the session's DateStyle, so use an unambiguous format.
+SET DateStyle = ISO
+AS $function$
+DECLARE
+    schema CONSTANT text := (
+        SELECT e.extnamespace::regnamespace FROM pg_extension AS e WHERE e.extname = 'idempotency');
+    -- The end of the lease of record r. A release sets the lease to -infinity, so its time comes from the history.
+    ended_at CONSTANT text := format($$
+        CASE WHEN r.lease_until <> '-infinity' THEN r.lease_until
+             ELSE COALESCE((SELECT max(h.happened_at) FROM %s.idempotency_attempt_history AS h
+                             WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key),
+                           r.created_at) END$$, schema);
+    mark_gone text;
+    shard_id text;
+    contract record;
+    is_due text;
+    shard record;
+    batch record;
+BEGIN
+    purged := 0;
+    EXECUTE format($$
+        SELECT t.mark_gone, CASE WHEN %1$s.idempotency_is_distributed($1)
+                                 THEN format('get_shard_id_for_distribution_column(%%L, scope)', $1)
+                                 ELSE 'scope IS NULL' END
+          FROM %1$s.idempotency_record_tables() AS t WHERE t.built_in IS NULL
+        $$, schema) INTO mark_gone, shard_id USING records;
+    -- The lock keeps the contract from changing until this batch commits.
+    FOR contract IN EXECUTE format($$
+        SELECT c.operation, %1$s.idempotency_before(c.retention, '0'::interval) AS expired_before,
+               %1$s.idempotency_before(c.retention, c.tombstone_retention) AS forgotten_before
+          FROM %1$s.operation_contract AS c
+         WHERE NOT c.reconcile AND c.retention IS NOT NULL
+           AND %1$s.idempotency_are_positive(c.retention, c.tombstone_retention, c.retry_window, c.lease)
+           FOR SHARE SKIP LOCKED
+        $$, schema)
+    LOOP
+        is_due := format($$r.operation = %1$L AND r.state IN ('pending', 'unknown') AND %2$s < %3$L$$,
+                         contract.operation, ended_at, contract.expired_before);
+        -- The index of unfinished records serves the range of leases. A hundred extra candidates keep a few locked
+        -- records from hiding the others.
+        FOR shard IN EXECUTE format($$
+            WITH candidate AS MATERIALIZED (
+                SELECT r.scope, r.ctid AS item FROM ONLY %1$s AS r
+                 WHERE r.lease_until >= '-infinity' AND r.lease_until < %2$L AND %3$s LIMIT %4$s)
+            SELECT array_agg(DISTINCT scope) AS scopes, array_agg(item) AS items FROM candidate GROUP BY %5$s
+            $$, records, contract.expired_before, is_due, max_rows - purged + 100, shard_id)
+        LOOP
+            -- A candidate may have changed, or its shard may have moved, so the condition is checked again. A change
+            -- that commits during this statement gives the record a ctid that the statement's snapshot cannot see.
+            EXECUTE format($$
+                WITH locked AS MATERIALIZED (
+                    SELECT r.ctid AS item, %3$s AS ended_at FROM ONLY %2$s AS r
+                     WHERE r.scope = ANY (%4$L) AND r.ctid = ANY (%5$L) AND (%6$s) IS TRUE
+                     LIMIT %7$s FOR UPDATE OF r SKIP LOCKED
+                ), deleted AS (
+                    DELETE FROM ONLY %2$s AS r USING locked AS l
+                     WHERE r.scope = ANY (%4$L) AND r.ctid = l.item
+                       AND l.ended_at < COALESCE(%8$L, 'infinity'::timestamptz)
+                    RETURNING r.scope, r.operation, r.request_key, NULL::tid AS item
+                ), marked AS (
+                    UPDATE ONLY %2$s AS r SET %9$s, lease_until = NULL, completed_at = l.ended_at FROM locked AS l
+                     WHERE r.scope = ANY (%4$L) AND r.ctid = l.item AND l.ended_at >= %8$L::timestamptz
+                    RETURNING r.scope, r.operation, r.request_key, r.ctid AS item
+                ), purged AS (
+                    TABLE deleted UNION ALL TABLE marked
+                ), history AS (
+                    DELETE FROM %1$s.idempotency_attempt_history AS h USING purged AS r
+                     WHERE h.scope = ANY (%4$L)
+                       AND h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
+                )
+                SELECT count(*) AS purged, array_agg(item) FILTER (WHERE item IS NOT NULL) AS tombstones FROM purged
+                $$, schema, records, ended_at, shard.scopes, shard.items, is_due, max_rows - purged,
+                    contract.forgotten_before, mark_gone) INTO batch;
+            purged := purged + batch.purged;
+            tombstones := tombstones || batch.tombstones;
+            IF purged = max_rows THEN
+                RETURN;
+            END IF;
+        END LOOP;
+    END LOOP;
+END
+$function$;
+COMMENT ON FUNCTION @extschema@.idempotency_purge_unfinished(regclass, int4) IS
+    'Internal: purges up to max_rows expired attempts that nobody reconciles, and returns their number and the '
+    'positions of the tombstones that it has written';
