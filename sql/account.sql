@@ -86,7 +86,7 @@ CREATE FUNCTION @extschema@.debit_once(
     request_key text,
     amount int8
 ) RETURNS jsonb
-LANGUAGE c VOLATILE PARALLEL UNSAFE
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_debit_once_0_1';
 
 COMMENT ON FUNCTION @extschema@.debit_once(int8, text, int8) IS
@@ -99,7 +99,7 @@ CREATE FUNCTION @extschema@.debit_request(
     request_key text,
     amount int8
 ) RETURNS @extschema@.idempotency_outcome
-LANGUAGE c VOLATILE PARALLEL UNSAFE
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_debit_request_0_1';
 
 COMMENT ON FUNCTION @extschema@.debit_request(int8, text, int8) IS
@@ -113,7 +113,7 @@ CREATE FUNCTION @extschema@.consume_once(
     amount int8,
     message jsonb DEFAULT NULL
 ) RETURNS int8
-LANGUAGE c VOLATILE PARALLEL UNSAFE
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_consume_once_0_1';
 
 COMMENT ON FUNCTION @extschema@.consume_once(text, uuid, int8, int8, jsonb) IS

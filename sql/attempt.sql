@@ -131,7 +131,7 @@ CREATE FUNCTION @extschema@.begin_attempt(
     token uuid DEFAULT NULL,
     wait_timeout interval DEFAULT NULL
 ) RETURNS @extschema@.idempotency_attempt
-LANGUAGE c VOLATILE PARALLEL UNSAFE
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_begin_attempt_0_1';
 
 COMMENT ON FUNCTION @extschema@.begin_attempt(text, text, text, jsonb, interval, uuid, interval) IS
@@ -147,7 +147,7 @@ CREATE FUNCTION @extschema@.renew_attempt(
     token uuid,
     lease interval DEFAULT NULL
 ) RETURNS @extschema@.idempotency_attempt
-LANGUAGE c VOLATILE PARALLEL UNSAFE
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_renew_attempt_0_1';
 
 COMMENT ON FUNCTION @extschema@.renew_attempt(text, text, text, uuid, interval) IS
@@ -164,7 +164,7 @@ CREATE FUNCTION @extschema@.checkpoint_attempt(
     recovery_data jsonb DEFAULT NULL,
     lease interval DEFAULT NULL
 ) RETURNS @extschema@.idempotency_attempt
-LANGUAGE c VOLATILE PARALLEL UNSAFE
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_checkpoint_attempt_0_1';
 
 COMMENT ON FUNCTION @extschema@.checkpoint_attempt(text, text, text, uuid, text, jsonb, interval) IS
@@ -180,7 +180,7 @@ CREATE FUNCTION @extschema@.complete_attempt(
     response jsonb,
     http_status int4 DEFAULT 200
 ) RETURNS @extschema@.idempotency_attempt
-LANGUAGE c VOLATILE PARALLEL UNSAFE
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_complete_attempt_0_1';
 
 COMMENT ON FUNCTION @extschema@.complete_attempt(text, text, text, uuid, jsonb, int4) IS
@@ -196,7 +196,7 @@ CREATE FUNCTION @extschema@.refuse_attempt(
     response jsonb,
     http_status int4 DEFAULT 422
 ) RETURNS @extschema@.idempotency_attempt
-LANGUAGE c VOLATILE PARALLEL UNSAFE
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_refuse_attempt_0_1';
 
 COMMENT ON FUNCTION @extschema@.refuse_attempt(text, text, text, uuid, jsonb, int4) IS
@@ -209,7 +209,7 @@ CREATE FUNCTION @extschema@.mark_attempt_unknown(
     token uuid,
     note text DEFAULT NULL
 ) RETURNS @extschema@.idempotency_attempt
-LANGUAGE c VOLATILE PARALLEL UNSAFE
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_mark_attempt_unknown_0_1';
 
 COMMENT ON FUNCTION @extschema@.mark_attempt_unknown(text, text, text, uuid, text) IS
@@ -224,7 +224,7 @@ CREATE FUNCTION @extschema@.release_attempt(
     token uuid,
     note text DEFAULT NULL
 ) RETURNS @extschema@.idempotency_attempt
-LANGUAGE c VOLATILE PARALLEL UNSAFE
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_release_attempt_0_1';
 
 COMMENT ON FUNCTION @extschema@.release_attempt(text, text, text, uuid, text) IS
@@ -239,7 +239,7 @@ CREATE FUNCTION @extschema@.retry_attempt(
     token uuid,
     note text DEFAULT NULL
 ) RETURNS @extschema@.idempotency_attempt
-LANGUAGE c VOLATILE PARALLEL UNSAFE
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_retry_attempt_0_2';
 
 COMMENT ON FUNCTION @extschema@.retry_attempt(text, text, text, uuid, text) IS
@@ -257,7 +257,7 @@ CREATE FUNCTION @extschema@.fail_attempt(
     http_status int4 DEFAULT NULL,
     OUT state text
 )
-LANGUAGE c VOLATILE PARALLEL UNSAFE
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_fail_attempt_0_6';
 
 COMMENT ON FUNCTION @extschema@.fail_attempt(text, text, text, uuid, text, int4) IS
@@ -312,7 +312,7 @@ CREATE FUNCTION @extschema@.reconcile_attempt(
     expected_token uuid DEFAULT NULL,
     new_provider_key bool DEFAULT false
 ) RETURNS @extschema@.idempotency_attempt
-LANGUAGE c VOLATILE PARALLEL UNSAFE
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_reconcile_attempt_0_1';
 
 COMMENT ON FUNCTION @extschema@.reconcile_attempt(text, text, text, text, text, jsonb, int4, uuid, bool) IS
@@ -326,7 +326,7 @@ CREATE FUNCTION @extschema@.claim_stale_attempts(
     operation text DEFAULT NULL,
     lease interval DEFAULT NULL
 ) RETURNS SETOF @extschema@.idempotency_attempt
-LANGUAGE c VOLATILE PARALLEL UNSAFE ROWS 100
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000 ROWS 100
 AS 'MODULE_PATHNAME', 'idempotency_claim_stale_attempts_0_1';
 
 COMMENT ON FUNCTION @extschema@.claim_stale_attempts(int4, text, interval) IS

@@ -141,6 +141,13 @@ SELECT set_config('idempotency_update.members', array_agg(concat(d.classid, '/',
   JOIN pg_depend AS d ON d.refclassid = 'pg_extension'::regclass AND d.refobjid = e.oid AND d.deptype = 'e'
  WHERE e.extname = 'idempotency';
 
+-- CREATE OR REPLACE removes a function's planner support, which keeps Citus from delegating a call unsafely.
+SELECT set_config('idempotency_update.support',
+                  COALESCE(array_agg(format('ALTER FUNCTION %s SUPPORT %s', p.oid::regprocedure, p.prosupport)),
+                           '{}')::text, true)
+  FROM pg_proc AS p JOIN pg_roles AS r ON r.oid = p.proowner AND r.rolsuper
+ WHERE p.prosupport = to_regprocedure('@extschema@.idempotency_plan_call(internal)');
+
 -- Steps of the update from 0.6.0 that cannot be derived. See "Changing the SQL interface" in CONTRIBUTING.md.
 
 -- The table's constraint stays. The server passes it NULL for the new column, as a new installation does explicitly.
@@ -188,6 +195,310 @@ CREATE OR REPLACE VIEW @extschema@.idempotency_operations WITH (security_barrier
      CROSS JOIN LATERAL jsonb_populate_record(NULL::@extschema@.operation_contract,
                @extschema@.idempotency_contract_defaults() || o.given) AS e;
 
+CREATE OR REPLACE FUNCTION @extschema@.debit_once(
+    account_id int8,
+    request_key text,
+    amount int8
+) RETURNS jsonb
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
+AS 'MODULE_PATHNAME', 'idempotency_debit_once_0_1';
+
+CREATE OR REPLACE FUNCTION @extschema@.debit_request(
+    account_id int8,
+    request_key text,
+    amount int8
+) RETURNS @extschema@.idempotency_outcome
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
+AS 'MODULE_PATHNAME', 'idempotency_debit_request_0_1';
+
+CREATE OR REPLACE FUNCTION @extschema@.consume_once(
+    subscriber text,
+    message_id uuid,
+    account_id int8,
+    amount int8,
+    message jsonb DEFAULT NULL
+) RETURNS int8
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
+AS 'MODULE_PATHNAME', 'idempotency_consume_once_0_1';
+
+CREATE OR REPLACE FUNCTION @extschema@.run_once(
+    scope text,
+    operation text,
+    request_key text,
+    request jsonb,
+    effect regprocedure,
+    http_status int4 DEFAULT 200,
+    wait_timeout interval DEFAULT NULL
+) RETURNS @extschema@.idempotency_outcome
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
+AS 'MODULE_PATHNAME', 'idempotency_run_once_0_1';
+
+CREATE OR REPLACE FUNCTION @extschema@.run_sql_once(
+    scope text,
+    operation text,
+    request_key text,
+    request jsonb,
+    command text,
+    http_status int4 DEFAULT 200,
+    wait_timeout interval DEFAULT NULL
+) RETURNS @extschema@.idempotency_outcome
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
+AS 'MODULE_PATHNAME', 'idempotency_run_sql_once_0_1';
+
+CREATE OR REPLACE FUNCTION @extschema@.reserve_request(
+    scope text,
+    operation text,
+    request_key text,
+    request jsonb,
+    wait_timeout interval DEFAULT NULL
+) RETURNS @extschema@.idempotency_outcome
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
+AS 'MODULE_PATHNAME', 'idempotency_reserve_request_0_1';
+
+CREATE OR REPLACE FUNCTION @extschema@.complete_request(
+    scope text,
+    operation text,
+    request_key text,
+    response jsonb,
+    http_status int4 DEFAULT 200
+) RETURNS @extschema@.idempotency_outcome
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
+AS 'MODULE_PATHNAME', 'idempotency_complete_request_0_1';
+
+CREATE OR REPLACE FUNCTION @extschema@.complete_request(
+    response jsonb,
+    http_status int4 DEFAULT 200
+) RETURNS @extschema@.idempotency_outcome
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
+AS 'MODULE_PATHNAME', 'idempotency_complete_only_request_0_1';
+
+CREATE OR REPLACE FUNCTION @extschema@.refuse_request(
+    scope text,
+    operation text,
+    request_key text,
+    response jsonb,
+    http_status int4 DEFAULT 422
+) RETURNS @extschema@.idempotency_outcome
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
+AS 'MODULE_PATHNAME', 'idempotency_refuse_request_0_1';
+
+CREATE OR REPLACE FUNCTION @extschema@.abandon_request(
+    scope text,
+    operation text,
+    request_key text,
+    wait_timeout interval DEFAULT NULL
+) RETURNS @extschema@.idempotency_outcome
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
+AS 'MODULE_PATHNAME', 'idempotency_abandon_request_0_1';
+
+CREATE OR REPLACE FUNCTION @extschema@.import_requests(
+    operation text,
+    query text,
+    max_rows int4 DEFAULT 10000,
+    query_path text DEFAULT current_setting('search_path')
+) RETURNS int8
+LANGUAGE sql VOLATILE PARALLEL UNSAFE COST 1000
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT @extschema@.idempotency_raise('22023'::text, 'max_rows must be at least 1'::text,
+                                         'Pass the number of records to import per call, such as 10000.'::text,
+                                         'idempotency_invalid_argument'::text)
+     WHERE COALESCE(max_rows, 0) < 1;
+    SELECT w.written
+      FROM @extschema@.idempotency_write_requests(operation,
+          @extschema@.idempotency_request_import_source(operation, query, query_path), max_rows, query_path) AS w;
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.accept_message(
+    subscriber text,
+    message_id text,
+    message jsonb DEFAULT NULL,
+    wait_timeout interval DEFAULT NULL
+) RETURNS bool
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
+AS 'MODULE_PATHNAME', 'idempotency_accept_message_0_1';
+
+CREATE OR REPLACE FUNCTION @extschema@.accept_messages(
+    subscriber text,
+    message_ids text[],
+    messages jsonb[] DEFAULT NULL,
+    wait_timeout interval DEFAULT NULL
+) RETURNS SETOF @extschema@.idempotency_acceptance
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000 ROWS 100
+AS 'MODULE_PATHNAME', 'idempotency_accept_messages_0_1';
+
+CREATE OR REPLACE FUNCTION @extschema@.consume_batch(
+    subscriber text,
+    message_ids text[],
+    messages jsonb[],
+    effect regprocedure,
+    on_error text DEFAULT 'continue',
+    wait_timeout interval DEFAULT NULL
+) RETURNS SETOF @extschema@.idempotency_consumption
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000 ROWS 100
+AS 'MODULE_PATHNAME', 'idempotency_consume_batch_0_1';
+
+CREATE OR REPLACE FUNCTION @extschema@.accept_position(
+    subscriber text,
+    stream text,
+    "position" int8,
+    wait_timeout interval DEFAULT NULL
+) RETURNS bool
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
+AS 'MODULE_PATHNAME', 'idempotency_accept_position_0_1';
+
+CREATE OR REPLACE FUNCTION @extschema@.accept_positions(
+    subscriber text,
+    stream text,
+    positions int8[],
+    wait_timeout interval DEFAULT NULL
+) RETURNS TABLE (
+    ordinality int8,
+    "position" int8,
+    verdict text
+)
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000 ROWS 100
+AS 'MODULE_PATHNAME', 'idempotency_accept_positions_0_2';
+
+CREATE OR REPLACE FUNCTION @extschema@.import_messages(
+    subscriber text,
+    query text,
+    query_path text DEFAULT current_setting('search_path')
+) RETURNS int8
+LANGUAGE sql VOLATILE PARALLEL UNSAFE COST 1000
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT @extschema@.idempotency_require_subscriber(subscriber, query, 'query must not be null'::text);
+    SELECT @extschema@.idempotency_require_columns(query, query_path,
+               ARRAY['message_id::pg_catalog.text', 'accepted_at::pg_catalog.timestamptz'], 0);
+    SELECT i.written
+      FROM @extschema@.idempotency_import_history(subscriber,
+               @extschema@.idempotency_import_source(query, query_path, '{message_id,accepted_at}'::text[],
+                                                     '{text,timestamptz}'::text[]), query_path) AS i
+     WHERE (SELECT @extschema@.idempotency_raise('22023'::text,
+                       format('no messages were imported: conflicts in %s of the rows', i.conflicts),
+                       'find_import_conflicts() lists them, with the reason.'::text,
+                       'idempotency_invalid_argument'::text)
+             WHERE i.conflicts > 0) IS NULL
+       AND (SELECT @extschema@.idempotency_raise('40001'::text, 'a message was accepted during the import'::text,
+                       'Stop the consumers of this subscriber, and import again.'::text, NULL::text)
+             WHERE i.conflicts = 0 AND i.written < i.new) IS NULL;
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.rename_subscriber(
+    subscriber text,
+    new_name text
+) RETURNS int8
+LANGUAGE sql VOLATILE PARALLEL UNSAFE COST 1000
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT @extschema@.idempotency_require_subscriber(new_name, subscriber, 'subscriber must not be null'::text);
+    SELECT r.total
+      FROM @extschema@.idempotency_rename_history(subscriber, new_name) AS r (total)
+     WHERE (SELECT @extschema@.idempotency_raise('22023'::text, 'new_name already has records'::text,
+                       'The records of two subscribers cannot be merged. Choose a name that has none.'::text,
+                       'idempotency_invalid_argument'::text)
+             WHERE r.total IS NULL) IS NULL;
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.begin_attempt(
+    scope text,
+    operation text,
+    request_key text,
+    request jsonb,
+    lease interval DEFAULT NULL,
+    token uuid DEFAULT NULL,
+    wait_timeout interval DEFAULT NULL
+) RETURNS @extschema@.idempotency_attempt
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
+AS 'MODULE_PATHNAME', 'idempotency_begin_attempt_0_1';
+
+CREATE OR REPLACE FUNCTION @extschema@.renew_attempt(
+    scope text,
+    operation text,
+    request_key text,
+    token uuid,
+    lease interval DEFAULT NULL
+) RETURNS @extschema@.idempotency_attempt
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
+AS 'MODULE_PATHNAME', 'idempotency_renew_attempt_0_1';
+
+CREATE OR REPLACE FUNCTION @extschema@.checkpoint_attempt(
+    scope text,
+    operation text,
+    request_key text,
+    token uuid,
+    recovery_point text,
+    recovery_data jsonb DEFAULT NULL,
+    lease interval DEFAULT NULL
+) RETURNS @extschema@.idempotency_attempt
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
+AS 'MODULE_PATHNAME', 'idempotency_checkpoint_attempt_0_1';
+
+CREATE OR REPLACE FUNCTION @extschema@.complete_attempt(
+    scope text,
+    operation text,
+    request_key text,
+    token uuid,
+    response jsonb,
+    http_status int4 DEFAULT 200
+) RETURNS @extschema@.idempotency_attempt
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
+AS 'MODULE_PATHNAME', 'idempotency_complete_attempt_0_1';
+
+CREATE OR REPLACE FUNCTION @extschema@.refuse_attempt(
+    scope text,
+    operation text,
+    request_key text,
+    token uuid,
+    response jsonb,
+    http_status int4 DEFAULT 422
+) RETURNS @extschema@.idempotency_attempt
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
+AS 'MODULE_PATHNAME', 'idempotency_refuse_attempt_0_1';
+
+CREATE OR REPLACE FUNCTION @extschema@.mark_attempt_unknown(
+    scope text,
+    operation text,
+    request_key text,
+    token uuid,
+    note text DEFAULT NULL
+) RETURNS @extschema@.idempotency_attempt
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
+AS 'MODULE_PATHNAME', 'idempotency_mark_attempt_unknown_0_1';
+
+CREATE OR REPLACE FUNCTION @extschema@.release_attempt(
+    scope text,
+    operation text,
+    request_key text,
+    token uuid,
+    note text DEFAULT NULL
+) RETURNS @extschema@.idempotency_attempt
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
+AS 'MODULE_PATHNAME', 'idempotency_release_attempt_0_1';
+
+CREATE OR REPLACE FUNCTION @extschema@.retry_attempt(
+    scope text,
+    operation text,
+    request_key text,
+    token uuid,
+    note text DEFAULT NULL
+) RETURNS @extschema@.idempotency_attempt
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
+AS 'MODULE_PATHNAME', 'idempotency_retry_attempt_0_2';
+
+CREATE OR REPLACE FUNCTION @extschema@.fail_attempt(
+    scope text,
+    operation text,
+    request_key text,
+    token uuid,
+    note text DEFAULT NULL,
+    http_status int4 DEFAULT NULL,
+    OUT state text
+)
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
+AS 'MODULE_PATHNAME', 'idempotency_fail_attempt_0_6';
+
 CREATE FUNCTION @extschema@.needs_reconciliation(operation text) RETURNS bool
 LANGUAGE c VOLATILE PARALLEL UNSAFE
 AS 'MODULE_PATHNAME', 'idempotency_needs_reconciliation_0_7';
@@ -195,6 +506,49 @@ AS 'MODULE_PATHNAME', 'idempotency_needs_reconciliation_0_7';
 COMMENT ON FUNCTION @extschema@.needs_reconciliation(text) IS
     'Returns the setting reconcile of an operation: whether an attempt with an unknown outcome waits for a verdict, '
     'instead of expiring; reads only and never waits. Errors: 22023 invalid argument, 42501 no scope granted';
+
+CREATE OR REPLACE FUNCTION @extschema@.reconcile_attempt(
+    scope text,
+    operation text,
+    request_key text,
+    verdict text,
+    note text,
+    response jsonb DEFAULT NULL,
+    http_status int4 DEFAULT NULL,
+    expected_token uuid DEFAULT NULL,
+    new_provider_key bool DEFAULT false
+) RETURNS @extschema@.idempotency_attempt
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
+AS 'MODULE_PATHNAME', 'idempotency_reconcile_attempt_0_1';
+
+CREATE OR REPLACE FUNCTION @extschema@.claim_stale_attempts(
+    max_rows int4,
+    operation text DEFAULT NULL,
+    lease interval DEFAULT NULL
+) RETURNS SETOF @extschema@.idempotency_attempt
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000 ROWS 100
+AS 'MODULE_PATHNAME', 'idempotency_claim_stale_attempts_0_1';
+
+CREATE OR REPLACE FUNCTION @extschema@.create_provider_secret() RETURNS bool
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE COST 1000
+SET search_path = pg_catalog, pg_temp
+AS $function$
+DECLARE
+    schema CONSTANT text :=
+        (SELECT e.extnamespace::regnamespace FROM pg_extension AS e WHERE e.extname = 'idempotency');
+    secrets int8;
+BEGIN
+    EXECUTE format('SELECT %s.idempotency_require_owner()', schema);
+    -- Check before inserting, because on Citus even an INSERT that does nothing needs every node.
+    EXECUTE format('SELECT count(*) FROM %s.idempotency_provider_secret', schema) INTO secrets;
+    IF secrets > 0 THEN
+        RETURN false;
+    END IF;
+    EXECUTE format('INSERT INTO %s.idempotency_provider_secret DEFAULT VALUES ON CONFLICT DO NOTHING', schema);
+    GET DIAGNOSTICS secrets = ROW_COUNT;
+    RETURN secrets > 0;
+END
+$function$;
 
 CREATE FUNCTION @extschema@.idempotency_check_reconcile(contract @extschema@.operation_contract, settings jsonb)
 RETURNS void
@@ -246,8 +600,71 @@ BEGIN ATOMIC
         OR settings -> 'repeatable_for' <> 'null' OR settings -> 'reconcile' <> 'null';
 END;
 
+CREATE OR REPLACE FUNCTION @extschema@.define_operation(
+    operation text,
+    retention interval DEFAULT NULL,
+    tombstone_retention interval DEFAULT NULL,
+    retry_window interval DEFAULT NULL,
+    save_refusals bool DEFAULT NULL,
+    refusal_sqlstates text[] DEFAULT NULL,
+    transient_statuses int4[] DEFAULT NULL,
+    key_required bool DEFAULT NULL,
+    max_key_bytes int4 DEFAULT NULL,
+    max_request_bytes int4 DEFAULT NULL,
+    max_response_bytes int4 DEFAULT NULL,
+    lease interval DEFAULT NULL,
+    repeatable bool DEFAULT NULL,
+    ignored_paths text[] DEFAULT NULL,
+    default_values jsonb DEFAULT NULL,
+    keep_request text DEFAULT NULL,
+    redacted_request_paths text[] DEFAULT NULL,
+    keep_response text DEFAULT NULL,
+    redacted_response_paths text[] DEFAULT NULL
+) RETURNS void
+LANGUAGE sql VOLATILE PARALLEL UNSAFE COST 1000
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT @extschema@.idempotency_write_contract(@extschema@.idempotency_as_contract(ROW(
+        operation, retention, tombstone_retention, retry_window, save_refusals, refusal_sqlstates, transient_statuses,
+        key_required, max_key_bytes, max_request_bytes, max_response_bytes, lease, repeatable, ignored_paths,
+        default_values, keep_request, redacted_request_paths, keep_response, redacted_response_paths
+    )), NULL::text[], true);
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.alter_operation(
+    operation text,
+    retention interval DEFAULT NULL,
+    tombstone_retention interval DEFAULT NULL,
+    retry_window interval DEFAULT NULL,
+    save_refusals bool DEFAULT NULL,
+    refusal_sqlstates text[] DEFAULT NULL,
+    transient_statuses int4[] DEFAULT NULL,
+    key_required bool DEFAULT NULL,
+    max_key_bytes int4 DEFAULT NULL,
+    max_request_bytes int4 DEFAULT NULL,
+    max_response_bytes int4 DEFAULT NULL,
+    lease interval DEFAULT NULL,
+    repeatable bool DEFAULT NULL,
+    ignored_paths text[] DEFAULT NULL,
+    default_values jsonb DEFAULT NULL,
+    keep_request text DEFAULT NULL,
+    redacted_request_paths text[] DEFAULT NULL,
+    keep_response text DEFAULT NULL,
+    redacted_response_paths text[] DEFAULT NULL,
+    reset text[] DEFAULT NULL
+) RETURNS void
+LANGUAGE sql VOLATILE PARALLEL UNSAFE COST 1000
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT @extschema@.idempotency_write_contract(@extschema@.idempotency_as_contract(ROW(
+        operation, retention, tombstone_retention, retry_window, save_refusals, refusal_sqlstates, transient_statuses,
+        key_required, max_key_bytes, max_request_bytes, max_response_bytes, lease, repeatable, ignored_paths,
+        default_values, keep_request, redacted_request_paths, keep_response, redacted_response_paths
+    )), reset, false);
+END;
+
 CREATE OR REPLACE FUNCTION @extschema@.configure_operation(operation text, settings jsonb) RETURNS void
-LANGUAGE sql VOLATILE PARALLEL UNSAFE
+LANGUAGE sql VOLATILE PARALLEL UNSAFE COST 1000
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_require_owner();
@@ -267,6 +684,39 @@ BEGIN ATOMIC
      WHERE NOT @extschema@.idempotency_change_contract(operation, settings);
     SELECT @extschema@.idempotency_check_intervals(settings), @extschema@.idempotency_prepare_attempts(settings);
 END;
+
+CREATE OR REPLACE FUNCTION @extschema@.drop_operation(operation text) RETURNS void
+LANGUAGE sql VOLATILE PARALLEL UNSAFE COST 1000
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT @extschema@.idempotency_require_owner();
+    SELECT @extschema@.idempotency_raise('42704'::text,
+               format('operation "%s" is not defined',
+                      left(operation, @extschema@.idempotency_limit('max_name_bytes'::text))),
+               'The view idempotency_operations lists the defined operations.'::text,
+               'idempotency_invalid_argument'::text)
+     WHERE NOT @extschema@.idempotency_delete_contract(NULL::@extschema@.operation_contract, operation);
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.forget_scope(scope text) RETURNS int8
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
+AS 'MODULE_PATHNAME', 'idempotency_forget_scope_0_1';
+
+CREATE OR REPLACE FUNCTION @extschema@.forget_request(
+    scope text,
+    operation text,
+    request_key text
+) RETURNS bool
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
+AS 'MODULE_PATHNAME', 'idempotency_forget_request_0_1';
+
+CREATE OR REPLACE FUNCTION @extschema@.purge_idempotency_batch(max_rows int4) RETURNS int8
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
+AS 'MODULE_PATHNAME', 'idempotency_purge_batch_0_1';
+
+CREATE OR REPLACE FUNCTION @extschema@.reset_purge_summaries() RETURNS void
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
+AS 'MODULE_PATHNAME', 'idempotency_reset_purge_summaries_0_3';
 
 CREATE FUNCTION @extschema@.idempotency_purge_unfinished(
     records regclass,
@@ -399,6 +849,72 @@ BEGIN ATOMIC
            ) AS l (levels, names)
       JOIN @extschema@.idempotency_object() AS o ON o.name = ANY (l.names)
      CROSS JOIN LATERAL unnest(l.levels) AS a (access);
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.grant_idempotency(
+    role regrole,
+    access text,
+    scopes text[] DEFAULT NULL,
+    scope_setting text DEFAULT NULL
+) RETURNS void
+LANGUAGE sql VOLATILE PARALLEL UNSAFE COST 1000
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT @extschema@.idempotency_require_owner();
+    SELECT @extschema@.idempotency_raise('22023'::text, p.problem, p.advice, 'idempotency_invalid_argument'::text)
+      FROM (SELECT v.problem, v.advice
+              FROM (VALUES
+        (1, NOT EXISTS (SELECT FROM pg_roles AS r
+                         WHERE r.oid = grant_idempotency.role::oid),
+            'role must be an existing role', 'Name the role that the application connects as.'),
+        (2, access IS NULL OR access <> ALL (ARRAY['use', 'read', 'support', 'operate']),
+            'access must be use, read, support or operate',
+            'Specify "use" to call the functions, "read" to read the views, "support" to also see requests and '
+            'responses, or "operate" to also reconcile and purge.'),
+        (3, (scopes IS NULL) = (scope_setting IS NULL),
+            'exactly one of scopes and scope_setting is required',
+            'Pass scopes => ''{*}'' for a trusted application that authenticates its own callers.'),
+        (4, array_ndims(scopes) > 1,
+            'scopes must be a one-dimensional array', 'Pass scopes => ''{a,b}''.'),
+        (5, cardinality(scopes) = 0
+            OR (SELECT bool_or(s IS NULL OR s = '') FROM unnest(scopes) AS s),
+            'scopes must not be empty or contain a null or empty scope', 'Pass scopes => ''{*}'' for every scope.'),
+        (6, '*' = ANY (scopes) AND cardinality(scopes) > 1,
+            'scopes must not contain both * and individual scopes',
+            'Pass either scopes => ''{*}'' or the scopes by name.'),
+        (7, (SELECT bool_or(octet_length(s) > @extschema@.idempotency_limit('max_name_bytes'::text))
+               FROM unnest(scopes) AS s),
+            format('a scope is too long: at most %s bytes are allowed',
+                   @extschema@.idempotency_limit('max_name_bytes'::text)),
+            'Use a shorter value, such as a UUID or a digest.'),
+        (8, scope_setting !~ '^[A-Za-z_][A-Za-z0-9_$]*([.][A-Za-z_][A-Za-z0-9_$]*)+$'
+            OR scope_setting ~~* 'idempotency.%',
+            'scope_setting must be the name of a custom configuration parameter',
+            'The name must contain a dot, as in app.tenant_id.')
+                   ) AS v (n, is_so, problem, advice)
+             WHERE v.is_so
+             ORDER BY v.n
+             LIMIT 1) AS p;
+    SELECT @extschema@.idempotency_store_grant(role, access, scopes, scope_setting)
+     WHERE NOT @extschema@.idempotency_propagate_grant(role, access, scopes, scope_setting);
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.revoke_idempotency(
+    role regrole,
+    access text DEFAULT NULL
+) RETURNS void
+LANGUAGE sql VOLATILE PARALLEL UNSAFE COST 1000
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT @extschema@.idempotency_require_owner();
+    SELECT @extschema@.idempotency_raise('22023'::text,
+               CASE WHEN role IS NULL THEN 'role must not be null'
+                    ELSE 'access must be use, read, support or operate' END,
+               'Pass an existing role and the access level to revoke. Omit access to revoke all levels.'::text,
+               'idempotency_invalid_argument'::text)
+     WHERE role IS NULL OR access <> ALL (ARRAY['use', 'read', 'support', 'operate']);
+    SELECT @extschema@.idempotency_store_grant(role, access, NULL::text[], NULL::text)
+     WHERE NOT @extschema@.idempotency_propagate_grant(role, access, NULL::text[], NULL::text);
 END;
 
 CREATE OR REPLACE VIEW @extschema@.idempotency_unfinished_attempt AS
@@ -776,6 +1292,8 @@ BEGIN
     END LOOP;
 END
 $function$;
+
+SELECT @extschema@.idempotency_execute(current_setting('idempotency_update.support')::text[]);
 
 -- On a Citus cluster, replaced views must read the shards as the table owner again.
 SELECT @extschema@.idempotency_distribute_views()

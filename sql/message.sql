@@ -37,7 +37,7 @@ CREATE FUNCTION @extschema@.accept_message(
     message jsonb DEFAULT NULL,
     wait_timeout interval DEFAULT NULL
 ) RETURNS bool
-LANGUAGE c VOLATILE PARALLEL UNSAFE
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_accept_message_0_1';
 
 COMMENT ON FUNCTION @extschema@.accept_message(text, text, jsonb, interval) IS
@@ -84,7 +84,7 @@ CREATE FUNCTION @extschema@.accept_messages(
     messages jsonb[] DEFAULT NULL,
     wait_timeout interval DEFAULT NULL
 ) RETURNS SETOF @extschema@.idempotency_acceptance
-LANGUAGE c VOLATILE PARALLEL UNSAFE ROWS 100
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000 ROWS 100
 AS 'MODULE_PATHNAME', 'idempotency_accept_messages_0_1';
 
 COMMENT ON FUNCTION @extschema@.accept_messages(text, text[], jsonb[], interval) IS
@@ -101,7 +101,7 @@ CREATE FUNCTION @extschema@.consume_batch(
     on_error text DEFAULT 'continue',
     wait_timeout interval DEFAULT NULL
 ) RETURNS SETOF @extschema@.idempotency_consumption
-LANGUAGE c VOLATILE PARALLEL UNSAFE ROWS 100
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000 ROWS 100
 AS 'MODULE_PATHNAME', 'idempotency_consume_batch_0_1';
 
 COMMENT ON FUNCTION @extschema@.consume_batch(text, text[], jsonb[], regprocedure, text, interval) IS
@@ -140,7 +140,7 @@ CREATE FUNCTION @extschema@.accept_position(
     "position" int8,
     wait_timeout interval DEFAULT NULL
 ) RETURNS bool
-LANGUAGE c VOLATILE PARALLEL UNSAFE
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_accept_position_0_1';
 
 COMMENT ON FUNCTION @extschema@.accept_position(text, text, int8, interval) IS
@@ -158,7 +158,7 @@ CREATE FUNCTION @extschema@.accept_positions(
     "position" int8,
     verdict text
 )
-LANGUAGE c VOLATILE PARALLEL UNSAFE ROWS 100
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000 ROWS 100
 AS 'MODULE_PATHNAME', 'idempotency_accept_positions_0_2';
 
 COMMENT ON FUNCTION @extschema@.accept_positions(text, text, int8[], interval) IS

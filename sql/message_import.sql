@@ -154,7 +154,7 @@ CREATE FUNCTION @extschema@.import_messages(
     query text,
     query_path text DEFAULT current_setting('search_path')
 ) RETURNS int8
-LANGUAGE sql VOLATILE PARALLEL UNSAFE
+LANGUAGE sql VOLATILE PARALLEL UNSAFE COST 1000
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_require_subscriber(subscriber, query, 'query must not be null'::text);
@@ -265,7 +265,7 @@ CREATE FUNCTION @extschema@.rename_subscriber(
     subscriber text,
     new_name text
 ) RETURNS int8
-LANGUAGE sql VOLATILE PARALLEL UNSAFE
+LANGUAGE sql VOLATILE PARALLEL UNSAFE COST 1000
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_require_subscriber(new_name, subscriber, 'subscriber must not be null'::text);

@@ -28,7 +28,7 @@ COMMENT ON TRIGGER idempotency_provider_secret_replicated ON @extschema@.idempot
     'Skips a replicated secret if this server has one';
 
 CREATE FUNCTION @extschema@.create_provider_secret() RETURNS bool
-LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE COST 1000
 SET search_path = pg_catalog, pg_temp
 AS $function$
 DECLARE

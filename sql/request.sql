@@ -10,7 +10,7 @@ CREATE FUNCTION @extschema@.run_once(
     http_status int4 DEFAULT 200,
     wait_timeout interval DEFAULT NULL
 ) RETURNS @extschema@.idempotency_outcome
-LANGUAGE c VOLATILE PARALLEL UNSAFE
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_run_once_0_1';
 
 COMMENT ON FUNCTION @extschema@.run_once(text, text, text, jsonb, regprocedure, int4, interval) IS
@@ -28,7 +28,7 @@ CREATE FUNCTION @extschema@.run_sql_once(
     http_status int4 DEFAULT 200,
     wait_timeout interval DEFAULT NULL
 ) RETURNS @extschema@.idempotency_outcome
-LANGUAGE c VOLATILE PARALLEL UNSAFE
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_run_sql_once_0_1';
 
 COMMENT ON FUNCTION @extschema@.run_sql_once(text, text, text, jsonb, text, int4, interval) IS
@@ -42,7 +42,7 @@ CREATE FUNCTION @extschema@.reserve_request(
     request jsonb,
     wait_timeout interval DEFAULT NULL
 ) RETURNS @extschema@.idempotency_outcome
-LANGUAGE c VOLATILE PARALLEL UNSAFE
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_reserve_request_0_1';
 
 COMMENT ON FUNCTION @extschema@.reserve_request(text, text, text, jsonb, interval) IS
@@ -58,7 +58,7 @@ CREATE FUNCTION @extschema@.complete_request(
     response jsonb,
     http_status int4 DEFAULT 200
 ) RETURNS @extschema@.idempotency_outcome
-LANGUAGE c VOLATILE PARALLEL UNSAFE
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_complete_request_0_1';
 
 COMMENT ON FUNCTION @extschema@.complete_request(text, text, text, jsonb, int4) IS
@@ -69,7 +69,7 @@ CREATE FUNCTION @extschema@.complete_request(
     response jsonb,
     http_status int4 DEFAULT 200
 ) RETURNS @extschema@.idempotency_outcome
-LANGUAGE c VOLATILE PARALLEL UNSAFE
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_complete_only_request_0_1';
 
 COMMENT ON FUNCTION @extschema@.complete_request(jsonb, int4) IS
@@ -83,7 +83,7 @@ CREATE FUNCTION @extschema@.refuse_request(
     response jsonb,
     http_status int4 DEFAULT 422
 ) RETURNS @extschema@.idempotency_outcome
-LANGUAGE c VOLATILE PARALLEL UNSAFE
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_refuse_request_0_1';
 
 COMMENT ON FUNCTION @extschema@.refuse_request(text, text, text, jsonb, int4) IS
@@ -108,7 +108,7 @@ CREATE FUNCTION @extschema@.abandon_request(
     request_key text,
     wait_timeout interval DEFAULT NULL
 ) RETURNS @extschema@.idempotency_outcome
-LANGUAGE c VOLATILE PARALLEL UNSAFE
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_abandon_request_0_1';
 
 COMMENT ON FUNCTION @extschema@.abandon_request(text, text, text, interval) IS

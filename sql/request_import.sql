@@ -107,7 +107,7 @@ CREATE FUNCTION @extschema@.import_requests(
     max_rows int4 DEFAULT 10000,
     query_path text DEFAULT current_setting('search_path')
 ) RETURNS int8
-LANGUAGE sql VOLATILE PARALLEL UNSAFE
+LANGUAGE sql VOLATILE PARALLEL UNSAFE COST 1000
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_raise('22023'::text, 'max_rows must be at least 1'::text,

@@ -203,7 +203,7 @@ CREATE FUNCTION @extschema@.define_operation(
     keep_response text DEFAULT NULL,
     redacted_response_paths text[] DEFAULT NULL
 ) RETURNS void
-LANGUAGE sql VOLATILE PARALLEL UNSAFE
+LANGUAGE sql VOLATILE PARALLEL UNSAFE COST 1000
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_write_contract(@extschema@.idempotency_as_contract(ROW(
@@ -242,7 +242,7 @@ CREATE FUNCTION @extschema@.alter_operation(
     redacted_response_paths text[] DEFAULT NULL,
     reset text[] DEFAULT NULL
 ) RETURNS void
-LANGUAGE sql VOLATILE PARALLEL UNSAFE
+LANGUAGE sql VOLATILE PARALLEL UNSAFE COST 1000
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_write_contract(@extschema@.idempotency_as_contract(ROW(
@@ -259,7 +259,7 @@ COMMENT ON FUNCTION @extschema@.alter_operation(
     'compared as before. Errors: 22023 invalid value, 42704 not defined, 42501 not the owner';
 
 CREATE FUNCTION @extschema@.configure_operation(operation text, settings jsonb) RETURNS void
-LANGUAGE sql VOLATILE PARALLEL UNSAFE
+LANGUAGE sql VOLATILE PARALLEL UNSAFE COST 1000
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_require_owner();
@@ -284,7 +284,7 @@ COMMENT ON FUNCTION @extschema@.configure_operation(text, jsonb) IS
     'Errors: 22023 unknown setting or invalid value, 42501 not the owner';
 
 CREATE FUNCTION @extschema@.drop_operation(operation text) RETURNS void
-LANGUAGE sql VOLATILE PARALLEL UNSAFE
+LANGUAGE sql VOLATILE PARALLEL UNSAFE COST 1000
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_require_owner();

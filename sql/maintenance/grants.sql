@@ -235,7 +235,7 @@ CREATE FUNCTION @extschema@.grant_idempotency(
     scopes text[] DEFAULT NULL,
     scope_setting text DEFAULT NULL
 ) RETURNS void
-LANGUAGE sql VOLATILE PARALLEL UNSAFE
+LANGUAGE sql VOLATILE PARALLEL UNSAFE COST 1000
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_require_owner();
@@ -285,7 +285,7 @@ CREATE FUNCTION @extschema@.revoke_idempotency(
     role regrole,
     access text DEFAULT NULL
 ) RETURNS void
-LANGUAGE sql VOLATILE PARALLEL UNSAFE
+LANGUAGE sql VOLATILE PARALLEL UNSAFE COST 1000
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_require_owner();

@@ -188,7 +188,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_summarize_blocks(regclass, int8, int
     'Internal: summarizes the ranges that end within the blocks that a purge has just read';
 
 CREATE FUNCTION @extschema@.purge_idempotency_batch(max_rows int4) RETURNS int8
-LANGUAGE c VOLATILE PARALLEL UNSAFE
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_purge_batch_0_1';
 COMMENT ON FUNCTION @extschema@.purge_idempotency_batch(int4) IS
     'Purges up to max_rows expired records in the current transaction and returns their number, 0 if there is none. '
@@ -206,7 +206,7 @@ COMMENT ON PROCEDURE @extschema@.purge_idempotency(int4, int8, interval) IS
     'ended. Errors: 22023 invalid argument, 25001 inside a transaction block, 42501 not granted';
 
 CREATE FUNCTION @extschema@.reset_purge_summaries() RETURNS void
-LANGUAGE c VOLATILE PARALLEL UNSAFE
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_reset_purge_summaries_0_3';
 COMMENT ON FUNCTION @extschema@.reset_purge_summaries() IS
     'Makes the next purge read all blocks, for example after records were inserted or changed with plain SQL. Errors: '

@@ -311,7 +311,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_forget_rows(text, int8, text, text) 
     'Internal: erases requests and responses, for forget_request() and forget_scope()';
 
 CREATE FUNCTION @extschema@.forget_scope(scope text) RETURNS int8
-LANGUAGE c VOLATILE PARALLEL UNSAFE
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_forget_scope_0_1';
 COMMENT ON FUNCTION @extschema@.forget_scope(text) IS
     'Erases the stored requests and responses of a scope, such as an account, a tenant or a subscriber, and returns '
@@ -323,7 +323,7 @@ CREATE FUNCTION @extschema@.forget_request(
     operation text,
     request_key text
 ) RETURNS bool
-LANGUAGE c VOLATILE PARALLEL UNSAFE
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_forget_request_0_1';
 COMMENT ON FUNCTION @extschema@.forget_request(text, text, text) IS
     'Erases a stored request and its response, and returns whether there was one. A tombstone remains: a retry is '

@@ -118,7 +118,16 @@ SELECT set_config('idempotency_update.members', array_agg(concat(d.classid, '/',
   JOIN pg_depend AS d ON d.refclassid = 'pg_extension'::regclass AND d.refobjid = e.oid AND d.deptype = 'e'
  WHERE e.extname = 'idempotency';
 
+-- CREATE OR REPLACE removes a function's planner support, which keeps Citus from delegating a call unsafely.
+SELECT set_config('idempotency_update.support',
+                  COALESCE(array_agg(format('ALTER FUNCTION %s SUPPORT %s', p.oid::regprocedure, p.prosupport)),
+                           '{}')::text, true)
+  FROM pg_proc AS p JOIN pg_roles AS r ON r.oid = p.proowner AND r.rolsuper
+ WHERE p.prosupport = to_regprocedure('@extschema@.idempotency_plan_call(internal)');
+
 @steps@
+
+SELECT @extschema@.idempotency_execute(current_setting('idempotency_update.support')::text[]);
 
 -- On a Citus cluster, replaced views must read the shards as the table owner again.
 SELECT @extschema@.idempotency_distribute_views()

@@ -90,14 +90,14 @@ BEGIN
 END $$;
 
 CREATE FUNCTION @extschema@.debit_once(account_id int8, request_key text, amount int8) RETURNS jsonb
-LANGUAGE plpgsql @as_owner@ AS $$
+LANGUAGE plpgsql COST 1000 @as_owner@ AS $$
 BEGIN
     RETURN (idempotency_debit(account_id, request_key, amount)).response;
 END $$;
 
 CREATE FUNCTION @extschema@.debit_request(account_id int8, request_key text, amount int8)
 RETURNS @extschema@.idempotency_outcome
-LANGUAGE plpgsql @as_owner@ AS $$
+LANGUAGE plpgsql COST 1000 @as_owner@ AS $$
 DECLARE
     debit pg_catalog.record := idempotency_debit(account_id, request_key, amount);
     retention interval;
@@ -110,7 +110,7 @@ END $$;
 CREATE FUNCTION @extschema@.consume_once(
     subscriber text, message_id uuid, account_id int8, amount int8, message jsonb DEFAULT NULL
 ) RETURNS int8
-LANGUAGE plpgsql @as_owner@ AS $$
+LANGUAGE plpgsql COST 1000 @as_owner@ AS $$
 #variable_conflict use_variable
 DECLARE
     effects pg_catalog.text := idempotency_local('effects');

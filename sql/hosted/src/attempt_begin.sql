@@ -77,7 +77,7 @@ CREATE FUNCTION @extschema@.begin_attempt(
     scope text, operation text, request_key text, request jsonb, lease interval DEFAULT NULL, token uuid DEFAULT NULL,
     wait_timeout interval DEFAULT NULL
 ) RETURNS @extschema@.idempotency_attempt
-LANGUAGE plpgsql @as_owner@ AS $$
+LANGUAGE plpgsql COST 1000 @as_owner@ AS $$
 #variable_conflict use_variable
 DECLARE
     contract @extschema@.operation_contract;
@@ -183,7 +183,7 @@ END $$;
 CREATE FUNCTION @extschema@.claim_stale_attempts(
     max_rows int4, operation text DEFAULT NULL, lease interval DEFAULT NULL
 ) RETURNS SETOF @extschema@.idempotency_attempt
-LANGUAGE plpgsql ROWS 100 @as_owner@ AS $$
+LANGUAGE plpgsql COST 1000 ROWS 100 @as_owner@ AS $$
 #variable_conflict use_variable
 DECLARE
     started_at pg_catalog.timestamptz := clock_timestamp();

@@ -32,7 +32,7 @@ END $$;
 CREATE FUNCTION @extschema@.renew_attempt(
     scope text, operation text, request_key text, token uuid, lease interval DEFAULT NULL
 ) RETURNS @extschema@.idempotency_attempt
-LANGUAGE plpgsql @as_owner@ AS $$
+LANGUAGE plpgsql COST 1000 @as_owner@ AS $$
 DECLARE
     contract @extschema@.operation_contract := idempotency_owner_contract(scope, operation, request_key, token);
     r @extschema@.idempotency_record;
@@ -58,7 +58,7 @@ CREATE FUNCTION @extschema@.checkpoint_attempt(
     scope text, operation text, request_key text, token uuid, recovery_point text, recovery_data jsonb DEFAULT NULL,
     lease interval DEFAULT NULL
 ) RETURNS @extschema@.idempotency_attempt
-LANGUAGE plpgsql @as_owner@ AS $$
+LANGUAGE plpgsql COST 1000 @as_owner@ AS $$
 DECLARE
     contract @extschema@.operation_contract := idempotency_owner_contract(scope, operation, request_key, token);
     r @extschema@.idempotency_record;
@@ -162,7 +162,7 @@ END $$;
 CREATE FUNCTION @extschema@.complete_attempt(
     scope text, operation text, request_key text, token uuid, response jsonb, http_status int4 DEFAULT 200
 ) RETURNS @extschema@.idempotency_attempt
-LANGUAGE plpgsql @as_owner@ AS $$
+LANGUAGE plpgsql COST 1000 @as_owner@ AS $$
 BEGIN
     RETURN idempotency_finish_attempt(scope, operation, request_key, token, 'completed', response, http_status);
 END $$;
@@ -170,7 +170,7 @@ END $$;
 CREATE FUNCTION @extschema@.refuse_attempt(
     scope text, operation text, request_key text, token uuid, response jsonb, http_status int4 DEFAULT 422
 ) RETURNS @extschema@.idempotency_attempt
-LANGUAGE plpgsql @as_owner@ AS $$
+LANGUAGE plpgsql COST 1000 @as_owner@ AS $$
 BEGIN
     RETURN idempotency_finish_attempt(scope, operation, request_key, token, 'refused', response, http_status);
 END $$;
@@ -196,7 +196,7 @@ END $$;
 CREATE FUNCTION @extschema@.mark_attempt_unknown(
     scope text, operation text, request_key text, token uuid, note text DEFAULT NULL
 ) RETURNS @extschema@.idempotency_attempt
-LANGUAGE plpgsql @as_owner@ AS $$
+LANGUAGE plpgsql COST 1000 @as_owner@ AS $$
 DECLARE
     contract @extschema@.operation_contract := idempotency_owner_contract(scope, operation, request_key, token);
     r @extschema@.idempotency_record;
@@ -239,7 +239,7 @@ END $$;
 CREATE FUNCTION @extschema@.release_attempt(
     scope text, operation text, request_key text, token uuid, note text DEFAULT NULL
 ) RETURNS @extschema@.idempotency_attempt
-LANGUAGE plpgsql @as_owner@ AS $$
+LANGUAGE plpgsql COST 1000 @as_owner@ AS $$
 BEGIN
     RETURN idempotency_release_attempt(scope, operation, request_key, token, 'released', note);
 END $$;
@@ -247,7 +247,7 @@ END $$;
 CREATE FUNCTION @extschema@.retry_attempt(
     scope text, operation text, request_key text, token uuid, note text DEFAULT NULL
 ) RETURNS @extschema@.idempotency_attempt
-LANGUAGE plpgsql @as_owner@ AS $$
+LANGUAGE plpgsql COST 1000 @as_owner@ AS $$
 BEGIN
     RETURN idempotency_release_attempt(scope, operation, request_key, token, 'retried', note);
 END $$;
@@ -256,7 +256,7 @@ CREATE FUNCTION @extschema@.reconcile_attempt(
     scope text, operation text, request_key text, verdict text, note text, response jsonb DEFAULT NULL,
     http_status int4 DEFAULT NULL, expected_token uuid DEFAULT NULL, new_provider_key bool DEFAULT false
 ) RETURNS @extschema@.idempotency_attempt
-LANGUAGE plpgsql @as_owner@ AS $$
+LANGUAGE plpgsql COST 1000 @as_owner@ AS $$
 #variable_conflict use_variable
 DECLARE
     contract @extschema@.operation_contract;

@@ -4,7 +4,7 @@ CREATE FUNCTION @extschema@.fail_attempt(
     scope text, operation text, request_key text, token uuid, note text DEFAULT NULL, http_status int4 DEFAULT NULL,
     OUT state text
 )
-LANGUAGE plpgsql @as_owner@ AS $$
+LANGUAGE plpgsql COST 1000 @as_owner@ AS $$
 DECLARE
     contract @extschema@.operation_contract := idempotency_owner_contract(scope, operation, request_key, token);
     r @extschema@.idempotency_record;

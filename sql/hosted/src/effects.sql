@@ -284,7 +284,7 @@ CREATE FUNCTION @extschema@.run_once(
     scope text, operation text, request_key text, request jsonb, effect regprocedure, http_status int4 DEFAULT 200,
     wait_timeout interval DEFAULT NULL
 ) RETURNS @extschema@.idempotency_outcome
-LANGUAGE plpgsql AS $$
+LANGUAGE plpgsql COST 1000 AS $$
 BEGIN
     IF effect IS NULL THEN
         PERFORM @extschema@.idempotency_require('effect', effect);
@@ -296,7 +296,7 @@ CREATE FUNCTION @extschema@.run_sql_once(
     scope text, operation text, request_key text, request jsonb, command text, http_status int4 DEFAULT 200,
     wait_timeout interval DEFAULT NULL
 ) RETURNS @extschema@.idempotency_outcome
-LANGUAGE plpgsql AS $$
+LANGUAGE plpgsql COST 1000 AS $$
 BEGIN
     IF command IS NULL THEN
         PERFORM @extschema@.idempotency_require('command', command);

@@ -8,7 +8,7 @@
 CREATE FUNCTION @extschema@.reserve_request(
     scope text, operation text, request_key text, request jsonb, wait_timeout interval DEFAULT NULL
 ) RETURNS @extschema@.idempotency_outcome
-LANGUAGE plpgsql @as_owner@ AS $$
+LANGUAGE plpgsql COST 1000 @as_owner@ AS $$
 #variable_conflict use_variable
 DECLARE
     contract @extschema@.operation_contract;
@@ -62,7 +62,7 @@ END $$;
 CREATE FUNCTION @extschema@.complete_request(
     scope text, operation text, request_key text, response jsonb, http_status int4 DEFAULT 200
 ) RETURNS @extschema@.idempotency_outcome
-LANGUAGE plpgsql @as_owner@ AS $$
+LANGUAGE plpgsql COST 1000 @as_owner@ AS $$
 #variable_conflict use_variable
 DECLARE
     retention interval;

@@ -168,7 +168,7 @@ END $$;
 CREATE FUNCTION @extschema@.grant_idempotency(
     role regrole, access text, scopes text[] DEFAULT NULL, scope_setting text DEFAULT NULL
 ) RETURNS void
-LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
+LANGUAGE plpgsql COST 1000 SET search_path FROM CURRENT AS $$
 #variable_conflict use_variable
 BEGIN
     PERFORM idempotency_begin_grant(role, access);
@@ -183,7 +183,7 @@ BEGIN
 END $$;
 
 CREATE FUNCTION @extschema@.revoke_idempotency(role regrole, access text DEFAULT NULL) RETURNS void
-LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
+LANGUAGE plpgsql COST 1000 SET search_path FROM CURRENT AS $$
 #variable_conflict use_variable
 BEGIN
     PERFORM idempotency_begin_grant(role, COALESCE(access, 'use'));

@@ -12,7 +12,7 @@ RETURN CASE WHEN comparison IS NULL THEN CASE WHEN stored IS DISTINCT FROM messa
 CREATE FUNCTION @extschema@.accept_message(
     subscriber text, message_id text, message jsonb DEFAULT NULL, wait_timeout interval DEFAULT NULL
 ) RETURNS bool
-LANGUAGE plpgsql @as_owner@ AS $$
+LANGUAGE plpgsql COST 1000 @as_owner@ AS $$
 #variable_conflict use_variable
 DECLARE
     stored pg_catalog.jsonb;
@@ -95,7 +95,7 @@ END $$;
 CREATE FUNCTION @extschema@.accept_messages(
     subscriber text, message_ids text[], messages jsonb[] DEFAULT NULL, wait_timeout interval DEFAULT NULL
 ) RETURNS SETOF @extschema@.idempotency_acceptance
-LANGUAGE plpgsql ROWS 100 @as_owner@ SET plan_cache_mode = force_generic_plan AS $$
+LANGUAGE plpgsql COST 1000 ROWS 100 @as_owner@ SET plan_cache_mode = force_generic_plan AS $$
 #variable_conflict use_variable
 DECLARE
     configured interval;

@@ -49,7 +49,7 @@ END $$;
 CREATE FUNCTION @extschema@.accept_position(
     subscriber text, stream text, "position" int8, wait_timeout interval DEFAULT NULL
 ) RETURNS bool
-LANGUAGE plpgsql @as_owner@ AS $$
+LANGUAGE plpgsql COST 1000 @as_owner@ AS $$
 DECLARE
     configured interval;
 BEGIN
@@ -73,7 +73,7 @@ END $$;
 CREATE FUNCTION @extschema@.accept_positions(
     subscriber text, stream text, positions int8[], wait_timeout interval DEFAULT NULL
 ) RETURNS TABLE (ordinality int8, "position" int8, verdict text)
-LANGUAGE plpgsql ROWS 100 @as_owner@ AS $$
+LANGUAGE plpgsql COST 1000 ROWS 100 @as_owner@ AS $$
 DECLARE
     configured interval;
     bound integer;

@@ -174,14 +174,14 @@ END $$;
 CREATE FUNCTION @extschema@.refuse_request(
     scope text, operation text, request_key text, response jsonb, http_status int4 DEFAULT 422
 ) RETURNS @extschema@.idempotency_outcome
-LANGUAGE plpgsql @as_owner@ AS $$
+LANGUAGE plpgsql COST 1000 @as_owner@ AS $$
 BEGIN
     RETURN idempotency_finish(scope, operation, request_key, 'refused', response, http_status);
 END $$;
 
 CREATE FUNCTION @extschema@.complete_request(response jsonb, http_status int4 DEFAULT 200)
 RETURNS @extschema@.idempotency_outcome
-LANGUAGE plpgsql @as_owner@ AS $$
+LANGUAGE plpgsql COST 1000 @as_owner@ AS $$
 DECLARE
     identity pg_catalog.json;
 BEGIN
@@ -242,7 +242,7 @@ END $$;
 CREATE FUNCTION @extschema@.abandon_request(
     scope text, operation text, request_key text, wait_timeout interval DEFAULT NULL
 ) RETURNS @extschema@.idempotency_outcome
-LANGUAGE plpgsql @as_owner@ AS $$
+LANGUAGE plpgsql COST 1000 @as_owner@ AS $$
 #variable_conflict use_variable
 DECLARE
     contract @extschema@.operation_contract;

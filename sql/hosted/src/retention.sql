@@ -149,7 +149,7 @@ BEGIN
 END $$;
 
 CREATE FUNCTION @extschema@.purge_idempotency_batch(max_rows int4) RETURNS int8
-LANGUAGE plpgsql @as_owner@ AS $$
+LANGUAGE plpgsql COST 1000 @as_owner@ AS $$
 DECLARE
     total integer := 0;
     round bigint;
@@ -221,14 +221,14 @@ BEGIN
 END $$;
 
 CREATE FUNCTION @extschema@.forget_scope(scope text) RETURNS int8
-LANGUAGE plpgsql @as_owner@ AS $$
+LANGUAGE plpgsql COST 1000 @as_owner@ AS $$
 BEGIN
     PERFORM idempotency_check_name('scope', scope);
     RETURN @extschema@.idempotency_forget_rows(scope, idempotency_account_of(scope));
 END $$;
 
 CREATE FUNCTION @extschema@.forget_request(scope text, operation text, request_key text) RETURNS bool
-LANGUAGE plpgsql @as_owner@ AS $$
+LANGUAGE plpgsql COST 1000 @as_owner@ AS $$
 BEGIN
     PERFORM idempotency_check_name('scope', scope), idempotency_check_operation(operation),
             idempotency_check_name('request_key', request_key, @max_key_bytes@),
