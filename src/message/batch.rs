@@ -150,15 +150,21 @@ pub fn unusable(deliveries: &[Delivery<'_>]) -> Vec<Option<Error>> {
     allocator::collect(deliveries.iter().enumerate().map(error))
 }
 
-/// Returns the elements of the array argument named `what`. Fails with 22023 unless it is a one-dimensional array of 1
-/// to [`MAX_BATCH`] elements.
+/// Returns the elements of the array argument named `what`. Fails with 22023 if it is NULL, is multidimensional,
+/// or has more than [`MAX_BATCH`] elements.
 pub fn elements_of_batch<T>(what: &str, list: Option<List<T>>) -> Result<Vec<Option<T>>> {
-    let elements = elements(what, identity::required(what, list)?)?;
+    let list = list.ok_or_else(|| {
+        Error::argument(
+            format!("{what} must not be null"),
+            "array_agg() returns NULL for no rows. Use ARRAY(SELECT ...), which returns an empty array.",
+        )
+    })?;
+    let elements = elements(what, list)?;
     let count = elements.len();
-    if !(1..=MAX_BATCH).contains(&count) {
+    if count > MAX_BATCH {
         return Err(Error::argument(
-            format!("{what} must have 1 to {MAX_BATCH} elements, not {count}"),
-            "Split a larger batch into several calls, and skip the call for an empty batch.",
+            format!("{what} must have at most {MAX_BATCH} elements, not {count}"),
+            "Split a larger batch into several calls.",
         ));
     }
     Ok(elements)
@@ -204,9 +210,10 @@ mod tests {
         assert_eq!(good.len(), 2);
         assert_eq!(good[1].message, None);
         assert!(deliveries(list(&vec![id; MAX_BATCH]), None).is_ok());
+        assert!(deliveries(list(&[]), list(&[])).is_ok_and(|empty| empty.is_empty()));
         for (ids, messages) in [
             (None, None),
-            (list(&[]), None),
+            (list(&[]), list(&[None])),
             (list(&vec![id; MAX_BATCH + 1]), None),
             (list(&[id]), list(&[])),
             (list(&[id]), list(&[None, None])),

@@ -133,11 +133,14 @@ END $$;
 CREATE FUNCTION @extschema@.idempotency_check_batch(argument text, elements anyarray) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN
-    IF (array_ndims(elements) = 1 AND cardinality(elements) <= @max_batch@) IS NOT TRUE THEN
-        PERFORM idempotency_require(argument, elements), idempotency_check_dimensions(argument, elements);
-        PERFORM idempotency_invalid(format('%s must have 1 to @max_batch@ elements, not %s', argument,
+    IF elements IS NULL THEN
+        PERFORM idempotency_invalid(argument || ' must not be null',
+            'array_agg() returns NULL for no rows. Use ARRAY(SELECT ...), which returns an empty array.');
+    ELSIF array_ndims(elements) > 1 OR cardinality(elements) > @max_batch@ THEN
+        PERFORM idempotency_check_dimensions(argument, elements);
+        PERFORM idempotency_invalid(format('%s must have at most @max_batch@ elements, not %s', argument,
                                            cardinality(elements)),
-            'Split a larger batch into several calls, and skip the call for an empty batch.');
+            'Split a larger batch into several calls.');
     END IF;
 END $$;
 
