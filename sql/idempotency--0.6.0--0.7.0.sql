@@ -180,6 +180,37 @@ BEGIN
 END
 $do$;
 
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_limit(name text) RETURNS int4
+LANGUAGE sql IMMUTABLE PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT CASE name
+        -- Stored limits. Never lower them.
+        WHEN 'stored_lease_days' THEN 30
+        WHEN 'max_name_bytes' THEN 255
+        WHEN 'max_key_bytes' THEN 1024
+        WHEN 'max_body_bytes' THEN 209715200
+        WHEN 'max_body_levels' THEN 5000
+        WHEN 'max_default_values_bytes' THEN 1048576
+        WHEN 'max_default_values_levels' THEN 64
+        -- Input limits and defaults. They must not exceed the stored limits.
+        WHEN 'max_lease_days' THEN 30
+        WHEN 'default_lease_seconds' THEN 60
+        WHEN 'default_key_bytes' THEN 255
+        WHEN 'default_body_bytes' THEN 16777216
+        WHEN 'max_batch' THEN 10000
+        WHEN 'max_claimed' THEN 10000
+        WHEN 'max_note_bytes' THEN 8192
+        WHEN 'min_refusal_bytes' THEN 8192
+        WHEN 'max_refusal_bytes' THEN 16777216
+        WHEN 'max_differences' THEN 8
+        WHEN 'max_path_bytes' THEN 120
+        WHEN 'max_shown_characters' THEN 100
+        -- The cast raises an error for an unknown name. NULL would disable the caller's check.
+        ELSE name::int4
+    END;
+END;
+
 CREATE OR REPLACE VIEW @extschema@.idempotency_operations WITH (security_barrier) AS
     SELECT o.operation, o.built_in, o.defined,
            e.retention, e.tombstone_retention, e.retry_window, e.save_refusals, e.refusal_sqlstates,

@@ -32,6 +32,7 @@ BEGIN ATOMIC
         WHEN 'max_refusal_bytes' THEN 16777216
         WHEN 'max_differences' THEN 8
         WHEN 'max_path_bytes' THEN 120
+        WHEN 'max_shown_characters' THEN 100
         -- The cast raises an error for an unknown name. NULL would disable the caller's check.
         ELSE name::int4
     END;

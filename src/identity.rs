@@ -8,7 +8,7 @@ mod tests;
 use crate::error::{Error, Result};
 use crate::limits::MAX_NAME_BYTES;
 use crate::pg::probe::MAX_KEY_COLUMNS;
-use crate::value::{Text, Value};
+use crate::value::{write_uuid, Text, Value};
 use core::fmt;
 use std::io::Write;
 
@@ -271,15 +271,6 @@ impl OwnedIdentity {
 
     pub fn request_key(&self) -> &[u8] {
         &self.bytes[self.offsets[1]..]
-    }
-}
-
-fn write_uuid(uuid: &[u8; 16], bytes: &mut Vec<u8>) {
-    for (index, byte) in uuid.iter().enumerate() {
-        if [4, 6, 8, 10].contains(&index) {
-            bytes.push(b'-');
-        }
-        drop(write!(bytes, "{byte:02x}"));
     }
 }
 

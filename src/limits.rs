@@ -59,6 +59,9 @@ pub const MAX_DIFFERENCES: usize = 8;
 /// The maximum length of each path in a mismatch error, in bytes.
 pub const MAX_PATH_BYTES: usize = 120;
 
+/// The maximum length of a scope, operation or key in an error's context, in characters.
+pub const MAX_SHOWN_CHARACTERS: usize = 100;
+
 /// The maximum number of contracts that a session caches. It bounds memory use if a client sends arbitrary operation
 /// names.
 pub const MAX_CACHED_CONTRACTS: usize = 1000;

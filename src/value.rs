@@ -4,6 +4,7 @@
 //! stored without copying. Only the `pg` module creates them from pointers.
 
 use core::fmt;
+use std::io::Write;
 
 /// The size of a varlena's uncompressed header, in bytes.
 pub const VARLENA_HEADER: usize = 4;
@@ -143,6 +144,18 @@ pub enum Value<'a> {
     Timestamp(i64),
     /// An `interval` in the server's 16-byte binary layout.
     Interval(&'a [u8; 16]),
+}
+
+/// Writes a UUID in the hyphenated form, to a destination that has room for it.
+pub fn write_uuid(uuid: &[u8; 16], text: &mut impl Write) {
+    for (index, byte) in uuid.iter().enumerate() {
+        let hyphen = if [4, 6, 8, 10].contains(&index) {
+            "-"
+        } else {
+            ""
+        };
+        drop(write!(text, "{hyphen}{byte:02x}"));
+    }
 }
 
 /// The length of an `interval` in microseconds, as `EXTRACT(epoch FROM ...)` counts it: a month has 30 days and a year

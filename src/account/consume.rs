@@ -23,6 +23,11 @@ fn consume<'a>(
     amount: Option<i64>,
     message: Option<Json<'a>>,
 ) -> Result<Datum> {
+    call.identify(
+        subscriber.map_or(Value::Null, Value::Text),
+        Value::Text(Operation::Consume.name()),
+        message_id.map_or(Value::Null, Value::Uuid),
+    );
     let checked = consumption(subscriber, message_id, account_id, amount)?;
     let (account_id, amount) = (checked.account_id, checked.amount);
     let store = permission::enter(call, RecordTable::Messages, || {

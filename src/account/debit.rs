@@ -54,6 +54,11 @@ fn admit<'a>(
     request_key: Option<Text<'a>>,
     amount: Option<i64>,
 ) -> Result<(DebitArguments<'a>, Store<'a>)> {
+    call.identify(
+        account_id.map_or(Value::Null, Value::Bigint),
+        Value::Text(Operation::Debit.name()),
+        request_key.map_or(Value::Null, Value::Text),
+    );
     let debit = debit(account_id, request_key, amount)?;
     let store = permission::enter(call, RecordTable::Debits, || {
         identity::scope_of_account(debit.account_id)

@@ -9,7 +9,7 @@ use crate::pg::call::FunctionCall;
 use crate::pg::memory::allocator;
 use crate::record::IncomingRequest;
 use crate::store::Store;
-use crate::value::{Json, List, Text};
+use crate::value::{Json, List, Text, Value};
 use std::rc::Rc;
 
 /// The store and contract for a subscriber's messages. The caller's grants have been checked.
@@ -63,6 +63,11 @@ pub fn acceptance<'a>(
     subscriber: Option<Text<'a>>,
     message_id: Option<Text<'a>>,
 ) -> Result<Acceptance<'a>> {
+    call.identify(
+        subscriber.map_or(Value::Null, Value::Text),
+        Value::Text(Operation::Accept.name()),
+        message_id.map_or(Value::Null, Value::Text),
+    );
     let subscriber = identity::scope("subscriber", subscriber)?;
     let message_id = identity::name("message_id", message_id)?;
     Ok(Acceptance {

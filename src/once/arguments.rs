@@ -11,7 +11,7 @@ use crate::pg::call::FunctionCall;
 use crate::pg::memory::Memory;
 use crate::record::IncomingRequest;
 use crate::store::{Deadline, Store};
-use crate::value::{Json, Text};
+use crate::value::{Json, Text, Value};
 use crate::{body, settings};
 use core::fmt::Display;
 use core::time::Duration;
@@ -47,6 +47,8 @@ pub fn request_by<'a>(
     operation: Option<Text<'a>>,
     request_key: Option<Text<'a>>,
 ) -> Result<CheckedRequest<'a>> {
+    let passed = |text: Option<Text<'a>>| text.map_or(Value::Null, Value::Text);
+    call.identify(passed(scope), passed(operation), passed(request_key));
     let scope = identity::name("scope", scope)?;
     let operation = Operation::parse(operation)?;
     if operation != Operation::Consume {

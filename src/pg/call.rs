@@ -1,20 +1,20 @@
 //! Reads the arguments and builds the result of a function call from SQL.
 
 use crate::pg::composite::Fitted;
+use crate::pg::context::{self, Subject};
 use crate::pg::memory::Memory;
 use crate::pg::{citus, composite, errors, memory, values};
 use crate::value::Value;
 use core::cell::OnceCell;
-use core::marker::PhantomData;
 use pgrx::pg_sys::{self, Datum};
 
 /// A call from SQL to one of this library's functions. Its arguments and memory are valid until the call returns.
 pub struct FunctionCall<'a> {
     pub(super) frame: pg_sys::FunctionCallInfo,
     memory: Memory<'a>,
-    /// The server's `error_context_stack` at the start of the call, before this library pushed its callback.
+    /// The server's `error_context_stack` at the start of the call, before this library pushed its callbacks.
     error_context: *const pg_sys::ErrorContextCallback,
-    lifetime: PhantomData<&'a ()>,
+    subject: Subject<'a>,
 }
 
 /// Runs the body of an exported function, and returns its result or raises its error. The lifetime `'a` keeps the
@@ -32,7 +32,7 @@ pub unsafe fn dispatch<E: Into<errors::ErrorReport>>(
         memory: unsafe { Memory::current() },
         // SAFETY: reads a backend-local variable.
         error_context: unsafe { pg_sys::error_context_stack },
-        lifetime: PhantomData,
+        subject: Subject::default(),
     };
     if !is_utf8() {
         errors::raise(errors::encoding());
@@ -40,8 +40,10 @@ pub unsafe fn dispatch<E: Into<errors::ErrorReport>>(
     // Raise the body's error inside `run`, so that `citus::atomically` does not return normally. The body could have
     // caught a PostgreSQL error, after which the executor must not continue until an abort has cleaned up.
     let run = || {
-        memory::allocator::with_spare_block(|| body(&call))
-            .unwrap_or_else(|error| errors::raise(error.into()))
+        context::naming(&call.subject, || {
+            memory::allocator::with_spare_block(|| body(&call))
+                .unwrap_or_else(|error| errors::raise(error.into()))
+        })
     };
     if citus::is_installed() && call.is_volatile_function() {
         citus::atomically(run)
@@ -78,6 +80,11 @@ impl<'a> FunctionCall<'a> {
             (*self.frame).context.is_null()
                 && pg_sys::func_volatile(self.function()) as u8 == pg_sys::PROVOLATILE_VOLATILE
         }
+    }
+
+    /// Names the scope, operation and request key that the caller passed in the context of this call's later errors.
+    pub fn identify(&self, scope: Value<'a>, operation: Value<'a>, request_key: Value<'a>) {
+        self.subject.set(Some([scope, operation, request_key]));
     }
 
     /// The memory context for the result.
@@ -129,7 +136,7 @@ impl<'a> FunctionCall<'a> {
                 frame,
                 memory,
                 error_context: self.error_context,
-                lifetime: PhantomData,
+                subject: Subject::default(),
             })
         })
     }

@@ -7,6 +7,7 @@ pub mod catalog;
 pub mod citus;
 pub mod commands;
 pub mod composite;
+mod context;
 pub mod deferred;
 pub mod durability;
 #[macro_use]

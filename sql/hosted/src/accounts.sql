@@ -26,7 +26,7 @@ DECLARE
 BEGIN
     IF (idempotency_is_name(request_key) AND amount > 0 AND account_id IS NOT NULL AND effects = '') IS NOT TRUE THEN
         IF (request_key <> '' AND amount > 0) IS NOT TRUE THEN
-            PERFORM idempotency_error('key_and_amount');
+            PERFORM idempotency_key_error(account_id::text, 'debit:v1', request_key, 'key_and_amount');
         END IF;
         PERFORM idempotency_check_name('request_key', request_key), idempotency_require('account_id', account_id);
         IF idempotency_is_running(account_id::text, 'debit:v1', request_key) THEN
@@ -41,9 +41,11 @@ BEGIN
             IF stored = request AND response <> 'null' THEN
                 RETURN;
             ELSIF stored = 'null' THEN
-                PERFORM idempotency_error(@extschema@.idempotency_debit_state(stored, response));
+                PERFORM idempotency_key_error(account_id::text, 'debit:v1', request_key,
+                                              @extschema@.idempotency_debit_state(stored, response));
             ELSIF stored <> request THEN
-                PERFORM idempotency_body_mismatch(stored, request);
+                PERFORM idempotency_key_error(account_id::text, 'debit:v1', request_key, 'mismatch',
+                                              idempotency_mismatch_paths(stored, request));
             END IF;
             PERFORM idempotency_error('own_effect');
         END IF;
@@ -66,8 +68,7 @@ BEGIN
             -- Check again under a lock, since a credit may have committed in the meantime.
             PERFORM FROM account AS a WHERE a.account_id = account_id AND a.balance >= amount FOR NO KEY UPDATE;
             IF NOT FOUND THEN
-                PERFORM idempotency_fail('P0001', 'idempotency_insufficient_balance', 'insufficient balance',
-                    'Nothing was stored. You can retry with the same key when the balance is sufficient.');
+                PERFORM idempotency_key_error(account_id::text, 'debit:v1', request_key, 'insufficient_balance');
             END IF;
             UPDATE account AS a SET balance = a.balance - amount WHERE a.account_id = account_id
             RETURNING a.balance INTO balance;
@@ -125,7 +126,7 @@ BEGIN
         PERFORM idempotency_check_name('subscriber', subscriber), idempotency_require('message_id', message_id),
                 idempotency_require('account_id', account_id);
         IF amount IS NULL OR amount <= 0 THEN
-            PERFORM idempotency_error('key_and_amount');
+            PERFORM idempotency_key_error(subscriber, 'consume:v1', message_id::text, 'key_and_amount');
         ELSIF idempotency_is_running(subscriber, 'consume:v1', message_id::text) THEN
             PERFORM idempotency_error('own_effect');
         END IF;
@@ -135,11 +136,12 @@ BEGIN
          WHERE r.subscriber = subscriber AND r.message_id = message_id;
         IF FOUND THEN
             IF stored.amount = 0 THEN
-                PERFORM idempotency_error('gone');
+                PERFORM idempotency_key_error(subscriber, 'consume:v1', message_id::text, 'gone');
             ELSIF stored.account_id <> account_id THEN
-                PERFORM idempotency_mismatch('{/account_id}');
+                PERFORM idempotency_key_error(subscriber, 'consume:v1', message_id::text, 'mismatch', '{/account_id}');
             ELSIF stored.amount IS NOT NULL AND (stored.amount, stored.message) IS DISTINCT FROM (amount, message) THEN
-                PERFORM idempotency_mismatch(CASE WHEN stored.amount <> amount THEN ARRAY['/amount'] END
+                PERFORM idempotency_key_error(subscriber, 'consume:v1', message_id::text, 'mismatch',
+                    CASE WHEN stored.amount <> amount THEN ARRAY['/amount'] END
                     || CASE num_nulls(stored.message, message)
                            WHEN 0 THEN idempotency_differences(stored.message, message, '/message')
                            WHEN 1 THEN ARRAY['/message'] END);

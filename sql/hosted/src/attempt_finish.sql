@@ -23,9 +23,9 @@ LANGUAGE plpgsql AS $$
 BEGIN
     r := idempotency_locked_attempt(idempotency_bound(NULL, wait_timeout), scope, operation, request_key, token);
     IF r.token IS DISTINCT FROM token THEN
-        PERFORM idempotency_error('stale_token');
+        PERFORM idempotency_key_error(scope, operation, request_key, 'stale_token');
     ELSIF r.state NOT IN ('pending', 'unknown') THEN
-        PERFORM idempotency_error('ended');
+        PERFORM idempotency_key_error(scope, operation, request_key, 'ended');
     END IF;
 END $$;
 
@@ -94,7 +94,7 @@ BEGIN
     IF r.state NOT IN ('pending', 'unknown') THEN
         IF (r.state, r.response, r.http_status) IS DISTINCT FROM (state, response, http_status)
            OR r.sqlstate IS NOT NULL THEN
-            PERFORM idempotency_error('ended_differently');
+            PERFORM idempotency_key_error(r.scope, r.operation, r.request_key, 'ended_differently');
         END IF;
         RETURN r;
     ELSIF idempotency_local('acquired') <> '' THEN
@@ -153,7 +153,7 @@ BEGIN
     -- result.
     r := idempotency_locked_attempt(int4larger(bound, 1000), scope, operation, request_key, token);
     IF r.token IS DISTINCT FROM token THEN
-        PERFORM idempotency_error('stale_token');
+        PERFORM idempotency_key_error(scope, operation, request_key, 'stale_token');
     END IF;
     RETURN idempotency_owner_result(idempotency_end_attempt(r, contract, state, response, http_status), state,
                                     r.state = state, contract.retention);
@@ -205,7 +205,7 @@ BEGIN
     r := idempotency_open_attempt(scope, operation, request_key, token, contract.wait_timeout);
     r.lease_until := LEAST(r.lease_until, clock_timestamp());
     IF idempotency_mark_unknown(r, note) IS DISTINCT FROM note THEN
-        PERFORM idempotency_error('ended_differently');
+        PERFORM idempotency_key_error(scope, operation, request_key, 'ended_differently');
     END IF;
     RETURN idempotency_owner_result(r, 'unknown');
 END $$;
@@ -301,7 +301,7 @@ BEGIN
     ELSIF expected_token IS NOT NULL AND expected_token IS DISTINCT FROM
               COALESCE(r.token, CASE WHEN idempotency_unsettled_from(r) IS NOT NULL THEN last_token END)
           AND (expected_event = 'reconciled_retry' OR expected_event IS NOT NULL AND NOT is_reconciled) IS NOT TRUE THEN
-        PERFORM idempotency_error('stale_token');
+        PERFORM idempotency_key_error(scope, operation, request_key, 'stale_token');
     ELSIF state = 'in_progress' THEN
         PERFORM idempotency_wrong_state('The attempt''s lease has not expired.',
             'Wait until the lease has expired, or have the owner call mark_attempt_unknown().');

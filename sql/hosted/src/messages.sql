@@ -32,12 +32,11 @@ BEGIN
             verdict := idempotency_redelivery(stored, comparison, message);
             IF verdict = 'duplicate' THEN
                 RETURN false;
-            ELSIF verdict <> 'mismatch' THEN
-                PERFORM idempotency_error(verdict);
-            ELSIF stored IS NULL OR message IS NULL THEN
-                PERFORM idempotency_mismatch('{/message}');
             END IF;
-            PERFORM idempotency_body_mismatch(stored, message);
+            PERFORM idempotency_key_error(subscriber, 'accept:v1', message_id, verdict,
+                CASE WHEN verdict <> 'mismatch' THEN NULL
+                     WHEN stored IS NULL OR message IS NULL THEN '{/message}'
+                     ELSE idempotency_mismatch_paths(stored, message) END);
         END IF;
         SELECT c.wait_timeout, c.max_request_bytes INTO configured, max_bytes FROM operation_contract AS c
          WHERE c.operation = 'accept:v1';

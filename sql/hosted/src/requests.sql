@@ -39,11 +39,12 @@ CREATE FUNCTION @extschema@.idempotency_check_retry(r @extschema@.idempotency_re
 LANGUAGE plpgsql AS $$
 BEGIN
     IF r.state IN ('abandoned', 'gone') THEN
-        PERFORM idempotency_error(r.state);
+        PERFORM idempotency_key_error(r.scope, r.operation, r.request_key, r.state);
     ELSIF r.comparison IS NOT NULL THEN
         PERFORM idempotency_error('unsupported_record');
     ELSIF r.request IS DISTINCT FROM request THEN
-        PERFORM idempotency_body_mismatch(r.request, request);
+        PERFORM idempotency_key_error(r.scope, r.operation, r.request_key, 'mismatch',
+                                      idempotency_mismatch_paths(r.request, request));
     END IF;
 END $$;
 
@@ -81,11 +82,11 @@ BEGIN
             IF r.state = 'acquired' AND NOT is_effect THEN
                 RETURN idempotency_result('acquired', false, r.created_at);
             END IF;
-            PERFORM idempotency_error(CASE WHEN r.state = 'acquired' THEN 'own_effect'
-                                           WHEN r.state = 'in_progress' THEN 'live_attempt'
-                                           WHEN r.state = 'expired' AND r.attempt IS NULL AND r.token IS NULL
-                                           THEN 'committed_pending'
-                                           ELSE 'open_attempt' END);
+            PERFORM idempotency_key_error(scope, operation, request_key,
+                CASE WHEN r.state = 'acquired' THEN 'own_effect'
+                     WHEN r.state = 'in_progress' THEN 'live_attempt'
+                     WHEN r.state = 'expired' AND r.attempt IS NULL AND r.token IS NULL THEN 'committed_pending'
+                     ELSE 'open_attempt' END);
         ELSIF NOT idempotency_is_plain_call(request_key, request, contract.max_key_bytes, contract.max_request_bytes)
         THEN
             PERFORM idempotency_check_first_call(operation, request_key, request, contract);

@@ -6,6 +6,7 @@
 //! 3. If that is not enough, as when pgrx copies a huge error message, only this session ends, with FATAL 53200. An
 //!    allocator must not unwind, so it cannot raise an ERROR.
 
+use crate::pg::context;
 use core::alloc::{GlobalAlloc, Layout};
 use core::cell::Cell;
 use core::ffi::{c_char, c_int, c_void};
@@ -78,13 +79,6 @@ pub fn collect<T>(elements: impl IntoIterator<Item = T>) -> Vec<T> {
 /// If the server raises 53200 during `body`, the block is freed to make room for pgrx's copy of the error. Without that
 /// room, pgrx would retry the copy until the error stack overflows, which is a PANIC.
 pub fn with_spare_block<T>(body: impl FnOnce() -> T) -> T {
-    struct RestoreCallbacks(*mut pg_sys::ErrorContextCallback);
-    impl Drop for RestoreCallbacks {
-        fn drop(&mut self) {
-            // SAFETY: the saved callback belongs to a caller, whose frame is still active.
-            unsafe { pg_sys::error_context_stack = self.0 };
-        }
-    }
     unsafe extern "C-unwind" fn on_report(_argument: *mut c_void) {
         // SAFETY: context callbacks run while a report is on the error stack.
         if unsafe { geterrcode() } == OUT_OF_MEMORY {
@@ -100,16 +94,7 @@ pub fn with_spare_block<T>(body: impl FnOnce() -> T) -> T {
             raise_out_of_memory();
         }
     }
-    let mut callback = pg_sys::ErrorContextCallback {
-        // SAFETY: reads a backend-local variable.
-        previous: unsafe { pg_sys::error_context_stack },
-        callback: Some(on_report),
-        arg: null_mut(),
-    };
-    let _restore = RestoreCallbacks(callback.previous);
-    // SAFETY: `_restore` unlinks `callback` before `callback` goes out of scope, also during unwinding.
-    unsafe { pg_sys::error_context_stack = &raw mut callback };
-    body()
+    context::with_callback(on_report, null_mut(), body)
 }
 
 /// Whether the session is ending from inside a failed allocation. Transaction callbacks must then do nothing, because

@@ -1,0 +1,103 @@
+//! Adds the identity that a caller passed to the CONTEXT of every error during the call, so that the caller can tell
+//! which row of a set-based statement has failed.
+
+use crate::limits::MAX_SHOWN_CHARACTERS;
+use crate::value::{write_uuid, Value};
+use core::cell::Cell;
+use core::ffi::{c_char, c_int, c_void};
+use pgrx::pg_sys;
+use std::io::{self, Cursor, Write};
+
+/// The scope, operation and request key that a call received, before validation; `None` for a call without a key.
+pub type Subject<'a> = Cell<Option<[Value<'a>; 3]>>;
+
+/// Room for three values whose characters are all escaped as `\u0000`, and for the text around them.
+const LINE_BYTES: usize = 3 * 6 * MAX_SHOWN_CHARACTERS + 100;
+
+// These functions are declared without pgrx's guard, because the guard allocates memory.
+unsafe extern "C-unwind" {
+    fn set_errcontext_domain(domain: *const c_char) -> c_int;
+    fn errcontext_msg(format: *const c_char, ...) -> c_int;
+}
+
+/// Runs `body`, and adds `subject` to the context of the errors and messages that are reported meanwhile.
+pub fn naming<T>(subject: &Subject<'_>, body: impl FnOnce() -> T) -> T {
+    unsafe extern "C-unwind" fn on_report(subject: *mut c_void) {
+        // SAFETY: `naming` passed a reference that it holds for as long as the callback is registered.
+        let Some(identity) = unsafe { &*subject.cast::<Subject<'_>>() }.get() else {
+            return;
+        };
+        // The line is built on the stack, because the error may be that memory has run out.
+        let mut line = Cursor::new([0; LINE_BYTES]);
+        if write_line(&mut line, identity).is_ok() {
+            let length = line.position() as c_int;
+            // SAFETY: context callbacks run while a report is on the error stack, and the line has `length` bytes.
+            unsafe {
+                set_errcontext_domain(core::ptr::null());
+                errcontext_msg(c"%.*s".as_ptr(), length, line.get_ref().as_ptr());
+            }
+        }
+    }
+    with_callback(
+        on_report,
+        core::ptr::from_ref(subject).cast_mut().cast(),
+        body,
+    )
+}
+
+/// Runs `body` with an error context callback, which the server calls with `argument` for each error and message.
+pub(super) fn with_callback<T>(
+    on_report: unsafe extern "C-unwind" fn(*mut c_void),
+    argument: *mut c_void,
+    body: impl FnOnce() -> T,
+) -> T {
+    struct RestoreCallbacks(*mut pg_sys::ErrorContextCallback);
+    impl Drop for RestoreCallbacks {
+        fn drop(&mut self) {
+            // SAFETY: the saved callback belongs to a caller, whose frame is still active.
+            unsafe { pg_sys::error_context_stack = self.0 };
+        }
+    }
+    let mut callback = pg_sys::ErrorContextCallback {
+        // SAFETY: reads a backend-local variable.
+        previous: unsafe { pg_sys::error_context_stack },
+        callback: Some(on_report),
+        arg: argument,
+    };
+    let _restore = RestoreCallbacks(callback.previous);
+    // SAFETY: `_restore` unlinks `callback` before `callback` goes out of scope, also during unwinding.
+    unsafe { pg_sys::error_context_stack = &raw mut callback };
+    body()
+}
+
+/// Writes the same line as the SQL edition's `idempotency_describe_key()`.
+fn write_line(line: &mut impl Write, identity: [Value<'_>; 3]) -> io::Result<()> {
+    let labels = ["idempotency scope ", ", operation ", ", key "];
+    for (label, value) in labels.into_iter().zip(identity) {
+        line.write_all(label.as_bytes())?;
+        match value {
+            Value::Text(text) => write_text(line, text.bytes())?,
+            Value::Bigint(number) => write!(line, "\"{number}\"")?,
+            Value::Uuid(uuid) => {
+                line.write_all(b"\"")?;
+                write_uuid(uuid, line);
+                line.write_all(b"\"")?;
+            }
+            _ => line.write_all(b"null")?,
+        }
+    }
+    Ok(())
+}
+
+/// Writes the first characters of `text` as a JSON string, in which no line break can forge another line of a log.
+fn write_text(line: &mut impl Write, text: &[u8]) -> io::Result<()> {
+    let start = &text[..text.len().min(4 * MAX_SHOWN_CHARACTERS)];
+    let start = start.utf8_chunks().next().map_or("", |chunk| chunk.valid());
+    let end = start.char_indices().nth(MAX_SHOWN_CHARACTERS);
+    let shown = end.map_or(start, |(end, _)| &start[..end]);
+    serde_json::to_writer(&mut *line, shown)?;
+    if shown.len() < text.len() {
+        line.write_all(b"...")?;
+    }
+    Ok(())
+}
