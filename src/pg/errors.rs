@@ -6,7 +6,7 @@
 use core::ffi::{c_char, c_int, CStr};
 use core::panic::AssertUnwindSafe;
 use pgrx::pg_sys::panic::CaughtError;
-use pgrx::{pg_sys, PgLogLevel, PgTryBuilder};
+use pgrx::{pg_sys, PgLogLevel, PgSqlErrorCode, PgTryBuilder};
 use std::borrow::Cow;
 
 pub use crate::pg::error_report::ErrorReport;
@@ -48,6 +48,18 @@ pub fn notice(message: &str) {
 /// Sends the client a WARNING.
 pub fn warning(message: &str) {
     pgrx::warning!("{message}");
+}
+
+/// Sends the client a WARNING with a detail and a hint.
+pub fn advise(message: &str, detail: &str, hint: &str) {
+    pg_sys::panic::ErrorReport::new(
+        PgSqlErrorCode::ERRCODE_WARNING,
+        message.to_owned(),
+        "advise",
+    )
+    .set_detail(detail)
+    .set_hint(hint)
+    .report(PgLogLevel::WARNING);
 }
 
 /// Encodes a SQLSTATE as an integer with six bits per character, like `MAKE_SQLSTATE`.

@@ -7,6 +7,7 @@ use crate::error::{Error, Result};
 use crate::identity::RecordTable;
 use crate::pg::spi::NamedTable;
 use crate::pg::{citus, extension, roles};
+use crate::store::added_columns;
 use crate::store::layout::{self, ACCOUNT, CONTRACT, GRANT, HISTORY, LATE, POSITIONS, SECRET};
 use core::cell::RefCell;
 use pgrx::pg_sys::Oid;
@@ -123,6 +124,7 @@ impl Installation {
         if found.tables.iter().all(is_table) {
             CURRENT.replace(Some(Rc::clone(&found)));
         }
+        added_columns::warn(&found);
         Ok(found)
     }
 

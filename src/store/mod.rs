@@ -7,6 +7,7 @@
 
 pub mod access_path;
 mod accounts;
+mod added_columns;
 mod attempts;
 pub mod contracts;
 pub mod counters;

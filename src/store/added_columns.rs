@@ -1,0 +1,49 @@
+//! Warns about a column that was added to one of the extension's tables. `pg_dump` writes the rows of such a table with
+//! all their columns, but leaves its definition to `CREATE EXTENSION`, so a restore loads none of the rows.
+
+use crate::pg::{errors, extension};
+use crate::store::installation::Installation;
+use crate::store::layout::{self, HISTORY, LAYOUTS, POSITIONS};
+use core::cell::Cell;
+
+thread_local! {
+    static HAS_WARNED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Warns about the first added column of `account` or a table of keys, once per session.
+pub fn warn(installation: &Installation) {
+    if HAS_WARNED.get() {
+        return;
+    }
+    let records = LAYOUTS.map(|layout| {
+        let table = installation.record_table(layout.table);
+        (table, layout::parts_of_record(layout))
+    });
+    let others = [
+        (installation.account(), layout::parts_of_account()),
+        (installation.history(), layout::parts_of_auxiliary(&HISTORY)),
+        (
+            installation.positions(),
+            layout::parts_of_auxiliary(&POSITIONS),
+        ),
+    ];
+    let added = others
+        .into_iter()
+        .chain(records)
+        .find_map(|(table, parts)| {
+            let table = table.ok()?;
+            let is_added = |name: &String| parts.iter().all(|part| part.name != *name);
+            let column = extension::columns_of(table.oid)
+                .into_iter()
+                .find(is_added)?;
+            Some((table.name, column))
+        });
+    if let Some((table, column)) = added {
+        HAS_WARNED.set(true);
+        errors::advise(
+            &format!("column \"{column}\" was added to table \"{table}\" of extension \"idempotency\""),
+            "pg_dump omits the column's definition, so a restore will fail to load the table's rows.",
+            "Move the data to a separate table with the same primary key, and drop the column.",
+        );
+    }
+}
