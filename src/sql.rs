@@ -78,9 +78,14 @@ pgrx::extension_sql_file!(
     requires = ["compression"]
 );
 pgrx::extension_sql_file!(
+    "../sql/maintenance/reset.sql",
+    name = "reset",
+    requires = ["retention"]
+);
+pgrx::extension_sql_file!(
     "../sql/maintenance/purge.sql",
     name = "purge",
-    requires = ["retention"]
+    requires = ["reset"]
 );
 pgrx::extension_sql_file!(
     "../sql/maintenance/purge_unfinished.sql",

@@ -24,6 +24,7 @@ SHARED = """
     define_operation alter_operation configure_operation drop_operation idempotency_is_expired
     idempotency_operations idempotency_keys idempotency_attention idempotency_purge_progress
     idempotency_attempt_events idempotency_metrics verify_idempotency find_recoverable_attempts
+    reset_request
 """.split()
 
 # A plan that was cached while a table was empty would keep scanning it, hence enable_seqscan.
