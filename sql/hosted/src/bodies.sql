@@ -153,6 +153,15 @@ BEGIN
     RETURN found[1:@max_differences@];
 END $$;
 
+CREATE FUNCTION @extschema@.idempotency_mismatch(paths text[]) RETURNS void
+LANGUAGE sql
+RETURN @extschema@.idempotency_fail('22023', 'idempotency_request_mismatch',
+    'idempotency key reused with different request',
+    'Send the original request again, or use a new key for a new request.',
+    CASE WHEN paths = '{}' THEN 'The requests differ.'
+         ELSE format('Differing paths: %s%s.', array_to_string(paths[1:@max_differences@], ', '),
+                     CASE WHEN cardinality(paths) >= @max_differences@ THEN ', and possibly more' END) END);
+
 -- The paths to report when a retry's value differs from the stored one. They are omitted for an oversized value,
 -- because listing them would take seconds.
 CREATE FUNCTION @extschema@.idempotency_mismatch_paths(stored jsonb, given jsonb) RETURNS text[]

@@ -19,18 +19,11 @@ RETURN @extschema@.idempotency_fail('55000', 'idempotency_wrong_state',
     'idempotency key is in the wrong state for this call', advice, detail);
 
 -- Raises one of the errors that several functions share. It is declared as returning text, so that a query can call it
--- in a CASE expression. paths are the differences of a mismatch.
-CREATE FUNCTION @extschema@.idempotency_error(name text, paths text[] DEFAULT NULL) RETURNS text
+-- in a CASE expression.
+CREATE FUNCTION @extschema@.idempotency_error(name text) RETURNS text
 LANGUAGE plpgsql AS $$
 BEGIN
     CASE name
-    WHEN 'mismatch' THEN
-        PERFORM idempotency_fail('22023', 'idempotency_request_mismatch',
-            'idempotency key reused with different request',
-            'Send the original request again, or use a new key for a new request.',
-            CASE WHEN paths = '{}' THEN 'The requests differ.'
-                 ELSE format('Differing paths: %s%s.', array_to_string(paths[1:@max_differences@], ', '),
-                             CASE WHEN cardinality(paths) >= @max_differences@ THEN ', and possibly more' END) END);
     WHEN 'insufficient_balance' THEN
         PERFORM idempotency_fail('P0001', 'idempotency_insufficient_balance', 'insufficient balance',
             'Nothing was stored. You can retry with the same key when the balance is sufficient.');
@@ -93,14 +86,16 @@ RETURN (SELECT string_agg(concat(p.label, COALESCE(to_json(left(p.value, @max_sh
           FROM (VALUES (1, 'idempotency scope ', scope), (2, ', operation ', operation), (3, ', key ', request_key))
                AS p (n, label, value));
 
--- Like idempotency_error(), but also names the caller's key, to show which row of a set-based statement has failed.
--- PL/pgSQL cannot set an error's context, but the context quotes the statement that failed, with its comment.
+-- Raises a mismatch at paths, or an error of idempotency_error(), and names the caller's key to show which row of a
+-- set-based statement has failed. PL/pgSQL cannot set an error's context, but the context quotes the statement that
+-- failed, with its comment.
 CREATE FUNCTION @extschema@.idempotency_key_error(
     scope text, operation text, request_key text, name text, paths text[] DEFAULT NULL
 ) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN
-    EXECUTE 'SELECT idempotency_error($1, $2) -- ' || idempotency_describe_key(scope, operation, request_key)
+    EXECUTE CASE name WHEN 'mismatch' THEN 'SELECT idempotency_mismatch($2)' ELSE 'SELECT idempotency_error($1)' END
+            || ' -- ' || idempotency_describe_key(scope, operation, request_key)
       USING name, paths;
 END $$;
 
