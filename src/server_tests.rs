@@ -32,6 +32,45 @@ mod tests {
         assert_eq!(debit("a", 100), first);
         assert_eq!(debit("b", 50), Some("{\"balance\": 850}".to_owned()));
         assert_eq!(debit("a", 100), first);
+        assert_eq!(balance().as_deref(), Some("850"));
+    }
+
+    /// Runs a statement that must fail, as an application would inside a savepoint. Returns its SQLSTATE and message.
+    fn error_of(statement: &str) -> Option<String> {
+        Spi::run(
+            "CREATE OR REPLACE FUNCTION pg_temp.error_of(statement text) RETURNS text LANGUAGE plpgsql AS $$ \
+             BEGIN EXECUTE statement; RETURN NULL; EXCEPTION WHEN OTHERS THEN RETURN SQLSTATE || ' ' || SQLERRM; END $$",
+        )
+        .unwrap_or_else(|error| panic!("{error}"));
+        query_text(&format!("SELECT pg_temp.error_of($sql${statement}$sql$)"))
+    }
+
+    fn balance() -> Option<String> {
+        query_text("SELECT balance::text FROM account")
+    }
+
+    #[pg_test]
+    fn a_key_cannot_be_reused_with_another_request() {
+        setup();
+        query_text("SELECT debit_once(1, 'a', 100)::text");
+        assert_eq!(
+            error_of("SELECT debit_once(1, 'a', 101)").as_deref(),
+            Some("22023 idempotency key reused with different request")
+        );
+        assert_eq!(balance().as_deref(), Some("900"));
+    }
+
+    #[pg_test]
+    fn an_insufficient_balance_leaves_the_key_free() {
+        setup();
+        let debit = "SELECT debit_once(1, 'a', 1500)::text";
+        assert_eq!(
+            error_of(debit).as_deref(),
+            Some("P0001 insufficient balance")
+        );
+        assert_eq!(balance().as_deref(), Some("1000"));
+        query_text("UPDATE account SET balance = 2000 RETURNING ''");
+        assert_eq!(query_text(debit).as_deref(), Some("{\"balance\": 500}"));
     }
 
     #[pg_test]
@@ -130,12 +169,5 @@ mod tests {
                       GROUP BY p.prosrc HAVING count(DISTINCT pg_get_function_result(p.oid)) > 1) AS s",
         );
         assert_eq!(other_results, None, "one symbol, two results");
-    }
-
-    #[pg_test(error = "idempotency key reused with different request")]
-    fn a_key_cannot_be_reused_with_another_request() {
-        setup();
-        Spi::run("SELECT debit_once(1, 'a', 100)").unwrap_or_else(|error| panic!("{error}"));
-        Spi::run("SELECT debit_once(1, 'a', 101)").unwrap_or_else(|error| panic!("{error}"));
     }
 }
