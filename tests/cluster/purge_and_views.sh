@@ -120,4 +120,32 @@ check 'an attempt that keeps failing is listed' retrying "$(as_operator -c "SELE
 verdict=$(as_operator -c "SELECT entry_id FROM idempotency_attempt_events WHERE event = 'reconciled_retry'")
 check 'the verdict retry can be replaced' refused "$(as_operator -c "SELECT state
     FROM reconcile_attempt('1', 'pay:v1', 'retried', 'refused', 'never returned', expected_token => '$verdict')")"
+
+# In each of ten scopes, attempts that nobody reconciles have ended 1, 40 and 70 days ago, by a crash and by a release.
+PGUSER=keeper setup <<'SQL'
+SELECT configure_operation('note:v1', '{"retention": "30 days", "tombstone_retention": "30 days"}');
+INSERT INTO idempotency_record (scope, operation, request_key, request, attempt, token, lease_until, created_at)
+SELECT n, 'note:v1', days || kind, '1', 1, CASE kind WHEN 'crashed' THEN gen_random_uuid() END,
+       CASE kind WHEN 'crashed' THEN at ELSE '-infinity' END, now() - interval '1 year'
+  FROM seed, unnest('{crashed,released}'::text[]) AS kind;
+INSERT INTO idempotency_attempt_history (scope, operation, request_key, happened_at, event, attempt, role, login_role)
+SELECT n, 'note:v1', days || kind, at, 'begun', 1, '', '' FROM seed, unnest('{crashed,released}'::text[]) AS kind;
+SQL
+check_match 'turning reconciliation off warns' 'Keys without an outcome: 60' \
+    "$(as_keeper -c "SELECT configure_operation('note:v1', '{\"reconcile\": false}')" | grep DETAIL)"
+check '  and ends the alert' '0|0|f' "$(PGUSER=app on "${WORKERS[0]}" -c "SELECT
+    (SELECT count(*) FROM idempotency_attention WHERE operation = 'note:v1'),
+    (SELECT stale_attempts FROM idempotency_metrics WHERE operation = 'note:v1'), needs_reconciliation('note:v1')")"
+hold "UPDATE idempotency_record SET hint = NULL WHERE scope = '1'"
+check '  and the purge skips locked attempts' 'NOTICE:  36 records purged' "$(as_operator -c 'CALL purge_idempotency(7)')"
+release
+check '  and removes them later, from any node' 4 "$(PGUSER=operator on "${WORKERS[1]}" -c 'SELECT purge_idempotency_batch(10)')"
+check '  and keeps recent attempts and tombstones' $'gone|20|40\npending|20|\n20' "$(run -c "SELECT state, count(*),
+    max(date_part('day', now() - completed_at)) FROM idempotency_record WHERE operation = 'note:v1' GROUP BY 1 ORDER BY 1" \
+    -c "SELECT count(*) FROM idempotency_attempt_history WHERE operation = 'note:v1'")"
+
+message=$(run -c "SELECT message_id FROM processed_message WHERE subscriber = '5' AND amount = 1")
+for key in "'debit:v1', '1'" "'consume:v1', '$message'" "'accept:v1', '1'" "'pay:v1', '1'"; do
+    check "reset_request('5', $key)" 't f' "$(as_keeper -c "SELECT reset_request('5', $key)" -c "SELECT reset_request('5', $key)" | xargs)"
+done
 echo ok

@@ -38,7 +38,7 @@ for release in 0.2.0 0.1.0; do
     setup -c 'DROP EXTENSION idempotency CASCADE'
 done
 
-for release in 0.3.0 0.4.0 0.5.0; do
+for release in 0.3.0 0.4.0 0.5.0 0.6.0; do
     create_release
     distribute
     PGUSER=keeper setup -c 'INSERT INTO account VALUES (1, 1000)' -c "SELECT define_operation('op:v1', retention => '30 days'),
@@ -49,6 +49,10 @@ for release in 0.3.0 0.4.0 0.5.0; do
     for node in "${NODES[@]}"; do
         check '  and so do the views' '11 0' "$(PGUSER=app on "$node" -c 'SELECT count(*) FROM idempotency_keys' \
             -c 'SELECT count(*) FROM idempotency_attention' | xargs)"
+        check '  and the functions keep their planner support' t "$(on "$node" -c "SELECT prosupport <> 0 FROM pg_proc WHERE proname = 'debit_once'")"
+        check '  and contracts have the setting reconcile' 'f f' "$(PGUSER=keeper on "$node" \
+            -c "SELECT FROM configure_operation('new:v1', '{\"retention\": \"1 day\", \"reconcile\": false}')" \
+            -c "SELECT needs_reconciliation('new:v1')" -c "SELECT reconcile FROM idempotency_operations WHERE operation = 'new:v1'" | xargs)"
         check '  and the list for recovery' 0 "$(PGUSER=keeper on "$node" -c "SELECT count(*) FROM find_recoverable_attempts('op:v1', '1 day')")"
     done
     check "  and the coordinator's metrics" t "$(PGUSER=app run -c 'SELECT count(*) > 0 FROM idempotency_metrics')"

@@ -20,7 +20,7 @@ END $$;
 -- The tests grant single scopes. With all scopes instead, they can continue.
 ALTER FUNCTION grant_idempotency RENAME TO grant_all_scopes;
 CREATE FUNCTION grant_idempotency(role regrole, access text, scopes text[] DEFAULT NULL, scope_setting text DEFAULT NULL) RETURNS void
-LANGUAGE sql SET search_path FROM CURRENT AS $$ SELECT FROM grant_all_scopes(role, access, '{*}') $$;
+LANGUAGE sql COST 1000 SET search_path FROM CURRENT AS $$ SELECT FROM grant_all_scopes(role, access, '{*}') $$;
 REVOKE ALL ON FUNCTION grant_idempotency FROM PUBLIC;
 ALTER FUNCTION grant_idempotency OWNER TO pg_database_owner;
 

@@ -6,9 +6,10 @@
 export PGOPTIONS='-c search_path=idempotency -c client_min_messages=warning'
 as postgres -c 'CREATE ROLE blanket LOGIN'
 grant() { as tenant -c "SELECT grant_idempotency('$1', '$2', '{*}')"; }
-# Sorts the privileges, because pg_dump lists them in the order in which they were granted.
+# Sorts the privileges, because pg_dump lists them in the order in which they were granted. The NULL for a column that
+# an update has added after the contracts' constraint is printed without its type.
 state() {
-    dump -s -x -n idempotency
+    dump -s -x -n idempotency | sed 's/wait_timeout, NULL::boolean/wait_timeout, NULL/'
     dump -s -n idempotency | grep -E '^(GRANT|REVOKE) ' | sort
 }
 is 'it installs' "$(install)" ''

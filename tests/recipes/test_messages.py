@@ -29,6 +29,28 @@ def test_batch_applies_or_dead_letters_each_message(database, heading, kind):
     ]
 
 
+def test_staged_rows_that_are_filtered_out_are_booked_later(database):
+    Recipe("messages.md", "Rows of a table").define(database)
+    database.execute("""INSERT INTO customer SELECT n, n = 1 FROM generate_series(1, 50) AS n;
+        INSERT INTO staged (event_id, customer_id, status)
+        SELECT n % 100, 1 + n % 50, CASE WHEN n % 100 < 90 THEN 'settled' END FROM generate_series(0, 199) AS n""")
+
+    def book(max_rows):
+        database.execute("CALL book_staged(%s)", [max_rows])
+        booked, recorded = "SELECT count(*) FROM booking", "SELECT count(*) FROM idempotency.accepted_message"
+        assert value(database, booked) == value(database, recorded)
+        return value(database, booked)
+
+    assert book(1) == 1
+    with failing(database, "booking"), pytest.raises(psycopg.errors.DiskFull):
+        book(1000)
+    assert book(1000) == 2
+    database.execute("UPDATE customer SET is_active = true; UPDATE staged SET status = 'settled'")
+    call = "CALL book_staged(1000)"
+    overlap(database, lambda one: one.execute(call), lambda other: other.execute(call)).result()
+    assert [book(1000), value(database, "SELECT count(*) FROM staged")] == [100, 0]
+
+
 def test_import_continues_after_an_error(database):
     next_line = Recipe("messages.md", "A restartable import").define(database).find("next_line")
 

@@ -47,7 +47,8 @@ SELECT string_agg(line, E'\n' ORDER BY line COLLATE "C") FROM (
       FROM member AS m JOIN pg_attribute AS a ON m.classid = 'pg_class'::regclass AND a.attrelid = m.objid AND a.attnum > 0
       LEFT JOIN pg_attrdef AS d ON d.adrelid = a.attrelid AND d.adnum = a.attnum
     UNION ALL
-    SELECT concat_ws(' | ', 'constraint', m.identity, pg_get_constraintdef(c.oid), c.convalidated)
+    -- The NULL for a column that an update has added after the contracts' constraint is printed without its type.
+    SELECT concat_ws(' | ', 'constraint', m.identity, replace(pg_get_constraintdef(c.oid), 'wait_timeout, NULL::boolean', 'wait_timeout, NULL'), c.convalidated)
       FROM member AS m JOIN pg_constraint AS c ON m.classid = 'pg_constraint'::regclass AND c.oid = m.objid
     UNION ALL
     SELECT concat_ws(' | ', 'trigger', m.identity, t.tgenabled, pg_get_triggerdef(t.oid))

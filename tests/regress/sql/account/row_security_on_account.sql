@@ -62,7 +62,7 @@ SELECT account, call, a.*
 SELECT call, code, reason, message FROM told WHERE account = 2 ORDER BY call;
 SELECT call FROM told WHERE result IS NOT NULL;
 SELECT count(DISTINCT (code, reason, message, replace(detail, '(2)', '(3)'), hint,
-                       regexp_replace(replace(context, '(2,', '(3,'), ', 2,', ', 3,'))) AS different, call
+                       regexp_replace(replace(replace(context, '(2,', '(3,'), 'scope "2"', 'scope "3"'), ', 2,', ', 3,'))) AS different, call
   FROM told GROUP BY call ORDER BY call;
 SELECT detail, hint FROM told WHERE call = 'replay' ORDER BY account;
 -- The schema, table, column and data type fields of the errors are also the same.

@@ -25,7 +25,7 @@ SELECT state FROM abandon_request('s', 'sync:v1', 'released');
 
 -- retry_attempt() fails if the operation is not repeatable, and the owner keeps the attempt.
 SELECT state FROM begin_attempt('s', 'charge:v1', 'k', '{}', token => :a);
-SELECT (t.attempt($$SELECT state FROM retry_attempt('s', 'charge:v1', 'k', 'aaaaaaaa-0000-4000-8000-000000000000')$$)).*;
+SELECT code, reason, message, detail, hint FROM t.attempt($$SELECT state FROM retry_attempt('s', 'charge:v1', 'k', 'aaaaaaaa-0000-4000-8000-000000000000')$$);
 SELECT state FROM renew_attempt('s', 'charge:v1', 'k', :a);
 -- retry_attempt() fails for a completed or unknown attempt, a stale token and invalid arguments.
 SELECT state FROM begin_attempt('s', 'sync:v1', 'ended', '{}', token => :a);

@@ -5,7 +5,7 @@
 SHOW idempotency.transactional_tests;
 BEGIN;
 SELECT state FROM begin_attempt('s', 'charge:v1', 'k', '{}', token => :a);
-SELECT (t.attempt($$SELECT state FROM complete_attempt('s', 'charge:v1', 'k', 'aaaaaaaa-0000-4000-8000-000000000000', '1')$$)).*;
+SELECT code, reason, message, detail, hint FROM t.attempt($$SELECT state FROM complete_attempt('s', 'charge:v1', 'k', 'aaaaaaaa-0000-4000-8000-000000000000', '1')$$);
 ROLLBACK;
 
 SET idempotency.transactional_tests = on;

@@ -34,8 +34,8 @@ SELECT count(configure_operation(o, '{"wait_timeout": 0}')) FROM idempotency_bui
 SELECT operation, wait_timeout FROM idempotency_operations WHERE built_in ORDER BY operation;
 SELECT code FROM t.attempt($$SELECT configure_operation('debit:v1', '{"repeatable_for": "1 day"}')$$);
 
--- The table's CHECK constraint lists every column in table order, and the view idempotency_operations has every column.
-SELECT strpos(pg_get_constraintdef(k.oid), format('ROW(operation, %s)', c.settings)) > 0 AS checked,
+-- The table's CHECK constraint lists the columns of 0.3.0 in table order, and the view idempotency_operations has every column.
+SELECT strpos(pg_get_constraintdef(k.oid), format('ROW(operation, %s, NULL', split_part(c.settings, ', reconcile', 1))) > 0 AS checked,
        (SELECT COALESCE(code, '') = '' FROM t.attempt(format('SELECT ROW(%s) FROM idempotency_operations LIMIT 1', c.settings))) AS shown
   FROM pg_constraint AS k,
        LATERAL (SELECT string_agg(quote_ident(attname), ', ' ORDER BY attnum) FROM pg_attribute

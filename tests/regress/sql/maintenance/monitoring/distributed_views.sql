@@ -44,7 +44,7 @@ SELECT role, view, count(*), count(*) FILTER (WHERE a IS NULL OR b IS NULL) AS d
 SET ROLE idempotency_test_mixed;
 SELECT DISTINCT scope FROM idempotency_read_distributed('idempotency_unfinished_attempt')
     AS (scope text, b text, c text, d text, e int, f text, g bool, h timestamptz, i text, j timestamptz, k text, l timestamptz, m uuid,
-        n timestamptz, o timestamptz, p bool) ORDER BY 1;
+        n timestamptz, o timestamptz, p bool, q interval) ORDER BY 1;
 SELECT count(*) FROM unnest('{idempotency_estimate,idempotency_record}'::text[]) AS s, idempotency_read_distributed(s) AS (a text);
 \set VERBOSITY sqlstate
 SELECT * FROM idempotency_read_distributed('idempotency_keys') AS (a int);

@@ -116,3 +116,12 @@ SELECT purged FROM t.purge();
 SELECT count(*) > 0 AS moved FROM idempotency_record WHERE scope = 'full' AND state = 'gone' AND ctid < '(128,0)';
 SELECT purged FROM t.purge();
 TABLE t.validity;
+
+-- An attempt that nobody reconciles is purged although its range has a summary. Its tombstone drops that summary.
+SELECT configure_operation('long:v1', '{"reconcile": false}');
+UPDATE idempotency_record SET state = 'unknown', attempt = 1, lease_until = now() - interval '90 days 30 minutes', completed_at = NULL
+ WHERE scope = 's' AND request_key = '3001';
+SELECT purged FROM t.purge();
+SELECT r.state, round(EXTRACT(epoch FROM upper(s.valid_during) - now()) / 60) <= 30 AS summary_ends_with_the_tombstone
+  FROM idempotency_record AS r JOIN idempotency_purge_summary AS s ON s.first_block = (r.ctid::text::point)[0]::int8 / 128 * 128
+ WHERE r.scope = 's' AND r.request_key = '3001';
