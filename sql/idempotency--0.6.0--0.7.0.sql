@@ -581,6 +581,31 @@ BEGIN
 END
 $function$;
 
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_check_intervals(settings jsonb) RETURNS void
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+SET intervalstyle = postgres
+BEGIN ATOMIC
+    SELECT @extschema@.idempotency_raise('22023'::text,
+               'retention, tombstone_retention, retry_window and lease must be greater than zero'::text,
+               'Intervals are converted to seconds, with 365.25 days per year. '
+               'Specify them in days or shorter units.'::text, 'idempotency_invalid_argument'::text)
+      -- A function in FROM would be stored with a list of columns, which an update that adds one would outdate.
+      FROM (SELECT jsonb_populate_record(NULL::@extschema@.operation_contract, settings) OFFSET 0) AS s (c)
+     WHERE NOT @extschema@.idempotency_are_positive((s.c).retention, (s.c).tombstone_retention, (s.c).retry_window,
+                                                    (s.c).lease);
+    SELECT @extschema@.idempotency_raise('01000'::text,
+               format('setting "%s" has no unit and was read as %s seconds', s.key,
+                      trim_scale(EXTRACT(epoch FROM s.value::interval))),
+               'Pass an interval with a unit, as in "90 days" or "2000 ms".'::text,
+               'idempotency_invalid_argument'::text)
+      FROM jsonb_each_text(settings) AS s
+     WHERE s.key = ANY (ARRAY(SELECT a.attname::text FROM pg_attribute AS a
+                               WHERE a.attrelid = '@extschema@.operation_contract'::regclass
+                                 AND a.atttypid = 'interval'::regtype))
+       AND s.value ~ '^[[:space:]@+]*[0-9.]+[[:space:]]*$' AND s.value ~ '[1-9]';
+END;
+
 CREATE FUNCTION @extschema@.idempotency_check_reconcile(contract @extschema@.operation_contract, settings jsonb)
 RETURNS void
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
@@ -608,13 +633,13 @@ BEGIN
         RAISE WARNING 'operation "%" has no retention, so its keys are never purged', contract.operation USING
             HINT = 'Set a retention too, as in {"reconcile": false, "retention": "7 days"}.';
     END IF;
-    EXECUTE format('SELECT count(*) FROM %s.idempotency_unfinished_attempt WHERE operation = %L AND kind IS NOT NULL',
-                   schema, contract.operation) INTO unresolved;
+    EXECUTE format('SELECT count(*) FROM %s.idempotency_unfinished_attempt '
+                   'WHERE operation = %L AND (kind IS NOT NULL OR released)', schema, contract.operation) INTO unresolved;
     IF unresolved > 0 THEN
         RAISE WARNING 'operation "%" has unresolved keys, which will now expire', contract.operation USING
             DETAIL = format('Keys without an outcome: %s.', unresolved),
-            HINT = 'If they may include payments, set reconcile to true again, and settle the keys that '
-                   'idempotency_attention lists with reconcile_attempt().';
+            HINT = 'If they may include payments, set reconcile to true again, and settle them with '
+                   'reconcile_attempt() first.';
     END IF;
 END
 $function$;
@@ -629,6 +654,29 @@ BEGIN ATOMIC
     SELECT @extschema@.create_provider_secret()
      WHERE settings -> 'lease' <> 'null' OR settings -> 'repeatable' <> 'null'
         OR settings -> 'repeatable_for' <> 'null' OR settings -> 'reconcile' <> 'null';
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_comparable_settings(contract @extschema@.operation_contract) RETURNS jsonb
+LANGUAGE sql STABLE PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+SET intervalstyle = postgres
+BEGIN ATOMIC
+    -- Compare intervals in seconds, as they are applied. Interval equality would count a year as 360 days instead of
+    -- 365.25.
+    SELECT to_jsonb(s.e) || jsonb_build_object(
+               'retention', EXTRACT(epoch FROM (s.e).retention),
+               'tombstone_retention', EXTRACT(epoch FROM (s.e).tombstone_retention),
+               'retry_window', EXTRACT(epoch FROM (s.e).retry_window),
+               'lease', EXTRACT(epoch FROM (s.e).lease),
+               'refusal_sqlstates', ARRAY(SELECT DISTINCT unnest((s.e).refusal_sqlstates) ORDER BY 1),
+               'transient_statuses', ARRAY(SELECT DISTINCT unnest((s.e).transient_statuses) ORDER BY 1),
+               'ignored_paths', ARRAY(SELECT DISTINCT unnest((s.e).ignored_paths) ORDER BY 1),
+               'redacted_request_paths', ARRAY(SELECT DISTINCT unnest((s.e).redacted_request_paths) ORDER BY 1),
+               'redacted_response_paths', ARRAY(SELECT DISTINCT unnest((s.e).redacted_response_paths) ORDER BY 1))
+      -- A function in FROM would be stored with a list of columns, which an update that adds one would outdate.
+      FROM (SELECT jsonb_populate_record(NULL::@extschema@.operation_contract,
+                       @extschema@.idempotency_contract_defaults()
+                       || @extschema@.idempotency_contract_settings(contract)) OFFSET 0) AS s (e);
 END;
 
 CREATE OR REPLACE FUNCTION @extschema@.define_operation(
@@ -845,7 +893,9 @@ BEGIN
            FOR SHARE SKIP LOCKED
         $$, schema)
     LOOP
-        is_due := format($$r.operation = %1$L AND r.state IN ('pending', 'unknown') AND %2$s < %3$L$$,
+        -- Every batch passes over the released attempts, so created_at spares most of them a search of the history.
+        is_due := format($$r.operation = %1$L AND r.state IN ('pending', 'unknown')
+                           AND (r.lease_until <> '-infinity' OR r.created_at < %3$L) AND %2$s < %3$L$$,
                          contract.operation, ended_at, contract.expired_before);
         -- The index of unfinished records serves the range of leases. A hundred extra candidates keep a few locked
         -- records from hiding the others.

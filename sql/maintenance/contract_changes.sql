@@ -98,18 +98,20 @@ SET intervalstyle = postgres
 BEGIN ATOMIC
     -- Compare intervals in seconds, as they are applied. Interval equality would count a year as 360 days instead of
     -- 365.25.
-    SELECT to_jsonb(e) || jsonb_build_object(
-               'retention', EXTRACT(epoch FROM e.retention),
-               'tombstone_retention', EXTRACT(epoch FROM e.tombstone_retention),
-               'retry_window', EXTRACT(epoch FROM e.retry_window),
-               'lease', EXTRACT(epoch FROM e.lease),
-               'refusal_sqlstates', ARRAY(SELECT DISTINCT unnest(e.refusal_sqlstates) ORDER BY 1),
-               'transient_statuses', ARRAY(SELECT DISTINCT unnest(e.transient_statuses) ORDER BY 1),
-               'ignored_paths', ARRAY(SELECT DISTINCT unnest(e.ignored_paths) ORDER BY 1),
-               'redacted_request_paths', ARRAY(SELECT DISTINCT unnest(e.redacted_request_paths) ORDER BY 1),
-               'redacted_response_paths', ARRAY(SELECT DISTINCT unnest(e.redacted_response_paths) ORDER BY 1))
-      FROM jsonb_populate_record(NULL::@extschema@.operation_contract,
-               @extschema@.idempotency_contract_defaults() || @extschema@.idempotency_contract_settings(contract)) AS e;
+    SELECT to_jsonb(s.e) || jsonb_build_object(
+               'retention', EXTRACT(epoch FROM (s.e).retention),
+               'tombstone_retention', EXTRACT(epoch FROM (s.e).tombstone_retention),
+               'retry_window', EXTRACT(epoch FROM (s.e).retry_window),
+               'lease', EXTRACT(epoch FROM (s.e).lease),
+               'refusal_sqlstates', ARRAY(SELECT DISTINCT unnest((s.e).refusal_sqlstates) ORDER BY 1),
+               'transient_statuses', ARRAY(SELECT DISTINCT unnest((s.e).transient_statuses) ORDER BY 1),
+               'ignored_paths', ARRAY(SELECT DISTINCT unnest((s.e).ignored_paths) ORDER BY 1),
+               'redacted_request_paths', ARRAY(SELECT DISTINCT unnest((s.e).redacted_request_paths) ORDER BY 1),
+               'redacted_response_paths', ARRAY(SELECT DISTINCT unnest((s.e).redacted_response_paths) ORDER BY 1))
+      -- A function in FROM would be stored with a list of columns, which an update that adds one would outdate.
+      FROM (SELECT jsonb_populate_record(NULL::@extschema@.operation_contract,
+                       @extschema@.idempotency_contract_defaults()
+                       || @extschema@.idempotency_contract_settings(contract)) OFFSET 0) AS s (e);
 END;
 COMMENT ON FUNCTION @extschema@.idempotency_comparable_settings(@extschema@.operation_contract) IS
     'Internal: effective settings of a contract, normalized for comparison by define_operation()';

@@ -99,8 +99,10 @@ BEGIN ATOMIC
                'retention, tombstone_retention, retry_window and lease must be greater than zero'::text,
                'Intervals are converted to seconds, with 365.25 days per year. '
                'Specify them in days or shorter units.'::text, 'idempotency_invalid_argument'::text)
-      FROM jsonb_populate_record(NULL::@extschema@.operation_contract, settings) AS c
-     WHERE NOT @extschema@.idempotency_are_positive(c.retention, c.tombstone_retention, c.retry_window, c.lease);
+      -- A function in FROM would be stored with a list of columns, which an update that adds one would outdate.
+      FROM (SELECT jsonb_populate_record(NULL::@extschema@.operation_contract, settings) OFFSET 0) AS s (c)
+     WHERE NOT @extschema@.idempotency_are_positive((s.c).retention, (s.c).tombstone_retention, (s.c).retry_window,
+                                                    (s.c).lease);
     SELECT @extschema@.idempotency_raise('01000'::text,
                format('setting "%s" has no unit and was read as %s seconds', s.key,
                       trim_scale(EXTRACT(epoch FROM s.value::interval))),
@@ -143,13 +145,13 @@ BEGIN
         RAISE WARNING 'operation "%" has no retention, so its keys are never purged', contract.operation USING
             HINT = 'Set a retention too, as in {"reconcile": false, "retention": "7 days"}.';
     END IF;
-    EXECUTE format('SELECT count(*) FROM %s.idempotency_unfinished_attempt WHERE operation = %L AND kind IS NOT NULL',
-                   schema, contract.operation) INTO unresolved;
+    EXECUTE format('SELECT count(*) FROM %s.idempotency_unfinished_attempt '
+                   'WHERE operation = %L AND (kind IS NOT NULL OR released)', schema, contract.operation) INTO unresolved;
     IF unresolved > 0 THEN
         RAISE WARNING 'operation "%" has unresolved keys, which will now expire', contract.operation USING
             DETAIL = format('Keys without an outcome: %s.', unresolved),
-            HINT = 'If they may include payments, set reconcile to true again, and settle the keys that '
-                   'idempotency_attention lists with reconcile_attempt().';
+            HINT = 'If they may include payments, set reconcile to true again, and settle them with '
+                   'reconcile_attempt() first.';
     END IF;
 END
 $function$;

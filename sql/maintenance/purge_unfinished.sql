@@ -47,7 +47,9 @@ BEGIN
            FOR SHARE SKIP LOCKED
         $$, schema)
     LOOP
-        is_due := format($$r.operation = %1$L AND r.state IN ('pending', 'unknown') AND %2$s < %3$L$$,
+        -- Every batch passes over the released attempts, so created_at spares most of them a search of the history.
+        is_due := format($$r.operation = %1$L AND r.state IN ('pending', 'unknown')
+                           AND (r.lease_until <> '-infinity' OR r.created_at < %3$L) AND %2$s < %3$L$$,
                          contract.operation, ended_at, contract.expired_before);
         -- The index of unfinished records serves the range of leases. A hundred extra candidates keep a few locked
         -- records from hiding the others.

@@ -11,8 +11,8 @@ use std::io::{self, Cursor, Write};
 /// The scope, operation and request key that a call received, before validation; `None` for a call without a key.
 pub type Subject<'a> = Cell<Option<[Value<'a>; 3]>>;
 
-/// Room for three values whose characters are all escaped as `\u0000`, and for the text around them.
-const LINE_BYTES: usize = 3 * 6 * MAX_SHOWN_CHARACTERS + 100;
+/// Room for three values whose characters are all escaped as surrogate pairs, and for the text around them.
+const LINE_BYTES: usize = 3 * 12 * MAX_SHOWN_CHARACTERS + 100;
 
 // These functions are declared without pgrx's guard, because the guard allocates memory.
 unsafe extern "C-unwind" {
@@ -70,7 +70,7 @@ pub(super) fn with_callback<T>(
     body()
 }
 
-/// Writes the same line as the SQL edition's `idempotency_describe_key()`.
+/// Writes the same line as the SQL edition's `idempotency_key_error()`.
 fn write_line(line: &mut impl Write, identity: [Value<'_>; 3]) -> io::Result<()> {
     let labels = ["idempotency scope ", ", operation ", ", key "];
     for (label, value) in labels.into_iter().zip(identity) {
@@ -89,13 +89,22 @@ fn write_line(line: &mut impl Write, identity: [Value<'_>; 3]) -> io::Result<()>
     Ok(())
 }
 
-/// Writes the first characters of `text` as a JSON string, in which no line break can forge another line of a log.
+/// Writes the first characters of `text` as a JSON string in ASCII. A line break could forge another line of a log, and
+/// a character that the client's encoding lacks would replace the error with a conversion error.
 fn write_text(line: &mut impl Write, text: &[u8]) -> io::Result<()> {
     let start = &text[..text.len().min(4 * MAX_SHOWN_CHARACTERS)];
     let start = start.utf8_chunks().next().map_or("", |chunk| chunk.valid());
     let end = start.char_indices().nth(MAX_SHOWN_CHARACTERS);
     let shown = end.map_or(start, |(end, _)| &start[..end]);
-    serde_json::to_writer(&mut *line, shown)?;
+    line.write_all(b"\"")?;
+    for unit in shown.encode_utf16() {
+        match u8::try_from(unit) {
+            Ok(special @ (b'"' | b'\\')) => line.write_all(&[b'\\', special])?,
+            Ok(printable @ b' '..=b'~') => line.write_all(&[printable])?,
+            _ => write!(line, "\\u{unit:04x}")?,
+        }
+    }
+    line.write_all(b"\"")?;
     if shown.len() < text.len() {
         line.write_all(b"...")?;
     }

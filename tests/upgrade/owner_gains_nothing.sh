@@ -59,13 +59,19 @@ check 'the update uses no added column' '' "$(sql -d columns -c "SELECT pg_descr
     FROM pg_depend AS d JOIN pg_attribute AS a ON (a.attrelid, a.attnum) = (d.refobjid, d.refobjsubid)
     WHERE a.atttypid = 'added'::regtype")"
 
+# An update locks and checks only the tables that it uses. These are such a table, and a text and a numeric column of one.
+locked='accepted_message RENAME message' used=processed_message name=subscriber number=amount number_type=bigint
+if [[ $EARLIER != 0.[1-5].0 ]]; then
+    locked='idempotency_record RENAME message' used=idempotency_record name=scope number=attempt number_type=integer
+fi
+
 copy earlier during bank
 meanwhile() {
     as_owner during -1 -f "$WORK/built_in"
     # Recent minor versions make ALTER EXTENSION ADD wait for the update.
     check_match 'a member is added, or has to wait' '^$|lock timeout' "$(add_member during 2>&1)"
     is_blocked during 'ALTER SCHEMA public RENAME TO moved'
-    is_blocked during 'ALTER TABLE accepted_message RENAME message TO moved'
+    is_blocked during "ALTER TABLE $locked TO moved"
 }
 # The update waits when it first replaces a function.
 routines=$(sql -d during -c "SELECT string_agg(oid::regprocedure::text, ', ') FROM pg_proc
@@ -87,25 +93,25 @@ after_change() {
         sed -n 's/^.*ERROR: *//p'
 }
 REJECTED='cannot update extension "idempotency":'
-check 'a column of a custom type' "$REJECTED column \"subscriber\" of table public.processed_message has type public.level instead of text" \
-    "$(after_change <<'SQL'
+check 'a column of a custom type' "$REJECTED column \"$name\" of table public.$used has type public.level instead of text" \
+    "$(after_change <<SQL
 CREATE TYPE level AS ENUM ('use');
 CREATE FUNCTION level_text(level) RETURNS text RETURN probe()::text;
 CREATE CAST (level AS text) WITH FUNCTION level_text AS IMPLICIT;
-ALTER TABLE processed_message RENAME subscriber TO original;
-ALTER TABLE processed_message ADD subscriber level DEFAULT 'use';
+ALTER TABLE $used RENAME $name TO original;
+ALTER TABLE $used ADD $name level DEFAULT 'use';
 SQL
 )"
 # The views would call the overload.
 check 'a column of another built-in type' \
-    "$REJECTED column \"amount\" of table public.processed_message has type integer instead of bigint" "$(after_change <<'SQL'
-ALTER TABLE processed_message RENAME amount TO original;
-ALTER TABLE processed_message ADD amount int4;
-CREATE FUNCTION idempotency_credit_state(int4) RETURNS text RETURN probe()::text;
+    "$REJECTED column \"$number\" of table public.$used has type smallint instead of $number_type" "$(after_change <<SQL
+ALTER TABLE $used RENAME $number TO original;
+ALTER TABLE $used ADD $number int2;
+CREATE FUNCTION idempotency_credit_state(int2) RETURNS text RETURN probe()::text;
 SQL
 )"
 # In the update from 0.1.0, the column "round" has the name of a built-in function.
-table=processed_message column=account_id
+table=$used column=$number
 if [ "$EARLIER" = 0.1.0 ]; then table=idempotency_purge_state column=round; fi
 check 'a missing column' "$REJECTED column \"$column\" of table public.$table is missing" "$(after_change <<SQL
 CREATE FUNCTION as_number($table) RETURNS float8 RETURN probe();

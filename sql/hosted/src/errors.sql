@@ -78,13 +78,18 @@ BEGIN
     END CASE;
 END $$;
 
--- Names a key as src/pg/context.rs does. In a JSON string, no line break can end a comment or forge a line of a log.
-CREATE FUNCTION @extschema@.idempotency_describe_key(scope text, operation text, request_key text) RETURNS text
-LANGUAGE sql STABLE
-RETURN (SELECT string_agg(concat(p.label, COALESCE(to_json(left(p.value, @max_shown_characters@)), 'null'),
-                                 CASE WHEN length(p.value) > @max_shown_characters@ THEN '...' END), '' ORDER BY p.n)
-          FROM (VALUES (1, 'idempotency scope ', scope), (2, ', operation ', operation), (3, ', key ', request_key))
-               AS p (n, label, value));
+-- The first characters of a value as a JSON string in ASCII, as in src/pg/context.rs. A line break would end the
+-- comment below, and a character that the client's encoding lacks would replace the error with a conversion error.
+CREATE FUNCTION @extschema@.idempotency_shown(value text) RETURNS text
+LANGUAGE sql STABLE STRICT
+RETURN (SELECT concat('"', string_agg(
+                   CASE WHEN c IN ('"', E'\\') THEN E'\\' || c
+                        WHEN c COLLATE "C" BETWEEN ' ' AND '~' THEN c
+                        WHEN getdatabaseencoding() <> 'UTF8' THEN '?'
+                        WHEN ascii(c) < 65536 THEN E'\\u' || lpad(to_hex(ascii(c)), 4, '0')
+                        ELSE concat(E'\\u', to_hex(55232 + ascii(c) / 1024), E'\\u', to_hex(56320 + ascii(c) % 1024))
+                   END, '' ORDER BY n), '"', CASE WHEN length(value) > @max_shown_characters@ THEN '...' END)
+          FROM string_to_table(left(value, @max_shown_characters@), NULL) WITH ORDINALITY AS t (c, n));
 
 -- Raises a mismatch at paths, or an error of idempotency_error(), and names the caller's key to show which row of a
 -- set-based statement has failed. PL/pgSQL cannot set an error's context, but the context quotes the statement that
@@ -95,7 +100,8 @@ CREATE FUNCTION @extschema@.idempotency_key_error(
 LANGUAGE plpgsql AS $$
 BEGIN
     EXECUTE CASE name WHEN 'mismatch' THEN 'SELECT idempotency_mismatch($2)' ELSE 'SELECT idempotency_error($1)' END
-            || ' -- ' || idempotency_describe_key(scope, operation, request_key)
+            || format(' -- idempotency scope %s, operation %s, key %s', COALESCE(idempotency_shown(scope), 'null'),
+                      COALESCE(idempotency_shown(operation), 'null'), COALESCE(idempotency_shown(request_key), 'null'))
       USING name, paths;
 END $$;
 

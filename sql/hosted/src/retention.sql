@@ -123,16 +123,16 @@ BEGIN
         p.next_block := 0;
     END IF;
     until := p.next_block + LEAST(4096, p.blocks_total - p.blocks_read, p.blocks_total - p.next_block);
-    -- A round first purges the table's unfinished attempts, and reads blocks when none is left.
+    -- A round first purges the table's unfinished attempts, and reads blocks once they no longer fill a batch.
     IF p.blocks_read = 0 AND p.next_item = 0
        AND COALESCE(pg_partition_root(p.relation), p.relation) = 'idempotency_record'::regclass THEN
         purged := (@extschema@.idempotency_purge_unfinished(p.relation, max_rows)).purged;
     END IF;
-    IF until > p.next_block AND purged = 0 THEN
+    IF until > p.next_block AND purged < max_rows THEN
         batch := idempotency_purge_range(p.relation, format('(%s,%s)', p.next_block, p.next_item)::tid,
-                                         format('(%s,0)', until)::tid, max_rows);
+                                         format('(%s,0)', until)::tid, max_rows - purged::int4);
         IF batch.has_retention THEN
-            purged := batch.purged;
+            purged := purged + batch.purged;
             until := COALESCE((batch.stopped_at::text::point)[0], until);
             p.blocks_read := p.blocks_read + until - p.next_block;
             p.next_block := until;

@@ -116,7 +116,7 @@ impl<'a> Store<'a> {
         Ok(Some(purged))
     }
 
-    /// Purges the next range of blocks, advances the progress, and returns the number of records purged.
+    /// Purges one batch from the claimed table, and returns the number of records purged.
     fn purge_claimed(&self, claimed: &mut Claimed, max_rows: i32) -> Result<i64> {
         let (id, is_updated) = (claimed.id(), claimed.is_updated);
         let is_sharded = is_updated
@@ -132,10 +132,22 @@ impl<'a> Store<'a> {
             self.warn_if_not_empty(claimed)?;
         }
         let unfinished = self.purge_unfinished(claimed, max_rows)?;
-        if unfinished > 0 {
-            claimed.progress.records_purged += unfinished;
-            return Ok(unfinished);
-        }
+        let purged = match i32::try_from(i64::from(max_rows) - unfinished) {
+            Ok(left @ 1..) => self.purge_next_blocks(claimed, is_sharded, left)?,
+            _ => 0,
+        };
+        claimed.progress.records_purged += unfinished;
+        Ok(unfinished + purged)
+    }
+
+    /// Purges the next range of blocks, advances the progress, and returns the number of records purged.
+    fn purge_next_blocks(
+        &self,
+        claimed: &mut Claimed,
+        is_sharded: bool,
+        max_rows: i32,
+    ) -> Result<i64> {
+        let (id, is_updated) = (claimed.id(), claimed.is_updated);
         let summaries = is_updated && claimed.progress.blocks_total >= MIN_SUMMARIZED_BLOCKS;
         let [mut start, mut end] = claimed.progress.remaining();
         if summaries {
@@ -163,8 +175,8 @@ impl<'a> Store<'a> {
         Ok(batch.purged)
     }
 
-    /// Purges one batch of the attempts that nobody reconciles, and returns their number. A round does this until none
-    /// is left, before it reads the table's blocks.
+    /// Purges one batch of the attempts that nobody reconciles, and returns their number. A round does this at the
+    /// start of the table, until they no longer fill a batch.
     fn purge_unfinished(&self, claimed: &Claimed, max_rows: i32) -> Result<i64> {
         let is_wanted = claimed.table.built_in.is_none()
             && claimed.progress.is_at_start()

@@ -65,6 +65,10 @@ SELECT a.code, a.message, substring(a.context FROM 'idempotency scope [^\n]* key
     $$complete_attempt('s', 'call:v1', id, md5(id)::uuid, '1')$$
     ]) AS call, t.attempt(format('SELECT count(%s) FROM staged', call)) AS a;
 -- The key is escaped, so it forges no line of a log, and is shortened to 100 characters.
-SELECT a.code, replace(substring(a.context FROM ', key ("(?:[^"\\]|\\.)*"(?:\.\.\.)?)'), repeat('é', 100), '(100 characters)') AS key
-  FROM unnest(ARRAY[E'a"b\\\n\r\x01; SELECT 1/0 %s', repeat('é', 100), repeat('é', 101)]) AS key,
+SELECT a.code, replace(substring(a.context FROM ', key ("(?:[^"\\]|\\.)*"(?:\.\.\.)?)'), repeat('\u00e9', 100), '(100 characters)') AS key
+  FROM unnest(ARRAY[E'a"b\\\n\r\x01; SELECT 1/0 %s', U&'\20AC\+01F600', repeat('é', 100), repeat('é', 101)]) AS key,
        t.attempt(format('SELECT debit_once(1, %L, 1000)', key)) AS a;
+-- The client's encoding lacks a character of this key, but the error keeps its SQLSTATE.
+SET client_encoding = 'LATIN1';
+SELECT debit_once(1, U&'\20AC', 1000);
+\echo :LAST_ERROR_SQLSTATE

@@ -74,6 +74,20 @@ SELECT t.pass('30 days');
 CALL purge_idempotency();
 TABLE t.keys;
 
+-- Attempts that keep expiring during a purge do not keep it from the finished records. Each deletion here adds another.
+CREATE FUNCTION t.expire_another() RETURNS trigger LANGUAGE plpgsql AS $$
+BEGIN
+    INSERT INTO public.idempotency_record (scope, operation, request_key, state, attempt, lease_until)
+    VALUES ('s', 'sync:v1', OLD.request_key || '+', 'unknown', 1, '2000-01-01');
+    RETURN NULL;
+END $$;
+CREATE TRIGGER expire_another AFTER DELETE ON idempotency_record
+    FOR EACH ROW WHEN (OLD.state = 'unknown') EXECUTE FUNCTION t.expire_another();
+INSERT INTO idempotency_record (scope, operation, request_key, state, attempt, lease_until, completed_at)
+VALUES ('s', 'sync:v1', 'failed', 'unknown', 1, '2000-01-01', NULL), ('s', 'sync:v1', 'done', 'completed', NULL, NULL, '2000-01-01');
+CALL purge_idempotency(batch_size => 10, max_rows => 50);
+SELECT request_key FROM idempotency_record WHERE operation = 'sync:v1';
+
 -- The role of an application reads the setting, but a role without a grant does not.
 CREATE ROLE idempotency_test_app;
 GRANT USAGE ON SCHEMA t TO idempotency_test_app;
