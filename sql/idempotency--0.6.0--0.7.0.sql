@@ -984,6 +984,56 @@ BEGIN ATOMIC
      CROSS JOIN LATERAL unnest(l.levels) AS a (access);
 END;
 
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_sync_grants() RETURNS void
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
+SET citus.enable_ddl_propagation = off
+AS 'MODULE_PATHNAME', 'idempotency_sync_grants_0_1';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_sync_owner() RETURNS void
+LANGUAGE sql VOLATILE PARALLEL UNSAFE COST 1000
+SET search_path = pg_catalog, pg_temp
+SET citus.enable_ddl_propagation = off
+BEGIN ATOMIC
+    SELECT @extschema@.idempotency_raise('42501'::text,
+               'must be superuser to transfer extension "idempotency" to another owner'::text,
+               'The new owner needs the grant option on the extension''s functions, '
+               'which only their owner can give.'::text, NULL::text)
+      FROM pg_roles AS r
+     WHERE r.rolname = CURRENT_USER AND NOT r.rolsuper;
+    SELECT @extschema@.idempotency_raise('01000'::text,
+               format('extension "idempotency" is still owned by role %s, which can drop it with all its tables',
+                      e.extowner::regrole),
+               format('REASSIGN OWNED BY %s TO %s changes its owner, and that of everything else that the role owns in '
+                      'this database.', e.extowner::regrole, c.relowner::regrole), NULL::text)
+      FROM pg_extension AS e
+      JOIN pg_class AS c ON c.oid = '@extschema@.idempotency_grant'::regclass
+      JOIN pg_roles AS r ON r.oid = e.extowner
+     WHERE e.extname = 'idempotency' AND e.extowner <> c.relowner AND NOT r.rolsuper;
+    -- Serialize grant changes, because they all update the same system catalog rows.
+    SELECT @extschema@.idempotency_execute(ARRAY[format('LOCK TABLE %s IN SHARE ROW EXCLUSIVE MODE',
+        '@extschema@.idempotency_grant'::regclass)]);
+    -- Revokes the grant option from previous owners, and all privileges that were granted with it.
+    SELECT @extschema@.idempotency_execute(array_agg(DISTINCT format(
+               'REVOKE %s FROM %s CASCADE', o.privilege, a.grantee::regrole)))
+      FROM pg_class AS c
+     CROSS JOIN @extschema@.idempotency_object() AS o
+     CROSS JOIN LATERAL aclexplode(o.acl) AS a
+     WHERE c.oid = '@extschema@.idempotency_grant'::regclass
+       AND a.is_grantable
+       AND a.grantee <> ALL (ARRAY[a.grantor, c.relowner]);
+    SELECT @extschema@.idempotency_execute(array_agg(format(
+               'REVOKE %s FROM PUBLIC', o.privilege)))
+      FROM @extschema@.idempotency_object() AS o;
+    SELECT @extschema@.idempotency_execute(array_agg(format(
+               'GRANT %s TO %s WITH GRANT OPTION', o.privilege, c.relowner::regrole)))
+      FROM pg_class AS c
+     CROSS JOIN @extschema@.idempotency_object() AS o
+     WHERE c.oid = '@extschema@.idempotency_grant'::regclass
+       AND o.is_called;
+    -- Repeat the stored grants with the table owner as the grantor, so that the owner can revoke them.
+    SELECT @extschema@.idempotency_sync_grants();
+END;
+
 CREATE OR REPLACE FUNCTION @extschema@.grant_idempotency(
     role regrole,
     access text,

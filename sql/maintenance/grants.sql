@@ -152,8 +152,11 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_sync_privileges(regrole) IS
     'Internal: grants and revokes a role''s privileges according to idempotency_grant';
 
+-- This function affects only the local Citus node. Propagated grants would use the owner's connections, and deadlock
+-- with a superuser's update of the same functions in the same transaction.
 CREATE FUNCTION @extschema@.idempotency_sync_grants() RETURNS void
-LANGUAGE c VOLATILE PARALLEL UNSAFE
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
+SET citus.enable_ddl_propagation = off
 AS 'MODULE_PATHNAME', 'idempotency_sync_grants_0_1';
 COMMENT ON FUNCTION @extschema@.idempotency_sync_grants() IS
     'Restores the privileges of all roles in idempotency_grant, as after a restore without privileges or an update of '
@@ -162,7 +165,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_sync_grants() IS
 -- This function affects only the local Citus node. If Citus propagated its grants, they would use the connections of
 -- two roles and deadlock with each other.
 CREATE FUNCTION @extschema@.idempotency_sync_owner() RETURNS void
-LANGUAGE sql VOLATILE PARALLEL UNSAFE
+LANGUAGE sql VOLATILE PARALLEL UNSAFE COST 1000
 SET search_path = pg_catalog, pg_temp
 SET citus.enable_ddl_propagation = off
 BEGIN ATOMIC

@@ -133,7 +133,7 @@ SELECT n, 'note:v1', days || kind, at, 'begun', 1, '', '' FROM seed, unnest('{cr
 SQL
 check_match 'turning reconciliation off warns' 'Keys without an outcome: 60' \
     "$(as_keeper -c "SELECT configure_operation('note:v1', '{\"reconcile\": false}')" | grep DETAIL)"
-check '  and ends the alert' '0|0|f' "$(PGUSER=app on "${WORKERS[0]}" -c "SELECT
+check '  and ends the alert' '0|0|f' "$(PGUSER=keeper on "${WORKERS[0]}" -c "SELECT
     (SELECT count(*) FROM idempotency_attention WHERE operation = 'note:v1'),
     (SELECT stale_attempts FROM idempotency_metrics WHERE operation = 'note:v1'), needs_reconciliation('note:v1')")"
 hold "UPDATE idempotency_record SET hint = NULL WHERE scope = '1'"

@@ -58,6 +58,7 @@ for release in 0.3.0 0.4.0 0.5.0 0.6.0; do
     check "  and the coordinator's metrics" t "$(PGUSER=app run -c 'SELECT count(*) > 0 FROM idempotency_metrics')"
     distribute
     works 'after distribute_idempotency()'
+    check '  and so does the new function on all nodes' f "$(PGUSER=app on_every_node -c "SELECT needs_reconciliation('new:v1')" | uniq)"
     check '  and so do the metrics of all nodes' t "$(PGUSER=app on_every_node -c 'SELECT count(*) > 0 FROM idempotency_metrics' | uniq)"
     secret=00000000-0000-0000-0000-000000000001
     printf 't\t%s\t2020-01-01\n' $secret | setup -c 'COPY idempotency_provider_secret FROM STDIN'

@@ -132,7 +132,7 @@ LANGUAGE sql SET jit = off AS $$
 $$;
 
 CREATE FUNCTION @extschema@.idempotency_sync_grants() RETURNS void
-LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
+LANGUAGE plpgsql COST 1000 SET search_path FROM CURRENT AS $$
 BEGIN
     -- As in the extension, a superuser needs no SET ROLE.
     PERFORM @extschema@.idempotency_require_owner()
