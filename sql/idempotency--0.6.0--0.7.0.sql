@@ -634,7 +634,8 @@ BEGIN
             HINT = 'Set a retention too, as in {"reconcile": false, "retention": "7 days"}.';
     END IF;
     EXECUTE format('SELECT count(*) FROM %s.idempotency_unfinished_attempt '
-                   'WHERE operation = %L AND (kind IS NOT NULL OR released)', schema, contract.operation) INTO unresolved;
+                   'WHERE operation = %L AND (kind IS NOT NULL OR released)', schema, contract.operation)
+       INTO unresolved;
     IF unresolved > 0 THEN
         RAISE WARNING 'operation "%" has unresolved keys, which will now expire', contract.operation USING
             DETAIL = format('Keys without an outcome: %s.', unresolved),
@@ -863,16 +864,17 @@ AS $function$
 DECLARE
     schema CONSTANT text := (
         SELECT e.extnamespace::regnamespace FROM pg_extension AS e WHERE e.extname = 'idempotency');
-    -- The end of the lease of record r. A release sets the lease to -infinity, so its time comes from the history.
-    ended_at CONSTANT text := format($$
+    -- The end of the lease of record r. A release sets the lease to -infinity, so its time comes from the history. The
+    -- arguments are the schema and a condition on h.scope, by which Citus routes the statement.
+    ended_at CONSTANT text := $$
         CASE WHEN r.lease_until <> '-infinity' THEN r.lease_until
              ELSE COALESCE((SELECT max(h.happened_at) FROM %s.idempotency_attempt_history AS h
-                             WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key),
-                           r.created_at) END$$, schema);
+                             WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
+                               AND %s), r.created_at) END$$;
     mark_gone text;
     shard_id text;
     contract record;
-    is_due text;
+    is_unfinished text;
     shard record;
     batch record;
 BEGIN
@@ -894,24 +896,25 @@ BEGIN
         $$, schema)
     LOOP
         -- Every batch passes over the released attempts, so created_at spares most of them a search of the history.
-        is_due := format($$r.operation = %1$L AND r.state IN ('pending', 'unknown')
-                           AND (r.lease_until <> '-infinity' OR r.created_at < %3$L) AND %2$s < %3$L$$,
-                         contract.operation, ended_at, contract.expired_before);
+        is_unfinished := format($$r.operation = %L AND r.state IN ('pending', 'unknown')
+                                  AND (r.lease_until <> '-infinity' OR r.created_at < %L)$$,
+                                contract.operation, contract.expired_before);
         -- The index of unfinished records serves the range of leases. A hundred extra candidates keep a few locked
         -- records from hiding the others.
         FOR shard IN EXECUTE format($$
             WITH candidate AS MATERIALIZED (
                 SELECT r.scope, r.ctid AS item FROM ONLY %1$s AS r
-                 WHERE r.lease_until >= '-infinity' AND r.lease_until < %2$L AND %3$s LIMIT %4$s)
-            SELECT array_agg(DISTINCT scope) AS scopes, array_agg(item) AS items FROM candidate GROUP BY %5$s
-            $$, records, contract.expired_before, is_due, max_rows - purged + 100, shard_id)
+                 WHERE r.lease_until >= '-infinity' AND r.lease_until < %2$L AND %3$s AND %4$s < %2$L LIMIT %5$s)
+            SELECT array_agg(DISTINCT scope) AS scopes, array_agg(item) AS items FROM candidate GROUP BY %6$s
+            $$, records, contract.expired_before, is_unfinished, format(ended_at, schema, 'true'),
+                max_rows - purged + 100, shard_id)
         LOOP
             -- A candidate may have changed, or its shard may have moved, so the condition is checked again. A change
             -- that commits during this statement gives the record a ctid that the statement's snapshot cannot see.
             EXECUTE format($$
                 WITH locked AS MATERIALIZED (
                     SELECT r.ctid AS item, %3$s AS ended_at FROM ONLY %2$s AS r
-                     WHERE r.scope = ANY (%4$L) AND r.ctid = ANY (%5$L) AND (%6$s) IS TRUE
+                     WHERE r.scope = ANY (%4$L) AND r.ctid = ANY (%5$L) AND (%6$s AND %3$s < %10$L) IS TRUE
                      LIMIT %7$s FOR UPDATE OF r SKIP LOCKED
                 ), deleted AS (
                     DELETE FROM ONLY %2$s AS r USING locked AS l
@@ -930,8 +933,9 @@ BEGIN
                        AND h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
                 )
                 SELECT count(*) AS purged, array_agg(item) FILTER (WHERE item IS NOT NULL) AS tombstones FROM purged
-                $$, schema, records, ended_at, shard.scopes, shard.items, is_due, max_rows - purged,
-                    contract.forgotten_before, mark_gone) INTO batch;
+                $$, schema, records, format(ended_at, schema, format('h.scope = ANY (%L)', shard.scopes)),
+                    shard.scopes, shard.items, is_unfinished, max_rows - purged, contract.forgotten_before, mark_gone,
+                    contract.expired_before) INTO batch;
             purged := purged + batch.purged;
             tombstones := tombstones || batch.tombstones;
             IF purged = max_rows THEN

@@ -39,7 +39,8 @@ mod tests {
     fn error_of(statement: &str) -> Option<String> {
         Spi::run(
             "CREATE OR REPLACE FUNCTION pg_temp.error_of(statement text) RETURNS text LANGUAGE plpgsql AS $$ \
-             BEGIN EXECUTE statement; RETURN NULL; EXCEPTION WHEN OTHERS THEN RETURN SQLSTATE || ' ' || SQLERRM; END $$",
+             BEGIN EXECUTE statement; RETURN NULL; \
+             EXCEPTION WHEN OTHERS THEN RETURN SQLSTATE || ' ' || SQLERRM; END $$",
         )
         .unwrap_or_else(|error| panic!("{error}"));
         query_text(&format!("SELECT pg_temp.error_of($sql${statement}$sql$)"))

@@ -146,7 +146,8 @@ BEGIN
             HINT = 'Set a retention too, as in {"reconcile": false, "retention": "7 days"}.';
     END IF;
     EXECUTE format('SELECT count(*) FROM %s.idempotency_unfinished_attempt '
-                   'WHERE operation = %L AND (kind IS NOT NULL OR released)', schema, contract.operation) INTO unresolved;
+                   'WHERE operation = %L AND (kind IS NOT NULL OR released)', schema, contract.operation)
+       INTO unresolved;
     IF unresolved > 0 THEN
         RAISE WARNING 'operation "%" has unresolved keys, which will now expire', contract.operation USING
             DETAIL = format('Keys without an outcome: %s.', unresolved),
