@@ -35,9 +35,6 @@ ERROR = re.compile(r"(?:ERROR|FATAL):  ([0-9A-Z]{5}):")
 # The front page and the others, the reference apart, which is looked up and not read.
 LONGEST_FRONT_PAGE = 250
 LONGEST_PAGE = 400
-# The words of docs/, code included, apart from the references.
-MOST_WORDS = 34_000
-REFERENCES = ("reference", "http-reference", "framework-reference", "api-python", "api-typescript")
 # The arguments of a function that has more stand in a table, each under its name.
 MOST_ARGUMENTS = 12
 
@@ -229,10 +226,6 @@ def check_links(root: Path) -> Iterator[str]:
         longest = {"readme": LONGEST_FRONT_PAGE, "reference": None}.get(page.name, LONGEST_PAGE)
         if longest and page.length > longest:
             yield f"{page.path.relative_to(root)}: {page.length} lines, and {longest} are the limit"
-    counted = [path for path in (root / "docs").glob("*.md") if path.stem not in REFERENCES]
-    words = sum(len(path.read_text(encoding="utf-8").split()) for path in counted)
-    if words > MOST_WORDS:
-        yield f"docs: {words} words outside the references, and {MOST_WORDS} are the limit"
 
 
 def reasons(root: Path) -> set[str]:

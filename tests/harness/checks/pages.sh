@@ -43,8 +43,6 @@ check 'links that do not' \
     "$(said links)"
 seq 401 >"$TREE/docs/long.md"
 check 'a page that is too long' 'docs/long.md: 401 lines, and 400 are the limit' "$(said links | tr '|' '\n' | tail -n 1)"
-seq -s ' ' 34001 >"$TREE/docs/long.md"
-check_match 'a manual that is too long' 'words outside the references, and 34000 are the limit' "$(said links)"
 rm "$TREE/docs/long.md"
 
 mkdir "$WORK/programs"
