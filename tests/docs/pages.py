@@ -8,10 +8,13 @@
     pages.py ROOT reference                  docs/reference.md against the extension's objects: catalog.sql's answer
                                              on standard input
 
-A chapter is what stands under a heading of the first or second level. Its blocks are run in their order:
+A chapter is what stands under a heading of the first or second level, or a whole tutorial. Its blocks are run in their
+order:
 
     ```sql                 must succeed
     ```sql error=22023     every error has that SQLSTATE, and there is at least one
+    ```sql results         each comment after a statement is what it returned, apart from a remark in parentheses
+    ```sql waits           runs in a second session, and must wait for a lock until the next block has run
     ```python              a program with psycopg, which finds the same database; must end with 0
     ```text                not run: each of its lines was printed, in this order, by the blocks before it
 
@@ -35,6 +38,8 @@ ERROR = re.compile(r"(?:ERROR|FATAL):  ([0-9A-Z]{5}):")
 # The front page and the others, the reference apart, which is looked up and not read.
 LONGEST_FRONT_PAGE = 250
 LONGEST_PAGE = 400
+# The pages whose sections build on each other.
+TUTORIALS = ("sql-quick-start",)
 # The arguments of a function that has more stand in a table, each under its name.
 MOST_ARGUMENTS = 12
 
@@ -66,6 +71,15 @@ class Block:
     def expected_error(self) -> str:
         found = re.search(r"error=([0-9A-Z]{5})", self.options)
         return found.group(1) if found else ""
+
+    def has(self, option: str) -> bool:
+        return option in self.options.split()
+
+    @property
+    def results(self) -> list[str]:
+        """The results that the comments show. The option error= checks a comment that shows an error."""
+        comments = re.findall(r"; +-- (?!ERROR)(.*?)(?: \(.*\))?$", "\n".join(self.lines), re.MULTILINE)
+        return comments if self.has("results") else []
 
 
 @dataclass
@@ -116,7 +130,7 @@ def read(path: Path) -> Page:
                 found = anchor(heading.group(2), page.anchors)
                 page.anchors.append(found)
                 page.headings.append((number, heading.group(2)))
-                if len(heading.group(1)) <= 2:
+                if len(heading.group(1)) <= (1 if page.name in TUTORIALS else 2):
                     chapter = found
             page.links += [(number, to) for to in LINK.findall(re.sub(r"`[^`]*`", "", line))]
     if block is not None:
@@ -141,16 +155,37 @@ def chapters(root: Path) -> Iterator[str]:
                 yield f"{page.name}/{name}"
 
 
+def second_session(block: Block, folder: Path) -> tuple[str, str]:
+    """Returns the psql commands that start a block in a second session, and that print its output when it has ended."""
+    file = folder / f"line_{block.line}"
+    file.with_suffix(".sql").write_text("\n".join([*block.lines, f"\\echo @@end {block.line}", ""]), encoding="utf-8")
+    psql, has_ended = '"$PSQL" -X -v ON_ERROR_STOP=1', f"[ -e '{file}.ended' ]"
+    is_waiting = f"{psql} -Atc 'SELECT bool_and(granted) FROM pg_locks' | grep -q f"
+    start = (
+        f"\\! ({psql} -f '{file}.sql' >'{file}.out' 2>&1; touch '{file}.ended') & "
+        f"until {has_ended} || {is_waiting}; do sleep 0.05; done; "
+        f"if {has_ended}; then echo 'The second session did not wait.' >'{file}.out'; fi"
+    )
+    return start, f"\\! until {has_ended}; do sleep 0.05; done; echo @@block {block.line}; cat '{file}.out'"
+
+
 def session(root: Path, name: str, folder: Path) -> Iterator[str]:
     """Markers in the output tell the blocks apart. A block that fails unexpectedly prints no end marker."""
+    collect_second_session = ""
     for block in chapter_of(root, name)[1]:
         if block.language not in RUN:
             continue
         yield f"\\echo @@block {block.line}"
-        if block.language == "sql":
+        if block.has("waits"):
+            start, collect_second_session = second_session(block, folder)
+            yield start
+        elif block.language == "sql":
             yield f"\\set ON_ERROR_STOP {'off' if block.expected_error else 'on'}"
+            yield f"\\pset null '{'NULL' if block.results else ''}'"
             yield from block.lines
             yield f"\\echo @@end {block.line}"
+            yield collect_second_session
+            collect_second_session = ""
         else:
             program = folder / f"line_{block.line}.py"
             program.write_text("\n".join(block.lines) + "\n", encoding="utf-8")
@@ -182,6 +217,8 @@ def judge(root: Path, name: str, output: str) -> Iterator[str]:
             if expected and expected not in errors:
                 yield f"{where}: nothing failed with {expected}"
             yield from (f"{where}: failed with {error}" for error in errors if error != expected)
+            if missing := first_missing(block.results, got):
+                yield f"{where}: this was not returned, or not in this order: {missing}"
             if block.line not in ended:
                 yield f"{where}: did not get to its end"
         elif block.language == "text":

@@ -59,6 +59,17 @@ check 'a session that ends early' \
     'README.md line 4: did not get to its end|README.md line 7: this was not printed, or not in this order: one|README.md line 12: nothing failed with 22012|README.md line 12: did not get to its end' \
     "$(echo '@@block 4' | compared)"
 
+cat >"$TREE/docs/results.md" <<'MD'
+# Results
+```sql results
+SELECT 1;  -- 1
+SELECT 2;  -- 2 (a remark)
+```
+MD
+returned() { printf '%s\n' '@@block 2' "$@" '@@end 2' | said judge results/results; }
+check 'results as the comments show them' '' "$(returned 1 2)"
+check 'another result' 'docs/results.md line 2: this was not returned, or not in this order: 2' "$(returned 1 3)"
+
 echo 'Report::new("22023", "no").reason("idempotency_no")' >"$TREE/src/error.rs"
 catalog='{"others": ["f_g"], "entries": [
     {"kind": "function", "name": "f_g", "signature": "f_g(a text) → text", "parts": ["a"]},
