@@ -212,6 +212,57 @@ COMMENT ON FUNCTION @extschema@.idempotency_sync_owner() IS
     'Gives a new owner of the tables the privilege to call and grant the functions, and revokes it from the previous '
     'one; for a superuser. Errors: 42501 not a superuser';
 
+CREATE FUNCTION @extschema@.idempotency_has_dedicated_schema() RETURNS bool
+LANGUAGE sql STABLE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    WITH member AS (
+        SELECT d.classid, d.objid
+          FROM pg_extension AS e
+          JOIN pg_depend AS d ON d.refclassid = 'pg_extension'::regclass AND d.refobjid = e.oid AND d.deptype = 'e'
+         WHERE e.extname = 'idempotency'
+    )
+    SELECT NOT EXISTS (
+        SELECT FROM pg_extension AS e
+          JOIN pg_depend AS d ON d.refclassid = 'pg_namespace'::regclass AND d.refobjid = e.extnamespace
+         CROSS JOIN LATERAL pg_identify_object(d.classid, d.objid, 0) AS o
+         -- An object can depend on the schema without being in it, as default privileges do.
+         WHERE e.extname = 'idempotency' AND o.schema = e.extnamespace::regnamespace::text
+           AND (d.classid, d.objid) NOT IN (SELECT m.classid, m.objid FROM member AS m)
+           -- Citus stores a shard in its table's schema, under the table's name followed by a number.
+           AND NOT EXISTS (
+               SELECT FROM member AS m
+                WHERE m.classid = 'pg_class'::regclass AND d.classid = m.classid
+                  AND (pg_identify_object(m.classid, m.objid, 0)).name = substring(o.name, '^(.*)_[0-9]+$')
+                  AND @extschema@.idempotency_is_distributed(m.objid::regclass)));
+END;
+COMMENT ON FUNCTION @extschema@.idempotency_has_dedicated_schema() IS
+    'Internal: whether the extension''s schema contains no other objects';
+
+-- USAGE on a schema exposes all its objects, and PUBLIC may execute a function by default. So it is granted only on a
+-- dedicated schema.
+CREATE FUNCTION @extschema@.idempotency_grant_usage(role regrole) RETURNS void
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT CASE WHEN u.advice IS NULL THEN @extschema@.idempotency_execute(ARRAY[u.command])
+                ELSE @extschema@.idempotency_raise('01000'::text,
+                         format('role %s lacks USAGE on schema %s, and cannot call its functions', role, u.schema),
+                         format(u.advice, u.command), NULL::text) END
+      FROM (SELECT c.relnamespace::regnamespace,
+                   format('GRANT USAGE ON SCHEMA %s TO %s', c.relnamespace::regnamespace, role),
+                   CASE WHEN NOT has_schema_privilege(c.relnamespace, 'USAGE WITH GRANT OPTION')
+                        THEN 'Ask the owner of the schema to run %s.'
+                        WHEN NOT @extschema@.idempotency_has_dedicated_schema()
+                        THEN 'The schema contains other objects. If the role may use them too, run %s.' END
+              FROM pg_class AS c
+             WHERE c.oid = '@extschema@.operation_contract'::regclass
+               AND NOT has_schema_privilege(role::oid, c.relnamespace, 'USAGE')) AS u (schema, command, advice);
+END;
+COMMENT ON FUNCTION @extschema@.idempotency_grant_usage(regrole) IS
+    'Internal: grants USAGE on the schema to a role that lacks it, or warns if the caller may not or the schema '
+    'contains other objects';
+
 CREATE FUNCTION @extschema@.idempotency_store_grant(role regrole, access text, scopes text[], scope_setting text)
 RETURNS void
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
@@ -228,6 +279,7 @@ BEGIN ATOMIC
     SELECT role, access, scopes, scope_setting WHERE scopes IS NOT NULL OR scope_setting IS NOT NULL
         ON CONFLICT (role, access) DO UPDATE SET scopes = EXCLUDED.scopes, scope_setting = EXCLUDED.scope_setting;
     SELECT @extschema@.idempotency_sync_privileges(role);
+    SELECT @extschema@.idempotency_grant_usage(role) WHERE scopes IS NOT NULL OR scope_setting IS NOT NULL;
 END;
 COMMENT ON FUNCTION @extschema@.idempotency_store_grant(regrole, text, text[], text) IS
     'Internal: stores a grant on this server, or revokes it if scopes and scope_setting are both NULL';

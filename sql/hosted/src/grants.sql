@@ -164,6 +164,25 @@ BEGIN
     LOCK TABLE operation_contract IN SHARE UPDATE EXCLUSIVE MODE;
 END $$;
 
+-- Whether the schema contains only this edition's objects. Replaces the extension's function, which lists its members.
+CREATE FUNCTION @extschema@.idempotency_has_dedicated_schema() RETURNS bool
+LANGUAGE sql STABLE SET search_path FROM CURRENT AS $$
+    SELECT NOT EXISTS (
+        SELECT d.classid, d.objid
+          FROM pg_class AS c
+          JOIN pg_depend AS d ON d.refclassid = 'pg_namespace'::regclass AND d.refobjid = c.relnamespace
+         WHERE c.oid = 'operation_contract'::regclass
+           AND (pg_identify_object(d.classid, d.objid, 0)).schema = c.relnamespace::regnamespace::text
+        EXCEPT
+        SELECT CASE WHEN kind = 'TYPE' THEN 'pg_type' WHEN kind IN ('TABLE', 'VIEW') THEN 'pg_class'
+                    ELSE 'pg_proc' END::regclass,
+               CASE WHEN kind = 'TYPE' THEN to_regtype(name)::oid
+                    WHEN kind IN ('TABLE', 'VIEW') THEN to_regclass(name)::oid
+                    WHEN kind IN ('FUNCTION', 'PROCEDURE') THEN to_regprocedure(name)::oid END
+          FROM unnest(idempotency_sql_objects()) AS o, split_part(o, ' ', 1) AS kind,
+               substr(o, strpos(o, ' ') + 1) AS name)
+$$;
+
 -- A SECURITY DEFINER function cannot identify its caller, so grants cannot be limited to scopes.
 CREATE FUNCTION @extschema@.grant_idempotency(
     role regrole, access text, scopes text[] DEFAULT NULL, scope_setting text DEFAULT NULL
@@ -180,6 +199,7 @@ BEGIN
     PERFORM idempotency_revoke_stray();
     PERFORM idempotency_execute(array_agg(format('GRANT %s TO %s', p.privilege, role)))
       FROM idempotency_privilege() AS p WHERE p.access = access;
+    PERFORM @extschema@.idempotency_grant_usage(role);
 END $$;
 
 CREATE FUNCTION @extschema@.revoke_idempotency(role regrole, access text DEFAULT NULL) RETURNS void
