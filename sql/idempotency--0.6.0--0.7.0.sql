@@ -1553,6 +1553,88 @@ BEGIN
 END
 $function$;
 
+CREATE FUNCTION @extschema@.idempotency_member(OUT kind text, OUT name text, OUT owner oid, OUT acl aclitem[])
+RETURNS SETOF record
+LANGUAGE sql STABLE PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT o.kind, o.name, o.owner, o.acl
+      FROM pg_extension AS e
+      JOIN pg_depend AS d ON d.refclassid = 'pg_extension'::regclass AND d.refobjid = e.oid AND d.deptype = 'e'
+     CROSS JOIN LATERAL (
+           SELECT 'ROUTINE', p.oid::regprocedure::text, p.proowner, COALESCE(p.proacl, acldefault('f', p.proowner))
+             FROM pg_proc AS p
+            WHERE d.classid = 'pg_proc'::regclass AND p.oid = d.objid
+            UNION ALL
+           SELECT CASE c.relkind WHEN 'v' THEN 'VIEW' ELSE 'TABLE' END, c.oid::regclass::text, c.relowner, c.relacl
+             FROM pg_class AS c
+            WHERE d.classid = 'pg_class'::regclass AND c.oid = d.objid
+              AND c.relkind = ANY (ARRAY['r', 'p', 'v']::"char"[])
+           ) AS o (kind, name, owner, acl)
+     WHERE e.extname = 'idempotency';
+END;
+
+COMMENT ON FUNCTION @extschema@.idempotency_member() IS
+    'Internal: routines, tables and views of the extension, with their owners and access control lists';
+
+CREATE FUNCTION @extschema@.idempotency_set_owner(new_owner regrole) RETURNS void
+LANGUAGE sql VOLATILE PARALLEL UNSAFE COST 1000
+SET search_path = pg_catalog, pg_temp
+SET citus.enable_ddl_propagation = off
+BEGIN ATOMIC
+    SELECT @extschema@.idempotency_raise('42501'::text,
+               'must be superuser to set the owner of the tables of extension "idempotency"'::text,
+               'The owner needs the grant option on the extension''s functions, which only a superuser can give.'::text,
+               NULL::text)
+      FROM pg_roles AS r
+     WHERE r.rolname = CURRENT_USER AND NOT r.rolsuper;
+    SELECT @extschema@.idempotency_raise('22023'::text, 'new_owner must be an existing role'::text,
+               'Name the role that created the extension in the original database.'::text,
+               'idempotency_invalid_argument'::text)
+     WHERE NOT EXISTS (SELECT FROM pg_roles AS r WHERE r.oid = new_owner::oid);
+    SELECT @extschema@.idempotency_raise('55000'::text, 'cannot set the owner of distributed tables'::text,
+               'Set the owner before calling distribute_idempotency().'::text, 'idempotency_wrong_state'::text)
+     WHERE @extschema@.idempotency_is_distributed('@extschema@.idempotency_grant_change'::regclass);
+    -- Serialize grant changes, because they all update the same system catalog rows.
+    SELECT @extschema@.idempotency_execute(ARRAY[format('LOCK TABLE %s IN SHARE ROW EXCLUSIVE MODE',
+        '@extschema@.idempotency_grant'::regclass)]);
+    -- Only a superuser's tables are transferred. An ordinary role's triggers would start to run as the new owner.
+    SELECT CASE WHEN r.rolsuper
+                THEN @extschema@.idempotency_execute(ARRAY[format('ALTER TABLE %s OWNER TO %s', m.name, new_owner)])
+                ELSE @extschema@.idempotency_raise('55000'::text,
+                         format('the tables of extension "idempotency" belong to role %s', r.oid::regrole),
+                         'To replace an owner that is not a superuser, run REASSIGN OWNED first.'::text,
+                         'idempotency_wrong_state'::text) END
+      FROM @extschema@.idempotency_member() AS m
+      JOIN pg_roles AS r ON r.oid = m.owner
+     WHERE m.kind = 'TABLE' AND m.owner <> new_owner::oid;
+    -- pg_dump writes the difference between an object's privileges and those that it had when it joined the extension.
+    -- That difference must contain the stored grants, but not the owner's grant option, which the owner could not
+    -- restore. So each function and view joins the extension again, with only the privileges of a new installation.
+    SELECT @extschema@.idempotency_execute(array_agg(DISTINCT format('REVOKE ALL ON %s %s FROM %s CASCADE',
+               replace(m.kind, 'VIEW', 'TABLE'), m.name,
+               CASE WHEN a.grantee = 0 THEN 'PUBLIC' ELSE a.grantee::regrole::text END)))
+      FROM @extschema@.idempotency_member() AS m
+     CROSS JOIN LATERAL aclexplode(m.acl) AS a
+     WHERE m.kind <> 'TABLE' AND a.grantee <> m.owner;
+    SELECT @extschema@.idempotency_execute(array_agg(format(
+               'GRANT %s TO %s WITH GRANT OPTION', o.privilege, new_owner)))
+      FROM @extschema@.idempotency_object() AS o
+     WHERE o.is_called;
+    SELECT @extschema@.idempotency_execute(array_agg(format(
+               'ALTER EXTENSION idempotency DROP %1$s %2$s; ALTER EXTENSION idempotency ADD %1$s %2$s',
+               m.kind, m.name)))
+      FROM @extschema@.idempotency_member() AS m
+     WHERE m.kind <> 'TABLE';
+    SELECT @extschema@.idempotency_grant_usage(new_owner);
+    SELECT @extschema@.idempotency_sync_owner();
+END;
+
+COMMENT ON FUNCTION @extschema@.idempotency_set_owner(regrole) IS
+    'Transfers the tables from a superuser to a role, as after a restore, gives that role the owner''s privileges, and '
+    'reapplies all grants; for a superuser. Errors: 22023 no such role, 42501 not a superuser, 55000 the tables are '
+    'distributed or belong to another ordinary role';
+
 SELECT @extschema@.idempotency_execute(current_setting('idempotency_update.support')::text[]);
 
 -- On a Citus cluster, replaced views must read the shards as the table owner again.

@@ -138,7 +138,7 @@ impl Error {
                 .hint("Check for a trigger, rule or row security policy on table \"account\" that suppresses the update."),
             Error::Scope => ErrorReport::new("42501", "permission denied for the scope of an idempotency key")
                 .reason("idempotency_scope")
-                .hint("If the grant names a setting, set it in this transaction. Otherwise the owner of the extension's tables can grant the scope with grant_idempotency()."),
+                .hint("If the grant names a setting, set it in this transaction. Otherwise the owner of the extension's tables can grant the scope with grant_idempotency(). If the role owned the tables before a restore, a superuser can return them with idempotency_set_owner()."),
             Error::InProgress => ErrorReport::new("55P03", "another transaction holds the idempotency key")
                 .reason("idempotency_in_progress")
                 .hint("Retry later with the same key, or increase wait_timeout."),

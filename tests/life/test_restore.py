@@ -1,0 +1,179 @@
+"""The commands of docs/backup.md restore a database in which an ordinary role has installed either edition."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+import pytest
+from docs.pages import read
+from harness.shell import ROOT, Shell
+
+pytestmark = [pytest.mark.life, pytest.mark.oldest_version]
+
+PAGE = read(ROOT / "docs/backup.md")
+PREPARE = "Create the extension as its owner"
+CREATE_DATABASE = "createdb -T template0 -O shop_owner restored"
+EXTENSION = "CREATE EXTENSION idempotency SCHEMA idempotency"
+SQL_EDITION = f"\\i '{ROOT}/sql/hosted/idempotency.sql'"
+# The many accounts load slowly, so that a parallel restore in one step would load the other tables first.
+CONTENTS = """
+    INSERT INTO account SELECT n, 1000 FROM generate_series(50000, 1, -1) AS n;
+    CREATE TABLE public.account_name (account_id bigint REFERENCES account);
+    INSERT INTO public.account_name VALUES (1);
+    SELECT configure_operation('debit:v1', '{"retention": "90 days"}'), debit_once(1, 'k', 100);
+    SELECT consume_once('billing', md5('m')::uuid, 1, 50);
+    SELECT grant_idempotency('webapp', 'use', '{*}'), grant_idempotency('jobs', 'operate', '{*}');
+    GRANT SELECT ON account TO jobs"""
+RETRIES = "SELECT debit_once(1, 'k', 100), consume_once('billing', md5('m')::uuid, 1, 50)"
+PRIVILEGES = """
+    SELECT o.name, a.grantor::regrole, a.grantee::regrole, a.privilege_type,
+           a.is_grantable AND a.grantee <> a.grantor
+      FROM (SELECT oid::regprocedure::text, proacl FROM pg_proc WHERE pronamespace = 'idempotency'::regnamespace
+            UNION ALL
+            SELECT relname, COALESCE(relacl, acldefault('r', relowner)) FROM pg_class
+             WHERE relnamespace = 'idempotency'::regnamespace AND relkind IN ('r', 'v')
+           ) AS o (name, acl), aclexplode(o.acl) AS a
+     ORDER BY o.name, a.grantee::regrole::text, a.privilege_type"""
+
+
+def commands(heading: str) -> str:
+    """Returns the first code block under a heading of the page."""
+    [start] = [line for line, text in PAGE.headings if text == heading]
+    block = next(block for blocks in PAGE.chapters.values() for block in blocks if block.line > start)
+    return "\n".join(block.lines)
+
+
+@dataclass
+class Shop:
+    """A server with the page's roles. Commands run in a directory for the page's files."""
+
+    sh: Shell
+
+    def run(self, code: str) -> str:
+        return self.sh.run(f'cd "$OUT"; PATH=$CLIENT_BIN:$PATH\n{code}')
+
+    def follow(self, *headings: str) -> None:
+        output = self.run("\n".join(map(commands, headings)))
+        assert "ERROR" not in output and "WARNING" not in output
+
+    def query(self, role: str, statement: str, database: str = "restored") -> str:
+        """Returns the result or the error."""
+        code = 'sql -U "$1" -d "$2" -c "SET search_path = idempotency" -c "$3" || true'
+        return self.sh.run(code, role, database, statement)
+
+    def create(self, edition: str) -> None:
+        self.run("createdb -T template0 -O shop_owner shop")
+        for statement in "CREATE SCHEMA idempotency", edition, CONTENTS:
+            assert "ERROR" not in self.query("shop_owner", statement, "shop")
+        self.follow("Back up")
+
+    def restore_plainly(self) -> str:
+        return self.run(f"{CREATE_DATABASE}; pg_restore -d restored shop.dump || true")
+
+    def dump_the_restored_database(self) -> None:
+        self.run("pg_dump -Fc -f shop.dump restored; dropdb restored")
+
+    def check(self, owner: str = "shop_owner") -> None:
+        """The restored database has the original's privileges and records, and its owner controls access."""
+        original = self.query("postgres", PRIVILEGES, "shop").replace("shop_owner", owner)
+        assert set(self.query("postgres", PRIVILEGES).splitlines()) == set(original.splitlines())
+        assert self.query("webapp", RETRIES) == '{"balance": 900}|'
+        assert self.query("jobs", "SELECT balance FROM account WHERE account_id = 1") == "950"
+        assert self.query(owner, "SELECT retention FROM operation_contract") == "90 days"
+        assert self.query(owner, "SELECT * FROM verify_idempotency()") == ""
+        assert self.query(owner, "SELECT revoke_idempotency('webapp')") == ""
+        assert "permission denied for function" in self.query("webapp", RETRIES)
+        assert self.query(owner, "SELECT grant_idempotency('webapp', 'use', '{*}')") == ""
+
+
+@pytest.fixture
+def shop(sh: Shell, database: None) -> Shop:
+    sh.run("for role in shop_owner new_owner webapp jobs; do sql -c \"CREATE ROLE $role LOGIN\"; done")
+    return Shop(sh)
+
+
+def by_superuser(shop: Shop) -> None:
+    shop.follow(PREPARE, "Load the dump")
+
+
+def in_parallel(shop: Shop) -> None:
+    shop.follow(PREPARE, "Load the dump in parallel")
+
+
+def by_owner(shop: Shop) -> None:
+    shop.run(CREATE_DATABASE)
+    shop.follow("Restore without a superuser")
+
+
+def with_repair(shop: Shop) -> None:
+    assert "permission denied for function" in shop.restore_plainly()
+    assert "permission denied for function" in shop.query("webapp", RETRIES)
+    shop.follow("Repair a plain restore")
+
+
+@pytest.mark.parametrize("restore", [by_superuser, in_parallel, by_owner, with_repair])
+def test_restore(shop: Shop, restore: Callable[[Shop], None]) -> None:
+    shop.create(EXTENSION)
+    restore(shop)
+    shop.check()
+    shop.follow("Finish the restore")
+
+
+@pytest.mark.parametrize("restore", [by_superuser, by_owner, with_repair])
+def test_second_restore_after_a_repair(shop: Shop, restore: Callable[[Shop], None]) -> None:
+    shop.create(EXTENSION)
+    shop.restore_plainly()
+    # The superuser first tries what verify_idempotency() advises, and so becomes the grantor of the privileges.
+    assert shop.query("postgres", "SELECT idempotency_sync_grants()") == ""
+    shop.follow("Repair a plain restore", "Repair a plain restore")
+    shop.dump_the_restored_database()
+    restore(shop)
+    shop.check()
+
+
+def test_restore_of_a_look_alike(shop: Shop) -> None:
+    """The schema's owner has overloaded the repairing function, and the superuser's command does not call that."""
+    shop.create(EXTENSION)
+    look_alike = "CREATE FUNCTION idempotency_set_owner(text) RETURNS int LANGUAGE sql AS 'SELECT 1 / 0'"
+    assert shop.query("shop_owner", look_alike, "shop") == ""
+    shop.follow("Back up")
+    with_repair(shop)
+    shop.check()
+
+
+def test_restore_after_a_change_of_owner(shop: Shop) -> None:
+    shop.create(EXTENSION)
+    by_superuser(shop)
+    change = "REASSIGN OWNED BY shop_owner TO new_owner; SELECT idempotency_set_owner('new_owner')"
+    assert shop.query("postgres", change) == ""
+    shop.dump_the_restored_database()
+    shop.run("createdb -T template0 -O new_owner restored; pg_restore -U new_owner -d restored -1 shop.dump")
+    shop.check("new_owner")
+
+
+def test_restore_of_a_plain_text_dump(shop: Shop) -> None:
+    shop.create(EXTENSION)
+    shop.follow(PREPARE)
+    output = shop.run("pg_dump shop | psql -X -q -o /dev/null -d restored")
+    assert output == 'ERROR:  schema "idempotency" already exists'
+    shop.check()
+
+
+def test_restore_as_a_new_owner(shop: Shop) -> None:
+    shop.create(EXTENSION)
+    shop.run("createdb -T template0 -O new_owner restored")
+    shop.follow("Restore as a new owner")
+    shop.check("new_owner")
+
+
+def test_restore_of_the_sql_edition(shop: Shop) -> None:
+    shop.create(SQL_EDITION)
+    shop.follow("The SQL edition")
+    shop.check()
+
+
+def test_restore_hint_for_a_locked_out_owner(shop: Shop) -> None:
+    """The server rejects the former owner's calls. If it gets EXECUTE, our errors name the repair."""
+    shop.create(EXTENSION)
+    shop.restore_plainly()
+    assert shop.query("postgres", "GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA idempotency TO shop_owner") == ""
+    assert "idempotency_set_owner()" in shop.query("shop_owner", RETRIES)
