@@ -53,8 +53,7 @@ DECLARE
         $command$LOCK TABLE @extschema@.operation_contract$command$,
         $command$LOCK TABLE ONLY @extschema@.idempotency_record IN ACCESS SHARE MODE$command$,
         $command$LOCK TABLE ONLY @extschema@.operation_contract IN ACCESS SHARE MODE$command$,
-        $command$LOCK TABLE ONLY @extschema@.idempotency_attempt_history IN ACCESS SHARE MODE$command$,
-        $command$LOCK TABLE ONLY @extschema@.idempotency_grant IN ACCESS SHARE MODE$command$
+        $command$LOCK TABLE ONLY @extschema@.idempotency_attempt_history IN ACCESS SHARE MODE$command$
     ];
 BEGIN
     FOR try IN 1..100 LOOP
@@ -102,9 +101,7 @@ BEGIN
             {redacted_response_paths,text[]}, {repeatable_for,interval}, {wait_timeout,interval}}'),
         ('@extschema@.idempotency_attempt_history', false, '{{scope,text}, {operation,text}, {request_key,text},
             {entry_id,uuid}, {happened_at,timestamptz}, {event,text}, {attempt,int4}, {token,uuid}, {note,text},
-            {role,text}, {login_role,text}, {application_name,text}}'),
-        ('@extschema@.idempotency_grant', false, '{{role,regrole}, {access,text}, {scopes,text[]},
-            {scope_setting,text}}')
+            {role,text}, {login_role,text}, {application_name,text}}')
     LOOP
         EXECUTE format('LOCK TABLE ONLY %s IN ACCESS SHARE MODE', relation);
         IF is_altered AND pg_get_partkeydef(relation::regclass) IS NOT NULL THEN
@@ -953,6 +950,21 @@ COMMENT ON FUNCTION @extschema@.idempotency_purge_unfinished(regclass, int4) IS
     'Internal: purges up to max_rows expired attempts that nobody reconciles, and returns their number and the '
     'positions of the tombstones that it has written';
 
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_apply_grant_change() RETURNS trigger
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+SET citus.enable_ddl_propagation = off
+AS $function$
+BEGIN
+    EXECUTE format('SELECT %I.idempotency_store_grant($1, $2, $3, $4)', TG_TABLE_SCHEMA)
+      USING quote_ident(NEW.role)::regrole, NEW.access, NEW.scopes, NEW.scope_setting;
+    IF NEW.scopes IS NOT NULL OR NEW.scope_setting IS NOT NULL THEN
+        EXECUTE format('SELECT %I.idempotency_grant_usage($1)', TG_TABLE_SCHEMA) USING quote_ident(NEW.role)::regrole;
+    END IF;
+    RETURN NULL;
+END
+$function$;
+
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_privilege(
     OUT access text,
     OUT privilege text
@@ -1092,25 +1104,6 @@ COMMENT ON FUNCTION @extschema@.idempotency_grant_usage(regrole) IS
     'Internal: grants USAGE on the schema to a role that lacks it, or warns if the caller may not or the schema '
     'contains other objects';
 
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_store_grant(role regrole, access text, scopes text[], scope_setting text)
-RETURNS void
-LANGUAGE sql VOLATILE PARALLEL UNSAFE
-SET search_path = pg_catalog, pg_temp
-BEGIN ATOMIC
-    -- Take the lock of idempotency_sync_privileges() before writing, because upgrading to it could deadlock.
-    SELECT @extschema@.idempotency_execute(ARRAY[format('LOCK TABLE %s IN SHARE ROW EXCLUSIVE MODE',
-        '@extschema@.idempotency_grant'::regclass)]);
-    DELETE FROM @extschema@.idempotency_grant AS g
-     WHERE idempotency_store_grant.scopes IS NULL AND idempotency_store_grant.scope_setting IS NULL
-       AND g.role = idempotency_store_grant.role
-       AND (idempotency_store_grant.access IS NULL OR g.access = idempotency_store_grant.access);
-    INSERT INTO @extschema@.idempotency_grant
-    SELECT role, access, scopes, scope_setting WHERE scopes IS NOT NULL OR scope_setting IS NOT NULL
-        ON CONFLICT (role, access) DO UPDATE SET scopes = EXCLUDED.scopes, scope_setting = EXCLUDED.scope_setting;
-    SELECT @extschema@.idempotency_sync_privileges(role);
-    SELECT @extschema@.idempotency_grant_usage(role) WHERE scopes IS NOT NULL OR scope_setting IS NOT NULL;
-END;
-
 CREATE OR REPLACE FUNCTION @extschema@.grant_idempotency(
     role regrole,
     access text,
@@ -1155,9 +1148,15 @@ BEGIN ATOMIC
              WHERE v.is_so
              ORDER BY v.n
              LIMIT 1) AS p;
-    SELECT @extschema@.idempotency_store_grant(role, access, scopes, scope_setting)
+    SELECT @extschema@.idempotency_store_grant(role, access, scopes, scope_setting),
+           @extschema@.idempotency_grant_usage(role)
      WHERE NOT @extschema@.idempotency_propagate_grant(role, access, scopes, scope_setting);
 END;
+
+COMMENT ON FUNCTION @extschema@.grant_idempotency(regrole, text, text[], text) IS
+    'Grants a role access use, read, support or operate to the given scopes, or to the scope that a configuration '
+    'parameter contains at the time of a call; replaces an earlier grant of the same access. Also grants USAGE on a '
+    'dedicated schema. Errors: 22023 invalid argument, 42501 not the owner';
 
 CREATE OR REPLACE FUNCTION @extschema@.revoke_idempotency(
     role regrole,

@@ -28,6 +28,9 @@ AS $function$
 BEGIN
     EXECUTE format('SELECT %I.idempotency_store_grant($1, $2, $3, $4)', TG_TABLE_SCHEMA)
       USING quote_ident(NEW.role)::regrole, NEW.access, NEW.scopes, NEW.scope_setting;
+    IF NEW.scopes IS NOT NULL OR NEW.scope_setting IS NOT NULL THEN
+        EXECUTE format('SELECT %I.idempotency_grant_usage($1)', TG_TABLE_SCHEMA) USING quote_ident(NEW.role)::regrole;
+    END IF;
     RETURN NULL;
 END
 $function$;

@@ -279,7 +279,6 @@ BEGIN ATOMIC
     SELECT role, access, scopes, scope_setting WHERE scopes IS NOT NULL OR scope_setting IS NOT NULL
         ON CONFLICT (role, access) DO UPDATE SET scopes = EXCLUDED.scopes, scope_setting = EXCLUDED.scope_setting;
     SELECT @extschema@.idempotency_sync_privileges(role);
-    SELECT @extschema@.idempotency_grant_usage(role) WHERE scopes IS NOT NULL OR scope_setting IS NOT NULL;
 END;
 COMMENT ON FUNCTION @extschema@.idempotency_store_grant(regrole, text, text[], text) IS
     'Internal: stores a grant on this server, or revokes it if scopes and scope_setting are both NULL';
@@ -328,13 +327,14 @@ BEGIN ATOMIC
              WHERE v.is_so
              ORDER BY v.n
              LIMIT 1) AS p;
-    SELECT @extschema@.idempotency_store_grant(role, access, scopes, scope_setting)
+    SELECT @extschema@.idempotency_store_grant(role, access, scopes, scope_setting),
+           @extschema@.idempotency_grant_usage(role)
      WHERE NOT @extschema@.idempotency_propagate_grant(role, access, scopes, scope_setting);
 END;
 COMMENT ON FUNCTION @extschema@.grant_idempotency(regrole, text, text[], text) IS
     'Grants a role access use, read, support or operate to the given scopes, or to the scope that a configuration '
-    'parameter contains at the time of a call; replaces an earlier grant of the same access. '
-    'Errors: 22023 invalid argument, 42501 not the owner';
+    'parameter contains at the time of a call; replaces an earlier grant of the same access. Also grants USAGE on a '
+    'dedicated schema. Errors: 22023 invalid argument, 42501 not the owner';
 
 CREATE FUNCTION @extschema@.revoke_idempotency(
     role regrole,

@@ -1,4 +1,4 @@
-"""In both editions, grant_idempotency() grants USAGE on a dedicated schema, and otherwise warns if the role lacks it."""
+"""In both editions, grant_idempotency() grants USAGE on a dedicated schema, or warns if the role lacks it."""
 
 from collections.abc import Callable
 
