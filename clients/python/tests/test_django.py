@@ -162,15 +162,22 @@ def test_ninja_test_client(database, monkeypatch, first, different):
 
 @pytest.mark.parametrize("alias", ["default", "sqlite"])
 def test_squashed_migration(database, alias):
-    original = migration(schema="migrated", retention={"work:v1": timedelta(days=7)})
+    week, contracts = timedelta(days=7), {"app:v1": {"retention": timedelta(days=2)}, "both:v1": {"reconcile": False}}
+    original = migration(schema="migrated", retention={"work:v1": week, "both:v1": week}, contracts=contracts)
     source, imports = OperationWriter(original, indentation=0).serialize()
     exec("\n".join(imports), namespace := {})
     with connections[alias].schema_editor() as editor:
         eval(source, namespace)[0].database_forwards("app", editor, ProjectState(), None)
     if alias == "default":
         assert pg_idempotency.once(connection, "s", "work:v1", "k", {}, lambda _: 1, schema="migrated").response == 1
-        contract = database.execute("SELECT retention FROM migrated.operation_contract WHERE operation = 'work:v1'")
-        assert contract.fetchone() == (timedelta(days=7),)
+        query = """SELECT retention, migrated.needs_reconciliation(operation) FROM migrated.operation_contract
+                    WHERE operation IN ('app:v1', 'both:v1', 'work:v1') ORDER BY operation"""
+        assert database.execute(query).fetchall() == [(timedelta(days=2), True), (week, False), (week, True)]
+
+
+def test_migration_without_contracts_is_squashed_as_in_earlier_releases():
+    arguments = {"schema": "migrated", "retention": {"work:v1": timedelta(days=7)}}
+    assert migration(**arguments).deconstruct() == ("InstallIdempotency", [], arguments)
 
 
 def test_purge_command(database):

@@ -1,4 +1,4 @@
-"""Installation through Alembic, retention and the helper for tests."""
+"""Installation through Alembic, contracts, retention and the helper for tests."""
 
 import asyncio
 from datetime import timedelta
@@ -12,7 +12,7 @@ from alembic.migration import MigrationContext
 from alembic.operations import Operations
 from pg_idempotency import aio
 from pg_idempotency.testing import reset
-from psycopg.sql import SQL, Identifier
+from psycopg.sql import SQL, Identifier, Literal
 
 SCHEMA = 'Off\'line "%s" :a \\'
 
@@ -23,13 +23,15 @@ def offline_script(dialect):
     connection = Operations(context).get_bind()
     package.install(connection, schema=SCHEMA)
     package.set_retention(connection, "work:v1", timedelta(days=7), schema=SCHEMA)
+    package.configure_operation(connection, "app:v1", retention=timedelta(days=2), reconcile=False, schema=SCHEMA)
     return output.getvalue()
 
 
 def test_offline_migration_and_reset(database):
     database.execute(offline_script("postgresql"))
-    contract = SQL("SELECT retention FROM {}.operation_contract WHERE operation = 'work:v1'").format(Identifier(SCHEMA))
-    assert database.execute(contract).fetchone() == (timedelta(days=7),)
+    query = SQL("SELECT retention, {0}.needs_reconciliation(operation) FROM {0}.operation_contract WHERE operation = ")
+    contracts = [database.execute(query.format(Identifier(SCHEMA)) + Literal(name)) for name in ("work:v1", "app:v1")]
+    assert [each.fetchone() for each in contracts] == [(timedelta(days=7), True), (timedelta(days=2), False)]
     for _ in range(2):
         assert not package.once(database, "s", "work:v1", "k", {}, id, schema=SCHEMA).replayed
         assert not package.attempt(database, "s", "call:v1", "k", {}, id, schema=SCHEMA).replayed
@@ -48,6 +50,7 @@ def test_other_databases_are_left_alone():
     with sqlalchemy.create_engine("sqlite://").connect() as connection:
         package.install(connection)
         package.set_retention(connection, "http:v1", timedelta(days=1))
+        package.configure_operation(connection, "app:v1", reconcile=False)
         reset(connection)
         assert sqlalchemy.inspect(connection).get_table_names() == []
 
@@ -91,3 +94,28 @@ def test_retention_and_purge(database):
     assert [asyncio.run(purge(timedelta(days=1), time_limit=limit)) for limit in (0, None)] == [2, 3]
     with pytest.raises(TypeError, match="timedelta"):
         package.set_retention(database, "old:v1", 7)
+
+
+@pytest.mark.parametrize("kind", ["sync", "aio"])
+def test_configure_operation(database, kind):
+    async def configure_with_asyncpg(**settings):
+        connection = await asyncpg.connect()
+        try:
+            await aio.configure_operation(connection, operation, **settings)
+        finally:
+            await connection.close()
+
+    def configure(**settings):
+        if kind == "aio":
+            asyncio.run(configure_with_asyncpg(**settings))
+        else:
+            package.configure_operation(database, operation, **settings)
+        query = """SELECT retention, lease, transient_statuses, idempotency.needs_reconciliation(operation)
+                     FROM idempotency.operation_contract WHERE operation = %s"""
+        return database.execute(query, [operation]).fetchone()
+
+    operation, week, lease = f"{kind}:v1", timedelta(days=7), timedelta(milliseconds=1500)
+    assert configure(retention=week, lease=lease, transient_statuses=[423], reconcile=False) == (week, lease, [423], False)
+    with pytest.raises(package.InvalidArgumentError, match="reconcil"):
+        configure(retention=None, reconcil=True)
+    assert configure(reconcile=None) == (week, lease, [423], True)

@@ -18,7 +18,7 @@ mod transaction;
 
 pub use crate::core::attempt::{Attempt, Failure, attempt};
 pub use crate::core::drain::drain_attempts;
-pub use crate::core::install::{install, install_sql};
+pub use crate::core::install::{configure_operation, install, install_sql};
 pub use crate::core::once::{consume, once};
 pub use crate::database::{Completion, Detail, Error, IntoCompletion, Key, Message, Outcome};
 

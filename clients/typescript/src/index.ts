@@ -7,5 +7,5 @@ export * from './database/errors.js';
 export { installSql } from './core/install.js';
 export { once, type Options } from './core/once.js';
 export { consume } from './core/consume.js';
-export { purge, type PurgeOptions, setRetention } from './core/retention.js';
+export { configureOperation, type ContractSettings, purge, type PurgeOptions, setRetention } from './core/retention.js';
 export { type Outcome, Result } from './core/result.js';

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { drizzle } from 'drizzle-orm/node-postgres';
-import { attempt, consume, installSql, once, purge, setRetention } from 'pg-idempotency';
+import { attempt, configureOperation, consume, installSql, once, purge, setRetention } from 'pg-idempotency';
 import { fromDrizzle } from 'pg-idempotency/drizzle';
 import { admin, newPool, select } from './support/database.js';
 import { FRAMEWORKS, serve } from './support/servers.js';
@@ -19,6 +19,21 @@ test('installSql accepts an installation that serves the package', async () => {
   await pool.query("CREATE OR REPLACE FUNCTION newer.idempotency_sql_version() RETURNS text RETURN '99.0.0'");
   await pool.query(installSql({ schema: 'newer' }));
   assert.equal(await select('SELECT newer.idempotency_sql_version()'), '99.0.0');
+});
+
+test('configureOperation changes the named settings, or none', async () => {
+  const contract = () =>
+    select(`SELECT json_build_array(retention, transient_statuses, idempotency.needs_reconciliation(operation))
+              FROM idempotency.operation_contract WHERE operation = 'app:v1'`);
+  await configureOperation(pool, 'app:v1', { retention: '7 days', reconcile: false, transient_statuses: [423] });
+  await assert.rejects(configureOperation(pool, 'app:v1', { retention: null, transientStatuses: [] }), {
+    name: 'InvalidArgumentError',
+    message: /transientStatuses/,
+  });
+  await assert.rejects(configureOperation(pool, 'app:v1', { retention: undefined, reconcile: true }), TypeError);
+  assert.deepEqual(await contract(), ['7 days', [423], false]);
+  await configureOperation(fromDrizzle(drizzle(pool)), 'app:v1', { reconcile: null });
+  assert.deepEqual(await contract(), ['7 days', [423], true]);
 });
 
 for (const schema of ['missing', 'public']) {

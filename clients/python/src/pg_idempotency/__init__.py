@@ -9,8 +9,9 @@ later would change its key.
 
 Each error reason raises a subclass of `IdempotencyError`. Other database errors and the exceptions of callbacks pass
 through unchanged. Concurrent calls on one connection and SQLAlchemy's AUTOCOMMIT isolation level raise
-`ConfigurationError`. So does a database other than PostgreSQL, on which only `install` and `set_retention` succeed, and
-do nothing. A callback that is a generator, or returns a coroutine that it has not awaited, raises `TypeError`.
+`ConfigurationError`. So does a database other than PostgreSQL, on which only `install`, `configure_operation` and
+`set_retention` succeed, and do nothing. A callback that is a generator, or returns a coroutine that it has not awaited,
+raises `TypeError`.
 """
 
 import sys
@@ -18,7 +19,7 @@ import sys
 from . import http as http
 from ._attempt.exchange import RouteAttempt
 from ._core.attempt import Attempt, attempt
-from ._core.install import install, purge, set_retention
+from ._core.install import configure_operation, install, purge, set_retention
 from ._core.once import consume, once
 from ._database.statements import Outcome, Result
 from ._http.events import OutcomeEvent
@@ -84,6 +85,7 @@ __all__ = [
     "Unprotected",
     "WrongStateError",
     "attempt",
+    "configure_operation",
     "consume",
     "install",
     "once",

@@ -1,8 +1,9 @@
-//! The SQL edition.
+//! What a migration does: it installs the SQL edition, and sets contracts.
 
+use serde::Serialize;
 use sqlx::{AssertSqlSafe, Executor, PgPool};
 
-use crate::database::Error;
+use crate::database::{Detail, Error, Options, statements};
 
 /// In the repository this file is a symbolic link to the generated edition. `cargo package` copies its target.
 const EDITION: &str = include_str!("../idempotency.sql");
@@ -39,4 +40,34 @@ pub async fn install(pool: &PgPool, schema: &str) -> Result<(), Error> {
 pub fn install_sql(schema: &str) -> String {
     let hex: String = schema.bytes().map(|byte| format!("{byte:02x}")).collect();
     SCRIPT.replace("@schema@", &hex).replace("@edition@", EDITION)
+}
+
+/// Creates the contract of `operation`, or changes the named settings of an existing one. The pool's role must own the
+/// tables in `schema`.
+///
+/// `settings` is a JSON object with the settings of the SQL function `configure_operation`. An interval is a string
+/// with a unit, and null restores a default.
+///
+/// # Errors
+///
+/// [`Error::InvalidArgument`] for an unknown setting or an invalid value. The contract is then unchanged.
+///
+/// ```
+/// # async fn migrate(pool: sqlx::PgPool) -> Result<(), pg_idempotency::Error> {
+/// let settings = serde_json::json!({"retention": "7 days", "reconcile": false});
+/// pg_idempotency::configure_operation(&pool, "idempotency", "app:v1", &settings).await?;
+/// # Ok(()) }
+/// ```
+pub async fn configure_operation(
+    pool: &PgPool,
+    schema: &str,
+    operation: &str,
+    settings: &(impl Serialize + ?Sized),
+) -> Result<(), Error> {
+    let settings = serde_json::to_string(settings)
+        .map_err(|error| Error::Configuration(Detail::caused("the settings cannot be converted to JSON", error)))?;
+    let options = Options { schema: schema.into(), ..Options::default() };
+    let call = statements::select(&options, "1", "configure_operation", "$1, $2::jsonb").bind(operation).bind(settings);
+    statements::fetch_pooled(pool, call).await.map_err(|error| statements::if_not_installed(&options, error))?;
+    Ok(())
 }

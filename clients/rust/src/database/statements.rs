@@ -45,14 +45,16 @@ pub(crate) async fn first_call(
     options: &Options,
     statement: Statement,
 ) -> Result<PgRow, Error> {
-    statement.fetch_one(connection).await.map_err(|error| {
-        let message = format!(
-            "\"idempotency\" is not installed in schema \"{}\"; call pg_idempotency::install, run install_sql in a \
-             migration, or pass the schema of an existing installation to schema()",
-            options.schema
-        );
-        Mistake::if_not_installed(error, &message)
-    })
+    statement.fetch_one(connection).await.map_err(|error| if_not_installed(options, error))
+}
+
+pub(crate) fn if_not_installed(options: &Options, error: sqlx::Error) -> Error {
+    let message = format!(
+        "\"idempotency\" is not installed in schema \"{}\"; call pg_idempotency::install, run install_sql in a \
+         migration, or pass the schema of an existing installation to schema()",
+        options.schema
+    );
+    Mistake::if_not_installed(error, &message)
 }
 
 pub(crate) fn interval(duration: Duration) -> String {

@@ -1,6 +1,7 @@
 //! The installer, and calls without an installation. tests/clients/installer tests the rules that all packages share.
 
-use pg_idempotency::{Error, Message, attempt, consume, install, install_sql, once};
+use pg_idempotency::{Error, Message, attempt, configure_operation, consume, install, install_sql, once};
+use serde_json::json;
 use sqlx::{AssertSqlSafe, Executor, PgConnection};
 
 use crate::support::{Database, key};
@@ -28,6 +29,20 @@ async fn installation_that_serves_the_crate_is_accepted() {
 }
 
 #[tokio::test]
+async fn contract_gets_the_named_settings_or_none() {
+    let database = Database::new(1).await;
+    let configure = async |settings| configure_operation(&database.pool, "idempotency", "app:v1", &settings).await;
+    let contract = "SELECT (retention, idempotency.needs_reconciliation(operation))
+        FROM idempotency.operation_contract WHERE operation = 'app:v1'";
+    configure(json!({"retention": "7 days", "reconcile": false})).await.unwrap();
+    let error = configure(json!({"retention": null, "reconcil": true})).await.unwrap_err();
+    assert!(matches!(error, Error::InvalidArgument(_)) && error.to_string().contains("reconcil"), "{error:?}");
+    assert_eq!(database.text(contract).await, r#"("7 days",f)"#);
+    configure(json!({"reconcile": null})).await.unwrap();
+    assert_eq!(database.text(contract).await, r#"("7 days",t)"#);
+}
+
+#[tokio::test]
 async fn missing_installation_names_the_installer() {
     let Database { pool, .. } = &Database::new(1).await;
     for schema in ["missing", "public"] {
@@ -36,6 +51,7 @@ async fn missing_installation_names_the_installer() {
             once(pool, key.clone(), &(), forbidden).await.unwrap_err(),
             consume(pool, Message::new("mailer", "m").schema(schema), &(), forbidden).await.unwrap_err(),
             attempt(pool, key, &(), async |_| Ok(()), async |_, _| panic!("recorded")).await.unwrap_err(),
+            configure_operation(pool, schema, "app:v1", &json!({})).await.unwrap_err(),
         ];
         for error in errors {
             assert!(matches!(error, Error::Configuration(_)), "{error:?}");

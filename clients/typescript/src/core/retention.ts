@@ -1,9 +1,43 @@
-// Sets how long keys are kept, and deletes those that have expired.
+// Sets contracts, including how long keys are kept, and deletes the keys that have expired.
 import type { ClientBase, Pool } from 'pg';
 import { Columns } from '../database/columns.js';
 import { type Database, toDriver } from '../database/driver.js';
 import { translateCall } from '../database/server-errors.js';
 import { Call, DEFAULT_SCHEMA, identifier, interval, jsonb, text } from '../database/statements.js';
+
+/** The settings of a contract, with their names in the database. `null` restores a setting's default. */
+export interface ContractSettings {
+  /** How long keys are kept, such as `'7 days'`. Default: indefinitely. */
+  retention?: string | null;
+  /**
+   * If false, nobody will look for the outcome of a failed attempt: its retries get a final 500, and its key expires
+   * after the retention. Leave it true for payments. Default: true.
+   */
+  reconcile?: boolean | null;
+  /** Whether a retry may run a failed attempt again. Default: false. */
+  repeatable?: boolean | null;
+  /** Any other setting, such as `transient_statuses: [423]`. An interval is a string with a unit. */
+  [setting: string]: unknown;
+}
+
+/**
+ * Creates an operation's contract, or changes the named settings of an existing one. Call it in a migration, as the
+ * owner of the tables. Throws `InvalidArgumentError` for an unknown setting or an invalid value, and `TypeError` for
+ * `undefined`. Commits, unless a transaction is already open.
+ */
+export async function configureOperation<Tx = ClientBase>(
+  database: Database<Tx>,
+  operation: string,
+  settings: ContractSettings,
+  { schema }: { schema?: string } = {},
+): Promise<void> {
+  for (const [name, value] of Object.entries(settings)) {
+    // JSON would omit it, so a missing environment variable would go unnoticed.
+    if (value === undefined) throw new TypeError(`${name} is undefined; omit it, or pass null to restore its default`);
+  }
+  const call = new Call(schema, 'configure_operation', new Columns({ done: '1' }), [text(operation), jsonb(settings)]);
+  await toDriver(database).transaction((_, query) => call.run(query));
+}
 
 /**
  * Sets an operation's retention, such as `'7 days'`; `null` keeps its keys indefinitely. The adapters' default operation
@@ -18,11 +52,7 @@ export async function setRetention<Tx = ClientBase>(
   if (retention !== null && typeof retention !== 'string') {
     throw new TypeError("retention must be an interval such as '7 days', or null");
   }
-  const call = new Call(schema, 'configure_operation', new Columns({ done: '1' }), [
-    text(operation),
-    jsonb({ retention }),
-  ]);
-  await toDriver(database).transaction((_, query) => call.run(query));
+  await configureOperation(database, operation, { retention }, { schema });
 }
 
 /** The options of `purge`. */

@@ -1,11 +1,11 @@
-"""Installs the SQL edition, sets retentions and purges, on synchronous connections."""
+"""Installs the SQL edition, sets contracts and purges, on synchronous connections."""
 
 import time
 from datetime import timedelta
 from typing import Any
 
 from .._database.drivers import driver, is_instance, is_postgresql_dialect
-from .._database.statements import DEFAULT_SCHEMA, install_script, purge_batch, retention
+from .._database.statements import DEFAULT_SCHEMA, Call, checked_retention, contract, install_script, purge_batch
 
 
 def install(connection: object, *, schema: str = DEFAULT_SCHEMA) -> None:
@@ -21,6 +21,29 @@ def install(connection: object, *, schema: str = DEFAULT_SCHEMA) -> None:
             database.execute(install_script(schema))
 
 
+def configure_operation(
+    connection: object, operation: str, *, commit: bool | None = None, schema: str = DEFAULT_SCHEMA, **settings: object
+) -> None:
+    """Creates the operation's contract, or changes the named settings of an existing one. `commit` is as in `once`.
+
+    Each further keyword is a setting of the contract, such as `retention=timedelta(days=7)` or `reconcile=False`. Pass
+    a `timedelta` for an interval, a list for an array, and None to restore a default. An unknown setting or an invalid
+    value raises `InvalidArgumentError`, and changes nothing.
+
+    Call it in a migration, as the owner of the tables. It also works with `alembic upgrade --sql`, and does nothing on
+    other databases.
+    """
+    migrate(connection, contract(schema, operation, settings), commit)
+
+
+def migrate(connection: object, call: Call, commit: bool | None = None) -> None:
+    if _is_offline(connection):
+        _print(connection, call.inline())
+    elif (database := driver(connection)).is_postgresql():
+        with database.transaction(commit):
+            database.call(call)
+
+
 def set_retention(
     connection: object,
     operation: str,
@@ -29,16 +52,11 @@ def set_retention(
     commit: bool | None = None,
     schema: str = DEFAULT_SCHEMA,
 ) -> None:
-    """Sets how long the operation's records are kept; None keeps them indefinitely. `commit` is as in `once`.
+    """Sets how long the operation's records are kept; None keeps them indefinitely.
 
-    Call it in a migration, as the owner of the tables. It also works with `alembic upgrade --sql`, and does nothing on
-    other databases.
+    This is `configure_operation` with only the setting `retention`.
     """
-    if _is_offline(connection):
-        _print(connection, retention(schema, operation, duration).inline())
-    elif (database := driver(connection)).is_postgresql():
-        with database.transaction(commit):
-            database.call(retention(schema, operation, duration))
+    configure_operation(connection, operation, commit=commit, schema=schema, retention=checked_retention(duration))
 
 
 def purge(

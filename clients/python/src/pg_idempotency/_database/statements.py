@@ -2,7 +2,7 @@
 
 import json
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import date, timedelta
 from decimal import Decimal
@@ -163,11 +163,18 @@ def accept(schema: str, subscriber: str, message_id: str, message: object, wait_
     return Call(schema, "accept_message", "*", (text(subscriber), text(message_id), content, interval(wait_timeout)))
 
 
-def retention(schema: str, operation: str, duration: timedelta | None) -> Call:
+def contract(schema: str, operation: str, settings: Mapping[str, object]) -> Call:
+    values = {
+        name: f"{value.total_seconds():f} seconds" if isinstance(value, timedelta) else value
+        for name, value in settings.items()
+    }
+    return Call(schema, "configure_operation", "1", (text(operation), jsonb(values)))
+
+
+def checked_retention(duration: timedelta | None) -> timedelta | None:
     if not isinstance(duration, timedelta | None):
         raise TypeError(f"retention must be a timedelta or None, not {type(duration).__name__}")
-    settings = {"retention": None if duration is None else f"{duration.total_seconds():f} seconds"}
-    return Call(schema, "configure_operation", "1", (text(operation), jsonb(settings)))
+    return duration
 
 
 def purge_batch(schema: str, size: int) -> Call:

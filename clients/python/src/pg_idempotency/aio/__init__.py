@@ -12,10 +12,20 @@ from typing import TypeVar
 from .._core.callbacks import finished
 from .._core.guard.callback import guarded
 from .._database.drivers import async_driver
-from .._database.statements import DEFAULT_SCHEMA, Key, Outcome, Result, accept, install_script, purge_batch, retention
+from .._database.statements import (
+    DEFAULT_SCHEMA,
+    Key,
+    Outcome,
+    Result,
+    accept,
+    checked_retention,
+    contract,
+    install_script,
+    purge_batch,
+)
 from ._attempt import attempt
 
-__all__ = ["attempt", "consume", "install", "once", "purge", "set_retention"]
+__all__ = ["attempt", "configure_operation", "consume", "install", "once", "purge", "set_retention"]
 
 C = TypeVar("C")
 
@@ -73,6 +83,16 @@ async def install(connection: object, *, schema: str = DEFAULT_SCHEMA) -> None:
             await database.execute(install_script(schema))
 
 
+async def configure_operation(
+    connection: object, operation: str, *, commit: bool | None = None, schema: str = DEFAULT_SCHEMA, **settings: object
+) -> None:
+    """The asynchronous version of `pg_idempotency.configure_operation`."""
+    database = async_driver(connection)
+    if database.is_postgresql():
+        async with database.transaction(commit):
+            await database.call(contract(schema, operation, settings))
+
+
 async def set_retention(
     connection: object,
     operation: str,
@@ -82,10 +102,8 @@ async def set_retention(
     schema: str = DEFAULT_SCHEMA,
 ) -> None:
     """The asynchronous version of `pg_idempotency.set_retention`."""
-    database = async_driver(connection)
-    if database.is_postgresql():
-        async with database.transaction(commit):
-            await database.call(retention(schema, operation, duration))
+    retention = checked_retention(duration)
+    await configure_operation(connection, operation, commit=commit, schema=schema, retention=retention)
 
 
 async def purge(

@@ -9,8 +9,8 @@ from django.db import DEFAULT_DB_ALIAS, migrations
 from django.http import HttpResponseBase
 
 from .. import http
-from .._core.install import install, set_retention
-from .._database.statements import DEFAULT_SCHEMA
+from .._core.install import install, migrate
+from .._database.statements import DEFAULT_SCHEMA, checked_retention, contract
 from .._http.options import Options, Owner
 from .._legacy.routes import declared
 from .._support.private_names import check_private_names, is_ninja_operation
@@ -98,29 +98,45 @@ def map_errors(view: Callable[P, HttpResponseBase]) -> Callable[P, HttpResponseB
 class InstallIdempotency(migrations.RunPython):
     """The operation that `migration` returns. Squashed migrations refer to it by this name."""
 
-    def __init__(self, schema: str = DEFAULT_SCHEMA, retention: Mapping[str, timedelta | None] | None = None) -> None:
+    def __init__(
+        self,
+        schema: str = DEFAULT_SCHEMA,
+        retention: Mapping[str, timedelta | None] | None = None,
+        contracts: Mapping[str, Mapping[str, object]] | None = None,
+    ) -> None:
         super().__init__(self._apply, migrations.RunPython.noop)
         self.schema, self.retention = schema, dict(retention or {})
+        self.contracts = {operation: dict(settings) for operation, settings in (contracts or {}).items()}
 
     def _apply(self, _apps: object, editor: Any) -> None:
         install(editor.connection, schema=self.schema)
-        for operation, duration in self.retention.items():
-            set_retention(editor.connection, operation, duration, schema=self.schema)
+        retentions = {name: {"retention": checked_retention(duration)} for name, duration in self.retention.items()}
+        for operation in {**retentions, **self.contracts}:
+            settings = {**retentions.get(operation, {}), **self.contracts.get(operation, {})}
+            migrate(editor.connection, contract(self.schema, operation, settings))
 
     def deconstruct(self) -> tuple[str, list[Any], dict[str, Any]]:
-        return type(self).__name__, [], {"schema": self.schema, "retention": self.retention}
+        # Without this argument, earlier releases can load the squashed migration too.
+        contracts = {"contracts": self.contracts} if self.contracts else {}
+        return type(self).__name__, [], {"schema": self.schema, "retention": self.retention, **contracts}
 
     def describe(self) -> str:
         return f"Install or update the SQL edition of idempotency in schema {self.schema}"
 
 
 def migration(
-    *, schema: str = DEFAULT_SCHEMA, retention: Mapping[str, timedelta | None] | None = None
+    *,
+    schema: str = DEFAULT_SCHEMA,
+    retention: Mapping[str, timedelta | None] | None = None,
+    contracts: Mapping[str, Mapping[str, object]] | None = None,
 ) -> migrations.RunPython:
-    """Returns a migration operation that installs or updates the SQL edition.
+    """Returns a migration operation that installs or updates the SQL edition, and sets contracts.
 
-    `retention` maps operations, such as `http:v1`, to a duration as in `set_retention`.
-    As with `install`, a schema that contains the extension or a newer edition stays as it is, apart from `retention`.
-    The migration does nothing on other databases. Reversing it keeps the keys and the retentions.
+    `contracts` maps operations to their settings, as in `configure_operation`, for example
+    `{"app:v1": {"retention": timedelta(days=7), "reconcile": False}}`. `retention` maps operations to only that
+    setting; if both give an operation a retention, `contracts` applies.
+
+    As with `install`, a schema that contains the extension or a newer edition stays as it is, apart from the contracts.
+    The migration does nothing on other databases. Reversing it keeps the keys and the contracts.
     """
-    return InstallIdempotency(schema, retention)
+    return InstallIdempotency(schema, retention, contracts)
