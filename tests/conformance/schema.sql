@@ -10,6 +10,8 @@ GRANT SELECT, UPDATE ON stock TO shop;
 
 SELECT idempotency.configure_operation('strict:v1', '{"transient_statuses": [423], "max_response_bytes": 2000}');
 SELECT idempotency.configure_operation('repeat:v1', '{"repeatable": true}');
+SELECT idempotency.configure_operation('app:v1', '{"retention": "7 days", "reconcile": false}');
+SELECT idempotency.configure_operation('harmless:v1', '{"retention": "7 days", "reconcile": false, "repeatable": true}');
 
 CREATE FUNCTION fail(code text) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN

@@ -27,6 +27,7 @@ PROBES = {path.name.rpartition("_")[0]: path for path in sorted(HERE.glob("apps/
 BUILT = [name for name in PROBES if name != "axum" or "AXUM_PROGRAMS" in os.environ]
 FRAMEWORKS = os.environ.get("FRAMEWORKS", "").split() or BUILT
 LONG = os.environ.get("LONG") == "1"
+FINAL_UNKNOWN = 500, "outcome_unknown"
 ASGI_WORKER = "--worker-class uvicorn.workers.UvicornWorker"
 
 
@@ -143,6 +144,9 @@ class Response(NamedTuple):
         reason = body["error"]["code"].removeprefix("idempotency_")
         is_temporary = self.status in (409, 503) and reason != "outcome_unknown"
         assert self.headers["Retry-After"] == ("1" if is_temporary else None)
+        is_final = (self.status, reason) == FINAL_UNKNOWN
+        assert self.headers.get_all("Stripe-Should-Retry") == (["false"] if is_final else None)
+        assert self.replayed == is_final or reason == "gone"
         return self.status, reason
 
 

@@ -65,14 +65,23 @@ def database():
 @pytest.fixture(scope="session")
 def old_schema(database):
     """The name of a schema that has the SQL edition of 0.5.0."""
+    return install_release(database, "0.5.0", "old")
+
+
+@pytest.fixture(scope="session")
+def schema_of_0_6(database):
+    return install_release(database, "0.6.0", "v0_6")
+
+
+def install_release(database, version, schema):
     with database.transaction():
-        database.execute("CREATE SCHEMA old; SET LOCAL idempotency_sql.install_schema = old")
-        database.execute((ROOT / "tests/upgrade/0.5.0/hosted.sql").read_text())
-    database.execute("GRANT USAGE ON SCHEMA old TO shop")
-    database.execute("SELECT old.grant_idempotency('shop', 'use', scopes => '{*}')")
-    contracts = "SELECT old.configure_operation('charge:v1', %s), old.configure_operation('picky:v1', %s)"
-    database.execute(contracts, ['{"repeatable": true}', '{"transient_statuses": [423]}'])
-    return "old"
+        database.execute(f"CREATE SCHEMA {schema}; SET LOCAL idempotency_sql.install_schema = {schema}")
+        database.execute((ROOT / f"tests/upgrade/{version}/hosted.sql").read_text())
+    database.execute(f"GRANT USAGE ON SCHEMA {schema} TO shop")
+    database.execute(f"SELECT {schema}.grant_idempotency('shop', 'use', scopes => '{{*}}')")
+    pg_idempotency.configure_operation(database, "charge:v1", repeatable=True, schema=schema)
+    pg_idempotency.configure_operation(database, "picky:v1", transient_statuses=[423], schema=schema)
+    return schema
 
 
 @pytest.fixture

@@ -15,4 +15,6 @@ GRANT USAGE ON entry_id_seq TO shop;
 GRANT USAGE ON SCHEMA idempotency TO shop, shop_reader;
 SELECT idempotency.grant_idempotency(name, 'use', scopes => '{*}') FROM (VALUES ('shop'::regrole), ('shop_reader')) AS r (name);
 SELECT idempotency.configure_operation('charge:v1', '{"repeatable": true, "repeatable_for": "23 hours"}');
+SELECT idempotency.configure_operation('mail:v1', '{"retention": "7 days", "reconcile": false}');
+SELECT idempotency.configure_operation('harmless:v1', '{"retention": "7 days", "reconcile": false, "repeatable": true}');
 SELECT idempotency.configure_operation('picky:v1', '{"transient_statuses": [423], "max_response_bytes": 2000}');

@@ -4,11 +4,13 @@ import itertools
 import json
 from concurrent.futures import ThreadPoolExecutor
 
+import pg_idempotency as package
 import pytest
 from attempt_support import IN_PROGRESS, UNKNOWN, until
 from django.http import Http404
 from fastapi import HTTPException, Response
 from pg_idempotency._attempt.store import BlockingStore, LoopStore
+from pg_idempotency.http import RecoveryCounts, recover_attempts
 from test_round_trips import WAITING
 from werkzeug.exceptions import NotFound
 
@@ -36,10 +38,10 @@ def reasons(logged):
     return [json.loads(line.partition(" reason=")[2]) for line in logged(LINE)]
 
 
-@pytest.fixture(params=["current", "0.5.0"])
+@pytest.fixture(params=["current", "0.6.0", "0.5.0"])
 def release(request, case):
-    if request.param == "0.5.0":
-        case.schema = request.getfixturevalue("old_schema")
+    if fixture := {"0.6.0": "schema_of_0_6", "0.5.0": "old_schema"}.get(request.param):
+        case.schema = request.getfixturevalue(fixture)
     return request.param
 
 
@@ -127,7 +129,7 @@ def test_declared_response_of_the_provider_is_stored(case, framework):
 
 def test_freed_key_has_not_acted(case, framework, release):
     response = send_all(case, case.serve(framework), responding(429, "not_performed"), responding(404))
-    expected = (False, 404, "completed") if release == "current" else (True, 409, "unknown")
+    expected = (False, 404, "completed") if release != "0.5.0" else (True, 409, "unknown")
     assert (case.runs[1].may_have_acted, response.status, case.find()) == expected
 
 
@@ -140,10 +142,11 @@ def test_later_declaration_does_not_settle_an_earlier_run(case, logged):
         case.runs[2].may_have_acted = False
 
 
-def test_handler_does_not_run_without_knowing(case, framework, statements):
+@pytest.mark.parametrize("function", ["attempt_may_have_acted", "needs_reconciliation"])
+def test_handler_does_not_run_without_knowing(case, framework, statements, function):
     send = case.serve(framework, operation="charge:v1")
     send_all(case, send, responding(500))
-    statements.failing = ["attempt_may_have_acted"]
+    statements.failing = [function]
     assert (send().problem, len(case.runs)) == ((503, "unavailable"), 1)
     statements.failing = ()
     assert (send_all(case, send, responding(201)).status, case.runs[1].may_have_acted) == (201, True)
@@ -174,10 +177,48 @@ def test_session_that_still_has_the_old_library(case, monkeypatch):
 def test_ordinary_endings(case, release, statements, logged, options, handlers, state, expected):
     send_all(case, case.serve("flask", **options), *handlers)
     assert case.find() == state
-    if release == "current":
+    if release != "0.5.0":
         assert (statements.errors, reasons(logged)) == ([], expected)
     else:
         assert "42883" not in statements.errors and reasons(logged)[: len(expected)] == expected
+
+
+def test_only_unknown_keys_and_repeated_runs_read_the_contract(case, statements):
+    def calls(send, handler):
+        statements.clear()
+        return send_all(case, send, handler).status, list(statements)
+
+    send, read = case.serve("flask", operation="mail:v1"), ["to_regproc", "needs_reconciliation"]
+    assert calls(send, responding(201)) == (201, ["begin_attempt", "complete_attempt"])
+    assert calls(send, responding(201)) == (201, ["begin_attempt"])
+    case.scope += "-failed"
+    assert calls(send, responding(502)) == (502, ["begin_attempt", "fail_attempt"])
+    assert calls(send, responding(201)) == (500, ["begin_attempt", *read])
+    statements.failing = ["needs_reconciliation"]
+    assert (send().problem, len(case.runs)) == ((503, "unavailable"), 2)
+
+
+def test_contract_that_the_old_library_cannot_read_is_reconciled(case, monkeypatch):
+    async def execute(store, call):
+        return store.execute(call._replace(function="missing") if call.function == "needs_reconciliation" else call)
+
+    monkeypatch.setattr(BlockingStore, "_execute", execute)
+    send = case.serve("flask", operation="harmless:v1")
+    assert (send_all(case, send, responding(500), responding(404)).problem, send().problem) == (UNKNOWN, UNKNOWN)
+
+
+def test_core_function_without_reconciliation(database, case):
+    def call(operation, fn):
+        return package.attempt(database, case.scope, operation, "k", {}, fn)
+
+    for operation in "mail:v1", "harmless:v1":
+        with pytest.raises(ZeroDivisionError):
+            call(operation, lambda _: 1 / 0)
+        assert recover_attempts(database, operation, id, 0.000002, 0.000001) == RecoveryCounts()
+    with pytest.raises(package.OutcomeUnknownError):
+        call("mail:v1", pytest.fail)
+    assert call("harmless:v1", lambda run: package.Result(run.may_have_acted, 402, refused=True)).response is True
+    assert call("harmless:v1", pytest.fail).state == "refused"
 
 
 def test_values_in_the_log_are_escaped(case, framework, logged):

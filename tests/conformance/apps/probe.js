@@ -33,6 +33,8 @@ const SHARED = {
   order: { operation: 'order:v1' },
   observed: { onOutcome },
   observed_repeatable: { operation: 'repeat:v1', onOutcome },
+  unreconciled: { operation: 'app:v1', onOutcome },
+  harmless: { operation: 'harmless:v1' },
   repeatable_hmac: { operation: 'repeat:v1', fingerprintSecret: 'first' },
 };
 const ATTEMPTS = Object.entries(SHARED)

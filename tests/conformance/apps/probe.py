@@ -47,6 +47,8 @@ VARIANTS = {
     "order": {"operation": "order:v1"},
     "observed": {"on_outcome": observe},
     "observed_repeatable": {"operation": "repeat:v1", "on_outcome": observe},
+    "unreconciled": {"operation": "app:v1", "on_outcome": observe},
+    "harmless": {"operation": "harmless:v1"},
 }
 HEADERS = {"Location": "/a: b", "Set-Cookie": "session=secret", "Content-Type": "application/octet-stream"}
 

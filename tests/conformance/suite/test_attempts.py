@@ -7,6 +7,7 @@ from contextlib import ExitStack, closing
 
 import pytest
 from support import (
+    FINAL_UNKNOWN,
     Client,
     configure,
     expire_leases,
@@ -167,6 +168,8 @@ KILLS = {
     "during commit": (ROUTE, "commit waits", 1),
     "after commit": (ROUTE, "lamp", 1),
     "repeatable": ("attempt_repeatable", "lamp", 2),
+    "unreconciled": ("attempt_unreconciled", "lamp", 1),
+    "harmless": ("attempt_harmless", "lamp", 2),
 }
 
 
@@ -194,7 +197,8 @@ def test_killed_application(app, database, case):
     assert client.send(variant).problem == (409, "in_progress")
     expire_leases(client)
     retry = client.send(variant)
-    assert retry.problem == UNKNOWN if variant == ROUTE else (retry.status, retry.replayed) == (201, False)
+    problem = {ROUTE: UNKNOWN, "attempt_unreconciled": FINAL_UNKNOWN}.get(variant)
+    assert retry.problem == problem if problem else (retry.status, retry.replayed) == (201, False)
     assert client.count() == orders
 
 
@@ -207,13 +211,14 @@ def test_repeatable_route_keeps_its_provider_key(client):
     assert client.send("attempt_repeatable", key="other").headers["X-Provider-Key"] != failed.headers["X-Provider-Key"]
 
 
-def test_default_operation_is_never_repeated(client, database):
-    configure(database, "http:v1", repeatable=True)
+@pytest.mark.parametrize("reconcile", [True, False])
+def test_default_operation_is_never_repeated(client, database, reconcile):
+    configure(database, "http:v1", repeatable=True, reconcile=reconcile)
     try:
         client.send(ROUTE, status=500)
         assert [client.retry(ROUTE).problem for _ in range(2)] == [(500, "configuration")] * 2
     finally:
-        configure(database, "http:v1", repeatable=False)
+        configure(database, "http:v1", repeatable=False, reconcile=True)
     assert (client.send(ROUTE).problem, client.count()) == (UNKNOWN, 1)
 
 

@@ -67,6 +67,15 @@ def test_events_of_a_repeatable_route(client):
         assert observer.send(outcome, key, status=status) == status
 
 
+@pytest.mark.attempt
+def test_unreconciled_key_is_reported_and_logged(client, app):
+    observer = Observer(client, "attempt_", "unreconciled", "app:v1")
+    assert [observer.send("unknown", "k", status=502) for _ in range(3)] == [502, 500, 500]
+    output = app.output(observer.start)
+    assert [values[:3] for values in WARNING.findall(output)] == [('"app:v1"', f'"{client.name}"', '"k"')]
+    assert "it may have taken effect" not in output
+
+
 @pytest.mark.once
 @pytest.mark.attempt
 def test_one_warning_for_each_run_that_leaves_no_outcome(client, app):
@@ -109,6 +118,8 @@ def test_ordinary_outcomes_log_no_error_on_the_server(client, database):
         ("secret", [({"status": 400}, 400), ({}, 410)]),
         ("repeatable", [({"status": 502}, 502), ({"raises": 500}, 500), ({}, 201)]),
         ("repeatable", [({"status": 502}, 502), ({"status": 400}, 409), ({}, 409)]),
+        ("unreconciled", [({"status": 502}, 502), ({}, 500)]),
+        ("harmless", [({"status": 502}, 502), ({"status": 400}, 400)]),
     ]
     for key, (variant, requests) in enumerate(stories):
         for plan, status in requests:

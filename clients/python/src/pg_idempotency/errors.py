@@ -112,7 +112,7 @@ class InTransactionError(IdempotencyError):
 
 
 class OutcomeUnknownError(IdempotencyError):
-    """The provider may have performed the attempt. An operator must reconcile it."""
+    """The provider may have performed the attempt. Unless the contract waives it, an operator must reconcile it."""
 
     reason, http_status = "idempotency_outcome_unknown", 409
 

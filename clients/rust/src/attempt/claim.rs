@@ -22,6 +22,8 @@ pub(super) enum Claim {
     Acquired(CurrentAttempt),
     /// The row of the stored outcome.
     Finished(PgRow),
+    /// The outcome is unknown, and nobody will reconcile it.
+    FinalUnknown,
 }
 
 /// Sends the result of the claim, and if the key was acquired, owns it until the outcome is recorded.
@@ -70,7 +72,10 @@ async fn claim(owner: &mut Owner, fingerprint: &str) -> Result<Claim, Error> {
     let (key, sent) = (&owner.key, Instant::now());
     let row = owner.run(|| statements::begin_attempt(key, fingerprint, Some(&owner.token), CLAIM_WAIT)).await?;
     if !statements::is_acquired(&row) {
-        statements::require_finished(&row)?;
+        match statements::require_finished(&row) {
+            Err(Error::OutcomeUnknown(_)) if !owner.needs_reconciliation().await? => return Ok(Claim::FinalUnknown),
+            result => result?,
+        }
         if key.options.durable_replays {
             statements::prepare_replay(&mut *owner.pool.acquire().await?, &key.options).await?;
         }
@@ -82,8 +87,10 @@ async fn claim(owner: &mut Owner, fingerprint: &str) -> Result<Claim, Error> {
     if may_have_acted && owner.key.operation == DEFAULT_OPERATION {
         reject_if_repeatable(owner).await?;
     }
-    let (provider_key, number) = (row.try_get("provider_key")?, row.try_get("attempt")?);
-    Ok(Claim::Acquired(CurrentAttempt::new(provider_key, number, may_have_acted, owner.lease.clone())))
+    // Withholding a refusal helps only if someone will find out what the earlier run did.
+    let withholds_refusals = may_have_acted && owner.needs_reconciliation().await?;
+    let (provider_key, number, lease) = (row.try_get("provider_key")?, row.try_get("attempt")?, owner.lease.clone());
+    Ok(Claim::Acquired(CurrentAttempt::new(provider_key, number, may_have_acted, withholds_refusals, lease)))
 }
 
 /// All routes share the default operation, so its contract must not let a handler run again.

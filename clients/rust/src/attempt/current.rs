@@ -38,15 +38,31 @@ pub struct CurrentAttempt {
     pub number: i32,
     lease: Lease,
     may_have_acted: bool,
+    withholds_refusals: bool,
     not_performed: Arc<AtomicBool>,
     provider_responded: Arc<AtomicBool>,
     withheld: Arc<OnceLock<StatusCode>>,
 }
 
 impl CurrentAttempt {
-    pub(super) fn new(provider_key: String, number: i32, may_have_acted: bool, lease: Lease) -> Self {
+    pub(super) fn new(
+        provider_key: String,
+        number: i32,
+        may_have_acted: bool,
+        withholds_refusals: bool,
+        lease: Lease,
+    ) -> Self {
         let (not_performed, provider_responded, withheld) = Default::default();
-        Self { provider_key, number, lease, may_have_acted, not_performed, provider_responded, withheld }
+        Self {
+            provider_key,
+            number,
+            lease,
+            may_have_acted,
+            withholds_refusals,
+            not_performed,
+            provider_responded,
+            withheld,
+        }
     }
 
     /// Returns true if an earlier run of this key is unsettled, so the provider may have acted. It is false on the
@@ -55,8 +71,9 @@ impl CurrentAttempt {
     /// run.
     ///
     /// Such a run should first look up the earlier call. **Its 4xx response, other than 408, makes the key `unknown`**
-    /// and is replaced with 409 `outcome_unknown`, unless it calls [`provider_responded`](Self::provider_responded).
-    /// A 2xx or 3xx response is stored, so without a provider call it can hide the earlier one.
+    /// and is replaced with 409 `outcome_unknown`, unless it calls [`provider_responded`](Self::provider_responded)
+    /// or the contract has `"reconcile": false`. A 2xx or 3xx response is stored, so without a provider call it can
+    /// hide the earlier one.
     ///
     /// ```
     /// # use axum::http::StatusCode;
@@ -86,7 +103,7 @@ impl CurrentAttempt {
     /// Returns true if a response with this status must be replaced, and remembers that. A client takes a 4xx response
     /// as final, and pays again with a new key. The replacement itself passes.
     pub(super) fn withhold(&self, status: StatusCode) -> bool {
-        self.may_have_acted
+        self.withholds_refusals
             && status::effects(status).attempt == Final::IfSettled
             && !self.provider_responded.load(Ordering::Relaxed)
             && self.withheld.set(status).is_ok()

@@ -15,7 +15,7 @@ use super::recorder::{Phase, Progress, Run};
 use crate::core::lease::Owner;
 use crate::database::{Detail, Error, Key, Mistake};
 use crate::http::identity::{self, IGNORED_KEY, Identity};
-use crate::http::{Config, Observer, RequestOutcome, Upload, stored};
+use crate::http::{Config, Observer, RequestOutcome, Upload, problem, stored};
 
 /// Claims the request's key, if it has one. An error is the response to send instead of running the handler.
 pub(crate) async fn start(config: &Arc<Config>, request: &mut Parts, upload: &Upload) -> Result<Option<Run>, Response> {
@@ -67,6 +67,7 @@ async fn claim_key(
             progress.set(Phase::Running);
             Ok(Ok(Run { config: Arc::clone(config), attempt, progress, report: Some(handler_sender) }))
         }
+        Claim::FinalUnknown => Ok(Err(problem::final_unknown())),
         Claim::Finished(row) if row.try_get::<Option<&str>, _>("response")?.is_none() => {
             Err(Error::Gone(Detail::new("the request has ended, and its response was not stored")))
         }

@@ -96,7 +96,9 @@ impl<E: Into<BoxError>> From<E> for Failure {
 /// If `call` has returned a response, the error says that the provider was called, and has it as [`Error::response`].
 ///
 /// After any other failure than `not_performed`, the attempt is unsettled: a retry calls the provider with the same
-/// provider key if the operation is `repeatable`, and otherwise fails with `OutcomeUnknown`.
+/// provider key if the operation is `repeatable`, and otherwise fails with `OutcomeUnknown`. If the contract has
+/// `"reconcile": false`, the error is the same, until the purge removes the key. A repeated run's refusal is stored with
+/// either setting.
 ///
 /// # Cancellation
 ///

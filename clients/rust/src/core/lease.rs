@@ -90,6 +90,20 @@ impl Owner {
         Ok(self.may_have_acted.load(Relaxed))
     }
 
+    /// Reads the contract's `reconcile`. It counts as true if the role cannot call that function of version 0.7.0.
+    pub async fn needs_reconciliation(&self) -> Result<bool, Error> {
+        const FUNCTION: &str = "needs_reconciliation";
+        let Key { options, operation, .. } = &self.key;
+        if !self.run(|| statements::may_call(options, FUNCTION)).await?.try_get::<bool, _>(0)? {
+            return Ok(true);
+        }
+        match self.run(|| statements::select(options, "*", FUNCTION, "$1").bind(operation)).await {
+            // The session has loaded the library of an older version.
+            Err(error) if error.has_sqlstate(UNDEFINED_FUNCTION) => Ok(true),
+            result => Ok(result?.try_get(0)?),
+        }
+    }
+
     pub fn is_legacy(&self) -> bool {
         self.is_legacy.load(Relaxed)
     }

@@ -108,7 +108,7 @@ reasons! {
     InProgress = "in_progress", 409;
     /// Another worker has taken over the attempt.
     StaleAttempt = "stale_attempt", 409;
-    /// The provider may have performed an earlier attempt. An operator must reconcile it.
+    /// The provider may have performed an earlier attempt. Unless the contract waives it, an operator must reconcile it.
     OutcomeUnknown = "outcome_unknown", 409;
     /// The key was canceled.
     Abandoned = "abandoned", 410;

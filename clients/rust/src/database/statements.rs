@@ -39,6 +39,12 @@ pub(crate) fn call(key: &Key, columns: &str, function: &str, arguments: &str) ->
         .bind(&key.key)
 }
 
+/// Asks whether the function exists and the role may call it. Trying it would write an error to the server's log.
+pub(crate) fn may_call(options: &Options, function: &str) -> Statement {
+    let name = format!("\"{}\".{function}", options.schema.replace('"', "\"\""));
+    sqlx::query("SELECT pg_catalog.has_function_privilege(pg_catalog.to_regproc($1), 'EXECUTE') IS TRUE").bind(name)
+}
+
 /// Runs the first call for a key or message, which is the one that finds an installation missing.
 pub(crate) async fn first_call(
     connection: &mut PgConnection,

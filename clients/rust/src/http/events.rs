@@ -8,6 +8,7 @@ use axum::response::Response;
 use tracing::Span;
 
 use super::mode::Mode;
+use super::problem::FinalUnknown;
 use super::status::{is_fault, status_code};
 use super::stored::Marker;
 use crate::database::{Error, Key};
@@ -44,7 +45,7 @@ pub enum RequestOutcome {
     Mismatch,
     /// Status 410: the key was canceled, or its response is not stored.
     Gone,
-    /// The request left the key `unknown`, could not record its outcome, or got status 409 `outcome_unknown`.
+    /// The request left the key `unknown`, could not record its outcome, or got `outcome_unknown` (409 or 500).
     Unknown,
     /// The handler ran without effect: it called `not_performed`, or rolled back with a status below 500.
     Freed,
@@ -75,6 +76,7 @@ impl RequestOutcome {
     pub(crate) fn of_retry(result: Result<&Response, &Error>) -> Self {
         match result {
             Ok(replay) if replay.extensions().get::<Marker>().is_some() => Self::Gone,
+            Ok(replay) if replay.extensions().get::<FinalUnknown>().is_some() => Self::Unknown,
             Ok(_) => Self::Replayed,
             Err(Error::InProgress(_)) => Self::InProgress,
             Err(Error::RequestMismatch(_)) => Self::Mismatch,

@@ -2,11 +2,11 @@
 
 use axum::Extension;
 use axum::http::StatusCode;
-use axum::http::header::{CONTENT_TYPE, RETRY_AFTER};
+use axum::http::header::{CONTENT_TYPE, HeaderName, RETRY_AFTER};
 use axum::response::{IntoResponse, Response};
 use serde_json::json;
 
-use super::response::Rollback;
+use super::response::{REPLAYED, Rollback};
 use super::status::status_code;
 use crate::database::Error;
 
@@ -14,6 +14,11 @@ use crate::database::Error;
 #[derive(Clone)]
 pub(crate) struct ReadOnly;
 
+/// Marks the response of [`final_unknown`].
+#[derive(Clone)]
+pub(crate) struct FinalUnknown;
+
+const SHOULD_RETRY: HeaderName = HeaderName::from_static("stripe-should-retry");
 const LOG: &str = "pg_idempotency::axum::response";
 pub(crate) const PROBLEM_JSON: &str = "application/problem+json";
 
@@ -38,11 +43,23 @@ impl IntoResponse for Error {
 
 pub(crate) fn problem(error: &Error) -> String {
     let status = status_code(error.http_status());
-    let (kind, detail) = if status.is_server_error() {
-        ("api_error", "the server could not complete the request; retry with the same key".into())
+    if status.is_server_error() {
+        body(status, error, "the server could not complete the request; retry with the same key")
     } else {
-        ("idempotency_error", format!("{error}{}", differing_parts(error).unwrap_or_default()))
-    };
+        body(status, error, &format!("{error}{}", differing_parts(error).unwrap_or_default()))
+    }
+}
+
+/// Returns the response for an unknown outcome that nobody will reconcile.
+pub(crate) fn final_unknown() -> Response {
+    let status = StatusCode::INTERNAL_SERVER_ERROR;
+    let detail = "the outcome of the request with this idempotency key is unknown; it may have taken effect";
+    let headers = [(CONTENT_TYPE, PROBLEM_JSON), (REPLAYED, "true"), (SHOULD_RETRY, "false")];
+    (status, Extension(FinalUnknown), headers, body(status, &Error::outcome_unknown(), detail)).into_response()
+}
+
+fn body(status: StatusCode, error: &Error, detail: &str) -> String {
+    let kind = if status.is_server_error() { "api_error" } else { "idempotency_error" };
     // Stripe's SDKs recognize a failure by the "error" member.
     let problem = json!({
         "title": status.canonical_reason(),

@@ -45,7 +45,10 @@ impl Database {
 
     /// With the SQL edition of release 0.5.0.
     pub async fn legacy(connections: u32) -> Self {
-        let edition = include_str!("../../../../tests/upgrade/0.5.0/hosted.sql");
+        Self::released(connections, include_str!("../../../../tests/upgrade/0.5.0/hosted.sql")).await
+    }
+
+    pub async fn released(connections: u32, edition: &str) -> Self {
         Self::connect(connections, &create_installed(format!("SET LOCAL search_path = idempotency; {edition}")).await)
     }
 

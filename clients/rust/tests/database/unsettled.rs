@@ -227,3 +227,52 @@ async fn database_of_0_5_0_has_the_same_outcomes() {
     let (after_freed, errors) = ordinary_outcomes(Database::legacy(1).await).await;
     assert!(after_freed && errors > 0);
 }
+
+#[tokio::test]
+async fn database_of_0_6_0_has_the_same_outcomes_and_no_error() {
+    let database = Database::released(1, include_str!("../../../../tests/upgrade/0.6.0/hosted.sql")).await;
+    assert_eq!(ordinary_outcomes(database).await, (false, 0));
+}
+
+#[tokio::test]
+async fn only_unknown_keys_and_repeated_runs_read_the_contract() {
+    let database = Database::new(1).await;
+    let replace = async |condition: &str| {
+        let sql = format!(
+            "DROP FUNCTION IF EXISTS idempotency.needs_reconciliation;
+             CREATE FUNCTION idempotency.needs_reconciliation(text) RETURNS bool
+                 LANGUAGE plpgsql AS 'BEGIN RAISE {condition}; END'"
+        );
+        database.observer.execute(sqlx::AssertSqlSafe(sql)).await.unwrap();
+    };
+    database.observer.execute("ALTER FUNCTION idempotency.needs_reconciliation RENAME TO hidden").await.unwrap();
+    replace("serialization_failure").await;
+    let apps = ["mail:v1", "repeatable:v1"].map(|operation| planned(database.attempt_layer().operation(operation)));
+    for app in &apps {
+        for (key, plan, status) in [("a", "201", 201), ("a", "201", 201), ("b", "502", 502), ("b", "201", 503)] {
+            assert_eq!(run(app, key, plan).await.status, status);
+        }
+    }
+    assert_eq!(database.settled("repeatable:v1", "b").await, "released");
+
+    // As in a session that still has an older library.
+    replace("undefined_function").await;
+    for app in &apps {
+        assert_eq!(run(app, "b", "402").await.problem(), (409, "outcome_unknown".into()));
+    }
+}
+
+#[tokio::test]
+async fn core_function_without_reconciliation() {
+    let Database { pool, .. } = &Database::new(1).await;
+    let call = async |operation, result: Result<Completion<()>, Failure>| {
+        attempt(pool, Key::new("ada", operation, "k"), &(), async |_| result, async |_, _| Ok(())).await
+    };
+    for operation in ["mail:v1", "repeatable:v1"] {
+        let settings = serde_json::json!({"retention": "7 days", "reconcile": false});
+        pg_idempotency::configure_operation(pool, "idempotency", operation, &settings).await.unwrap();
+        call(operation, Err("timeout".into())).await.unwrap_err();
+    }
+    assert!(matches!(call("mail:v1", Ok(Completion::new(()))).await, Err(Error::OutcomeUnknown(_))));
+    assert!(call("repeatable:v1", Ok(Completion::refused(()))).await.unwrap().refused);
+}

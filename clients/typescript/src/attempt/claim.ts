@@ -36,7 +36,8 @@ export interface RouteAttempt {
   /**
    * True if an earlier run is unsettled, so the provider may already have acted. Look up that effect before any check
    * of your own. A 4xx response other than 408 then leaves the key `unknown`, and the client gets 409, unless you have
-   * called `providerResponded`. Before database version 0.6.0, true for every later run.
+   * called `providerResponded` or the contract has `reconcile: false`. Before database version 0.6.0, true for every
+   * later run.
    */
   readonly mayHaveActed: boolean;
   /** True if the lease has expired or the key is no longer this request's. Start no further provider calls then. */
@@ -110,6 +111,7 @@ export class Claim {
   private timeout?: NodeJS.Timeout;
   private isNotPerformed = false;
   private hasProviderResponded = false;
+  private withholdsRefusals = true;
   private isTimedOut = false;
   private finished?: Promise<void>;
 
@@ -149,6 +151,11 @@ export class Claim {
     }
   }
 
+  /** Call it before `start`. Withholding a refusal helps only if someone will find out what the earlier run did. */
+  async readContract(): Promise<void> {
+    this.withholdsRefusals = this.owner.mayHaveActed && (await this.owner.needsReconciliation());
+  }
+
   /** Call it just before the handler. `outerHeaders` are the response headers that middleware has already set. */
   start(request: object, row: Row, outerHeaders: HeaderList): void {
     const { attemptTimeoutMs = ATTEMPT_TIMEOUT_MS } = this.options;
@@ -170,7 +177,7 @@ export class Claim {
    */
   substitute(status: number, headers: Iterable<[string, string]>): HttpResponse | undefined {
     const isFinal = isClientError(status) && ruleFor(status).attempt === 'store';
-    if (!isFinal || !this.owner.mayHaveActed || this.hasProviderResponded) return undefined;
+    if (!isFinal || !this.withholdsRefusals || this.hasProviderResponded) return undefined;
     this.replacedStatus = status;
     const response = problem(new OutcomeUnknownError(UNSETTLED))!;
     return { ...response, headers: [...sharedHeaders([...headers], this.outerHeaders), ...response.headers] };

@@ -9,7 +9,7 @@ import { AWAIT_DURABILITY, type Key } from '../database/statements.js';
 import { Report } from '../http/events.js';
 import type { Fingerprint } from '../http/fingerprint/request.js';
 import { DEFAULT_OPERATION } from '../http/options.js';
-import { problem } from '../http/problem.js';
+import { finalUnknown, problem } from '../http/problem.js';
 import type { HeaderList, HttpResponse } from '../http/response.js';
 import { type Incoming, Route } from '../http/route.js';
 import { withEntry } from '../support/troubleshooting.js';
@@ -59,8 +59,13 @@ export class AttemptRoute<Request extends object> extends Route<Request> {
       if (exchange.missing)
         throw setupError(`mode 'attempt' cannot see the response; ${exchange.missing}`, 'a-route-is-not-set-up');
       const [claim, row] = await this.poll(exchange, key, await this.fingerprint(exchange), report);
+      if (row.state === 'unknown' && !(await claim.owner.needsReconciliation())) {
+        report.send('unknown');
+        return finalUnknown();
+      }
       if (row.state !== 'acquired') return await this.replay(exchange, row, report);
       await this.rejectRepeatableDefault((owned = claim));
+      await claim.readContract();
       if (exchange.hasResponded()) return await claim.skip().then(() => 'responded');
       claim.start(exchange.request, row, exchange.outerHeaders());
       return claim;

@@ -67,6 +67,9 @@ const RECONNECT_DELAYS_MS = [0, 200];
  * Throws `InTransactionError`, `InProgressError`, `OutcomeUnknownError` or `RequestMismatchError` without calling `fn`.
  * Throws `ResponseNotStoredError` if the result is not JSON or the database is unreachable, and `StaleAttemptError` if
  * another worker has taken over. Both have the result in `response`.
+ *
+ * If the contract has `reconcile: false`, an unknown outcome still throws `OutcomeUnknownError`, until the purge removes
+ * the key. A repeated run's refusal is stored with either setting.
  */
 export async function attempt<R, T, Tx = ClientBase>(
   database: Database<Tx>,

@@ -16,6 +16,7 @@ export const NOT_RECORDED = 'the outcome could not be recorded';
 
 const UNDEFINED_FUNCTION = '42883';
 const MAY_HAVE_ACTED = new Columns({ acted: 'may_have_acted' });
+const NEEDS_RECONCILIATION = new Columns({ needed: 'needs_reconciliation' });
 
 /** Each method that leaves the key without an outcome logs that. A `note` goes into the attempt's history. */
 export class Ownership {
@@ -53,6 +54,18 @@ export class Ownership {
   /** Whether the role can call the functions of 0.6.0. Trying one would write an error to an older server's log. */
   async isCurrent(): Promise<boolean> {
     return (this.hasNewFunctions ??= isTrue((await this.commit(this.key.mayCall('fail_attempt'))).allowed));
+  }
+
+  /** Reads the contract's `reconcile`. It counts as true if the role cannot call that function of 0.7.0. */
+  async needsReconciliation(): Promise<boolean> {
+    const name = 'needs_reconciliation';
+    if (!isTrue((await this.commit(this.key.mayCall(name))).allowed)) return true;
+    try {
+      return isTrue((await this.commit(this.key.callOnOperation(name, NEEDS_RECONCILIATION))).needed);
+    } catch (error) {
+      if (!hasOlderLibrary(error)) throw error;
+      return true;
+    }
   }
 
   /** Ends a run that had no effect. */
@@ -108,8 +121,7 @@ export class Ownership {
     try {
       return (await this.isCurrent()) ? await commit(call) : undefined;
     } catch (error) {
-      // After an update of the extension, a session that has loaded the older library lacks the function's code.
-      if (![error, (error as Error)?.cause].some((each) => sqlstate(each) === UNDEFINED_FUNCTION)) throw error;
+      if (!hasOlderLibrary(error)) throw error;
       this.hasNewFunctions = false;
     }
   }
@@ -117,6 +129,11 @@ export class Ownership {
   private async end(name: string, note: string): Promise<void> {
     await this.commit(this.key.call(name, STATE, this.token, text(note)));
   }
+}
+
+/** After an update of the extension, a session that has loaded the older library lacks a new function's code. */
+function hasOlderLibrary(error: unknown): boolean {
+  return [error, (error as Error)?.cause].some((each) => sqlstate(each) === UNDEFINED_FUNCTION);
 }
 
 function falseIfWrongState(error: unknown): false {

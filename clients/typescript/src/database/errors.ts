@@ -87,7 +87,7 @@ export class InTransactionError extends IdempotencyError {
   override readonly reason = 'idempotency_in_transaction';
 }
 
-/** The provider may have performed the attempt. An operator must reconcile it. */
+/** The provider may have performed the attempt. Unless the contract waives it, an operator must reconcile it. */
 export class OutcomeUnknownError extends IdempotencyError {
   override readonly reason = 'idempotency_outcome_unknown';
   override readonly httpStatus = 409;

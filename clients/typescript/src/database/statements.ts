@@ -113,6 +113,11 @@ export class Key {
     return new Call(this.schema, name, columns, all, Boolean(this.scopeSetting));
   }
 
+  /** For a function whose only argument is the operation. */
+  callOnOperation(name: string, columns: Columns): Call {
+    return new Call(this.schema, name, columns, [text(this.operation)]);
+  }
+
   /** Its column `allowed` says whether the schema has the function, and the role may call it. */
   mayCall(name: string): Call {
     return new Call('pg_catalog', 'to_regproc', ALLOWED, [

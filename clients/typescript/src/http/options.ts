@@ -26,7 +26,7 @@ const UNUSED_TRANSACTION = ['warn', 'error', 'ignore'] as const;
  * - `executed`: the handler ran, and the key is completed.
  * - `replayed`: a stored response was sent.
  * - `in_progress`, `mismatch`, `gone`: the request got that 409, 422 or 410.
- * - `unknown`: the request left the key unknown, could not record its outcome, or got 409 `outcome_unknown`.
+ * - `unknown`: the request left the key unknown, could not record its outcome, or got `outcome_unknown` (409 or 500).
  * - `freed`: the handler had no effect. It called `notPerformed()`, or rolled back with a status below 500.
  * - `failed`: any other failure that a retry may resolve.
  * - `rejected`: the adapter rejected the request, for example for a malformed key or an oversized body.

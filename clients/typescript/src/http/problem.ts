@@ -26,15 +26,23 @@ export function problem(error: unknown, log: (error: unknown) => void = console.
   if (isServerError(status) || (status === 400 && sqlstate(known.cause))) log(known);
   const message = known instanceof RequestMismatchError ? describeMismatch(known) : known.message;
   const detail = isServerError(status) ? 'the server could not complete the request; retry with the same key' : message;
-  // Stripe's SDKs recognize a failure by the "error" member.
-  const summary = {
-    type: isServerError(status) ? 'api_error' : 'idempotency_error',
-    code: known.reason,
-    message: detail,
-  };
-  const headers: HeaderList = [['content-type', 'application/problem+json']];
   // An unknown outcome lasts until an operator resolves it.
-  if (status === 503 || (status === 409 && !(known instanceof OutcomeUnknownError))) headers.push(['retry-after', '1']);
+  const isTemporary = status === 503 || (status === 409 && !(known instanceof OutcomeUnknownError));
+  return toResponse(status, known.reason, detail, isTemporary ? [['retry-after', '1']] : []);
+}
+
+/** Returns the response for an unknown outcome that nobody will reconcile. */
+export function finalUnknown(): HttpResponse {
+  const detail = 'the outcome of the request with this idempotency key is unknown; it may have taken effect';
+  return toResponse(500, new OutcomeUnknownError().reason, detail, [
+    ['idempotent-replayed', 'true'],
+    ['stripe-should-retry', 'false'],
+  ]);
+}
+
+function toResponse(status: number, reason: string, detail: string, headers: HeaderList): HttpResponse {
+  // Stripe's SDKs recognize a failure by the "error" member.
+  const summary = { type: isServerError(status) ? 'api_error' : 'idempotency_error', code: reason, message: detail };
   const body = JSON.stringify({ title: STATUS_CODES[status], status, detail, error: summary });
-  return { status, headers, body: Buffer.from(body) };
+  return { status, headers: [['content-type', 'application/problem+json'], ...headers], body: Buffer.from(body) };
 }

@@ -1,17 +1,22 @@
-// Runs that leave a key without an outcome, on a current database and on one of release 0.5.0.
+// Runs that leave a key without an outcome, on a current database and on those of earlier releases.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { describe, test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { attempt, NotPerformedError, Result } from 'pg-idempotency';
+import { attempt, configureOperation, NotPerformedError, Result } from 'pg-idempotency';
 import { recoverAttempts, resolveAttempt, RUN_AGAIN } from 'pg-idempotency/http';
 import { newPool, select, until } from '../support/database.js';
 import { created, cut, gate, intercepting, newScope, pool, route } from './support.js';
 
-await pool.query('CREATE SCHEMA released');
-const RELEASED = new URL('../../../../tests/upgrade/0.5.0/hosted.sql', import.meta.url);
-await newPool({ options: '-c search_path=released' }).query(readFileSync(RELEASED, 'utf8'));
+const RELEASES = { released: '0.5.0', v0_6: '0.6.0' };
+for (const [schema, version] of Object.entries(RELEASES)) {
+  await pool.query(`CREATE SCHEMA ${schema}`);
+  const script = new URL(`../../../../tests/upgrade/${version}/hosted.sql`, import.meta.url);
+  await newPool({ options: `-c search_path=${schema}` }).query(readFileSync(script, 'utf8'));
+}
+await configureOperation(pool, 'mail:v1', { retention: '7 days', reconcile: false });
+await configureOperation(pool, 'harmless:v1', { retention: '7 days', reconcile: false, repeatable: true });
 
 const respond = (status) => new Response('body', { status });
 const lost = () => respond(502);
@@ -28,8 +33,8 @@ const watched = intercepting((text, run) =>
   run().catch((error) => (errors.push(error.message), Promise.reject(error))),
 );
 
-for (const schema of ['idempotency', 'released']) {
-  const isCurrent = schema === 'idempotency';
+for (const schema of ['idempotency', ...Object.keys(RELEASES)]) {
+  const isCurrent = schema !== 'released';
   for (const [operation, repeatable] of [
     ['repeat:v1', true],
     ['single:v1', false],
@@ -40,7 +45,7 @@ for (const schema of ['idempotency', 'released']) {
     ]);
   }
 
-  describe(isCurrent ? 'a current database' : 'a database of 0.5.0', () => {
+  describe(`a database of ${RELEASES[schema] ?? 'this release'}`, () => {
     const repeatable = (handler, options) =>
       route(handler, { pool: watched, schema, operation: 'repeat:v1', ...options });
     const check = (name, body) =>
@@ -188,6 +193,41 @@ test('a handler does not run if its history cannot be read', async () => {
   );
   await assert.rejects(call(failing, assert.fail), /Connection terminated/);
   assert.equal((await call(pool, ({ mayHaveActed }) => mayHaveActed)).response, true);
+});
+
+test('only unknown keys and repeated runs read the contract', async () => {
+  const called = [];
+  const counting = intercepting((text, run) => (called.push(/FROM "\w+"\.(\w+)\(/.exec(text)?.[1]), run()));
+  const { send } = route(runs(created, lost), { pool: counting, operation: 'mail:v1' });
+  const calls = async (key) => [(await send({ 'idempotency-key': key })).status, ...called.splice(0)];
+  assert.deepEqual(await calls('a'), [201, 'begin_attempt', 'complete_attempt']);
+  assert.deepEqual(await calls('a'), [201, 'begin_attempt']);
+  assert.deepEqual(await calls('b'), [502, 'begin_attempt', 'to_regproc', 'fail_attempt']);
+  assert.deepEqual(await calls('b'), [500, 'begin_attempt', 'to_regproc', 'needs_reconciliation']);
+});
+
+test('a contract that cannot be read is never taken as unreconciled', async () => {
+  for (const [failure, reason, final] of [
+    [cut, 'unavailable', 'released'],
+    [() => pool.query("SELECT fail('42883')"), 'outcome_unknown', 'unknown'],
+  ]) {
+    const failing = intercepting((text, run, client) => (/\.needs_reconciliation\(/.test(text) ? failure(client) : run()));
+    for (const operation of ['mail:v1', 'harmless:v1']) {
+      const { send, reaches } = route(runs(lost, freed), { pool: failing, operation });
+      await send();
+      assert.equal((await send()).reason, reason);
+      await reaches(operation === 'mail:v1' ? 'unknown' : final);
+    }
+  }
+});
+
+test('attempt() without reconciliation', async () => {
+  const call = (operation, fn) => attempt(pool, 'core', operation, 'k', {}, fn);
+  for (const operation of ['mail:v1', 'harmless:v1']) await assert.rejects(call(operation, assert.fail));
+  await assert.rejects(call('mail:v1', assert.fail), { name: 'OutcomeUnknownError' });
+  await call('harmless:v1', ({ mayHaveActed }) => new Result(mayHaveActed, { httpStatus: 402, refused: true }));
+  const { state, response } = await call('harmless:v1', assert.fail);
+  assert.deepEqual([state, response], ['refused', true]);
 });
 
 test('the warning is one line of ASCII without the error, and needs no log option', async () => {

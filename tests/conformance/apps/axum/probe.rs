@@ -186,6 +186,8 @@ async fn main() -> io::Result<()> {
         ("order", layer().operation("order:v1")),
         ("observed", layer().on_outcome(print_and_panic)),
         ("observed_repeatable", layer().operation("repeat:v1").on_outcome(print_and_panic)),
+        ("unreconciled", layer().operation("app:v1").on_outcome(print_and_panic)),
+        ("harmless", layer().operation("harmless:v1")),
         ("unscoped", IdempotencyLayer::new(pool.clone(), |request| in_query(request, "scope"))),
         ("guest", IdempotencyLayer::new(pool.clone(), |_| Scope::UNPROTECTED)),
     ];

@@ -10,7 +10,7 @@ from typing import Any
 from .._core.lease import NOT_STARTED, OUTCOME_UNKNOWN, STATEMENT_WAIT, Lease, require_finished
 from .._database.statements import AWAIT_DURABILITY, Row
 from .._http.events import Report
-from .._http.problem import not_stored, problem
+from .._http.problem import final_unknown, not_stored, problem
 from .._http.route import Route
 from .._http.status import is_success, rule
 from .._http.stored import DEFAULT_OPERATION, Response
@@ -41,8 +41,9 @@ class RouteAttempt:
         """Whether an earlier run of this key may have reached the provider. If so, first look up what it did.
 
         A 4xx response other than 408 then makes the key `unknown`, and the client gets 409 instead, unless the handler
-        has called `provider_responded`. A 2xx or 3xx response is stored even if the handler has not asked the provider.
-        With a 0.5.0 database, this is true for every run after the first.
+        has called `provider_responded` or the contract has `reconcile` set to false. A 2xx or 3xx response is stored
+        even if the handler has not asked the provider. With a 0.5.0 database, this is true for every run after the
+        first.
         """
         return self._may_have_acted
 
@@ -114,6 +115,7 @@ class Exchange:
         self._handlers, self._has_run, self._has_acted = 0, False, False
         self._has_started = self._has_ended = self._is_settled = False
         self._fault: str | None = None
+        self._withholds_refusals = False
 
     async def claim(
         self, store: Store, route: Route, report: Report, request: dict[str, str], accept_encoding: str | None
@@ -122,7 +124,13 @@ class Exchange:
         assert report.key
         self.route, lease, report.outcome = route, Lease(report.key, route.lease), "failed"
         with report.sending_errors():
-            row = await self._begin(store, lease, route.stored_fingerprint(request), route.wait_timeout or 0)
+            try:
+                row = await self._begin(store, lease, route.stored_fingerprint(request), route.wait_timeout or 0)
+            except OutcomeUnknownError as error:
+                if await lease.needs_reconciliation(store.call):
+                    raise
+                report.note_error(error)
+                raise self.replace(final_unknown()) from None
             if row[0] != "acquired":
                 if row[2] is None:
                     raise GoneError("the response for this idempotency key is no longer stored")
@@ -133,6 +141,7 @@ class Exchange:
             await lease.prepare(store.call, row)
             if lease.may_have_acted and route.operation == DEFAULT_OPERATION:
                 await _reject_repeatable(store, lease)
+            self._withholds_refusals = await _withholds_refusals(store, lease)
         with self._lock:
             self._keeper = Keeper(store, lease, route.attempt_timeout, report)
             self.attempt = RouteAttempt(row[4], row[6], self._keeper.has_lost_lease, lease.may_have_acted)
@@ -219,7 +228,7 @@ class Exchange:
         """The client would take the status as final, and pay again with a new key."""
         if not self.attempt or self.replacement or is_success(status) or rule(status).attempt != "store":
             return False
-        return self.attempt.may_have_acted and not self.attempt._has_provider_responded
+        return self._withholds_refusals and not self.attempt._has_provider_responded
 
     def substitute(self, headers: Headers) -> Response:
         """Returns the replacement to send. `headers` are those of the response that has reached the middleware."""
@@ -289,6 +298,15 @@ class Exchange:
         if self.route.has_failed(response):
             return Ending(f"is_failure with {note}")
         return Ending(note, self.route.to_store(response), status)
+
+
+async def _withholds_refusals(store: Store, lease: Lease) -> bool:
+    """Withholding a refusal helps only if someone will find out what the earlier run did."""
+    try:
+        return lease.may_have_acted and await lease.needs_reconciliation(store.call)
+    except Exception:
+        await lease.give_up(store.call, NOT_STARTED, is_free=True)
+        raise
 
 
 async def _reject_repeatable(store: Store, lease: Lease) -> None:

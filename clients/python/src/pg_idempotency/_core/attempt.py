@@ -90,6 +90,9 @@ def attempt(
     `fn`. If a SQLAlchemy or Django connection is lost during the call, the attempt is completed on a new one, unless
     `fn` has left a transaction open. `record` then runs without the old connection's session settings. If that fails,
     or the response is not JSON, `ResponseNotStoredError` has the provider's `response`.
+
+    If the contract has `reconcile` set to false, an unknown outcome still raises `OutcomeUnknownError`, until the purge
+    removes the key. A repeated run's refusal is stored with either setting.
     """
     check_callback(fn)
     check_callback(record)

@@ -4,7 +4,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from uuid import uuid4
 
-from .._database.statements import OUTCOME, Argument, Call, Key, Result, Row, integer, interval, jsonb, text
+from .._database.statements import OUTCOME, Argument, Call, Key, Result, Row, integer, interval, jsonb, may_call, text
 from .._support.log import fields, logger
 from ..errors import ConfigurationError, InProgressError, OutcomeUnknownError, WrongStateError, sqlstate
 
@@ -63,8 +63,7 @@ class Lease:
         try:
             return await send(call) if self.is_database_current else None
         except Exception as error:
-            # After an update of the extension, a session can still have the old library.
-            if _UNDEFINED_FUNCTION not in (sqlstate(error), sqlstate(error.__cause__ or error)):
+            if not _has_old_library(error):
                 raise
             self.is_database_current = False
             return None
@@ -82,6 +81,16 @@ class Lease:
         except Exception:
             await self.give_up(send, NOT_STARTED, is_free=True)
             raise
+
+    async def needs_reconciliation(self, send: Send) -> bool:
+        """Reads the contract's `reconcile`. It counts as true if the role cannot call that function of 0.7.0."""
+        call = Call(self.key.schema, "needs_reconciliation", "*", (text(self.key.operation),))
+        try:
+            return (await send(may_call(call)))[0] is not True or (await send(call))[0] is not False
+        except Exception as error:
+            if not _has_old_library(error):
+                raise
+            return True
 
     async def fail_if_transient(self, send: Send, status: int) -> str | None:
         """Ends the attempt if the contract lists the status, and returns its state. A 0.5.0 database gives None."""
@@ -141,6 +150,11 @@ class Lease:
         """Call this while handling the error."""
         logger.exception("could not record the end of an attempt (%s)", note)
         self.warn(f"the outcome could not be recorded ({note})")
+
+
+def _has_old_library(error: Exception) -> bool:
+    """After an update of the extension, a session can see a function whose code it has not loaded."""
+    return _UNDEFINED_FUNCTION in (sqlstate(error), sqlstate(error.__cause__ or error))
 
 
 def require_finished(state: str, retry_after: float | None = None) -> None:

@@ -177,6 +177,13 @@ def checked_retention(duration: timedelta | None) -> timedelta | None:
     return duration
 
 
+def may_call(call: Call) -> Call:
+    """Asks whether the function exists and the role may call it. Trying it would log an error on the server."""
+    schema = call.schema.replace('"', '""')
+    allowed = "pg_catalog.has_function_privilege(to_regproc::pg_catalog.oid, 'EXECUTE'::text)"
+    return Call("pg_catalog", "to_regproc", allowed, (text(f'"{schema}".{call.function}'),))
+
+
 def purge_batch(schema: str, size: int) -> Call:
     return Call(schema, "purge_idempotency_batch", "*", (integer(size),))
 

@@ -47,7 +47,8 @@ class OutcomeEvent:
     - `in_progress`: another request holds the key (409).
     - `mismatch`: the key was used for another request (422).
     - `gone`: the key was used or abandoned, and has no stored response (410).
-    - `unknown`: the request left the key `unknown`, could not record its outcome, or found the key `unknown` (409).
+    - `unknown`: the request left the key `unknown`, could not record its outcome, or found the key `unknown` (409,
+      or 500 if the contract has `reconcile` set to false).
     - `freed`: the handler called `not_performed()`, or its transaction rolled back with a status below 500.
     - `failed`: another failure that a retry may resolve, such as a rollback with a 5xx status, a failed run of a
       repeatable route, or an unavailable database.

@@ -35,17 +35,27 @@ def problem(error: BaseException) -> Response | None:
         logger.warning("%s", known, exc_info=error)
     elif isinstance(known, RequestMismatchError):
         detail += _differing_parts(differing_paths(known.detail))
+    if status in _RETRY_LATER and not isinstance(known, OutcomeUnknownError):  # That one waits for an operator.
+        return _response(status, known.reason, detail, ("retry-after", "1"))
+    return _response(status, known.reason, detail)
+
+
+def final_unknown() -> Response:
+    """Returns the response for an unknown outcome that nobody will reconcile."""
+    detail = "the outcome of the request with this idempotency key is unknown; it may have taken effect"
+    headers = ("idempotent-replayed", "true"), ("stripe-should-retry", "false")
+    return _response(500, OutcomeUnknownError.reason, detail, *headers)
+
+
+def _response(status: int, reason: str, detail: str, *headers: tuple[str, str]) -> Response:
     # Stripe's SDKs recognize a failure by the "error" member.
     summary = {
         "type": "api_error" if is_server_error(status) else "idempotency_error",
-        "code": known.reason,
+        "code": reason,
         "message": detail,
     }
     body = {"title": HTTPStatus(status).phrase, "status": status, "detail": detail, "error": summary}
-    headers = [("content-type", "application/problem+json")]
-    if status in _RETRY_LATER and not isinstance(known, OutcomeUnknownError):  # That one waits for an operator.
-        headers.append(("retry-after", "1"))
-    return Response(status, headers, json.dumps(body).encode())
+    return Response(status, [("content-type", "application/problem+json"), *headers], json.dumps(body).encode())
 
 
 def _differing_parts(paths: list[str]) -> str:
