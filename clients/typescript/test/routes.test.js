@@ -286,5 +286,6 @@ test('a route without a mode is reported when it is declared', (t) => {
   idempotent(assert.fail);
   new nestjs.IdempotencyInterceptor({ pool, scope: randomUUID });
   assert.equal(mock.callCount(), 2);
-  assert.match(String(mock.calls[0].arguments[0]), /^IdempotencyWarning: .*without a mode.*mode: 'attempt'/);
+  assert.match(String(mock.calls[0].arguments[0]), /^IdempotencyWarning: .*without a mode/);
+  assert.match(String(mock.calls[0].arguments[0]), /http\.md#choose-a-mode.*'transaction'.*reconcile: false.*money/);
 });

@@ -15,7 +15,9 @@ use crate::http::fingerprint::Secret;
 use crate::http::{Config, IsolationLevel, Mode, OutcomeEvent, Scope, UnusedTransaction};
 
 const NO_MODE: &str = "an IdempotencyLayer has no mode, so it uses older defaults that can commit half of a handler's \
-    work; set Mode::Attempt, or Mode::Transaction for a short handler that only works on Tx";
+    work; choose by what the handler does (docs/http.md#choose-a-mode): Mode::Transaction if it only writes through Tx, \
+    Mode::Attempt on an operation with \"reconcile\": false if it uses its own pool or sends mail or jobs, \
+    or Mode::Attempt with its own operation and a recovery job if it moves money";
 
 /// Protects routes against retries, in one of two [modes](Mode). The [module](super) describes their rules.
 ///

@@ -3,12 +3,13 @@
 /// How a route is protected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// For a short handler whose effects are all writes on [`Tx`](crate::axum::Tx). They happen exactly once, and a
+    /// For a handler whose effects are all writes on [`Tx`](crate::axum::Tx). They happen exactly once, and a
     /// failed request can be retried. Its locks are held until the response is complete.
     Transaction,
-    /// For an existing handler, or one that calls another system or manages its own transactions. It runs unchanged and
-    /// at most once, but after a crash or a 5xx response an operator must decide. Requires
-    /// [`CaptureLayer`](crate::axum::CaptureLayer).
+    /// For a handler that uses its own pool, sends mail or jobs, or moves money. It runs unchanged and at most once.
+    /// After a crash or a 5xx response, retries get status 409 until a recovery job or an operator decides. Unless the
+    /// handler moves money, give it an operation whose [contract](crate::configure_operation) has `"reconcile": false`:
+    /// retries then get a final 500. Requires [`CaptureLayer`](crate::axum::CaptureLayer).
     Attempt,
 }
 

@@ -196,7 +196,7 @@ async fn missing_mode_is_reported_before_any_request() {
     }
     assert_eq!(log.count("WARN"), 0);
     let app = routes().route_layer(database.layer());
-    assert_eq!(log.count("has no mode"), 1);
+    assert_eq!((log.count("has no mode"), log.count("http.md#choose-a-mode")), (1, 1));
     assert_eq!(send(&app, Request::post("/a")).await.status, 200);
     assert_eq!(log.count("WARN"), 1);
 }

@@ -58,10 +58,13 @@ export interface RouteOptions<Request> {
    */
   scope: (request: Request) => Scope | Promise<Scope>;
   /**
-   * `attempt` runs the handler unchanged and at most once; use it for an existing handler, or to call a provider.
-   * `transaction` runs it exactly once, in the transaction that stores the key; use it for a short handler that only
-   * works in the database and commits last. Without a mode, the route uses transaction mode with the less strict checks
-   * of earlier releases, and emits a process warning when it is declared.
+   * `transaction` runs the handler exactly once, in the transaction that stores the key; use it if the handler only
+   * writes through that transaction. `attempt` runs it unchanged and at most once. If it uses its own pool, or sends
+   * mail or jobs, use `attempt` with an `operation` whose contract has `reconcile: false`. If it moves money, use
+   * `attempt` with its own operation and a recovery job.
+   *
+   * Without a mode, the route uses transaction mode with the less strict checks of earlier releases, and emits a
+   * process warning when it is declared.
    */
   mode?: (typeof MODES)[number];
   /** The name of the header that contains the key. Default: `Idempotency-Key`. */

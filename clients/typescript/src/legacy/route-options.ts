@@ -22,8 +22,10 @@ const SHARED_QUEUES = withEntry(
 );
 const NO_MODE = withEntry(
   'a route was declared without a mode, so it uses transaction mode with the less strict checks of earlier releases, ' +
-    "which can commit a write without its key; set mode: 'attempt' for an existing handler, " +
-    "or mode: 'transaction' for a short one that only works in the database",
+    'which can commit a write without its key; choose by what the handler does (docs/http.md#choose-a-mode): ' +
+    "mode: 'transaction' if it only writes through the request's transaction, " +
+    "mode: 'attempt' on an operation with reconcile: false if it uses its own pool or sends mail or jobs, " +
+    "or mode: 'attempt' with its own operation and a recovery job if it moves money",
   'a-route-is-not-set-up',
 );
 const DISCARDED = withEntry(

@@ -35,9 +35,13 @@ class Options(TypedDict, total=False):
     """
 
     mode: Mode
-    """`transaction` runs the handler exactly once, in the transaction that stores the key. `attempt` runs it unchanged
-    and at most once. Without a mode, the route uses transaction mode, but a 2xx or 3xx response also commits the
-    uncommitted writes of a SQLAlchemy session, and a warning is logged when the route is defined.
+    """`transaction` runs the handler exactly once, in the transaction that stores the key; use it if the handler
+    only writes through that transaction. `attempt` runs it unchanged and at most once. If it uses its own pool, or
+    sends mail or jobs, use `attempt` with an `operation` whose contract has `reconcile` set to false. If it moves
+    money, use `attempt` with its own operation and a recovery job.
+
+    Without a mode, the route uses transaction mode, but a 2xx or 3xx response also commits the uncommitted writes of a
+    SQLAlchemy session, and a warning is logged when the route is defined.
     """
     key_header: str
     """The name of the header that contains the key. Default: `Idempotency-Key`."""
