@@ -158,6 +158,9 @@ def test_scope_setting_reaches_the_statements(case, database, name):
         assert case.serve("flask", engine=engine)().problem == (403, "scope")
         send = case.serve("flask", engine=engine, scope_setting="app.tenant")
         assert [send().replayed for _ in range(2)] == [False, True]
+        case.respond = lambda _: (502, {}, b"")
+        send = case.serve("flask", engine=engine, scope_setting="app.tenant", operation="mail:v1")
+        assert (send().status, send().problem) == (502, (500, "outcome_unknown"))
     finally:
         database.execute(f"SELECT idempotency.revoke_idempotency('{role}'); DROP OWNED BY {role}; DROP ROLE {role}")
 

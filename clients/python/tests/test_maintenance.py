@@ -115,7 +115,8 @@ def test_configure_operation(database, kind):
         return database.execute(query, [operation]).fetchone()
 
     operation, week, lease = f"{kind}:v1", timedelta(days=7), timedelta(milliseconds=1500)
-    assert configure(retention=week, lease=lease, transient_statuses=[423], reconcile=False) == (week, lease, [423], False)
+    settings = {"retention": week, "lease": lease, "transient_statuses": [423], "reconcile": False}
+    assert configure(**settings) == tuple(settings.values())
     with pytest.raises(package.InvalidArgumentError, match="reconcil"):
         configure(retention=None, reconcil=True)
     assert configure(reconcile=None) == (week, lease, [423], True)

@@ -67,7 +67,7 @@ def test_handler_can_free_the_key(client: Client) -> None:
 
 @pytest.mark.parametrize("refusal", [{"status": 402}, {"raises": 402}], ids=str)
 def test_refusal_of_a_repeated_run_is_stored(client: Client, refusal: dict[str, Any]) -> None:
-    plans: list[dict[str, Any]] = [{"status": 500}, {"status": 502}, {"status": 429, "then": NOT_PERFORMED}, refusal, {}]
+    plans = [{"status": 500}, {"status": 502}, {"status": 429, "then": NOT_PERFORMED}, refusal, {}]
     responses = [client.retry(REPEATABLE, **plan) for plan in plans]
     assert [each.status for each in responses] == [500, 502, 429, 402, 402]
     assert [each.replayed for each in responses] == [False, False, False, False, True]

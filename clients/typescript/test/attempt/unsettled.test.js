@@ -211,7 +211,9 @@ test('a contract that cannot be read is never taken as unreconciled', async () =
     [cut, 'unavailable', 'released'],
     [() => pool.query("SELECT fail('42883')"), 'outcome_unknown', 'unknown'],
   ]) {
-    const failing = intercepting((text, run, client) => (/\.needs_reconciliation\(/.test(text) ? failure(client) : run()));
+    const failing = intercepting((text, run, client) =>
+      /\.needs_reconciliation\(/.test(text) ? failure(client) : run(),
+    );
     for (const operation of ['mail:v1', 'harmless:v1']) {
       const { send, reaches } = route(runs(lost, freed), { pool: failing, operation });
       await send();
