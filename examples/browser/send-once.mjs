@@ -1,53 +1,80 @@
-/** @typedef {{ state: 'done' | 'pending' | 'unknown' | 'expired', sent: unknown, status?: number, text?: string }} Result */
-/** @typedef {{ headers?: Record<string, string>, tries?: number, timeoutMs?: number, maxAgeMs?: number }} Options */
+/**
+ * @typedef {{ sent: unknown, status?: number, text?: string }} Details
+ * @typedef {Details & ({ state: 'done' | 'pending' | 'unknown' } | { state: 'unconfirmed', startOver(): void })} Result
+ * @typedef {{ headers?: Record<string, string>, tries?: number, timeoutMs?: number, maxAgeMs?: number }} Options
+ * @typedef {{ key: string, since: number, resent?: boolean, unconfirmed?: boolean }} Entry
+ */
 
 const RETRIED = ['idempotency_in_progress', 'idempotency_unavailable', 'idempotency_not_performed'];
+const KEY_IS_SPENT = ['idempotency_request_mismatch', 'idempotency_gone', 'idempotency_abandoned'];
 /** @type {Map<string, Promise<Result>>} */
 const running = new Map();
 
 /**
- * POSTs `body` as JSON, with one key per user and intent until the response is final. If an earlier request of this
- * intent is unfinished, sends that one instead. `maxAgeMs` must be less than the server's retention.
+ * POSTs `body` as JSON, with one key per user and intent until the response is final. A changed body is sent with the
+ * same key, so the server runs it only if no earlier request has. `maxAgeMs` must be less than the server's retention.
  * @type {(user: string, intent: string, url: string, body: unknown, options?: Options) => Promise<Result>}
  */
 export function sendOnce(user, intent, url, body, options = {}) {
   if (!user) throw new TypeError('sendOnce needs the ID of the signed-in user');
   const name = `send-once:${user}:${intent}`;
-  const result = running.get(name) ?? send(name, url, body, options).finally(() => running.delete(name));
+  const result = running.get(name) ?? send(name, url, JSON.stringify(body), options).finally(() => running.delete(name));
   running.set(name, result);
   return result;
 }
 
-/** @type {(name: string, url: string, body: unknown, options: Options) => Promise<Result>} */
+/** @type {(name: string, url: string, body: string, options: Options) => Promise<Result>} */
 async function send(name, url, body, { headers, tries = 5, timeoutMs = 10_000, maxAgeMs = 12 * 3_600_000 }) {
-  const stored = localStorage.getItem(name);
-  const pending = stored ? { ...JSON.parse(stored), resent: true } : { key: crypto.randomUUID(), url, sent: body, since: Date.now() };
-  const record = JSON.stringify(pending);
-  localStorage.setItem(name, record); // Before the first byte is sent.
-  const { key, url: target, sent, since } = JSON.parse(record);
-  const forget = () => localStorage.getItem(name)?.includes(key) && localStorage.removeItem(name);
-  let mayHaveRun = stored !== null;
+  const sent = JSON.parse(body);
+  /** @type {() => Entry | null} */
+  const stored = () => JSON.parse(localStorage.getItem(name) ?? 'null');
+  const earlier = stored();
+  const entry = earlier ? { ...earlier, resent: true } : { key: crypto.randomUUID(), since: Date.now() };
+  localStorage.setItem(name, JSON.stringify(entry)); // Before the first byte is sent.
+
+  // Another tab can replace the entry at any time, and its key must survive.
+  const ownEntry = () => (stored()?.key === entry.key ? stored() : null);
+  const forget = () => void (ownEntry() && localStorage.removeItem(name));
+  /** @type {(response?: { status: number, text: string }) => Result} */
+  const unconfirmed = (response) => {
+    if (ownEntry() || !stored()) localStorage.setItem(name, JSON.stringify({ ...entry, unconfirmed: true }));
+    return { state: 'unconfirmed', sent, ...response, startOver: forget };
+  };
+
+  let mayHaveRun = earlier !== null;
   for (let n = 0; n < tries; n++) {
     if (n) await new Promise((resume) => setTimeout(resume, Math.random() * 500 * 2 ** n));
-    if (Date.now() - since > maxAgeMs) return forget(), { state: 'expired', sent };
-    let status = 504, text = '', replayed = false, code = ''; // No response counts as a gateway timeout.
-    try {
-      const response = await fetch(target, {
-        method: 'POST', body: JSON.stringify(sent), redirect: 'manual', signal: AbortSignal.timeout(timeoutMs),
-        headers: { ...headers, 'content-type': 'application/json', 'idempotency-key': key },
-      });
-      [text, status, replayed] = [await response.text(), response.status, response.headers.get('idempotent-replayed') === 'true'];
-      code = String(JSON.parse(text).error.code).match(/^idempotency_.*/)?.[0] ?? '';
-    } catch { /* There is no response, or it has no error code. */ }
+    if (ownEntry()?.unconfirmed || Date.now() - entry.since > maxAgeMs) return unconfirmed();
+    const { status, text, replayed, code } = await post(url, body, { ...headers, 'idempotency-key': entry.key }, timeoutMs);
+    const isFinalFailure = status >= 500 && (replayed || code === 'idempotency_outcome_unknown');
+    if (isFinalFailure || KEY_IS_SPENT.includes(code)) return unconfirmed({ status, text });
     if (code ? RETRIED.includes(code) : !replayed && (status >= 500 || status === 408 || status === 429)) {
       mayHaveRun ||= status !== 429;
       continue;
     }
-    mayHaveRun ||= localStorage.getItem(name) !== record; // Another tab has sent it too.
+    mayHaveRun ||= localStorage.getItem(name) !== JSON.stringify(entry); // Another tab has sent the key too.
     // A 4xx that is not a replay, such as that of an expired session, says nothing about earlier requests.
-    const isFinal = !code && status >= 200 && (status < 300 || (status < 500 && (replayed || !mayHaveRun)));
+    const isFinal = !code && status >= 200 && (status < 300 || replayed || !mayHaveRun);
     if (isFinal) forget();
     return { state: isFinal ? 'done' : 'unknown', sent, status, text };
   }
   return { state: 'pending', sent };
+}
+
+/**
+ * Sends one request. `code` is the reason of an error from the idempotency package, or empty.
+ * @type {(url: string, body: string, headers: Record<string, string>, timeoutMs: number) =>
+ *   Promise<{ status: number, text: string, replayed: boolean, code: string }>}
+ */
+async function post(url, body, headers, timeoutMs) {
+  let status = 504, text = '', replayed = false, code = ''; // No response counts as a gateway timeout.
+  try {
+    const response = await fetch(url, {
+      method: 'POST', body, redirect: 'manual', signal: AbortSignal.timeout(timeoutMs),
+      headers: { ...headers, 'content-type': 'application/json' },
+    });
+    [text, status, replayed] = [await response.text(), response.status, response.headers.get('idempotent-replayed') === 'true'];
+    code = String(JSON.parse(text).error.code).match(/^idempotency_.*/)?.[0] ?? '';
+  } catch { /* There is no response, or it has no error code. */ }
+  return { status, text, replayed, code };
 }

@@ -7,14 +7,18 @@ from contextlib import ExitStack, closing
 from types import SimpleNamespace
 
 import pg_idempotency as errors
+import psycopg
 import pytest
-from faults import PATIENCE, count, http_server, paused, until, value, waiting
+from faults import PATIENCE, count, http_server, paused, until, waiting
 from manual import ROOT, Recipe, blocks, program
 from pg_idempotency.http import problem
 from playwright.sync_api import sync_playwright
 
 pytestmark = pytest.mark.extension
 REPLAYED = {"Idempotent-Replayed": "true"}
+# The response to a retry of a failed request, on an operation without reconciliation.
+FINAL_500 = 500, REPLAYED, json.dumps({"error": {"code": errors.OutcomeUnknownError.reason}})
+TOO_MANY = 2**40  # PostgreSQL rejects this quantity, so the request rolls back.
 PAGE = f"""<button>Order</button><script type="module">
     import {{ sendOnce }} from '/send-once.mjs';
     Math.random = () => 0;  // No pause between tries.
@@ -22,6 +26,9 @@ PAGE = f"""<button>Order</button><script type="module">
         sendOnce(user, 'checkout', '/orders', {{ quantity }},
                  {{ timeoutMs: {PATIENCE}_000, headers: {{ user }}, ...options }});
     window.results = [];
+    window.questions = 0;
+    window.confirm = () => (questions++, window.agrees);
+    window.order = {{ quantity: 2 }};
     document.querySelector('button').onclick = async () => {{
         const userId = 'ada';
         {blocks("clients.md", "Browsers", "js")[0]}
@@ -115,8 +122,8 @@ def test_timeout(database, site):
 
 
 def test_stops_and_keeps_its_key(database, site):
-    kinds = errors.OutcomeUnknownError, errors.RequestMismatchError, errors.GoneError, errors.ConfigurationError
-    for response in [(500, REPLAYED, ""), (302, {"Location": "/login"}, ""), *map(error, kinds)]:
+    kinds = errors.OutcomeUnknownError, errors.ConfigurationError
+    for response in [(302, {"Location": "/login"}, ""), *map(error, kinds)]:
         site.keys.clear()
         site.script.append((False, response))
         assert (site.send(), len(site.keys)) == ("unknown", 1), response
@@ -132,8 +139,7 @@ def test_client_error_after_a_lost_response(database, site):
 
 def test_client_error_after_another_tab_has_sent_the_request(database, site):
     site.script += [(False, (429, {}, "")), (True, (504, {}, "")), (False, (401, {}, ""))]
-    site.tab.evaluate("window.setTimeout = (resume) => (window.resume = resume), window.result = send(), null")
-    until(lambda: site.tab.evaluate("'resume' in window"))
+    pause_before_a_retry(site)
     other = site.open_tab()
     assert other.evaluate("send({ tries: 1 })")["state"] == "pending"
     assert site.tab.evaluate("resume(), result")["state"] == "unknown"
@@ -146,18 +152,106 @@ def test_final_client_error_lets_the_user_correct_the_form(site):
         assert (site.send(), site.tab.evaluate("localStorage.length")) == ("done", 0)
 
 
-def test_unfinished_request_belongs_to_its_user_and_keeps_its_body(database, site):
+def placed(database: psycopg.Connection) -> list[str]:
+    query = "SELECT customer || quantity FROM customer_order ORDER BY order_id"
+    return [order for (order,) in database.execute(query)]
+
+
+def click(site: SimpleNamespace, quantity: int, *, agrees: bool) -> tuple[str, int]:
+    """Runs the manual's example. Returns the state, and how often the page has asked the user to confirm."""
+    site.tab.evaluate(f"order.quantity = {quantity}, agrees = {json.dumps(agrees)}, questions = results.length = 0")
+    site.tab.click("button")
+    site.tab.wait_for_function("results.length")
+    return site.tab.evaluate("results[0]"), site.tab.evaluate("questions")
+
+
+def test_unfinished_request_belongs_to_its_user(database: psycopg.Connection, site: SimpleNamespace) -> None:
     site.script.append((True, (502, {}, "")))
-    assert (site.send("{ tries: 1 }"), site.send("{}, 'bob', 3")) == ("pending", "done")
-    assert site.tab.evaluate("send({}, 'ada', 4)")["sent"] == {"quantity": 2}
-    assert value(database, "SELECT array_agg(customer || quantity ORDER BY customer) FROM customer_order") == [
-        "ada2",
-        "bob3",
-    ]
+    assert (site.send("{ tries: 1 }"), site.send("{}, 'bob', 3"), site.send()) == ("pending", "done", "done")
+    assert (placed(database), len(set(site.keys))) == (["ada2", "bob3"], 2)
 
 
-def test_old_request_is_not_sent_again(site):
+def test_corrected_form_runs_after_a_rollback(database: psycopg.Connection, site: SimpleNamespace) -> None:
+    site.script += [(True, (500, {}, ""))] * 5
+    assert click(site, TOO_MANY, agrees=False) == ("pending", 0)
+    assert click(site, 3, agrees=False) == ("done", 0)
+    assert (placed(database), len(set(site.keys))) == (["ada3"], 1)
+
+
+def test_changed_form_after_a_commit_needs_confirmation(database: psycopg.Connection, site: SimpleNamespace) -> None:
+    site.script.append((True, (500, {}, "")))
+    assert site.send("{ tries: 1 }") == "pending"
+    assert click(site, 3, agrees=False) == ("unconfirmed", 1)
+    assert (placed(database), site.keys) == (["ada2"], [site.keys[0]] * 2)
+    assert click(site, 3, agrees=True) == ("done", 1)
+    assert (placed(database), len(site.keys)) == (["ada2", "ada3"], 3)
+
+
+@pytest.mark.parametrize(
+    "response",
+    [
+        FINAL_500,
+        (500, {}, FINAL_500[2]),
+        (500, REPLAYED, ""),
+        error(errors.RequestMismatchError),
+        error(errors.GoneError),
+    ],
+    ids=["final_500", "header_not_exposed", "stored_500", "mismatch", "gone"],
+)
+def test_nothing_is_sent_until_the_user_confirms(
+    database: psycopg.Connection, site: SimpleNamespace, response: tuple[int, dict[str, str], str]
+) -> None:
+    site.script += [(False, (500, {}, "")), (False, response)]
+    assert click(site, 2, agrees=False) == ("unconfirmed", 1)
+    site.tab.reload()
+    assert [click(site, quantity, agrees=False) for quantity in (2, 3)] == [("unconfirmed", 1)] * 2
+    assert site.open_tab().evaluate("send()")["state"] == "unconfirmed"
+    assert site.keys == [site.keys[0]] * 2
+
+    assert click(site, 3, agrees=True) == ("done", 1)
+    assert (placed(database), len(set(site.keys)), site.tab.evaluate("localStorage.length")) == (["ada3"], 2, 0)
+
+
+def pause_before_a_retry(site: SimpleNamespace) -> None:
+    """Starts a call whose second try waits for `resume()`."""
+    site.tab.evaluate("window.setTimeout = (resume) => (window.resume = resume), window.result = send(), null")
+    until(lambda: site.tab.evaluate("'resume' in window"))
+
+
+def test_retries_stop_when_another_tab_needs_confirmation(site: SimpleNamespace) -> None:
+    site.script += [(False, (500, {}, "")), (False, FINAL_500)]
+    pause_before_a_retry(site)
+    assert site.open_tab().evaluate("send()")["state"] == "unconfirmed"
+    assert (site.tab.evaluate("resume(), result")["state"], len(site.keys)) == ("unconfirmed", 2)
+
+
+def test_another_tab_has_completed_a_changed_form(database: psycopg.Connection, site: SimpleNamespace) -> None:
+    site.script.append((False, (503, {}, "")))
+    pause_before_a_retry(site)
+    assert site.open_tab().evaluate("send({}, 'ada', 3)")["state"] == "done"
+    assert (site.tab.evaluate("resume(), result")["state"], site.send()) == ("unconfirmed", "unconfirmed")
+    assert placed(database) == ["ada3"]
+
+
+def test_late_confirmation_keeps_a_newer_key(database: psycopg.Connection, site: SimpleNamespace) -> None:
+    site.script += [(False, FINAL_500), (True, (502, {}, ""))]
+    other = site.open_tab()
+    for tab in site.tab, other:
+        tab.evaluate("async () => { window.first = await send(); }")
+    assert other.evaluate("first.startOver(), send({ tries: 1 })")["state"] == "pending"
+    assert site.tab.evaluate("first.startOver(), send()")["state"] == "done"
+    assert placed(database) == ["ada2"]
+
+
+def test_old_key_is_not_sent_again_or_replaced_silently(database: psycopg.Connection, site: SimpleNamespace) -> None:
     site.script.append((True, (502, {}, "")))
     assert site.send("{ tries: 1 }") == "pending"
     site.tab.evaluate("{ const later = Date.now() + 13 * 3_600_000; Date.now = () => later; null }")
-    assert (site.send(), len(site.keys), site.tab.evaluate("localStorage.length")) == ("expired", 1, 0)
+    assert (site.send(), site.send(), len(site.keys)) == ("unconfirmed", "unconfirmed", 1)
+    assert (click(site, 3, agrees=True), placed(database)) == (("done", 1), ["ada2", "ada3"])
+
+
+def test_body_is_not_stored(site: SimpleNamespace) -> None:
+    site.script.append((False, (502, {}, "")))
+    assert site.send("{ tries: 1 }") == "pending"
+    assert "quantity" not in site.tab.evaluate("JSON.stringify(localStorage)")
