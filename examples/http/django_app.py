@@ -49,6 +49,7 @@ class BearerName:
 # ruff: noqa: E402
 from django.db import connection, models, transaction
 from django.urls import path
+from mail import send_invitation
 from payments import pay
 from pg_idempotency.django import current_attempt, idempotent
 from provider import charge_card
@@ -63,6 +64,14 @@ class Order(models.Model):
 
     class Meta:
         app_label, db_table = "shop", "orders"
+
+
+class Invitation(models.Model):
+    customer: "models.TextField[str, str]" = models.TextField()
+    email: "models.TextField[str, str]" = models.TextField()
+
+    class Meta:
+        app_label, db_table = "shop", "invitations"
 
 
 class Renewal(models.Model):
@@ -87,6 +96,15 @@ def create_order(request: Request) -> Response:
 
 
 @api_view(["POST"])
+@idempotent(scope=lambda request: request.user.pk, mode="attempt", operation="app:v1")
+def invite(request: Request) -> Response:
+    email = request.data["email"]
+    invitation = Invitation.objects.create(customer=request.user.pk, email=email)
+    send_invitation(email)
+    return Response({"id": invitation.pk}, status=201)
+
+
+@api_view(["POST"])
 @idempotent(scope=lambda request: request.user.pk, mode="attempt", operation="renew:v1", required=True)
 def renew(request: Request) -> Response:
     charge = charge_card(request.data.get("cents"), current_attempt(request))
@@ -104,4 +122,9 @@ def create_payment(request: Request) -> Response:
     return Response(*pay(current_attempt(request), commit, str(request.user.pk), payment["order"], payment["cents"]))
 
 
-urlpatterns = [path("orders", create_order), path("renewals", renew), path("payments", create_payment)]
+urlpatterns = [
+    path("orders", create_order),
+    path("invitations", invite),
+    path("renewals", renew),
+    path("payments", create_payment),
+]

@@ -1,4 +1,4 @@
-"""A Django migration that installs the SQL edition and sets a retention."""
+"""A Django migration that installs the SQL edition and sets the contracts."""
 
 from datetime import timedelta
 
@@ -8,4 +8,11 @@ from pg_idempotency.django import migration
 
 class Migration(migrations.Migration):
     dependencies = [("shop", "0001_initial")]
-    operations = [migration(retention={"http:v1": timedelta(days=7)})]
+    operations = [
+        migration(
+            contracts={
+                "http:v1": {"retention": timedelta(days=7)},
+                "app:v1": {"retention": timedelta(days=7), "reconcile": False},
+            }
+        )
+    ]

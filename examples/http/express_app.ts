@@ -4,6 +4,7 @@ import { integer, pgTable, text } from 'drizzle-orm/pg-core';
 import express from 'express';
 import pg from 'pg';
 import { attemptOf, captureBody, idempotency, transactionOf } from 'pg-idempotency/express';
+import { sendInvitation } from './mail.js';
 import { pay } from './payment.js';
 import { charge } from './provider.js';
 import { stopOnSigterm } from './shutdown.js';
@@ -34,6 +35,13 @@ app.post('/orders', idempotent(async (req, res) => {
   const [order] = await db.insert(orders).values({ customer: req.customer, item: req.body.item }).returning();
   res.status(201).json({ id: order.id });
 }));
+
+app.post('/invitations', idempotent(async (req, res) => {
+  const sql = 'INSERT INTO invitations (customer, email) VALUES ($1, $2) RETURNING id';
+  const { rows } = await pool.query(sql, [req.customer, req.body.email]);
+  await sendInvitation(req.body.email);
+  res.status(201).json(rows[0]);
+}, { mode: 'attempt', operation: 'app:v1' }));
 
 app.post('/renewals', idempotent(async (req, res) => {
   const id = await charge(attemptOf(req)!.providerKey, req.body.cents);

@@ -9,6 +9,7 @@ from fastapi import Body, Depends, FastAPI, HTTPException, Request
 from fastapi.concurrency import run_in_threadpool
 from fastapi.responses import JSONResponse
 from fastapi.security import HTTPAuthorizationCredentials, HTTPBearer
+from mail import send_invitation
 from payments import pay
 from pg_idempotency.fastapi import Idempotency, current_attempt
 from provider import charge_card
@@ -29,6 +30,13 @@ class Order(Base):
     id: Mapped[int] = mapped_column(primary_key=True)
     customer: Mapped[str]
     item: Mapped[str]
+
+
+class Invitation(Base):
+    __tablename__ = "invitations"
+    id: Mapped[int] = mapped_column(primary_key=True)
+    customer: Mapped[str]
+    email: Mapped[str]
 
 
 class Renewal(Base):
@@ -66,6 +74,16 @@ async def create_order(item: Annotated[str, Body(embed=True)], customer: Custome
     session.add(order)
     await session.commit()
     return {"id": order.id}
+
+
+@app.post("/invitations", status_code=201)
+@idempotent(mode="attempt", operation="app:v1")
+async def invite(email: Annotated[str, Body(embed=True)], customer: Customer, session: Session) -> dict[str, int]:
+    invitation = Invitation(customer=customer, email=email)
+    session.add(invitation)
+    await session.commit()
+    await run_in_threadpool(send_invitation, email)
+    return {"id": invitation.id}
 
 
 @app.post("/renewals", status_code=201)

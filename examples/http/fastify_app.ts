@@ -2,6 +2,7 @@
 import Fastify from 'fastify';
 import pg from 'pg';
 import { attemptOf, idempotency, transactionOf, wrapHandler } from 'pg-idempotency/fastify';
+import { sendInvitation } from './mail.js';
 import { pay, type Payment } from './payment.js';
 import { charge } from './provider.js';
 import { stopOnSigterm } from './shutdown.js';
@@ -13,6 +14,7 @@ declare module 'fastify' {
 }
 
 type NewOrder = { item: string };
+type Invitation = { email: string };
 
 const pool = new pg.Pool();
 const idempotent = idempotency({ pool, scope: (request) => request.customer, mode: 'transaction' });
@@ -30,6 +32,15 @@ app.addHook('onRequest', async (request, reply) => {
 app.post<{ Body: NewOrder }>('/orders', idempotent(), async (request, reply) => {
   const values = [request.customer, request.body.item];
   const { rows } = await transactionOf(request).query('INSERT INTO orders (customer, item) VALUES ($1, $2) RETURNING id', values);
+  return reply.code(201).send(rows[0]);
+});
+
+const inviting = idempotent({}, { mode: 'attempt', operation: 'app:v1' });
+
+app.post<{ Body: Invitation }>('/invitations', inviting, async (request, reply) => {
+  const sql = 'INSERT INTO invitations (customer, email) VALUES ($1, $2) RETURNING id';
+  const { rows } = await pool.query(sql, [request.customer, request.body.email]);
+  await sendInvitation(request.body.email);
   return reply.code(201).send(rows[0]);
 });
 

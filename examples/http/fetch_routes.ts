@@ -1,6 +1,7 @@
 // Handlers for the Fetch API. In Next.js, each is the export POST of its route.ts.
 import pg from 'pg';
 import { attemptOf, idempotency, transactionOf } from 'pg-idempotency/fetch';
+import { sendInvitation } from './mail.js';
 import { charge } from './provider.js';
 
 // Stands in for real authentication: the bearer token is the customer's name.
@@ -15,6 +16,14 @@ export const createOrder = idempotent(async (request) => {
   const { rows } = await transactionOf(request).query(insert, values);
   return Response.json(rows[0], { status: 201 });
 });
+
+export const invite = idempotent(async (request) => {
+  const { email } = await request.json();
+  const sql = 'INSERT INTO invitations (customer, email) VALUES ($1, $2) RETURNING id';
+  const { rows } = await pool.query(sql, [customerOf(request), email]);
+  await sendInvitation(email);
+  return Response.json(rows[0], { status: 201 });
+}, { mode: 'attempt', operation: 'app:v1' });
 
 export const renew = idempotent(async (request) => {
   const { cents } = await request.json();

@@ -3,6 +3,7 @@
 from flask import Flask, abort, g, request
 from flask.typing import ResponseReturnValue
 from flask_sqlalchemy import SQLAlchemy
+from mail import send_invitation
 from payments import pay
 from pg_idempotency.flask import Idempotency, current_attempt
 from provider import charge_card
@@ -19,6 +20,13 @@ class Order(Base):
     id: Mapped[int] = mapped_column(primary_key=True)
     customer: Mapped[str]
     item: Mapped[str]
+
+
+class Invitation(Base):
+    __tablename__ = "invitations"
+    id: Mapped[int] = mapped_column(primary_key=True)
+    customer: Mapped[str]
+    email: Mapped[str]
 
 
 class Renewal(Base):
@@ -47,6 +55,16 @@ def create_order() -> ResponseReturnValue:
     db.session.add(order)
     db.session.commit()
     return {"id": order.id}, 201
+
+
+@app.post("/invitations")
+@idempotent(mode="attempt", operation="app:v1")
+def invite() -> ResponseReturnValue:
+    invitation = Invitation(customer=g.customer, email=request.get_json()["email"])
+    db.session.add(invitation)
+    db.session.commit()
+    send_invitation(invitation.email)
+    return {"id": invitation.id}, 201
 
 
 @app.post("/renewals")

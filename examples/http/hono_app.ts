@@ -4,6 +4,7 @@ import { serve } from '@hono/node-server';
 import { Hono } from 'hono';
 import pg from 'pg';
 import { attemptOf, captureResponse, idempotency, transactionOf } from 'pg-idempotency/hono';
+import { sendInvitation } from './mail.js';
 import { pay } from './payment.js';
 import { charge } from './provider.js';
 import { stopOnSigterm } from './shutdown.js';
@@ -23,6 +24,16 @@ app.use(async (c, next) => {
 app.post('/orders', idempotent(), async (c) => {
   const values = [c.get('customer'), (await c.req.json()).item];
   const { rows } = await transactionOf(c).query('INSERT INTO orders (customer, item) VALUES ($1, $2) RETURNING id', values);
+  return c.json(rows[0], 201);
+});
+
+const inviting = idempotent({ mode: 'attempt', operation: 'app:v1' });
+
+app.post('/invitations', inviting, async (c) => {
+  const { email } = await c.req.json();
+  const sql = 'INSERT INTO invitations (customer, email) VALUES ($1, $2) RETURNING id';
+  const { rows } = await pool.query(sql, [c.get('customer'), email]);
+  await sendInvitation(email);
   return c.json(rows[0], 201);
 });
 

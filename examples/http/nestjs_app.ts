@@ -7,6 +7,7 @@ import { NestFactory } from '@nestjs/core';
 import type { Request } from 'express';
 import pg from 'pg';
 import { attemptOf, captureBody, IdempotencyInterceptor, transactionOf } from 'pg-idempotency/nestjs';
+import { sendInvitation } from './mail.js';
 import { pay, type Payment } from './payment.js';
 import { charge } from './provider.js';
 import { stopOnSigterm } from './shutdown.js';
@@ -15,6 +16,9 @@ type CustomerRequest = Request & { customer: string };
 
 const pool = new pg.Pool();
 const idempotent = new IdempotencyInterceptor({ pool, scope: (req) => req.customer, mode: 'transaction' });
+const inviting = new IdempotencyInterceptor({
+  pool, scope: (req) => req.customer, mode: 'attempt', operation: 'app:v1',
+});
 const renewing = new IdempotencyInterceptor({
   pool, scope: (req) => req.customer, mode: 'attempt', operation: 'renew:v1', required: true,
 });
@@ -40,6 +44,15 @@ class ShopController {
   async order(@Req() req: CustomerRequest, @Body('item') item: string) {
     const insert = 'INSERT INTO orders (customer, item) VALUES ($1, $2) RETURNING id';
     return (await transactionOf(req).query(insert, [req.customer, item])).rows[0];
+  }
+
+  @Post('invitations')
+  @UseInterceptors(inviting)
+  async invite(@Req() req: CustomerRequest, @Body('email') email: string) {
+    const sql = 'INSERT INTO invitations (customer, email) VALUES ($1, $2) RETURNING id';
+    const { rows } = await pool.query(sql, [req.customer, email]);
+    await sendInvitation(email);
+    return rows[0];
   }
 
   @Post('renewals')

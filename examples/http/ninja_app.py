@@ -1,6 +1,6 @@
 """django-ninja, with the settings, the model and the other routes of django_app.py."""
 
-from django_app import Order, app, create_payment, renew, urlpatterns  # noqa: F401
+from django_app import Order, app, urlpatterns  # noqa: F401
 
 # isort: split
 from django.http import HttpRequest
@@ -38,4 +38,4 @@ def create_order(request: Authenticated, order: NewOrder) -> Status[Order]:
     return Status(201, Order.objects.create(customer=request.auth, item=order.item))
 
 
-urlpatterns[:] = [path("renewals", renew), path("payments", create_payment), path("", api.urls)]  # type: ignore[list-item]
+urlpatterns[0] = path("", api.urls)  # type: ignore[call-overload]  # Replaces /orders.

@@ -35,13 +35,15 @@ pub fn scope_of(request: &Parts) -> Option<String> {
     request.extensions.get().map(|Customer(name)| name.clone())
 }
 
-/// `POST /orders` and `POST /payments`.
+/// `POST /orders`, `POST /invitations` and `POST /payments`.
 pub fn routes(pool: PgPool) -> Router {
     let layer = IdempotencyLayer::new(pool.clone(), scope_of);
     let orders = layer.clone().mode(Mode::Transaction);
+    let invitations = layer.clone().mode(Mode::Attempt).operation("app:v1");
     let payments = layer.mode(Mode::Attempt).operation("charge:v1").required(true);
     Router::new()
         .route("/orders", post(create_order).route_layer(orders))
+        .route("/invitations", post(invite).route_layer(invitations))
         .route("/payments", post(create_payment).route_layer(payments))
         // Attempt mode claims the key before the handler's extractors run, so authenticate outside its layer.
         .route_layer(middleware::from_extractor::<Customer>())
@@ -58,6 +60,32 @@ async fn create_order(customer: Customer, mut tx: Tx, Json(order): Json<NewOrder
     let insert = sqlx::query_scalar("INSERT INTO orders (customer, item) VALUES ($1, $2) RETURNING id");
     let id: i32 = insert.bind(customer.0).bind(order.item).fetch_one(&mut *tx).await?;
     Ok((StatusCode::CREATED, Json(json!({"id": id}))))
+}
+
+#[derive(Deserialize)]
+struct NewInvitation {
+    email: String,
+}
+
+/// The operation has no reconciliation: after a 500 or a crash, retries get a final 500.
+async fn invite(
+    Customer(customer): Customer,
+    State(pool): State<PgPool>,
+    Json(NewInvitation { email }): Json<NewInvitation>,
+) -> Result<impl IntoResponse, ServerError> {
+    let insert = sqlx::query_scalar("INSERT INTO invitations (customer, email) VALUES ($1, $2) RETURNING id");
+    let id: i32 = insert.bind(customer).bind(&email).fetch_one(&pool).await?;
+    send_invitation(&email)?;
+    Ok((StatusCode::CREATED, Json(json!({"id": id}))))
+}
+
+/// Stands in for a mail service: prints the message, and fails if the address is invalid.
+fn send_invitation(email: &str) -> Result<(), BoxError> {
+    if !email.contains('@') {
+        return Err("the mail service has rejected the address".into());
+    }
+    println!("invitation sent to {email}");
+    Ok(())
 }
 
 #[derive(Deserialize)]
@@ -91,7 +119,7 @@ async fn create_payment(
     })
 }
 
-/// Status 500, after which the card may or may not have been charged.
+/// Status 500, after which the work may or may not have been done.
 struct ServerError(BoxError);
 
 impl<E: Into<BoxError>> From<E> for ServerError {
@@ -102,7 +130,7 @@ impl<E: Into<BoxError>> From<E> for ServerError {
 
 impl IntoResponse for ServerError {
     fn into_response(self) -> Response {
-        eprintln!("the payment failed: {}", self.0);
+        eprintln!("the request failed: {}", self.0);
         StatusCode::INTERNAL_SERVER_ERROR.into_response()
     }
 }
