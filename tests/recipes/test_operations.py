@@ -1,0 +1,93 @@
+"""docs/recovery.md: settling the keys of chosen routes, and moving a route to another operation."""
+
+import psycopg
+import pytest
+from faults import expire_leases, value
+from manual import Recipe, blocks
+from psycopg.types.json import Jsonb
+
+LIST, SETTLE = blocks("recovery.md", "Settle chosen keys", "sql")
+[COPY] = blocks("recovery.md", "Change a route's operation", "sql")
+BEGIN = "SELECT * FROM idempotency.begin_attempt('ada', %s, %s, %s)"
+ENDINGS = {
+    "completed": """complete_attempt('ada', 'http:v1', %s, %s, '{"id": 1}', 201)""",
+    "refused": """refuse_attempt('ada', 'http:v1', %s, %s, '{"error": "no"}', 402)""",
+    "unknown": "mark_attempt_unknown('ada', 'http:v1', %s, %s)",
+    "crashed": None,
+}
+
+
+def request(path: str) -> Jsonb:
+    return Jsonb({"method": "POST", "path": path})
+
+
+def send(database: psycopg.Connection, path: str, ending: str, key: str = "") -> None:
+    """Leaves a key in `http:v1`, as a route in attempt mode does."""
+    key = key or f"{path} {ending}"
+    token = database.execute(BEGIN, ["http:v1", key, request(path)]).fetchone().token
+    if call := ENDINGS[ending]:
+        database.execute(f"SELECT idempotency.{call}", [key, token])
+
+
+def retry(database: psycopg.Connection, operation: str, path: str, ending: str) -> tuple[str, int | None]:
+    result = database.execute(BEGIN, [operation, f"{path} {ending}", request(path)]).fetchone()
+    return result.state, result.http_status
+
+
+def age(database: psycopg.Connection, interval: str) -> None:
+    with database.transaction():
+        database.execute("SET LOCAL session_replication_role = replica")  # A trigger protects the history.
+        for table, columns in ("record", "created_at completed_at lease_until"), ("attempt_history", "happened_at"):
+            changes = ", ".join(f"{column} = {column} - interval '{interval}'" for column in columns.split())
+            database.execute(f"UPDATE idempotency.idempotency_{table} SET {changes}")
+
+
+def unresolved(database: psycopg.Connection) -> list[str]:
+    query = "SELECT request_key FROM idempotency.idempotency_keys WHERE state IN ('pending', 'unknown')"
+    return sorted(key for (key,) in database.execute(query))
+
+
+def test_only_the_chosen_routes_are_settled(database: psycopg.Connection) -> None:
+    Recipe("production.md", "Configure the routes' operations").define(database)
+    chosen, others = ["/invitations", "/notes/7"], ["/notes-payment", "/payments"]
+    for path in chosen + others:
+        for ending in ENDINGS:
+            send(database, path, ending)
+    send(database, "/invitations", "crashed", key="running")
+    age(database, "1 hour")
+    renew = "UPDATE idempotency.idempotency_record SET lease_until = now() + '1 hour' WHERE request_key = 'running'"
+    database.execute(renew)
+    send(database, "/invitations", "unknown", key="recent")
+
+    assert {row.path: row.count for row in database.execute(LIST)} == dict.fromkeys(chosen + others, 2)
+    assert [database.execute(SETTLE).rowcount for _ in range(2)] == [4, 0]
+    kept = [f"{path} {ending}" for path in others for ending in ("crashed", "unknown")] + ["recent", "running"]
+    assert unresolved(database) == kept
+    for path in chosen:
+        statuses = [retry(database, "http:v1", path, ending)[1] for ending in ENDINGS]
+        assert statuses == [201, 402, 500, 500]
+
+    age(database, "8 days")
+    database.execute("CALL idempotency.purge_idempotency()")
+    assert (unresolved(database), value(database, "SELECT count(*) FROM idempotency.idempotency_keys")) == (kept, 6)
+
+
+def test_no_key_of_a_moved_route_runs_again(database: psycopg.Connection) -> None:
+    Recipe("http.md", "Without reconciliation").define(database)
+    send(database, "/invitations", "completed")
+    send(database, "/payments", "completed")
+    database.execute(COPY)  # A later copy must skip these keys.
+    for ending in "refused", "unknown", "crashed":
+        send(database, "/invitations", ending)
+    expire_leases(database)
+    database.execute(SETTLE.replace("'20 minutes'", "'0'"))
+    database.execute(COPY)
+
+    statuses = [retry(database, "app:v1", "/invitations", ending) for ending in ENDINGS]
+    assert statuses == [("completed", status) for status in (201, 402, 500, 500)]
+    found = "SELECT response FROM idempotency.find_request('ada', 'app:v1', '/invitations completed')"
+    assert value(database, found) == {"id": 1}
+    with pytest.raises(psycopg.errors.InvalidParameterValue):
+        database.execute(BEGIN, ["app:v1", "/invitations completed", request("/invitations/2")])
+    # A key that was not copied is new.
+    assert retry(database, "app:v1", "/payments", "completed") == ("acquired", None)
