@@ -3,7 +3,6 @@
 import json
 import sys
 from dataclasses import asdict
-from functools import partial
 
 import psycopg
 from pg_idempotency.http import RUN_AGAIN, Recovered, Response, RunAgain, UnsettledAttempt, recover_attempts
@@ -28,21 +27,11 @@ def ask_provider(attempt: UnsettledAttempt) -> Recovered | RunAgain:
     return Recovered(reply(201, {"charge": charge}), record)
 
 
-def check_rows(connection: psycopg.Connection, attempt: UnsettledAttempt) -> Recovered:
-    """For a route without a provider, whose handler writes its provider key into the row that it creates."""
-    order = connection.execute("SELECT id FROM orders WHERE provider_key = %s", [attempt.provider_key]).fetchone()
-    return Recovered(reply(201, {"id": order[0]}) if order else reply(500, {"error": "the order was not created"}))
-
-
 def main() -> int:
     with psycopg.connect(autocommit=True) as connection:
-        results = {
-            "charge:v1": recover_attempts(connection, "charge:v1", ask_provider, OLDER_THAN),
-            "order:v1": recover_attempts(connection, "order:v1", partial(check_rows, connection), OLDER_THAN),
-        }
-    for operation, counts in results.items():
-        print(operation, json.dumps(asdict(counts)))
-    return int(any(counts.failed for counts in results.values()))
+        counts = recover_attempts(connection, "charge:v1", ask_provider, OLDER_THAN)
+    print("charge:v1", json.dumps(asdict(counts)))
+    return 1 if counts.failed else 0
 
 
 if __name__ == "__main__":

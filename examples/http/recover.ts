@@ -10,7 +10,7 @@ const json = (status: number, body: object) => ({
   status, headers: { 'content-type': 'application/json' }, body: JSON.stringify(body),
 });
 
-/** For a route with a provider. If the lookup fails, the key waits for the next run of the job. */
+/** If the lookup fails, the key waits for the next run of the job. */
 async function askProvider({ providerKey }: UnsettledAttempt): Promise<Verdict> {
   const id = await findCharge(providerKey);
   if (!id) return RUN_AGAIN;
@@ -20,15 +20,7 @@ async function askProvider({ providerKey }: UnsettledAttempt): Promise<Verdict> 
   };
 }
 
-/** For a route without a provider, whose handler writes the provider key into its row. The error is final. */
-async function checkRows({ providerKey }: UnsettledAttempt): Promise<Verdict> {
-  const { rows } = await pool.query('SELECT id FROM orders WHERE provider_key = $1', [providerKey]);
-  return { response: rows[0] ? json(201, rows[0]) : json(500, { error: 'the order was not created' }) };
-}
-
-for (const [operation, decide] of [['charge:v1', askProvider], ['order:v1', checkRows]] as const) {
-  const counts = await recoverAttempts(pool, operation, decide, OLDER_THAN_MS);
-  console.log(operation, JSON.stringify(counts));
-  if (counts.failed) process.exitCode = 1;
-}
+const counts = await recoverAttempts(pool, 'charge:v1', askProvider, OLDER_THAN_MS);
+console.log('charge:v1', JSON.stringify(counts));
+if (counts.failed) process.exitCode = 1;
 await pool.end();
