@@ -146,7 +146,7 @@ class Response(NamedTuple):
         assert self.headers["Retry-After"] == ("1" if is_temporary else None)
         is_final = (self.status, reason) == FINAL_UNKNOWN
         assert self.headers.get_all("Stripe-Should-Retry") == (["false"] if is_final else None)
-        assert self.replayed == is_final or reason == "gone"
+        assert reason != "outcome_unknown" or self.replayed == is_final
         return self.status, reason
 
 

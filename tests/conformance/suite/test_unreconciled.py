@@ -89,14 +89,15 @@ def reconciled(database: Connection) -> Iterator[None]:
 @contextmanager
 def without_privilege(database: Connection) -> Iterator[None]:
     """As between an update and idempotency_sync_grants(). The role can have the privilege through another role."""
+    function = "idempotency.needs_reconciliation"
     query = """SELECT string_agg(grantee::regrole::text, ', ') FROM pg_proc, aclexplode(proacl)
-                WHERE oid = 'idempotency.needs_reconciliation'::regproc AND grantee <> proowner"""
-    ((roles,),) = database.execute(query)
-    database.execute(f"REVOKE EXECUTE ON FUNCTION idempotency.needs_reconciliation FROM {roles}")
+                WHERE oid = %s::regproc AND grantor = 'owner'::regrole AND grantee <> grantor"""
+    ((roles,),) = database.execute(query, [function])
+    database.execute(f"SET ROLE owner; REVOKE EXECUTE ON FUNCTION {function} FROM {roles}; RESET ROLE")
     try:
         yield
     finally:
-        database.execute(f"GRANT EXECUTE ON FUNCTION idempotency.needs_reconciliation TO {roles}")
+        database.execute(f"SET ROLE owner; GRANT EXECUTE ON FUNCTION {function} TO {roles}; RESET ROLE")
 
 
 @pytest.mark.parametrize("condition", [reconciled, without_privilege])

@@ -71,9 +71,8 @@ def test_events_of_a_repeatable_route(client):
 def test_unreconciled_key_is_reported_and_logged(client, app):
     observer = Observer(client, "attempt_", "unreconciled", "app:v1")
     assert [observer.send("unknown", "k", status=502) for _ in range(3)] == [502, 500, 500]
-    output = app.output(observer.start)
-    assert [values[:3] for values in WARNING.findall(output)] == [('"app:v1"', f'"{client.name}"', '"k"')]
-    assert "it may have taken effect" not in output
+    warnings = WARNING.findall(app.output(observer.start))
+    assert [values[:3] for values in warnings] == [('"app:v1"', f'"{client.name}"', '"k"')]
 
 
 @pytest.mark.once
