@@ -211,6 +211,26 @@ BEGIN ATOMIC
     END;
 END;
 
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_require_owner() RETURNS void
+LANGUAGE sql STABLE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    -- A member of the owning role or a superuser is rejected too, because the owner's triggers would run with that
+    -- user's privileges.
+    SELECT @extschema@.idempotency_raise(
+               '42501'::text, 'must be owner of the tables of extension "idempotency"'::text,
+               concat(format('Run SET ROLE %I first, even as a superuser.', r.rolname),
+                      -- The SQL edition lacks that function, because its dumps name the owner.
+                      (SELECT ' If you owned the tables before a restore, a superuser can return them with '
+                              'idempotency_set_owner().'
+                         FROM pg_proc AS p
+                        WHERE r.rolsuper AND p.pronamespace = c.relnamespace AND p.proname = 'idempotency_set_owner'
+                        LIMIT 1)),
+               NULL::text)
+      FROM pg_class AS c JOIN pg_roles AS r ON r.oid = c.relowner
+     WHERE c.oid = '@extschema@.operation_contract'::regclass AND r.rolname <> CURRENT_USER;
+END;
+
 CREATE OR REPLACE VIEW @extschema@.idempotency_operations WITH (security_barrier) AS
     SELECT o.operation, o.built_in, o.defined,
            e.retention, e.tombstone_retention, e.retry_window, e.save_refusals, e.refusal_sqlstates,

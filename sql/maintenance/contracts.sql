@@ -92,11 +92,16 @@ BEGIN ATOMIC
     -- user's privileges.
     SELECT @extschema@.idempotency_raise(
                '42501'::text, 'must be owner of the tables of extension "idempotency"'::text,
-               format('Run SET ROLE %I first, even as a superuser.', pg_get_userbyid(c.relowner)),
+               concat(format('Run SET ROLE %I first, even as a superuser.', r.rolname),
+                      -- The SQL edition lacks that function, because its dumps name the owner.
+                      (SELECT ' If you owned the tables before a restore, a superuser can return them with '
+                              'idempotency_set_owner().'
+                         FROM pg_proc AS p
+                        WHERE r.rolsuper AND p.pronamespace = c.relnamespace AND p.proname = 'idempotency_set_owner'
+                        LIMIT 1)),
                NULL::text)
-      FROM pg_class AS c
-     WHERE c.oid = '@extschema@.operation_contract'::regclass
-       AND pg_get_userbyid(c.relowner) <> CURRENT_USER;
+      FROM pg_class AS c JOIN pg_roles AS r ON r.oid = c.relowner
+     WHERE c.oid = '@extschema@.operation_contract'::regclass AND r.rolname <> CURRENT_USER;
 END;
 COMMENT ON FUNCTION @extschema@.idempotency_require_owner() IS
     'Internal: raises an error unless the current user is the owner of the tables';

@@ -43,4 +43,16 @@ check 'without DDL propagation it is local' '0 1 1 1' "$(grants)"
 setup -c "$revoke"
 check 'otherwise it reaches all nodes' '0 0 0 0' "$(grants)"
 check '  and leaves no privilege' '' "$(PGUSER=postgres run -c 'DROP ROLE "Shop app"')"
+
+setup -c 'REVOKE USAGE ON SCHEMA idempotency FROM PUBLIC'
+usage() { on_every_node -c "SELECT has_schema_privilege('app', 'idempotency', 'USAGE')" | xargs; }
+check 'a grant from a worker does not warn about the shards in the schema' '' \
+    "$(on "$A" -c "SELECT grant_idempotency('app', 'use', '{*}')")"
+check '  and gives USAGE on all nodes' 't t t t' "$(usage)"
+setup -c 'REVOKE USAGE ON SCHEMA idempotency FROM app' -c 'CREATE FUNCTION idempotency.other() RETURNS int RETURN 1'
+check_match 'with another object in the schema, it warns' 'lacks USAGE' \
+    "$(run -c "SELECT grant_idempotency('app', 'use', '{*}')")"
+check '  and gives none' 'f f f f' "$(usage)"
+check 'the owner of distributed tables cannot be set' 55000 \
+    "$(PGUSER=postgres state_of "${NODES[0]}" "SELECT idempotency_set_owner('app')")"
 echo ok

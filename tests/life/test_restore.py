@@ -177,3 +177,4 @@ def test_restore_hint_for_a_locked_out_owner(shop: Shop) -> None:
     shop.restore_plainly()
     assert shop.query("postgres", "GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA idempotency TO shop_owner") == ""
     assert "idempotency_set_owner()" in shop.query("shop_owner", RETRIES)
+    assert "idempotency_set_owner()" in shop.query("shop_owner", "SELECT grant_idempotency('webapp', 'use', '{*}')")
