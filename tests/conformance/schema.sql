@@ -1,7 +1,7 @@
 -- What the tests need in addition to examples/http/schema.sql.
 GRANT USAGE ON SCHEMA idempotency TO shop;
 SELECT idempotency.grant_idempotency('shop', 'use', scopes => '{*}');
-GRANT SELECT, INSERT ON orders, renewals TO shop;
+GRANT SELECT, INSERT ON orders, invitations, renewals TO shop;
 GRANT SELECT, UPDATE ON payments TO shop;
 GRANT EXECUTE ON FUNCTION begin_payment TO shop;
 
@@ -10,7 +10,6 @@ GRANT SELECT, UPDATE ON stock TO shop;
 
 SELECT idempotency.configure_operation('strict:v1', '{"transient_statuses": [423], "max_response_bytes": 2000}');
 SELECT idempotency.configure_operation('repeat:v1', '{"repeatable": true}');
-SELECT idempotency.configure_operation('app:v1', '{"retention": "7 days", "reconcile": false}');
 SELECT idempotency.configure_operation('harmless:v1', '{"retention": "7 days", "reconcile": false, "repeatable": true}');
 
 CREATE FUNCTION fail(code text) RETURNS void LANGUAGE plpgsql AS $$

@@ -32,9 +32,12 @@ def empty_database(database):
     database.execute(f"DROP DATABASE {name} WITH (FORCE)")
 
 
-def retention(database):
-    query = "SELECT retention FROM idempotency.operation_contract WHERE operation = 'http:v1'"
-    return database.execute(query).fetchone()[0]
+CONTRACTS = [("app:v1", timedelta(days=7), False), ("http:v1", timedelta(days=7), True)]
+
+
+def contracts(database):
+    query = "SELECT operation, retention, reconcile IS NOT FALSE FROM idempotency.operation_contract"
+    return sorted(database.execute(f"{query} WHERE retention IS NOT NULL"))
 
 
 def test_django_migration(empty_database, monkeypatch):
@@ -46,7 +49,7 @@ def test_django_migration(empty_database, monkeypatch):
             migration.apply(ProjectState(), editor)
     finally:
         connection.close()
-    assert retention(empty_database) == timedelta(days=7)
+    assert contracts(empty_database) == CONTRACTS
 
 
 def test_alembic_migration(empty_database):
@@ -54,7 +57,7 @@ def test_alembic_migration(empty_database):
     with engine.begin() as bind, Operations.context(MigrationContext.configure(bind)):
         runpy.run_path(EXAMPLES / "alembic_migration.py")["upgrade"]()
     engine.dispose()
-    assert retention(empty_database) == timedelta(days=7)
+    assert contracts(empty_database) == CONTRACTS
 
 
 @pytest.fixture(scope="module")

@@ -30,7 +30,6 @@ const SHARED = {
   hmac: { fingerprintSecret: 'first' },
   rotated: { fingerprintSecret: 'second' },
   repeatable: { operation: 'repeat:v1' },
-  order: { operation: 'order:v1' },
   observed: { onOutcome },
   observed_repeatable: { operation: 'repeat:v1', onOutcome },
   unreconciled: { operation: 'app:v1', onOutcome },

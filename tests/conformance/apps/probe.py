@@ -44,7 +44,6 @@ VARIANTS = {
     "rotated": {"fingerprint_secret": "second"},
     "repeatable": {"operation": "repeat:v1"},
     "repeatable_hmac": {"operation": "repeat:v1", "fingerprint_secret": "first"},
-    "order": {"operation": "order:v1"},
     "observed": {"on_outcome": observe},
     "observed_repeatable": {"operation": "repeat:v1", "on_outcome": observe},
     "unreconciled": {"operation": "app:v1", "on_outcome": observe},

@@ -1,14 +1,16 @@
-"""The path that the framework pages teach: POST /renewals, its recovery job, and the purge."""
+"""The path that the framework pages teach: POST /invitations, POST /renewals, its recovery job, and the purge."""
 
 import json
 import os
 import subprocess
 import sys
 import uuid
+from contextlib import closing
 
+import psycopg
 import pytest
-from support import EXAMPLES, until
-from test_incidents import age
+from support import EXAMPLES, FINAL_UNKNOWN, App, Client, Response, expire_leases, until, waiting_backend
+from test_incidents import age, attention
 
 pytestmark = [pytest.mark.once, pytest.mark.direct]
 WITH_RENEWALS = pytest.mark.only("django", "fastapi", "flask", "express", "fastify", "hono", "nestjs")
@@ -18,10 +20,10 @@ JOBS = {
     "express": ["node", "dist/recover_renewals.js"],
 }
 FETCH = """
-import { createOrder, pool, renew } from './dist/fetch_routes.js';
-for (const [handler, key] of [[createOrder, 'a'], [createOrder, 'a'], [renew, 'b'], [renew, 'b']]) {
-  const headers = { Authorization: `Bearer ${process.env.CUSTOMER}`, 'Idempotency-Key': key };
-  const body = '{"item": "lamp", "cents": 100}';
+import { createOrder, invite, pool, renew } from './dist/fetch_routes.js';
+for (const handler of [createOrder, createOrder, renew, renew, invite, invite]) {
+  const headers = { Authorization: `Bearer ${process.env.CUSTOMER}`, 'Idempotency-Key': 'k' };
+  const body = '{"item": "lamp", "cents": 100, "email": "bob@example.com"}';
   const response = await handler(new Request('http://127.0.0.1/', { method: 'POST', headers, body }));
   await response.text();
   console.log(response.status, response.headers.get('Idempotent-Replayed'));
@@ -50,6 +52,48 @@ def run(command, provider, **variables):
 
 def renew(client, cents, key="k"):
     return client.retry("/renewals", {"cents": cents}, key=key)
+
+
+def invite(client: Client, email: str) -> Response:
+    return client.retry("/invitations", {"email": email})
+
+
+def test_invitation_is_sent_once(app: App, client: Client) -> None:
+    email = f"{client.name}@example.com"
+    first, retry = invite(client, email), invite(client, email)
+    assert (first.status, first.replayed, retry.body, retry.replayed) == (201, False, first.body, True)
+    assert (client.count("invitations"), app.output().count(f"invitation sent to {email}")) == (1, 1)
+
+
+def test_failed_invitation_needs_only_the_purge(client: Client, database: psycopg.Connection) -> None:
+    first, retry = invite(client, "typo"), invite(client, "typo")
+    assert (first.status, first.replayed, retry.problem) == (500, False, FINAL_UNKNOWN)
+    assert (client.count("invitations"), attention(client)) == (1, {})
+    age(client, "8 days")
+    until(lambda: database.execute("SELECT idempotency.purge_idempotency_batch(1000) = 0").fetchone()[0])
+    assert client.state("app:v1") is None
+
+
+def test_killed_invitation_gets_a_final_500(app: App, client: Client, database: psycopg.Connection) -> None:
+    with psycopg.connect(database.info.dsn) as blocker:
+        blocker.execute("LOCK invitations")
+        with closing(client.start("/invitations", {"email": "bob@example.com"})):
+            waiting_backend(database, "relation")
+            app.kill_and_restart()
+    until(lambda: expire_leases(client) or client.send("/invitations", {"email": "bob@example.com"}).status != 409)
+    assert (invite(client, "bob@example.com").problem, attention(client)) == (FINAL_UNKNOWN, {})
+
+
+@pytest.mark.only("express")
+def test_typescript_migration(database: psycopg.Connection) -> None:
+    name = f"migrated_{uuid.uuid4().hex}"
+    database.execute(f"CREATE DATABASE {name} OWNER owner")
+    variables = {"PGUSER": "owner", "PGDATABASE": name}
+    subprocess.run(["node", "dist/migration.js"], cwd=EXAMPLES, env=os.environ | variables, check=True, timeout=600)
+    with psycopg.connect(dbname=name) as migrated:
+        query = "SELECT operation, retention::text FROM idempotency.operation_contract WHERE NOT reconcile"
+        assert migrated.execute(query).fetchall() == [("app:v1", "7 days")]
+    database.execute(f"DROP DATABASE {name} WITH (FORCE)")
 
 
 @WITH_RENEWALS
@@ -95,5 +139,6 @@ def test_purge_deletes_an_expired_key(client, provider, job_role):
 @pytest.mark.only("hono")
 def test_fetch_handlers(client, provider):
     output = run(["node", "--input-type=module", "-e", FETCH], provider, PGUSER="shop", CUSTOMER=client.name)
-    assert output.splitlines() == ["201 null", "201 true"] * 2
+    twice = ["201 null", "201 true"]
+    assert output.splitlines() == [*twice, *twice, "invitation sent to bob@example.com", *twice]
     assert (client.count(), client.count("renewals"), len(provider.calls)) == (1, 1, 1)

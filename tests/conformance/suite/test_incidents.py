@@ -35,20 +35,20 @@ def operator(database):
         SET LOCAL ROLE owner;
         GRANT USAGE ON SCHEMA idempotency TO {role};
         SELECT idempotency.grant_idempotency('{role}', 'operate', scopes => '{{*}}');
-        GRANT SELECT ON orders TO {role};
+        GRANT SELECT ON orders TO {role};  -- for the tests' trigger break_payment
         GRANT SELECT, UPDATE ON payments TO {role}""")
     return role
 
 
 @pytest.fixture
 def recover(app, provider, operator):
-    """Returns a function that runs the job, and returns the counts of an operation that are not zero."""
+    """Returns a function that runs the job, and returns its counts that are not zero."""
 
-    def recover(operation="charge:v1"):
+    def recover():
         environment = os.environ | {"PGUSER": operator, "PROVIDER_URL": provider.url}
         output = subprocess.check_output(JOBS[app.framework], cwd=EXAMPLES, env=environment, text=True, timeout=600)
-        [line] = [line for line in output.splitlines() if line.startswith(operation)]
-        counts = json.loads(line.removeprefix(operation))
+        [line] = [line for line in output.splitlines() if line.startswith("charge:v1")]
+        counts = json.loads(line.removeprefix("charge:v1"))
         return {name.replace("runAgain", "run_again"): count for name, count in counts.items() if count}
 
     return recover
@@ -177,25 +177,3 @@ def test_job_resolves_a_bad_deployment(client, app, database, provider, recover)
     assert recover() == {"abandoned": 40}
     assert client.pay(uncharged[-1], key="third").status == 201
     assert (attention(client), client.charges(), len(provider.charges)) == ({}, provider.charges, 261)
-
-
-@pytest.mark.only(*JOBS)
-def test_job_resolves_a_route_without_a_provider(client, database, recover):
-    written = client.send("attempt_order", key="written", status=500)
-    link = "UPDATE orders SET provider_key = %s WHERE customer = %s RETURNING id"
-    [(order,)] = database.execute(link, [written.headers["X-Provider-Key"], client.name])
-    client.send("attempt_order", key="missing", steps=[], status=500)
-    until(lambda: attention(client) == {"unknown": 2})
-    age(client, "1 hour")
-    assert (recover("order:v1"), attention(client)) == ({"recovered": 2}, {})
-    written, missing = (client.send("attempt_order", key=key) for key in ("written", "missing"))
-    assert (written.status, json.loads(written.body), missing.status, missing.replayed) == (
-        201,
-        {"id": order},
-        500,
-        True,
-    )
-
-    age(client, "8 days")
-    until(lambda: database.execute("SELECT idempotency.purge_idempotency_batch(1000) = 0").fetchone()[0])
-    assert (client.send("attempt_order", key="missing").problem, client.count()) == ((410, "gone"), 1)

@@ -183,7 +183,6 @@ async fn main() -> io::Result<()> {
         ("rotated", layer().fingerprint_secret("second").unwrap()),
         ("repeatable", layer().operation("repeat:v1")),
         ("repeatable_hmac", layer().operation("repeat:v1").fingerprint_secret("first").unwrap()),
-        ("order", layer().operation("order:v1")),
         ("observed", layer().on_outcome(print_and_panic)),
         ("observed_repeatable", layer().operation("repeat:v1").on_outcome(print_and_panic)),
         ("unreconciled", layer().operation("app:v1").on_outcome(print_and_panic)),
