@@ -23,9 +23,9 @@ export function sendOnce(user, intent, url, body, options = {}) {
   return result;
 }
 
-/** @type {(name: string, url: string, body: string, options: Options) => Promise<Result>} */
+/** @type {(name: string, url: string, body: string | undefined, options: Options) => Promise<Result>} */
 async function send(name, url, body, { headers, tries = 5, timeoutMs = 10_000, maxAgeMs = 12 * 3_600_000 }) {
-  const sent = JSON.parse(body);
+  const sent = body && JSON.parse(body);
   /** @type {() => Entry | null} */
   const stored = () => JSON.parse(localStorage.getItem(name) ?? 'null');
   const earlier = stored();
@@ -63,7 +63,7 @@ async function send(name, url, body, { headers, tries = 5, timeoutMs = 10_000, m
 
 /**
  * Sends one request. `code` is the reason of an error from the idempotency package, or empty.
- * @type {(url: string, body: string, headers: Record<string, string>, timeoutMs: number) =>
+ * @type {(url: string, body: string | undefined, headers: Record<string, string>, timeoutMs: number) =>
  *   Promise<{ status: number, text: string, replayed: boolean, code: string }>}
  */
 async function post(url, body, headers, timeoutMs) {

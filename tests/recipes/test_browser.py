@@ -255,3 +255,9 @@ def test_body_is_not_stored(site: SimpleNamespace) -> None:
     site.script.append((False, (502, {}, "")))
     assert site.send("{ tries: 1 }") == "pending"
     assert "quantity" not in site.tab.evaluate("JSON.stringify(localStorage)")
+
+
+def test_request_without_a_body(site: SimpleNamespace) -> None:
+    site.script.append((False, (204, {}, "")))
+    call = "import('/send-once.mjs').then(({ sendOnce }) => sendOnce('ada', 'cancel', '/orders/1/cancel'))"
+    assert (site.tab.evaluate(call)["state"], len(site.keys)) == ("done", 1)
