@@ -53,7 +53,8 @@ DECLARE
         $command$LOCK TABLE @extschema@.operation_contract$command$,
         $command$LOCK TABLE ONLY @extschema@.idempotency_record IN ACCESS SHARE MODE$command$,
         $command$LOCK TABLE ONLY @extschema@.operation_contract IN ACCESS SHARE MODE$command$,
-        $command$LOCK TABLE ONLY @extschema@.idempotency_attempt_history IN ACCESS SHARE MODE$command$
+        $command$LOCK TABLE ONLY @extschema@.idempotency_attempt_history IN ACCESS SHARE MODE$command$,
+        $command$LOCK TABLE ONLY @extschema@.idempotency_grant IN ACCESS SHARE MODE$command$
     ];
 BEGIN
     FOR try IN 1..100 LOOP
@@ -101,7 +102,9 @@ BEGIN
             {redacted_response_paths,text[]}, {repeatable_for,interval}, {wait_timeout,interval}}'),
         ('@extschema@.idempotency_attempt_history', false, '{{scope,text}, {operation,text}, {request_key,text},
             {entry_id,uuid}, {happened_at,timestamptz}, {event,text}, {attempt,int4}, {token,uuid}, {note,text},
-            {role,text}, {login_role,text}, {application_name,text}}')
+            {role,text}, {login_role,text}, {application_name,text}}'),
+        ('@extschema@.idempotency_grant', false, '{{role,regrole}, {access,text}, {scopes,text[]},
+            {scope_setting,text}}')
     LOOP
         EXECUTE format('LOCK TABLE ONLY %s IN ACCESS SHARE MODE', relation);
         IF is_altered AND pg_get_partkeydef(relation::regclass) IS NOT NULL THEN
@@ -1572,6 +1575,44 @@ BEGIN
 END
 $function$;
 
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_installation_problems()
+RETURNS TABLE (table_name text, problem text, rows int8, next_statement text)
+LANGUAGE sql STABLE PARALLEL UNSAFE ROWS 5
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    -- Privileges can be missing after a restore without privileges, and after an update of the extension.
+    SELECT 'idempotency_grant', 'the role lacks privileges that the grant gives', count(*),
+           format('SELECT %s;%s', '@extschema@.idempotency_sync_grants()'::regprocedure,
+                  -- A superuser's tables in another role's schema are the usual result of a plain restore.
+                  CASE WHEN bool_or((SELECT o.rolsuper AND NOT s.rolsuper
+                                       FROM pg_roles AS o, pg_roles AS s, pg_namespace AS n
+                                      WHERE o.oid = c.relowner AND n.oid = c.relnamespace AND s.oid = n.nspowner))
+                       THEN ' -- If another role owned the tables before a restore, call idempotency_set_owner().' END)
+      FROM @extschema@.idempotency_grant AS g
+      JOIN pg_roles AS r ON r.oid = g.role::oid
+      JOIN pg_class AS c ON c.oid = '@extschema@.idempotency_grant'::regclass AND c.relowner <> r.oid
+     WHERE EXISTS (SELECT FROM @extschema@.idempotency_privilege() AS l
+                     JOIN @extschema@.idempotency_object() AS o ON o.privilege = l.privilege
+                    WHERE l.access = g.access
+                      AND NOT EXISTS (SELECT FROM aclexplode(o.acl) AS a WHERE a.grantee = r.oid))
+    HAVING count(*) > 0
+    UNION ALL
+    -- ALTER EXTENSION DROP TABLE removes the table from the configuration tables, whose rows are dumped.
+    SELECT c.relname::text, 'pg_dump leaves its rows out', NULL,
+           -- The rows of a partitioned table are dumped with its partitions.
+           CASE WHEN c.relkind = 'r' THEN format(
+               'UPDATE pg_extension SET extconfig = array_append(extconfig, %L::regclass::oid), '
+               'extcondition = array_append(extcondition, '''') WHERE extname = ''idempotency'';', c.oid::regclass) END
+      FROM pg_extension AS e
+      JOIN pg_class AS c ON c.relnamespace = e.extnamespace
+     WHERE e.extname = 'idempotency'
+       AND c.relname = ANY (ARRAY[
+               'account', 'request_result', 'processed_message', 'accepted_message', 'accepted_position',
+               'idempotency_record', 'idempotency_attempt_history', 'idempotency_provider_secret', 'idempotency_grant',
+               'operation_contract'])
+       AND (c.relkind = 'p' OR c.oid <> ALL (COALESCE(e.extconfig, '{}')));
+END;
+
 CREATE FUNCTION @extschema@.idempotency_member(OUT kind text, OUT name text, OUT owner oid, OUT acl aclitem[])
 RETURNS SETOF record
 LANGUAGE sql STABLE PARALLEL SAFE
@@ -1614,6 +1655,17 @@ BEGIN ATOMIC
     SELECT @extschema@.idempotency_raise('55000'::text, 'cannot set the owner of distributed tables'::text,
                'Set the owner before calling distribute_idempotency().'::text, 'idempotency_wrong_state'::text)
      WHERE @extschema@.idempotency_is_distributed('@extschema@.idempotency_grant_change'::regclass);
+    -- Only its grantor can revoke a column privilege. If it remained, later dumps would omit it.
+    SELECT @extschema@.idempotency_raise('55000'::text,
+               format('view %s has column privileges', m.name),
+               format('As role %s, run REVOKE ALL ON %s FROM %s CASCADE, and grant the privileges again afterward.',
+                      a.grantor::regrole, m.name,
+                      CASE WHEN a.grantee = 0 THEN 'PUBLIC' ELSE a.grantee::regrole::text END),
+               'idempotency_wrong_state'::text)
+      FROM @extschema@.idempotency_member() AS m
+      JOIN pg_attribute AS c ON c.attrelid::regclass::text = m.name
+     CROSS JOIN LATERAL aclexplode(c.attacl) AS a
+     WHERE m.kind = 'VIEW';
     -- Serialize grant changes, because they all update the same system catalog rows.
     SELECT @extschema@.idempotency_execute(ARRAY[format('LOCK TABLE %s IN SHARE ROW EXCLUSIVE MODE',
         '@extschema@.idempotency_grant'::regclass)]);
@@ -1652,7 +1704,7 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_set_owner(regrole) IS
     'Transfers the tables from a superuser to a role, as after a restore, gives that role the owner''s privileges, and '
     'reapplies all grants; for a superuser. Errors: 22023 no such role, 42501 not a superuser, 55000 the tables are '
-    'distributed or belong to another ordinary role';
+    'distributed or belong to another ordinary role, or a view has column privileges';
 
 SELECT @extschema@.idempotency_execute(current_setting('idempotency_update.support')::text[]);
 

@@ -122,7 +122,7 @@ def test_restore(shop: Shop, restore: Callable[[Shop], None]) -> None:
 def test_second_restore_after_a_repair(shop: Shop, restore: Callable[[Shop], None]) -> None:
     shop.create(EXTENSION)
     shop.restore_plainly()
-    # The superuser first tries what verify_idempotency() advises, and so becomes the grantor of the privileges.
+    # The superuser first tries idempotency_sync_grants(), and so becomes the grantor of the privileges.
     assert shop.query("postgres", "SELECT idempotency_sync_grants()") == ""
     shop.follow("Repair a plain restore", "Repair a plain restore")
     shop.dump_the_restored_database()
@@ -172,9 +172,10 @@ def test_restore_of_the_sql_edition(shop: Shop) -> None:
 
 
 def test_restore_hint_for_a_locked_out_owner(shop: Shop) -> None:
-    """The server rejects the former owner's calls. If it gets EXECUTE, our errors name the repair."""
+    """The server rejects the former owner's calls. The check names the repair, and so do our errors after a GRANT."""
     shop.create(EXTENSION)
     shop.restore_plainly()
+    assert "idempotency_set_owner()" in shop.query("postgres", "SELECT next_statement FROM verify_idempotency()")
     assert shop.query("postgres", "GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA idempotency TO shop_owner") == ""
     assert "idempotency_set_owner()" in shop.query("shop_owner", RETRIES)
     assert "idempotency_set_owner()" in shop.query("shop_owner", "SELECT grant_idempotency('webapp', 'use', '{*}')")

@@ -51,6 +51,14 @@ RESET ROLE;
 SELECT code, message, hint FROM t.attempt('SELECT idempotency_set_owner(current_user::text::regrole)');
 SELECT code, message FROM t.attempt($$SELECT idempotency_set_owner('idempotency_test_other')$$);
 TABLE t.owners;
+-- A column privilege on a view is rejected, because only its grantor can revoke it.
+SET ROLE "idempotency_test Owner";
+GRANT SELECT (scope) ON idempotency_keys TO idempotency_test_other;
+RESET ROLE;
+SELECT code, message, hint FROM t.attempt($$SELECT idempotency_set_owner('"idempotency_test Owner"')$$);
+SET ROLE "idempotency_test Owner";
+REVOKE ALL ON "The bank".idempotency_keys FROM idempotency_test_other CASCADE;
+RESET ROLE;
 -- A second call for the same owner runs that trigger as the owner, and not as the superuser.
 SELECT idempotency_set_owner('"idempotency_test Owner"');
 
