@@ -71,7 +71,7 @@ async function post(url, body, headers, timeoutMs) {
   try {
     const response = await fetch(url, {
       method: 'POST', body, redirect: 'manual', signal: AbortSignal.timeout(timeoutMs),
-      headers: { ...headers, 'content-type': 'application/json' },
+      headers: body ? { ...headers, 'content-type': 'application/json' } : headers, // Fastify rejects empty JSON.
     });
     [text, status, replayed] = [await response.text(), response.status, response.headers.get('idempotent-replayed') === 'true'];
     code = String(JSON.parse(text).error.code).match(/^idempotency_.*/)?.[0] ?? '';

@@ -47,17 +47,6 @@ BEGIN ATOMIC
     SELECT @extschema@.idempotency_raise('55000'::text, 'cannot set the owner of distributed tables'::text,
                'Set the owner before calling distribute_idempotency().'::text, 'idempotency_wrong_state'::text)
      WHERE @extschema@.idempotency_is_distributed('@extschema@.idempotency_grant_change'::regclass);
-    -- Only its grantor can revoke a column privilege. If it remained, later dumps would omit it.
-    SELECT @extschema@.idempotency_raise('55000'::text,
-               format('view %s has column privileges', m.name),
-               format('As role %s, run REVOKE ALL ON %s FROM %s CASCADE, and grant the privileges again afterward.',
-                      a.grantor::regrole, m.name,
-                      CASE WHEN a.grantee = 0 THEN 'PUBLIC' ELSE a.grantee::regrole::text END),
-               'idempotency_wrong_state'::text)
-      FROM @extschema@.idempotency_member() AS m
-      JOIN pg_attribute AS c ON c.attrelid::regclass::text = m.name
-     CROSS JOIN LATERAL aclexplode(c.attacl) AS a
-     WHERE m.kind = 'VIEW';
     -- Serialize grant changes, because they all update the same system catalog rows.
     SELECT @extschema@.idempotency_execute(ARRAY[format('LOCK TABLE %s IN SHARE ROW EXCLUSIVE MODE',
         '@extschema@.idempotency_grant'::regclass)]);
@@ -80,6 +69,16 @@ BEGIN ATOMIC
       FROM @extschema@.idempotency_member() AS m
      CROSS JOIN LATERAL aclexplode(m.acl) AS a
      WHERE m.kind <> 'TABLE' AND a.grantee <> m.owner;
+    -- CASCADE does not extend from a view to its columns, so a column privilege is revoked through a grant option on
+    -- that column.
+    SELECT @extschema@.idempotency_execute(array_agg(format(
+               'GRANT ALL (%1$I) ON %2$s TO %3$s WITH GRANT OPTION; REVOKE ALL (%1$I) ON %2$s FROM %3$s, %4$s CASCADE',
+               c.attname, m.name, a.grantor::regrole,
+               CASE WHEN a.grantee = 0 THEN 'PUBLIC' ELSE a.grantee::regrole::text END)))
+      FROM @extschema@.idempotency_member() AS m
+      JOIN pg_attribute AS c ON c.attrelid::regclass::text = m.name
+     CROSS JOIN LATERAL aclexplode(c.attacl) AS a
+     WHERE m.kind = 'VIEW';
     SELECT @extschema@.idempotency_execute(array_agg(format(
                'GRANT %s TO %s WITH GRANT OPTION', o.privilege, new_owner)))
       FROM @extschema@.idempotency_object() AS o
@@ -95,7 +94,7 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_set_owner(regrole) IS
     'Transfers the tables from a superuser to a role, as after a restore, gives that role the owner''s privileges, and '
     'reapplies all grants; for a superuser. Errors: 22023 no such role, 42501 not a superuser, 55000 the tables are '
-    'distributed or belong to another ordinary role, or a view has column privileges';
+    'distributed or belong to another ordinary role';
 
 -- The server's placeholder for the owner is not used, because it rejects a role name that contains a quote.
 SELECT @extschema@.idempotency_execute(array_agg(format('ALTER TABLE %s OWNER TO %I', c.oid::regclass, r.rolname)))

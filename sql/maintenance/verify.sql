@@ -130,11 +130,12 @@ BEGIN ATOMIC
     -- Privileges can be missing after a restore without privileges, and after an update of the extension.
     SELECT 'idempotency_grant', 'the role lacks privileges that the grant gives', count(*),
            format('SELECT %s;%s', '@extschema@.idempotency_sync_grants()'::regprocedure,
-                  -- A superuser's tables in another role's schema are the usual result of a plain restore.
-                  CASE WHEN bool_or((SELECT o.rolsuper AND NOT s.rolsuper
-                                       FROM pg_roles AS o, pg_roles AS s, pg_namespace AS n
-                                      WHERE o.oid = c.relowner AND n.oid = c.relnamespace AND s.oid = n.nspowner))
-                       THEN ' -- If another role owned the tables before a restore, call idempotency_set_owner().' END)
+                  -- A superuser's plain restore takes the tables, and leaves the other roles without any privilege.
+                  CASE WHEN bool_and(c.relowner IN (SELECT s.oid FROM pg_roles AS s WHERE s.rolsuper) AND NOT EXISTS (
+                           SELECT FROM @extschema@.idempotency_object() AS o, aclexplode(o.acl) AS a
+                            WHERE a.grantee = r.oid))
+                       THEN ' -- If a restore has changed the tables'' owner, call idempotency_set_owner() instead.'
+                       END)
       FROM @extschema@.idempotency_grant AS g
       JOIN pg_roles AS r ON r.oid = g.role::oid
       JOIN pg_class AS c ON c.oid = '@extschema@.idempotency_grant'::regclass AND c.relowner <> r.oid

@@ -68,6 +68,8 @@ def site(database, tab):
             return 200, {"Content-Type": "text/html"}, PAGE
         user, key = request.headers.get("user", "ada"), request.headers["Idempotency-Key"]
         site.keys.append(key)
+        if not body and "Content-Type" in request.headers:  # As in Fastify.
+            return 400, {}, "{}"
         reaches, response = site.script.pop(0) if site.script else (True, "real")
         if reaches:
             status, result = names["protect"](names["place_order"], user, key, "POST", request.path, body)
@@ -260,4 +262,5 @@ def test_body_is_not_stored(site: SimpleNamespace) -> None:
 def test_request_without_a_body(site: SimpleNamespace) -> None:
     site.script.append((False, (204, {}, "")))
     call = "import('/send-once.mjs').then(({ sendOnce }) => sendOnce('ada', 'cancel', '/orders/1/cancel'))"
-    assert (site.tab.evaluate(call)["state"], len(site.keys)) == ("done", 1)
+    result = site.tab.evaluate(call)
+    assert (result["state"], result["status"]) == ("done", 204)

@@ -51,17 +51,23 @@ RESET ROLE;
 SELECT code, message, hint FROM t.attempt('SELECT idempotency_set_owner(current_user::text::regrole)');
 SELECT code, message FROM t.attempt($$SELECT idempotency_set_owner('idempotency_test_other')$$);
 TABLE t.owners;
--- A column privilege on a view is rejected, because only its grantor can revoke it.
-SET ROLE "idempotency_test Owner";
-GRANT SELECT (scope) ON idempotency_keys TO idempotency_test_other;
-RESET ROLE;
-SELECT code, message, hint FROM t.attempt($$SELECT idempotency_set_owner('"idempotency_test Owner"')$$);
-SET ROLE "idempotency_test Owner";
-REVOKE ALL ON "The bank".idempotency_keys FROM idempotency_test_other CASCADE;
-RESET ROLE;
 -- A second call for the same owner runs that trigger as the owner, and not as the superuser.
 SELECT idempotency_set_owner('"idempotency_test Owner"');
+DROP TRIGGER report ON idempotency_grant;
+
+-- Column privileges on views are revoked too, whoever granted them, so the old owner can be dropped.
+GRANT SELECT (operation) ON idempotency_keys TO idempotency_test_app WITH GRANT OPTION;
+SET ROLE idempotency_test_app;
+GRANT SELECT (operation) ON idempotency_keys TO PUBLIC;
+SET ROLE "idempotency_test Owner";
+GRANT SELECT (scope) ON idempotency_keys TO idempotency_test_app, PUBLIC;
+RESET ROLE;
+REASSIGN OWNED BY "idempotency_test Owner" TO idempotency_test_other;
+SELECT idempotency_set_owner('idempotency_test_other');
+SELECT attname, attacl FROM pg_attribute WHERE attrelid = 'idempotency_keys'::regclass AND attacl IS NOT NULL;
+DROP OWNED BY "idempotency_test Owner";
+DROP ROLE "idempotency_test Owner";
 
 DROP EXTENSION idempotency;
-DROP OWNED BY "idempotency_test Owner", idempotency_test_app, idempotency_test_other;
-DROP ROLE "idempotency_test Owner", idempotency_test_app, idempotency_test_other;
+DROP OWNED BY idempotency_test_app, idempotency_test_other;
+DROP ROLE idempotency_test_app, idempotency_test_other;
