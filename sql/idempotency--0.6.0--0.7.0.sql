@@ -1584,7 +1584,7 @@ BEGIN ATOMIC
     SELECT 'idempotency_grant', 'the role lacks privileges that the grant gives', count(*),
            format('SELECT %s;%s', '@extschema@.idempotency_sync_grants()'::regprocedure,
                   -- A superuser's plain restore takes the tables, and leaves the other roles without any privilege.
-                  CASE WHEN bool_and(c.relowner IN (SELECT s.oid FROM pg_roles AS s WHERE s.rolsuper) AND NOT EXISTS (
+                  CASE WHEN bool_or(c.relowner IN (SELECT s.oid FROM pg_roles AS s WHERE s.rolsuper) AND NOT EXISTS (
                            SELECT FROM @extschema@.idempotency_object() AS o, aclexplode(o.acl) AS a
                             WHERE a.grantee = r.oid))
                        THEN ' -- If a restore has changed the tables'' owner, call idempotency_set_owner() instead.'
@@ -1688,6 +1688,16 @@ BEGIN ATOMIC
       JOIN pg_attribute AS c ON c.attrelid::regclass::text = m.name
      CROSS JOIN LATERAL aclexplode(c.attacl) AS a
      WHERE m.kind = 'VIEW';
+    -- That has no effect while the grantor inherits the grant option. Later dumps would omit such a privilege.
+    SELECT @extschema@.idempotency_raise('55000'::text,
+               format('cannot revoke a privilege that role %s granted on column %I of view %s',
+                      a.grantor::regrole, c.attname, m.name),
+               'Revoke it as that role, or revoke the membership by which that role has the grant option.'::text,
+               'idempotency_wrong_state'::text)
+      FROM @extschema@.idempotency_member() AS m
+      JOIN pg_attribute AS c ON c.attrelid::regclass::text = m.name
+     CROSS JOIN LATERAL aclexplode(c.attacl) AS a
+     WHERE m.kind = 'VIEW';
     SELECT @extschema@.idempotency_execute(array_agg(format(
                'GRANT %s TO %s WITH GRANT OPTION', o.privilege, new_owner)))
       FROM @extschema@.idempotency_object() AS o
@@ -1704,7 +1714,7 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_set_owner(regrole) IS
     'Transfers the tables from a superuser to a role, as after a restore, gives that role the owner''s privileges, and '
     'reapplies all grants; for a superuser. Errors: 22023 no such role, 42501 not a superuser, 55000 the tables are '
-    'distributed or belong to another ordinary role';
+    'distributed or belong to another ordinary role, or a column privilege cannot be revoked';
 
 SELECT @extschema@.idempotency_execute(current_setting('idempotency_update.support')::text[]);
 

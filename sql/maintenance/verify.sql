@@ -131,7 +131,7 @@ BEGIN ATOMIC
     SELECT 'idempotency_grant', 'the role lacks privileges that the grant gives', count(*),
            format('SELECT %s;%s', '@extschema@.idempotency_sync_grants()'::regprocedure,
                   -- A superuser's plain restore takes the tables, and leaves the other roles without any privilege.
-                  CASE WHEN bool_and(c.relowner IN (SELECT s.oid FROM pg_roles AS s WHERE s.rolsuper) AND NOT EXISTS (
+                  CASE WHEN bool_or(c.relowner IN (SELECT s.oid FROM pg_roles AS s WHERE s.rolsuper) AND NOT EXISTS (
                            SELECT FROM @extschema@.idempotency_object() AS o, aclexplode(o.acl) AS a
                             WHERE a.grantee = r.oid))
                        THEN ' -- If a restore has changed the tables'' owner, call idempotency_set_owner() instead.'

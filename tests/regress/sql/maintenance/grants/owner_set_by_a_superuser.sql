@@ -67,6 +67,15 @@ SELECT idempotency_set_owner('idempotency_test_other');
 SELECT attname, attacl FROM pg_attribute WHERE attrelid = 'idempotency_keys'::regclass AND attacl IS NOT NULL;
 DROP OWNED BY "idempotency_test Owner";
 DROP ROLE "idempotency_test Owner";
+-- A grantor that inherits the grant option from its grantee defeats CASCADE, so the call fails until that ends.
+GRANT SELECT (scope) ON idempotency_keys TO idempotency_test_app WITH GRANT OPTION;
+SET ROLE idempotency_test_app;
+GRANT SELECT (scope) ON idempotency_keys TO idempotency_test_other WITH GRANT OPTION;
+RESET ROLE;
+GRANT idempotency_test_other TO idempotency_test_app;
+SELECT code, message FROM t.attempt($$SELECT idempotency_set_owner('idempotency_test_other')$$);
+REVOKE idempotency_test_other FROM idempotency_test_app;
+SELECT idempotency_set_owner('idempotency_test_other');
 
 DROP EXTENSION idempotency;
 DROP OWNED BY idempotency_test_app, idempotency_test_other;
