@@ -48,9 +48,9 @@ check 'a released attempt is explained' 'Attempt 1 was released' \
 check 'a batch purges max_rows records' 57 "$(as_operator -c BEGIN -c 'SELECT purge_idempotency_batch(57)' -c ROLLBACK)"
 check '  and rolls back on all nodes' 'completed 120, pending 3' "$(states)"
 hold "UPDATE idempotency_record SET hint = NULL WHERE scope IN ('1', '2', '3')"
-check 'more locked records than a batch holds are skipped' 'NOTICE:  74 records purged' "$(as_operator -c 'CALL purge_idempotency(3)')"
+check 'more locked records than a batch holds are skipped' 'NOTICE:  74 records purged' "$(as_operator -c 'CALL purge_idempotency(3)' | tail -1)"
 release
-check '  and purged later, from any node' 'NOTICE:  6 records purged' "$(PGUSER=operator on "${WORKERS[1]}" -c 'CALL purge_idempotency()')"
+check '  and purged later, from any node' 'NOTICE:  6 records purged' "$(PGUSER=operator on "${WORKERS[1]}" -c 'CALL purge_idempotency()' | tail -1)"
 check 'retained records and tombstones remain' 'completed 40, gone 40, pending 3' "$(states)"
 check '  and the history of retained records' 10 "$(run -c "SELECT count(*) FROM idempotency_attempt_history WHERE role = ''")"
 
@@ -137,7 +137,7 @@ check '  and ends the alert' '0|0|f' "$(PGUSER=keeper on "${WORKERS[0]}" -c "SEL
     (SELECT count(*) FROM idempotency_attention WHERE operation = 'note:v1'),
     (SELECT stale_attempts FROM idempotency_metrics WHERE operation = 'note:v1'), needs_reconciliation('note:v1')")"
 hold "UPDATE idempotency_record SET hint = NULL WHERE scope = '1'"
-check '  and the purge skips locked attempts' 'NOTICE:  36 records purged' "$(as_operator -c 'CALL purge_idempotency(7)')"
+check '  and the purge skips locked attempts' 'NOTICE:  36 records purged' "$(as_operator -c 'CALL purge_idempotency(7)' | tail -1)"
 release
 check '  and removes them later, from any node' 4 "$(PGUSER=operator on "${WORKERS[1]}" -c 'SELECT purge_idempotency_batch(10)')"
 check '  and keeps recent attempts and tombstones' $'gone|20|40\npending|20|\n20' "$(run -c "SELECT state, count(*),
