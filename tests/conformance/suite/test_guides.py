@@ -65,10 +65,11 @@ def test_invitation_is_sent_once(app: App, client: Client) -> None:
     assert (client.count("invitations"), app.output().count(f"invitation sent to {email}")) == (1, 1)
 
 
-def test_failed_invitation_needs_only_the_purge(client: Client, database: psycopg.Connection) -> None:
+def test_failed_invitation_needs_only_the_purge(app: App, client: Client, database: psycopg.Connection) -> None:
     first, retry = invite(client, "typo"), invite(client, "typo")
     assert (first.status, first.replayed, retry.problem) == (500, False, FINAL_UNKNOWN)
-    assert (client.count("invitations"), attention(client)) == (1, {})
+    rows = 0 if app.name == "django_atomic" else 1  # ATOMIC_REQUESTS rolls the row back.
+    assert (client.count("invitations"), attention(client)) == (rows, {})
     age(client, "8 days")
     until(lambda: database.execute("SELECT idempotency.purge_idempotency_batch(1000) = 0").fetchone()[0])
     assert client.state("app:v1") is None
