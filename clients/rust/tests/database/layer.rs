@@ -98,7 +98,7 @@ async fn mistakes_name_their_option_or_troubleshooting_entry() {
     send(&app(order, database.layer().mode(Mode::Transaction).operation("orders")), keyed("k")).await;
     for end in [
         r#"the layer for "orders" has an invalid option error.sources=[operation must be a name"#,
-        "only works on Tx. See troubleshooting.md#a-route-is-not-set-up in the manual.",
+        "if it moves money. See troubleshooting.md#a-route-is-not-set-up in the manual.",
         "to schema(). See troubleshooting.md#a-function-is-not-found in the manual.",
     ] {
         assert_eq!(log.count(end), 1, "{end}");
