@@ -40,7 +40,8 @@ DECLARE
         $command$ALTER VIEW @extschema@.idempotency_prepared_transaction RESET (check_option)$command$,
         $command$LOCK TABLE @extschema@.idempotency_late_transaction$command$,
         $command$LOCK TABLE ONLY @extschema@.idempotency_record IN ACCESS SHARE MODE$command$,
-        $command$LOCK TABLE ONLY @extschema@.operation_contract IN ACCESS SHARE MODE$command$,
+        -- The update to 0.7.0 alters this table. Waiting for it then would deadlock with a call that commits late.
+        $command$LOCK TABLE ONLY @extschema@.operation_contract$command$,
         $command$LOCK TABLE ONLY @extschema@.request_result IN ACCESS SHARE MODE$command$,
         $command$LOCK TABLE ONLY @extschema@.processed_message IN ACCESS SHARE MODE$command$,
         $command$LOCK TABLE ONLY @extschema@.accepted_message IN ACCESS SHARE MODE$command$,
