@@ -80,7 +80,7 @@ asked="SELECT debit_once(1, 'k', 100) ->> 'balance'; SELECT idempotency_last_tab
 check_match 'a live session is answered directly' $'^900\ndirect$' "$(ask "$asked")"
 PGHOST=$PRIMARY run -c 'ALTER TABLE request_result ADD COLUMN extra int DEFAULT 7'
 caught_up
-check_match 'a column of the primary is noticed' $'^900\nspi$' "$(ask "$asked")"
+check_match 'a column of the primary is noticed' $'^WARNING: .*"extra".*\n900\nspi$' "$(ask "$asked")"
 PGHOST=$PRIMARY run -c 'ALTER TABLE request_result DROP COLUMN extra' -c 'VACUUM FULL request_result' -c "SELECT debit_once(1, 'later', 1)" >/dev/null
 caught_up
 check_match 'so is that it is gone, and a rebuilt table' $'^900\ndirect$' "$(ask "$asked")"

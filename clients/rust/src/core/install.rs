@@ -43,7 +43,7 @@ pub fn install_sql(schema: &str) -> String {
 }
 
 /// Creates the contract of `operation`, or changes the named settings of an existing one. The pool's role must own the
-/// tables in `schema`.
+/// tables in `schema`. It needs version 0.3.0 or later in the database, and 0.7.0 for `reconcile`.
 ///
 /// `settings` is a JSON object with the settings of the SQL function `configure_operation`. An interval is a string
 /// with a unit, and null restores a default.
