@@ -2,7 +2,8 @@
 # tables are altered after a transaction has taken its snapshot.
 #
 # The XX000 errors in the expected output come from PostgreSQL, before any of the extension's code runs: the parser
-# looks up a function's result type, waits for the session that is dropping it, and finds it gone.
+# looks up a function's result type, waits for the session that is dropping it, and finds it gone. The same happens
+# when the server locks the view that the stored body of explain_request() reads.
 
 setup { SET client_min_messages = warning; }
 setup { DROP EXTENSION IF EXISTS idempotency CASCADE; }
