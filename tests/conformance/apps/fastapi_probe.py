@@ -13,7 +13,7 @@ from probe import BODIES, headers, steps, variants
 from session_steps import step
 from sqlalchemy import create_engine, orm
 
-sessions = orm.sessionmaker(create_engine("postgresql+psycopg://", pool_size=6, max_overflow=0))
+sessions = orm.sessionmaker(create_engine("postgresql+psycopg://", pool_size=5, max_overflow=0))
 
 
 def sync_session():

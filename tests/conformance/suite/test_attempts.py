@@ -171,14 +171,17 @@ KILLS = {
     "unreconciled": ("attempt_unreconciled", "lamp", 1),
     "harmless": ("attempt_harmless", "lamp", 2),
 }
+# Each waiting request holds a connection, and the smallest pool has only a few.
+KILLED_TOGETHER = [tuple(KILLS)[:3], tuple(KILLS)[3:]]
 
 
 @functools.cache
-def killed_clients(app, database):
-    """Interrupts one request of each kind with a single kill, because restarting is slow."""
-    clients = {case: Client(app, database) for case in KILLS}
+def killed_clients(app, database, cases):
+    """Interrupts one request of each case with a single kill, because restarting is slow."""
+    clients = {case: Client(app, database) for case in cases}
     with paused(database), ExitStack() as connections:
-        for number, (case, (variant, item, _)) in enumerate(KILLS.items(), 1):
+        for number, case in enumerate(cases, 1):
+            variant, item, _ = KILLS[case]
             steps = [("commit", clients[case].insert(item)), WAIT]
             connections.enter_context(closing(clients[case].start(variant, steps=steps)))
             backends = waiting_backends(database, number)
@@ -193,7 +196,8 @@ def killed_clients(app, database):
 @pytest.mark.slow
 @pytest.mark.parametrize("case", KILLS)
 def test_killed_application(app, database, case):
-    client, (variant, _, orders) = killed_clients(app, database)[case], KILLS[case]
+    cases = next(cases for cases in KILLED_TOGETHER if case in cases)
+    client, (variant, _, orders) = killed_clients(app, database, cases)[case], KILLS[case]
     assert client.send(variant).problem == (409, "in_progress")
     expire_leases(client)
     retry = client.send(variant)
