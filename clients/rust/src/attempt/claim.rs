@@ -90,7 +90,8 @@ async fn claim(owner: &mut Owner, fingerprint: &str) -> Result<Claim, Error> {
     // Withholding a refusal helps only if someone will find out what the earlier run did.
     let withholds_refusals = may_have_acted && owner.needs_reconciliation().await?;
     let (provider_key, number, lease) = (row.try_get("provider_key")?, row.try_get("attempt")?, owner.lease.clone());
-    Ok(Claim::Acquired(CurrentAttempt::new(provider_key, number, may_have_acted, withholds_refusals, lease)))
+    let key = owner.key.key.clone();
+    Ok(Claim::Acquired(CurrentAttempt::new(key, provider_key, number, may_have_acted, withholds_refusals, lease)))
 }
 
 /// All routes share the default operation, so its contract must not let a handler run again.

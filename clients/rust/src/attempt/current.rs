@@ -32,6 +32,8 @@ use crate::http::status::{self, Final};
 /// ```
 #[derive(Clone, Debug)]
 pub struct CurrentAttempt {
+    /// The client's key, as the database stores it in `request_key`.
+    pub key: String,
     /// The idempotency key to send to the provider. It is the same on every run for this key.
     pub provider_key: String,
     /// Counts the claims of this key, from 1.
@@ -46,6 +48,7 @@ pub struct CurrentAttempt {
 
 impl CurrentAttempt {
     pub(super) fn new(
+        key: String,
         provider_key: String,
         number: i32,
         may_have_acted: bool,
@@ -54,6 +57,7 @@ impl CurrentAttempt {
     ) -> Self {
         let (not_performed, provider_responded, withheld) = Default::default();
         Self {
+            key,
             provider_key,
             number,
             lease,

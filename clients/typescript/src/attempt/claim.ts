@@ -29,6 +29,8 @@ import { ownHeaders, sharedHeaders } from './headers.js';
 
 /** What a handler in attempt mode knows about its request's key. */
 export interface RouteAttempt {
+  /** The client's key, as the database stores it in `request_key`. */
+  readonly key: string;
   /** The idempotency key to send to the provider. It is the same on every run for the request's key. */
   readonly providerKey: string;
   /** Counts the runs for this key, from 1. */
@@ -80,6 +82,7 @@ class Attempt implements RouteAttempt {
 
   constructor(
     claim: Claim,
+    readonly key: string,
     readonly providerKey: string,
     readonly number: number,
     readonly mayHaveActed: boolean,
@@ -159,8 +162,9 @@ export class Claim {
   /** Call it just before the handler. `outerHeaders` are the response headers that middleware has already set. */
   start(request: object, row: Row, outerHeaders: HeaderList): void {
     const { attemptTimeoutMs = ATTEMPT_TIMEOUT_MS } = this.options;
-    const { mayHaveActed } = this.owner;
-    (request as Claimed)[ATTEMPT] = new Attempt(this, row.provider_key as string, Number(row.attempt), mayHaveActed);
+    const { key, mayHaveActed } = this.owner;
+    const providerKey = row.provider_key as string;
+    (request as Claimed)[ATTEMPT] = new Attempt(this, key.key, providerKey, Number(row.attempt), mayHaveActed);
     this.outerHeaders = outerHeaders;
     this.deadline = performance.now() + attemptTimeoutMs;
     this.timeout = setTimeout(() => this.timeOut(attemptTimeoutMs), attemptTimeoutMs).unref();

@@ -31,6 +31,8 @@ class RouteAttempt:
     """The idempotency key to send to the provider. It is the same whenever the handler runs for this key."""
     number: int
     """Counts the owners of this key, from 1."""
+    key: str = field(default="", kw_only=True)
+    """The client's key, as the database stores it in `request_key`."""
     _has_lost_lease: Callable[[], bool] = field(default=bool, repr=False)
     _may_have_acted: bool = field(default=False, repr=False)
     _is_declared_idle: bool = field(default=False, init=False, repr=False)
@@ -144,7 +146,9 @@ class Exchange:
             self._withholds_refusals = await _withholds_refusals(store, lease)
         with self._lock:
             self._keeper = Keeper(store, lease, route.attempt_timeout, report)
-            self.attempt = RouteAttempt(row[4], row[6], self._keeper.has_lost_lease, lease.may_have_acted)
+            self.attempt = RouteAttempt(
+                row[4], row[6], self._keeper.has_lost_lease, lease.may_have_acted, key=lease.key.key
+            )
             self._settle()
 
     async def _begin(self, store: Store, lease: Lease, request: object, wait: float) -> Row:
