@@ -5,6 +5,7 @@
 
 import os
 from dataclasses import dataclass
+from typing import Any
 
 from django.conf import settings
 from django.core.wsgi import get_wsgi_application
@@ -52,7 +53,6 @@ from django.urls import path
 from mail import send_invitation
 from payments import pay
 from pg_idempotency.django import current_attempt, idempotent
-from provider import charge_card
 from rest_framework.decorators import api_view
 from rest_framework.request import Request
 from rest_framework.response import Response
@@ -74,18 +74,10 @@ class Invitation(models.Model):
         app_label, db_table = "shop", "invitations"
 
 
-class Renewal(models.Model):
-    charge: "models.TextField[str, str]" = models.TextField(primary_key=True)
-    customer: "models.TextField[str, str]" = models.TextField()
-
-    class Meta:
-        app_label, db_table = "shop", "renewals"
-
-
-def commit(function: str, *arguments: object) -> object:
+def commit(function: str, *arguments: object) -> Any:
     with connection.cursor() as cursor:
         cursor.callproc(function, list(arguments))
-        return cursor.fetchone()[0]
+        return cursor.fetchone()
 
 
 @api_view(["POST"])
@@ -104,27 +96,16 @@ def invite(request: Request) -> Response:
     return Response({"id": invitation.pk}, status=201)
 
 
-@api_view(["POST"])
-@idempotent(scope=lambda request: request.user.pk, mode="attempt", operation="renew:v1", required=True)
-def renew(request: Request) -> Response:
-    charge = charge_card(request.data.get("cents"), current_attempt(request))
-    if not charge:
-        return Response({"error": "card declined"}, status=402)
-    Renewal.objects.get_or_create(charge=charge, customer=request.user.pk)
-    return Response({"charge": charge}, status=201)
-
-
 @transaction.non_atomic_requests  # Under ATOMIC_REQUESTS, the payment's row would not commit before the charge.
 @api_view(["POST"])
 @idempotent(scope=lambda request: request.user.pk, mode="attempt", operation="charge:v1", required=True)
 def create_payment(request: Request) -> Response:
-    payment = request.data
-    return Response(*pay(current_attempt(request), commit, str(request.user.pk), payment["order"], payment["cents"]))
+    customer, order = str(request.user.pk), request.data.get("order")
+    return Response(*pay(current_attempt(request), commit, customer, order))
 
 
 urlpatterns = [
     path("orders", create_order),
     path("invitations", invite),
-    path("renewals", renew),
     path("payments", create_payment),
 ]

@@ -6,7 +6,6 @@ import pg from 'pg';
 import { attemptOf, captureBody, idempotency, transactionOf } from 'pg-idempotency/express';
 import { sendInvitation } from './mail.js';
 import { pay } from './payment.js';
-import { charge } from './provider.js';
 import { stopOnSigterm } from './shutdown.js';
 
 declare module 'express-serve-static-core' {
@@ -43,16 +42,9 @@ app.post('/invitations', idempotent(async (req, res) => {
   res.status(201).json(rows[0]);
 }, { mode: 'attempt', operation: 'app:v1' }));
 
-app.post('/renewals', idempotent(async (req, res) => {
-  const id = await charge(attemptOf(req)!.providerKey, req.body.cents);
-  if (!id) return void res.status(402).json({ error: 'card declined' });
-  const insert = 'INSERT INTO renewals VALUES ($1, $2) ON CONFLICT DO NOTHING';
-  await pool.query(insert, [id, req.customer]);
-  res.status(201).json({ charge: id });
-}, { mode: 'attempt', operation: 'renew:v1', required: true }));
-
 app.post('/payments', idempotent(async (req, res) => {
-  const { status, body } = await pay(pool, attemptOf(req)!, req.customer, req.body);
+  const attempt = attemptOf(req)!;
+  const { status, body } = await pay(pool, attempt, req.customer, req.body?.order);
   res.status(status).json(body);
 }, { mode: 'attempt', operation: 'charge:v1', required: true }));
 

@@ -2,19 +2,17 @@
 
 from collections.abc import AsyncIterator
 from functools import partial
-from typing import Annotated
+from typing import Annotated, Any
 
 from anyio import from_thread
-from fastapi import Body, Depends, FastAPI, HTTPException, Request
+from fastapi import Body, Depends, FastAPI, Request
 from fastapi.concurrency import run_in_threadpool
 from fastapi.responses import JSONResponse
 from fastapi.security import HTTPAuthorizationCredentials, HTTPBearer
 from mail import send_invitation
 from payments import pay
 from pg_idempotency.fastapi import Idempotency, current_attempt
-from provider import charge_card
-from pydantic import BaseModel
-from sqlalchemy import func, select
+from sqlalchemy import func, select, text
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column
 
@@ -37,17 +35,6 @@ class Invitation(Base):
     id: Mapped[int] = mapped_column(primary_key=True)
     customer: Mapped[str]
     email: Mapped[str]
-
-
-class Renewal(Base):
-    __tablename__ = "renewals"
-    charge: Mapped[str] = mapped_column(primary_key=True)
-    customer: Mapped[str]
-
-
-class Payment(BaseModel):
-    order: int
-    cents: int
 
 
 async def get_session() -> AsyncIterator[AsyncSession]:
@@ -86,31 +73,18 @@ async def invite(email: Annotated[str, Body(embed=True)], customer: Customer, se
     return {"id": invitation.id}
 
 
-@app.post("/renewals", status_code=201)
-@idempotent(mode="attempt", operation="renew:v1", required=True)
-async def renew(
-    cents: Annotated[int, Body(embed=True)], request: Request, customer: Customer, session: Session
-) -> dict[str, str]:
-    charge = await run_in_threadpool(charge_card, cents, current_attempt(request))
-    if not charge:
-        raise HTTPException(402, "card declined")
-    await session.merge(Renewal(charge=charge, customer=customer))
-    await session.commit()
-    return {"charge": charge}
-
-
-def commit(session: AsyncSession, function: str, *arguments: object) -> object:
+def commit(session: AsyncSession, function: str, *arguments: object) -> Any:
     """Runs in the handler's thread. The session belongs to the event loop."""
-
-    async def call() -> object:
-        async with session.begin():
-            return await session.scalar(select(getattr(func, function)(*arguments)))
-
-    return from_thread.run(call)
+    call = select(text("*")).select_from(getattr(func, function)(*arguments))
+    row = from_thread.run(session.execute, call).first()
+    from_thread.run(session.commit)
+    return row
 
 
 @app.post("/payments")
 @idempotent(mode="attempt", operation="charge:v1", required=True)
-def create_payment(payment: Payment, request: Request, customer: Customer, session: Session) -> JSONResponse:
+def create_payment(
+    order: Annotated[int, Body(embed=True)], request: Request, customer: Customer, session: Session
+) -> JSONResponse:
     attempt = current_attempt(request)
-    return JSONResponse(*pay(attempt, partial(commit, session), customer, payment.order, payment.cents))
+    return JSONResponse(*pay(attempt, partial(commit, session), customer, order))

@@ -3,8 +3,7 @@ import Fastify from 'fastify';
 import pg from 'pg';
 import { attemptOf, idempotency, transactionOf, wrapHandler } from 'pg-idempotency/fastify';
 import { sendInvitation } from './mail.js';
-import { pay, type Payment } from './payment.js';
-import { charge } from './provider.js';
+import { pay } from './payment.js';
 import { stopOnSigterm } from './shutdown.js';
 
 declare module 'fastify' {
@@ -15,6 +14,7 @@ declare module 'fastify' {
 
 type NewOrder = { item: string };
 type Invitation = { email: string };
+type Payment = { order: number };
 
 const pool = new pg.Pool();
 const idempotent = idempotency({ pool, scope: (request) => request.customer, mode: 'transaction' });
@@ -44,20 +44,11 @@ app.post<{ Body: Invitation }>('/invitations', inviting, async (request, reply) 
   return reply.code(201).send(rows[0]);
 });
 
-const renewing = idempotent({}, { mode: 'attempt', operation: 'renew:v1', required: true });
-
-app.post<{ Body: { cents: number } }>('/renewals', renewing, async (request, reply) => {
-  const id = await charge(attemptOf(request)!.providerKey, request.body.cents);
-  if (!id) return reply.code(402).send({ error: 'card declined' });
-  const insert = 'INSERT INTO renewals VALUES ($1, $2) ON CONFLICT DO NOTHING';
-  await pool.query(insert, [id, request.customer]);
-  return reply.code(201).send({ charge: id });
-});
-
 const charging = idempotent({}, { mode: 'attempt', operation: 'charge:v1', required: true });
 
 app.post<{ Body: Payment }>('/payments', charging, async (request, reply) => {
-  const { status, body } = await pay(pool, attemptOf(request)!, request.customer, request.body);
+  const attempt = attemptOf(request)!;
+  const { status, body } = await pay(pool, attempt, request.customer, request.body.order);
   return reply.code(status).send(body);
 });
 

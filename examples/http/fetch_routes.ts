@@ -2,7 +2,7 @@
 import pg from 'pg';
 import { attemptOf, idempotency, transactionOf } from 'pg-idempotency/fetch';
 import { sendInvitation } from './mail.js';
-import { charge } from './provider.js';
+import { pay } from './payment.js';
 
 // Stands in for real authentication: the bearer token is the customer's name.
 const customerOf = (request: Request) => request.headers.get('Authorization')?.replace('Bearer ', '') ?? '';
@@ -25,13 +25,11 @@ export const invite = idempotent(async (request) => {
   return Response.json(rows[0], { status: 201 });
 }, { mode: 'attempt', operation: 'app:v1' });
 
-export const renew = idempotent(async (request) => {
-  const { cents } = await request.json();
-  const id = await charge(attemptOf(request)!.providerKey, cents);
-  if (!id) return Response.json({ error: 'card declined' }, { status: 402 });
-  const insert = 'INSERT INTO renewals VALUES ($1, $2) ON CONFLICT DO NOTHING';
-  await pool.query(insert, [id, customerOf(request)]);
-  return Response.json({ charge: id }, { status: 201 });
-}, { mode: 'attempt', operation: 'renew:v1', required: true });
+export const createPayment = idempotent(async (request) => {
+  const { order } = await request.json();
+  const attempt = attemptOf(request)!;
+  const { status, body } = await pay(pool, attempt, customerOf(request), order);
+  return Response.json(body, { status });
+}, { mode: 'attempt', operation: 'charge:v1', required: true });
 
 export { pool };

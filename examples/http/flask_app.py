@@ -1,13 +1,14 @@
 """Flask with Flask-SQLAlchemy and psycopg."""
 
+from typing import Any
+
 from flask import Flask, abort, g, request
 from flask.typing import ResponseReturnValue
 from flask_sqlalchemy import SQLAlchemy
 from mail import send_invitation
 from payments import pay
 from pg_idempotency.flask import Idempotency, current_attempt
-from provider import charge_card
-from sqlalchemy import func, select
+from sqlalchemy import func, select, text
 from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column
 
 
@@ -27,12 +28,6 @@ class Invitation(Base):
     id: Mapped[int] = mapped_column(primary_key=True)
     customer: Mapped[str]
     email: Mapped[str]
-
-
-class Renewal(Base):
-    __tablename__ = "renewals"
-    charge: Mapped[str] = mapped_column(primary_key=True)
-    customer: Mapped[str]
 
 
 app = Flask(__name__)
@@ -67,25 +62,14 @@ def invite() -> ResponseReturnValue:
     return {"id": invitation.id}, 201
 
 
-@app.post("/renewals")
-@idempotent(mode="attempt", operation="renew:v1", required=True)
-def renew() -> ResponseReturnValue:
-    charge = charge_card(request.get_json().get("cents"), current_attempt())
-    if not charge:
-        return {"error": "card declined"}, 402
-    db.session.merge(Renewal(charge=charge, customer=g.customer))
+def commit(function: str, *arguments: object) -> Any:
+    call = select(text("*")).select_from(getattr(func, function)(*arguments))
+    row = db.session.execute(call).first()
     db.session.commit()
-    return {"charge": charge}, 201
-
-
-def commit(function: str, *arguments: object) -> object:
-    result = db.session.scalar(select(getattr(func, function)(*arguments)))
-    db.session.commit()
-    return result
+    return row
 
 
 @app.post("/payments")
 @idempotent(mode="attempt", operation="charge:v1", required=True)
 def create_payment() -> ResponseReturnValue:
-    payment = request.get_json()
-    return pay(current_attempt(), commit, g.customer, payment["order"], payment["cents"])
+    return pay(current_attempt(), commit, g.customer, request.get_json().get("order"))

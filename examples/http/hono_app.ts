@@ -6,7 +6,6 @@ import pg from 'pg';
 import { attemptOf, captureResponse, idempotency, transactionOf } from 'pg-idempotency/hono';
 import { sendInvitation } from './mail.js';
 import { pay } from './payment.js';
-import { charge } from './provider.js';
 import { stopOnSigterm } from './shutdown.js';
 
 const pool = new pg.Pool();
@@ -37,18 +36,11 @@ app.post('/invitations', inviting, async (c) => {
   return c.json(rows[0], 201);
 });
 
-const renewing = idempotent({ mode: 'attempt', operation: 'renew:v1', required: true });
+const charging = idempotent({ mode: 'attempt', operation: 'charge:v1', required: true });
 
-app.post('/renewals', renewing, async (c) => {
-  const id = await charge(attemptOf(c)!.providerKey, (await c.req.json()).cents);
-  if (!id) return c.json({ error: 'card declined' }, 402);
-  const insert = 'INSERT INTO renewals VALUES ($1, $2) ON CONFLICT DO NOTHING';
-  await pool.query(insert, [id, c.get('customer')]);
-  return c.json({ charge: id }, 201);
-});
-
-app.post('/payments', idempotent({ mode: 'attempt', operation: 'charge:v1', required: true }), async (c) => {
-  const { status, body } = await pay(pool, attemptOf(c)!, c.get('customer'), await c.req.json());
+app.post('/payments', charging, async (c) => {
+  const { order } = await c.req.json();
+  const { status, body } = await pay(pool, attemptOf(c)!, c.get('customer'), order);
   return c.json(body, status);
 });
 

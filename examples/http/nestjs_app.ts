@@ -8,8 +8,7 @@ import type { Request } from 'express';
 import pg from 'pg';
 import { attemptOf, captureBody, IdempotencyInterceptor, transactionOf } from 'pg-idempotency/nestjs';
 import { sendInvitation } from './mail.js';
-import { pay, type Payment } from './payment.js';
-import { charge } from './provider.js';
+import { pay } from './payment.js';
 import { stopOnSigterm } from './shutdown.js';
 
 type CustomerRequest = Request & { customer: string };
@@ -18,9 +17,6 @@ const pool = new pg.Pool();
 const idempotent = new IdempotencyInterceptor({ pool, scope: (req) => req.customer, mode: 'transaction' });
 const inviting = new IdempotencyInterceptor({
   pool, scope: (req) => req.customer, mode: 'attempt', operation: 'app:v1',
-});
-const renewing = new IdempotencyInterceptor({
-  pool, scope: (req) => req.customer, mode: 'attempt', operation: 'renew:v1', required: true,
 });
 const charging = new IdempotencyInterceptor({
   pool, scope: (req) => req.customer, mode: 'attempt', operation: 'charge:v1', required: true,
@@ -55,20 +51,10 @@ class ShopController {
     return rows[0];
   }
 
-  @Post('renewals')
-  @UseInterceptors(renewing)
-  async renew(@Req() req: CustomerRequest, @Body('cents') cents: number) {
-    const id = await charge(attemptOf(req)!.providerKey, cents);
-    if (!id) throw new HttpException({ error: 'card declined' }, 402);
-    const insert = 'INSERT INTO renewals VALUES ($1, $2) ON CONFLICT DO NOTHING';
-    await pool.query(insert, [id, req.customer]);
-    return { charge: id };
-  }
-
   @Post('payments')
   @UseInterceptors(charging)
-  async pay(@Req() req: CustomerRequest, @Body() payment: Payment) {
-    const { status, body } = await pay(pool, attemptOf(req)!, req.customer, payment);
+  async pay(@Req() req: CustomerRequest, @Body('order') order: number) {
+    const { status, body } = await pay(pool, attemptOf(req)!, req.customer, order);
     if (status !== 201) throw new HttpException(body, status);
     return body;
   }

@@ -1,21 +1,64 @@
-"""The work of POST /payments, which the Python examples share. schema.sql defines the two SQL functions."""
+"""The work of POST /payments, which the Python examples share. schema.sql defines the SQL functions."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from typing import Any
 
+import stripe
 from pg_idempotency import RouteAttempt
-from provider import charge_card, find_charge
+from provider import cancel_unless_paid, intents
+
+# Calls a SQL function with these arguments, commits, and returns its row or None.
+Commit = Callable[..., Sequence[Any] | None]
+Reply = tuple[dict[str, str], int]
+
+CANNOT_BE_PAID = {"error": "the order cannot be paid"}, 400
+NOT_CHARGED = {"error": "the card was not charged"}, 402
+TRY_AGAIN = {"error": "retry with the same key"}, 503
 
 
-def pay(
-    attempt: RouteAttempt | None, commit: Callable[..., object], customer: str, order: int, cents: int
-) -> tuple[dict[str, str], int]:
-    """Returns the response's body and status. `commit(function, *arguments)` calls a SQL function and commits."""
+def pay(attempt: RouteAttempt | None, commit: Commit, customer: str, order: object) -> Reply:
     assert attempt  # The route requires a key.
-    charge = find_charge(attempt.provider_key) if attempt.may_have_acted else None
-    if not charge:
-        if not commit("begin_payment", attempt.provider_key, order, customer):
-            return {"error": "the order cannot be paid"}, 409
-        charge = charge_card(cents, attempt)
-        attempt.provider_responded()
-    commit("finish_payment", attempt.provider_key, charge)
-    return ({"charge": charge}, 201) if charge else ({"error": "card declined"}, 402)
+    is_valid = type(order) is int and 0 < order < 2**31
+    if not (terms := is_valid and commit("payment_terms", customer, order)):
+        return CANNOT_BE_PAID
+    cents, stripe_customer, payment_method = terms
+    key = attempt.provider_key
+
+    try:
+        created = intents.create(
+            {
+                "amount": cents,
+                "currency": "usd",
+                "customer": stripe_customer,
+                "payment_method": payment_method,
+                "automatic_payment_methods": {"enabled": True, "allow_redirects": "never"},
+                "metadata": {
+                    "operation": "charge:v1",
+                    "scope": customer,
+                    "request_key": attempt.key,
+                    "provider_key": key,
+                    "order": str(order),
+                },
+            },
+            {"idempotency_key": key},
+        )
+    except (stripe.APIConnectionError, stripe.RateLimitError):
+        attempt.not_performed()  # Even if the intent exists, it is not confirmed.
+        return TRY_AGAIN
+
+    if not (row := commit("begin_payment", key, customer, attempt.key, order, created.id)):
+        return CANNOT_BE_PAID
+    [intent] = row
+
+    try:
+        status: str = intents.confirm(
+            intent, {"error_on_requires_action": True}, {"idempotency_key": f"{key}:confirm"}
+        ).status
+    except stripe.CardError:
+        status = cancel_unless_paid(intent)
+    commit("finish_payment", intent, status)
+    return final_reply(intent, status) or TRY_AGAIN
+
+
+def final_reply(intent: str, status: str) -> Reply | None:
+    return {"succeeded": ({"payment": intent}, 201), "canceled": NOT_CHARGED}.get(status)

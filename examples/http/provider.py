@@ -1,23 +1,24 @@
-"""The calls to a payment provider that the Python examples share."""
+"""Stripe's client, and the step that the handler and the jobs share. STRIPE_API_BASE selects a mock."""
 
+import logging
 import os
 
-import requests
-from pg_idempotency import Attempt, RouteAttempt
+import stripe
+
+intents = stripe.StripeClient(
+    os.environ.get("STRIPE_API_KEY", "unset"),
+    base_addresses={"api": os.environ.get("STRIPE_API_BASE", stripe.DEFAULT_API_BASE)},
+    max_network_retries=1,
+).v1.payment_intents
 
 
-def charge_card(cents: int | None, attempt: Attempt | RouteAttempt | None) -> str | None:
-    """Returns the ID of the charge, or None if the provider has refused it. A failed call raises an exception."""
-    headers = {"Idempotency-Key": attempt.provider_key} if attempt else {}
-    response = requests.post(os.environ["PROVIDER_URL"], json={"cents": cents}, headers=headers, timeout=20)
-    if response.status_code in (400, 402, 422):
-        return None
-    response.raise_for_status()
-    return str(response.json()["id"])
-
-
-def find_charge(provider_key: str) -> str | None:
-    """Returns the ID of the charge that was made with this key, or None if the provider has made none."""
-    response = requests.get(os.environ["PROVIDER_URL"], params={"key": provider_key}, timeout=20)
-    response.raise_for_status()
-    return next((str(charge["id"]) for charge in response.json()), None)
+def cancel_unless_paid(intent_id: str) -> str:
+    """Returns the intent's status. Only "succeeded" and "canceled" are final."""
+    status = intents.retrieve(intent_id).status
+    if status in ("succeeded", "canceled", "processing"):
+        return status
+    try:
+        return intents.cancel(intent_id).status
+    except stripe.StripeError:  # The card may have been charged meanwhile.
+        logging.warning("could not cancel %s", intent_id, exc_info=True)
+        return status

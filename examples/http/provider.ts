@@ -1,23 +1,23 @@
-/**
- * Calls the payment provider, and returns the ID of the charge, or undefined if the provider has refused it.
- * A thrown error means that the card may or may not have been charged.
- */
-export async function charge(providerKey: string, cents: number): Promise<string | undefined> {
-  const response = await fetch(process.env.PROVIDER_URL!, {
-    method: 'POST',
-    headers: { 'Content-Type': 'application/json', 'Idempotency-Key': providerKey },
-    body: JSON.stringify({ cents }),
-    signal: AbortSignal.timeout(20_000),
-  });
-  if ([400, 402, 422].includes(response.status)) return undefined;
-  if (!response.ok) throw new Error(`the provider returned ${response.status}`);
-  return ((await response.json()) as { id: string }).id;
-}
+// Stripe's client, and the step that the handler and the job share. STRIPE_API_BASE selects a mock.
+import Stripe from 'stripe';
 
-/** Returns the ID of the charge that was made with this key, or undefined if the provider has made none. */
-export async function findCharge(providerKey: string): Promise<string | undefined> {
-  const query = new URLSearchParams({ key: providerKey });
-  const response = await fetch(`${process.env.PROVIDER_URL}?${query}`, { signal: AbortSignal.timeout(20_000) });
-  if (!response.ok) throw new Error(`the provider returned ${response.status}`);
-  return ((await response.json()) as { id: string }[])[0]?.id;
+const base = new URL(process.env.STRIPE_API_BASE ?? 'https://api.stripe.com');
+
+export const intents = new Stripe(process.env.STRIPE_API_KEY ?? 'unset', {
+  host: base.hostname,
+  port: base.port || 443,
+  protocol: base.protocol === 'http:' ? 'http' : 'https',
+  maxNetworkRetries: 1,
+}).paymentIntents;
+
+/** Returns the intent's status. Only "succeeded" and "canceled" are final. */
+export async function cancelUnlessPaid(intent: string): Promise<string> {
+  const { status } = await intents.retrieve(intent);
+  if (['succeeded', 'canceled', 'processing'].includes(status)) return status;
+  try {
+    return (await intents.cancel(intent)).status;
+  } catch (error) { // The card may have been charged meanwhile.
+    console.warn(`could not cancel ${intent}: ${error}`);
+    return status;
+  }
 }

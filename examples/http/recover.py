@@ -1,38 +1,44 @@
-"""The job that resolves keys without an outcome. Schedule it like the purge, as a role with `operate` access."""
+"""The job that resolves the unknown keys of POST /payments. Run it every minute, with `operate` access."""
 
 import json
 import sys
+from collections.abc import Callable
 from dataclasses import asdict
+from functools import partial
 
-import psycopg
-from pg_idempotency.http import RUN_AGAIN, Recovered, Response, RunAgain, UnsettledAttempt, recover_attempts
-from provider import find_charge
-
-# Longer than the routes' attempt_timeout, which is 15 minutes by default.
-OLDER_THAN = 20 * 60
-
-
-def reply(status: int, body: object) -> Response:
-    return Response(status, [("Content-Type", "application/json")], json.dumps(body).encode())
+from payments import NOT_CHARGED, Reply, final_reply
+from pg_idempotency import http
+from provider import cancel_unless_paid
+from psycopg import Connection
 
 
-def ask_provider(attempt: UnsettledAttempt) -> Recovered | RunAgain:
-    """For a route whose provider can find a charge by its key."""
-    if not (charge := find_charge(attempt.provider_key)):
-        return RUN_AGAIN
+def decide(db: Connection, attempt: http.UnsettledAttempt) -> http.Recovered | http.NotYet:
+    query = "SELECT intent FROM payments WHERE provider_key = %s"
+    row = db.execute(query, [attempt.provider_key]).fetchone()
+    if not row:
+        # This row stops a frozen handler. Without ON CONFLICT, the verdict fails
+        # if the handler has inserted its own row first.
+        fence = "INSERT INTO payments VALUES (%s, %s, %s, NULL, NULL, 'freed')"
+        values = attempt.provider_key, attempt.scope, attempt.key
+        return recovered(NOT_CHARGED, lambda tx: tx.execute(fence, values))
+    [intent] = row
+    if not intent:
+        return recovered(NOT_CHARGED, None)
+    status = cancel_unless_paid(intent)
+    if not (reply := final_reply(intent, status)):
+        return http.NOT_YET
+    finish = "SELECT finish_payment(%s, %s)"
+    return recovered(reply, lambda tx: tx.execute(finish, [intent, status]))
 
-    def record(connection: psycopg.Connection) -> None:
-        connection.execute("SELECT finish_payment(%s, %s)", [attempt.provider_key, charge])
 
-    return Recovered(reply(201, {"charge": charge}), record)
-
-
-def main() -> int:
-    with psycopg.connect(autocommit=True) as connection:
-        counts = recover_attempts(connection, "charge:v1", ask_provider, OLDER_THAN)
-    print("charge:v1", json.dumps(asdict(counts)))
-    return 1 if counts.failed else 0
+def recovered(reply: Reply, record: Callable[[Connection], object] | None) -> http.Recovered:
+    body, status = reply
+    headers = [("Content-Type", "application/json")]
+    return http.Recovered(http.Response(status, headers, json.dumps(body).encode()), record)
 
 
-if __name__ == "__main__":
-    sys.exit(main())
+with Connection.connect(autocommit=True) as db:
+    counts = http.recover_attempts(db, "charge:v1", partial(decide, db), older_than=60)
+    db.execute("UPDATE recovery_jobs SET succeeded_at = now() WHERE operation = 'charge:v1'")
+print(json.dumps(asdict(counts)))
+sys.exit(1 if counts.failed else 0)

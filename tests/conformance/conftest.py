@@ -1,17 +1,16 @@
 import functools
-import json
 import os
 import random
 import signal
-import threading
-from contextlib import ExitStack, closing, suppress
-from http.server import BaseHTTPRequestHandler
+from contextlib import ExitStack, closing
 
 import psycopg
 import pytest
 
-pytest.register_assert_rewrite("support")
-from support import FRAMEWORKS, App, Client, serving  # noqa: E402
+pytest.register_assert_rewrite("shop", "support")
+from shop import Customer  # noqa: E402
+from stripe_mock import Stripe  # noqa: E402
+from support import FRAMEWORKS, App, Client  # noqa: E402
 
 SEED = int(os.environ.get("SEED") or random.randrange(10**9))
 
@@ -52,55 +51,28 @@ def database():
         yield connection
 
 
-class Provider(BaseHTTPRequestHandler):
-    """Deduplicates by key, declines 402 cents, and rejects -1 or none. The first request for some amounts fails."""
-
-    LOST = {500: "charged", 502: "declined", 503: "not received"}
-
-    def do_POST(self):
-        key, body = self.headers["Idempotency-Key"], self.rfile.read(int(self.headers["Content-Length"]))
-        calls, charges, cents = self.server.calls, self.server.charges, json.loads(body).get("cents") or -1
-        lost = key not in calls and self.LOST.get(cents)
-        calls.append(key)
-        self.server.responding.wait(120)
-        if cents not in (-1, 402, 502) and lost != "not received":
-            charges[key] = f"ch_{key}"
-        if not lost:
-            self.respond(200 if key in charges else 400 if cents == -1 else 402, {"id": charges.get(key)})
-
-    def do_GET(self):
-        charge = self.server.charges.get(self.path.partition("?key=")[2])
-        self.respond(200, [{"id": charge}] if charge else [])
-
-    def respond(self, status, body):
-        with suppress(ConnectionError):
-            self.send_response(status)
-            self.end_headers()
-            self.wfile.write(json.dumps(body).encode())
-
-    def log_message(self, *arguments):
-        pass
-
-
 @pytest.fixture(scope="session")
-def provider_server():
-    with serving(Provider) as server:
-        server.url = f"http://127.0.0.1:{server.port}/charges"
-        yield server
+def stripe_server():
+    return Stripe()
 
 
 @pytest.fixture
-def provider(provider_server):
-    provider_server.calls, provider_server.charges, provider_server.responding = [], {}, threading.Event()
-    provider_server.responding.set()
-    yield provider_server
-    provider_server.responding.set()
+def stripe(stripe_server):
+    stripe_server.reset()
+    return stripe_server
 
 
 @pytest.fixture(scope="session")
-def apps(provider_server):
+def apps(stripe_server):
     with ExitStack() as running:
-        yield functools.cache(lambda name: running.enter_context(closing(App(name, PROVIDER_URL=provider_server.url))))
+        yield functools.cache(lambda name: running.enter_context(closing(App(name, **stripe_server.environment))))
+
+
+@pytest.fixture
+def customer(app, database, stripe):
+    yield Customer(app, database, stripe)
+    # The recovery job of a later test would find them.
+    database.execute("DELETE FROM idempotency.idempotency_record WHERE operation = 'charge:v1'")
 
 
 @pytest.fixture

@@ -4,7 +4,8 @@
 
 WEB=$TARGET/conformance
 WEB_TREE=$WEB/node/tree
-WEB_SOURCES=(LICENSE package.json clients examples/{http,jobs} sql/hosted/idempotency.sql tests/conformance tests/upgrade)
+WEB_SOURCES=(LICENSE package.json clients docs/{payments,recovery}.md examples/{http,jobs} sql/hosted/idempotency.sql
+    tests/conformance tests/upgrade)
 
 have_node() { have npm && node -e 'process.exit(parseInt(process.versions.node) < 20 ? 1 : 0)'; }
 
@@ -52,7 +53,8 @@ web_build() {
 
 # web_database extension|sql_edition: installs that edition and the example tables in $PGDATABASE, as an unprivileged role.
 web_database() {
-    sql -c 'CREATE ROLE owner LOGIN' -c 'CREATE ROLE shop LOGIN' -c "ALTER DATABASE $PGDATABASE OWNER TO owner" || return
+    sql -c 'CREATE ROLE owner LOGIN' -c 'CREATE ROLE shop LOGIN' -c 'CREATE ROLE jobs LOGIN' \
+        -c "ALTER DATABASE $PGDATABASE OWNER TO owner" || return
     if [ "$1" = extension ]; then
         sql -U owner -c 'CREATE SCHEMA idempotency' -c 'CREATE EXTENSION idempotency SCHEMA idempotency'
     else

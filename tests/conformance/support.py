@@ -13,7 +13,7 @@ import tempfile
 import threading
 import time
 import uuid
-from collections import deque
+from collections import Counter, deque
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple
@@ -192,18 +192,6 @@ class Client:
     def count(self, table="orders"):
         return self.database.execute(f"SELECT count(*) FROM {table} WHERE customer = %s", [self.name]).fetchone()[0]
 
-    def new_orders(self, count=1):
-        insert = "INSERT INTO orders (customer, item) SELECT %s, 'lamp' FROM generate_series(1, %s) RETURNING id"
-        return [order for (order,) in self.database.execute(insert, [self.name, count])]
-
-    def pay(self, order, cents=100, key="k"):
-        return self.send("/payments", {"order": order, "cents": cents}, key=key)
-
-    def charges(self):
-        """Returns the recorded charges by provider key."""
-        query = "SELECT provider_key, charge FROM payments WHERE customer = %s AND charge IS NOT NULL"
-        return dict(self.database.execute(query, [self.name]))
-
     def state(self, operation="http:v1", key="k"):
         query = "SELECT (SELECT state FROM idempotency.find_attempt(%s, %s, %s))"
         return self.database.execute(query, [self.name, operation, key]).fetchone()[0]
@@ -243,6 +231,21 @@ def expire_leases(client):
         "UPDATE idempotency.idempotency_record SET lease_until = created_at WHERE scope = %s AND lease_until > now()",
         [client.name],
     )
+
+
+def age(client, interval):
+    """Moves the customer's records into the past."""
+    with client.database.transaction():
+        client.database.execute("SET LOCAL session_replication_role = replica")  # A trigger protects the history.
+        for table, columns in ("record", "created_at completed_at lease_until"), ("attempt_history", "happened_at"):
+            changes = ", ".join(f"{column} = {column} - interval '{interval}'" for column in columns.split())
+            update = f"UPDATE idempotency.idempotency_{table} SET {changes} WHERE scope = %s"
+            client.database.execute(update, [client.name])
+
+
+def attention(client):
+    query = "SELECT kind FROM idempotency.idempotency_attention WHERE scope = %s"
+    return Counter(kind for (kind,) in client.database.execute(query, [client.name]))
 
 
 def waiting_backends(database, count, lock="advisory"):

@@ -70,3 +70,10 @@ def test_manual():
     files = [path for path in ROOT.glob("examples/http/*") if path.suffix in (".py", ".ts")]
     examples = without_layout("".join(path.read_text() for path in files))
     assert excerpts and not [excerpt for excerpt in excerpts if without_layout(excerpt) not in examples]
+
+
+def test_payment_tables():
+    """The tests of the payment recipe run examples/http/schema.sql instead of the manual's copy."""
+    [block] = re.findall(r"(?ms)^```sql\n(.*?)^```$", (ROOT / "docs/payments.md").read_text())
+    schema = (ROOT / "examples/http/schema.sql").read_text()
+    assert [part for part in block.split("\n\n") if part not in schema] == []

@@ -31,7 +31,6 @@ def example(name):
     with pytest.MonkeyPatch.context() as patch:
         patch.syspath_prepend(EXAMPLES)
         patch.setitem(sys.modules, "payments", SimpleNamespace(pay=None))
-        patch.setitem(sys.modules, "provider", SimpleNamespace(charge_card=None))
         patch.setattr(flask_sqlalchemy, "SQLAlchemy", SQLAlchemy)
         return import_module(name)
 

@@ -1,14 +1,18 @@
 // The programs that test_typescript_jobs.py runs.
 import pg from 'pg';
-import { charge } from '../../../examples/http/dist/provider.js';
-import { renew } from '../../../examples/http/dist/renewal.js';
+import { ship } from '../../../examples/http/dist/label.js';
+import { intents } from '../../../examples/http/dist/provider.js';
 
-const [command, name, cents] = process.argv.slice(2);
+const [command, name, address] = process.argv.slice(2);
 const pool = new pg.Pool({ user: 'shop', allowExitOnIdle: true });
 const connection = { path: process.env.REDIS_SOCKET };
 
-if (command === 'renew') {
-  console.log(await renew(pool, name, '2031-07', Number(cents)));
+// The mock of Stripe stands in for the carrier and the email provider, because it deduplicates by key.
+const call = async (idempotencyKey) => (await intents.create({ amount: 50, payment_method: 'none' }, { idempotencyKey })).id;
+
+if (command === 'ship') {
+  const buyLabel = async (providerKey) => call(providerKey).then((id) => (address === 'nowhere' ? null : id));
+  console.log(await ship(pool, buyLabel, name, 1, address));
 } else {
   const { Queue, Worker } = await import('bullmq');
   const { receiptSender } = await import('../../../examples/jobs/dist/receipts.js');
@@ -19,8 +23,7 @@ if (command === 'renew') {
   } else {
     // The job has a single attempt, which the wait for the lease must not use up.
     await queue.add('receipt', { to: 'ada@example.com' }, { jobId: name, attempts: 1 });
-    // The mock payment provider stands in for the email provider.
-    const processor = receiptSender(pool, (providerKey) => charge(providerKey, 1), 600_000);
+    const processor = receiptSender(pool, call, 600_000);
     new Worker('receipts', processor, { connection, lockDuration: 1000, stalledInterval: 200, maxStalledCount: 100 });
   }
 }

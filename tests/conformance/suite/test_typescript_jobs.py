@@ -1,4 +1,4 @@
-"""The TypeScript examples that call attempt(): jobs/receipts.ts on BullMQ and Redis, and http/renewal.ts."""
+"""The TypeScript examples that call attempt(): jobs/receipts.ts on BullMQ and Redis, and http/label.ts."""
 
 import os
 import subprocess
@@ -15,8 +15,8 @@ PROGRAM = ["node", HERE / "suite/jobs.js"]
 
 
 @pytest.fixture
-def environment(provider):
-    return os.environ | {"PROVIDER_URL": provider.url}
+def environment(stripe):
+    return os.environ | stripe.environment
 
 
 @contextmanager
@@ -28,16 +28,16 @@ def running(command, **options):
             process.kill()
 
 
-@pytest.mark.parametrize(("cents", "payments"), [(100, 1), (402, 0)])
-def test_renewal_is_charged_once(database, provider, environment, cents, payments):
-    customer = uuid.uuid4().hex
-    command = [*PROGRAM, "renew", customer, str(cents)]
+@pytest.mark.parametrize(("address", "labels"), [("home", 1), ("nowhere", 0)])
+def test_label_is_bought_once(database, stripe, environment, address, labels):
+    command = [*PROGRAM, "ship", uuid.uuid4().hex, address]
     printed = {subprocess.check_output(command, env=environment, text=True, timeout=120) for _ in range(2)}
-    assert printed == {f"ch_{provider.calls[0]}\n" if payments else "null\n"} and len(provider.calls) == 1
-    assert database.execute("SELECT count(*) FROM renewals WHERE customer = %s", [customer]).fetchone() == (payments,)
+    [label] = stripe.intents
+    assert printed == {f"{label}\n" if labels else "null\n"} and stripe.calls == {"create": 1}
+    assert database.execute("SELECT count(*) FROM labels WHERE label = %s", [label]).fetchone() == (labels,)
 
 
-def test_email_is_sent_after_a_redelivery(database, provider, environment):
+def test_email_is_sent_after_a_redelivery(database, stripe, environment):
     configure(database, "receipt:v1", repeatable=True)
     job = f"receipt-{uuid.uuid4().hex}"
     with ExitStack() as stack:
@@ -53,20 +53,19 @@ def test_email_is_sent_after_a_redelivery(database, provider, environment):
         def worker():
             return running([*PROGRAM, "worker", job], env=environment)
 
-        provider.responding.clear()
-        with worker():
-            until(lambda: provider.calls)
-        provider.responding.set()
+        with stripe.stalled("after create") as held, worker():
+            until(lambda: held)
 
         stack.enter_context(worker())
         until(lambda: redis("zscore", "bull:receipts:delayed", job) or redis("zscore", "bull:receipts:failed", job))
         query = "SELECT state, date_part('epoch', retry_after) FROM idempotency.find_attempt('mail', 'receipt:v1', %s)"
         state, seconds = database.execute(query, [job]).fetchone()
-        assert (state, len(provider.calls)) == ("in_progress", 1)
+        assert (state, stripe.calls["create"]) == ("in_progress", 1)
         assert seconds * 1000 <= int(redis("hget", f"bull:receipts:{job}", "delay")) + 1000 <= 601_000
 
         # Skips the wait: the lease ends, and the job becomes due.
         database.execute("UPDATE idempotency.idempotency_record SET lease_until = now() WHERE request_key = %s", [job])
         subprocess.run([*PROGRAM, "promote", job], env=environment, check=True, timeout=120)
         result = until(lambda: redis("hget", f"bull:receipts:{job}", "returnvalue"))
-        assert result == f'"ch_{provider.calls[0]}"' and provider.calls == [provider.calls[0]] * 2
+        [message] = stripe.intents
+        assert result == f'"{message}"' and stripe.calls == {"create": 2}

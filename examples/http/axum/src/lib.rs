@@ -1,5 +1,6 @@
 //! axum with sqlx.
 
+pub mod payment;
 pub mod provider;
 mod server;
 
@@ -91,32 +92,16 @@ fn send_invitation(email: &str) -> Result<(), BoxError> {
 #[derive(Deserialize)]
 struct NewPayment {
     order: i32,
-    cents: i64,
 }
 
-/// The operation is repeatable: after a 500 or a crash, a retry runs this again with the same provider key.
+/// After a 500 or a crash, retries get 409 until the recovery job has asked the provider.
 async fn create_payment(
     Customer(customer): Customer,
     State(pool): State<PgPool>,
     attempt: CurrentAttempt,
     Json(payment): Json<NewPayment>,
-) -> Result<Response, ServerError> {
-    let provider_key = &attempt.provider_key;
-    // If an earlier run has charged the card, the order is paid, whatever the checks say now.
-    let mut charge = if attempt.may_have_acted() { provider::find_charge(provider_key).await? } else { None };
-    if charge.is_none() {
-        let begin = sqlx::query_scalar::<_, bool>("SELECT begin_payment($1, $2, $3)");
-        if !begin.bind(provider_key).bind(payment.order).bind(customer).fetch_one(&pool).await? {
-            return Ok((StatusCode::CONFLICT, Json(json!({"error": "the order cannot be paid"}))).into_response());
-        }
-        charge = provider::charge_card(provider_key, payment.cents).await?;
-        attempt.provider_responded();
-    }
-    sqlx::query("SELECT finish_payment($1, $2)").bind(provider_key).bind(&charge).execute(&pool).await?;
-    Ok(match charge {
-        Some(id) => (StatusCode::CREATED, Json(json!({"charge": id}))).into_response(),
-        None => (StatusCode::PAYMENT_REQUIRED, Json(json!({"error": "card declined"}))).into_response(),
-    })
+) -> Result<payment::Reply, ServerError> {
+    Ok(payment::pay(&pool, &attempt, &customer, payment.order).await?)
 }
 
 /// Status 500, after which the work may or may not have been done.

@@ -1,35 +1,47 @@
-//! The calls to the payment provider at `PROVIDER_URL`.
+//! The calls to Stripe's API at `STRIPE_API_BASE`. To reach Stripe instead of a mock, enable a TLS feature of reqwest.
 
+use std::env;
 use std::sync::LazyLock;
 use std::time::Duration;
 
 use axum::BoxError;
-use reqwest::{Client, Url};
+use reqwest::{Client, Method, RequestBuilder};
 use serde::Deserialize;
-use serde_json::json;
 
-const TIMEOUT: Duration = Duration::from_secs(20);
 static CLIENT: LazyLock<Client> = LazyLock::new(Client::new);
 
+/// The members of a PaymentIntent that the example reads.
 #[derive(Deserialize)]
-struct Charge {
-    id: String,
+pub struct Intent {
+    /// Stripe's ID, such as `pi_1`.
+    pub id: String,
+    /// Only `succeeded` and `canceled` are final.
+    pub status: String,
 }
 
-/// Returns the ID of the charge, or `None` if the provider has refused it.
-pub async fn charge_card(provider_key: &str, cents: i64) -> Result<Option<String>, BoxError> {
-    let request = CLIENT.post(std::env::var("PROVIDER_URL")?).header("Idempotency-Key", provider_key);
-    let response = request.json(&json!({"cents": cents})).timeout(TIMEOUT).send().await?;
-    if matches!(response.status().as_u16(), 400 | 402 | 422) {
-        return Ok(None);
+/// Starts a request to `/v1/payment_intents` followed by `path`.
+pub fn request(method: Method, path: &str) -> Result<RequestBuilder, env::VarError> {
+    let url = format!("{}/v1/payment_intents{path}", env::var("STRIPE_API_BASE")?);
+    Ok(CLIENT.request(method, url).bearer_auth(env::var("STRIPE_API_KEY")?).timeout(Duration::from_secs(80)))
+}
+
+/// Sends the request, and fails unless its status is 2xx.
+pub async fn send(request: RequestBuilder) -> reqwest::Result<Intent> {
+    request.send().await?.error_for_status()?.json().await
+}
+
+/// Returns the intent's status.
+pub async fn cancel_unless_paid(intent: &str) -> Result<String, BoxError> {
+    let Intent { status, .. } = send(request(Method::GET, &format!("/{intent}"))?).await?;
+    if ["succeeded", "canceled", "processing"].contains(&status.as_str()) {
+        return Ok(status);
     }
-    let Charge { id } = response.error_for_status()?.json().await?;
-    Ok(Some(id))
-}
-
-/// Returns the ID of the charge that was made with this key, if there is one.
-pub async fn find_charge(provider_key: &str) -> Result<Option<String>, BoxError> {
-    let url = Url::parse_with_params(&std::env::var("PROVIDER_URL")?, [("key", provider_key)])?;
-    let charges: Vec<Charge> = CLIENT.get(url).timeout(TIMEOUT).send().await?.error_for_status()?.json().await?;
-    Ok(charges.into_iter().next().map(|charge| charge.id))
+    match send(request(Method::POST, &format!("/{intent}/cancel"))?).await {
+        Ok(canceled) => Ok(canceled.status),
+        // The card may have been charged meanwhile.
+        Err(error) => {
+            eprintln!("could not cancel {intent}: {error}");
+            Ok(status)
+        }
+    }
 }

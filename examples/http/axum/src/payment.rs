@@ -1,0 +1,71 @@
+//! The work of `POST /payments`. schema.sql defines the SQL functions.
+
+use axum::{BoxError, Json, http::StatusCode};
+use pg_idempotency::axum::CurrentAttempt;
+use reqwest::Method;
+use serde_json::{Value, json};
+use sqlx::PgPool;
+
+use crate::provider::{cancel_unless_paid, request, send};
+
+/// The status and the body of a response.
+pub type Reply = (StatusCode, Json<Value>);
+
+/// Charges the customer's saved card for an order. After an error, the card may or may not have been charged.
+pub async fn pay(pool: &PgPool, attempt: &CurrentAttempt, customer: &str, order: i32) -> Result<Reply, BoxError> {
+    let cannot_be_paid = (StatusCode::BAD_REQUEST, Json(json!({"error": "the order cannot be paid"})));
+    let try_again = (StatusCode::SERVICE_UNAVAILABLE, Json(json!({"error": "retry with the same key"})));
+    let terms = sqlx::query_as::<_, (i32, String, String)>("SELECT * FROM payment_terms($1, $2)");
+    let terms = terms.bind(customer).bind(order).fetch_optional(pool).await?;
+    let Some((cents, stripe_customer, payment_method)) = terms else { return Ok(cannot_be_paid) };
+    let key = &attempt.provider_key;
+
+    let create = request(Method::POST, "")?.header("Idempotency-Key", key).form(&[
+        ("amount", cents.to_string().as_str()),
+        ("currency", "usd"),
+        ("customer", &stripe_customer),
+        ("payment_method", &payment_method),
+        ("automatic_payment_methods[enabled]", "true"),
+        ("automatic_payment_methods[allow_redirects]", "never"),
+        ("metadata[operation]", "charge:v1"),
+        ("metadata[scope]", customer),
+        ("metadata[request_key]", &attempt.key),
+        ("metadata[provider_key]", key),
+        ("metadata[order]", &order.to_string()),
+    ]);
+    let created = match send(create).await {
+        Err(error) if error.is_request() || error.status() == Some(StatusCode::TOO_MANY_REQUESTS) => {
+            attempt.not_performed(); // Even if the intent exists, it is not confirmed.
+            return Ok(try_again);
+        }
+        result => result?,
+    };
+
+    let begin = sqlx::query_scalar::<_, String>("SELECT * FROM begin_payment($1, $2, $3, $4, $5)");
+    let begin = begin.bind(key).bind(customer).bind(&attempt.key).bind(order).bind(created.id);
+    let Some(intent) = begin.fetch_optional(pool).await? else { return Ok(cannot_be_paid) };
+
+    let confirm = request(Method::POST, &format!("/{intent}/confirm"))?
+        .header("Idempotency-Key", format!("{key}:confirm"))
+        .form(&[("error_on_requires_action", "true")]);
+    let status = match send(confirm).await {
+        Err(error) if error.status() == Some(StatusCode::PAYMENT_REQUIRED) => cancel_unless_paid(&intent).await?,
+        result => result?.status,
+    };
+    sqlx::query("SELECT finish_payment($1, $2)").bind(&intent).bind(&status).execute(pool).await?;
+    Ok(final_reply(&intent, &status).unwrap_or(try_again))
+}
+
+/// Returns the response for an intent with a final status.
+pub fn final_reply(intent: &str, status: &str) -> Option<Reply> {
+    match status {
+        "succeeded" => Some((StatusCode::CREATED, Json(json!({"payment": intent})))),
+        "canceled" => Some(not_charged()),
+        _ => None,
+    }
+}
+
+/// The response for a key that has not charged the card, and no longer can.
+pub fn not_charged() -> Reply {
+    (StatusCode::PAYMENT_REQUIRED, Json(json!({"error": "the card was not charged"})))
+}

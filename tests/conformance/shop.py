@@ -1,0 +1,86 @@
+"""The payments of examples/http: a customer with a saved card, the recovery job, and what must hold at the end."""
+
+import json
+import os
+import re
+import subprocess
+import sys
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+
+from stripe_mock import VISA
+from support import EXAMPLES, Client, age, attention, until
+
+# One framework for each package, with its job.
+JOBS = {
+    "flask": [sys.executable, "recover.py"],
+    "express": ["node", "dist/recover.js"],
+    "axum": [f"{os.environ.get('AXUM_PROGRAMS')}/axum-recover"],
+}
+CANNOT_BE_PAID = 400, {"error": "the order cannot be paid"}
+NOT_CHARGED = 402, {"error": "the card was not charged"}
+
+
+def result(response):
+    return response.status, json.loads(response.body)
+
+
+def counts(job):
+    """Waits for the job, and returns its counts that are not zero."""
+    found = json.loads(job.communicate(timeout=600)[0])
+    assert job.returncode == bool(found["failed"])
+    return {re.sub("(?=[A-Z])", "_", name).lower(): count for name, count in found.items() if count}
+
+
+class Customer(Client):
+    """By default, a payment's key is its order's ID."""
+
+    def __init__(self, app, database, stripe):
+        super().__init__(app, database)
+        self.stripe, self.job_environment = stripe, os.environ | stripe.environment | {"PGUSER": "jobs"}
+        database.execute("INSERT INTO cards VALUES (%s, %s, %s)", [self.name, f"cus_{self.name}", VISA])
+
+    def use(self, card):
+        self.database.execute("UPDATE cards SET payment_method = %s WHERE customer = %s", [card, self.name])
+
+    def new_orders(self, count=1):
+        insert = "INSERT INTO orders (customer, item) SELECT %s, 'lamp' FROM generate_series(1, %s) RETURNING id"
+        return [order for (order,) in self.database.execute(insert, [self.name, count])]
+
+    def start_payment(self, order, key=None):
+        return self.start("/payments", {"order": order}, key=key or str(order))
+
+    def pay(self, order, key=None):
+        """Waits until an earlier run has ended, which can be after its response."""
+        return until(
+            lambda: (response := self.send("/payments", {"order": order}, key=key or str(order)))
+            and "Retry-After" not in response.headers
+            and response
+        )
+
+    def pay_all(self, orders, key="{}"):
+        with ThreadPoolExecutor(8) as threads:
+            return Counter(threads.map(lambda order: self.pay(order, key.format(order)).status, orders))
+
+    def rows(self, *states):
+        query = "SELECT intent, order_id FROM payments WHERE customer = %s AND state = ANY (%s)"
+        return dict(self.database.execute(query, [self.name, list(states)]))
+
+    def start_job(self, *prefix):
+        command = [*prefix, *JOBS[self.app.framework]]
+        return subprocess.Popen(command, cwd=EXAMPLES, env=self.job_environment, stdout=subprocess.PIPE, text=True)
+
+    def recover(self):
+        """Runs the job two minutes later. Runs it again if a frozen handler has renewed its lease meanwhile."""
+
+        def run():
+            age(self, "2 minutes")
+            return {name: count for name, count in counts(self.start_job()).items() if name != "raced"}
+
+        return until(run)
+
+    def assert_settled(self):
+        """Each charge has its row, no order is charged twice or locked, and no key needs attention."""
+        charges = self.stripe.charges()
+        assert (self.rows("paid"), self.rows("open"), attention(self)) == (charges, {}, {})
+        assert len(set(charges.values())) == len(charges)
