@@ -16,6 +16,18 @@ need() {
     if have "$1"; then return; fi
     if is_root && have apt-get; then install_packages "${2:-$1}"; else skip "not installed here: ${2:-$1}"; fi
 }
+# need_unpacked PROGRAM [PACKAGE]: like need, for a self-contained program whose package would start a service. The
+# package is only unpacked into TOOLS/unpacked, so none of its scripts runs.
+need_unpacked() {
+    PATH=$PATH:$TOOLS/unpacked/usr/bin
+    if have "$1"; then return; fi
+    if is_root && have apt-get; then logged "apt-$1" locked apt unpack "${2:-$1}"; else skip "not installed here: $1"; fi
+}
+unpack() {
+    mkdir -p "$TOOLS/unpacked" && cd "$TOOLS/unpacked" &&
+        { apt-get download -q "$1" || { apt-get update -q && apt-get download -q "$1"; }; } &&
+        dpkg-deb --extract "$1"_*.deb . && rm "$1"_*.deb
+}
 need_node() { have_node || skip "Node.js 20 or later and npm are required"; }
 # need_component rustfmt|clippy
 need_component() {
