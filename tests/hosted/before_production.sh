@@ -8,7 +8,7 @@ blocks() {
     awk -v fence="\`\`\`$1" -v pattern="${2:-}" '/^```/ { if (inside && block ~ pattern) printf "%s", block; inside = $0 == fence; block = ""; next }
         inside { block = block $0 "\n" }' "$ROOT/docs/production.md"
 }
-alerts() { blocks sql idempotency_attention | as tenant | cut -d '|' -f 1 | sort | paste -sd ' ' -; }
+alerts() { blocks sql idempotency_attention | as jobs | sed 's/^Idempotency//; s/|.*//' | sort | paste -sd ' ' -; }
 request() { output webapp -c "SELECT replayed FROM idempotency.run_sql_once('ada', 'http:v1', '$1', '{}', 'SELECT 1')"; }
 debit() { output webapp -c "SELECT replayed FROM idempotency.debit_request(1, '$1', 10)"; }
 states() { output tenant -c "SELECT state FROM idempotency.idempotency_keys WHERE operation = '$1' ORDER BY 1"; }
@@ -31,7 +31,7 @@ for edition in sql_edition extension; do
     as tenant -c "UPDATE idempotency.idempotency_record SET completed_at = now() - interval '10 days' WHERE request_key = 'old'" \
         -c "UPDATE idempotency.idempotency_record SET lease_until = now() - interval '1 hour' WHERE request_key = 'crashed'" \
         -c "UPDATE idempotency.idempotency_record SET lease_until = now() - interval '1 hour' WHERE request_key = 'failed'"
-    is '  a missed purge and a crashed request do, unless nobody reconciles it' "$(alerts)" 'purge stale'
+    is '  a missed purge and a crashed request do, unless nobody reconciles it' "$(alerts)" 'AttemptOverdue PurgeSlow'
 
     as tenant -c "UPDATE idempotency.idempotency_record SET lease_until = now() - interval '8 days' WHERE request_key = 'failed'" \
         -c "UPDATE idempotency.request_result SET created_at = now() - interval '91 days' WHERE request_key = 'aged'" \
@@ -41,7 +41,7 @@ for edition in sql_edition extension; do
     # The crontab's command, without its five time fields, and connected to this database.
     job=$(blocks crontab | cut -d ' ' -f 6- | sed -E "s|postgresql://[^ ]+|postgresql://jobs@/$edition|")
     PATH=$(dirname "$PSQL"):$PATH sh -c "$job"
-    is '  the scheduled command purges the expired key' "$(alerts) $(request old) $(request recent)" 'stale f t'
+    is '  the scheduled command purges the expired key' "$(alerts) $(request old) $(request recent)" 'AttemptOverdue f t'
     is '  and the failed request without reconciliation' "$(states app:v1)" ''
     is '  and the old messages' "$(states consume:v1)$(states accept:v1)" ''
     is '  a late retry of the purged debit is rejected' "$(debit aged) $(debit recent)" '22023 t'
