@@ -100,8 +100,8 @@ def invite(request: Request) -> Response:
 @api_view(["POST"])
 @idempotent(scope=lambda request: request.user.pk, mode="attempt", operation="charge:v1", required=True)
 def create_payment(request: Request) -> Response:
-    customer, order = str(request.user.pk), request.data.get("order")
-    return Response(*pay(current_attempt(request), commit, customer, order))
+    attempt = current_attempt(request)
+    return Response(*pay(attempt, commit, str(request.user.pk), request.data))
 
 
 urlpatterns = [

@@ -43,8 +43,7 @@ app.post('/invitations', idempotent(async (req, res) => {
 }, { mode: 'attempt', operation: 'app:v1' }));
 
 app.post('/payments', idempotent(async (req, res) => {
-  const attempt = attemptOf(req)!;
-  const { status, body } = await pay(pool, attempt, req.customer, req.body?.order);
+  const { status, body } = await pay(pool, attemptOf(req)!, req.customer, req.body);
   res.status(status).json(body);
 }, { mode: 'attempt', operation: 'charge:v1', required: true }));
 

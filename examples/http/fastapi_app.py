@@ -84,7 +84,7 @@ def commit(session: AsyncSession, function: str, *arguments: object) -> Any:
 @app.post("/payments")
 @idempotent(mode="attempt", operation="charge:v1", required=True)
 def create_payment(
-    order: Annotated[int, Body(embed=True)], request: Request, customer: Customer, session: Session
+    body: Annotated[dict[str, Any], Body()], request: Request, customer: Customer, session: Session
 ) -> JSONResponse:
     attempt = current_attempt(request)
-    return JSONResponse(*pay(attempt, partial(commit, session), customer, order))
+    return JSONResponse(*pay(attempt, partial(commit, session), customer, body))

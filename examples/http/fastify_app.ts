@@ -14,7 +14,6 @@ declare module 'fastify' {
 
 type NewOrder = { item: string };
 type Invitation = { email: string };
-type Payment = { order: number };
 
 const pool = new pg.Pool();
 const idempotent = idempotency({ pool, scope: (request) => request.customer, mode: 'transaction' });
@@ -46,9 +45,9 @@ app.post<{ Body: Invitation }>('/invitations', inviting, async (request, reply) 
 
 const charging = idempotent({}, { mode: 'attempt', operation: 'charge:v1', required: true });
 
-app.post<{ Body: Payment }>('/payments', charging, async (request, reply) => {
+app.post('/payments', charging, async (request, reply) => {
   const attempt = attemptOf(request)!;
-  const { status, body } = await pay(pool, attempt, request.customer, request.body.order);
+  const { status, body } = await pay(pool, attempt, request.customer, request.body);
   return reply.code(status).send(body);
 });
 

@@ -26,9 +26,9 @@ export const invite = idempotent(async (request) => {
 }, { mode: 'attempt', operation: 'app:v1' });
 
 export const createPayment = idempotent(async (request) => {
-  const { order } = await request.json();
+  const payment = await request.json().catch(() => null);
   const attempt = attemptOf(request)!;
-  const { status, body } = await pay(pool, attempt, customerOf(request), order);
+  const { status, body } = await pay(pool, attempt, customerOf(request), payment);
   return Response.json(body, { status });
 }, { mode: 'attempt', operation: 'charge:v1', required: true });
 

@@ -72,4 +72,4 @@ def commit(function: str, *arguments: object) -> Any:
 @app.post("/payments")
 @idempotent(mode="attempt", operation="charge:v1", required=True)
 def create_payment() -> ResponseReturnValue:
-    return pay(current_attempt(), commit, g.customer, request.get_json().get("order"))
+    return pay(current_attempt(), commit, g.customer, request.get_json())

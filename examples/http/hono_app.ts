@@ -39,8 +39,8 @@ app.post('/invitations', inviting, async (c) => {
 const charging = idempotent({ mode: 'attempt', operation: 'charge:v1', required: true });
 
 app.post('/payments', charging, async (c) => {
-  const { order } = await c.req.json();
-  const { status, body } = await pay(pool, attemptOf(c)!, c.get('customer'), order);
+  const payment = await c.req.json().catch(() => null);
+  const { status, body } = await pay(pool, attemptOf(c)!, c.get('customer'), payment);
   return c.json(body, status);
 });
 

@@ -53,8 +53,8 @@ class ShopController {
 
   @Post('payments')
   @UseInterceptors(charging)
-  async pay(@Req() req: CustomerRequest, @Body('order') order: number) {
-    const { status, body } = await pay(pool, attemptOf(req)!, req.customer, order);
+  async pay(@Req() req: CustomerRequest, @Body() payment: unknown) {
+    const { status, body } = await pay(pool, attemptOf(req)!, req.customer, payment);
     if (status !== 201) throw new HttpException(body, status);
     return body;
   }

@@ -17,7 +17,8 @@ export const pay: typeof charge = (...args) => charge(...args).catch((cause) => 
   throw new Error('the payment has no outcome yet', { cause });
 });
 
-async function charge(pool: Pool, attempt: RouteAttempt, customer: string, order: number): Promise<Reply> {
+async function charge(pool: Pool, attempt: RouteAttempt, customer: string, body: unknown): Promise<Reply> {
+  const order = (body as { order: number } | null)?.order ?? 0;
   if (!Number.isInteger(order) || order < 1 || order >= 2 ** 31) return CANNOT_BE_PAID;
   const [terms] = (await pool.query('SELECT * FROM payment_terms($1, $2)', [customer, order])).rows;
   if (!terms) return CANNOT_BE_PAID;
@@ -39,18 +40,18 @@ async function charge(pool: Pool, attempt: RouteAttempt, customer: string, order
     return TRY_AGAIN;
   }
 
-  const values = [providerKey, customer, key, order, created.id];
-  const [row] = (await pool.query('SELECT * FROM begin_payment($1, $2, $3, $4, $5)', values)).rows;
+  const values = [providerKey, customer, key, order, created.id, terms.cents];
+  const [row] = (await pool.query('SELECT * FROM begin_payment($1, $2, $3, $4, $5, $6)', values)).rows;
   if (!row) return CANNOT_BE_PAID;
 
-  let status: string;
+  let status = 'declined';
   try {
     const options = { idempotencyKey: `${providerKey}:confirm` };
-    ({ status } = await intents.confirm(row.intent, { error_on_requires_action: true }, options));
+    ({ status } = await intents.confirm(row.intent, {}, options));
   } catch (error) {
     if (!(error instanceof StripeCardError)) throw error;
-    status = await cancelUnlessPaid(row.intent);
   }
+  if (status !== 'succeeded') status = await cancelUnlessPaid(row.intent);
   await pool.query('SELECT finish_payment($1, $2)', [row.intent, status]);
   return finalReply(row.intent, status) ?? TRY_AGAIN;
 }

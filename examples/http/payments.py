@@ -16,8 +16,9 @@ NOT_CHARGED = {"error": "the card was not charged"}, 402
 TRY_AGAIN = {"error": "retry with the same key"}, 503
 
 
-def pay(attempt: RouteAttempt | None, commit: Commit, customer: str, order: object) -> Reply:
+def pay(attempt: RouteAttempt | None, commit: Commit, customer: str, body: object) -> Reply:
     assert attempt  # The route requires a key.
+    order = body.get("order") if isinstance(body, dict) else None
     is_valid = type(order) is int and 0 < order < 2**31
     if not (terms := is_valid and commit("payment_terms", customer, order)):
         return CANNOT_BE_PAID
@@ -46,15 +47,16 @@ def pay(attempt: RouteAttempt | None, commit: Commit, customer: str, order: obje
         attempt.not_performed()  # Even if the intent exists, it is not confirmed.
         return TRY_AGAIN
 
-    if not (row := commit("begin_payment", key, customer, attempt.key, order, created.id)):
+    values = key, customer, attempt.key, order, created.id, cents
+    if not (row := commit("begin_payment", *values)):
         return CANNOT_BE_PAID
     [intent] = row
 
     try:
-        status: str = intents.confirm(
-            intent, {"error_on_requires_action": True}, {"idempotency_key": f"{key}:confirm"}
-        ).status
+        status: str = intents.confirm(intent, options={"idempotency_key": f"{key}:confirm"}).status
     except stripe.CardError:
+        status = "declined"
+    if status != "succeeded":
         status = cancel_unless_paid(intent)
     commit("finish_payment", intent, status)
     return final_reply(intent, status) or TRY_AGAIN

@@ -22,7 +22,7 @@ def decide(db: Connection, attempt: http.UnsettledAttempt) -> http.Recovered | h
         values = attempt.provider_key, attempt.scope, attempt.key
         return recovered(NOT_CHARGED, lambda tx: tx.execute(fence, values))
     [intent] = row
-    if not intent:
+    if not intent:  # An earlier job wrote this row, for a key that has since expired.
         return recovered(NOT_CHARGED, None)
     status = cancel_unless_paid(intent)
     if not (reply := final_reply(intent, status)):

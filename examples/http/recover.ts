@@ -18,6 +18,7 @@ async function decide({ providerKey, scope, key }: UnsettledAttempt): Promise<Ve
     const fence = "INSERT INTO payments VALUES ($1, $2, $3, NULL, NULL, 'freed')";
     return { response: json(NOT_CHARGED), record: (tx) => tx.query(fence, [providerKey, scope, key]) };
   }
+  // An earlier job wrote this row, for a key that has since expired.
   if (!row.intent) return { response: json(NOT_CHARGED) };
   const status = await cancelUnlessPaid(row.intent);
   const reply = finalReply(row.intent, status);

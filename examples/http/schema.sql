@@ -41,13 +41,18 @@ BEGIN ATOMIC
        AND NOT EXISTS (SELECT FROM payments WHERE order_id = $2 AND state <> 'freed');
 END;
 
--- Returns the ID to confirm. Returns no row if another key has reserved the order,
--- or if the recovery job has already refused this key.
-CREATE FUNCTION begin_payment(
-    provider_key text, customer text, request_key text, order_id integer, intent text)
+-- Returns the ID to confirm. Returns no row if the order has changed, if another key
+-- has reserved it, or if the recovery job has already refused this key.
+CREATE FUNCTION begin_payment(provider_key text, customer text, request_key text,
+                              order_id integer, intent text, cents integer)
 RETURNS TABLE (intent text)
 BEGIN ATOMIC
-    INSERT INTO payments VALUES ($1, $2, $3, $4, $5, 'open')
+    -- If a crash lost this row, the job would conclude that nothing was charged.
+    SELECT set_config('synchronous_commit', 'on', true)
+     WHERE current_setting('synchronous_commit') <> 'remote_apply';
+    INSERT INTO payments
+    SELECT $1, $2, $3, $4, $5, 'open' FROM orders
+     WHERE (id, customer, cents) = ($4, $2, $6)
         ON CONFLICT DO NOTHING RETURNING intent;
 END;
 

@@ -72,7 +72,7 @@ def apps(stripe_server):
 def customer(app, database, stripe):
     yield Customer(app, database, stripe)
     # The recovery job of a later test would find them.
-    database.execute("DELETE FROM idempotency.idempotency_record WHERE operation = 'charge:v1'")
+    database.execute("DELETE FROM idempotency.idempotency_record WHERE operation = 'charge:v1'; DELETE FROM payments")
 
 
 @pytest.fixture

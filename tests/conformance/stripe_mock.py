@@ -1,7 +1,8 @@
 """A mock of Stripe's PaymentIntents on loopback, for Stripe's own SDKs.
 
 It follows https://docs.stripe.com/api/idempotent_requests, https://docs.stripe.com/error-low-level and the API
-reference of PaymentIntents. It has no search, so a recipe cannot depend on one.
+reference of PaymentIntents. It has no search, so a recipe cannot depend on one. It runs one request at a time, so
+it never returns 409 for a key that is in use.
 """
 
 import copy
@@ -124,8 +125,6 @@ class Stripe:
         return response
 
     def create(self, _, parameters):
-        if int(parameters["amount"]) < 50:
-            return error(400, "invalid_request_error", "amount_too_small")
         intent = {
             "id": f"pi_{uuid.uuid4().hex}",
             "object": "payment_intent",
@@ -146,10 +145,11 @@ class Stripe:
             return error(400, "invalid_request_error", "payment_intent_unexpected_state")
         if intent["automatic_payment_methods"]["allow_redirects"] != "never" and "return_url" not in parameters:
             return error(400, "invalid_request_error", "parameter_missing")
-        card = intent["payment_method"]
-        if card == DECLINED or (card == NEEDS_3DS and parameters.get("error_on_requires_action") == "true"):
+        if "error_on_requires_action" in parameters:  # https://docs.stripe.com/changelog/2023-08-16
+            return error(400, "invalid_request_error")
+        if (card := intent["payment_method"]) == DECLINED:
             intent["status"] = "requires_payment_method"
-            return error(402, "card_error", "card_declined" if card == DECLINED else "authentication_required")
+            return error(402, "card_error", "card_declined")
         intent["status"] = {VISA: "succeeded", NEEDS_3DS: "requires_action", SLOW: "processing"}[card]
         return 200, intent
 

@@ -101,14 +101,19 @@ def test_point_in_time_recovery(customer, app, database, stripe):
                 {"scope": customer.name, "key": str(wrongly_refused)},
             )
 
-            script = [sys.executable, "restore_payments.py", restore_point.isoformat()]
-            environment = os.environ | variables | {"PGUSER": "owner"}
-            runs = [subprocess.run(script, cwd=EXAMPLES, env=environment, stdout=subprocess.PIPE) for _ in range(2)]
-        assert receive(frozen).status == 500, "the script has canceled the intent"
+            def run_script(**faults):
+                stripe.faults = faults
+                script = [sys.executable, "restore_payments.py", restore_point.isoformat()]
+                environment = os.environ | variables | {"PGUSER": "owner"}
+                run = subprocess.run(script, cwd=EXAMPLES, env=environment, stdout=subprocess.PIPE, text=True)
+                return run.returncode, {line.split()[0] for line in run.stdout.splitlines()}
 
-        unmatched = {intent for intent, order in charges.items() if order in [*reissued, wrongly_refused]}
-        for run in runs:
-            assert (run.returncode, {line.split()[0] for line in run.stdout.decode().splitlines()}) == (1, unmatched)
+            # A request can confirm an intent that is older than the restore point.
+            [early] = [intent for intent, order in charges.items() if order == freed]
+            stripe.intents[early]["created"] -= 2 * 86400
+            unmatched = {intent for intent, order in charges.items() if order in [*reissued, wrongly_refused]}
+            assert [run_script(cancel="500 before"), run_script()] == [(1, unmatched), (0, unmatched)]
+        assert receive(frozen).status == 500, "the script has canceled the intent"
         assert customer.rows("unmatched") == dict.fromkeys(unmatched)
         assert customer.rows("paid") == {intent: charges[intent] for intent in charges.keys() - unmatched}
         assert not customer.rows("open")

@@ -65,8 +65,9 @@ def test_decline_frees_the_order(customer, stripe, order, card):
 @pytest.mark.once
 def test_invalid_order_is_rejected(customer, app, database, stripe, order):
     assert result(Customer(app, database, stripe).pay(order)) == CANNOT_BE_PAID
-    for number, invalid in enumerate([None, "one", 2**40, -1]):
-        assert customer.pay(invalid, str(number)).status in (400, 422)
+    bodies = [b"[]", b"null", b"{", {}, *({"order": invalid} for invalid in (None, "one", 2**40, -1))]
+    for key, body in enumerate(bodies):
+        assert customer.send("/payments", body, key=str(key)).status in (400, 422), body
     assert not stripe.calls
     customer.assert_settled()
 
@@ -88,6 +89,25 @@ def test_row_is_committed_before_the_charge(customer, stripe, order):
         until(lambda: held)
         assert customer.rows("open") == dict.fromkeys(stripe.intents, order)
     assert result(receive(connection)) == paid(stripe)
+
+
+@each_package
+def test_changed_order_is_not_charged(customer, database, stripe, order):
+    with stripe.stalled("after create") as held:
+        connection = customer.start_payment(order)
+        until(lambda: held)
+        database.execute("UPDATE orders SET cents = 900 WHERE id = %s", [order])
+    assert (result(receive(connection)), stripe.calls) == (CANNOT_BE_PAID, {"create": 1})
+
+
+@pytest.mark.only("flask")
+@pytest.mark.once
+@pytest.mark.parametrize(("setting", "used"), [("off", "on"), ("local", "on"), ("remote_apply", "remote_apply")])
+def test_row_commits_synchronously(customer, database, order, setting, used):
+    with database.transaction(force_rollback=True):
+        database.execute(f"SET LOCAL synchronous_commit = {setting}")
+        assert database.execute("SELECT begin_payment('p', %s, 'k', %s, 'pi', 500)", [customer.name, order]).rowcount
+        assert database.execute("SHOW synchronous_commit").fetchone() == (used,)
 
 
 @each_package
@@ -126,7 +146,7 @@ def test_400_for_a_reused_key_is_not_a_decline(customer, stripe, order):
         connection = customer.start_payment(order)
         until(lambda: held)
         [intent], [key] = stripe.intents, stripe.keys
-        stripe.run_once("confirm", intent, {}, f"{key}:confirm", None)
+        stripe.run_once("confirm", intent, {"receipt_email": "ada@example.com"}, f"{key}:confirm", None)
     assert (receive(connection).status, customer.pay(order).problem) == (500, UNKNOWN)
     assert customer.rows("open") == stripe.charges() == {intent: order}
 
@@ -185,13 +205,16 @@ def test_handler_freezes_before_it_responds(customer, database, stripe, order):
 
 def start_job_on_a_frozen_handler(customer, is_waiting):
     """The handler can renew its lease before the job lists it."""
-    while True:
+
+    def start():
         age(customer, "2 minutes")
         job = customer.start_job()
-        until(lambda job=job: is_waiting() or job.poll() is not None)
+        until(lambda: is_waiting() or job.poll() is not None)
         if job.poll() is None:
             return job
-        counts(job)
+        assert "recovered" not in counts(job)
+
+    return until(start)
 
 
 @each_package

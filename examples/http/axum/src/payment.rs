@@ -41,17 +41,16 @@ pub async fn pay(pool: &PgPool, attempt: &CurrentAttempt, customer: &str, order:
         result => result?,
     };
 
-    let begin = sqlx::query_scalar::<_, String>("SELECT * FROM begin_payment($1, $2, $3, $4, $5)");
-    let begin = begin.bind(key).bind(customer).bind(&attempt.key).bind(order).bind(created.id);
+    let begin = sqlx::query_scalar::<_, String>("SELECT * FROM begin_payment($1, $2, $3, $4, $5, $6)");
+    let begin = begin.bind(key).bind(customer).bind(&attempt.key).bind(order).bind(created.id).bind(cents);
     let Some(intent) = begin.fetch_optional(pool).await? else { return Ok(cannot_be_paid) };
 
-    let confirm = request(Method::POST, &format!("/{intent}/confirm"))?
-        .header("Idempotency-Key", format!("{key}:confirm"))
-        .form(&[("error_on_requires_action", "true")]);
-    let status = match send(confirm).await {
-        Err(error) if error.status() == Some(StatusCode::PAYMENT_REQUIRED) => cancel_unless_paid(&intent).await?,
-        result => result?.status,
+    let confirm = request(Method::POST, &format!("/{intent}/confirm"))?;
+    let is_paid = match send(confirm.header("Idempotency-Key", format!("{key}:confirm"))).await {
+        Err(error) if error.status() == Some(StatusCode::PAYMENT_REQUIRED) => false,
+        result => result?.status == "succeeded",
     };
+    let status = if is_paid { "succeeded".into() } else { cancel_unless_paid(&intent).await? };
     sqlx::query("SELECT finish_payment($1, $2)").bind(&intent).bind(&status).execute(pool).await?;
     Ok(final_reply(&intent, &status).unwrap_or(try_again))
 }

@@ -22,7 +22,8 @@ pub struct Intent {
 /// Starts a request to `/v1/payment_intents` followed by `path`.
 pub fn request(method: Method, path: &str) -> Result<RequestBuilder, env::VarError> {
     let url = format!("{}/v1/payment_intents{path}", env::var("STRIPE_API_BASE")?);
-    Ok(CLIENT.request(method, url).bearer_auth(env::var("STRIPE_API_KEY")?).timeout(Duration::from_secs(80)))
+    let request = CLIENT.request(method, url).bearer_auth(env::var("STRIPE_API_KEY")?);
+    Ok(request.header("Stripe-Version", "2026-12-16.endive").timeout(Duration::from_secs(80)))
 }
 
 /// Sends the request, and fails unless its status is 2xx.

@@ -23,6 +23,7 @@ async fn decide(pool: &PgPool, attempt: UnsettledAttempt) -> Result<Verdict, Box
             })
         })));
     };
+    // An earlier job wrote this row, for a key that has since expired.
     let Some(intent) = intent else { return Ok(Verdict::Recovered(Recovered::new(not_charged()))) };
     let status = cancel_unless_paid(&intent).await?;
     let Some(reply) = final_reply(&intent, &status) else { return Ok(Verdict::NotYet) };
