@@ -42,7 +42,13 @@ CREATE VIEW @extschema@.idempotency_unfinished_attempt AS
              WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
                AND h.attempt = r.attempt
              ORDER BY h.event = 'reconciled_retry' DESC, h.happened_at DESC LIMIT 1) AS entry_id,
-           r.created_at, COALESCE(h.last_run_at, r.created_at) AS last_run_at,
+           r.created_at,
+           COALESCE(h.last_run_at,
+                    (SELECT max(h.happened_at)
+                       FROM @extschema@.idempotency_attempt_history AS h
+                      WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
+                        AND h.event = ANY (ARRAY['begun', 'taken_over'])),
+                    r.created_at) AS last_run_at,
            a.unsettled_from IS NOT NULL OR h.all_releases < h.all_runs AS was_unsettled, c.retention
       FROM @extschema@.idempotency_record AS r
       LEFT JOIN @extschema@.operation_contract AS c ON c.operation = r.operation
@@ -67,7 +73,10 @@ CREATE VIEW @extschema@.idempotency_unfinished_attempt AS
                           COALESCE(max(h.attempt) FILTER (WHERE h.event = 'reconciled_retry' AND h.attempt <= r.attempt)
                                    OVER (PARTITION BY h.scope), 0) AS reconciled
                      FROM @extschema@.idempotency_attempt_history AS h
-                    WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key) AS h) AS h
+                    WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
+                      -- For a first run that was not released, only last_run_at depends on the history. That column
+                      -- then reads it separately, so that the metrics need not.
+                      AND (r.attempt IS DISTINCT FROM 1 OR r.lease_until = '-infinity')) AS h) AS h
      CROSS JOIN LATERAL (
            SELECT r.lease_until = '-infinity' AS released,
                   CASE WHEN r.lease_until = '-infinity' THEN COALESCE(h.last_at, r.created_at) END AS released_at,
