@@ -1477,7 +1477,7 @@ BEGIN ATOMIC
                 ' and SQLSTATE ' || l.sqlstate,
                 COALESCE('at least until ' || l.expires_at::text, 'indefinitely'))),
         (1, l.state = 'abandoned',
-            format('Abandoned at %s by abandon_request(): nothing was performed, and calls with the key are rejected.',
+            format('Abandoned at %s: nothing was performed, and calls with the key are rejected.',
                 COALESCE(l.completed_at, l.created_at))),
         (1, l.state = 'gone',
             'Only a tombstone is left, because the record was purged or erased: '
@@ -1541,6 +1541,123 @@ BEGIN ATOMIC
      WHERE t.is_so
      ORDER BY t.n;
 END;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_purge_shards(
+    records regclass,
+    start_block int8,
+    end_block int8,
+    max_rows int4,
+    INOUT unavailable int4,
+    OUT purged int8
+) RETURNS record
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+SET DateStyle = ISO
+AS $function$
+DECLARE
+    schema CONSTANT text := (
+        SELECT e.extnamespace::regnamespace FROM pg_extension AS e WHERE e.extname = 'idempotency');
+    -- A table without a distribution column has one shard, so any column serves.
+    shard_key CONSTANT text := COALESCE(
+        (SELECT column_to_column_name(p.logicalrelid, p.partkey)
+           FROM pg_catalog.pg_dist_partition AS p WHERE p.logicalrelid = records),
+        (SELECT a.attname FROM pg_attribute AS a WHERE a.attrelid = records AND a.attnum = 1));
+    wanted CONSTANT int8 := max_rows::int8 + unavailable;
+    listed int8 := 0;
+    operations text[];
+    without_tombstones text[];
+    sql record;
+    shard record;
+    locked record;
+    target text;
+    changed int8;
+    tombstones tid[];
+BEGIN
+    -- The lock keeps a retention from being extended until this batch commits.
+    EXECUTE format('SELECT array_agg(c.operation), array_agg(c.operation) FILTER (WHERE c.tombstone_retention IS NULL)
+                      FROM (SELECT operation, tombstone_retention FROM %s.operation_contract
+                            WHERE retention IS NOT NULL FOR SHARE SKIP LOCKED) AS c', schema)
+       INTO operations, without_tombstones;
+    EXECUTE format('SELECT * FROM %s.idempotency_shard_expressions($1, $2)', schema)
+       INTO sql USING records, COALESCE(operations, '{}');
+    IF NOT sql.has_retention THEN
+        RETURN;
+    END IF;
+    purged := 0;
+    FOR shard IN EXECUTE format($$
+        WITH due AS MATERIALIZED (
+            SELECT r.%2$I AS key, r.ctid AS item FROM %1$s AS r
+             WHERE r.ctid >= '(%3$s,0)' AND r.ctid < '(%4$s,0)' AND %5$s IS NOT NULL LIMIT %6$s)
+        SELECT array_agg(DISTINCT key)::text AS keys, array_agg(item) AS items
+          FROM due GROUP BY get_shard_id_for_distribution_column(%1$L, key)
+        $$, records, shard_key, start_block, end_block,
+        -- Looking up late commits is slow, so ignore them until a batch has listed records that it could not purge.
+        CASE WHEN unavailable = 0 THEN sql.stored_fate ELSE sql.fate END, wanted)
+    LOOP
+        listed := listed + cardinality(shard.items);
+        EXECUTE format($$
+            SELECT array_agg(item) AS items, array_agg(retained_from) AS times,
+                   array_agg(item) FILTER (WHERE fate = 'deleted') AS deleted,
+                   array_agg(item) FILTER (WHERE fate = 'gone') AS gone
+              FROM (SELECT r.ctid AS item, %5$s AS fate, %6$s AS retained_from FROM %1$s AS r
+                     WHERE r.%2$I = ANY (%3$L) AND r.ctid = ANY (%4$L) AND %5$s IS NOT NULL
+                     LIMIT %7$s FOR UPDATE SKIP LOCKED) AS l
+            $$, records, shard_key, shard.keys, shard.items, sql.fate, sql.retained_from, max_rows - purged)
+            INTO locked;
+        -- Each statement checks the fate again: if the shard is moved in between, a ctid identifies a different row.
+        target := format('r.%I = ANY (%L) AND %s', shard_key, shard.keys, sql.stored_fate);
+        -- A record that ended with the verdict abandoned needs no permanent tombstone. See idempotency_fate().
+        IF sql.built_in IS NULL AND locked.gone IS NOT NULL AND without_tombstones IS NOT NULL THEN
+            EXECUTE format($$
+                WITH deleted AS (
+                    DELETE FROM %2$s AS r USING %1$s.idempotency_attempt_history AS h
+                     WHERE %3$s = 'gone' AND r.ctid = ANY (%4$L) AND r.operation = ANY (%6$L) AND h.scope = ANY (%5$L)
+                       AND h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
+                       AND h.attempt = r.attempt AND h.event = 'abandoned' AND h.note IS NOT NULL
+                    RETURNING r.scope, r.operation, r.request_key
+                ), history AS (
+                    DELETE FROM %1$s.idempotency_attempt_history AS h USING deleted AS r
+                     WHERE h.scope = ANY (%5$L)
+                       AND h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
+                )
+                SELECT count(*) FROM deleted
+                $$, schema, records, target, locked.gone, shard.keys, without_tombstones) INTO changed;
+            purged := purged + changed;
+        END IF;
+        IF sql.built_in IS NULL AND locked.items IS NOT NULL THEN
+            EXECUTE format($$
+                DELETE FROM %s.idempotency_attempt_history AS h USING %s AS r
+                 WHERE %s IS NOT NULL AND r.ctid = ANY (%L) AND h.scope = ANY (%L)
+                   AND h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
+                $$, schema, records, target, locked.items, shard.keys);
+        END IF;
+        IF locked.deleted IS NOT NULL THEN
+            EXECUTE format($$DELETE FROM %s AS r WHERE %s = 'deleted' AND r.ctid = ANY (%L)$$,
+                           records, target, locked.deleted);
+            GET DIAGNOSTICS changed = ROW_COUNT;
+            purged := purged + changed;
+        END IF;
+        IF locked.gone IS NOT NULL THEN
+            EXECUTE format($$
+                WITH marked AS (
+                    UPDATE %1$s AS r
+                       SET %2$s,
+                           %3$I = GREATEST(r.%3$I, (%4$L::timestamptz[])[array_position(%5$L::tid[], r.ctid)])
+                     WHERE %6$s IS NOT NULL AND r.ctid = ANY (%7$L) RETURNING r.ctid AS item)
+                SELECT count(*), array_agg(item) FROM marked
+                $$, records, sql.mark_gone, sql.time_column, locked.times, locked.items, target, locked.gone)
+                INTO changed, tombstones;
+            EXECUTE format('SELECT %s.idempotency_drop_summaries($1, $2)', schema) USING records, tombstones;
+            purged := purged + changed;
+        END IF;
+        IF purged = max_rows THEN
+            RETURN;
+        END IF;
+    END LOOP;
+    -- Locked rows will be listed again, so the next batch lists that many more.
+    unavailable := CASE WHEN listed = wanted THEN listed - purged END;
+END
+$function$;
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_distribute_views() RETURNS void
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
@@ -1737,6 +1854,9 @@ DECLARE
     command text;
 BEGIN
     FOREACH command IN ARRAY ARRAY[
+        $command$COMMENT ON COLUMN @extschema@.operation_contract.tombstone_retention IS
+    'How long after its retention a tombstone of a record is retained, so that a retry is rejected; NULL: there is no '
+    'tombstone, but one of a key that abandon_request() has canceled is retained indefinitely'$command$,
         $command$COMMENT ON COLUMN @extschema@.operation_contract.reconcile IS
     'Whether an attempt without an outcome is kept and reported until it is reconciled; otherwise it is purged when '
     'the retention has passed since the end of its lease'$command$

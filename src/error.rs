@@ -67,9 +67,9 @@ pub enum Error {
         detail: &'static str,
         hint: &'static str,
     },
-    /// The key was abandoned by `abandon_request`.
+    /// The key was abandoned by `abandon_request` or `reconcile_attempt`.
     Abandoned,
-    /// The key was used before, and only a tombstone remains of its record.
+    /// Only a tombstone remains of the key's record.
     Gone,
     /// The effect's function does not exist.
     NoEffect,
@@ -187,10 +187,10 @@ impl Error {
             }
             Error::Abandoned => ErrorReport::new("22023", "idempotency key was abandoned")
                 .reason("idempotency_abandoned")
-                .hint("The client has abandoned this request: do not perform it. Use a new key for a new request."),
-            Error::Gone => ErrorReport::new("22023", "idempotency key was used and its record has been purged")
+                .hint("The request was abandoned: do not perform it. Use a new key for a new request."),
+            Error::Gone => ErrorReport::new("22023", "record of the idempotency key has been purged")
                 .reason("idempotency_gone")
-                .hint("The response is no longer stored. Do not perform the request again."),
+                .hint("The request may have been performed, but no response is stored. Do not perform it again."),
             Error::NoEffect => ErrorReport::new("42883", "effect does not exist")
                 .reason("idempotency_invalid_argument")
                 .more_detail("The function was dropped or recreated after the statement was prepared.")

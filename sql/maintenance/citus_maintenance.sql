@@ -188,6 +188,7 @@ DECLARE
     wanted CONSTANT int8 := max_rows::int8 + unavailable;
     listed int8 := 0;
     operations text[];
+    without_tombstones text[];
     sql record;
     shard record;
     locked record;
@@ -196,10 +197,10 @@ DECLARE
     tombstones tid[];
 BEGIN
     -- The lock keeps a retention from being extended until this batch commits.
-    EXECUTE format('SELECT array_agg(c.operation)
-                      FROM (SELECT operation FROM %s.operation_contract
+    EXECUTE format('SELECT array_agg(c.operation), array_agg(c.operation) FILTER (WHERE c.tombstone_retention IS NULL)
+                      FROM (SELECT operation, tombstone_retention FROM %s.operation_contract
                             WHERE retention IS NOT NULL FOR SHARE SKIP LOCKED) AS c', schema)
-       INTO operations;
+       INTO operations, without_tombstones;
     EXECUTE format('SELECT * FROM %s.idempotency_shard_expressions($1, $2)', schema)
        INTO sql USING records, COALESCE(operations, '{}');
     IF NOT sql.has_retention THEN
@@ -228,6 +229,24 @@ BEGIN
             INTO locked;
         -- Each statement checks the fate again: if the shard is moved in between, a ctid identifies a different row.
         target := format('r.%I = ANY (%L) AND %s', shard_key, shard.keys, sql.stored_fate);
+        -- A record that ended with the verdict abandoned needs no permanent tombstone. See idempotency_fate().
+        IF sql.built_in IS NULL AND locked.gone IS NOT NULL AND without_tombstones IS NOT NULL THEN
+            EXECUTE format($$
+                WITH deleted AS (
+                    DELETE FROM %2$s AS r USING %1$s.idempotency_attempt_history AS h
+                     WHERE %3$s = 'gone' AND r.ctid = ANY (%4$L) AND r.operation = ANY (%6$L) AND h.scope = ANY (%5$L)
+                       AND h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
+                       AND h.attempt = r.attempt AND h.event = 'abandoned' AND h.note IS NOT NULL
+                    RETURNING r.scope, r.operation, r.request_key
+                ), history AS (
+                    DELETE FROM %1$s.idempotency_attempt_history AS h USING deleted AS r
+                     WHERE h.scope = ANY (%5$L)
+                       AND h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
+                )
+                SELECT count(*) FROM deleted
+                $$, schema, records, target, locked.gone, shard.keys, without_tombstones) INTO changed;
+            purged := purged + changed;
+        END IF;
         IF sql.built_in IS NULL AND locked.items IS NOT NULL THEN
             EXECUTE format($$
                 DELETE FROM %s.idempotency_attempt_history AS h USING %s AS r

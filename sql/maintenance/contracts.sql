@@ -39,7 +39,7 @@ COMMENT ON COLUMN @extschema@.operation_contract.retention IS
     'How long a finished record is retained after its completion; NULL means indefinitely';
 COMMENT ON COLUMN @extschema@.operation_contract.tombstone_retention IS
     'How long after its retention a tombstone of a record is retained, so that a retry is rejected; NULL: there is no '
-    'tombstone, but one of an abandoned key is retained indefinitely';
+    'tombstone, but one of a key that abandon_request() has canceled is retained indefinitely';
 COMMENT ON COLUMN @extschema@.operation_contract.retry_window IS
     'How long after the completion a client or a message broker may still retry; the retention must not be shorter';
 COMMENT ON COLUMN @extschema@.operation_contract.save_refusals IS

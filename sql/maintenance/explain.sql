@@ -110,7 +110,7 @@ BEGIN ATOMIC
                 ' and SQLSTATE ' || l.sqlstate,
                 COALESCE('at least until ' || l.expires_at::text, 'indefinitely'))),
         (1, l.state = 'abandoned',
-            format('Abandoned at %s by abandon_request(): nothing was performed, and calls with the key are rejected.',
+            format('Abandoned at %s: nothing was performed, and calls with the key are rejected.',
                 COALESCE(l.completed_at, l.created_at))),
         (1, l.state = 'gone',
             'Only a tombstone is left, because the record was purged or erased: '

@@ -47,6 +47,10 @@ COMMENT ON INDEX @extschema@.idempotency_late_transaction_period_idx IS
 COMMENT ON TRIGGER idempotency_late_transaction_replicated ON @extschema@.idempotency_late_transaction IS
     'Skips replicated rows: transaction IDs are those of this server';
 
+-- An abandoned key leaves a tombstone even without a tombstone retention, because abandon_request() has promised to
+-- reject it. The verdict abandoned makes no such promise, so the purge deletes those records instead. It recognizes
+-- them by the note of the event abandoned, which only reconcile_attempt() writes.
+--
 -- This function has no SET clause, so that the planner can inline it.
 CREATE FUNCTION @extschema@.idempotency_fate(
     state text,

@@ -144,6 +144,21 @@ check '  and keeps recent attempts and tombstones' $'gone|20|40\npending|20|\n20
     max(date_part('day', now() - completed_at)) FROM idempotency_record WHERE operation = 'note:v1' GROUP BY 1 ORDER BY 1" \
     -c "SELECT count(*) FROM idempotency_attempt_history WHERE operation = 'note:v1'")"
 
+# Released attempts end by the verdict abandoned or by abandon_request(), with and without a tombstone retention.
+PGUSER=keeper setup <<'SQL'
+SELECT configure_operation('bare:v1', '{"retention": "30 days"}');
+SELECT format('SELECT release_attempt(%1$s, token) FROM begin_attempt(%1$s, ''1'')', key),
+       CASE kind WHEN 'fenced' THEN format('SELECT abandon_request(%s)', key)
+                 ELSE format('SELECT reconcile_attempt(%s, ''abandoned'', ''the job'')', key) END
+  FROM unnest('{bare:v1,note:v1}'::text[]) AS operation, unnest('{fenced,verdict}'::text[]) AS kind,
+       format('''1'', %L, %L', operation, kind) AS key \gexec
+UPDATE idempotency_record SET completed_at = now() - interval '50 days' WHERE request_key IN ('fenced', 'verdict');
+SQL
+check 'the verdict abandoned leaves no permanent tombstone' $'4\nbare:v1|fenced|gone\nnote:v1|fenced|gone\nnote:v1|verdict|gone\n0' "$(
+    as_operator -c 'SELECT purge_idempotency_batch(10)'
+    run -c "SELECT operation, request_key, state FROM idempotency_record WHERE request_key IN ('fenced', 'verdict') ORDER BY 1, 2" \
+        -c "SELECT count(*) FROM idempotency_attempt_history WHERE request_key IN ('fenced', 'verdict')")"
+
 message=$(run -c "SELECT message_id FROM processed_message WHERE subscriber = '5' AND amount = 1")
 for key in "'debit:v1', '1'" "'consume:v1', '$message'" "'accept:v1', '1'" "'pay:v1', '1'"; do
     check "reset_request('5', $key)" 't f' "$(as_keeper -c "SELECT reset_request('5', $key)" -c "SELECT reset_request('5', $key)" | xargs)"

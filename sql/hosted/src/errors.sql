@@ -29,10 +29,10 @@ BEGIN
             'Nothing was stored. You can retry with the same key when the balance is sufficient.');
     WHEN 'abandoned' THEN
         PERFORM idempotency_fail('22023', 'idempotency_abandoned', 'idempotency key was abandoned',
-            'The client has abandoned this request: do not perform it. Use a new key for a new request.');
+            'The request was abandoned: do not perform it. Use a new key for a new request.');
     WHEN 'gone' THEN
-        PERFORM idempotency_fail('22023', 'idempotency_gone', 'idempotency key was used and its record has been purged',
-            'The response is no longer stored. Do not perform the request again.');
+        PERFORM idempotency_fail('22023', 'idempotency_gone', 'record of the idempotency key has been purged',
+            'The request may have been performed, but no response is stored. Do not perform it again.');
     WHEN 'own_effect' THEN
         PERFORM idempotency_fail('55000', 'idempotency_unfinished', 'idempotency key used inside its own effect',
             'Use another key for the inner call, or make the call after the outer one has ended.');

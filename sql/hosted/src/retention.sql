@@ -53,7 +53,7 @@ BEGIN
                    array_agg(COALESCE(t.forgotten_before, 'infinity')) AS forgotten
               FROM (SELECT t.*, row_number() OVER () AS n FROM terms AS t) AS t
         ), due AS MATERIALIZED (
-            SELECT r.ctid AS place, s.completed_at, f.fate
+            SELECT r.ctid AS place, s.completed_at, f.fate, t.forgotten_before
               FROM (SELECT r.*, r.ctid, r.xmin FROM ONLY %1$s AS r WHERE r.ctid >= $1 AND r.ctid < $2 OFFSET 0) AS r,
                    LATERAL (SELECT ((SELECT places FROM lookup) ->> %2$s)::int4 OFFSET 0) AS o (n),
                    LATERAL (SELECT (SELECT expired FROM lookup)[o.n] AS expired_before,
@@ -66,8 +66,12 @@ BEGIN
                        AS f (fate)
              WHERE EXISTS (SELECT FROM terms) AND f.fate IS NOT NULL LIMIT $3
         ), locked AS MATERIALIZED (
-            SELECT d.* FROM due AS d, LATERAL (SELECT r.ctid FROM ONLY %1$s AS r WHERE r.ctid = d.place OFFSET 0
-                                                  FOR UPDATE SKIP LOCKED) AS r
+            SELECT d.place, d.completed_at,
+                   CASE WHEN d.fate = 'gone' AND d.forgotten_before IS NULL AND %7$s THEN 'deleted' ELSE d.fate END
+                       AS fate
+              FROM due AS d,
+                   LATERAL (SELECT r.*, r.ctid FROM ONLY %1$s AS r WHERE r.ctid = d.place OFFSET 0
+                               FOR UPDATE SKIP LOCKED) AS r
              -- A record that was updated since it was read has a new position.
              WHERE r.ctid = d.place
         ), deleted AS (
@@ -85,7 +89,12 @@ BEGIN
         t.completed_at, replace(t.state, '{schema}.', ''), t.mark_gone,
         CASE WHEN t.built_in IS NULL THEN $$, history AS (
             DELETE FROM idempotency_attempt_history AS h USING purged AS r
-             WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key)$$ END)
+             WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key)$$ END,
+        -- Whether the record ended with the verdict abandoned. See idempotency_fate().
+        CASE WHEN t.built_in IS NULL THEN $$(
+            SELECT bool_or(h.note IS NOT NULL) FROM idempotency_attempt_history AS h
+             WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
+               AND h.attempt = r.attempt AND h.event = 'abandoned')$$ ELSE 'false' END)
        INTO purged, stopped_at, has_retention
       USING first, until, max_rows, t.built_in, current_setting('track_commit_timestamp')::bool;
 END $function$;

@@ -244,6 +244,7 @@ pub fn step(table: &Purged, schema: &str, features: Features) -> Statement {
             HISTORY.name
         ),
     };
+    let has_verdict = has_verdict_abandoned(table, &schema);
     let text = format!(
         "WITH contracts AS MATERIALIZED (\
            SELECT c.operation, {schema}.idempotency_before(c.retention, '0'::pg_catalog.interval) AS expired_before, \
@@ -279,13 +280,16 @@ pub fn step(table: &Purged, schema: &str, features: Features) -> Statement {
             WHERE (c.stored_at OPERATOR(pg_catalog.>=) c.cutoff) IS NOT TRUE AND {fate} IS NOT NULL \
             LIMIT {most_candidates}\
          ), {late_transactions}, due AS MATERIALIZED (\
-           SELECT c.place, c.completed_at, {fate} AS fate \
+           SELECT c.place, c.completed_at, c.forgotten_before, {fate} AS fate \
              FROM (SELECT c.place, c.state, c.expired_before, c.forgotten_before, \
                           GREATEST(c.completed_at, CASE WHEN c.id IS NOT NULL THEN {late_commit} END) AS completed_at \
                      FROM candidate AS c OFFSET 0) AS c \
             WHERE {fate} IS NOT NULL LIMIT $3\
          ), locked AS MATERIALIZED (\
-           SELECT d.*, r.ctid AS locked_place FROM due AS d \
+           SELECT d.place, d.completed_at, r.ctid AS locked_place, \
+                  CASE WHEN d.fate OPERATOR(pg_catalog.=) 'gone' AND d.forgotten_before IS NULL AND {has_verdict} \
+                       THEN 'deleted' ELSE d.fate END AS fate \
+             FROM due AS d \
              JOIN ONLY {relation} AS r ON r.ctid OPERATOR(pg_catalog.=) d.place \
             WHERE {schema}.idempotency_offer_processor() FOR UPDATE OF r SKIP LOCKED\
          ), unchanged AS MATERIALIZED (\
@@ -311,6 +315,21 @@ pub fn step(table: &Purged, schema: &str, features: Features) -> Statement {
     Statement {
         text,
         parameters: vec![Text, Text, Int],
+    }
+}
+
+/// The SQL condition that record `r` ended with the verdict `abandoned`, and not by `abandon_request`. Such a record
+/// needs no permanent tombstone. This is an aggregate, because the planner may hash the whole history for an `EXISTS`.
+fn has_verdict_abandoned(table: &Purged, schema: &str) -> String {
+    match table.built_in {
+        Some(_) => "false".into(),
+        None => format!(
+            "(SELECT pg_catalog.bool_or(h.note IS NOT NULL) FROM {schema}.{} AS h \
+               WHERE h.scope OPERATOR(pg_catalog.=) r.scope AND h.operation OPERATOR(pg_catalog.=) r.operation \
+                 AND h.request_key OPERATOR(pg_catalog.=) r.request_key \
+                 AND h.attempt OPERATOR(pg_catalog.=) r.attempt AND h.event OPERATOR(pg_catalog.=) 'abandoned')",
+            HISTORY.name
+        ),
     }
 }
 

@@ -50,7 +50,7 @@ class AbandonedError(IdempotencyError):
 
 
 class GoneError(IdempotencyError):
-    """The key was used, but its response is no longer stored."""
+    """The key was used or abandoned, and no response is stored."""
 
     reason, http_status = "idempotency_gone", 410
 

@@ -112,7 +112,7 @@ reasons! {
     OutcomeUnknown = "outcome_unknown", 409;
     /// The key was canceled.
     Abandoned = "abandoned", 410;
-    /// The key was used, but its response is no longer stored.
+    /// The key was used or abandoned, and no response is stored.
     Gone = "gone", 410;
     /// The request body exceeds the limit.
     RequestTooLarge = "request_too_large", 413;

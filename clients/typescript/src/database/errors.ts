@@ -29,7 +29,7 @@ export class AbandonedError extends IdempotencyError {
   override readonly httpStatus = 410;
 }
 
-/** The key was used, but its response is no longer stored. */
+/** The key was used or abandoned, and no response is stored. */
 export class GoneError extends IdempotencyError {
   override readonly reason = 'idempotency_gone';
   override readonly httpStatus = 410;
