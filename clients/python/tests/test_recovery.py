@@ -30,7 +30,16 @@ class Incident:
         self.database.execute("SELECT idempotency.configure_operation(%s, %s)", [self.operation, json.dumps(contract)])
 
     def recover(self, decide, connection=None):
-        return recover_attempts(connection or self.database, self.operation, decide, 2e-6, attempt_timeout=1e-6)
+        return recover_attempts(connection or self.database, self.operation, decide, 0, attempt_timeout=1e-6)
+
+    def age(self, key, interval):
+        with self.database.transaction():
+            self.database.execute("SET LOCAL session_replication_role = replica")  # A trigger protects the history.
+            for table, column in ("record", "created_at"), ("attempt_history", "happened_at"):
+                update = f"UPDATE idempotency.idempotency_{table} SET {column} = {column} - %s::interval"
+                self.database.execute(
+                    f"{update} WHERE scope = %s AND request_key = %s", [interval, self.case.scope, key]
+                )
 
     def recover_elsewhere(self, decide):
         with psycopg.connect() as connection:
@@ -72,7 +81,7 @@ def test_decisions(incident, case, operator):
     for key in "again", "later", "paid":
         incident.send(key)
     with psycopg.connect(user=operator, row_factory=psycopg.rows.dict_row) as connection:
-        assert recover_attempts(connection, incident.operation, never, 3600) == RecoveryCounts()
+        assert recover_attempts(connection, incident.operation, never, 3600) == RecoveryCounts(too_recent=3)
         assert incident.recover(decide, connection) == RecoveryCounts(recovered=1, run_again=1, not_yet=1)
     assert [(each.scope, each.provider_key, each.method, each.path) for each in seen] == [
         (case.scope, run.provider_key, "POST", "/") for run in case.runs
@@ -82,6 +91,49 @@ def test_decisions(incident, case, operator):
     paid, again = incident.send("paid"), incident.send("again")
     assert (paid.status, paid.body, paid.replayed, incident.rows()) == (201, PAID.body, True, 1)
     assert (again.status, case.runs[-1].may_have_acted, incident.send("later").problem) == (404, False, UNKNOWN)
+
+
+def test_only_run_again_waits_for_attempt_timeout(incident, database):
+    def decide(attempt):
+        return incident.paid(attempt) if attempt.key == "paid" else RUN_AGAIN
+
+    incident.configure(repeatable=True)
+    for key, age in ("new", "0"), ("paid", "2 hours"), ("early", "2 hours"), ("late", "4 hours"), ("rerun", "4 hours"):
+        incident.send(key), incident.age(key, age)
+    incident.send("rerun"), incident.age("rerun", "2 hours")
+    counts = recover_attempts(database, incident.operation, decide, 3600, attempt_timeout=3 * 3600)
+    assert counts == RecoveryCounts(recovered=1, run_again=1, not_yet=2, too_recent=1)
+    left = []
+    incident.recover(lambda each: left.append(each.key) or NOT_YET)
+    assert left == ["early", "new", "rerun"]
+
+
+def test_backlog_is_listed_once(incident, case, database, monkeypatch):
+    def commit(self, call):
+        functions.append(call.function)
+        return original(self, call)
+
+    begin = "SELECT idempotency.begin_attempt(%s, %s, n::text, '0', '1 us') FROM generate_series(1, 250) AS n"
+    database.execute(begin, [case.scope, incident.operation])
+    functions, original = [], type(driver(database)).commit
+    monkeypatch.setattr(type(driver(database)), "commit", commit)
+    assert incident.recover(lambda _: NOT_YET) == RecoveryCounts(not_yet=250)
+    assert functions.count("find_recoverable_attempts") == 1
+
+
+def test_key_that_a_retry_has_taken_since_the_listing_is_not_decided(incident, case, database):
+    def decide(attempt):
+        assert attempt.key == "a"
+        case.respond = responding(200)
+        incident.send("finished")
+        database.execute(begin, [case.scope, incident.operation, "1 hour"])
+        return NOT_YET
+
+    begin = "SELECT idempotency.begin_attempt(%s, %s, 'running', '0', %s)"
+    incident.configure(repeatable=True)
+    incident.send("a"), incident.send("finished")
+    database.execute(begin, [case.scope, incident.operation, "1 us"])
+    assert incident.recover(decide) == RecoveryCounts(not_yet=1, raced=2)
 
 
 def test_failing_and_undecided_keys_starve_no_other(incident, logged, monkeypatch):
@@ -204,12 +256,10 @@ def test_freed_keys_whose_clients_have_not_returned(incident, case, database):
     case.respond = responding(503, "not_performed")
     incident.send("unsettled"), incident.send("freed")
     assert incident.recover(lambda _: NOT_YET) == RecoveryCounts(not_yet=1)
-    with database.transaction():
-        database.execute("SET LOCAL session_replication_role = replica")  # A trigger protects the history.
-        for table, column in ("record", "created_at"), ("attempt_history", "happened_at"):
-            age = f"UPDATE idempotency.idempotency_{table} SET {column} = {column} - interval '2 d' WHERE scope = %s"
-            database.execute(age, [case.scope])
-    assert incident.recover(lambda each: each.key == "unsettled" and NOT_YET) == RecoveryCounts(not_yet=1, abandoned=1)
+    incident.age("unsettled", "2 days"), incident.age("freed", "2 days")
+    # attempt_timeout holds back only the decisions of decide.
+    counts = recover_attempts(database, incident.operation, lambda _: RUN_AGAIN, 60, attempt_timeout=7 * 86400)
+    assert counts == RecoveryCounts(not_yet=1, abandoned=1)
     assert incident.send("freed").problem == (410, "abandoned")
 
 
@@ -235,7 +285,7 @@ def test_old_database(database, old_schema):
         recover_attempts(database, "charge:v1", never, 3600, schema=old_schema)
 
 
-@pytest.mark.parametrize("times", [(900,), (60, 60), (float("nan"),), (float("inf"),), (timedelta(1),), (1, -1)])
+@pytest.mark.parametrize("times", [(-1,), (60, 0), (float("nan"),), (float("inf"),), (timedelta(1),), (1, -1)])
 def test_invalid_times(database, times):
     with pytest.raises(package.InvalidArgumentError, match="older_than"):
         recover_attempts(database, "charge:v1", never, *times)

@@ -74,21 +74,22 @@ impl CurrentAttempt {
     /// [`RunAgain`](crate::axum::Resolution::RunAgain). With a database of version 0.5.0, it is true on every later
     /// run.
     ///
-    /// Such a run should first look up the earlier call. **Its 4xx response, other than 408, makes the key `unknown`**
+    /// Such a run must find out what the earlier call did. **Its 4xx response, other than 408, makes the key `unknown`**
     /// and is replaced with 409 `outcome_unknown`, unless it calls [`provider_responded`](Self::provider_responded)
     /// or the contract has `"reconcile": false`. A 2xx or 3xx response is stored, so without a provider call it can
     /// hide the earlier one.
     ///
+    /// In this example, a later run skips the stock check, and sends the call again with the same provider key. That is
+    /// safe only while the provider remembers the key. For payments, follow the manual's page `docs/recovery.md`.
+    ///
     /// ```
     /// # use axum::http::StatusCode;
-    /// # async fn find_charge(_: &str) -> Result<Option<String>, StatusCode> { Ok(None) }
     /// # async fn charge(_: &str) -> Result<Option<String>, StatusCode> { Ok(None) }
     /// # async fn check_stock() -> Result<(), StatusCode> { Ok(()) }
     /// async fn pay(attempt: pg_idempotency::axum::CurrentAttempt) -> Result<String, StatusCode> {
-    ///     if attempt.may_have_acted() && let Some(id) = find_charge(&attempt.provider_key).await? {
-    ///         return Ok(id);
+    ///     if !attempt.may_have_acted() {
+    ///         check_stock().await?;
     ///     }
-    ///     check_stock().await?;
     ///     let id = charge(&attempt.provider_key).await?;
     ///     attempt.provider_responded();
     ///     id.ok_or(StatusCode::PAYMENT_REQUIRED)

@@ -10,7 +10,7 @@ use super::resolve::decision_for;
 use super::verdict::{Recovered, Stored, UnsettledAttempt, Verdict};
 use crate::core::drain::{describe, quote};
 use crate::core::recovery::{self, Decision, PAGE_ROWS, Setback, guarded, list};
-use crate::database::{BoxError, Error, Key, Mistake, Options, transaction};
+use crate::database::{BoxError, Error, Key, Options, transaction};
 use crate::http::options::DEFAULT_ATTEMPT_TIMEOUT;
 
 /// The options of [`recover_attempts`].
@@ -29,6 +29,7 @@ impl Default for RecoveryOptions {
 
 impl RecoveryOptions {
     /// Sets the longest [`attempt_timeout`](crate::axum::IdempotencyLayer::attempt_timeout) of the operation's routes.
+    /// Until it has passed since a key's latest run began, [`Verdict::RunAgain`] counts as [`Verdict::NotYet`].
     /// Default: 15 minutes.
     pub fn attempt_timeout(self, attempt_timeout: Duration) -> Self {
         Self { attempt_timeout, ..self }
@@ -49,7 +50,7 @@ pub struct RecoveryCounts {
     pub recovered: u64,
     /// The next retry runs the handler.
     pub run_again: u64,
-    /// `decide` returned [`Verdict::NotYet`].
+    /// `decide` returned [`Verdict::NotYet`], or returned [`Verdict::RunAgain`] before `attempt_timeout` had passed.
     pub not_yet: u64,
     /// The key was free, and its client did not return within the retention. A retry now gets status 410.
     pub abandoned: u64,
@@ -57,6 +58,8 @@ pub struct RecoveryCounts {
     pub raced: u64,
     /// `decide` or `record` failed or panicked, or the response could not be stored. The key is unchanged, and logged.
     pub failed: u64,
+    /// The latest run began less than `older_than` ago, so the key was skipped.
+    pub too_recent: u64,
 }
 
 /// Resolves the keys of `operation` that have no outcome. Schedule it like the purge; workers may overlap.
@@ -67,37 +70,49 @@ pub struct RecoveryCounts {
 ///
 /// For a key of the function [`attempt`](crate::attempt), use [`Recovered::value`] instead of [`Recovered::new`].
 ///
-/// `older_than` must exceed the routes' `attempt_timeout`. No age proves that a frozen handler has stopped, so make the
-/// application's rows unique on the provider key. The role needs `operate` access; do not give that to the web role.
+/// `older_than` may be zero. Until the routes' `attempt_timeout` has passed, the run may still be working, so
+/// [`Verdict::RunAgain`] counts as [`Verdict::NotYet`]. [`Verdict::Recovered`] applies at once: return a failure only
+/// after you have made sure that the run can no longer succeed, for example by canceling the payment at the provider.
+/// No age proves that a frozen handler has stopped, so make the application's rows unique on the provider key.
+///
+/// The role needs `operate` access; do not give that to the web role.
 ///
 /// # Errors
 ///
 /// | Error | Cause |
 /// |---|---|
-/// | [`Error::Configuration`] | `older_than` is too short, or the database is older than version 0.6.0 |
+/// | [`Error::Configuration`] | The database is older than version 0.6.0 |
 /// | [`Error::InTransaction`] | The task is inside `once`, `consume` or a handler that took `Tx` |
 /// | [`Error::Scope`] or [`Error::Database`] | The role lacks `operate` access |
 /// | [`Error::Unavailable`] | The connection was lost. The verdicts until then are committed |
 ///
 /// # Example
 ///
+/// The handler has committed the ID of the provider's payment before confirming it. This job records only the payments
+/// that succeeded. The manual's page `docs/recovery.md` has the complete recipe, which also cancels the others.
+///
 /// ```
 /// use std::time::Duration;
 /// use axum::http::StatusCode;
 /// use pg_idempotency::axum::{Recovered, RecoveryCounts, UnsettledAttempt, Verdict, recover_attempts};
-/// # async fn find_charge(_: &str) -> std::io::Result<Option<String>> { Ok(None) }
+/// # async fn has_succeeded(_: &str) -> std::io::Result<bool> { Ok(false) }
 ///
 /// async fn recover(pool: &sqlx::PgPool) -> Result<RecoveryCounts, pg_idempotency::Error> {
 ///     let decide = async |attempt: UnsettledAttempt| {
-///         let Some(charge) = find_charge(&attempt.provider_key).await? else { return Ok(Verdict::RunAgain) };
-///         let recovered = Recovered::new((StatusCode::CREATED, charge.clone()));
+///         let select = sqlx::query_scalar::<_, String>("SELECT payment_id FROM payments WHERE provider_key = $1");
+///         let Some(id) = select.bind(&attempt.provider_key).fetch_optional(pool).await? else {
+///             return Ok(Verdict::NotYet);
+///         };
+///         if !has_succeeded(&id).await? {
+///             return Ok(Verdict::NotYet);
+///         }
+///         let recovered = Recovered::new((StatusCode::CREATED, id.clone()));
 ///         Ok(Verdict::Recovered(recovered.record(|tx| Box::pin(async move {
-///             let insert = sqlx::query("INSERT INTO payments VALUES ($1, $2) ON CONFLICT DO NOTHING");
-///             insert.bind(attempt.provider_key).bind(charge).execute(tx).await?;
+///             sqlx::query("UPDATE payments SET state = 'paid' WHERE payment_id = $1").bind(id).execute(tx).await?;
 ///             Ok(())
 ///         }))))
 ///     };
-///     recover_attempts(pool, "charge:v1", decide, Duration::from_secs(20 * 60), Default::default()).await
+///     recover_attempts(pool, "charge:v1", decide, Duration::from_secs(60), Default::default()).await
 /// }
 /// ```
 pub async fn recover_attempts<F: Future<Output = Result<Verdict, BoxError>>>(
@@ -107,21 +122,21 @@ pub async fn recover_attempts<F: Future<Output = Result<Verdict, BoxError>>>(
     older_than: Duration,
     options: RecoveryOptions,
 ) -> Result<RecoveryCounts, Error> {
-    if older_than <= options.attempt_timeout {
-        return Err(Mistake::ATTEMPT.error(&format!(
-            "older_than ({older_than:?}) must exceed attempt_timeout ({:?}), or a running handler could be resolved; \
-             increase it, or pass the routes' attempt_timeout in the options",
-            options.attempt_timeout
-        )));
-    }
     transaction::require_none("recover_attempts", "their locks would be held while it asks the provider")?;
     let (mut counts, mut after) = (RecoveryCounts::default(), None);
     loop {
-        let page = list(pool, &options.calls, operation, older_than, after.as_ref()).await?;
+        let page = list(pool, &options.calls, operation, after.as_ref()).await?;
         for row in &page {
             let (scope, name): (&str, &str) = (row.try_get("scope")?, row.try_get("request_key")?);
             let key = after.insert(Key { options: options.calls.clone(), ..Key::new(scope, operation, name) });
-            match recover(pool, key, row, &mut decide, &mut counts).await {
+            // The age is that of the listing, because for `RunAgain` the run must have ended before `decide` is called.
+            let age: f64 = row.try_get("age")?;
+            if age < older_than.as_secs_f64() {
+                counts.too_recent += 1;
+                continue;
+            }
+            let may_be_running = age < options.attempt_timeout.as_secs_f64();
+            match recover(pool, key, row, may_be_running, &mut decide, &mut counts).await {
                 Ok(()) => {}
                 Err(Setback::Raced) => counts.raced += 1,
                 Err(Setback::Failed(cause)) => {
@@ -143,13 +158,20 @@ async fn recover<F: Future<Output = Result<Verdict, BoxError>>>(
     pool: &PgPool,
     key: &Key,
     row: &PgRow,
+    may_be_running: bool,
     decide: &mut impl FnMut(UnsettledAttempt) -> F,
     counts: &mut RecoveryCounts,
 ) -> Result<(), Setback> {
     let mut verdict = Verdict::RunAgain;
     if row.try_get("needs_decision")? {
+        if recovery::is_taken(pool, key).await? {
+            return Err(Setback::Raced);
+        }
         let attempt = unsettled(key, row)?;
-        verdict = guarded("decide", async { decide(attempt).await }).await?;
+        verdict = match guarded("decide", async { decide(attempt).await }).await? {
+            Verdict::RunAgain if may_be_running => Verdict::NotYet,
+            verdict => verdict,
+        };
     }
     let (decision, record, count) = match verdict {
         Verdict::Recovered(Recovered { response: Stored::Value(value), record }) => {

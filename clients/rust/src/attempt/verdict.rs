@@ -35,7 +35,8 @@ pub struct UnsettledAttempt {
 pub enum Verdict {
     /// The request took effect or failed permanently, and retries receive this response.
     Recovered(Recovered),
-    /// The request certainly had no effect, and the next retry runs the handler.
+    /// The request certainly had no effect, and the next retry runs the handler. It counts as `NotYet` until
+    /// `attempt_timeout` has passed since the latest run began.
     RunAgain,
     /// It cannot be known yet. The key is unchanged, and the next call asks again.
     NotYet,

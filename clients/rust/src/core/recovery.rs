@@ -11,13 +11,14 @@ use sqlx::{PgConnection, PgPool, Row};
 use crate::database::transaction::{self, Transaction};
 use crate::database::{BoxError, Completion, Error, Key, Mistake, Options, statements};
 
-/// Small, so that a row is still current when it is decided.
-pub(crate) const PAGE_ROWS: u8 = 100;
+/// Large, because the database examines all unfinished attempts of the operation for each page.
+pub(crate) const PAGE_ROWS: u16 = 10_000;
 const COLUMNS: &str = "scope, request_key, provider_key, expected_token::text, needs_decision, is_freed, \
     pg_catalog.jsonb_extract_path_text(request, 'method') AS method, \
     pg_catalog.jsonb_extract_path_text(request, 'path') AS path, \
     pg_catalog.jsonb_exists_any(request, '{method,path,query,body}') IS FALSE AS is_not_http, \
-    pg_catalog.date_part('epoch', created_at) AS created_at, pg_catalog.date_part('epoch', last_run_at) AS last_run_at";
+    pg_catalog.date_part('epoch', created_at) AS created_at, pg_catalog.date_part('epoch', last_run_at) AS last_run_at, \
+    pg_catalog.date_part('epoch', pg_catalog.clock_timestamp()) - pg_catalog.date_part('epoch', last_run_at) AS age";
 
 pub(crate) type Record = dyn FnOnce(&mut PgConnection) -> BoxFuture<'_, Result<(), BoxError>> + Send;
 
@@ -66,16 +67,16 @@ impl<E: Into<Error>> From<E> for Setback {
     }
 }
 
+/// Returns the next page. It includes the keys that are too recent, so that they can be counted.
 pub(crate) async fn list(
     pool: &PgPool,
     options: &Options,
     operation: &str,
-    older_than: Duration,
     after: Option<&Key>,
 ) -> Result<Vec<PgRow>, Error> {
     let statement = statements::select(options, COLUMNS, "find_recoverable_attempts", "$1, $2::interval, $3, $4, $5")
         .bind(operation)
-        .bind(statements::interval(older_than))
+        .bind(statements::interval(Duration::ZERO))
         .bind(i32::from(PAGE_ROWS))
         .bind(after.map(|key| &key.scope))
         .bind(after.map(|key| &key.key));
@@ -86,6 +87,13 @@ pub(crate) async fn list(
         );
         Mistake::if_not_installed(error, &message)
     })
+}
+
+/// Whether the key has got an outcome or a running owner since it was listed, which can be long ago.
+pub(crate) async fn is_taken(pool: &PgPool, key: &Key) -> Result<bool, Error> {
+    let statement = statements::select(&key.options, "state", "find_attempt", "$1, $2, $3");
+    let rows = statements::fetch_pooled(pool, statement.bind(&key.scope).bind(&key.operation).bind(&key.key)).await?;
+    Ok(!rows.iter().any(|row| matches!(row.try_get("state"), Ok("unknown" | "expired" | "released"))))
 }
 
 /// Commits the decision for a `row` of [`list`], together with the writes of `record`.

@@ -15,14 +15,24 @@ use crate::support::{Database, Gate, Log, insert, key};
 use crate::unsettled::{planned, run};
 
 const OPERATION: &str = "repeatable:v1";
+const HOUR: Duration = Duration::from_secs(3600);
 
-/// Returns the counts that are not zero.
 async fn recover<F: Future<Output = Result<Verdict, BoxError>>>(
     pool: &PgPool,
     decide: impl FnMut(UnsettledAttempt) -> F,
 ) -> Result<Value, Error> {
-    let options = RecoveryOptions::default().attempt_timeout(Duration::ZERO);
-    let mut counts = json!(recover_attempts(pool, OPERATION, decide, Duration::from_micros(1), options).await?);
+    recover_after(pool, decide, Duration::ZERO, Duration::ZERO).await
+}
+
+/// Returns the counts that are not zero.
+async fn recover_after<F: Future<Output = Result<Verdict, BoxError>>>(
+    pool: &PgPool,
+    decide: impl FnMut(UnsettledAttempt) -> F,
+    older_than: Duration,
+    attempt_timeout: Duration,
+) -> Result<Value, Error> {
+    let options = RecoveryOptions::default().attempt_timeout(attempt_timeout);
+    let mut counts = json!(recover_attempts(pool, OPERATION, decide, older_than, options).await?);
     counts.as_object_mut().unwrap().retain(|_, count| count != 0);
     Ok(counts)
 }
@@ -43,6 +53,14 @@ async fn forbidden(_: UnsettledAttempt) -> Result<Verdict, BoxError> {
     Err("decide was called".into())
 }
 
+async fn age(database: &Database, interval: &str) {
+    let update = format!(
+        "SET LOCAL session_replication_role = replica;
+         UPDATE idempotency.idempotency_attempt_history SET happened_at = happened_at - interval '{interval}'"
+    );
+    database.observer.execute(AssertSqlSafe(update)).await.unwrap();
+}
+
 async fn failed_requests(database: &Database, keys: &[&str]) -> Router {
     let app = planned(database.attempt_layer().operation(OPERATION));
     for key in keys {
@@ -57,7 +75,7 @@ async fn failing_and_undecided_keys_starve_no_other() {
     let failing =
         ["COMMIT", "ROLLBACK", "SELECT 'error'", "SELECT 1 / 0", "panic", "decide", "decide panics", "status"];
     let app = failed_requests(&database, &[&failing[..], &["z charged", "z not charged"]].concat()).await;
-    // More than a page of undecided keys precedes the last two.
+    // Many undecided keys precede the last two.
     let begin = format!(
         "SELECT idempotency.begin_attempt('ada', '{OPERATION}', 'u' || n, '0', '1 ms') FROM generate_series(1, 150) n; \
          SELECT idempotency.begin_attempt('ada', '{OPERATION}', 'running', '0', '1 hour')"
@@ -65,9 +83,7 @@ async fn failing_and_undecided_keys_starve_no_other() {
     database.observer.execute(AssertSqlSafe(begin)).await.unwrap();
     database.settled(OPERATION, "u150").await;
 
-    let too_recent =
-        recover_attempts(&database.pool, OPERATION, forbidden, Duration::from_secs(901), Default::default());
-    assert_eq!(too_recent.await.unwrap(), Default::default());
+    assert_eq!(recover_after(&database.pool, forbidden, HOUR, HOUR).await.unwrap(), json!({"too_recent": 160}));
 
     let seen = Mutex::new(Vec::new());
     let counts = recover(&database.pool, async |attempt| {
@@ -99,6 +115,58 @@ async fn failing_and_undecided_keys_starve_no_other() {
     assert_eq!(run(&app, "z not charged", "409").await.body, "false");
     let again = recover(&database.pool, async |_| Ok(Verdict::NotYet)).await.unwrap();
     assert_eq!(again, json!({"not_yet": 158}));
+}
+
+#[tokio::test]
+async fn only_run_again_waits_for_attempt_timeout() {
+    let database = Database::new(1).await;
+    let app = failed_requests(&database, &["paid", "unpaid"]).await;
+    age(&database, "2 hours").await;
+    run(&app, "new", "500").await;
+    let decide = async |attempt: UnsettledAttempt| {
+        Ok(if attempt.key == "paid" { charged(attempt, "SELECT") } else { Verdict::RunAgain })
+    };
+    let job = async || recover_after(&database.pool, decide, HOUR, 3 * HOUR).await.unwrap();
+    assert_eq!(job().await, json!({"recovered": 1, "not_yet": 1, "too_recent": 1}));
+    age(&database, "2 hours").await;
+    assert_eq!(job().await, json!({"run_again": 1, "not_yet": 1}));
+}
+
+#[tokio::test]
+async fn key_that_a_retry_has_taken_since_the_listing_is_not_decided() {
+    let database = Database::new(1).await;
+    let app = failed_requests(&database, &["a", "finished"]).await;
+    let begin = |lease| format!("idempotency.begin_attempt('ada', '{OPERATION}', 'running', '0', '{lease}')");
+    database.text(&begin("1 us")).await;
+    let counts = recover(&database.pool, async |attempt| {
+        assert_eq!(attempt.key, "a");
+        run(&app, "finished", "201").await;
+        database.text(&begin("1 hour")).await;
+        Ok(Verdict::NotYet)
+    });
+    assert_eq!(counts.await.unwrap(), json!({"not_yet": 1, "raced": 2}));
+}
+
+#[tokio::test]
+async fn backlog_is_listed_in_pages_of_10_000_keys() {
+    let database = Database::new(1).await;
+    // Creating that many attempts is slow, so a function in another schema lists keys that are too recent.
+    let create = "CREATE SCHEMA backlog; CREATE SEQUENCE backlog.pages;
+        CREATE FUNCTION backlog.find_recoverable_attempts(text, interval, int, text, text)
+        RETURNS TABLE (scope text, request_key text, provider_key text, request jsonb, created_at timestamptz,
+                       last_run_at timestamptz, expected_token uuid, needs_decision bool, is_freed bool)
+        BEGIN ATOMIC
+            SELECT nextval('backlog.pages');
+            SELECT 's', n::text, '', '0'::jsonb, now(), now(), NULL::uuid, true, false
+              FROM generate_series(COALESCE($5::int, 0) + 1, 10250) AS n LIMIT $3;
+        END";
+    database.pool.execute(create).await.unwrap();
+    let options = RecoveryOptions::default().schema("backlog");
+    let counts = recover_attempts(&database.pool, OPERATION, forbidden, HOUR, options).await.unwrap();
+    assert_eq!(
+        (json!(counts)["too_recent"].as_u64(), &*database.text("nextval('backlog.pages')").await),
+        (Some(10_250), "3")
+    );
 }
 
 #[tokio::test]
@@ -207,20 +275,18 @@ async fn freed_keys_end_after_the_retention() {
     assert_eq!(recover(&database.pool, decide).await.unwrap(), json!({"run_again": 1}));
     assert_eq!(recover(&database.pool, decide).await.unwrap(), json!({}));
 
-    let age = "SET LOCAL session_replication_role = replica;
-        UPDATE idempotency.idempotency_attempt_history SET happened_at = happened_at - interval '2 days'";
-    database.observer.execute(age).await.unwrap();
+    age(&database, "2 days").await;
     database.text(&format!(r#"idempotency.configure_operation('{OPERATION}', '{{"retention": "1 day"}}')"#)).await;
-    assert_eq!(recover(&database.pool, decide).await.unwrap(), json!({"abandoned": 2}));
-    assert_eq!(*asked.lock().unwrap(), ["unsettled", "unsettled"]);
+    let early = recover_after(&database.pool, decide, HOUR, 100 * HOUR).await;
+    assert_eq!(early.unwrap(), json!({"abandoned": 1, "not_yet": 1}));
+    assert_eq!(recover(&database.pool, decide).await.unwrap(), json!({"abandoned": 1}));
+    assert_eq!(*asked.lock().unwrap(), ["unsettled"; 3]);
     assert_eq!(run(&app, "freed", "201").await.problem(), (410, "abandoned".into()));
 }
 
 #[tokio::test]
 async fn wrong_setups_are_errors() {
     let database = Database::new(1).await;
-    let equal = recover_attempts(&database.pool, OPERATION, forbidden, Duration::from_secs(900), Default::default());
-    assert!(matches!(equal.await, Err(Error::Configuration(_))));
     let nested = once(&database.pool, key("k"), &(), async |_| recover(&database.observer, forbidden).await);
     assert!(matches!(nested.await, Err(Error::InTransaction(_))));
 

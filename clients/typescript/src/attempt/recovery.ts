@@ -13,7 +13,7 @@ import {
   WrongStateError,
 } from '../database/errors.js';
 import { isConnectionError, sqlstate } from '../database/server-errors.js';
-import { type Argument, Call, integer, interval, jsonb, Key, text } from '../database/statements.js';
+import { type Argument, Call, integer, interval, jsonb, Key, STATE, text } from '../database/statements.js';
 import { ATTEMPT_TIMEOUT_MS } from '../http/options.js';
 import { withEntry } from '../support/troubleshooting.js';
 import { type Log, warnOfKey } from '../support/warnings.js';
@@ -56,7 +56,10 @@ export type Verdict<Tx = ClientBase> = Recovered<Tx> | symbol;
 
 /** The options of `recoverAttempts`. */
 export interface RecoverOptions {
-  /** The `attemptTimeoutMs` of the operation's routes. Default: 15 minutes, as for a route. */
+  /**
+   * The `attemptTimeoutMs` of the operation's routes. Until it has passed since a key's latest run began, `RUN_AGAIN`
+   * counts as `NOT_YET`. Default: 15 minutes, as for a route.
+   */
   attemptTimeoutMs?: number;
   /** The schema of the extension or the SQL edition. Default: `idempotency`. */
   schema?: string;
@@ -70,6 +73,7 @@ export interface RecoveryCounts {
   recovered: number;
   /** The next retry runs the handler again. */
   runAgain: number;
+  /** `decide` returned `NOT_YET`, or returned `RUN_AGAIN` before `attemptTimeoutMs` had passed. */
   notYet: number;
   /** The key was free, and its client did not return within the retention. A retry now gets 410. */
   abandoned: number;
@@ -77,10 +81,12 @@ export interface RecoveryCounts {
   raced: number;
   /** `decide` or `record` threw, or the verdict was invalid. The key is unchanged. */
   failed: number;
+  /** The latest run began less than `olderThanMs` ago, so the key was skipped. */
+  tooRecent: number;
 }
 
-/** Small, so that a row is still current when it is decided. */
-const PAGE_SIZE = 100;
+/** Large, because the database examines all unfinished attempts of the operation for each page. */
+const PAGE_SIZE = 10_000;
 const milliseconds = (time: string) => `1000 * pg_catalog.date_part('epoch', ${time})`;
 const LISTED = new Columns({
   scope: 'scope',
@@ -93,6 +99,8 @@ const LISTED = new Columns({
   token: 'expected_token',
   needs_decision: 'needs_decision',
   is_freed: 'is_freed',
+  // A later time would not do for RUN_AGAIN, because the run must have ended before `decide` asks the provider.
+  age: `${milliseconds('pg_catalog.clock_timestamp()')} - ${milliseconds('last_run_at')}`,
 });
 const REPLAYED = new Columns({ replayed: 'replayed' });
 const NO_RESPONSE: Argument[] = [
@@ -102,6 +110,7 @@ const NO_RESPONSE: Argument[] = [
 const LOCK_TIMEOUT = "SELECT pg_catalog.current_setting('lock_timeout') AS setting";
 const SET_LOCK_TIMEOUT = "SELECT pg_catalog.set_config('lock_timeout', $1::text, true)";
 const INSUFFICIENT_PRIVILEGE = '42501';
+const WITHOUT_OUTCOME_OR_LEASE: unknown[] = ['unknown', 'expired', 'released'];
 const COUNTS = { completed: 'recovered', refused: 'recovered', retry: 'runAgain', abandoned: 'abandoned' } as const;
 
 /**
@@ -109,9 +118,12 @@ const COUNTS = { completed: 'recovered', refused: 'recovered', retry: 'runAgain'
  * `olderThanMs` milliseconds ago. `decide` asks the provider, while no transaction or lock is open. A key that fails
  * is logged and counted, and the others continue. Several workers may call this concurrently.
  *
+ * `olderThanMs` may be 0. Until `attemptTimeoutMs` has passed, the run may still be working, so `RUN_AGAIN` counts as
+ * `NOT_YET`. A response applies at once: return a failure only after you have made sure that the run can no longer
+ * succeed, for example by canceling the payment at the provider.
+ *
  * The role needs `operate` access, and the database version 0.6.0 or later; otherwise this throws, as it does for a
- * lost connection. Throws `InvalidArgumentError` unless `olderThanMs` exceeds `attemptTimeoutMs`, and
- * `InTransactionError` inside a transaction.
+ * lost connection. Throws `InvalidArgumentError` for an invalid time, and `InTransactionError` inside a transaction.
  */
 export async function recoverAttempts<Tx = ClientBase>(
   database: Database<Tx>,
@@ -121,11 +133,15 @@ export async function recoverAttempts<Tx = ClientBase>(
   { attemptTimeoutMs = ATTEMPT_TIMEOUT_MS, schema, log }: RecoverOptions = {},
 ): Promise<RecoveryCounts> {
   if (typeof decide !== 'function') throw new InvalidArgumentError('decide must be a function of the attempt');
-  if (!(Number.isFinite(olderThanMs) && attemptTimeoutMs > 0 && olderThanMs > attemptTimeoutMs)) {
+  if (!(
+    Number.isFinite(olderThanMs) &&
+    olderThanMs >= 0 &&
+    Number.isFinite(attemptTimeoutMs) &&
+    attemptTimeoutMs > 0
+  )) {
     throw new InvalidArgumentError(
       withEntry(
-        `olderThanMs must be a number above attemptTimeoutMs (${attemptTimeoutMs}), which must be positive, ` +
-          'because a younger handler may still be running',
+        'olderThanMs must be a finite number that is not negative, and attemptTimeoutMs a positive one',
         'an-attempt-cannot-start',
       ),
     );
@@ -140,18 +156,27 @@ export async function recoverAttempts<Tx = ClientBase>(
     );
   }
 
-  const counts = { recovered: 0, runAgain: 0, notYet: 0, abandoned: 0, raced: 0, failed: 0 };
+  const counts = { recovered: 0, runAgain: 0, notYet: 0, abandoned: 0, raced: 0, failed: 0, tooRecent: 0 };
   for (let last: Row | undefined; ;) {
     const after = [last?.scope, last?.key].map((value): Argument => ['text', (value as string) ?? null]);
-    const args = [text(operation), interval(olderThanMs), integer(PAGE_SIZE), ...after];
+    // The list includes the keys that are too recent, so that they can be counted.
+    const args = [text(operation), interval(0), integer(PAGE_SIZE), ...after];
     const list = new Call(schema, 'find_recoverable_attempts', LISTED, args);
     const page = await driver.transaction((_, query) => list.rows(query));
     for (last of page) {
       const key = new Key(schema, last.scope as string, operation, last.key as string);
-      counts[await recover(driver, key, last, decide, log)]++;
+      if (Number(last.age) < olderThanMs) counts.tooRecent++;
+      else if (isTrue(last.needs_decision) && (await isTaken(driver, key))) counts.raced++;
+      else counts[await recover(driver, key, last, decide, attemptTimeoutMs, log)]++;
     }
     if (page.length < PAGE_SIZE) return counts;
   }
+}
+
+/** Whether the key has got an outcome or a running owner since it was listed, which can be long ago. */
+async function isTaken<Tx>(driver: Driver<Tx>, key: Key): Promise<boolean> {
+  const [found] = await driver.transaction((_, query) => key.call('find_attempt', STATE).rows(query));
+  return !WITHOUT_OUTCOME_OR_LEASE.includes(found?.state);
 }
 
 async function recover<Tx>(
@@ -159,12 +184,14 @@ async function recover<Tx>(
   key: Key,
   row: Row,
   decide: (attempt: UnsettledAttempt) => Verdict<Tx> | PromiseLike<Verdict<Tx>>,
+  attemptTimeoutMs: number,
   log?: Log,
 ): Promise<keyof RecoveryCounts> {
   let step: 'decide' | 'verdict' | 'record' = 'decide';
   try {
     const decision = isTrue(row.needs_decision) ? await decide(toAttempt(row)) : RUN_AGAIN;
-    if (decision === NOT_YET) return 'notYet';
+    const mayBeRunning = isTrue(row.needs_decision) && Number(row.age) < attemptTimeoutMs;
+    if (decision === NOT_YET || (decision === RUN_AGAIN && mayBeRunning)) return 'notYet';
     const { response, record } = (decision ?? {}) as Partial<Recovered<Tx>>;
     if (decision !== RUN_AGAIN && !response) {
       throw new InvalidArgumentError('decide must return { response }, RUN_AGAIN or NOT_YET');

@@ -10,9 +10,13 @@ import { NOT_YET, recoverAttempts, RUN_AGAIN } from 'pg-idempotency/http';
 import { admin, count, insert, name, newPool, select } from '../support/database.js';
 import { configure, created, cut, gate, intercepting, pool, route } from './support.js';
 
-const NONE = { recovered: 0, runAgain: 0, notYet: 0, abandoned: 0, raced: 0, failed: 0 };
+const NONE = { recovered: 0, runAgain: 0, notYet: 0, abandoned: 0, raced: 0, failed: 0, tooRecent: 0 };
 const PAID = { status: 201, body: 'paid' };
 const lost = () => new Response('', { status: 502 });
+const HOUR = 3_600_000;
+const age = (scope, interval = '2 days') =>
+  admin.query(`SET LOCAL session_replication_role = replica; -- The history's trigger rejects changes.
+    UPDATE idempotency.idempotency_attempt_history SET happened_at = happened_at - interval '${interval}' WHERE scope = '${scope}'`);
 
 /** A route with a new operation, whose first run for the key "k" has been `first`. */
 async function incident({ first = lost, later = created, ...contract } = {}) {
@@ -59,9 +63,47 @@ for (const [kind, database] of Object.entries({ 'a pool': newPool({ max: 1 }), D
 
 test('RUN_AGAIN lets a retry run, and a young key is left alone', async () => {
   const { recover, send, attempts, operation } = await incident();
-  assert.deepEqual(await recoverAttempts(pool, operation, assert.fail, 3_600_000), NONE);
+  assert.deepEqual(await recoverAttempts(pool, operation, assert.fail, HOUR), { ...NONE, tooRecent: 1 });
   assert.deepEqual(await recover(() => RUN_AGAIN), { ...NONE, runAgain: 1 });
   assert.deepEqual([(await send()).body, attempts[1].mayHaveActed], ['done', false]);
+});
+
+test('only RUN_AGAIN waits for attemptTimeoutMs', async () => {
+  const { send, scope, operation, paid, state } = await incident();
+  const decide = ({ key }) => (key === 'paid' ? paid : RUN_AGAIN);
+  const recover = () => recoverAttempts(pool, operation, decide, HOUR, { attemptTimeoutMs: 3 * HOUR });
+  await send({ 'idempotency-key': 'paid' });
+  await age(scope, '2 hours');
+  await send({ 'idempotency-key': 'new' });
+  assert.deepEqual([await recover(), await state()], [{ ...NONE, recovered: 1, notYet: 1, tooRecent: 1 }, 'unknown']);
+  await age(scope, '2 hours');
+  assert.deepEqual([await recover(), await state()], [{ ...NONE, runAgain: 1, notYet: 1 }, 'released']);
+});
+
+test('a key that a retry has taken since the listing is not decided', async () => {
+  const { recover, send, scope, operation } = await incident({ repeatable: true });
+  const begin = (key, lease) =>
+    pool.query("SELECT idempotency.begin_attempt($1, $2, $3, '0', $4)", [scope, operation, key, lease]);
+  await Promise.all([begin('a', '1 us'), begin('running', '1 us')]);
+  const decide = async ({ key }) => (assert.equal(key, 'a'), await send(), await begin('running', '1 hour'), NOT_YET);
+  assert.deepEqual(await recover(decide), { ...NONE, notYet: 1, raced: 2 });
+});
+
+test('a backlog is listed in pages of 10,000 keys', async () => {
+  const { scope, operation } = await incident();
+  const begin = `SELECT idempotency.begin_attempt($1, $2, 'a' || n, '0', '1 us') FROM generate_series(1, 250) AS n`;
+  await pool.query(begin, [scope, operation]);
+  const pages = [];
+  // Creating 10,000 keys is slow, so the first page is filled with copies of a row that is too recent.
+  const padding = intercepting(async (text, run) => {
+    const result = await run();
+    if (!String(text).includes('find_recoverable_attempts')) return result;
+    pages.push(result.rows.length);
+    if (pages.length === 1) result.rows = Array(10_000).fill(result.rows[0]);
+    return result;
+  });
+  assert.deepEqual(await recoverAttempts(padding, operation, assert.fail, HOUR), { ...NONE, tooRecent: 10_250 });
+  assert.deepEqual(pages, [251, 250]);
 });
 
 for (const [verdict, result] of [
@@ -98,7 +140,7 @@ test('a verdict does not apply after a retry has begun, whether that runs, fails
   }
 });
 
-test('failing and undecided keys are visited once, stay unchanged, and do not starve later pages', async () => {
+test('failing and undecided keys are visited once, stay unchanged, and do not starve later keys', async () => {
   const { recover, scope, operation, paid, logged } = await incident({ transient_statuses: [423] });
   const verdicts = {
     'a "throws"': () => Promise.reject(new Error('line\nbreak')),
@@ -112,26 +154,24 @@ test('failing and undecided keys are visited once, stay unchanged, and do not st
     }),
     'g caught': () => ({ response: PAID, record: (tx) => tx.query('SELECT 1 / 0').catch(() => {}) }),
   };
-  const keys = [...Object.keys(verdicts), ...Array.from({ length: 100 }, (_, index) => `h${index}`)];
+  const keys = [...Object.keys(verdicts), ...Array.from({ length: 3 }, (_, index) => `h${index}`)];
   const begin = `SELECT count(idempotency.begin_attempt($1, $2, key, '{}', '1 ms')) FROM unnest($3::text[]) AS key`;
   await pool.query(begin, [scope, operation, keys]);
   logged.length = 0;
   const visited = [];
   const decide = ({ key }) => (visited.push(key), key === 'k' ? paid : key in verdicts ? verdicts[key]() : NOT_YET);
-  assert.deepEqual(await recover(decide), { ...NONE, recovered: 1, failed: 7, notYet: 100 });
+  assert.deepEqual(await recover(decide), { ...NONE, recovered: 1, failed: 7, notYet: 3 });
   assert.deepEqual([visited.sort(), await count(scope), logged.length], [[...keys, 'k'].sort(), 1, 7]);
   assert.match(logged[0].message, /key="a \\"throws\\"" step="decide" error="line\\nbreak"$/);
-  assert.deepEqual(await recover(() => NOT_YET), { ...NONE, notYet: 107 });
+  assert.deepEqual(await recover(() => NOT_YET), { ...NONE, notYet: 10 });
 });
 
 test('a freed key is abandoned after the retention, without decide only if it was never unsettled', async () => {
-  const age = (scope) =>
-    admin.query(`SET LOCAL session_replication_role = replica; -- The history's trigger rejects changes.
-      UPDATE idempotency.idempotency_attempt_history SET happened_at = happened_at - interval '2 days' WHERE scope = '${scope}'`);
   const freed = await incident({ first: (attempt) => (attempt.notPerformed(), lost()), retention: '1 day' });
   assert.deepEqual(await freed.recover(assert.fail), NONE);
   await age(freed.scope);
-  assert.deepEqual(await freed.recover(assert.fail), { ...NONE, abandoned: 1 });
+  const counts = await recoverAttempts(pool, freed.operation, assert.fail, 0, { attemptTimeoutMs: 100 * HOUR });
+  assert.deepEqual(counts, { ...NONE, abandoned: 1 });
   assert.deepEqual([(await freed.send()).reason, freed.outcomes()], ['abandoned', ['freed', 'gone']]);
 
   const { recover, scope } = await incident({ retention: '1 day' });
@@ -194,9 +234,10 @@ test('a lost connection ends the call', async () => {
 });
 
 test('invalid arguments and an open transaction are rejected', async () => {
-  for (const olderThanMs of [undefined, '1 hour', NaN, Infinity, 900_000]) {
+  for (const olderThanMs of [undefined, '1 hour', NaN, Infinity, -1]) {
     await assert.rejects(recoverAttempts(pool, 'charge:v1', assert.fail, olderThanMs), /olderThanMs/);
   }
+  await assert.rejects(recoverAttempts(pool, 'charge:v1', assert.fail, 0, { attemptTimeoutMs: 0 }), /attemptTimeoutMs/);
   await assert.rejects(recoverAttempts(pool, 'charge:v1', undefined, 900_001), /decide/);
   await assert.rejects(recoverAttempts(pool, 'charge', assert.fail, 900_001), { name: 'InvalidArgumentError' });
   const inside = (tx) => recoverAttempts(tx, 'charge:v1', assert.fail, 900_001);

@@ -32,17 +32,19 @@ from ..errors import (
 )
 from .resolve import RUN_AGAIN, RunAgain
 
-# A small page is still up to date when its last key is decided.
-_PAGE_SIZE = 100
+# Large, because the database examines all unfinished attempts of the operation for each page.
+_PAGE_SIZE = 10_000
 # One row for a whole page, as the drivers' common interface requires.
 _PAGE = """pg_catalog.json_agg(pg_catalog.json_build_array(
     scope, request_key, provider_key, request ->> 'method', request ->> 'path', extract(epoch FROM created_at),
-    extract(epoch FROM last_run_at), expected_token, needs_decision, is_freed
+    extract(epoch FROM last_run_at), expected_token, needs_decision, is_freed,
+    extract(epoch FROM pg_catalog.clock_timestamp()) - extract(epoch FROM last_run_at)
 ) ORDER BY scope COLLATE "C", request_key COLLATE "C")::text"""
 _INSUFFICIENT_PRIVILEGE = "42501"
 # Another worker holds its key for as long as its `record` takes.
 _LOCK_TIMEOUT = "1 s"
 _CONFLICTS = "55P03", "40001"
+_WITHOUT_OUTCOME_OR_LEASE = "unknown", "expired", "released"
 
 
 class NotYet(Enum):
@@ -98,13 +100,15 @@ class RecoveryCounts:
     run_again: int = 0
     """The next retry runs the handler."""
     not_yet: int = 0
-    """`decide` returned `NOT_YET`."""
+    """`decide` returned `NOT_YET`, or returned `RUN_AGAIN` before `attempt_timeout` had passed."""
     abandoned: int = 0
     """The key was free, and its client did not return within the retention. Retries get 410."""
     raced: int = 0
     """A retry or another worker changed the key first, or held it for more than a second."""
     failed: int = 0
     """`decide` or `record` raised an exception, or the decision was invalid. The key is unchanged, and is logged."""
+    too_recent: int = 0
+    """The latest run began less than `older_than` ago, so the key was skipped."""
 
 
 class _Listed(NamedTuple):
@@ -112,6 +116,9 @@ class _Listed(NamedTuple):
     expected_token: str | None
     needs_decision: bool
     is_freed: bool
+    # Seconds since the latest run began, when the key was listed. A later time would not do for RUN_AGAIN, because the
+    # run must have ended before `decide` asks the provider.
+    age: float
 
 
 _Decide = Callable[[UnsettledAttempt], Recovered | RunAgain | NotYet]
@@ -131,22 +138,26 @@ def recover_attempts(
     meanwhile. It may read on the connection, but must leave its writes to `Recovered.record`, because several workers
     can decide the same key. An exception or any other result counts as `failed`, and the remaining keys are visited.
 
-    `older_than` is the time in seconds since a key's latest run began. It must exceed `attempt_timeout`, which must be
-    that of the operation's routes. No age proves that a frozen handler has stopped, so make your rows unique on the
-    provider key. A key that was freed by `not_performed()` or `RUN_AGAIN`, and whose client has not returned within the
-    retention, is abandoned; after `RUN_AGAIN`, only if `decide` returns that again.
+    `older_than` is the minimum time in seconds since a key's latest run began, and may be 0. `attempt_timeout` must be
+    that of the operation's routes. Until it has passed, the run may still be working, so `RUN_AGAIN` counts as
+    `NOT_YET`. `Recovered` applies at once: return a failure only after you have made sure that the run can no longer
+    succeed, for example by canceling the payment at the provider. No age proves that a frozen handler has stopped, so
+    make your rows unique on the provider key.
+
+    A key that was freed by `not_performed()` or `RUN_AGAIN`, and whose client has not returned within the retention, is
+    abandoned; after `RUN_AGAIN`, only if `decide` returns that again.
 
     The connection is synchronous, and its role needs `operate` access. Raises `InvalidArgumentError` for an invalid
     time, `InTransactionError` inside a transaction, `ConfigurationError` if the database objects are older than 0.6.0,
     and the database's error if the role lacks that access or the connection is lost.
     """
     if not all(isinstance(each, int | float) for each in (older_than, attempt_timeout)) or not (
-        0 < attempt_timeout < older_than < math.inf
+        0 <= older_than < math.inf and 0 < attempt_timeout < math.inf
     ):
         raise InvalidArgumentError(
             with_entry(
-                f"older_than ({older_than!r}) must be a finite number of seconds above attempt_timeout "
-                f"({attempt_timeout!r}), which must be positive, because a handler may be running until then",
+                f"older_than ({older_than!r}) must be a finite number of seconds that is not negative, and "
+                f"attempt_timeout ({attempt_timeout!r}) a positive one",
                 "an-attempt-cannot-start",
             )
         )
@@ -161,16 +172,22 @@ def recover_attempts(
             )
         )
     counts: Counter[str] = Counter()
-    for listed in _list(database, schema, operation, older_than):
+    for listed in _list(database, schema, operation):
         key = Key(schema, listed.attempt.scope, operation, listed.attempt.key)
-        counts[_recover(database, key, listed, decide)] += 1
+        if listed.age < older_than:
+            counts["too_recent"] += 1
+        elif listed.needs_decision and _is_taken(database, key):
+            counts["raced"] += 1
+        else:
+            counts[_recover(database, key, listed, decide, attempt_timeout)] += 1
     return RecoveryCounts(**counts)
 
 
-def _list(database: Driver, schema: str, operation: str, older_than: float) -> Iterator[_Listed]:
+def _list(database: Driver, schema: str, operation: str) -> Iterator[_Listed]:
+    """Includes the keys that are too recent, so that they can be counted."""
     scope = key = None
     while True:
-        arguments = text(operation), interval(older_than), integer(_PAGE_SIZE), text(scope), text(key)
+        arguments = text(operation), interval(0), integer(_PAGE_SIZE), text(scope), text(key)
         try:
             rows = json.loads(database.commit(Call(schema, "find_recoverable_attempts", _PAGE, arguments))[0] or "[]")
         except ConfigurationError as error:
@@ -188,12 +205,18 @@ def _list(database: Driver, schema: str, operation: str, older_than: float) -> I
             return
 
 
-def _recover(database: Driver, key: Key, listed: _Listed, decide: _Decide) -> str:
+def _is_taken(database: Driver, key: Key) -> bool:
+    """Whether the key has got an outcome or a running owner since it was listed, which can be long ago."""
+    return database.commit(key.call("find_attempt", "pg_catalog.min(state)"))[0] not in _WITHOUT_OUTCOME_OR_LEASE
+
+
+def _recover(database: Driver, key: Key, listed: _Listed, decide: _Decide, attempt_timeout: float) -> str:
     """Returns the name of the key's count."""
     result = record = None
     try:
         decision = _ask(database, decide, listed.attempt) if listed.needs_decision else RUN_AGAIN
-        if decision is NOT_YET:
+        may_be_running = listed.needs_decision and listed.age < attempt_timeout
+        if decision is NOT_YET or (decision is RUN_AGAIN and may_be_running):
             return "not_yet"
         if isinstance(decision, Recovered):
             result, record = _result(decision.response, listed.attempt), decision.record
