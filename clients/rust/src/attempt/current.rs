@@ -80,7 +80,7 @@ impl CurrentAttempt {
     /// hide the earlier one.
     ///
     /// In this example, a later run skips the stock check, and sends the call again with the same provider key. That is
-    /// safe only while the provider remembers the key. For payments, follow the manual's page `docs/recovery.md`.
+    /// safe only while the provider remembers the key. For payments, follow the manual's page `docs/payments.md`.
     ///
     /// ```
     /// # use axum::http::StatusCode;

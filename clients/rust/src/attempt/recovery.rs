@@ -89,7 +89,7 @@ pub struct RecoveryCounts {
 /// # Example
 ///
 /// The handler has committed the ID of the provider's payment before confirming it. This job records only the payments
-/// that succeeded. The manual's page `docs/recovery.md` has the complete recipe, which also cancels the others.
+/// that succeeded. The manual's page `docs/payments.md` has the complete recipe, which also cancels the others.
 ///
 /// ```
 /// use std::time::Duration;
