@@ -50,6 +50,10 @@ DECLARE
         $command$ALTER VIEW @extschema@.idempotency_unfinished_attempt RESET (check_option)$command$,
         $command$ALTER VIEW @extschema@.idempotency_estimate RESET (check_option)$command$,
         $command$ALTER VIEW @extschema@.idempotency_keys RESET (check_option)$command$,
+        -- Later steps of the same update need the next three locks, and cannot release this step's locks to wait.
+        $command$ALTER VIEW @extschema@.idempotency_operations RESET (check_option)$command$,
+        $command$LOCK TABLE @extschema@.idempotency_late_transaction$command$,
+        $command$LOCK TABLE @extschema@.operation_contract$command$,
         $command$LOCK TABLE @extschema@.idempotency_provider_secret$command$
     ];
 BEGIN

@@ -38,6 +38,9 @@ DECLARE
         $command$ALTER VIEW @extschema@.idempotency_estimate RESET (check_option)$command$,
         $command$ALTER VIEW @extschema@.idempotency_keys RESET (check_option)$command$,
         $command$ALTER VIEW @extschema@.idempotency_prepared_transaction RESET (check_option)$command$,
+        -- Later steps of the same update need the next two locks, and cannot release this step's locks to wait.
+        $command$ALTER VIEW @extschema@.idempotency_unfinished_attempt RESET (check_option)$command$,
+        $command$ALTER VIEW @extschema@.idempotency_operations RESET (check_option)$command$,
         $command$LOCK TABLE @extschema@.idempotency_late_transaction$command$,
         $command$LOCK TABLE ONLY @extschema@.idempotency_record IN ACCESS SHARE MODE$command$,
         -- The update to 0.7.0 alters this table. Waiting for it then would deadlock with a call that commits late.

@@ -49,6 +49,9 @@ DECLARE
         $command$ALTER VIEW @extschema@.idempotency_attention RESET (check_option)$command$,
         $command$ALTER VIEW @extschema@.idempotency_unfinished_attempt RESET (check_option)$command$,
         $command$ALTER VIEW @extschema@.idempotency_estimate RESET (check_option)$command$,
+        -- Later steps of the same update need the next two locks, and cannot release this step's locks to wait.
+        $command$ALTER VIEW @extschema@.idempotency_operations RESET (check_option)$command$,
+        $command$LOCK TABLE @extschema@.operation_contract$command$,
         $command$LOCK TABLE ONLY @extschema@.idempotency_record IN ACCESS SHARE MODE$command$,
         $command$LOCK TABLE ONLY @extschema@.operation_contract IN ACCESS SHARE MODE$command$,
         $command$LOCK TABLE ONLY @extschema@.request_result IN ACCESS SHARE MODE$command$,

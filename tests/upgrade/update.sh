@@ -20,6 +20,7 @@ copy by_owner edited bank
 copy by_superuser in_use
 copy by_superuser read
 copy by_superuser importing
+copy by_superuser in_steps
 make_empty elsewhere
 make_empty changed
 sql -d changed <<'SQL'
@@ -135,6 +136,46 @@ if [ "$EARLIER" != 0.1.0 ]; then
     sql -d read -c 'ALTER EXTENSION idempotency UPDATE'
     wait $! || fail "a reader has failed: $(cat "$WORK/read")"
     step 'the update does not deadlock with a reader that locks a table'
+fi
+
+# A step of an update cannot release the locks of earlier steps, so it could deadlock if it waited for another relation.
+# late_locks NEXT_VERSION: prints the existing tables and views whose use is blocked only by the steps after the first.
+late_locks() {
+    sql -d in_steps -v next="$1" <<'SQL'
+BEGIN;
+CREATE TEMP VIEW blocked AS SELECT relation, mode FROM pg_locks
+    WHERE pid = pg_backend_pid()
+      AND mode IN ('ShareLock', 'ShareRowExclusiveLock', 'ExclusiveLock', 'AccessExclusiveLock');
+CREATE TEMP TABLE free AS SELECT oid FROM pg_class
+    WHERE relnamespace = 'public'::regnamespace AND relkind IN ('r', 'v');
+ALTER EXTENSION idempotency UPDATE TO :'next';
+DELETE FROM free USING blocked WHERE oid = relation AND mode = 'AccessExclusiveLock';
+ALTER EXTENSION idempotency UPDATE;
+SELECT DISTINCT oid::regclass FROM free JOIN blocked ON oid = relation;
+ROLLBACK;
+SQL
+}
+# continues STATEMENT: a transaction with an open call runs STATEMENT while the update waits for it. Both must succeed.
+continues() {
+    copy in_steps continued
+    sql -d continued -1 -c "SELECT debit_once(1, 'open', 1)" -c "DO \$\$ BEGIN
+        WHILE NOT EXISTS (SELECT FROM pg_locks WHERE NOT granted) LOOP PERFORM pg_sleep(0.01); END LOOP; END \$\$" \
+        -c "$1" >"$WORK/continued" 2>&1 &
+    await continued "wait_event = 'PgSleep'"
+    sql -d continued -c 'ALTER EXTENSION idempotency UPDATE'
+    wait $! || fail "a transaction with an open call has failed: $(cat "$WORK/continued")"
+    step "the update does not deadlock with an open call that continues with $1"
+    sql -d postgres -c 'DROP DATABASE continued'
+}
+if [ "$EARLIER" = 0.3.0 ]; then
+    continues "SELECT state FROM begin_attempt('shop', 'charge:v1', 'open', '{}')"
+    continues 'SELECT count(*) FROM idempotency_attention'
+    for next in $(sql -d in_steps -c "SELECT unnest(trim_array((string_to_array(path, '--'))[2:], 1))
+        FROM pg_extension_update_paths('idempotency') WHERE source = '$EARLIER' AND target = '$CURRENT'"); do
+        locks=$(late_locks "$next")
+        check "the step to $next takes the locks of all later steps" '' "$locks"
+        sql -d in_steps -c "ALTER EXTENSION idempotency UPDATE TO '$next'"
+    done
 fi
 
 # An import starts before the update commits, and then calls the new internal functions. It may fail, but as a whole.
