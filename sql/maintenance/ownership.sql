@@ -79,16 +79,23 @@ BEGIN ATOMIC
       JOIN pg_attribute AS c ON c.attrelid::regclass::text = m.name
      CROSS JOIN LATERAL aclexplode(c.attacl) AS a
      WHERE m.kind = 'VIEW';
-    -- That has no effect while the grantor inherits the grant option. Later dumps would omit such a privilege.
+    -- CASCADE has no effect while the grantor is a superuser or inherits the grant option. A privilege that remained
+    -- would survive revoke_idempotency(), and later dumps would omit it.
     SELECT @extschema@.idempotency_raise('55000'::text,
-               format('cannot revoke a privilege that role %s granted on column %I of view %s',
-                      a.grantor::regrole, c.attname, m.name),
-               'Revoke it as that role, or revoke the membership by which that role has the grant option.'::text,
+               format('cannot revoke a privilege that role %s granted on %s', p.grantor::regrole, p.object),
+               'That role is a superuser or inherits the grant option. Run ALTER ROLE ... NOSUPERUSER, or revoke the '
+               'membership by which it has the grant option.'::text,
                'idempotency_wrong_state'::text)
       FROM @extschema@.idempotency_member() AS m
-      JOIN pg_attribute AS c ON c.attrelid::regclass::text = m.name
-     CROSS JOIN LATERAL aclexplode(c.attacl) AS a
-     WHERE m.kind = 'VIEW';
+     CROSS JOIN LATERAL (
+           SELECT a.grantor, format('%s %s', lower(m.kind), m.name)
+             FROM aclexplode(m.acl) AS a
+            WHERE m.kind <> 'TABLE' AND a.grantee <> m.owner
+            UNION ALL
+           SELECT a.grantor, format('column %I of view %s', c.attname, m.name)
+             FROM pg_attribute AS c, aclexplode(c.attacl) AS a
+            WHERE m.kind = 'VIEW' AND c.attrelid::regclass::text = m.name
+           ) AS p (grantor, object);
     SELECT @extschema@.idempotency_execute(array_agg(format(
                'GRANT %s TO %s WITH GRANT OPTION', o.privilege, new_owner)))
       FROM @extschema@.idempotency_object() AS o
@@ -104,7 +111,7 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_set_owner(regrole) IS
     'Transfers the tables from a superuser to a role, as after a restore, gives that role the owner''s privileges, and '
     'reapplies all grants; for a superuser. Errors: 22023 no such role, 42501 not a superuser, 55000 the tables are '
-    'distributed or belong to another ordinary role, or a column privilege cannot be revoked';
+    'distributed or belong to another ordinary role, or a privilege on a function or view cannot be revoked';
 
 -- The server's placeholder for the owner is not used, because it rejects a role name that contains a quote.
 SELECT @extschema@.idempotency_execute(array_agg(format('ALTER TABLE %s OWNER TO %I', c.oid::regclass, r.rolname)))

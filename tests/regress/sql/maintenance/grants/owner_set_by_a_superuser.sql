@@ -56,6 +56,7 @@ SELECT idempotency_set_owner('"idempotency_test Owner"');
 DROP TRIGGER report ON idempotency_grant;
 
 -- Column privileges on views are revoked too, whoever granted them, so the old owner can be dropped.
+GRANT SELECT (request_key) ON idempotency_keys TO idempotency_test_app;
 GRANT SELECT (operation) ON idempotency_keys TO idempotency_test_app WITH GRANT OPTION;
 SET ROLE idempotency_test_app;
 GRANT SELECT (operation) ON idempotency_keys TO PUBLIC;
@@ -76,6 +77,25 @@ GRANT idempotency_test_other TO idempotency_test_app;
 SELECT code, message FROM t.attempt($$SELECT idempotency_set_owner('idempotency_test_other')$$);
 REVOKE idempotency_test_other FROM idempotency_test_app;
 SELECT idempotency_set_owner('idempotency_test_other');
+-- So does a grantor that has become a superuser, also on a function or a whole view.
+GRANT EXECUTE ON FUNCTION idempotency_sync_grants TO idempotency_test_app WITH GRANT OPTION;
+SET ROLE idempotency_test_app;
+GRANT EXECUTE ON FUNCTION idempotency_sync_grants TO PUBLIC;
+RESET ROLE;
+ALTER ROLE idempotency_test_app SUPERUSER;
+SELECT code, message, hint FROM t.attempt($$SELECT idempotency_set_owner('idempotency_test_other')$$);
+ALTER ROLE idempotency_test_app NOSUPERUSER;
+SELECT idempotency_set_owner('idempotency_test_other');
+GRANT SELECT ON idempotency_keys TO idempotency_test_app WITH GRANT OPTION;
+SET ROLE idempotency_test_app;
+GRANT SELECT ON idempotency_keys TO PUBLIC;
+RESET ROLE;
+ALTER ROLE idempotency_test_app SUPERUSER;
+SELECT code, message FROM t.attempt($$SELECT idempotency_set_owner('idempotency_test_other')$$);
+ALTER ROLE idempotency_test_app NOSUPERUSER;
+SELECT idempotency_set_owner('idempotency_test_other');
+SELECT has_function_privilege('public', 'idempotency_sync_grants'::regproc, 'EXECUTE') AS function,
+       has_table_privilege('public', 'idempotency_keys', 'SELECT') AS view;
 
 DROP EXTENSION idempotency;
 DROP OWNED BY idempotency_test_app, idempotency_test_other;
