@@ -128,14 +128,17 @@ LANGUAGE sql STABLE PARALLEL UNSAFE ROWS 5
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     -- Privileges can be missing after a restore without privileges, and after an update of the extension.
-    SELECT 'idempotency_grant', 'the role lacks privileges that the grant gives', count(*),
-           format('SELECT %s;%s', '@extschema@.idempotency_sync_grants()'::regprocedure,
+    SELECT 'idempotency_grant',
+           concat('the role lacks privileges that the grant gives',
                   -- A superuser's plain restore takes the tables, and leaves the other roles without any privilege.
+                  -- idempotency_sync_grants() would then remove this row, but leave the former owner without access.
                   CASE WHEN bool_or(c.relowner IN (SELECT s.oid FROM pg_roles AS s WHERE s.rolsuper) AND NOT EXISTS (
                            SELECT FROM @extschema@.idempotency_object() AS o, aclexplode(o.acl) AS a
                             WHERE a.grantee = r.oid))
-                       THEN ' -- If a restore has changed the tables'' owner, call idempotency_set_owner() instead.'
-                       END)
+                       THEN '; if a restore has changed the tables'' owner, call idempotency_set_owner() instead of '
+                            'idempotency_sync_grants()'
+                       END),
+           count(*), format('SELECT %s;', '@extschema@.idempotency_sync_grants()'::regprocedure)
       FROM @extschema@.idempotency_grant AS g
       JOIN pg_roles AS r ON r.oid = g.role::oid
       JOIN pg_class AS c ON c.oid = '@extschema@.idempotency_grant'::regclass AND c.relowner <> r.oid

@@ -175,7 +175,7 @@ def test_restore_hint_for_a_locked_out_owner(shop: Shop) -> None:
     """The server rejects the former owner's calls. The check names the repair, and so do our errors after a GRANT."""
     shop.create(EXTENSION)
     shop.restore_plainly()
-    assert "idempotency_set_owner()" in shop.query("postgres", "SELECT next_statement FROM verify_idempotency()")
+    assert "idempotency_set_owner()" in shop.query("postgres", "SELECT problem FROM verify_idempotency()")
     assert shop.query("postgres", "GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA idempotency TO shop_owner") == ""
     assert "idempotency_set_owner()" in shop.query("shop_owner", RETRIES)
     assert "idempotency_set_owner()" in shop.query("shop_owner", "SELECT grant_idempotency('webapp', 'use', '{*}')")
