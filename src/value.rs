@@ -149,12 +149,10 @@ pub enum Value<'a> {
 /// Writes a UUID in the hyphenated form, to a destination that has room for it.
 pub fn write_uuid(uuid: &[u8; 16], text: &mut impl Write) {
     for (index, byte) in uuid.iter().enumerate() {
-        let hyphen = if [4, 6, 8, 10].contains(&index) {
-            "-"
-        } else {
-            ""
-        };
-        drop(write!(text, "{hyphen}{byte:02x}"));
+        if [4, 6, 8, 10].contains(&index) {
+            drop(text.write_all(b"-"));
+        }
+        drop(write!(text, "{byte:02x}"));
     }
 }
 
