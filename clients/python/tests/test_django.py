@@ -162,8 +162,10 @@ def test_ninja_test_client(database, monkeypatch, first, different):
 
 @pytest.mark.parametrize("alias", ["default", "sqlite"])
 def test_squashed_migration(database, alias):
-    week, contracts = timedelta(days=7), {"app:v1": {"retention": timedelta(days=2)}, "both:v1": {"reconcile": False}}
-    original = migration(schema="migrated", retention={"work:v1": week, "both:v1": week}, contracts=contracts)
+    days, week = timedelta(days=2), timedelta(days=7)
+    retention = {"both:v1": week, "merged:v1": week, "work:v1": week}
+    contracts = {"app:v1": {"retention": days}, "both:v1": {"retention": days}, "merged:v1": {"reconcile": False}}
+    original = migration(schema="migrated", retention=retention, contracts=contracts)
     source, imports = OperationWriter(original, indentation=0).serialize()
     exec("\n".join(imports), namespace := {})
     with connections[alias].schema_editor() as editor:
@@ -171,8 +173,8 @@ def test_squashed_migration(database, alias):
     if alias == "default":
         assert pg_idempotency.once(connection, "s", "work:v1", "k", {}, lambda _: 1, schema="migrated").response == 1
         query = """SELECT retention, migrated.needs_reconciliation(operation) FROM migrated.operation_contract
-                    WHERE operation IN ('app:v1', 'both:v1', 'work:v1') ORDER BY operation"""
-        assert database.execute(query).fetchall() == [(timedelta(days=2), True), (week, False), (week, True)]
+                    WHERE operation IN ('app:v1', 'both:v1', 'merged:v1', 'work:v1') ORDER BY operation"""
+        assert database.execute(query).fetchall() == [(days, True), (days, True), (week, False), (week, True)]
 
 
 def test_migration_without_contracts_is_squashed_as_in_earlier_releases():
