@@ -1798,6 +1798,12 @@ BEGIN ATOMIC
       FROM @extschema@.idempotency_member() AS m
       JOIN pg_roles AS r ON r.oid = m.owner
      WHERE m.kind = 'TABLE' AND m.owner <> new_owner::oid;
+    -- A privilege is revoked through its grantor's grant option, so a grantor that has lost it briefly gets it back.
+    SELECT @extschema@.idempotency_execute(array_agg(DISTINCT format('GRANT ALL ON %s %s TO %s WITH GRANT OPTION',
+               replace(m.kind, 'VIEW', 'TABLE'), m.name, a.grantor::regrole)))
+      FROM @extschema@.idempotency_member() AS m
+     CROSS JOIN LATERAL aclexplode(m.acl) AS a
+     WHERE m.kind <> 'TABLE' AND a.grantor <> m.owner;
     -- pg_dump writes the difference between an object's privileges and those that it had when it joined the extension.
     -- That difference must contain the stored grants, but not the owner's grant option, which the owner could not
     -- restore. So each function and view joins the extension again, with only the privileges of a new installation.

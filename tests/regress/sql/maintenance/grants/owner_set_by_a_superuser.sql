@@ -96,6 +96,18 @@ ALTER ROLE idempotency_test_app NOSUPERUSER;
 SELECT idempotency_set_owner('idempotency_test_other');
 SELECT has_function_privilege('public', 'idempotency_sync_grants'::regproc, 'EXECUTE') AS function,
        has_table_privilege('public', 'idempotency_keys', 'SELECT') AS view;
+-- A privilege is also revoked if its grantor has since lost the grant option.
+GRANT SELECT ON idempotency_keys TO idempotency_test_app WITH GRANT OPTION;
+SET ROLE idempotency_test_app;
+GRANT SELECT ON idempotency_keys TO PUBLIC;
+RESET ROLE;
+ALTER ROLE idempotency_test_app SUPERUSER;
+REVOKE ALL ON idempotency_keys FROM idempotency_test_app CASCADE;
+ALTER ROLE idempotency_test_app NOSUPERUSER;
+SELECT has_table_privilege('public', 'idempotency_keys', 'SELECT') AS orphaned;
+SELECT idempotency_set_owner('idempotency_test_other');
+SELECT has_table_privilege('public', 'idempotency_keys', 'SELECT') AS orphaned,
+       has_table_privilege('idempotency_test_app', 'idempotency_keys', 'SELECT') AS grantor;
 
 DROP EXTENSION idempotency;
 DROP OWNED BY idempotency_test_app, idempotency_test_other;
