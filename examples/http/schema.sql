@@ -52,7 +52,7 @@ BEGIN ATOMIC
      WHERE current_setting('synchronous_commit') <> 'remote_apply';
     INSERT INTO payments
     SELECT $1, $2, $3, $4, $5, 'open' FROM orders
-     WHERE (id, customer, cents) = ($4, $2, $6)
+     WHERE (id, customer, cents) = ($4, $2, $6) FOR SHARE
         ON CONFLICT DO NOTHING RETURNING intent;
 END;
 

@@ -3,10 +3,11 @@
 import re
 from contextlib import closing
 
+import psycopg
 import pytest
 from shop import CANNOT_BE_PAID, JOBS, NOT_CHARGED, Customer, counts, result
 from stripe_mock import DECLINED, NEEDS_3DS, SLOW, VISA
-from support import EXAMPLES, age, paused, receive, until
+from support import EXAMPLES, age, paused, receive, until, waiting_backend
 
 UNKNOWN = 409, "outcome_unknown"
 
@@ -93,10 +94,11 @@ def test_row_is_committed_before_the_charge(customer, stripe, order):
 
 @each_package
 def test_changed_order_is_not_charged(customer, database, stripe, order):
-    with stripe.stalled("after create") as held:
+    with psycopg.connect(database.info.dsn) as editor:
+        editor.execute("SELECT FROM orders WHERE id = %s FOR UPDATE", [order])
         connection = customer.start_payment(order)
-        until(lambda: held)
-        database.execute("UPDATE orders SET cents = 900 WHERE id = %s", [order])
+        waiting_backend(database, "transactionid")
+        editor.execute("UPDATE orders SET cents = 900 WHERE id = %s", [order])
     assert (result(receive(connection)), stripe.calls) == (CANNOT_BE_PAID, {"create": 1})
 
 
