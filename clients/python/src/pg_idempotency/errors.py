@@ -8,6 +8,8 @@ from typing import Any, ClassVar, Literal
 Entry = Literal[
     "a-function-is-not-found",
     "a-route-is-not-set-up",
+    "two-adapters-conflict",
+    "an-option-is-rejected",
     "the-request-body-was-already-read",
     "a-scope-is-rejected",
     "a-handler-cannot-run-in-the-transaction",

@@ -67,6 +67,11 @@ export interface RouteOptions<Request> {
    * process warning when it is declared.
    */
   mode?: (typeof MODES)[number];
+  /**
+   * For an adapter on a router or an application: if this returns `true`, the adapter leaves the request alone, and the
+   * route may have its own adapter. It is not allowed in the defaults, which that route's adapter would inherit.
+   */
+  exempt?: (request: Request) => boolean | Promise<boolean>;
   /** The name of the header that contains the key. Default: `Idempotency-Key`. */
   keyHeader?: string;
   /** Returns the request's key, or nothing if it has none. Replaces the header. */

@@ -3,6 +3,8 @@
 export type Entry =
   | 'a-function-is-not-found'
   | 'a-route-is-not-set-up'
+  | 'two-adapters-conflict'
+  | 'an-option-is-rejected'
   | 'the-request-body-was-already-read'
   | 'a-scope-is-rejected'
   | 'a-handler-cannot-run-in-the-transaction'

@@ -1,0 +1,48 @@
+"""The rule for an adapter that runs inside another one. The inner options never apply to a key that the outer adapter
+holds, because after an update of the package, a retry would then be a new key of another operation.
+"""
+
+from dataclasses import fields
+
+from .._support.log import warn_once
+from ..errors import setup_error
+from .route import Route
+
+ESSENTIAL = ("mode", "operation", "store_body", "fingerprint_secret", "required")
+"""Ignoring one of these options of the inner adapter can repeat a write or expose data."""
+_NOT_COMPARED = ("key_from", "is_failure", "on_outcome", "attempt_pool")
+
+
+def check_nested(outer: Route, inner: Route, route_name: str, *, holds_key: bool) -> None:
+    """Call this before the handler runs. `route_name` must not contain request data.
+
+    If the outer adapter `holds_key`, an essential difference raises `ConfigurationError`, and the caller must free the
+    key. Every other difference is logged once.
+    """
+    names = _differences(outer, inner)
+    if not names:
+        return
+    essential = [name for name in names if name in ESSENTIAL]
+    message = (
+        f"{route_name}: the route's adapter runs inside another adapter, which would ignore its "
+        f"{', '.join(essential or names)}; exempt the route from the outer adapter, or give both the same options"
+    )
+    if essential and holds_key:
+        raise setup_error(message, "two-adapters-conflict")
+    warn_once(message, "two-adapters-conflict")
+
+
+def _differences(outer: Route, inner: Route) -> list[str]:
+    names = [each.name for each in fields(Route) if each.name not in _NOT_COMPARED]
+    differing = [name for name in names if _value(outer, name) != _value(inner, name)]
+    # If only the outer adapter requires a key, the inner one loses nothing.
+    return [name for name in differing if name != "required" or inner.required]
+
+
+def _value(route: Route, name: str) -> object:
+    value = getattr(route, name)
+    if name == "mode":
+        return value or "transaction"
+    if name == "key_header":
+        return value.lower()
+    return value.encode() if name == "fingerprint_secret" and isinstance(value, str) else value
