@@ -5,7 +5,7 @@ SELECT idempotency.grant_idempotency('jobs', 'operate', scopes => '{*}');
 GRANT SELECT, INSERT ON orders, invitations, labels TO shop;
 -- As in docs/payments.md.
 GRANT SELECT ON cards TO shop;
-GRANT SELECT, UPDATE ON orders TO shop;
+GRANT SELECT, UPDATE (item) ON orders TO shop;
 GRANT SELECT, INSERT, UPDATE ON payments TO shop, jobs;
 GRANT SELECT, UPDATE ON recovery_jobs TO jobs;
 

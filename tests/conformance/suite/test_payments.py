@@ -104,6 +104,31 @@ def test_changed_order_is_not_charged(customer, database, stripe, order):
 
 @pytest.mark.only("flask")
 @pytest.mark.once
+@pytest.mark.parametrize(("level", "rows"), [("READ COMMITTED", 1), ("REPEATABLE READ", 0), ("SERIALIZABLE", 0)])
+def test_only_read_committed_sees_the_row_after_locking_the_order(customer, database, order, level, rows):
+    with psycopg.connect(database.info.dsn) as editor:
+        editor.execute(f"SET TRANSACTION ISOLATION LEVEL {level}; SELECT")
+        database.execute("SELECT begin_payment(%s, %s, 'k', %s, %s, 500)", [*[customer.name] * 2, order, customer.name])
+        editor.execute("SELECT FROM orders WHERE id = %s FOR UPDATE", [order])
+        assert editor.execute("SELECT FROM payments WHERE order_id = %s", [order]).rowcount == rows
+    database.execute("DELETE FROM payments WHERE order_id = %s", [order])
+
+
+@pytest.mark.only("flask")
+@pytest.mark.once
+def test_order_needs_an_update_policy(customer, database, order):
+    begin = "SELECT begin_payment('p', %s, 'k', %s, 'pi', 500)", [customer.name, order]
+    with database.transaction(force_rollback=True):
+        database.execute("ALTER TABLE orders ENABLE ROW LEVEL SECURITY")
+        database.execute("CREATE POLICY reads ON orders FOR SELECT USING (true); SET LOCAL ROLE shop")
+        assert database.execute(*begin).rowcount == 0
+        database.execute("RESET ROLE; CREATE POLICY locks ON orders FOR UPDATE USING (true) WITH CHECK (false)")
+        database.execute("SET LOCAL ROLE shop")
+        assert database.execute(*begin).rowcount == 1
+
+
+@pytest.mark.only("flask")
+@pytest.mark.once
 @pytest.mark.parametrize(("setting", "used"), [("off", "on"), ("local", "on"), ("remote_apply", "remote_apply")])
 def test_row_commits_synchronously(customer, database, order, setting, used):
     with database.transaction(force_rollback=True):
