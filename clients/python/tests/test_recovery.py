@@ -285,9 +285,9 @@ def test_old_database(database, old_schema):
         recover_attempts(database, "charge:v1", never, 3600, schema=old_schema)
 
 
-@pytest.mark.parametrize("times", [(-1,), (60, 0), (float("nan"),), (float("inf"),), (timedelta(1),), (1, -1)])
+@pytest.mark.parametrize("times", [(-1,), (60, 0), (float("nan"),), (float("inf"),), ("60",), (1, -1)])
 def test_invalid_times(database, times):
-    with pytest.raises(package.InvalidArgumentError, match="older_than"):
+    with pytest.raises(package.InvalidArgumentError, match=["older_than", "attempt_timeout"][len(times) - 1]):
         recover_attempts(database, "charge:v1", never, *times)
 
 

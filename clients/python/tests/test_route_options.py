@@ -5,7 +5,6 @@ import json
 import tomllib
 from pathlib import Path
 
-import fastapi
 import pg_idempotency as package
 import pytest
 from attempt_support import UNKNOWN
@@ -87,24 +86,6 @@ def test_openapi_names_the_header(case, mode):
         operation = json.loads(json.dumps(schema["paths"]["/"]["post"]))
         assert [(each["name"].lower(), each["required"]) for each in operation["parameters"]] == [("x-key", True)]
         assert "X-Key" in operation["responses"]["409"]["description"] and "x-idempotency" not in str(operation)
-
-
-@pytest.mark.parametrize(
-    "options",
-    [
-        {"mode": "other"},
-        {"key_header": "a b"},
-        {"key_from": "key"},
-        {"is_failure": fastapi.Request.body},
-        {"lease": 0},
-        {"attempt_timeout": None},
-        {"attempt_pool": "postgresql://"},
-    ],
-    ids=lambda options: next(iter(options)),
-)
-def test_invalid_option_is_named(options):
-    with pytest.raises(package.ConfigurationError, match=next(iter(options))):
-        Idempotency(session=id, scope=id)(**{"mode": "attempt"} | options)
 
 
 @pytest.mark.parametrize(("version", "warnings"), [("3.7.1", None), ("4.0.0", 1), ("4.2.0", 0), ("4.10rc1", 0)])

@@ -49,13 +49,16 @@ def test_secret_keys_the_stored_digests(case, framework, mode):
 @modes
 @pytest.mark.parametrize(("before", "after"), [(None, SECRET), (SECRET, "another"), (SECRET, None)])
 def test_changed_secret_does_not_run_the_handler_again(case, framework, mode, before, after):
-    assert case.serve(framework, mode=mode, fingerprint_secret=before)().status == 201
-    assert case.serve(framework, mode=mode, fingerprint_secret=after)().problem == (422, "request_mismatch")
-    assert case.serve(framework, mode=mode, fingerprint_secret=before)().replayed
+    def send(secret):
+        return case.serve(framework, mode=mode, **({"fingerprint_secret": secret} if secret else {}))()
+
+    assert send(before).status == 201
+    assert send(after).problem == (422, "request_mismatch")
+    assert send(before).replayed
     assert len(case.runs) == 1
 
 
-@pytest.mark.parametrize("secret", ["", b"", 12345, False, ["hunter2"], "hunter2\udc80"], ids=ascii)
+@pytest.mark.parametrize("secret", [None, "", b"", 12345, False, ["hunter2"], "hunter2\udc80"], ids=ascii)
 def test_invalid_secret(case, framework, secret):
     with pytest.raises(ConfigurationError, match="fingerprint_secret") as raised:
         case.serve(framework, fingerprint_secret=secret)

@@ -7,6 +7,9 @@ Requests, messages and responses are JSON values. `Decimal`, `UUID`, `date` and 
 strings. Pass keys and message IDs as strings: psycopg stores bytes in hexadecimal, with a warning, so decoding an ID
 later would change its key.
 
+A time is a `timedelta` or a number of seconds. An option of the wrong type raises `TypeError`, and one that is out of
+range raises `InvalidArgumentError`, before anything runs. A harmless mistake only logs a warning.
+
 Each error reason raises a subclass of `IdempotencyError`. Other database errors and the exceptions of callbacks pass
 through unchanged. Concurrent calls on one connection and SQLAlchemy's AUTOCOMMIT isolation level raise
 `ConfigurationError`. So does a database other than PostgreSQL, on which only `install`, `configure_operation` and

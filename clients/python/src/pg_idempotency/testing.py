@@ -6,6 +6,7 @@ from ._core.install import install
 from ._database.drivers import Django, Driver, SqlAlchemy, driver
 from ._database.statements import DEFAULT_SCHEMA, Call, text
 from ._support.log import best_effort
+from ._support.option_forms import checked
 
 __all__ = ["reset"]
 
@@ -36,6 +37,7 @@ def reset(connection: object, *, schema: str = DEFAULT_SCHEMA) -> None:
     transaction is open, and does nothing on other databases. Inside a transaction of SQLAlchemy or Django, it also
     deletes committed attempts on a second connection, because `mode="attempt"` does not see the test's transaction.
     """
+    schema = checked("schema", schema)
     database, quoted = driver(connection), '"' + schema.replace('"', '""') + '"'
     if not database.is_postgresql():
         return

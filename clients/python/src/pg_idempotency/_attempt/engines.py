@@ -17,15 +17,13 @@ from .store import BlockingStore, LoopStore
 
 
 def check_source(session: object, attempt_pool: Any, *, allows_async: bool) -> None:
-    """Checks the options when the route is defined."""
+    """Checks what depends on the framework, when the route is defined."""
     if attempt_pool is None:
         if session is None:
             raise ConfigurationError('mode="attempt" needs session or attempt_pool, to connect to the database')
         return
-    engine = getattr(attempt_pool, "sync_engine", attempt_pool)
-    if not isinstance(engine, Engine) or (engine.dialect.is_async and not allows_async):
-        expected = "Engine or AsyncEngine" if allows_async else "Engine"
-        raise ConfigurationError(f"attempt_pool must be a SQLAlchemy {expected}, not {type(attempt_pool).__name__}")
+    if attempt_pool.dialect.is_async and not allows_async:
+        raise ConfigurationError("attempt_pool must be a synchronous Engine; only FastAPI accepts an AsyncEngine")
 
 
 class EngineSource:

@@ -1,11 +1,10 @@
 """The job that gives an outcome to the attempts of an operation that have none."""
 
 import json
-import math
 from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from enum import Enum
 from inspect import iscoroutinefunction
 from typing import Any, Final, NamedTuple
@@ -17,6 +16,7 @@ from .._database.drivers import Driver, driver
 from .._database.statements import DEFAULT_SCHEMA, Call, Key, Result, integer, interval, text
 from .._http.stored import Response, replayable
 from .._support.log import fields, logger
+from .._support.option_forms import checked
 from ..errors import (
     ConfigurationError,
     InProgressError,
@@ -128,8 +128,8 @@ def recover_attempts(
     connection: object,
     operation: str,
     decide: _Decide,
-    older_than: float,
-    attempt_timeout: float = DEFAULT_ATTEMPT_TIMEOUT,
+    older_than: float | timedelta,
+    attempt_timeout: float | timedelta = DEFAULT_ATTEMPT_TIMEOUT,
     schema: str = DEFAULT_SCHEMA,
 ) -> RecoveryCounts:
     """Calls `decide` once for each key of `operation` that has no outcome, and commits each decision.
@@ -138,11 +138,11 @@ def recover_attempts(
     meanwhile. It may read on the connection, but must leave its writes to `Recovered.record`, because several workers
     can decide the same key. An exception or any other result counts as `failed`, and the remaining keys are visited.
 
-    `older_than` is the minimum time in seconds since a key's latest run began, and may be 0. `attempt_timeout` must be
-    that of the operation's routes. Until it has passed, the run may still be working, so `RUN_AGAIN` counts as
-    `NOT_YET`. `Recovered` applies at once: return a failure only after you have made sure that the run can no longer
-    succeed, for example by canceling the payment at the provider. No age proves that a frozen handler has stopped, so
-    make your rows unique on the provider key.
+    `older_than` is the minimum time since a key's latest run began, and may be 0. `attempt_timeout` must be that of the
+    operation's routes. Until it has passed, the run may still be working, so `RUN_AGAIN` counts as `NOT_YET`.
+    `Recovered` applies at once: return a failure only after you have made sure that the run can no longer succeed, for
+    example by canceling the payment at the provider. No age proves that a frozen handler has stopped, so make your rows
+    unique on the provider key.
 
     A key that was freed by `not_performed()` or `RUN_AGAIN`, and whose client has not returned within the retention, is
     abandoned; after `RUN_AGAIN`, only if `decide` returns that again.
@@ -151,16 +151,8 @@ def recover_attempts(
     time, `InTransactionError` inside a transaction, `ConfigurationError` if the database objects are older than 0.6.0,
     and the database's error if the role lacks that access or the connection is lost.
     """
-    if not all(isinstance(each, int | float) for each in (older_than, attempt_timeout)) or not (
-        0 <= older_than < math.inf and 0 < attempt_timeout < math.inf
-    ):
-        raise InvalidArgumentError(
-            with_entry(
-                f"older_than ({older_than!r}) must be a finite number of seconds that is not negative, and "
-                f"attempt_timeout ({attempt_timeout!r}) a positive one",
-                "an-attempt-cannot-start",
-            )
-        )
+    minimum_age = checked("older_than", older_than, InvalidArgumentError)
+    timeout, schema = checked("attempt_timeout", attempt_timeout, InvalidArgumentError), checked("schema", schema)
     if not callable(decide) or iscoroutinefunction(decide):
         raise TypeError("decide must be a synchronous function")
     database = driver(connection).require_postgresql()
@@ -174,12 +166,12 @@ def recover_attempts(
     counts: Counter[str] = Counter()
     for listed in _list(database, schema, operation):
         key = Key(schema, listed.attempt.scope, operation, listed.attempt.key)
-        if listed.age < older_than:
+        if listed.age < minimum_age:
             counts["too_recent"] += 1
         elif listed.needs_decision and _is_taken(database, key):
             counts["raced"] += 1
         else:
-            counts[_recover(database, key, listed, decide, attempt_timeout)] += 1
+            counts[_recover(database, key, listed, decide, timeout)] += 1
     return RecoveryCounts(**counts)
 
 

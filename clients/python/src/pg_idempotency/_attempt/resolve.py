@@ -6,6 +6,7 @@ from typing import Final
 from .._database.drivers import driver
 from .._database.statements import DEFAULT_SCHEMA, Key
 from .._http.stored import DEFAULT_OPERATION, Response, replayable
+from .._support.option_forms import checked
 
 
 class RunAgain(Enum):
@@ -38,5 +39,6 @@ def resolve_attempt(
     Raises `InvalidArgumentError` if the response could not be replayed, and `WrongStateError` if the attempt is
     running or has ended, or if no attempt has this scope, operation and key.
     """
+    schema = checked("schema", schema)
     verdict, result = ("retry", None) if response is RUN_AGAIN else ("completed", replayable(response))
     driver(connection).require_postgresql().commit(Key(schema, scope, operation, key).reconcile(verdict, note, result))

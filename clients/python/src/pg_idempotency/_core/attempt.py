@@ -5,12 +5,14 @@ import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, field
+from datetime import timedelta
 from typing import Any, TypeVar, cast
 
 from .._database.drivers import AsyncDriver, AsyncSqlAlchemy, Django, Driver, SqlAlchemy, driver
 from .._database.statements import DEFAULT_SCHEMA, Call, Key, Outcome, Result, Row
 from .._support.blocking import resolved, run
 from .._support.log import best_effort
+from .._support.option_forms import checked
 from ..errors import (
     IdempotencyError,
     InTransactionError,
@@ -68,8 +70,8 @@ def attempt(
     fn: Callable[[Attempt], object],
     *,
     record: Callable[[C, Any], object] | None = None,
-    lease: float = DEFAULT_LEASE,
-    wait_timeout: float | None = STATEMENT_WAIT,
+    lease: float | timedelta = DEFAULT_LEASE,
+    wait_timeout: float | timedelta | None = STATEMENT_WAIT,
     schema: str = DEFAULT_SCHEMA,
 ) -> Outcome:
     """Commits an attempt, calls the provider through `fn`, and stores its result, a JSON value or a `Result`.
@@ -79,9 +81,8 @@ def attempt(
     an interruption, such as `KeyboardInterrupt`. If `Attempt.may_have_acted` is true, return no refusal but the
     provider's.
 
-    The lease, in seconds, is renewed while `fn` runs. If you pass a psycopg or asyncpg connection, the renewals use it,
-    so `fn` must not. `wait_timeout` is how many seconds to wait for a transaction that holds the key; None uses the
-    database's setting.
+    The lease is renewed while `fn` runs. If you pass a psycopg or asyncpg connection, the renewals use it, so `fn`
+    must not. `wait_timeout` is how long to wait for a transaction that holds the key; None uses the database's setting.
 
     Commit immediately before the call; with SQLAlchemy, even reading an attribute of the current user can begin a
     transaction. With Django's ATOMIC_REQUESTS, decorate the view with `transaction.non_atomic_requests`.
@@ -94,10 +95,12 @@ def attempt(
     If the contract has `reconcile` set to false, an unknown outcome still raises `OutcomeUnknownError`, until the purge
     removes the key. A repeated run's refusal is stored with either setting.
     """
+    record, schema = checked("record", record), checked("schema", schema)
+    seconds, wait = checked("lease", lease), checked("wait_timeout", wait_timeout)
     check_callback(fn)
     check_callback(record)
-    steps = Run(driver(connection).require_postgresql(), Lease(Key(schema, scope, operation, key), lease))
-    current = run(steps.begin(request, wait_timeout))
+    steps = Run(driver(connection).require_postgresql(), Lease(Key(schema, scope, operation, key), seconds))
+    current = run(steps.begin(request, wait))
     if isinstance(current, Outcome):
         return current
 

@@ -6,6 +6,7 @@ from typing import Any
 
 from .._database.drivers import driver, is_instance, is_postgresql_dialect
 from .._database.statements import DEFAULT_SCHEMA, Call, checked_retention, contract, install_script, purge_batch
+from .._support.option_forms import checked
 
 
 def install(connection: object, *, schema: str = DEFAULT_SCHEMA) -> None:
@@ -14,6 +15,7 @@ def install(connection: object, *, schema: str = DEFAULT_SCHEMA) -> None:
     Changes nothing if the schema contains the extension or a newer edition, or on other databases.
     Fails if the extension is too old for this package.
     """
+    schema = checked("schema", schema)
     if _is_offline(connection):
         _print(connection, install_script(schema))
     elif (database := driver(connection)).is_postgresql():
@@ -34,6 +36,7 @@ def configure_operation(
     Call it in a migration, as the owner of the tables. It also works with `alembic upgrade --sql`, and does nothing on
     other databases.
     """
+    commit, schema = checked("commit", commit), checked("schema", schema)
     migrate(connection, contract(schema, operation, settings), commit)
 
 
@@ -61,18 +64,24 @@ def set_retention(
 
 
 def purge(
-    connection: object, *, batch_size: int = 1000, time_limit: float | None = None, schema: str = DEFAULT_SCHEMA
+    connection: object,
+    *,
+    batch_size: int = 1000,
+    time_limit: float | timedelta | None = None,
+    schema: str = DEFAULT_SCHEMA,
 ) -> int:
     """Deletes records whose retention has ended, committing after each batch, and returns their number.
 
-    No batch starts after `time_limit` seconds. Raises `InTransactionError` inside a transaction block.
+    No batch starts after `time_limit`. Raises `InTransactionError` inside a transaction block.
     """
+    batch_size, schema = checked("batch_size", batch_size), checked("schema", schema)
+    limit = checked("time_limit", time_limit)
     database, started, total = driver(connection).require_postgresql(), time.monotonic(), 0
     while True:
         with database.transaction(commit=True):
             count: int = database.call(purge_batch(schema, batch_size))[0]
         total += count
-        if count < batch_size or (time_limit is not None and time.monotonic() - started >= time_limit):
+        if count < batch_size or (limit is not None and time.monotonic() - started >= limit):
             return total
 
 

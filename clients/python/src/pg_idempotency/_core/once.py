@@ -1,10 +1,12 @@
 """once() and consume() for synchronous connections."""
 
 from collections.abc import Callable
+from datetime import timedelta
 from typing import TypeVar
 
 from .._database.drivers import driver
 from .._database.statements import DEFAULT_SCHEMA, Key, Outcome, Result, accept
+from .._support.option_forms import checked
 from .callbacks import finished
 from .guard.callback import guarded
 
@@ -20,7 +22,7 @@ def once(
     fn: Callable[[C], object],
     *,
     commit: bool | None = None,
-    wait_timeout: float | None = None,
+    wait_timeout: float | timedelta | None = None,
     schema: str = DEFAULT_SCHEMA,
 ) -> Outcome:
     """Runs `fn(connection)` once per key and stores its result, a JSON value or a `Result`.
@@ -33,8 +35,8 @@ def once(
     - None is like False if a transaction is open, and otherwise like True. With psycopg and SQLAlchemy, any earlier
       query opens one.
 
-    `wait_timeout` is how many seconds to wait for a concurrent call with the same key before `InProgressError`; None
-    uses the database's setting. Raises `RequestMismatchError` if the key was used for a different `request`.
+    `wait_timeout` is how long to wait for a concurrent call with the same key before `InProgressError`; None uses
+    the database's setting. Raises `RequestMismatchError` if the key was used for a different `request`.
 
     In `fn`, `atomic()`, `connection.transaction()`, `begin_nested()` and `session.begin()` become savepoints, and
     `session.commit()` only flushes. If `fn` ends the transaction, as with COMMIT or `session.rollback()`, writes on a
@@ -43,9 +45,11 @@ def once(
     connection, psycopg's COPY, named cursors, cursors of an explicitly chosen class, or cursors and prepared statements
     that were created before the call.
     """
+    commit, schema = checked("commit", commit), checked("schema", schema)
+    wait = checked("wait_timeout", wait_timeout)
     database, record = driver(connection).require_postgresql(), Key(schema, scope, operation, key)
     with database.transaction(commit):
-        row = database.call(record.reserve(request, wait_timeout))
+        row = database.call(record.reserve(request, wait))
         if row[0] == "acquired":
             with guarded(database):
                 result = Result.of(finished(fn(connection)))
@@ -61,16 +65,18 @@ def consume(
     fn: Callable[[C], object],
     *,
     commit: bool | None = None,
-    wait_timeout: float | None = None,
+    wait_timeout: float | timedelta | None = None,
     schema: str = DEFAULT_SCHEMA,
 ) -> bool:
     """Runs `fn(connection)` for the first delivery of a message. Returns False for a duplicate.
 
     `commit`, `wait_timeout` and the rules for `fn` are as in `once`. Acknowledge the message only after the commit.
     """
+    commit, schema = checked("commit", commit), checked("schema", schema)
+    wait = checked("wait_timeout", wait_timeout)
     database = driver(connection).require_postgresql()
     with database.transaction(commit):
-        first = database.accept(accept(schema, subscriber, message_id, message, wait_timeout))
+        first = database.accept(accept(schema, subscriber, message_id, message, wait))
         if first:
             with guarded(database):
                 finished(fn(connection))

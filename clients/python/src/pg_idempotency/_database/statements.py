@@ -9,10 +9,11 @@ from decimal import Decimal
 from functools import lru_cache
 from importlib.resources import files
 from itertools import count, repeat
-from typing import Any, Literal, NamedTuple
+from typing import Any, Literal, NamedTuple, cast
 from uuid import UUID
 
 from .._support.log import warn_once
+from .._support.option_forms import checked, checked_setting
 
 DEFAULT_SCHEMA = "idempotency"
 OUTCOME = "state, replayed, response::text, http_status"
@@ -164,17 +165,12 @@ def accept(schema: str, subscriber: str, message_id: str, message: object, wait_
 
 
 def contract(schema: str, operation: str, settings: Mapping[str, object]) -> Call:
-    values = {
-        name: f"{value.total_seconds():f} seconds" if isinstance(value, timedelta) else value
-        for name, value in settings.items()
-    }
+    values = {name: checked_setting(name, value) for name, value in settings.items()}
     return Call(schema, "configure_operation", "1", (text(operation), jsonb(values)))
 
 
 def checked_retention(duration: timedelta | None) -> timedelta | None:
-    if not isinstance(duration, timedelta | None):
-        raise TypeError(f"retention must be a timedelta or None, not {type(duration).__name__}")
-    return duration
+    return cast(timedelta | None, checked("retention", duration, TypeError))
 
 
 def may_call(call: Call) -> Call:

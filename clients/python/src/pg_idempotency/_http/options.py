@@ -1,6 +1,7 @@
-"""The options of a route, as the application passes them. `Route` has their defaults and checks."""
+"""The options of a route, as the application passes them. `Route` has their defaults."""
 
 from collections.abc import Callable
+from datetime import timedelta
 from enum import Enum
 from typing import Any, Final, Literal, TypedDict
 from uuid import UUID
@@ -28,10 +29,11 @@ Owner = str | int | UUID | Unprotected | None
 
 
 class Options(TypedDict, total=False):
-    """Keyword arguments of the adapters. Times are in seconds. A mode ignores the options of the other mode.
+    """Keyword arguments of the adapters. A time is a `timedelta` or a number of seconds. A mode ignores the options of
+    the other mode.
 
-    An invalid mode, header name, callback, operation, `fingerprint_secret`, `unused_transaction`, `lease` or
-    `attempt_timeout` raises `ConfigurationError` when the route is defined.
+    An unknown name or an invalid value raises `ConfigurationError` when the route is defined. A harmless mistake, such
+    as `required="true"`, only logs a warning.
     """
 
     mode: Mode
@@ -44,7 +46,7 @@ class Options(TypedDict, total=False):
     SQLAlchemy session, and a warning is logged when the route is defined.
     """
     key_header: str
-    """The name of the header that contains the key. Default: `Idempotency-Key`."""
+    """The name of the header that contains the key, as the client sends it. Default: `Idempotency-Key`."""
     key_from: Callable[..., Any]
     """A function like `scope` that returns the request's key as a string, or None if it has none. It replaces the
     header.
@@ -65,12 +67,13 @@ class Options(TypedDict, total=False):
     """
     store_body: bool
     """If false, only the status is recorded, and a retry gets 410. Default: true."""
-    fingerprint_secret: str | bytes | None
+    fingerprint_secret: str | bytes
     """Keys the stored digests of the query and the body with HMAC-SHA256, so that a reader of the database cannot test
     guesses of a password in them. It must not be empty; use at least 32 random bytes, the same in every process.
 
     After it is set, changed or removed, the retry of an earlier request gets 422, and the handler does not run. The
-    client must not send that request with a new key. Default: None, which stores plain SHA-256 digests.
+    client must not send that request with a new key. Omit it to store plain SHA-256 digests; None is
+    rejected, because a missing environment variable gives that.
     """
     operation: str
     """The operation whose contract applies: a name and a version, such as `orders:v1`. Routes with the same operation
@@ -78,7 +81,7 @@ class Options(TypedDict, total=False):
     """
     required: bool
     """Rejects a request without a key with 400, instead of running it unprotected. Default: false."""
-    wait_timeout: float | None
+    wait_timeout: float | timedelta | None
     """How long a retry waits for the first request before it gets 409. Default: 0. None uses the database's setting in
     transaction mode, and does not wait in attempt mode. A waiting retry keeps the connection that its authentication
     has used, and with a synchronous handler also its thread.
@@ -91,7 +94,7 @@ class Options(TypedDict, total=False):
     """The largest response body. In base64, it must also fit the contract's size limit. A larger response rolls back
     with 500 in transaction mode. In attempt mode it is sent, and a retry gets 410. Default: 8 MiB.
     """
-    response_timeout: float
+    response_timeout: float | timedelta
     """Transaction mode: the time limit for a response stream, after which the request rolls back with 500. It cannot
     interrupt a synchronous iterator that is blocked. Default: 60.
     """
@@ -117,11 +120,11 @@ class Options(TypedDict, total=False):
     """If false, a keyed request runs unprotected on another database, such as SQLite, instead of getting 500. Default:
     true.
     """
-    lease: float
-    """Attempt mode: how long a key stays in progress after a crash; at least 0.001. A thread, or in FastAPI a task,
-    renews it every third of its length. Default: 30.
+    lease: float | timedelta
+    """Attempt mode: how long a key stays in progress after a crash; from 0.001 seconds to 30 days. A thread, or in
+    FastAPI a task, renews it every third of its length. Default: 30.
     """
-    attempt_timeout: float
+    attempt_timeout: float | timedelta
     """Attempt mode: how long the lease of a running handler is renewed; at least 0.001. The key then becomes `unknown`,
     but a later response is still stored unless an operator has decided. Default: 900.
     """

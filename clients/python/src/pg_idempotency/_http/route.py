@@ -2,21 +2,18 @@
 
 import hmac
 import json
-import math
 import re
 import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
-from inspect import iscoroutinefunction
 from io import BytesIO
-from typing import Any, Protocol, get_args
+from typing import Any, Protocol
 from uuid import UUID
 
 from .._core.lease import DEFAULT_ATTEMPT_TIMEOUT, DEFAULT_LEASE, require_finished
 from .._database.statements import DEFAULT_SCHEMA, Key, Result, Row
 from .._support.log import logger
 from ..errors import (
-    ConfigurationError,
     InvalidKeyError,
     RequestTooLargeError,
     ResponseNotStoredError,
@@ -29,7 +26,7 @@ from .key import parse_key
 from .options import UNPROTECTED, UnusedTransaction
 from .problem import not_stored
 from .status import WITHOUT_BODY, is_server_error, is_success, rule
-from .stored import DEFAULT_OPERATION, HEADER_NAME, Response
+from .stored import DEFAULT_OPERATION, Response
 
 MAX_REQUEST_BYTES = 16 * 1024 * 1024
 SAFE_METHODS = ("GET", "HEAD", "OPTIONS")
@@ -41,6 +38,8 @@ class Database(Protocol):
 
 @dataclass(frozen=True)
 class Route:
+    """Create it with `declared`, which checks the application's options. Times are in seconds."""
+
     mode: Mode | None = None
     key_header: str = "Idempotency-Key"
     key_from: Callable[..., Any] | None = None
@@ -64,28 +63,6 @@ class Route:
     attempt_pool: Any = None
     fingerprint_secret: str | bytes | None = field(default=None, repr=False)
     on_outcome: Callable[[OutcomeEvent], object] | None = None
-
-    def __post_init__(self) -> None:
-        # The database's error for an invalid operation or scope would reach the client as 400.
-        if not re.fullmatch(r"[a-z0-9][a-z0-9_.-]*:v[0-9]+", self.operation):
-            raise ConfigurationError(f"operation {self.operation!r} must be a name and a version, such as 'orders:v1'")
-        if self.mode not in (None, *get_args(Mode)):
-            raise ConfigurationError(f"mode must be one of {get_args(Mode)}")
-        if self.unused_transaction not in get_args(UnusedTransaction):
-            raise ConfigurationError(f"unused_transaction must be one of {get_args(UnusedTransaction)}")
-        if not isinstance(self.key_header, str) or not HEADER_NAME.fullmatch(self.key_header):
-            raise ConfigurationError(f"key_header {self.key_header!r} must be the name of a header")
-        for name in ("key_from", "is_failure", "on_outcome"):
-            if getattr(self, name) is not None and not callable(getattr(self, name)):
-                raise ConfigurationError(f"{name} must be a function")
-            if name != "key_from" and iscoroutinefunction(getattr(self, name)):
-                raise ConfigurationError(f"{name} must be a synchronous function")
-        for name in ("lease", "attempt_timeout"):
-            seconds = getattr(self, name)
-            if not isinstance(seconds, int | float) or not 0.001 <= seconds < math.inf:
-                raise ConfigurationError(f"{name} must be a finite number of seconds, at least 0.001, not {seconds!r}")
-        if self.fingerprint_secret is not None and not _is_secret(self.fingerprint_secret):
-            raise ConfigurationError("fingerprint_secret must be bytes or a string of valid Unicode, and not be empty")
 
     def stored_fingerprint(self, fingerprint: dict[str, str]) -> dict[str, str]:
         """Applies `fingerprint_secret`."""
@@ -189,12 +166,6 @@ class Route:
 
 def _beyond_limit(message: str) -> ResponseNotStoredError:
     return ResponseNotStoredError(with_entry(message, "a-response-is-not-stored"))
-
-
-def _is_secret(value: object) -> bool:
-    if isinstance(value, str):  # For a surrogate, encode() would raise an error that contains the secret.
-        return bool(value) and not re.search("[\ud800-\udfff]", value)
-    return isinstance(value, bytes) and bool(value)
 
 
 def _keyed(secret: str | bytes, digest: str) -> str:

@@ -2,6 +2,7 @@
 
 from traceback import extract_stack
 
+from .._http.option_checks import plain_options
 from .._http.options import Options
 from .._http.route import Route
 from .._http.status import is_success
@@ -10,7 +11,7 @@ from .._support.log import warn_once
 
 def declared(options: Options) -> Route:
     """Call this directly from the function that the application calls, so that a warning names the right line."""
-    route = Route(**options)
+    route = Route(**plain_options(options))
     if route.mode is None:
         caller = extract_stack(limit=3)[0]
         warn_once(

@@ -23,6 +23,7 @@ from .._database.statements import (
     install_script,
     purge_batch,
 )
+from .._support.option_forms import checked
 from ._attempt import attempt
 
 __all__ = ["attempt", "configure_operation", "consume", "install", "once", "purge", "set_retention"]
@@ -39,13 +40,15 @@ async def once(
     fn: Callable[[C], Awaitable[object]],
     *,
     commit: bool | None = None,
-    wait_timeout: float | None = None,
+    wait_timeout: float | timedelta | None = None,
     schema: str = DEFAULT_SCHEMA,
 ) -> Outcome:
     """The asynchronous version of `pg_idempotency.once`."""
+    commit, schema = checked("commit", commit), checked("schema", schema)
+    wait = checked("wait_timeout", wait_timeout)
     database, record = async_driver(connection).require_postgresql(), Key(schema, scope, operation, key)
     async with database.transaction(commit):
-        row = await database.call(record.reserve(request, wait_timeout))
+        row = await database.call(record.reserve(request, wait))
         if row[0] == "acquired":
             with guarded(database):
                 result = Result.of(finished(await fn(connection)))
@@ -61,13 +64,15 @@ async def consume(
     fn: Callable[[C], Awaitable[object]],
     *,
     commit: bool | None = None,
-    wait_timeout: float | None = None,
+    wait_timeout: float | timedelta | None = None,
     schema: str = DEFAULT_SCHEMA,
 ) -> bool:
     """The asynchronous version of `pg_idempotency.consume`."""
+    commit, schema = checked("commit", commit), checked("schema", schema)
+    wait = checked("wait_timeout", wait_timeout)
     database = async_driver(connection).require_postgresql()
     async with database.transaction(commit):
-        first = bool((await database.call(accept(schema, subscriber, message_id, message, wait_timeout)))[0])
+        first = bool((await database.call(accept(schema, subscriber, message_id, message, wait)))[0])
         if first:
             with guarded(database):
                 finished(await fn(connection))
@@ -77,6 +82,7 @@ async def consume(
 
 async def install(connection: object, *, schema: str = DEFAULT_SCHEMA) -> None:
     """The asynchronous version of `pg_idempotency.install`."""
+    schema = checked("schema", schema)
     database = async_driver(connection)
     if database.is_postgresql():
         async with database.transaction():
@@ -87,10 +93,12 @@ async def configure_operation(
     connection: object, operation: str, *, commit: bool | None = None, schema: str = DEFAULT_SCHEMA, **settings: object
 ) -> None:
     """The asynchronous version of `pg_idempotency.configure_operation`."""
+    commit, schema = checked("commit", commit), checked("schema", schema)
+    call = contract(schema, operation, settings)
     database = async_driver(connection)
     if database.is_postgresql():
         async with database.transaction(commit):
-            await database.call(contract(schema, operation, settings))
+            await database.call(call)
 
 
 async def set_retention(
@@ -107,13 +115,19 @@ async def set_retention(
 
 
 async def purge(
-    connection: object, *, batch_size: int = 1000, time_limit: float | None = None, schema: str = DEFAULT_SCHEMA
+    connection: object,
+    *,
+    batch_size: int = 1000,
+    time_limit: float | timedelta | None = None,
+    schema: str = DEFAULT_SCHEMA,
 ) -> int:
     """The asynchronous version of `pg_idempotency.purge`."""
+    batch_size, schema = checked("batch_size", batch_size), checked("schema", schema)
+    limit = checked("time_limit", time_limit)
     database, started, total = async_driver(connection).require_postgresql(), time.monotonic(), 0
     while True:
         async with database.transaction(commit=True):
             count: int = (await database.call(purge_batch(schema, batch_size)))[0]
         total += count
-        if count < batch_size or (time_limit is not None and time.monotonic() - started >= time_limit):
+        if count < batch_size or (limit is not None and time.monotonic() - started >= limit):
             return total

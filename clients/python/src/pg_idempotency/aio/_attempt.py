@@ -4,6 +4,7 @@ import asyncio
 import sys
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import AbstractContextManager, nullcontext
+from datetime import timedelta
 from functools import partial
 from typing import Any, TypeVar
 
@@ -12,6 +13,7 @@ from .._core.callbacks import check_callback, finished
 from .._core.lease import DEFAULT_LEASE, NOT_STARTED, STATEMENT_WAIT, Lease
 from .._database.drivers import async_driver
 from .._database.statements import DEFAULT_SCHEMA, Key, Outcome, Result
+from .._support.option_forms import checked
 
 C = TypeVar("C")
 T = TypeVar("T")
@@ -28,8 +30,8 @@ async def attempt(
     fn: Callable[[Attempt], Awaitable[object]],
     *,
     record: Callable[[C, Any], Awaitable[object]] | None = None,
-    lease: float = DEFAULT_LEASE,
-    wait_timeout: float | None = STATEMENT_WAIT,
+    lease: float | timedelta = DEFAULT_LEASE,
+    wait_timeout: float | timedelta | None = STATEMENT_WAIT,
     schema: str = DEFAULT_SCHEMA,
 ) -> Outcome:
     """The asynchronous version of `pg_idempotency.attempt`.
@@ -39,10 +41,12 @@ async def attempt(
     `record`. To let `fn` finish, call this function in a separate task that owns the connection, and await the task
     with `asyncio.shield`.
     """
+    record, schema = checked("record", record), checked("schema", schema)
+    seconds, wait = checked("lease", lease), checked("wait_timeout", wait_timeout)
     check_callback(fn)
     check_callback(record)
-    steps = Run(async_driver(connection).require_postgresql(), Lease(Key(schema, scope, operation, key), lease))
-    current = await _begin(steps, request, wait_timeout)
+    steps = Run(async_driver(connection).require_postgresql(), Lease(Key(schema, scope, operation, key), seconds))
+    current = await _begin(steps, request, wait)
     if isinstance(current, Outcome):
         return current
     # Canceling the task could interrupt a statement on the caller's connection.

@@ -1,0 +1,164 @@
+"""Checks the names and values of the adapters' options, by the rule in `_support.option_forms`."""
+
+import math
+import re
+from collections.abc import Mapping
+from difflib import get_close_matches
+from inspect import iscoroutinefunction
+from typing import Any, get_args
+
+from .._database.drivers import is_instance
+from .._support.log import warn_once
+from .._support.option_forms import (
+    CORE,
+    FLAG,
+    FUNCTION,
+    MAX_LEASE,
+    Form,
+    duration,
+    is_harmless_flag,
+    is_text,
+    number,
+    optional,
+    seconds,
+)
+from ..errors import ConfigurationError, setup_error
+from .events import Mode
+from .options import UnusedTransaction
+from .stored import HEADER_NAME
+
+
+def _one_of(literal: object) -> Form:
+    return Form(" or ".join(map(repr, get_args(literal))), lambda value: value in get_args(literal))
+
+
+def _matches(pattern: str | re.Pattern[str], value: Any) -> bool:
+    return is_text(value) and re.fullmatch(pattern, value) is not None
+
+
+def _is_secret(value: object) -> bool:
+    if isinstance(value, str):  # For a surrogate, encode() would raise an error that contains the secret.
+        return bool(value) and not re.search("[\ud800-\udfff]", value)
+    return isinstance(value, bytes) and bool(value)
+
+
+_STRICT_FLAG = FLAG._replace(tolerates=is_harmless_flag)
+_CALLBACK = optional(Form("a synchronous function", lambda value: callable(value) and not iscoroutinefunction(value)))
+_SIZE = Form(
+    "a number of bytes, at least 0",
+    lambda value: number(value) >= 0 and not isinstance(value, bool),
+    lambda value: isinstance(value, bool),
+    lambda value: math.inf if value == math.inf else int(value),
+)
+_WAIT = CORE["wait_timeout"]
+
+ROUTE = {
+    "mode": optional(_one_of(Mode)),
+    # No client sends a header by its WSGI name, so every request would run unprotected.
+    "key_header": Form(
+        "a header's name as the client sends it, with hyphens and without 'HTTP_', such as 'Idempotency-Key'",
+        lambda value: _matches(HEADER_NAME, value) and "_" not in value,
+        lambda value: _matches(HEADER_NAME, value) and not value.upper().startswith("HTTP_"),
+    ),
+    "key_from": optional(FUNCTION),
+    "is_failure": _CALLBACK,
+    "on_outcome": _CALLBACK,
+    "store_body": _STRICT_FLAG,
+    # None is also what os.environ.get() returns for a missing variable.
+    "fingerprint_secret": Form(
+        "non-empty bytes or valid Unicode text (check its environment variable, or omit the option for plain digests)",
+        _is_secret,
+    ),
+    # The database's error for an invalid operation would reach the client as 400.
+    "operation": Form(
+        "a lowercase name and a version, such as 'orders:v1', of at most 255 characters",
+        lambda value: _matches(r"[a-z0-9][a-z0-9_.-]*:v[0-9]+", value) and len(value) <= 255,
+    ),
+    "required": FLAG,
+    # In attempt mode, a negative time or an empty string means not to wait.
+    "wait_timeout": _WAIT._replace(
+        tolerates=lambda value: _WAIT.tolerates(value) or seconds(value) < 0 or value == "",
+        convert=lambda value: _WAIT.convert(value) if value is None or seconds(value) > 0 else 0,
+    ),
+    "rollback_client_errors": _STRICT_FLAG,
+    "max_request_bytes": _SIZE,
+    "max_response_bytes": _SIZE,
+    "response_timeout": duration("above 0", lambda time: time > 0),
+    "schema": CORE["schema"],
+    "scope_setting": optional(
+        Form(
+            "the name of a PostgreSQL setting, such as 'app.tenant_id'",
+            lambda value: _matches(r".+\..+|role|search_path|application_name", value),
+            lambda value: is_text(value) or not value,
+            lambda value: value or None,
+        )
+    ),
+    "keep_committed_writes": FLAG,
+    "unused_transaction": _one_of(UnusedTransaction),
+    "durable_replays": FLAG,
+    # Only an explicit False lets a request run unprotected.
+    "require_postgresql": FLAG._replace(convert=lambda value: bool(value) or not FLAG.accepts(value)),
+    "lease": duration("from 0.001 seconds to 30 days", lambda time: 0.001 <= time <= MAX_LEASE),
+    "attempt_timeout": duration("finite and at least 0.001", lambda time: 0.001 <= time < math.inf),
+    "attempt_pool": optional(
+        Form(
+            "a SQLAlchemy Engine, or in FastAPI an AsyncEngine",
+            lambda value: is_instance(getattr(value, "sync_engine", value), "sqlalchemy", "Engine"),
+        )
+    ),
+}
+# The other mode ignores these options, so a wrong value does no harm there.
+_ONLY_IN: dict[str, Mode] = {
+    "response_timeout": "transaction",
+    "rollback_client_errors": "transaction",
+    "unused_transaction": "transaction",
+    "lease": "attempt",
+    "attempt_timeout": "attempt",
+    "attempt_pool": "attempt",
+}
+ARGUMENTS = {
+    "scope": Form("a function that returns the owner of the key", callable),
+    "session": optional(Form("a function that provides the session, or a scoped_session", callable)),
+    "using": Form("the alias of a database in DATABASES", is_text),
+}
+_MISPLACED = {
+    "exempt": "it is an argument of the call that protects a whole application, so pass it only there",
+    "scope": "pass it to Idempotency()",
+    "session": "with FastAPI and Flask, pass it to Idempotency(); with Django, pass using",
+    "using": "only Django's adapter takes it; with FastAPI and Flask, pass session to Idempotency()",
+    "pool": "pass session to Idempotency(), or using in Django; attempt mode also takes attempt_pool",
+}
+
+
+def check_arguments(**arguments: object) -> None:
+    """Checks an adapter's `scope`, `session` and `using`."""
+    for name, value in arguments.items():
+        ARGUMENTS[name].read(name, value, ConfigurationError)
+
+
+def check_options(options: Mapping[str, Any]) -> None:
+    """Checks shared defaults. A route can choose another mode, so it checks the options of one mode itself."""
+    for name, value in options.items():
+        if name not in _ONLY_IN or _ONLY_IN[name] == options.get("mode"):
+            _form(name).read(name, value, ConfigurationError)
+
+
+def plain_options(options: Mapping[str, Any]) -> dict[str, Any]:
+    """Checks all options of a route, and returns the arguments of `Route`. A duration becomes seconds."""
+    mode = ROUTE["mode"].read("mode", options.get("mode"), ConfigurationError) or "transaction"
+    plain = {}
+    for name, value in options.items():
+        form = _form(name)
+        if _ONLY_IN.get(name, mode) == mode or form.accepts(value):
+            plain[name] = form.read(name, value, ConfigurationError)
+        else:
+            warn_once(f"{form.complaint(name, value)}; {mode} mode ignores it", "an-option-is-rejected")
+    return plain
+
+
+def _form(name: str) -> Form:
+    if name in ROUTE:
+        return ROUTE[name]
+    similar = get_close_matches(re.sub("(?<=[a-z])(?=[A-Z])", "_", name).lower(), [*ROUTE, *_MISPLACED], 1)
+    advice = f"the closest name is {similar[0]}" if similar else f"the options are {', '.join(sorted(ROUTE))}"
+    raise setup_error(f"{name} is not an option of a route; {_MISPLACED.get(name, advice)}", "an-option-is-rejected")

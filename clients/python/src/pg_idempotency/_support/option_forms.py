@@ -1,0 +1,137 @@
+"""How an option is checked, and the options of the core functions. `_http.option_checks` has those of a route.
+
+A wrong value is rejected if it would fail later, or can lose or repeat a write or expose data. Any other wrong value
+only causes a warning, because released programs may pass it. No message shows a value, which can be a secret or a URL.
+"""
+
+import math
+import re
+from collections.abc import Callable
+from datetime import timedelta
+from decimal import Decimal
+from numbers import Integral, Real
+from typing import Any, NamedTuple
+
+from ..errors import InvalidArgumentError, with_entry
+from .log import warn_once
+
+MAX_LEASE = timedelta(days=30).total_seconds()
+# An interval cannot be infinite before PostgreSQL 17, so an infinite wait becomes about 30 years.
+_INDEFINITELY = 10**9
+_INTERVAL_SETTINGS = "retention", "tombstone_retention", "retry_window", "wait_timeout", "lease", "repeatable_for"
+
+
+class Form(NamedTuple):
+    """The values of an option. `convert` gives the plain form of a value that is accepted or tolerated."""
+
+    expected: str
+    accepts: Callable[[Any], object]
+    tolerates: Callable[[Any], object] = lambda _: False
+    convert: Callable[[Any], Any] = lambda value: value
+
+    def complaint(self, name: str, value: object) -> str:
+        given = "it is None" if value is None else f"the given {type(value).__name__} is not"
+        return f"{name} must be {self.expected}, but {given}"
+
+    def read(self, name: str, value: object, error: type[Exception] | None = None) -> Any:
+        """By default, a number that is out of range raises the same error as in the database."""
+        if self.accepts(value):
+            return self.convert(value)
+        complaint = self.complaint(name, value)
+        if self.tolerates(value):
+            warn_once(f"{complaint}; it counts as {(plain := self.convert(value))!r}", "an-option-is-rejected")
+            return plain
+        error = error or (TypeError if math.isnan(seconds(value)) else InvalidArgumentError)
+        # The message of that error can reach a client.
+        raise error(complaint if error is InvalidArgumentError else with_entry(complaint, "an-option-is-rejected"))
+
+
+def number(value: Any) -> float:
+    """Returns NaN for another type, so that every comparison is false."""
+    if isinstance(value, Integral):
+        return int(value)
+    return float(value) if isinstance(value, Real | Decimal) else math.nan
+
+
+def seconds(value: object) -> float:
+    return value.total_seconds() if isinstance(value, timedelta) else number(value)
+
+
+def duration(limits: str, within: Callable[[float], bool]) -> Form:
+    return Form(
+        f"a timedelta or a number of seconds, {limits}",
+        lambda value: within(seconds(value)) and not isinstance(value, bool),
+        lambda value: within(seconds(value)),
+        seconds,
+    )
+
+
+def optional(form: Form) -> Form:
+    return Form(
+        f"None or {form.expected}",
+        lambda value: value is None or form.accepts(value),
+        form.tolerates,
+        lambda value: None if value is None else form.convert(value),
+    )
+
+
+def is_text(value: object) -> bool:
+    return isinstance(value, str) and re.fullmatch("[^\0\ud800-\udfff]+", value) is not None
+
+
+def is_harmless_flag(value: object) -> bool:
+    """For an option that does harm if it is true by mistake, as it is for the string "false"."""
+    return not value or str(value).lower() in ("true", "t", "yes", "y", "on", "1")
+
+
+FLAG = Form("True or False", lambda value: isinstance(value, int) and value in (0, 1), lambda _: True, bool)
+FUNCTION = Form("a function", callable)
+_TIME = duration("at least 0", lambda time: time >= 0)
+
+CORE = {
+    "schema": Form("the name of a schema, such as 'idempotency'", is_text),
+    # Only False itself selects a savepoint. With 0, a call outside a transaction commits.
+    "commit": Form(
+        "True, False or None",
+        lambda value: isinstance(value, bool | None),
+        is_harmless_flag,
+        lambda value: False if value is False else bool(value) or None,
+    ),
+    "wait_timeout": optional(_TIME._replace(convert=lambda value: min(seconds(value), _INDEFINITELY))),
+    "lease": duration("above 0 and at most 30 days", lambda time: 0 < time <= MAX_LEASE),
+    "record": optional(FUNCTION._replace(tolerates=lambda value: not value, convert=lambda value: value or None)),
+    "older_than": duration("finite and at least 0", lambda time: 0 <= time < math.inf),
+    "attempt_timeout": duration("finite and above 0", lambda time: 0 < time < math.inf),
+    "batch_size": Form(
+        "an integer from 1 to 2147483647",
+        lambda value: isinstance(value, Integral) and 1 <= number(value) < 2**31,
+        convert=int,
+    ),
+    # A purge that needs only one batch never reads the limit.
+    "time_limit": optional(
+        _TIME._replace(
+            tolerates=lambda _: True,
+            convert=lambda value: None if math.isnan(seconds(value)) else max(seconds(value), 0),
+        )
+    ),
+    "retention": optional(Form("a timedelta", lambda value: isinstance(value, timedelta))),
+}
+# The database reads an interval without a unit as seconds, and drivers do not show its warning.
+_INTERVAL = optional(
+    Form(
+        "a timedelta, or a string with a unit such as '7 days'",
+        lambda value: isinstance(value, timedelta) or (isinstance(value, str) and re.search(r"[^-+.\d\s]|^0$", value)),
+    )
+)
+
+
+def checked(name: str, value: object, error: type[Exception] | None = None) -> Any:
+    """Returns the plain value of a core function's option. A duration becomes seconds."""
+    return CORE[name].read(name, value, error)
+
+
+def checked_setting(name: str, value: object) -> object:
+    """Returns a contract's setting as a JSON value. The database checks the names, the other types and the ranges."""
+    if name in _INTERVAL_SETTINGS:
+        _INTERVAL.read(name, value, InvalidArgumentError)
+    return f"{value.total_seconds():f} seconds" if isinstance(value, timedelta) else value

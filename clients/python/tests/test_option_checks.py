@@ -1,0 +1,301 @@
+"""Every option, with a misspelled name, a string, None and a value out of range."""
+
+import asyncio
+import gzip
+import inspect
+import math
+from dataclasses import fields
+from datetime import timedelta
+from decimal import Decimal
+from typing import Any, NamedTuple
+
+import pg_idempotency as package
+import psycopg
+import pytest
+from comparison import engine
+from pg_idempotency import ConfigurationError, InvalidArgumentError, aio, http, testing
+from pg_idempotency._http import option_checks
+from pg_idempotency._http.route import Route
+from pg_idempotency._legacy.routes import declared
+from pg_idempotency._support import log, option_forms
+from pg_idempotency.django import idempotent
+from sqlalchemy.ext.asyncio import create_async_engine
+
+
+class Works(NamedTuple):
+    plain: Any
+
+
+class Warns(NamedTuple):
+    plain: Any
+
+
+FAILS = "fails"
+URL = "postgresql://shop:hunter2@localhost/shop"
+MINUTE = timedelta(minutes=1)
+ATTEMPTS = "WHERE scope = 't' AND operation = 'options:v1'"
+
+
+async def coroutine(_):
+    pass
+
+
+def row(misspelled, string, none, out_of_range, *others):
+    """`none` is the result for None. The other cases are pairs of a value and its result."""
+    return misspelled, [string, (None, none), out_of_range, *others]
+
+
+def flag(misspelled, false_as_string):
+    others = ("true", Warns(True)), ("", Warns(False)), (0, Works(False)), (True, Works(True))
+    return row(misspelled, ("false", false_as_string), Warns(False), (2, false_as_string), *others)
+
+
+def time(misspelled, none, out_of_range, *others):
+    valid = (MINUTE, Works(60)), (Decimal("1.5"), Works(1.5)), (True, Warns(1))
+    return row(misspelled, ("60", FAILS), none, out_of_range, (math.nan, FAILS), *valid, *others)
+
+
+def size(misspelled):
+    others = (1e6, Works(10**6)), (math.inf, Works(math.inf)), (MINUTE, FAILS)
+    return row(misspelled, ("1mb", FAILS), FAILS, (-1, FAILS), *others)
+
+
+def callback(misspelled, *others):
+    return row(misspelled, ("app.hook", FAILS), Works(None), (1, FAILS), (id, Works(id)), *others)
+
+
+SCHEMA = row("shema", ("keys", Works("keys")), FAILS, ("", FAILS), ("a\0", FAILS))
+ROUTE = {
+    "mode": row("mod", ("attempt", Works("attempt")), Works(None), ("once", FAILS), ([], FAILS)),
+    "key_header": row(
+        "keyHeader",
+        ("X-Key", Works("X-Key")),
+        FAILS,
+        ("a b", FAILS),
+        ("HTTP_IDEMPOTENCY_KEY", FAILS),
+        ("X_Key", Warns("X_Key")),
+    ),
+    "key_from": callback("keyFrom", (coroutine, Works(coroutine))),
+    "is_failure": callback("isFailure", (coroutine, FAILS)),
+    "on_outcome": callback("onOutcome", (coroutine, FAILS)),
+    "store_body": flag("storeBody", FAILS),
+    "fingerprint_secret": row("fingerprintSecret", ("s", Works("s")), FAILS, (b"", FAILS), ([URL], FAILS)),
+    "operation": row("operations", ("a:v1", Works("a:v1")), FAILS, ("a" * 253 + ":v1", FAILS), (URL, FAILS)),
+    "required": flag("require", Warns(True)),
+    "wait_timeout": time("waitTimeoutMs", Works(None), (-1, Warns(0)), (0, Works(0)), (math.inf, Works(10**9))),
+    "rollback_client_errors": flag("rollback_client_error", FAILS),
+    "max_request_bytes": size("max_request_size"),
+    "max_response_bytes": size("maxResponseBytes"),
+    "response_timeout": time("responseTimeoutMs", FAILS, (0, FAILS), (math.inf, Works(math.inf))),
+    "schema": SCHEMA,
+    "scope_setting": row(
+        "scopeSetting", ("a.b", Works("a.b")), Works(None), ("tenant", Warns("tenant")), ("", Warns(None)), (1, FAILS)
+    ),
+    "keep_committed_writes": flag("keep_commited_writes", Warns(True)),
+    "unused_transaction": row("unusedTransaction", ("error", Works("error")), FAILS, ("raise", FAILS)),
+    "durable_replays": flag("durable_replay", Warns(True)),
+    "require_postgresql": row(
+        "require_postgres", ("false", Warns(True)), Warns(True), (2, Warns(True)), (False, Works(False))
+    ),
+    "lease": time("leaseMs", FAILS, (timedelta(days=31), FAILS), (0, FAILS)),
+    "attempt_timeout": time("attemptTimeoutMs", FAILS, (math.inf, FAILS), (0, FAILS)),
+    "attempt_pool": row("attemptPool", (URL, FAILS), Works(None), (4, FAILS), (engine, Works(engine))),
+}
+CORE = {
+    "schema": SCHEMA,
+    "commit": row(
+        "comit", ("false", FAILS), Works(None), (0, Warns(None)), ("true", Warns(True)), (False, Works(False))
+    ),
+    "wait_timeout": time("timeout", Works(None), (-1, FAILS), (math.inf, Works(10**9))),
+    "lease": time("lease_ms", FAILS, (timedelta(days=31), FAILS), (0, FAILS)),
+    "record": callback("recorder", (False, Warns(None))),
+    "older_than": time("olderThan", FAILS, (-1, FAILS), (0, Works(0))),
+    "attempt_timeout": time("attemptTimeout", FAILS, (0, FAILS)),
+    "batch_size": row("batchSize", ("10", FAILS), FAILS, (0, FAILS), (2**31, FAILS), (1.5, FAILS), (9, Works(9))),
+    "time_limit": row("timelimit", ("60", Warns(None)), Works(None), (-1, Warns(0)), (MINUTE, Works(60))),
+    "retention": row("retension", ("30", FAILS), Works(None), (30, FAILS), (MINUTE, Works(MINUTE))),
+}
+FUNCTIONS = [
+    *(getattr(module, name) for module in (package, aio) for name in aio.__all__),
+    http.recover_attempts,
+    http.resolve_attempt,
+    testing.reset,
+]
+# The database checks the arguments that identify and describe a record.
+DATA = "connection scope operation key request subscriber message_id message response note fn decide settings".split()
+
+
+def options_of(function):
+    """Maps the names in CORE to the function's parameters."""
+    names = [name for name in inspect.signature(function).parameters if name not in DATA]
+    return {"retention" if name == "duration" else name: name for name in names}
+
+
+def call(function, connection, **options):
+    required = {"operation": "options:v1", "older_than": 0, "duration": None, "fn": id, "response": http.RUN_AGAIN}
+    required["decide"] = id
+    parameters = inspect.signature(function).parameters.values()
+    arguments = {each.name: required.get(each.name, "x") for each in parameters if each.default is each.empty}
+    arguments.pop("settings", None)
+    result = function(**arguments | {"connection": connection} | options)
+    return asyncio.run(result) if inspect.iscoroutine(result) else result
+
+
+@pytest.fixture
+def outcome(logged, caplog):
+    """Returns FAILS, Warns or Works, and checks that each message names the option and shows no value."""
+
+    def classify(name, errors, read, *arguments):
+        caplog.clear()
+        log._warned.clear()
+        try:
+            plain = read(*arguments)
+        except errors as error:
+            assert str(error).startswith(f"{name} must be ") and "hunter2" not in repr(error)
+            return FAILS
+        assert not logged("hunter2")
+        return (Warns if logged(f"{name} must be ") else Works)(plain)
+
+    return classify
+
+
+def test_every_option_has_a_row():
+    assert set(ROUTE) == set(package.Options.__annotations__) == {each.name for each in fields(Route)}
+    assert set(ROUTE) == set(option_checks.ROUTE)
+    assert set(CORE) == {name for function in FUNCTIONS for name in options_of(function)} == set(option_forms.CORE)
+    public = (getattr(package, name) for name in package.__all__)
+    assert set(filter(inspect.isfunction, public)) <= set(FUNCTIONS)
+
+
+@pytest.mark.parametrize("name", ROUTE)
+def test_route_option(name, outcome):
+    misspelled, cases = ROUTE[name]
+    for check in declared, option_checks.check_options:
+        with pytest.raises(ConfigurationError, match=f"^{misspelled} is not an option.* closest name is {name}\\."):
+            check({misspelled: 1})
+    mode = "attempt" if name in ("lease", "attempt_timeout", "attempt_pool") else "transaction"
+    for value, expected in cases:
+        options = {"mode": mode, name: value}
+        found = outcome(name, ConfigurationError, lambda given: getattr(declared(given), name), options)
+        assert (type(found), found) == (type(expected), expected), value
+        as_default = outcome(name, ConfigurationError, option_checks.check_options, options)
+        assert type(as_default) is type(expected), value
+
+
+@pytest.mark.parametrize("name", CORE)
+def test_core_option(name, outcome):
+    for value, expected in CORE[name][1]:
+        found = outcome(name, (TypeError, InvalidArgumentError), option_forms.checked, name, value)
+        assert (type(found), found) == (type(expected), expected), value
+
+
+@pytest.mark.parametrize("function", FUNCTIONS, ids=lambda function: f"{function.__module__}.{function.__name__}")
+def test_core_function_checks_before_it_uses_the_connection(function, logged):
+    for name, parameter in options_of(function).items():
+        misspelled, cases = CORE[name]
+        if function.__name__ != "configure_operation":  # There it is a setting, which the database rejects.
+            with pytest.raises(TypeError, match=misspelled):
+                call(function, None, **{misspelled: 1})
+        for value, expected in cases:
+            with pytest.raises((TypeError, InvalidArgumentError)) as raised:
+                call(function, None, **{parameter: value})
+            assert str(raised.value).startswith(f"{name} must be " if expected == FAILS else "expected a"), value
+            assert not isinstance(expected, Warns) or logged(f"{name} must be ")
+
+
+def test_core_errors_keep_their_classes(database):
+    """A wrong type must not become the 400 of InvalidArgumentError in `map_errors`."""
+    for value, error in ("5", TypeError), (-1, InvalidArgumentError):
+        with pytest.raises(error):
+            call(package.once, database, wait_timeout=value)
+
+
+@pytest.mark.parametrize("name", ["retention", "tombstone_retention", "retry_window", "lease", "repeatable_for"])
+def test_interval_setting_needs_a_unit(database, name):
+    for value in "30", " 1.5 ", 30:
+        with pytest.raises(InvalidArgumentError, match=f"^{name} must be .*unit"):
+            package.configure_operation(database, "unit:v1", **{name: value})
+
+
+def test_interval_setting_with_a_unit(database):
+    package.configure_operation(database, "unit:v1", retention="30 days", lease="00:02:00")
+    query = "SELECT retention, lease FROM idempotency.operation_contract WHERE operation = 'unit:v1'"
+    assert database.execute(query).fetchone() == (timedelta(days=30), 2 * MINUTE)
+
+
+@pytest.mark.parametrize(
+    ("mode", "name", "value"), [("attempt", "response_timeout", "60"), ("transaction", "attempt_pool", URL)]
+)
+def test_option_of_the_other_mode_only_warns(logged, mode, name, value):
+    option_checks.check_options({name: value})
+    assert getattr(declared({"mode": mode, name: value}), name) == getattr(Route(), name)
+    assert logged(f"{mode} mode ignores it")[0].startswith(name) and not logged("hunter2")
+
+
+@pytest.mark.parametrize(
+    ("name", "advice"), [("exempt", "whole application"), ("scope", "Idempotency"), ("pool", "session"), ("x", "lease")]
+)
+def test_other_names(name, advice):
+    with pytest.raises(ConfigurationError, match=f"^{name} is not an option of a route; .*{advice}") as raised:
+        declared({name: URL})
+    assert "hunter2" not in str(raised.value)
+
+
+@pytest.mark.parametrize(("name", "value"), [("scope", "user"), ("scope", None), ("session", URL), ("using", None)])
+def test_adapter_argument(outcome, name, value):
+    option_checks.check_arguments(scope=id, session=None, using="default")
+    assert outcome(name, ConfigurationError, lambda: option_checks.check_arguments(**{name: value})) == FAILS
+
+
+def test_asynchronous_pool_needs_fastapi():
+    with pytest.raises(ConfigurationError, match="attempt_pool must be a synchronous"):
+        idempotent(scope=id, mode="attempt", attempt_pool=create_async_engine("postgresql+asyncpg://"))(lambda _: None)
+
+
+@pytest.mark.parametrize("mode", ["transaction", "attempt"])
+def test_adapter(case, framework, mode):
+    with pytest.raises(ConfigurationError, match="store_body"):
+        case.serve(framework, mode=mode, store_body="false")
+    times = dict.fromkeys(["wait_timeout", "response_timeout", "lease", "attempt_timeout"], MINUTE)
+    send = case.serve(framework, mode=mode, **times)
+    assert [(each.status, each.replayed) for each in (send(), send())] == [(201, False), (201, True)]
+
+
+def test_unlimited_values(case):
+    case.respond = lambda _: (201, {"Content-Encoding": "gzip"}, gzip.compress(b"body"))
+    limits = dict.fromkeys(["wait_timeout", "response_timeout", "max_request_bytes", "max_response_bytes"], math.inf)
+    send = case.serve("flask", mode="transaction", **limits)
+    assert (send().status, send().body) == (201, b"body")
+
+
+@pytest.mark.parametrize("module", [package, aio], ids=["sync", "aio"])
+def test_core_functions_take_a_timedelta(database, module):
+    async def one(_):
+        return 1
+
+    async def run(name, *arguments, **options):
+        if module is package:
+            return getattr(package, name)(database, *arguments, **options)
+        async with await psycopg.AsyncConnection.connect() as connection:
+            return await getattr(aio, name)(connection, *arguments, **options)
+
+    async def check():
+        fn, key = one if module is aio else lambda _: 1, module.__name__
+        assert (await run("once", "s", "options:v1", key, {}, fn, wait_timeout=MINUTE)).response == 1
+        assert await run("consume", "options", key, None, fn, wait_timeout=MINUTE)
+        assert (await run("attempt", "t", "options:v1", key, {}, fn, lease=MINUTE, wait_timeout=MINUTE)).response == 1
+        database.execute(f"UPDATE idempotency.idempotency_record SET completed_at = '2001-01-01' {ATTEMPTS}")
+        await run("set_retention", "options:v1", timedelta(days=1))
+        assert await run("purge", batch_size=1, time_limit=timedelta(0)) == 1
+
+    asyncio.run(check())
+
+
+def test_recovery_takes_a_timedelta(database):
+    with pytest.raises(ZeroDivisionError):
+        package.attempt(database, "s", "lost:v1", "k", {}, lambda _: 1 / 0)
+    counts = [
+        http.recover_attempts(database, "lost:v1", lambda _: http.RUN_AGAIN, older_than, timedelta(days=1))
+        for older_than in (timedelta(days=1), timedelta(0))
+    ]
+    assert counts == [http.RecoveryCounts(too_recent=1), http.RecoveryCounts(not_yet=1)]
