@@ -139,7 +139,7 @@ def http_server(respond):
                     self.end_headers()
                     self.wfile.write(text.encode())
 
-        do_GET = do_POST
+        do_GET = do_PUT = do_PATCH = do_DELETE = do_POST
 
         def log_message(self, *arguments):
             pass

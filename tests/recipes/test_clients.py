@@ -1,0 +1,128 @@
+"""docs/clients.md: each library's settings, against a server that sends the Python package's error responses.
+
+The pauses are recorded instead of taken. RECIPES_NODE names a directory that has the libraries of package.json.
+"""
+
+import json
+import os
+import runpy
+import socket
+import subprocess
+import threading
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+from unittest.mock import patch
+
+import httpx
+import pytest
+import requests
+import urllib3
+from faults import PATIENCE, http_server
+from manual import ROOT, blocks
+from pg_idempotency import InProgressError, OutcomeUnknownError, RequestMismatchError, UnavailableError, http
+from pg_idempotency._http.problem import final_unknown
+
+HERE = Path(__file__).parent
+NODE = os.environ.get("RECIPES_NODE", ROOT / "target/conformance/recipes_node")
+LIBRARIES = "ky", "got", "axios", "httpx", "urllib3", "requests"
+HEADERS, BODY = {"Idempotency-Key": "k"}, {"item": 1}
+LOST, STALLED = "lost", "stalled"
+
+
+def plain(status, *headers):
+    return http.Response(status, list(headers), b"{}")
+
+
+BUSY, UNAVAILABLE = http.problem(InProgressError()), http.problem(UnavailableError())
+REPLAYED = "idempotent-replayed", "true"
+# The responses to the successive tries. The last one repeats.
+LASTING = {"in_progress": [BUSY], "unavailable": [UNAVAILABLE], "gateway": [plain(502)], "timeout": [STALLED]}
+ENDING = {
+    "restart": [LOST, plain(502), plain(522), UNAVAILABLE, plain(500), BUSY, plain(201, REPLAYED)],
+    "final_500": [BUSY, final_unknown()],
+    "unknown": [BUSY, http.problem(OutcomeUnknownError())],
+    "own_conflict": [plain(409)],
+    "stored_conflict": [plain(409, ("retry-after", "1"), REPLAYED)],
+    "mismatch": [http.problem(RequestMismatchError())],
+    **{method: [LOST, BUSY, plain(200)] for method in ("PUT", "PATCH", "DELETE")},
+}
+
+
+class Observed(NamedTuple):
+    status: int | None
+    pauses: list[float]
+    tries: list[tuple[str, object]]
+
+
+def in_node(library, planned):
+    shared, *each = blocks("clients.md", "JavaScript", "js")
+    (settings,) = (block for block in each if f"= {library}." in block)
+    planned = [(method, url, round(timeout * 1000)) for method, url, timeout in planned]
+    command = "node", HERE / "send_requests.mjs", library, shared + settings, json.dumps(planned)
+    return json.loads(subprocess.check_output(command, cwd=NODE, timeout=PATIENCE))
+
+
+def in_python(library, planned):
+    example = runpy.run_path(ROOT / f"examples/http/retry_{'httpx' if library == 'httpx' else 'urllib3'}.py")
+    with httpx.Client() as client, urllib3.PoolManager() as pool, requests.Session() as session:
+        session.mount("http://", requests.adapters.HTTPAdapter(max_retries=example.get("RETRY", 0)))
+        for method, url, timeout in planned:
+            options, status = {"headers": HEADERS, "json": BODY, "timeout": timeout}, None
+            failures = httpx.TransportError, urllib3.exceptions.MaxRetryError, requests.ConnectionError
+            with patch("time.sleep") as sleep, suppress(*failures):
+                if library == "httpx":
+                    status = example["send"](client, client.build_request(method, url, **options)).status_code
+                elif library == "urllib3":
+                    status = pool.request(method, url, retries=example["RETRY"], **options).status
+                else:
+                    status = session.request(method, url, **options).status_code
+            yield status, [call.args[0] for call in sleep.call_args_list]
+
+
+@pytest.fixture(scope="module", params=LIBRARIES)
+def observed(request):
+    scripts, finished = LASTING | ENDING, threading.Event()
+    tries = {name: [] for name in [*scripts, "down"]}
+
+    def respond(handler, body):
+        name = handler.path[1:]
+        if name == "timeout":
+            finished.wait()
+            return None
+        tries[name].append((handler.headers["Idempotency-Key"], json.loads(body)))
+        response = scripts[name][: len(tries[name])][-1]
+        return None if response is LOST else (response.status, dict(response.headers), response.body.decode())
+
+    with http_server(respond) as url, socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        urls = {name: f"{url}/{name}" for name in scripts} | {"down": f"http://127.0.0.1:{closed.getsockname()[1]}"}
+        planned = [(name if name.isupper() else "POST", urls[name], 0.01 if name == "timeout" else 30) for name in urls]
+        try:
+            results = list((in_node if request.param in LIBRARIES[:3] else in_python)(request.param, planned))
+        finally:
+            finished.set()
+    return {name: Observed(*result, tries[name]) for name, result in zip(urls, results, strict=True)}
+
+
+@pytest.mark.parametrize("fault", [*LASTING, "down"])
+def test_retries_outlast_a_lease_and_a_restart(observed, fault):
+    status, pauses, _ = observed[fault]
+    assert 90 <= sum(pauses) <= 120 and max(pauses) <= 11
+    assert status == (None if fault in ("timeout", "down") else LASTING[fault][0].status)
+
+
+@pytest.mark.parametrize("name", ENDING)
+def test_retries_stop_at_a_final_response(observed, name):
+    status, _, tries = observed[name]
+    assert (status, tries) == (ENDING[name][-1].status, [("k", BODY)] * len(ENDING[name]))
+
+
+def test_urllib3_follows_a_replayed_redirect():
+    """urllib3 counts a redirect as a retry."""
+
+    def respond(handler, _):
+        return (303, dict([REPLAYED], Location="/order"), "") if handler.command == "POST" else (200, {}, "")
+
+    with http_server(respond) as url:
+        assert list(in_python("urllib3", [("POST", url, 30)])) == [(200, [])]
