@@ -73,6 +73,8 @@ python_packages() {
 python_oldest_dependencies() { pip_folder "$WEB/python_oldest" -r "$ROOT/clients/python/tests/requirements-oldest.txt"; }
 recipes_packages() { when_changed recipes_dependencies tests/recipes/requirements.txt; }
 recipes_dependencies() { pip_folder "$WEB/recipes" -r "$ROOT/tests/recipes/requirements.txt"; }
+recipes_node_packages() { when_changed recipes_node_dependencies tests/recipes/package-lock.json; }
+recipes_node_dependencies() { mkdir -p "$WEB/recipes_node" && web_npm "$WEB/recipes_node" "$ROOT/tests/recipes"; }
 
 # ---- the TypeScript package's own tests, which run in a copy ----
 

@@ -47,8 +47,9 @@ def test_reference(sh, database):
 @pytest.mark.one_version
 @pytest.mark.parametrize("name", RECIPES)
 def test_recipes(sh, database, seed, name):
-    sh.once("recipes", "recipes_packages")
-    sh.run(f"{NEED_CHROMIUM}; cd tests/recipes; in_python recipes pytest {RECIPES[name]}", expect=r"\d passed")
+    sh.once("recipes", "recipes_packages; need_node; recipes_node_packages")
+    code = f"{NEED_CHROMIUM}; cd tests/recipes; RECIPES_NODE=$WEB/recipes_node in_python recipes pytest {RECIPES[name]}"
+    sh.run(code, expect=r"\d passed")
 
 
 @pytest.mark.quick_start
