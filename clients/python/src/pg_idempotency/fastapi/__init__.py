@@ -4,10 +4,13 @@ from collections.abc import Callable
 from typing import Any, Unpack, cast
 
 from fastapi import FastAPI
+from fastapi.routing import APIRoute
+from starlette.types import ASGIApp
 
 from .._http import openapi
+from .._http.exemption import exemption
 from .._http.options import Options
-from .._http.route import SAFE_METHODS
+from .._http.route import SAFE_METHODS, Route
 from .._legacy.routes import declared
 from .._support.private_names import check_private_names
 from .._support.versions import check_versions
@@ -16,6 +19,7 @@ from ..errors import ConfigurationError
 from ._attempt.decorator import Protection, current_attempt
 from ._attempt.middleware import init_app as init_attempt_mode
 from ._request import MARKER
+from ._route_class import report_uncovered, route_class
 from ._transaction.dependency import dependency, fingerprint, request_key
 from ._transaction.dependency import init_app as init_transaction_mode
 
@@ -46,7 +50,13 @@ class Idempotency:
         """
         init_transaction_mode(app)
         init_attempt_mode(app)
-        generate = app.openapi
+        generate, build = app.openapi, app.build_middleware_stack
+
+        def report_and_build() -> ASGIApp:
+            report_uncovered(app)
+            return build()
+
+        app.build_middleware_stack = report_and_build  # type: ignore[method-assign]
         app.openapi = lambda: _describe(generate())  # type: ignore[method-assign]
 
     def __call__(self, **options: Unpack[Options]) -> Protection:
@@ -69,6 +79,8 @@ class Idempotency:
           If the handler has committed on the event loop and left no changes, the adapter also commits there.
         - For a multipart request that is chunked or larger than 16 MiB, the handler can use `request.form()` but not
           `request.stream()`.
+        - For a WebSocket, the dependency only calls `scope`, `session` and `key_from`. They must then take an
+          `HTTPConnection` instead of a `Request`.
         - If a custom `APIRoute` catches an exception, its response counts as returned by the handler.
 
         Place the decorator below `@app.post`. In attempt mode:
@@ -77,15 +89,32 @@ class Idempotency:
         - The outcome is recorded after the dependencies have exited. The end of the response waits for that for up to
           10 seconds, or 0.25 seconds if there are background tasks. While the database is unavailable, the response to
           an unhandled exception waits for up to 60 seconds.
-        - After a disconnect, `request.is_disconnected()` stays false until the response is complete. If the server or a
-          middleware cancels the handler, the key has no outcome.
+        - After a disconnect, `request.is_disconnected()` stays false until the response is complete. If a middleware
+          cancels the handler, or the server does while the client is connected, the key has no outcome.
         - If another decorator calls a `def` handler directly in the event loop, a keyed request gets 500. Declare that
           handler with `async def`.
         - Trio is not supported.
 
         Raises `ConfigurationError` if there is no `session`, except in attempt mode with `attempt_pool`.
         """
+        return self._adapter(declared(self._options | options))
+
+    def route_class(
+        self, *, exempt: Callable[[APIRoute], bool] | None = None, **options: Unpack[Options]
+    ) -> type[APIRoute]:
+        """Returns a `route_class` that protects each write route of a router, after all of the route's dependencies.
+
+        Pass it to every `APIRouter`, because an included router does not inherit it. At start-up, a warning lists the
+        write routes that have no adapter and are not exempt. To combine it with another route class, inherit from both.
+
+        `exempt(route)` is called once, when a write route is defined, so `route.path` lacks the prefix of
+        `include_router`. If it returns True, the route is left alone, and can have its own adapter. On the other write
+        routes, `scope` runs for every request, even for a GET if the same route accepts that method.
+        """
         route = declared(self._options | options)
+        return route_class(route, self._adapter(route), exemption(exempt, "route"))
+
+    def _adapter(self, route: Route) -> Protection:
         check_private_names("fastapi", route.mode)
         if route.mode == "attempt":
             return Protection(route, self._session, self._scope)

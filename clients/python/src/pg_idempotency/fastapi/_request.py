@@ -10,6 +10,8 @@ from urllib.parse import unquote_to_bytes
 from anyio import to_thread
 from fastapi import Header, Request
 from starlette.datastructures import FormData
+from starlette.requests import HTTPConnection
+from starlette.types import Scope
 
 from .. import http
 from .._http.fingerprint import FORM, MULTIPART, form_digest, media_type
@@ -20,9 +22,15 @@ from ..errors import setup_error
 MARKER = "x-idempotency-key"
 # A larger body can take more than a few milliseconds, and is hashed in a thread.
 _INLINE_BYTES = 4096
+OUTSIDE = "code outside a route, such as middleware"
 
 
-def header(request: Request, name: str) -> str | None:
+def route_name(scope: Scope) -> str:
+    route = scope.get("route")
+    return f"{route.path} ({route.name})" if route and hasattr(route, "path") else OUTSIDE
+
+
+def header(request: HTTPConnection, name: str) -> str | None:
     values = request.headers.getlist(name)
     return ",".join(values) if values else None
 
@@ -34,7 +42,9 @@ def sent_key(route: Route) -> Callable[..., object]:
     marker = {"name": route.key_header, "required": route.required, "mode": route.mode}
     described = Header(alias=route.key_header.lower(), json_schema_extra={MARKER: marker})
 
-    async def from_header(request: Request, idempotency_key: Annotated[str | None, described] = None) -> str | None:
+    async def from_header(
+        request: HTTPConnection, idempotency_key: Annotated[str | None, described] = None
+    ) -> str | None:
         return header(request, route.key_header)
 
     return route.key_from or from_header

@@ -4,17 +4,21 @@ from collections.abc import Callable
 from functools import wraps
 from typing import Any, TypeVar, Unpack, cast
 
-from flask import Flask, current_app
+from flask import Blueprint, Flask, Request, current_app
 from sqlalchemy.orm import Session
 
+from .._http.exemption import exemption
 from .._http.options import Options, Owner
+from .._http.route import Route
 from .._legacy.routes import declared
 from .._support.private_names import check_private_names
 from .._support.versions import check_versions
 from .._transaction.after_commit import after_commit
 from ..errors import ConfigurationError
 from . import _attempt
+from ._application import Adapter, enclose
 from ._attempt import current_attempt
+from ._nesting import checking_outer, proceed
 from ._request import fingerprint, request_key
 from ._transaction.decorator import protect, raise_mapped
 
@@ -53,15 +57,27 @@ class Idempotency:
         """
         route = declared(self._options | options)
         check_private_names("flask", route.mode)
+        return lambda view: cast(View, self._decorate(view, route))
 
-        def decorate(view: View) -> View:
-            if route.mode == "attempt":
-                return cast(View, _attempt.protect(view, route, self._session, self._scope))
-            if self._session is None:
-                raise ConfigurationError('pass session, which is optional only with mode="attempt" and attempt_pool')
-            return cast(View, protect(view, route, self._session, self._scope))
+    def protect(
+        self, target: Flask | Blueprint, *, exempt: Callable[[Request], bool] | None = None, **options: Unpack[Options]
+    ) -> None:
+        """Protects every write view of an application, or of a blueprint and those nested in it.
 
-        return decorate
+        Call it before registering the blueprint. The adapter runs after all `before_request` functions, and before
+        the view's decorators, so a replay skips those. If `exempt(request)` returns True, the adapter does nothing
+        for that request, and the view can have its own decorator.
+        """
+        route = declared(self._options | options)
+        check_private_names("flask", route.mode)
+        enclose(Adapter(target, self._decorate(proceed, route), exemption(exempt, "request")))
+
+    def _decorate(self, view: Callable[..., Any], route: Route) -> Callable[..., Any]:
+        if route.mode == "attempt":
+            return checking_outer(_attempt.protect(view, route, self._session, self._scope), route)
+        if self._session is None:
+            raise ConfigurationError('pass session, which is optional only with mode="attempt" and attempt_pool')
+        return checking_outer(protect(view, route, self._session, self._scope), route)
 
 
 def map_errors(view: View) -> View:

@@ -15,6 +15,10 @@ from ..errors import InvalidArgumentError, setup_error
 _ALREADY_READ = "the request stream was already read; call request.get_data() before that"
 
 
+def route_name() -> str:
+    return f"{request.url_rule} ({request.endpoint})"
+
+
 def request_key() -> str:
     """Returns the current request's Idempotency-Key, or raises `InvalidKeyError`."""
     return http.parse_key(request.headers.get("Idempotency-Key"))

@@ -5,7 +5,7 @@ import inspect
 import threading
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import AbstractContextManager, nullcontext
-from functools import partial, wraps
+from functools import partial
 from typing import Annotated, Any, NoReturn, TypeVar, cast
 
 from fastapi import BackgroundTasks, Depends, Request, Response, params
@@ -15,7 +15,9 @@ from ..._attempt.exchange import NAME, RouteAttempt, Skipped, mapping_errors
 from ..._attempt.store import start_task
 from ..._http.events import Report
 from ..._http.route import Route, check_request_size
-from ...errors import setup_error
+from ...errors import ConfigurationError, setup_error
+from .._endpoint import with_last_dependency
+from .._nesting import Nesting, adapters
 from .._own_responses import starlette_response
 from .._request import header, identify, is_async, sent_key
 from .middleware import AsgiExchange, SkippedHandler
@@ -37,14 +39,30 @@ def current_attempt(request: Request) -> RouteAttempt | None:
 class _Context:
     """`claim` is the result or the error of `_prepare`. FastAPI's own validation errors take precedence over it."""
 
-    def __init__(self, request: Request, tasks: BackgroundTasks, report: Report, claim: _Claim | Exception | None):
+    def __init__(
+        self, request: Request, route: Route, tasks: BackgroundTasks, report: Report, claim: _Claim | Exception | None
+    ) -> None:
         self.exchange: AsgiExchange | None = request.scope.get(NAME)
         self.loop, self.thread = asyncio.get_running_loop(), threading.get_ident()
-        self._tasks, self._report, self._claim = tasks, report, claim
+        self._request, self._route, self._tasks, self._report, self._claim = request, route, tasks, report, claim
+        self._nesting = Nesting.of(request)
+        if self._nesting.route_class is route:  # The route's own dependency runs before the claim.
+            self._note_key()
+
+    def _note_key(self) -> None:
+        if self._claim and not self._nesting.holder:
+            self._nesting.holder = self._route
 
     def pending_claim(self) -> _Claim | None:
+        try:
+            self._nesting.check(self._request, self._route)
+        except ConfigurationError:
+            if self.exchange and self.exchange.attempt:
+                self.exchange.attempt.not_performed()
+            raise
         if self.exchange and self.exchange.route:
             return None
+        self._note_key()
         if isinstance(self._claim, Exception):
             with self._report.sending_errors():
                 raise self._claim
@@ -86,10 +104,12 @@ class Protection(params.Depends):
             # Reading the body can need a thread, for which a handler that already occupies one must not wait.
             report = route.report(sent)
             try:
-                return _Context(request, tasks, report, await _prepare(route, report, request, owner, sent, session))
+                claim = await _prepare(route, report, request, owner, sent, session)
             except Exception as error:
-                return _Context(request, tasks, report, error)
+                return _Context(request, route, tasks, report, error)
+            return _Context(request, route, tasks, report, claim)
 
+        adapters.add(context)
         self._context = context
 
     @property
@@ -100,29 +120,12 @@ class Protection(params.Depends):
 
     def __call__(self, endpoint: Endpoint) -> Endpoint:
         if inspect.isgeneratorfunction(endpoint) or inspect.isasyncgenfunction(endpoint):
-            raise setup_error("a generator runs after its response has started; return a StreamingResponse")
-        try:  # Older releases of FastAPI would look up postponed annotations in the wrapper's module.
-            signature = inspect.signature(endpoint, eval_str=True)
-        except NameError:
-            signature = inspect.signature(endpoint)
-        name = f"idempotency_{len(signature.parameters)}"
-
-        def call(run: Callable[..., Any], args: tuple[Any, ...], values: dict[str, Any]) -> Any:
-            context = values.pop(name, None)  # It is missing if other code calls the function.
-            return run(context, partial(endpoint, *args, **values)) if context else endpoint(*args, **values)
-
-        def sync_wrapper(*args: Any, **values: Any) -> Any:
-            return call(_run, args, values)
-
-        async def async_wrapper(*args: Any, **values: Any) -> Any:
-            return await call(_run_async, args, values)
-
-        # FastAPI serializes the result of a synchronous handler in a thread, where an ORM may load attributes.
-        wrapper = wraps(endpoint)(async_wrapper if is_async(endpoint) else sync_wrapper)
-        extra = inspect.Parameter(name, inspect.Parameter.KEYWORD_ONLY, default=Depends(self._context))
-        parameters = sorted([*signature.parameters.values(), extra], key=lambda parameter: parameter.kind)
-        cast(Any, wrapper).__signature__ = signature.replace(parameters=parameters)
-        return cast(Endpoint, wrapper)
+            raise setup_error(
+                f"{getattr(endpoint, '__name__', 'the handler')}: a generator runs after its response has started; "
+                "return a StreamingResponse, or exempt the route from its route class"
+            )
+        run = _run_async if is_async(endpoint) else _run
+        return cast(Endpoint, with_last_dependency(endpoint, Depends(self._context), run))
 
 
 async def _nothing() -> None:

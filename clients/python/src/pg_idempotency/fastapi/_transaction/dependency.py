@@ -1,6 +1,7 @@
 """Runs a FastAPI route in the transaction that stores its key."""
 
 from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 from functools import partial
 from typing import Annotated, Any
 
@@ -10,6 +11,7 @@ from fastapi.exceptions import RequestValidationError
 from sqlalchemy import Engine
 from sqlalchemy.util import ThreadLocalRegistry
 from starlette.middleware import Middleware
+from starlette.requests import HTTPConnection
 
 from ..._core.guard.rules import unfit
 from ..._database.drivers import SqlAlchemy, current_session
@@ -17,8 +19,9 @@ from ..._http.events import Report
 from ..._http.key import parse_key
 from ..._http.route import MAX_REQUEST_BYTES, Route, check_request_size
 from ..._transaction.session import SessionReservation
-from ...errors import setup_error
-from .._request import header, identify, is_async, sent_key
+from ...errors import ConfigurationError, setup_error
+from .._nesting import Nesting, adapters
+from .._request import header, identify, is_async, route_name, sent_key
 from . import scheduling
 from .middleware import Exchange, HoldResponses, Replayed
 from .route_dependencies import Dependencies, Inspected
@@ -37,14 +40,34 @@ def dependency(route: Route, get_session: Callable[..., object], scope: Callable
     inspected: Inspected = {}
 
     async def idempotent(
-        request: Request,
+        request: HTTPConnection,
         owner: Annotated[object, Depends(scope)],
         session: Annotated[Any, Depends(get_session)],
         sent: Annotated[str | None, Depends(sent_key(route))],
         tasks: BackgroundTasks,
     ) -> AsyncIterator[None]:
-        exchange = Exchange.of(request)
-        if not route.applies(request.method, sent):
+        if not isinstance(request, Request):  # A router's dependencies also run for its WebSockets.
+            yield
+            return
+        nesting, work = Nesting.of(request), protecting(request, owner, session, sent, tasks)
+        if nesting.route_class and nesting.route_class is not route:
+            nesting.deferred.append(work)
+            yield
+            return
+        async with work:
+            yield
+
+    @asynccontextmanager
+    async def protecting(
+        request: Request, owner: object, session: Any, sent: str | None, tasks: BackgroundTasks
+    ) -> AsyncIterator[None]:
+        exchange, nesting = Exchange.of(request), Nesting.of(request)
+        try:
+            nesting.check(request, route)
+        except ConfigurationError as error:
+            exchange.map_error(error)
+            raise
+        if nesting.holder or not route.applies(request.method, sent):
             yield
             return
         dependencies = Dependencies(request, idempotent)
@@ -77,6 +100,7 @@ def dependency(route: Route, get_session: Callable[..., object], scope: Callable
         if not reservation:
             yield
             return
+        nesting.holder = route
         reservation.guard.enter()
         try:
             yield
@@ -85,6 +109,7 @@ def dependency(route: Route, get_session: Callable[..., object], scope: Callable
             raise
         await exchange.handler_returned()
 
+    adapters.add(idempotent)
     return params.Depends(idempotent)
 
 
@@ -109,7 +134,7 @@ def _prepare(
         )
     if not route.supports(SqlAlchemy(inner)):
         return None
-    reservation = SessionReservation(inner, route, report, scheduling.route_name(request.scope))
+    reservation = SessionReservation(inner, route, report, route_name(request.scope))
     Exchange.of(request).hold(request, session, reservation)
     return reservation
 

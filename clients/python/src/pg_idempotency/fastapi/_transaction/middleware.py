@@ -71,8 +71,6 @@ class Exchange:
         return exchange
 
     def hold(self, request: Request, session: Any, reservation: SessionReservation) -> None:
-        if self.reservation:
-            raise setup_error("the route has more than one idempotency dependency")
         # @app.middleware runs the route in another task, which can end before its response arrives here.
         if request.scope.get("app") is not self.app and anyio.get_current_task() != self.task:
             raise setup_error(_MOUNTED)

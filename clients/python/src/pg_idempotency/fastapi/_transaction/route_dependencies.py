@@ -72,7 +72,7 @@ class Dependencies:
         """
         for each in list(self._walk(self._tree))[:-1]:
             code = _generator_code(self.overrides.get(each.call, each.call))
-            if not code or each.call is self.own:
+            if not code or code is self.own.__code__:  # This also skips a nested adapter.
                 continue
             if each.call == session:
                 if "commit" in code.co_names:

@@ -24,14 +24,9 @@ from ..._database.drivers import is_postgresql_dialect
 from ..._support.blocking import running_loop
 from ..._transaction.session import SessionReservation
 from ..._transaction.stalls import report_event_loop, report_shared_threads
+from .._request import OUTSIDE, route_name
 
-_OUTSIDE = "code outside a route, such as middleware"
 _turns: RunVar[WeakKeyDictionary[QueuePool, anyio.Semaphore]] = RunVar("pg_idempotency_turns")
-
-
-def route_name(scope: Scope) -> str:
-    route = scope.get("route")
-    return f"{route.path} ({route.name})" if route and hasattr(route, "path") else _OUTSIDE
 
 
 class BlockedLoop:
@@ -113,7 +108,7 @@ def install() -> None:
 def _note_blocking(connection: Connection, *_: object) -> None:
     if not connection.dialect.is_async and (loop := running_loop()) and (watched := _loops.get(loop)):
         if is_postgresql_dialect(connection.dialect):
-            watched.note_blocker(route_name(schedule.scope) if (schedule := current.get()) else _OUTSIDE)
+            watched.note_blocker(route_name(schedule.scope) if (schedule := current.get()) else OUTSIDE)
 
 
 @asynccontextmanager

@@ -29,7 +29,7 @@ from ..._http.options import Owner
 from ..._http.route import Route
 from ..._transaction.session import SessionReservation
 from ...errors import ConfigurationError
-from .._request import fingerprint
+from .._request import fingerprint, route_name
 from .teardown import send_after_teardown
 
 _RESERVATION = "pg_idempotency.reservation"
@@ -49,7 +49,7 @@ def protect(
         if _RUNNING in request.environ:
             return handler()
         # A retry decorator calls the view again, in the same transaction.
-        reservation, replay = _open_reservation(), None
+        reservation, replay = open_reservation(), None
         try:
             if not reservation and (reservation := _prepare(route, session, scope)):
                 replay = _begin(reservation)
@@ -84,8 +84,7 @@ def _prepare(route: Route, get_session: Callable[[], Session], scope: Callable[[
             return None
     if session is not get_session():
         raise ConfigurationError("session must return the request's session, as a scoped_session does")
-    name = f"{request.url_rule} ({request.endpoint})"
-    return SessionReservation(session, route, report, name, joins_block=not database.in_block())
+    return SessionReservation(session, route, report, route_name(), joins_block=not database.in_block())
 
 
 def _begin(reservation: SessionReservation) -> http.Response | None:
@@ -136,7 +135,7 @@ def _finish(reservation: SessionReservation, response: Any) -> Any:
     return response
 
 
-def _open_reservation() -> SessionReservation | None:
+def open_reservation() -> SessionReservation | None:
     reservation = request.environ.get(_RESERVATION) if has_request_context() else None
     return reservation if reservation and reservation.is_open else None
 
@@ -155,7 +154,7 @@ def _discard() -> None:
 
 def _guard_of_request() -> Guard | None:
     """Finds the guard in a thread that runs under copy_current_request_context."""
-    reservation = _open_reservation()
+    reservation = open_reservation()
     return reservation.guard if reservation else None
 
 
@@ -169,7 +168,7 @@ def _notice_error_handlers(app: Flask) -> None:
     handle = app.handle_user_exception
 
     def handle_user_exception(error: Exception) -> Any:
-        if reservation := _open_reservation():
+        if reservation := open_reservation():
             status = None
             if isinstance(error, HTTPException):
                 status = getattr(error.response, "status_code", error.code)
@@ -185,7 +184,7 @@ def _notice_error_handlers(app: Flask) -> None:
 @got_request_exception.connect
 def _unhandled_exception(_app: object, **_: object) -> None:
     """Flask skips after_this_request when it propagates an exception."""
-    if reservation := _open_reservation():
+    if reservation := open_reservation():
         reservation.raised = True
         _close()
 
@@ -195,16 +194,16 @@ def _torn_down(_app: object, exc: object = None, **_: object) -> None:
     """Ends a request that has no response. The teardown of a copied request context must not end it."""
     environ = request.environ if has_request_context() else {}
     if environ.get(_THREAD) == get_ident() and _RUNNING not in environ:
-        reservation = _open_reservation()
+        reservation = open_reservation()
         if reservation and (exc is not None or not reservation.holds_response):
             _close()
-        if not _open_reservation():
+        if not open_reservation():
             environ[_REPORT].end(500)
 
 
 @request_finished.connect
 def _hold(app: Flask, response: Response, **_: object) -> None:
-    if reservation := _open_reservation():
+    if reservation := open_reservation():
         send_after_teardown(app, response, reservation)
     elif report := request.environ.get(_REPORT):
         report.end(response.status_code)

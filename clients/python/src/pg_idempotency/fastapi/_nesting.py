@@ -1,0 +1,39 @@
+"""Applies the rule for nested adapters to a FastAPI request."""
+
+from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager
+from weakref import WeakSet
+
+from fastapi import Request
+
+from .._http.nesting import check_nested
+from .._http.route import SAFE_METHODS, Route
+from ._request import route_name
+
+adapters: WeakSet[Callable[..., object]] = WeakSet()
+"""The dependencies that show that a route has an adapter, or is exempt from one."""
+
+
+class Nesting:
+    """The adapters that one request has reached."""
+
+    def __init__(self) -> None:
+        self.outermost: Route | None = None
+        self.holder: Route | None = None
+        """The adapter that has found a key."""
+        self.route_class: Route | None = None
+        self.deferred: list[AbstractAsyncContextManager[None]] = []
+        """FastAPI calls a route's own dependency before the adapter of its route class, so its work waits here."""
+
+    @staticmethod
+    def of(request: Request) -> "Nesting":
+        """Not kept in the ASGI scope, which an application can reuse for another route."""
+        nesting: Nesting = vars(request).setdefault(__name__, Nesting())
+        return nesting
+
+    def check(self, request: Request, route: Route) -> None:
+        """Raises `ConfigurationError` if an outer adapter holds the key and has other essential options."""
+        self.outermost = self.outermost or route
+        if self.outermost is not route and request.method not in SAFE_METHODS:
+            outer = self.holder or self.outermost
+            check_nested(outer, route, route_name(request.scope), holds_key=bool(self.holder))

@@ -1,0 +1,91 @@
+"""The route class that protects every write route of a router, and the report of the routes that lack it."""
+
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from contextlib import AsyncExitStack
+from typing import Any
+
+from fastapi import Depends, FastAPI, Request, params, routing
+from fastapi.routing import APIRoute
+
+from .._http.route import SAFE_METHODS, Route
+from .._support.log import warn_once
+from ._attempt.decorator import Protection
+from ._endpoint import with_last_dependency
+from ._nesting import Nesting, adapters
+
+
+class _ProtectingRoute(APIRoute):
+    pass
+
+
+def route_class(route: Route, adapter: params.Depends, is_exempt: Callable[[APIRoute], bool]) -> type[APIRoute]:
+    """The exemption is decided for each route, because FastAPI cannot skip the dependency `scope` for one request."""
+
+    async def defer_inner(request: Request) -> None:
+        nesting = Nesting.of(request)
+        nesting.outermost, nesting.route_class = nesting.outermost or route, route
+
+    async def exempt() -> None:
+        pass
+
+    adapters.add(exempt)
+
+    class IdempotentRoute(_ProtectingRoute):
+        def __init__(self, path: str, endpoint: Callable[..., Any], **options: Any) -> None:
+            super().__init__(path, endpoint, **options)
+            # In older releases, include_router creates each route again, with its dependencies and a longer path.
+            is_decided = any(getattr(each, "dependency", None) in (defer_inner, exempt) for each in self.dependencies)
+            if is_decided or not _write_methods(self):
+                return
+            first = exempt if is_exempt(self) else defer_inner
+            if first is defer_inner:
+                protect = adapter if isinstance(adapter, Protection) else lambda it: with_last_dependency(it, adapter)
+                endpoint = with_last_dependency(protect(endpoint), Depends(_run_inner))
+            options |= {"name": self.name, "dependencies": [Depends(first), *self.dependencies]}
+            super().__init__(path, endpoint, **options)
+
+    return IdempotentRoute
+
+
+async def _run_inner(request: Request) -> AsyncIterator[None]:
+    async with AsyncExitStack() as stack:
+        for inner in Nesting.of(request).deferred:
+            await stack.enter_async_context(inner)
+        yield
+
+
+def report_uncovered(app: FastAPI) -> None:
+    """Call this when the application starts. It reports nothing unless the application uses a route class."""
+    routes = list(_api_routes(app.routes, ""))
+    if not any(issubclass(kind, _ProtectingRoute) for kind in (app.router.route_class, *(each[0] for each in routes))):
+        return
+    uncovered = [
+        f"{method} {path}"
+        for _, path, route in routes
+        for method in _write_methods(route)
+        if not _has_adapter(route.dependant)
+    ]
+    if uncovered:
+        warn_once(
+            f"these routes ignore idempotency keys: {', '.join(uncovered)}; an included router does not inherit "
+            "route_class, so pass it to each APIRouter, set it before adding routes, and list exceptions in exempt",
+            "a-route-is-not-set-up",
+        )
+
+
+def _api_routes(routes: Iterable[Any], prefix: str) -> Iterator[tuple[type, str, Any]]:
+    """Yields each route's class, its whole path, and the route with the dependencies of enclosing routers."""
+    for route in getattr(routing, "iter_route_contexts", iter)(routes):  # Older releases have a flat list.
+        kind, path = type(getattr(route, "original_route", route)), prefix + (getattr(route, "path", None) or "")
+        if issubclass(kind, APIRoute):
+            yield kind, path, route
+        else:
+            yield from _api_routes(getattr(route, "routes", ()), path)
+
+
+def _write_methods(route: Any) -> list[str]:
+    return sorted(set(route.methods).difference(SAFE_METHODS))
+
+
+def _has_adapter(dependant: Any) -> bool:
+    return any(each.call in adapters or _has_adapter(each) for each in dependant.dependencies)

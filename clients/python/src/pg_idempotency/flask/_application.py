@@ -1,0 +1,45 @@
+"""Runs an adapter around every write view of an application or a blueprint."""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any, NamedTuple
+
+from flask import Blueprint, Flask, Request, request
+
+from .._http.route import SAFE_METHODS
+from ..errors import setup_error
+
+
+class Adapter(NamedTuple):
+    target: Flask | Blueprint
+    run: Callable[[Callable[[], Any]], Any]
+    is_exempt: Callable[[Request], bool]
+
+
+def enclose(adapter: Adapter) -> None:
+    if isinstance(adapter.target, Flask):
+        _adapters(adapter.target).append(adapter)
+    elif isinstance(adapter.target, Blueprint):
+        adapter.target.record_once(lambda state: _adapters(state.app).append(adapter))
+    else:
+        raise setup_error(f"protect() takes a Flask application or a Blueprint, not {type(adapter.target).__name__}")
+
+
+def _adapters(app: Any) -> list[Adapter]:
+    """Flask calls dispatch_request after every before_request function, whenever that or the view was registered."""
+    adapters: list[Adapter] = app.extensions.setdefault(__name__, [])
+    if adapters:
+        return adapters
+    dispatch = app.dispatch_request
+
+    def dispatch_request(*args: Any) -> Any:
+        call = partial(dispatch, *args)
+        if request.method not in SAFE_METHODS and not request.routing_exception:
+            for target in [*map(app.blueprints.get, request.blueprints), app]:  # From the innermost.
+                for adapter in adapters:
+                    if adapter.target is target and not adapter.is_exempt(request):
+                        call = partial(adapter.run, call)
+        return call()
+
+    app.dispatch_request = dispatch_request
+    return adapters
