@@ -17,7 +17,7 @@ from fastapi.responses import FileResponse, StreamingResponse
 from fastapi.testclient import TestClient
 from pg_idempotency.fastapi import Idempotency, after_commit
 from rules_support import Redirect, call_asgi, until
-from sqlalchemy import create_engine, event, select, text
+from sqlalchemy import NullPool, create_engine, event, select, text
 from sqlalchemy.orm import Session
 from starlette.background import BackgroundTask
 from test_fastapi_comparison import S, application, sender
@@ -263,3 +263,40 @@ def test_adapter_takes_no_row_lock_on_the_event_loop(database, engine, in_block,
     assert (sender(application(handler, dependency))(new_key()).status_code, rows(database)) == (200, ["flushed"])
     loop, flushing = threads
     assert loop != flushing
+
+
+@pytest.mark.parametrize("style", ["plain", "block", "async def", "connected"])
+def test_thread_limit_bounds_keyed_handlers_without_a_pool(database, style):
+    """A request that has a connection may hold locks, so it must not wait. The limit never applied to `async def`."""
+    engine, arrived, running = create_engine("postgresql+psycopg://shop@", poolclass=NullPool), [], []
+    may_return, expected = threading.Event(), 2 if style in ("plain", "block") else 4
+
+    async def dependency():
+        with Session(engine) as session, session.begin() if style == "block" else nullcontext():
+            if style == "connected":
+                session.connection()
+            arrived.append(1)
+            yield session
+
+    def handler():
+        running.append(1)
+        may_return.wait(PATIENCE)
+
+    async def asynchronous():
+        await run_in_threadpool(handler)
+
+    options = {"mode": "transaction", "unused_transaction": "ignore"}
+    app, connections = application(asynchronous if style == "async def" else handler, dependency, ada, **options), []
+    event.listen(engine, "do_connect", lambda *_: connections.append(1))
+
+    async def main():
+        to_thread.current_default_thread_limiter().total_tokens = 2
+        requests = asyncio.gather(*(call_asgi(app, new_key()) for _ in range(4)))
+        try:
+            await asyncio.to_thread(until, lambda: len(arrived) == 4 and len(running) >= expected)
+            assert len(connections) == expected
+        finally:
+            may_return.set()
+        assert await requests == [200] * 4
+
+    asyncio.run(main())

@@ -173,8 +173,9 @@ def test_writes_replay_and_other_requests_are_left_alone(shop, mode, logged):
 def test_replay_to_a_caller_whose_access_was_revoked(shop, mode):
     shop.serve({"mode": mode})
     assert shop.send("POST", "/", key := new_key()).status_code == 200
-    for shop.revoked in shop.checks:
-        assert shop.twice(headers=key) == (403, 403, False), shop.revoked
+    for check in shop.checks:
+        shop.revoked = check
+        assert shop.twice(headers=key) == (403, 403, False), check
     shop.revoked = "decorator"
     assert (shop.twice(headers=key), shop.twice()[0], shop.runs) == ((200, 200, True), 403, 1)
 

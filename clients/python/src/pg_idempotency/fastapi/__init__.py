@@ -75,6 +75,8 @@ class Idempotency:
         - Until it commits, a keyed request does not share AnyIO's thread limit with other requests, which may be
           waiting for its locks. For that, the package wraps `anyio.to_thread.run_sync`, which does not affect code
           that has already imported that function by name.
+        - If the pool has no limit, as with `NullPool`, as many keyed `def` handlers run at once as AnyIO has threads. A
+          request does not wait for its turn if its session already has a connection, nor for more than 30 seconds.
         - With an `async def` handler and a synchronous session, keyed requests leave one connection of the pool free.
           If the handler has committed on the event loop and left no changes, the adapter also commits there.
         - For a multipart request that is chunked or larger than 16 MiB, the handler can use `request.form()` but not

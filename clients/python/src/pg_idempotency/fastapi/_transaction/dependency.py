@@ -18,6 +18,7 @@ from ..._database.drivers import SqlAlchemy, current_session
 from ..._http.events import Report
 from ..._http.key import parse_key
 from ..._http.route import MAX_REQUEST_BYTES, Route, check_request_size
+from ..._support.private_names import session_connections
 from ..._transaction.session import SessionReservation
 from ...errors import ConfigurationError, setup_error
 from .._nesting import Nesting, adapters
@@ -140,14 +141,16 @@ def _prepare(
 
 
 async def _await_turn(request: Request, exchange: Exchange, reservation: SessionReservation) -> None:
-    bind = reservation.bind
-    if bind.dialect.is_async:
-        return
-    if loop := exchange.schedule.loop:
+    bind, transaction = reservation.bind, reservation.session.get_transaction()
+    if not bind.dialect.is_async and (loop := exchange.schedule.loop):
         loop.note_protected(reservation.name)
-    needs_connection = isinstance(bind, Engine) and not reservation.session.in_transaction()
-    if needs_connection and is_async(request.scope["route"].endpoint):
-        await exchange.turn.enter_async_context(scheduling.leaving_a_connection(bind.engine.pool))
+    # A request that has a connection may hold locks, so it must not wait.
+    if not isinstance(bind, Engine) or (transaction and session_connections(transaction)):
+        return
+    if not is_async(request.scope["route"].endpoint):
+        await exchange.turn.enter_async_context(scheduling.within_thread_limit(bind.pool))
+    elif not (bind.dialect.is_async or transaction):
+        await exchange.turn.enter_async_context(scheduling.leaving_a_connection(bind.pool))
 
 
 async def _discarded_response(_request: Request, _error: Exception) -> Response:

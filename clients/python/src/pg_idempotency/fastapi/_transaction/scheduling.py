@@ -5,8 +5,9 @@ choose others. This module therefore wraps anyio.to_thread.run_sync, which chang
 """
 
 import asyncio
+import math
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
 from contextvars import ContextVar
 from functools import cache, wraps
 from threading import current_thread
@@ -16,7 +17,7 @@ from weakref import WeakKeyDictionary, WeakSet
 import anyio
 from anyio import to_thread
 from anyio.lowlevel import RunVar
-from sqlalchemy import Connection, Engine, QueuePool, event
+from sqlalchemy import Connection, Engine, Pool, event
 from starlette.types import Scope
 
 from ..._core.guard.sqlalchemy import pool_capacity
@@ -26,7 +27,8 @@ from ..._transaction.session import SessionReservation
 from ..._transaction.stalls import report_event_loop, report_shared_threads
 from .._request import OUTSIDE, route_name
 
-_turns: RunVar[WeakKeyDictionary[QueuePool, anyio.Semaphore]] = RunVar("pg_idempotency_turns")
+_TURN_TIMEOUT = 30  # SQLAlchemy's default for pool_timeout.
+_turns: RunVar[WeakKeyDictionary[Pool, anyio.Semaphore]] = RunVar("pg_idempotency_turns")
 
 
 class BlockedLoop:
@@ -82,7 +84,7 @@ class Schedule:
         return bool(self.reservation and self.reservation.is_open)
 
     def threads(self) -> anyio.CapacityLimiter:
-        """Each open transaction has a connection, so the pool limits how many requests use such threads."""
+        """The pool, or else `within_thread_limit`, limits how many requests use such threads."""
         if not self._threads:
             self._threads = anyio.CapacityLimiter(to_thread.current_default_thread_limiter().total_tokens)
         return self._threads
@@ -111,21 +113,29 @@ def _note_blocking(connection: Connection, *_: object) -> None:
             watched.note_blocker(route_name(schedule.scope) if (schedule := current.get()) else OUTSIDE)
 
 
-@asynccontextmanager
-async def leaving_a_connection(pool: Any) -> AsyncIterator[None]:
+def leaving_a_connection(pool: Any) -> AbstractAsyncContextManager[None]:
     """Admits one request fewer than the pool has connections, for handlers that may use it on the event loop.
 
     A reservation takes its connection in a thread, and then needs the loop. If reservations had every connection, a
     request without a key would block the loop until the pool's timeout.
     """
-    if not (capacity := pool_capacity(pool)):
-        yield
-        return
+    capacity = pool_capacity(pool)
+    return _turn(pool, max(capacity - 1, 1), pool.timeout()) if capacity else nullcontext()
+
+
+def within_thread_limit(pool: Pool) -> AbstractAsyncContextManager[None]:
+    """Without a key, AnyIO's thread limit is all that bounds the synchronous handlers of a pool without a limit."""
+    threads = to_thread.current_default_thread_limiter().total_tokens
+    return nullcontext() if pool_capacity(pool) or threads == math.inf else _turn(pool, int(threads), _TURN_TIMEOUT)
+
+
+@asynccontextmanager
+async def _turn(pool: Pool, limit: int, timeout: float) -> AsyncIterator[None]:
     if (turns := _turns.get(None)) is None:
         _turns.set(turns := WeakKeyDictionary())
-    semaphore = turns.setdefault(pool, anyio.Semaphore(max(capacity - 1, 1)))
+    semaphore = turns.setdefault(pool, anyio.Semaphore(limit))
     # A handler may be waiting for this request, so the wait must end, as that for a connection does.
-    with anyio.move_on_after(pool.timeout()) as waiting:
+    with anyio.move_on_after(timeout) as waiting:
         await semaphore.acquire()
     try:
         yield
