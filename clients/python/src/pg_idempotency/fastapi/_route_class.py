@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from contextlib import AsyncExitStack
 from typing import Any
 
-from fastapi import Depends, FastAPI, Request, params, routing
+from fastapi import Depends, FastAPI, Request, routing
 from fastapi.routing import APIRoute
 
 from .._http.route import SAFE_METHODS, Route
@@ -18,7 +18,7 @@ class _ProtectingRoute(APIRoute):
     pass
 
 
-def route_class(route: Route, adapter: params.Depends, is_exempt: Callable[[APIRoute], bool]) -> type[APIRoute]:
+def route_class(route: Route, adapter: Protection, is_exempt: Callable[[APIRoute], bool]) -> type[APIRoute]:
     """The exemption is decided for each route, because FastAPI cannot skip the dependency `scope` for one request."""
 
     async def defer_inner(request: Request) -> None:
@@ -39,8 +39,8 @@ def route_class(route: Route, adapter: params.Depends, is_exempt: Callable[[APIR
                 return
             first = exempt if is_exempt(self) else defer_inner
             if first is defer_inner:
-                protect = adapter if isinstance(adapter, Protection) else lambda it: with_last_dependency(it, adapter)
-                endpoint = with_last_dependency(protect(endpoint), Depends(_run_inner))
+                endpoint = adapter(endpoint) if route.mode == "attempt" else with_last_dependency(endpoint, adapter)
+                endpoint = with_last_dependency(endpoint, Depends(_run_inner))
             options |= {"name": self.name, "dependencies": [Depends(first), *self.dependencies]}
             super().__init__(path, endpoint, **options)
 
