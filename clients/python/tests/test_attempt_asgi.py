@@ -2,6 +2,7 @@
 
 import asyncio
 import threading
+from contextvars import ContextVar
 from types import SimpleNamespace
 
 import fastapi
@@ -295,5 +296,62 @@ def test_end_of_the_response_waits_for_dependencies_but_not_for_tasks(case, slow
         assert (len(first.sent), case.find()) == (2 if slow == "task" else int(status == 201), "pending")
         resume.set()
         assert await first.response() == await Connection(app).response()
+
+    run(test)
+
+
+@pytest.mark.parametrize(
+    ("is_gone", "cancels", "options", "state"),
+    [
+        (True, 1, {}, "completed"),
+        (True, 1, {"key_from": lambda: "k"}, "completed"),
+        (False, 1, {}, "unknown"),
+        (True, 2, {}, "unknown"),
+        (True, 1, {"attempt_timeout": 0.1}, "unknown"),
+    ],
+    ids=["disconnect", "key_from", "timeout", "shutdown", "attempt_timeout"],
+)
+def test_server_cancels_a_fastapi_request(case, is_gone, cancels, options, state, monkeypatch):
+    """gunicorn's ASGI worker does so three seconds after a disconnect."""
+    monkeypatch.setattr(_attempt_middleware, "key_headers", headers := set())
+    monkeypatch.setattr("pg_idempotency.fastapi._attempt.decorator.key_headers", headers)
+    reached, resume = asyncio.Event(), asyncio.Event()
+
+    async def view(kinds):
+        reached.set()
+        await resume.wait()
+        return kinds.plain(b"done")
+
+    async def test():
+        first = Connection(serve(case, "fastapi", view, **options))
+        await reached.wait()
+        if is_gone:
+            await first.disconnect()
+        for _ in range(cancels):
+            first.task.cancel()
+            for _ in range(100):
+                await asyncio.sleep(0)
+        if state == "completed":
+            resume.set()
+        await asyncio.wait([first.task], timeout=120)
+        assert first.task.cancelled()
+        await until(lambda: case.find() != "pending")
+        assert case.find() == state
+
+    run(test)
+
+
+def test_code_around_fastapi_sees_the_handlers_context_variables(case):
+    variable, seen = ContextVar("variable"), []
+
+    async def view(_):
+        variable.set("handler")
+
+    async def around(*arguments):
+        await serve(case, "fastapi", view)(*arguments)
+        seen.append(variable.get(None))
+
+    async def test():
+        assert (await Connection(around).response(), seen) == ((200, b"null"), ["handler"])
 
     run(test)

@@ -20,7 +20,7 @@ from .._endpoint import with_last_dependency
 from .._nesting import Nesting, adapters
 from .._own_responses import starlette_response
 from .._request import header, identify, is_async, sent_key
-from .middleware import AsgiExchange, SkippedHandler
+from .middleware import AsgiExchange, SkippedHandler, key_headers
 
 Endpoint = TypeVar("Endpoint", bound=Callable[..., Any])
 _Claim = Callable[[], Coroutine[Any, Any, None]]
@@ -93,6 +93,7 @@ class Protection(params.Depends):
 
     def __init__(self, route: Route, session: Callable[..., object] | None, scope: Callable[..., object]) -> None:
         check_source(session, route.attempt_pool, allows_async=True)
+        key_headers.add(None if route.key_from else route.key_header.lower().encode())
 
         async def context(
             request: Request,

@@ -2,11 +2,12 @@
 
 import asyncio
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from contextvars import Context, copy_context
 from typing import Any
 
+import anyio
 from fastapi import FastAPI, HTTPException, Request, Response
 from starlette.concurrency import run_in_threadpool
 from starlette.middleware import Middleware
@@ -18,6 +19,7 @@ from ..._attempt.store import start_task
 from ..._attempt.stream_relay import DISCONNECTED
 from ..._http.route import SAFE_METHODS, check_request_size
 from ..._http.status import is_server_error
+from ..._support.blocking import running_loop
 from ..._support.replaced import replaced
 from .._own_responses import decoded, encoded, starlette_response
 from .._request import is_async
@@ -25,6 +27,8 @@ from .._request import is_async
 # The outcome is known only when the dependencies have exited, which is after the background tasks.
 # The end of the response waits this long for that, in seconds, with and without background tasks.
 _TASKS_GRACE, _EXIT_GRACE = 0.25, 10.0
+key_headers: set[bytes | None] = set()
+"""The headers that can start an attempt. None stands for `key_from`, which can find a key in any request."""
 
 
 class SkippedHandler(HTTPException):
@@ -114,6 +118,12 @@ class StoreResponses:
         if scope["type"] != "http" or scope["method"] in SAFE_METHODS or is_enclosed(scope):
             return await self.app(scope, receive, send)
         exchange = scope[NAME] = AsgiExchange(receive, send)
+        may_have_key = None in key_headers or any(name in key_headers for name, _ in scope["headers"])
+        if may_have_key and running_loop():
+            return await _outlasting_disconnect(self._serve(scope, exchange), exchange)
+        await self._serve(scope, exchange)
+
+    async def _serve(self, scope: Scope, exchange: "AsgiExchange") -> None:
         try:
             await self.app(scope, exchange.receive, exchange.send)
         except Exception as error:
@@ -130,6 +140,27 @@ class StoreResponses:
             raise
         await exchange.finish(None)
         await exchange.done()
+
+
+async def _outlasting_disconnect(work: Coroutine[Any, Any, None], exchange: "AsgiExchange") -> None:
+    """Uses another task, because some servers, such as gunicorn's ASGI worker, cancel a request after a disconnect."""
+    context = copy_context()
+    task = asyncio.create_task(work, context=context)
+    try:
+        await asyncio.wait([task])
+    except asyncio.CancelledError:
+        with anyio.CancelScope(shield=True):
+            try:
+                if exchange.attempt and await exchange.has_lost_client():
+                    await asyncio.wait([task], timeout=exchange.patience())
+            finally:
+                task.cancel()
+                await task
+        raise
+    finally:
+        for variable, value in context.items():  # Code around the application sees them as it does without a key.
+            variable.set(value)
+    task.result()
 
 
 class AsgiExchange(Exchange):
@@ -158,6 +189,13 @@ class AsgiExchange(Exchange):
             if not self._is_complete:
                 self.spoil(DISCONNECTED)
         return message
+
+    async def has_lost_client(self) -> bool:
+        """Call this only after the body has been read."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(0):
+                self._is_gone = self._is_gone or (await self._receive())["type"] == "http.disconnect"
+        return self._is_gone
 
     async def send(self, message: Message) -> None:
         is_start, is_body = (message["type"] == f"http.response.{kind}" for kind in ("start", "body"))
