@@ -1,7 +1,7 @@
 """Idempotency-Key support for Flask."""
 
 from collections.abc import Callable
-from functools import partial, wraps
+from functools import wraps
 from typing import Any, TypeVar, Unpack, cast
 
 from flask import Blueprint, Flask, Request, current_app
@@ -57,7 +57,11 @@ class Idempotency:
         """
         route = declared(self._options | options)
         check_private_names("flask", route.mode)
-        return partial(self._decorate, route=route)
+
+        def decorate(view: View) -> View:
+            return cast(View, self._decorate(view, route))
+
+        return decorate
 
     def protect(
         self, target: Flask | Blueprint, *, exempt: Callable[[Request], bool] | None = None, **options: Unpack[Options]
