@@ -9,6 +9,7 @@ from starlette.types import ASGIApp
 
 from .._http import openapi
 from .._http.exemption import exemption
+from .._http.option_checks import check_arguments, check_options
 from .._http.options import Options
 from .._http.route import SAFE_METHODS, Route
 from .._legacy.routes import declared
@@ -40,6 +41,8 @@ class Idempotency:
         self, *, session: Callable[..., object] | None = None, scope: Callable[..., object], **options: Unpack[Options]
     ) -> None:
         check_versions("anyio", "fastapi", "sqlalchemy")
+        check_arguments(scope=scope, session=session)
+        check_options(options)
         self._session, self._scope, self._options = session, scope, options
 
     def init_app(self, app: FastAPI) -> None:

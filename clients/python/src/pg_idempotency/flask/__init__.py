@@ -8,6 +8,7 @@ from flask import Blueprint, Flask, Request, current_app
 from sqlalchemy.orm import Session
 
 from .._http.exemption import exemption
+from .._http.option_checks import check_arguments, check_options
 from .._http.options import Options, Owner
 from .._http.route import Route
 from .._legacy.routes import declared
@@ -42,6 +43,8 @@ class Idempotency:
         self, *, session: Callable[[], Session] | None = None, scope: Callable[[], Owner], **options: Unpack[Options]
     ) -> None:
         check_versions("flask", "sqlalchemy")
+        check_arguments(scope=scope, session=session)
+        check_options(options)
         self._session, self._scope, self._options = session, scope, options
 
     def init_app(self, app: Flask) -> None:
