@@ -227,6 +227,36 @@ def test_inner_adapter_is_alone_if_the_outer_finds_no_key(database, kind, mode, 
     assert (shop.twice(), shop.runs, shop.operations(), len(logged(NESTED))) == ((200, 200, True), 3, ["mail:v1"], 1)
 
 
+@pytest.mark.parametrize("kind", [FlaskShop, FastApiShop])
+def test_inner_adapter_with_another_session_fails(database, kind):
+    shop = kind(database)
+    if kind is FlaskShop:
+        app, other = shop.create()[0], scoped_session(sessionmaker(engine))
+        shop.idempotent.protect(app, mode="transaction")
+        inner = pg_idempotency.flask.Idempotency(session=other, scope=shop.scope)(mode="transaction")
+        app.post("/")(inner(lambda: shop.work(other)))
+    else:
+        app, idempotent = shop.create()
+        app.router.route_class = idempotent.route_class(mode="transaction")
+        inner = pg_idempotency.fastapi.Idempotency(session=committing, scope=shop.scope)(mode="transaction")
+
+        @app.post("/api/", dependencies=[inner])
+        def view(session: Annotated[Session, Depends(committing)]):
+            return shop.work(session)
+
+    assert (reason(shop.send("POST", "/", new_key())), shop.runs, shop.operations()) == (CONFLICT, 0, [])
+
+
+def test_flask_protects_current_app_after_a_blueprint(database):
+    app, blueprint, session = (shop := FlaskShop(database)).create()
+    shop.idempotent.protect(blueprint, mode="transaction")
+    app.register_blueprint(blueprint)
+    with app.app_context():
+        shop.idempotent.protect(flask.current_app, mode="transaction")
+    app.post("/")(lambda: shop.work(session))
+    assert shop.twice() == (200, 200, True)
+
+
 @pytest.mark.parametrize("exempt", [{"/login"}, lambda: True, WebSocket.accept])
 def test_exempt_must_be_a_synchronous_function_of_one_argument(database, exempt):
     app, *_ = (shop := FlaskShop(database)).create()

@@ -32,6 +32,19 @@ def check_nested(outer: Route, inner: Route, route_name: str, *, holds_key: bool
     warn_once(message, "two-adapters-conflict")
 
 
+def check_same_transaction(outer: object, inner: object, route_name: str) -> None:
+    """For transaction mode. The arguments are the adapters' sessions or connections, and the outer one holds the key.
+
+    The handler writes through the inner one, so a retry after a rollback would repeat its writes.
+    """
+    if outer is not inner:
+        raise setup_error(
+            f"{route_name}: the route's adapter runs inside another adapter, which has another session or database; "
+            "exempt the route from the outer adapter",
+            "two-adapters-conflict",
+        )
+
+
 def _differences(outer: Route, inner: Route) -> list[str]:
     names = [each.name for each in fields(Route) if each.name not in _NOT_COMPARED]
     differing = [name for name in names if _value(outer, name) != _value(inner, name)]

@@ -81,10 +81,10 @@ class Idempotency:
 
     def _decorate(self, view: Callable[..., Any], route: Route) -> Callable[..., Any]:
         if route.mode == "attempt":
-            return checking_outer(_attempt.protect(view, route, self._session, self._scope), route)
+            return checking_outer(_attempt.protect(view, route, self._session, self._scope), route, None)
         if self._session is None:
             raise ConfigurationError('pass session, which is optional only with mode="attempt" and attempt_pool')
-        return checking_outer(protect(view, route, self._session, self._scope), route)
+        return checking_outer(protect(view, route, self._session, self._scope), route, self._session)
 
 
 def map_errors(view: View) -> View:

@@ -37,7 +37,8 @@ def _adapters(app: Any) -> list[Adapter]:
         if request.method not in SAFE_METHODS and not request.routing_exception:
             for target in [*map(app.blueprints.get, request.blueprints), app]:  # From the innermost.
                 for adapter in adapters:
-                    if adapter.target is target and not adapter.is_exempt(request):
+                    # Not "is", because the target can be the proxy current_app.
+                    if adapter.target == target and not adapter.is_exempt(request):
                         call = partial(adapter.run, call)
         return call()
 

@@ -8,13 +8,14 @@ from typing import Any
 from flask import current_app, request
 
 from .._attempt.exchange import NAME
-from .._http.nesting import check_nested
+from .._http.nesting import check_nested, check_same_transaction
 from .._http.route import SAFE_METHODS, Route
 from ..errors import ConfigurationError
 from ._attempt import current_attempt
 from ._request import route_name
 from ._transaction.decorator import open_reservation, raise_mapped
 
+GetSession = Callable[[], object] | None
 _OUTERMOST = "pg_idempotency.outermost"
 
 
@@ -23,13 +24,13 @@ def proceed(dispatch: Callable[[], Any]) -> Any:
     return dispatch()
 
 
-def checking_outer(protected: Callable[..., Any], route: Route) -> Callable[..., Any]:
+def checking_outer(protected: Callable[..., Any], route: Route, session: GetSession) -> Callable[..., Any]:
     """After this check, the decorator of either mode joins an outer adapter that holds the key."""
 
     @wraps(protected)
     def wrapper(*args: Any, **kwargs: Any) -> Any:
         try:
-            _check(route)
+            _check(route, session)
         except ConfigurationError as error:
             if (attempt := current_attempt()) and _precedes_handler(protected):
                 attempt.not_performed()
@@ -39,14 +40,16 @@ def checking_outer(protected: Callable[..., Any], route: Route) -> Callable[...,
     return wrapper
 
 
-def _check(route: Route) -> None:
+def _check(route: Route, session: GetSession) -> None:
     if request.method in SAFE_METHODS:
         return
-    holder = open_reservation() or request.environ.get(NAME)
+    holder = (reservation := open_reservation()) or request.environ.get(NAME)
     holding = holder.route if holder else None
     outer = holding or request.environ.setdefault(_OUTERMOST, route)
     if outer is not route:
         check_nested(outer, route, route_name(), holds_key=bool(holding))
+        if reservation and session:
+            check_same_transaction(reservation.session, session(), route_name())
 
 
 def _precedes_handler(protected: Callable[..., Any]) -> bool:

@@ -17,6 +17,7 @@ from ..._core.guard.rules import unfit
 from ..._database.drivers import SqlAlchemy, current_session
 from ..._http.events import Report
 from ..._http.key import parse_key
+from ..._http.nesting import check_same_transaction
 from ..._http.route import MAX_REQUEST_BYTES, Route, check_request_size
 from ..._support.private_names import session_connections
 from ..._transaction.session import SessionReservation
@@ -65,6 +66,8 @@ def dependency(route: Route, get_session: Callable[..., object], scope: Callable
         exchange, nesting = Exchange.of(request), Nesting.of(request)
         try:
             nesting.check(request, route)
+            if nesting.holder and exchange.reservation:
+                check_same_transaction(exchange.reservation.session, _sync_session(session), route_name(request.scope))
         except ConfigurationError as error:
             exchange.map_error(error)
             raise
@@ -126,8 +129,7 @@ def _prepare(
             "a request uses several threads; yield a Session instead of a scoped_session",
             "a-handler-cannot-run-in-the-transaction",
         )
-    session = current_session(session)
-    inner = getattr(session, "sync_session", session)
+    session, inner = current_session(session), _sync_session(session)
     if inner.bind is None or getattr(inner, "binds", None) or inner.get_bind() is not inner.bind:
         raise unfit(
             "the session must be bound to a single engine, and must not override get_bind()",
@@ -138,6 +140,11 @@ def _prepare(
     reservation = SessionReservation(inner, route, report, route_name(request.scope))
     Exchange.of(request).hold(request, session, reservation)
     return reservation
+
+
+def _sync_session(session: Any) -> Any:
+    session = current_session(session)
+    return getattr(session, "sync_session", session)
 
 
 async def _await_turn(request: Request, exchange: Exchange, reservation: SessionReservation) -> None:
