@@ -1,17 +1,20 @@
 """Idempotency-Key support for Django, Django REST framework and django-ninja views."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from datetime import timedelta
-from functools import wraps
+from functools import partial, wraps
+from inspect import unwrap
 from typing import Any, ParamSpec, TypeVar, Unpack, cast
 
 from django.db import DEFAULT_DB_ALIAS, migrations
-from django.http import HttpResponseBase
+from django.http import HttpRequest, HttpResponseBase
+from django.urls import URLPattern, URLResolver
 
 from .. import http
 from .._core.install import install, migrate
 from .._database.statements import DEFAULT_SCHEMA, checked_retention, contract
 from .._http.options import Options, Owner
+from .._http.route import Route
 from .._legacy.routes import declared
 from .._support.private_names import check_private_names, is_ninja_operation
 from .._support.versions import check_versions
@@ -19,9 +22,12 @@ from ..errors import setup_error
 from ._attempt.decorator import current_attempt
 from ._attempt.decorator import protect as in_attempt
 from ._attempt.middleware import IdempotencyMiddleware
+from ._nesting import note_handled
 from ._own_responses import problem_response
-from ._request import fingerprint, request_key
+from ._patterns import Adapter, attach
+from ._request import fingerprint, header
 from ._transaction.decorator import protect as in_transaction
+from ._unprotected import DECORATED
 
 __all__ = [
     "IdempotencyMiddleware",
@@ -29,6 +35,7 @@ __all__ = [
     "current_attempt",
     "fingerprint",
     "idempotent",
+    "idempotent_patterns",
     "map_errors",
     "migration",
     "request_key",
@@ -45,8 +52,9 @@ def idempotent(
 
     `scope(request)` returns the authenticated owner of the key: a string of 1 to 255 bytes, an integer, a UUID or
     `UNPROTECTED`. With any other result, the request gets 500. Place the decorator below `@api_view` or `@api.post`,
-    and below any decorator that checks permissions. Raises `ConfigurationError` above the first two, on a class and on
-    `dispatch`. With django-ninja, the OpenAPI schema shows the header and the error responses.
+    and below any decorator that checks permissions. Raises `ConfigurationError` above the first two, on a class and
+    directly on `dispatch`. With `method_decorator(..., name="dispatch")`, it protects the class's write methods,
+    after the checks in `dispatch`. With django-ninja, the OpenAPI schema shows the header and the error responses.
 
     In transaction mode, the view must be synchronous:
 
@@ -67,17 +75,59 @@ def idempotent(
     check_versions("django")
     route = declared(options)
     check_private_names("django", route.mode)
+    protect = _protector(route, scope, using)
 
     def decorate(view: View) -> View:
+        is_dispatch = getattr(view, "__name__", "") == "dispatch"
+        # For every request, method_decorator passes a partial of the bound method, perhaps inside other decorators.
+        if is_dispatch and isinstance(bound := unwrap(view, stop=lambda each: isinstance(each, partial)), partial):
+            instance = cast(Any, bound.func).__self__
+            Adapter(route, protect).protect_handler(instance, instance.request)
+            return view
         is_outer = hasattr(view, "cls") or is_ninja_operation(view)
-        if isinstance(view, type) or is_outer or getattr(view, "__name__", "") == "dispatch":
+        if isinstance(view, type) or is_outer or is_dispatch:
             raise setup_error(
                 "place @idempotent below @api_view or @api.post, or on a method such as post() or create()"
             )
-        protect = in_attempt if route.mode == "attempt" else in_transaction
-        return cast(View, protect(view, route, scope, using))
+        setattr(protected := protect(view), DECORATED, True)
+        return cast(View, protected)
 
     return decorate
+
+
+def idempotent_patterns(
+    patterns: Iterable[URLPattern | URLResolver],
+    *,
+    scope: Callable[[Any], Owner],
+    exempt: Callable[[HttpRequest], bool] | None = None,
+    using: str = DEFAULT_DB_ALIAS,
+    **options: Unpack[Options],
+) -> list[URLPattern | URLResolver]:
+    """Returns URL patterns whose REST framework views, also those of includes, are protected as with `idempotent`.
+
+    Authentication, permissions, throttling and the rest of `initial()` run first. A replay skips the handler method
+    with its decorators, and so `get_queryset()` and object permissions. Other views need the decorator.
+
+    `exempt(request)` receives Django's `HttpRequest` after authentication. If it returns True, the request is left
+    alone, and its view can have its own decorator.
+
+    Call this after functions that rebuild patterns, such as `format_suffix_patterns`. It wraps `APIView.initial`, which
+    an override must call. A test that calls a view directly, without resolving its URL, is not protected.
+    """
+    check_versions("django")
+    route = declared(options)
+    check_private_names("django", route.mode)
+    return attach(Adapter(route, _protector(route, scope, using), exempt), patterns)
+
+
+def _protector(route: Route, scope: Callable[[Any], Owner], using: str) -> Callable[[Any], Any]:
+    return partial(in_attempt if route.mode == "attempt" else in_transaction, route=route, scope=scope, using=using)
+
+
+def request_key(request: HttpRequest) -> str:
+    """Returns the request's Idempotency-Key, or raises `InvalidKeyError`."""
+    note_handled(request)
+    return http.parse_key(header(request, "Idempotency-Key"))
 
 
 def map_errors(view: Callable[P, HttpResponseBase]) -> Callable[P, HttpResponseBase]:

@@ -12,8 +12,10 @@ from django.utils.datastructures import MultiValueDict
 from django.utils.encoding import force_bytes
 
 from .. import http
+from .._database.drivers import is_instance
 from .._http.fingerprint import MULTIPART, media_type
 from .._http.route import MAX_REQUEST_BYTES, check_request_size
+from .._support.private_names import wrapped_request
 from ..errors import InvalidArgumentError, RequestTooLargeError, setup_error
 
 
@@ -22,15 +24,23 @@ def request_of(arguments: tuple[Any, ...]) -> Any:
     return arguments[0] if hasattr(arguments[0], "META") else arguments[1]
 
 
+def is_api_request(request: object) -> bool:
+    return is_instance(request, "rest_framework.request", "Request")
+
+
+def django_request(request: Any) -> Any:
+    return wrapped_request(request) if is_api_request(request) else request
+
+
+def route_name(request: Any) -> str:
+    match = getattr(request, "resolver_match", None)
+    return f"/{match.route} ({match.view_name})" if match else "a view"
+
+
 def header(request: HttpRequest, name: str) -> str | None:
     if is_from_ninja_test_client(request):  # It does not convert header names to upper case in META.
         return request.headers.get(name)
     return request.META.get("HTTP_" + name.upper().replace("-", "_"))
-
-
-def request_key(request: HttpRequest) -> str:
-    """Returns the request's Idempotency-Key, or raises `InvalidKeyError`."""
-    return http.parse_key(header(request, "Idempotency-Key"))
 
 
 def fingerprint(request: HttpRequest, max_request_bytes: int = MAX_REQUEST_BYTES) -> dict[str, str]:

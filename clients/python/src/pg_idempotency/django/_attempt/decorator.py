@@ -2,23 +2,26 @@
 
 import inspect
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial, wraps
-from typing import Any
+from typing import Any, NoReturn
 
 from asgiref.sync import async_to_sync, iscoroutinefunction, markcoroutinefunction, sync_to_async
 from django.conf import settings
 from django.http import HttpResponse
 
 from ..._attempt.exchange import NAME, Exchange, RouteAttempt, Skipped, mapping_errors
+from ..._http.nesting import check_nested
 from ..._http.options import Owner
 from ..._http.route import SAFE_METHODS, Route
 from ..._support.blocking import run
-from ...errors import setup_error
+from ...errors import ConfigurationError, setup_error
+from .._nesting import check_enclosing, enclosing
 from .._openapi import describe
 from .._own_responses import django_response
-from .._request import fingerprint, header, is_from_ninja_test_client, request_of
+from .._request import fingerprint, header, is_from_ninja_test_client, request_of, route_name
 from .middleware import IdempotencyMiddleware
 from .store import AliasSource
 
@@ -45,10 +48,9 @@ def protect(view: Callable[..., Any], route: Route, scope: Callable[[Any], Owner
     @wraps(view)
     def wrapper(*args: Any, **kwargs: Any) -> Any:
         request = request_of(args)
+        check_enclosing(request, route, using)
         try:
-            if not (exchange := claim(request)):
-                return view(*args, **kwargs)
-            with exchange.running():
+            with _running(claim(request), request, route, using):
                 return view(*args, **kwargs)
         except Skipped as skipped:
             return _respond(request, skipped)
@@ -56,14 +58,13 @@ def protect(view: Callable[..., Any], route: Route, scope: Callable[[Any], Owner
     @wraps(view)
     async def async_wrapper(*args: Any, **kwargs: Any) -> Any:
         request = request_of(args)
+        check_enclosing(request, route, using)
         try:
             may_have_key = route.required or route.key_from or header(request, route.key_header) is not None
             # In the request's own thread, scope can load request.user.
-            if not (may_have_key and request.method not in SAFE_METHODS) or not (
-                exchange := await sync_to_async(claim)(request)
-            ):
-                return await view(*args, **kwargs)
-            with exchange.running():
+            is_write = request.method not in SAFE_METHODS
+            exchange = await sync_to_async(claim)(request) if may_have_key and is_write else None
+            with _running(exchange, request, route, using):
                 return await view(*args, **kwargs)
         except Skipped as skipped:
             return _respond(request, skipped)
@@ -87,6 +88,7 @@ def _claim(route: Route, scope: Callable[[Any], Owner], using: str, request: Any
     """Returns None if the request is to run as it would without a key."""
     exchange: Exchange | None = request.META.get(NAME)
     if exchange and exchange.route:
+        check_nested(exchange.route, route, route_name(request), holds_key=False)  # Its view may have returned.
         return exchange
     with mapping_errors(exchange):
         sent = route.sent_key(request.method, partial(header, request), request)
@@ -106,6 +108,23 @@ def _claim(route: Route, scope: Callable[[Any], Owner], using: str, request: Any
             identity = fingerprint(request, route.max_request_bytes)
             run(exchange.claim(source.blocking_store(), route, report, identity, header(request, "Accept-Encoding")))
     return exchange
+
+
+@contextmanager
+def _running(exchange: Exchange | None, request: Any, route: Route, using: str) -> Iterator[None]:
+    if not exchange:
+        with enclosing(request, route, using):
+            yield
+    else:
+        with exchange.running(), enclosing(request, exchange.route or route, using, partial(_reject, exchange)):
+            yield
+
+
+def _reject(exchange: Exchange, error: ConfigurationError) -> NoReturn:
+    assert exchange.attempt
+    exchange.attempt.not_performed()
+    with mapping_errors(exchange):
+        raise error
 
 
 def _source(route: Route, using: str) -> Any:

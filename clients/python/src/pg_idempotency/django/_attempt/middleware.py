@@ -15,12 +15,16 @@ from ..._http.route import SAFE_METHODS
 from ..._support.blocking import run, running_loop
 from ..._support.private_names import resource_closers
 from .._own_responses import django_response
+from .._unprotected import has_ignored_key, warn_unless_exempt
 
 
 class IdempotencyMiddleware:
     """Stores the responses of views with `mode="attempt"`. List it first in MIDDLEWARE.
 
-    Without it, a keyed request to such a view gets 500, and the view does not run. A test that calls a view with a
+    It protects nothing by itself. In both modes, it warns once per view if a write with a key succeeds although no
+    adapter has seen or exempted it.
+
+    Without it, a keyed request in attempt mode gets 500, and the view does not run. A test that calls a view with a
     request from `RequestFactory` must call `IdempotencyMiddleware(view)(request)`.
 
     Give timeout middleware the status 408 or 5xx. Any other response is stored if it is sent after the view has
@@ -44,7 +48,10 @@ class IdempotencyMiddleware:
             return async_to_sync(_respond_async)(sync_to_async(self.get_response), request)
         exchange = request.META[NAME] = Exchange()
         try:
-            return _copy(exchange, self.get_response(request))
+            response = self.get_response(request)
+            if has_ignored_key(request, response.status_code):
+                warn_unless_exempt(request)
+            return _copy(exchange, response)
         except BaseException as error:
             exchange.end(error)
             raise
@@ -79,6 +86,8 @@ async def _respond_async(get_response: Callable[[Any], Awaitable[Any]], request:
     if cancellation:
         await sync_to_async(response.close)()
         raise cancellation
+    if has_ignored_key(request, response.status_code):
+        await sync_to_async(warn_unless_exempt)(request)
     return response
 
 

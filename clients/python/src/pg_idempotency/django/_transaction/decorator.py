@@ -11,12 +11,13 @@ from django.db import connections
 
 from ... import http
 from ..._database.drivers import Django
+from ..._http.nesting import check_nested
 from ..._http.options import Owner
 from ..._http.route import Route
-from ..._support.private_names import wrapped_request
 from ...errors import setup_error
+from .._nesting import check_enclosing, enclosing
 from .._own_responses import problem_response
-from .._request import header, request_of
+from .._request import django_request, header, request_of
 from . import boundary, ninja, rest_framework
 from .reservation import Exchange
 
@@ -30,14 +31,15 @@ def protect(view: Callable[..., Any], route: Route, scope: Callable[[Any], Owner
     boundary.install()
 
     def prepare(request: Any) -> Exchange | None:
+        started = vars(django_request(request)).setdefault("_idempotency", {})
+        if (earlier := started.get(using)) and earlier.is_running:  # An outer adapter holds the key.
+            return None
         sent, connection = route.sent_key(request.method, partial(header, request), request), connections[using]
         if not route.applies(request.method, sent):
             return None
-        original = wrapped_request(request) if rest_framework.is_request(request) else request
-        started = vars(original).setdefault("_idempotency", {})
-        if (earlier := started.get(using)) and not earlier.is_finished:
-            # A decorated method may call another, as with super(), and a retry decorator calls it again.
-            return None if earlier.is_running else cast(Exchange, earlier)
+        if earlier and not earlier.is_finished:  # A retry decorator calls the view again.
+            check_nested(earlier.route, route, earlier.name, holds_key=False)
+            return cast(Exchange, earlier)
         report = earlier.report if earlier and not earlier.report.is_sent else route.report(sent)
         with report.sending_errors():
             report.key = route.key(scope(request), sent)
@@ -51,12 +53,14 @@ def protect(view: Callable[..., Any], route: Route, scope: Callable[[Any], Owner
     def wrapper(*args: Any, **kwargs: Any) -> Any:
         request, handler = request_of(args), partial(view, *args, **kwargs)
         api_view = partial(rest_framework.dispatching_view, request)
+        check_enclosing(request, route, using)
         try:
             exchange = prepare(request)
         except Exception as error:
             if not (problem := http.problem(error)):
                 raise
             return rest_framework.replace(api_view(), problem_response(problem))
+        handler = enclosing(request, route, using, exchange.reject if exchange else None)(handler)
         if not exchange:
             return handler()
         is_adopted = boundary.adopt(exchange)

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
-from typing import Any
+from typing import Any, NoReturn
 
 from django.core.exceptions import BadRequest, PermissionDenied, SuspiciousOperation
 from django.db import Error, connections, transaction
@@ -19,9 +19,9 @@ from ..._http.route import Route
 from ..._http.status import is_success
 from ..._transaction.reservation import Reservation
 from ..._transaction.stalls import check_gevent
-from ...errors import InProgressError
+from ...errors import ConfigurationError, InProgressError
 from .._own_responses import django_response, problem_response
-from .._request import fingerprint
+from .._request import fingerprint, route_name
 
 CLIENT_ERRORS = Http404, PermissionDenied, BadRequest, SuspiciousOperation
 
@@ -37,8 +37,7 @@ class Exchange(Reservation):
     guard: DjangoGuard
 
     def __init__(self, route: Route, report: Report, request: Any, using: str) -> None:
-        match = getattr(request, "resolver_match", None)
-        super().__init__(route, report, f"/{match.route} ({match.view_name})" if match else "a view")
+        super().__init__(route, report, route_name(request))
         self.request, self.using, self.connection = request, using, connections[using]
         self.database = Django(self.connection)
         self.guard = DjangoGuard(self.connection, self._handlers_transaction)
@@ -79,6 +78,11 @@ class Exchange(Reservation):
         finally:
             self.is_running = False
         return self.replacement
+
+    def reject(self, error: ConfigurationError) -> NoReturn:
+        """Fails the request from inside the view, even if the view catches the error."""
+        self.guard.failure = error
+        raise error
 
     def handler_raised(self, error: Exception) -> None:
         """Call this before the framework's exception handler."""

@@ -7,19 +7,15 @@ from inspect import unwrap
 from types import CodeType
 from typing import Any
 
-from ..._database.drivers import is_instance
 from ..._support.replaced import replaced
+from .._request import is_api_request
 from . import boundary
 from .reservation import Exchange
 
 
-def is_request(request: object) -> bool:
-    return is_instance(request, "rest_framework.request", "Request")
-
-
 def dispatching_view(request: Any) -> Any:
     """Returns the request's APIView if its own dispatch() is running, and will therefore call finalize_response."""
-    view = request.parser_context.get("view") if is_request(request) else None
+    view = request.parser_context.get("view") if is_api_request(request) else None
     # APIView.dispatch() sets these two attributes first and last.
     is_dispatching = hasattr(view, "headers") and "response" not in vars(view)
     return view if is_dispatching and _reaches_api_view(type(view)) else None
