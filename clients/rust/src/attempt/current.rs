@@ -79,20 +79,21 @@ impl CurrentAttempt {
     /// or the contract has `"reconcile": false`. A 2xx or 3xx response is stored, so without a provider call it can
     /// hide the earlier one.
     ///
-    /// In this example, a later run skips the stock check, and sends the call again with the same provider key. That is
-    /// safe only while the provider remembers the key. For payments, follow the manual's page `docs/payments.md`.
+    /// In this example, a later run skips the quota check, because the server that an earlier run created may count
+    /// against the quota. It sends the call again with the same provider key, which is safe only while the provider
+    /// remembers the key. For payments, follow the manual's page `docs/payments.md` instead.
     ///
     /// ```
     /// # use axum::http::StatusCode;
-    /// # async fn charge(_: &str) -> Result<Option<String>, StatusCode> { Ok(None) }
-    /// # async fn check_stock() -> Result<(), StatusCode> { Ok(()) }
-    /// async fn pay(attempt: pg_idempotency::axum::CurrentAttempt) -> Result<String, StatusCode> {
+    /// # async fn create_server(_: &str) -> Result<Option<String>, StatusCode> { Ok(None) }
+    /// # async fn check_quota() -> Result<(), StatusCode> { Ok(()) }
+    /// async fn provision(attempt: pg_idempotency::axum::CurrentAttempt) -> Result<String, StatusCode> {
     ///     if !attempt.may_have_acted() {
-    ///         check_stock().await?;
+    ///         check_quota().await?;
     ///     }
-    ///     let id = charge(&attempt.provider_key).await?;
+    ///     let id = create_server(&attempt.provider_key).await?;
     ///     attempt.provider_responded();
-    ///     id.ok_or(StatusCode::PAYMENT_REQUIRED)
+    ///     id.ok_or(StatusCode::UNPROCESSABLE_ENTITY)
     /// }
     /// ```
     pub fn may_have_acted(&self) -> bool {
