@@ -21,7 +21,7 @@ const NO_MODE: &str = "an IdempotencyLayer has no mode, so it uses older default
 
 /// Protects routes against retries, in one of two [modes](Mode). The [module](super) describes their rules.
 ///
-/// If layers are nested, the innermost one applies. A layer in attempt mode cannot contain another.
+/// For a whole router, finish it with [`exempt`](Self::exempt).
 ///
 /// ```
 /// use std::time::Duration;
@@ -124,7 +124,7 @@ impl IdempotencyLayer {
         self.with(|config| config.operation = operation.into())
     }
 
-    /// Rejects a request without a key with status 400, except for `GET`, `HEAD` and `OPTIONS`. Default: false.
+    /// Rejects a request without a key with status 400, unless its method ignores keys. Default: false.
     pub fn required(self, required: bool) -> Self {
         self.with(|config| config.required = required)
     }
@@ -214,7 +214,7 @@ impl<S> tower_layer::Layer<S> for IdempotencyLayer {
         if self.0.mode.is_none() {
             self.0.warn(None, Mistake::ROUTE_SETUP, NO_MODE);
         }
-        Idempotency { inner, config: Arc::clone(&self.0) }
+        Idempotency { inner, config: Arc::clone(&self.0), exemption: None }
     }
 }
 

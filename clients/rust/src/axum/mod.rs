@@ -4,11 +4,14 @@
 mod executor;
 mod keyed;
 mod layer;
+mod nesting;
+mod router_layer;
 mod service;
 mod transaction;
 
 pub use keyed::Keyed;
 pub use layer::IdempotencyLayer;
+pub use router_layer::RouterLayer;
 pub use service::Idempotency;
 pub use transaction::Tx;
 

@@ -12,12 +12,13 @@ use axum::response::{IntoResponse, Response};
 use futures_util::future::BoxFuture;
 use tower_service::Service;
 
-use crate::attempt::current::CurrentAttempt;
+use super::nesting::yields_to_outer;
+use super::router_layer::Exemption;
 use crate::attempt::start::start;
-use crate::database::Mistake;
 use crate::database::transaction::IN_TRANSACTION;
 use crate::http::key::takes_key;
 use crate::http::{Config, Mode, Upload};
+use crate::transaction::begin::Role;
 use crate::transaction::commit::Exchange;
 
 /// The service that [`IdempotencyLayer`](crate::axum::IdempotencyLayer) creates.
@@ -34,6 +35,7 @@ use crate::transaction::commit::Exchange;
 pub struct Idempotency<S> {
     pub(super) inner: S,
     pub(super) config: Arc<Config>,
+    pub(super) exemption: Option<Arc<Exemption>>,
 }
 
 impl<S, B> Service<Request<B>> for Idempotency<S>
@@ -54,25 +56,31 @@ where
         let clone = self.inner.clone();
         let mut inner = mem::replace(&mut self.inner, clone);
         let (config, (mut parts, mut body)) = (Arc::clone(&self.config), request.map(Body::new).into_parts());
+        let exemption = self.exemption.clone();
         Box::pin(async move {
+            let role = exemption.map_or(Role::Route, |test| if test(&parts) { Role::Exempt } else { Role::Router });
+            match yields_to_outer(&config, role, &parts) {
+                Ok(false) => {}
+                Ok(true) => return inner.call(Request::from_parts(parts, body)).await.map(IntoResponse::into_response),
+                Err(error) => return Ok(error.into_response()),
+            }
             let upload = takes_key(&parts.method).then(|| {
                 // A key function may depend on what an extractor will add to the request.
-                let record = config.key_source.function.is_some() || config.key_source.is_present(&parts);
+                let source = &config.key_source;
+                let record = role != Role::Exempt && (source.function.is_some() || source.is_present(&parts));
                 let upload = Upload::new(mem::take(&mut body), config.max_request_bytes, record);
                 body = Body::new(upload.clone());
                 upload
             });
-            if parts.extensions.get::<CurrentAttempt>().is_some() {
-                let message = "a layer in attempt mode cannot contain another IdempotencyLayer";
-                return Ok(Mistake::ROUTE_SETUP.error(message).into_response());
-            }
-            // Also in attempt mode, where `Tx` is a transaction without a key.
-            let exchange = match Exchange::prepare(&config, &mut parts, upload.clone()) {
+            // Also in attempt mode and for an exempt request, where `Tx` is a transaction without a key.
+            let exchange = match Exchange::prepare(&config, role, &mut parts, upload.clone()) {
                 Ok(exchange) => exchange,
                 Err(error) => return Ok(error.into_response()),
             };
             let mut run = None;
-            if let (Some(Mode::Attempt), Some(upload)) = (config.mode, &upload) {
+            if let (Some(Mode::Attempt), Some(upload)) = (config.mode, &upload)
+                && role != Role::Exempt
+            {
                 match start(&config, &mut parts, upload).await {
                     Ok(started) => run = started,
                     Err(response) => return Ok(response),

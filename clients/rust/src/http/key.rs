@@ -56,8 +56,9 @@ impl KeySource {
     }
 }
 
+/// In HTTP/2, `CONNECT` opens a WebSocket.
 pub(crate) fn takes_key(method: &Method) -> bool {
-    !matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS)
+    !matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS | Method::CONNECT)
 }
 
 fn unquote(value: &[u8]) -> Result<String, String> {

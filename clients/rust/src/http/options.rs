@@ -53,7 +53,7 @@ pub(crate) struct Config {
     pub attempt_pool: Option<PgPool>,
     pub derived_pool: DerivedPool,
     /// The warnings that have been logged, with their routes.
-    pub warned: Arc<Mutex<HashSet<(&'static str, String)>>>,
+    pub warned: Arc<Mutex<HashSet<(String, String)>>>,
 }
 
 impl Config {
@@ -90,9 +90,9 @@ impl Config {
     }
 
     /// Logs the message once per route.
-    pub fn warn(&self, route: Option<&MatchedPath>, mistake: Mistake, message: &'static str) {
+    pub fn warn(&self, route: Option<&MatchedPath>, mistake: Mistake, message: &str) {
         let route = route.map_or("", MatchedPath::as_str);
-        if self.warned.lock().unwrap_or_else(PoisonError::into_inner).insert((message, route.into())) {
+        if self.warned.lock().unwrap_or_else(PoisonError::into_inner).insert((message.into(), route.into())) {
             tracing::warn!(target: LOG, route, "{}", mistake.explain(message));
         }
     }

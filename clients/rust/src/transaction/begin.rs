@@ -2,7 +2,6 @@
 
 use std::sync::{Arc, Weak};
 
-use axum::http::Method;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use futures_util::future::BoxFuture;
@@ -21,12 +20,23 @@ pub(super) const RETRIED: &str = "middleware inside IdempotencyLayer ran the han
 #[derive(Clone)]
 pub(crate) struct Slot {
     pub config: Arc<Config>,
+    pub role: Role,
     /// The body, if the request's method takes a key.
     pub(super) upload: Option<Upload>,
     pub(super) state: Weak<Mutex<State>>,
     pub(super) observer: Weak<Observer>,
     /// How often `Tx` was extracted from this copy of the request.
     pub(super) extractions: usize,
+}
+
+/// How a layer relates to a request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// The layer has no exemption.
+    Route,
+    /// The layer's exemption does not select the request.
+    Router,
+    Exempt,
 }
 
 #[derive(Default)]
@@ -101,13 +111,11 @@ impl Slot {
     /// Also waits for the body of a request without a key, so that a slow upload holds no connection.
     async fn receive(&self, request: &Parts, observer: &Observer) -> Result<Identity, Response> {
         let Some(upload) = &self.upload else { return Ok(Identity::NoKey) };
-        let identity = match self.config.mode {
-            Some(Mode::Attempt) => Identity::NoKey,
+        let identity = match (self.config.mode, self.role) {
+            (Some(Mode::Attempt), _) | (_, Role::Exempt) => Identity::NoKey,
             _ => identity::identify(&self.config, request, upload, observer).await?,
         };
-        if request.method != Method::CONNECT {
-            upload.wait().await;
-        }
+        upload.wait().await;
         Ok(identity)
     }
 

@@ -11,7 +11,7 @@ use axum::response::{IntoResponse, Response};
 use tokio::sync::Mutex;
 use tracing::Instrument;
 
-use super::begin::{Open, RETRIED, Slot, State};
+use super::begin::{Open, RETRIED, Role, Slot, State};
 use crate::database::{Detail, Error, Mistake, statements};
 use crate::http::identity::IGNORED_KEY;
 use crate::http::problem::ReadOnly;
@@ -41,12 +41,19 @@ pub(crate) struct Exchange {
 
 impl Exchange {
     /// `upload` is `None` if the request's method takes no key.
-    pub fn prepare(config: &Arc<Config>, request: &mut request::Parts, upload: Option<Upload>) -> Result<Self, Error> {
+    pub fn prepare(
+        config: &Arc<Config>,
+        role: Role,
+        request: &mut request::Parts,
+        upload: Option<Upload>,
+    ) -> Result<Self, Error> {
         let takes_key = upload.is_some();
-        let has_key = takes_key && config.mode != Some(Mode::Attempt) && config.key_source.is_present(request);
+        let reserves = config.mode != Some(Mode::Attempt) && role != Role::Exempt;
+        let has_key = takes_key && reserves && config.key_source.is_present(request);
         let (state, observer) = (Arc::default(), Arc::new(config.observer()));
         let slot = Slot {
             config: Arc::clone(config),
+            role,
             upload,
             state: Arc::downgrade(&state),
             observer: Arc::downgrade(&observer),

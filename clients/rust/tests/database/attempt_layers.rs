@@ -1,13 +1,12 @@
 //! Attempt mode together with other layers, and the resources of a layer.
 
-use axum::extract::Request;
 use axum::http::StatusCode;
-use axum::middleware::{self, Next};
+use axum::middleware;
 use axum::response::Redirect;
 use axum::{Router, routing::post};
 use pg_idempotency::axum::CaptureLayer;
 
-use crate::support::{Database, app, insert, keyed, send};
+use crate::support::{Database, app, keyed, send};
 
 #[tokio::test]
 async fn success_that_middleware_replaces_with_a_redirect_is_not_stored() {
@@ -16,23 +15,6 @@ async fn success_that_middleware_replaces_with_a_redirect_is_not_stored() {
     let failed_commit = middleware::map_response(async |_: axum::response::Response| Redirect::to("/error"));
     assert_eq!(send(&routes.clone().layer(failed_commit).layer(CaptureLayer), keyed("k")).await.status, 303);
     assert_eq!(database.settled("http:v1", "k").await, "unknown");
-}
-
-#[tokio::test]
-async fn inner_layer_does_not_free_the_key() {
-    let database = Database::new(1).await;
-    let pool = database.pool.clone();
-    let charge = middleware::from_fn(move |request: Request, next: Next| {
-        let pool = pool.clone();
-        async move {
-            insert(&mut pool.acquire().await.unwrap(), "charge").await.unwrap();
-            next.run(request).await
-        }
-    });
-    let app = app(async || {}, database.layer()).layer(charge).layer(database.attempt_layer()).layer(CaptureLayer);
-    assert_eq!(send(&app, keyed("k")).await.problem(), (500, "configuration".into()));
-    assert_eq!(send(&app, keyed("k")).await.problem(), (409, "outcome_unknown".into()));
-    assert_eq!(database.take_orders().await, ["charge"]);
 }
 
 #[tokio::test]

@@ -161,16 +161,6 @@ async fn ended_transaction_never_reports_success() {
 }
 
 #[tokio::test]
-async fn innermost_layer_applies() {
-    let database = Database::new(1).await;
-    let outer = database.layer().operation("outer:v1").unused_transaction(UnusedTransaction::Error);
-    let app = app(order, database.layer().operation("inner:v1")).layer(outer);
-    assert_eq!(send(&app, keyed("k")).await.status, 200);
-    assert!(send(&app, keyed("k")).await.replayed);
-    assert_eq!(database.text("SELECT operation FROM idempotency.idempotency_record").await, "inner:v1");
-}
-
-#[tokio::test]
 async fn inner_middleware_shares_the_transaction_and_transforms_the_response_once() {
     let database = Database::new(1).await;
     let wrap = middleware::from_fn(async |mut tx: Tx, request: Request, next: Next| {

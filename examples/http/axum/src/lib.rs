@@ -3,6 +3,7 @@
 pub mod payment;
 pub mod provider;
 mod server;
+pub mod whole_router;
 
 use axum::extract::{FromRequestParts, State};
 use axum::http::{StatusCode, header::AUTHORIZATION, request::Parts};

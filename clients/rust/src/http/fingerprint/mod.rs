@@ -55,6 +55,12 @@ impl Secret {
     }
 }
 
+impl PartialEq for Secret {
+    fn eq(&self, other: &Self) -> bool {
+        self.sign("") == other.sign("")
+    }
+}
+
 impl Fingerprint {
     pub(crate) async fn of(request: &Parts, bytes: Bytes, secret: Option<&Secret>) -> Result<Self, Error> {
         // A compressed body is compared as it was sent.

@@ -1,0 +1,76 @@
+//! The rule for a layer that runs inside another one. The inner options never apply to a key that the outer layer
+//! holds, because a retry across a change of the layers would then be a new key of another operation.
+
+use axum::http::request::Parts;
+
+use crate::attempt::current::CurrentAttempt;
+use crate::database::{Error, Mistake};
+use crate::http::key::takes_key;
+use crate::http::{Config, Mode};
+use crate::transaction::begin::{Role, Slot};
+
+/// Ignoring one of these options of the inner layer can repeat a write or expose data.
+const ESSENTIAL: [&str; 5] = ["mode", "operation", "store_body", "fingerprint_secret", "required"];
+
+/// Returns true if the inner layer must pass the request on unchanged. After an error, the key is free.
+pub(super) fn yields_to_outer(inner: &Config, role: Role, request: &Parts) -> Result<bool, Error> {
+    let Some(outer) = request.extensions.get::<Slot>() else { return Ok(false) };
+    if role == Role::Exempt || outer.role == Role::Exempt {
+        return Ok(role == Role::Exempt);
+    }
+    let (config, attempt) = (&*outer.config, request.extensions.get::<CurrentAttempt>());
+    let holds_key = match (config.mode, outer.role) {
+        (Some(Mode::Attempt), _) => attempt.is_some(),
+        (_, Role::Router) => takes_key(&request.method) && (config.required || config.key_source.is_present(request)),
+        // Released programs rely on the inner layer here, and their stored keys have its scope and operation.
+        _ => false,
+    };
+    let names = differences(config, inner);
+    let essential: Vec<_> = names.iter().copied().filter(|name| ESSENTIAL.contains(name)).collect();
+    let message = |names: &[&str]| {
+        format!(
+            "the route's layer runs inside another layer, and only one of them can set {}; exempt the route from the \
+             outer layer, or give both the same options",
+            names.join(", ")
+        )
+    };
+    if holds_key && !essential.is_empty() {
+        attempt.inspect(|attempt| attempt.not_performed());
+        return Err(Mistake::NESTING.error(&format!("{}: {}", route(request), message(&essential))));
+    } else if !names.is_empty() {
+        inner.warn(request.extensions.get(), Mistake::NESTING, &message(&names));
+    }
+    Ok(holds_key)
+}
+
+/// The path itself could contain the client's data.
+fn route(request: &Parts) -> &str {
+    request.extensions.get().map_or("a fallback", axum::extract::MatchedPath::as_str)
+}
+
+/// Functions and pools are not compared.
+fn differences(outer: &Config, inner: &Config) -> Vec<&'static str> {
+    let (outer_calls, inner_calls) = (&outer.options, &inner.options);
+    let options = [
+        ("mode", (outer.mode == Some(Mode::Attempt)) != (inner.mode == Some(Mode::Attempt))),
+        ("operation", outer.operation != inner.operation),
+        ("store_body", outer.store_body != inner.store_body),
+        ("fingerprint_secret", outer.fingerprint_secret != inner.fingerprint_secret),
+        // If only the outer layer requires a key, the inner one loses nothing.
+        ("required", inner.required && !outer.required),
+        ("key_header", !outer.key_source.header.eq_ignore_ascii_case(&inner.key_source.header)),
+        ("schema", outer_calls.schema != inner_calls.schema),
+        ("wait_timeout", outer_calls.wait_timeout != inner_calls.wait_timeout),
+        ("durable_replays", outer_calls.durable_replays != inner_calls.durable_replays),
+        ("max_request_bytes", outer.max_request_bytes != inner.max_request_bytes),
+        ("max_response_bytes", outer.max_response_bytes != inner.max_response_bytes),
+        ("scope_setting", outer.scope_setting != inner.scope_setting),
+        ("rollback_client_errors", outer.rollback_client_errors != inner.rollback_client_errors),
+        ("response_timeout", outer.response_timeout != inner.response_timeout),
+        ("isolation_level", outer.isolation_level != inner.isolation_level),
+        ("unused_transaction", outer.unused_transaction != inner.unused_transaction),
+        ("lease", outer.lease != inner.lease),
+        ("attempt_timeout", outer.attempt_timeout != inner.attempt_timeout),
+    ];
+    options.into_iter().filter_map(|(name, differs)| differs.then_some(name)).collect()
+}

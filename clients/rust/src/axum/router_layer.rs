@@ -1,0 +1,56 @@
+//! The layer for a whole router.
+
+use std::fmt;
+use std::sync::Arc;
+
+use axum::http::request::Parts;
+
+use super::layer::IdempotencyLayer;
+use super::service::Idempotency;
+
+pub(super) type Exemption = dyn Fn(&Parts) -> bool + Send + Sync;
+
+/// The layer for a whole router, which [`IdempotencyLayer::exempt`] creates. The [module](super#a-whole-router) has an
+/// example.
+///
+/// It has no options, so that a route's own layer cannot be derived from it and inherit the exemption:
+///
+/// ```compile_fail,E0599
+/// # fn derive(layer: pg_idempotency::axum::IdempotencyLayer) {
+/// let outer = layer.exempt(|request| request.uri.path() == "/payments");
+/// let payments = outer.clone().operation("charge:v1");
+/// # }
+/// ```
+#[derive(Clone)]
+#[must_use]
+pub struct RouterLayer {
+    layer: IdempotencyLayer,
+    exemption: Arc<Exemption>,
+}
+
+impl IdempotencyLayer {
+    /// Turns this into the layer for [a whole router](super#a-whole-router), which ignores the key of each request that
+    /// `test` selects. Call it after setting the options.
+    ///
+    /// An exempt route can have its own layer. Without one, its [`Tx`](super::Tx) is the same as for a request without
+    /// a key, so `scope_setting` still applies.
+    ///
+    /// `test` runs when the request reaches the layer. In a nested router, `request.uri` lacks the prefix.
+    pub fn exempt(self, test: impl Fn(&Parts) -> bool + Send + Sync + 'static) -> RouterLayer {
+        RouterLayer { layer: self, exemption: Arc::new(test) }
+    }
+}
+
+impl<S> tower_layer::Layer<S> for RouterLayer {
+    type Service = Idempotency<S>;
+
+    fn layer(&self, inner: S) -> Idempotency<S> {
+        Idempotency { exemption: Some(Arc::clone(&self.exemption)), ..self.layer.layer(inner) }
+    }
+}
+
+impl fmt::Debug for RouterLayer {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("RouterLayer").field("layer", &self.layer).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,133 @@
+//! A layer inside another layer that does not exempt the request.
+
+use std::time::Duration;
+
+use axum::extract::Request;
+use axum::{Router, routing::post};
+use pg_idempotency::Error;
+use pg_idempotency::axum::{CaptureLayer, IdempotencyLayer, IsolationLevel, Mode, Tx, UnusedTransaction};
+
+use crate::support::{Database, Log, insert, keyed, send};
+
+const MODES: [(Mode, Mode); 2] = [(Mode::Transaction, Mode::Attempt), (Mode::Attempt, Mode::Transaction)];
+const CONFLICT: &str = "troubleshooting.md#two-adapters-conflict";
+
+async fn order(mut tx: Tx) -> Result<String, Error> {
+    Ok(insert(&mut tx, "lamp").await?.to_string())
+}
+
+fn route(inner: IdempotencyLayer) -> Router {
+    Router::new().route("/", post(order).route_layer(inner))
+}
+
+fn nested(outer: &IdempotencyLayer, inner: IdempotencyLayer) -> Router {
+    route(inner).route_layer(outer.clone().exempt(|_| false)).layer(CaptureLayer)
+}
+
+async fn assert_protected_once(database: &Database, app: &Router, key: &str) {
+    let (first, retry) = (send(app, keyed(key)).await, send(app, keyed(key)).await);
+    assert_eq!((first.status, first.replayed, retry.replayed, retry.body), (200, false, true, first.body), "{key}");
+    assert_eq!(database.take_orders().await, ["lamp"], "{key}");
+}
+
+#[tokio::test]
+async fn essential_difference_fails_and_frees_the_key() {
+    let database = Database::new(1).await;
+    for (mode, other) in MODES {
+        let outer = database.layer().mode(mode).fingerprint_secret("outer secret").unwrap();
+        for (name, inner) in [
+            ("mode", outer.clone().mode(other)),
+            ("operation", outer.clone().operation("charge:v1")),
+            ("store_body", outer.clone().store_body(false)),
+            ("fingerprint_secret", outer.clone().fingerprint_secret("inner secret").unwrap()),
+            ("required", outer.clone().required(true)),
+        ] {
+            let (key, (log, _guard)) = (format!("{mode:?} {name}"), Log::capture());
+            let response = send(&nested(&outer, inner), keyed(&key)).await;
+            assert_eq!(response.problem(), (500, "configuration".into()), "{key}");
+            assert_eq!([&format!("can set {name};"), CONFLICT, "r secret"].map(|it| log.count(it)), [1, 1, 0], "{key}");
+            assert_protected_once(&database, &nested(&outer, outer.clone()), &key).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn other_difference_is_logged_once_and_ignored() {
+    let (database, second) = (Database::new(1).await, Duration::from_secs(1));
+    for (mode, _) in MODES {
+        let outer = database.layer().mode(mode);
+        for (name, inner) in [
+            ("key_header", outer.clone().key_header("X-Key")),
+            ("schema", outer.clone().schema("missing")),
+            ("wait_timeout", outer.clone().wait_timeout(None)),
+            ("durable_replays", outer.clone().durable_replays(true)),
+            ("max_request_bytes", outer.clone().max_request_bytes(1)),
+            ("max_response_bytes", outer.clone().max_response_bytes(1)),
+            ("scope_setting", outer.clone().scope_setting("app.tenant")),
+            ("rollback_client_errors", outer.clone().rollback_client_errors(true)),
+            ("response_timeout", outer.clone().response_timeout(second)),
+            ("isolation_level", outer.clone().isolation_level(IsolationLevel::Serializable)),
+            ("unused_transaction", outer.clone().unused_transaction(UnusedTransaction::Error)),
+            ("lease", outer.clone().lease(second)),
+            ("attempt_timeout", outer.clone().attempt_timeout(second)),
+        ] {
+            let (app, (log, _guard)) = (nested(&outer, inner), Log::capture());
+            assert_protected_once(&database, &app, &format!("{mode:?} {name}")).await;
+            assert_protected_once(&database, &app, &format!("{mode:?} {name} again")).await;
+            assert_eq!([log.count(&format!("can set {name};")), log.count(CONFLICT)], [1, 1], "{mode:?} {name}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn equal_options_and_functions_cause_no_warning() {
+    let (database, (log, _guard)) = (Database::new(1).await, Log::capture());
+    for (mode, _) in MODES {
+        let outer = database.layer().mode(mode).required(true).fingerprint_secret("secret").unwrap();
+        let inner = IdempotencyLayer::new(database.observer.clone(), |_| -> i64 { panic!("scope was called") });
+        let inner = inner.mode(mode).key_header("idempotency-key").is_failure(|_| true);
+        let app = nested(&outer, inner.fingerprint_secret("secret").unwrap());
+        assert_protected_once(&database, &app, mode.as_str()).await;
+        assert_eq!(send(&app, Request::post("/")).await.status, 400);
+    }
+    assert_eq!(log.count("WARN"), 0);
+}
+
+#[tokio::test]
+async fn inner_layer_works_alone_if_the_outer_one_finds_no_key() {
+    let database = Database::new(1).await;
+    for (mode, other) in MODES {
+        for inner_mode in [mode, other] {
+            let (outer, (log, _guard)) = (database.layer().mode(mode).key_header("X-Key"), Log::capture());
+            let app = nested(&outer, database.layer().mode(inner_mode).required(true));
+            assert_protected_once(&database, &app, &format!("{mode:?} {inner_mode:?}")).await;
+            assert_eq!(send(&app, Request::post("/")).await.status, 400);
+            assert_eq!(log.count(CONFLICT), 1);
+        }
+    }
+}
+
+#[tokio::test]
+async fn without_exempt_only_attempt_mode_holds_the_key() {
+    let database = Database::new(1).await;
+    for (mode, _) in MODES {
+        let (inner, (log, _guard)) = (database.layer().mode(mode).operation("inner:v1"), Log::capture());
+        let within = |mode| route(inner.clone()).route_layer(database.layer().mode(mode)).layer(CaptureLayer);
+        assert_protected_once(&database, &within(Mode::Transaction), mode.as_str()).await;
+        let stored =
+            format!("SELECT operation FROM idempotency.idempotency_record WHERE request_key = '{}'", mode.as_str());
+        assert_eq!((database.text(&stored).await.as_str(), log.count(CONFLICT)), ("inner:v1", 1));
+        assert_eq!(send(&within(Mode::Attempt), keyed("k")).await.problem(), (500, "configuration".into()));
+    }
+}
+
+#[tokio::test]
+async fn exempting_inner_layer_leaves_the_key_to_the_outer_one() {
+    let database = Database::new(1).await;
+    for (mode, _) in MODES {
+        let layer = database.layer().mode(mode);
+        let routes = Router::new().route("/", post(order)).route_layer(layer.clone().exempt(|_| true));
+        let app = routes.route_layer(layer.exempt(|_| false)).layer(CaptureLayer);
+        assert_protected_once(&database, &app, mode.as_str()).await;
+    }
+}

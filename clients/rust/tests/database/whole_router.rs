@@ -1,0 +1,185 @@
+//! One layer for a whole router, as the manual shows it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use axum::body::Body;
+use axum::extract::{FromRequestParts, Request};
+use axum::http::request::{Builder, Parts};
+use axum::http::{Method, StatusCode};
+use axum::middleware::from_extractor;
+use axum::routing::{any, post};
+use axum::{Extension, Router};
+use axum_app::whole_router::protect;
+use axum_app::{Customer, scope_of};
+use pg_idempotency::Error;
+use pg_idempotency::axum::{CurrentAttempt, IdempotencyLayer, Keyed, Mode, Tx};
+
+use crate::support::{Database, Log, insert, send};
+
+const MODES: [Mode; 2] = [Mode::Transaction, Mode::Attempt];
+const KEYS: &str = "SELECT count(*) FROM idempotency.idempotency_record";
+
+async fn order(mut tx: Tx) -> Result<String, Error> {
+    Ok(insert(&mut tx, "lamp").await?.to_string())
+}
+
+fn layer(database: &Database, mode: Mode) -> IdempotencyLayer {
+    IdempotencyLayer::new(database.pool.clone(), scope_of).mode(mode)
+}
+
+fn keyless(method: &str, path: &str) -> Builder {
+    Request::builder().method(method).uri(path).header("Authorization", "Bearer ada")
+}
+
+fn keyed(mode: Mode, method: &str, path: &str) -> Builder {
+    keyless(method, path).header("Idempotency-Key", format!("{mode:?} {method} {path}"))
+}
+
+#[test]
+fn manual_shows_the_tested_function() {
+    let example = include_str!("../../../../examples/http/axum/src/whole_router.rs");
+    assert!(include_str!("../../../../docs/axum.md").contains(&example[example.find("fn protect").unwrap()..]));
+}
+
+#[tokio::test]
+async fn writes_are_replayed_after_authentication() {
+    let database = Database::new(1).await;
+    for mode in MODES {
+        let routes = Router::new().nest("/shop", Router::new().route("/orders", any(order)));
+        let app = protect(routes, layer(&database, mode));
+        for method in ["POST", "PUT", "PATCH", "DELETE"] {
+            let request = || keyed(mode, method, "/shop/orders");
+            let (first, retry) = (send(&app, request()).await, send(&app, request()).await);
+            assert_eq!((first.status, first.replayed, retry.replayed, retry.body), (200, false, true, first.body));
+            let mut anonymous = request();
+            anonymous.headers_mut().unwrap().remove("Authorization");
+            assert_eq!(send(&app, anonymous).await.status, 401);
+            assert_eq!(database.take_orders().await, ["lamp"], "{mode:?} {method}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn other_requests_behave_as_without_the_layer() {
+    let database = Database::new(1).await;
+    // A WebSocket begins with GET in HTTP/1.1, and with CONNECT in HTTP/2.
+    let socket =
+        async |method: Method| if method == Method::GET { StatusCode::SWITCHING_PROTOCOLS } else { StatusCode::OK };
+    let routes = Router::new().route("/orders", post(order).get(async || "orders")).route("/socket", any(socket));
+    let twin = routes.clone().route_layer(from_extractor::<Customer>());
+    for mode in MODES {
+        let app = protect(routes.clone(), layer(&database, mode).required(true));
+        for (method, path, status) in [
+            ("GET", "/orders", 200),
+            ("HEAD", "/orders", 200),
+            ("PUT", "/orders", 405),
+            ("POST", "/missing", 404),
+            ("GET", "/socket", 101),
+            ("CONNECT", "/socket", 200),
+        ] {
+            let expected = send(&twin, keyless(method, path)).await;
+            assert_eq!(expected.status, status);
+            for request in [keyless(method, path), keyed(mode, method, path), keyed(mode, method, path)] {
+                assert_eq!(send(&app, request).await, expected, "{mode:?} {method} {path}");
+            }
+        }
+    }
+    assert_eq!(database.text(KEYS).await, "0");
+}
+
+#[tokio::test]
+async fn exempt_route_has_a_transaction_without_a_key() {
+    let (database, (log, _guard)) = (Database::new(1).await, Log::capture());
+    let issue = async |tx, request: Request| {
+        order(tx).await.unwrap();
+        if request.uri().query().is_some() { StatusCode::BAD_REQUEST } else { StatusCode::OK }
+    };
+    let routes = Router::new().route("/tokens", post(issue).put(async || {}));
+    for mode in MODES {
+        let unscoped = IdempotencyLayer::new(database.pool.clone(), |_| -> i64 { panic!("scope was called") });
+        let unscoped = unscoped.mode(mode).required(true).key_from(|_| panic!("key_from was called"));
+        let app = protect(routes.clone(), unscoped.on_outcome(|_| tracing::warn!("on_outcome was called")));
+        for (method, path, status) in [("POST", "/tokens", 200), ("POST", "/tokens?", 400), ("PUT", "/tokens", 200)] {
+            for request in [keyless(method, path), keyed(mode, method, path), keyed(mode, method, path)] {
+                let response = send(&app, request).await;
+                assert_eq!((response.status, response.replayed), (status, false), "{mode:?} {method} {path}");
+            }
+        }
+        assert_eq!(database.take_orders().await.len(), 3);
+    }
+    assert_eq!((database.text(KEYS).await.as_str(), log.count("WARN")), ("0", 0));
+}
+
+#[tokio::test]
+async fn exempt_route_keeps_row_security_and_the_key_header() {
+    let database = Database::new(1).await;
+    let tenant = async |mut tx: Tx| -> String {
+        sqlx::query_scalar("SELECT current_setting('app.tenant')").fetch_one(&mut *tx).await.unwrap()
+    };
+    let routes = Router::new().route("/tokens", post(tenant)).route("/payments", post(async |it: Keyed<Body>| it.key));
+    for mode in MODES {
+        let app = protect(routes.clone(), layer(&database, mode).scope_setting("app.tenant").key_header("X-Key"));
+        assert_eq!(send(&app, keyless("POST", "/tokens")).await.body, "ada");
+        assert_eq!(send(&app, keyless("POST", "/payments").header("X-Key", "k")).await.body, "k");
+    }
+}
+
+#[tokio::test]
+async fn exempt_route_follows_its_own_layer() {
+    let (database, (log, _guard)) = (Database::new(1).await, Log::capture());
+    for mode in MODES {
+        let outer = layer(&database, mode);
+        let tokens = post(order).route_layer(outer.clone().mode(Mode::Transaction).store_body(false));
+        let payments = outer.clone().mode(Mode::Attempt).operation("charge:v1").required(true);
+        let pay = post(async |attempt: CurrentAttempt| attempt.provider_key).route_layer(payments);
+        let app = protect(Router::new().route("/tokens", tokens).route("/payments", pay), outer);
+        for (path, retry) in [("/tokens", (410, true)), ("/payments", (200, true))] {
+            assert_eq!(send(&app, keyed(mode, "POST", path)).await.status, 200);
+            let response = send(&app, keyed(mode, "POST", path)).await;
+            assert_eq!((response.status, response.replayed), retry, "{mode:?} {path}");
+        }
+        assert_eq!(send(&app, keyless("POST", "/payments")).await.status, 400);
+    }
+    assert_eq!(database.text(&format!("{KEYS} WHERE operation = 'charge:v1'")).await, "2");
+    assert_eq!((database.text(KEYS).await.as_str(), log.count("WARN")), ("4", 0));
+}
+
+#[derive(Clone, Default)]
+struct Revoked(Arc<AtomicBool>);
+
+/// A permission check.
+struct Member;
+
+impl FromRequestParts<()> for Member {
+    type Rejection = StatusCode;
+
+    async fn from_request_parts(request: &mut Parts, _: &()) -> Result<Self, StatusCode> {
+        let Revoked(revoked) = request.extensions.get().unwrap();
+        if revoked.load(Relaxed) { Err(StatusCode::FORBIDDEN) } else { Ok(Self) }
+    }
+}
+
+#[tokio::test]
+async fn revoked_user_gets_a_replay_only_past_later_checks() {
+    let database = Database::new(1).await;
+    let routes = Router::new()
+        .route("/middleware", post(order).route_layer(from_extractor::<Member>()))
+        .route("/before-tx", post(async |_: Member, tx| order(tx).await))
+        .route("/after-tx", post(async |tx, _: Member| order(tx).await));
+    for (mode, statuses) in [(Mode::Transaction, [403, 403, 200]), (Mode::Attempt, [200, 200, 200])] {
+        let revoked = Revoked::default();
+        let app = protect(routes.clone(), layer(&database, mode));
+        let guarded = app.clone().route_layer(from_extractor::<Member>()).layer(Extension(revoked.clone()));
+        let app = app.layer(Extension(revoked.clone()));
+        for (path, status) in ["/middleware", "/before-tx", "/after-tx"].into_iter().zip(statuses) {
+            revoked.0.store(false, Relaxed);
+            assert_eq!(send(&guarded, keyed(mode, "POST", path)).await.status, 200);
+            revoked.0.store(true, Relaxed);
+            let retry = send(&app, keyed(mode, "POST", path)).await;
+            assert_eq!((retry.status, retry.replayed), (status, status == 200), "{mode:?} {path}");
+            assert_eq!(send(&guarded, keyed(mode, "POST", path)).await.status, 403);
+            assert_eq!(database.take_orders().await, ["lamp"]);
+        }
+    }
+}
