@@ -51,13 +51,9 @@ pub(super) async fn own(
 
 /// `begin_attempt` does not wait for a lease, so this polls for `wait_timeout`.
 async fn poll(owner: &mut Owner, fingerprint: &str, is_canceled: impl Fn() -> bool) -> Result<Claim, Error> {
-    // The timer that renews the lease has this resolution. The database checks the upper limit.
-    if owner.key.lease < Duration::from_millis(1) {
-        return Err(Error::configuration("lease must be at least 1 millisecond"));
-    }
     let (start, mut pause) = (Instant::now(), FIRST_POLL);
     loop {
-        let result = claim(owner, fingerprint).await.map_err(|error| error.blame_options(&owner.key.operation));
+        let result = claim(owner, fingerprint).await;
         let remaining = owner.key.options.wait_timeout.unwrap_or_default().saturating_sub(start.elapsed());
         if !matches!(result, Err(Error::InProgress(_))) || remaining.is_zero() || is_canceled() {
             return result;

@@ -10,7 +10,7 @@ use super::resolve::decision_for;
 use super::verdict::{Recovered, Stored, UnsettledAttempt, Verdict};
 use crate::core::drain::{describe, quote};
 use crate::core::recovery::{self, Decision, PAGE_ROWS, Setback, guarded, list};
-use crate::database::{BoxError, Error, Key, Options, transaction};
+use crate::database::{BoxError, Error, Key, Options, checks, transaction};
 use crate::http::options::DEFAULT_ATTEMPT_TIMEOUT;
 
 /// The options of [`recover_attempts`].
@@ -30,7 +30,7 @@ impl Default for RecoveryOptions {
 impl RecoveryOptions {
     /// Sets the longest [`attempt_timeout`](crate::axum::IdempotencyLayer::attempt_timeout) of the operation's routes.
     /// Until it has passed since a key's latest run began, [`Verdict::RunAgain`] counts as [`Verdict::NotYet`].
-    /// Default: 15 minutes.
+    /// It must be at least 1 millisecond. Default: 15 minutes.
     pub fn attempt_timeout(self, attempt_timeout: Duration) -> Self {
         Self { attempt_timeout, ..self }
     }
@@ -81,7 +81,7 @@ pub struct RecoveryCounts {
 ///
 /// | Error | Cause |
 /// |---|---|
-/// | [`Error::Configuration`] | The database is older than version 0.6.0 |
+/// | [`Error::Configuration`] | The operation or an option is invalid, or the database is older than version 0.6.0 |
 /// | [`Error::InTransaction`] | The task is inside `once`, `consume` or a handler that took `Tx` |
 /// | [`Error::Scope`] or [`Error::Database`] | The role lacks `operate` access |
 /// | [`Error::Unavailable`] | The connection was lost. The verdicts until then are committed |
@@ -123,6 +123,9 @@ pub async fn recover_attempts<F: Future<Output = Result<Verdict, BoxError>>>(
     options: RecoveryOptions,
 ) -> Result<RecoveryCounts, Error> {
     transaction::require_none("recover_attempts", "their locks would be held while it asks the provider")?;
+    checks::operation(operation)?;
+    checks::schema(&options.calls.schema)?;
+    checks::recovery_timeout(options.attempt_timeout)?;
     let (mut counts, mut after) = (RecoveryCounts::default(), None);
     loop {
         let page = list(pool, &options.calls, operation, after.as_ref()).await?;

@@ -23,6 +23,13 @@ const NO_MODE: &str = "an IdempotencyLayer has no mode, so it uses older default
 ///
 /// For a whole router, finish it with [`exempt`](Self::exempt).
 ///
+/// # Panics
+///
+/// A method panics if it results in an invalid `key_header`, `operation`, `schema` or `scope_setting`, or in attempt
+/// mode an invalid `lease`. The message names the option and its form.
+///
+/// # Example
+///
 /// ```
 /// use std::time::Duration;
 /// use axum::{Router, routing::post};
@@ -70,7 +77,7 @@ impl IdempotencyLayer {
         self.with(|config| config.mode = Some(mode))
     }
 
-    /// Names the header that has the key. An invalid name results in status 500. Default: `Idempotency-Key`.
+    /// Names the header that has the key, as clients send it. Default: `Idempotency-Key`.
     pub fn key_header(self, name: impl Into<String>) -> Self {
         self.with(|config| config.key_source.header = name.into().into())
     }
@@ -201,8 +208,13 @@ impl IdempotencyLayer {
         self.with(|config| (config.attempt_pool, config.derived_pool) = (Some(pool), DerivedPool::default()))
     }
 
+    /// `Layer::layer` cannot do the check, because axum may call it only when a connection or a request arrives.
+    #[expect(clippy::panic, reason = "like an invalid route, an invalid option must stop the application's start")]
     fn with(mut self, change: impl FnOnce(&mut Config)) -> Self {
         change(Arc::make_mut(&mut self.0));
+        if let Err(error) = self.0.check() {
+            panic!("{error}");
+        }
         self
     }
 }

@@ -11,7 +11,7 @@ use tracing::Instrument;
 use super::lease::{Ending, Lease, Owner, reconnecting};
 use crate::database::statements::{self, OUTCOME};
 use crate::database::transaction::{self, Transaction};
-use crate::database::{BoxError, Completion, Detail, Error, IntoCompletion, Key, Outcome};
+use crate::database::{BoxError, Completion, Detail, Error, IntoCompletion, Key, Outcome, checks};
 
 /// The argument of the callback that calls the provider.
 #[derive(Clone, Debug)]
@@ -140,6 +140,7 @@ pub async fn attempt<R: IntoCompletion>(
 ) -> Result<Outcome<R::Response>, Error> {
     // Tasks that each hold a connection and wait for a second one can exhaust the pool.
     transaction::require_none("attempt", "its record must commit before the provider is called")?;
+    checks::lease(key.lease)?;
     let request = statements::encode_request(request)?;
     let mut owner = Owner::new(pool.clone(), key, String::new(), false);
     let (key, mut transaction) = (&owner.key, pool.begin().await?);

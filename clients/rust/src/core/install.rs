@@ -3,7 +3,7 @@
 use serde::Serialize;
 use sqlx::{AssertSqlSafe, Executor, PgPool};
 
-use crate::database::{Detail, Error, Options, statements};
+use crate::database::{Detail, Error, Options, checks, statements};
 
 /// In the repository this file is a symbolic link to the generated edition. `cargo package` copies its target.
 const EDITION: &str = include_str!("../idempotency.sql");
@@ -64,6 +64,7 @@ pub async fn configure_operation(
     operation: &str,
     settings: &(impl Serialize + ?Sized),
 ) -> Result<(), Error> {
+    checks::schema(schema)?;
     let settings = serde_json::to_string(settings)
         .map_err(|error| Error::Configuration(Detail::caused("the settings cannot be converted to JSON", error)))?;
     let options = Options { schema: schema.into(), ..Options::default() };

@@ -242,18 +242,6 @@ impl Error {
         self.has_sqlstate("25006")
     }
 
-    /// For a route's first call. Its operation and lease are options, so a client must not get status 400 for them.
-    /// docs/reference.md#errors fixes the two prefixes.
-    pub(crate) fn blame_options(self, operation: &str) -> Self {
-        let Self::InvalidArgument(Detail { message, .. }) = &self else { return self };
-        // NUL, or an interval out of range. The layer has checked the scope and the key for NUL.
-        let is_unreadable = ["22021", "22008", "22015"].iter().any(|sqlstate| self.has_sqlstate(sqlstate));
-        if !(is_unreadable || message.starts_with("operation must ") || message.starts_with("lease must ")) {
-            return self;
-        }
-        Self::Configuration(Detail::caused(format!("the layer for {operation:?} has an invalid option"), self))
-    }
-
     /// Returns the paths that a mismatch lists, in the format of docs/reference.md#differing-paths.
     pub(crate) fn differing_paths(&self) -> Option<Vec<&str>> {
         let detail = reported(self.cause()?)?.detail()?;

@@ -80,7 +80,8 @@ impl Key {
 
     option_setters!();
 
-    /// Sets the lease of an attempt, which is renewed while the provider call runs. Default: 30 seconds.
+    /// Sets the lease of an attempt, which is renewed while the provider call runs. It must be 1 millisecond to 30
+    /// days. Default: 30 seconds.
     pub fn lease(mut self, lease: Duration) -> Self {
         self.lease = lease;
         self

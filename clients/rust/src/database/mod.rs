@@ -1,6 +1,7 @@
 //! The statements, their arguments and results, sqlx's transactions and pools, and errors.
 
 mod attempt_pool;
+pub mod checks;
 mod errors;
 mod key;
 mod outcome;

@@ -8,6 +8,7 @@ use sqlx::postgres::{PgArguments, PgRow};
 use sqlx::query::Query;
 use sqlx::{AssertSqlSafe, Executor, PgConnection, PgPool, Postgres, Row};
 
+use super::checks;
 use super::errors::{Detail, Error};
 use super::key::{Key, Message, Options};
 use super::outcome::{Completion, Outcome};
@@ -51,6 +52,7 @@ pub(crate) async fn first_call(
     options: &Options,
     statement: Statement,
 ) -> Result<PgRow, Error> {
+    checks::schema(&options.schema)?;
     statement.fetch_one(connection).await.map_err(|error| if_not_installed(options, error))
 }
 
@@ -63,8 +65,10 @@ pub(crate) fn if_not_installed(options: &Options, error: sqlx::Error) -> Error {
     Mistake::if_not_installed(error, &message)
 }
 
+/// `Duration::MAX` means no limit, but does not fit in an interval.
 pub(crate) fn interval(duration: Duration) -> String {
-    format!("{} microseconds", duration.as_micros())
+    const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
+    format!("{} microseconds", duration.min(CENTURY).as_micros())
 }
 
 /// Returns `None` if the key is now reserved, and otherwise the row of the stored outcome.

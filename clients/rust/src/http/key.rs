@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use axum::http::Method;
 use axum::http::request::Parts;
-use axum::http::{HeaderName, Method};
 
 use crate::database::{Detail, Error};
 
@@ -24,11 +24,10 @@ impl Default for KeySource {
 }
 
 impl KeySource {
-    /// Also true if the header's name is invalid, so that `read` reports it.
     pub fn is_present(&self, request: &Parts) -> bool {
         match &self.function {
             Some(function) => function(request).is_some(),
-            None => HeaderName::try_from(&*self.header).map_or(true, |name| request.headers.contains_key(name)),
+            None => request.headers.contains_key(&*self.header),
         }
     }
 
@@ -44,9 +43,7 @@ impl KeySource {
             }
             .map_err(|fault| invalid(format!("the idempotency key {fault}")));
         }
-        let name = HeaderName::try_from(&*self.header)
-            .map_err(|_| Error::configuration(format!("key_header {:?} is not a valid header name", self.header)))?;
-        let mut values = request.headers.get_all(name).iter();
+        let mut values = request.headers.get_all(&*self.header).iter();
         let key = match (values.next(), values.next()) {
             (None, _) => Err("is required".into()),
             (Some(_), Some(_)) => Err("is repeated; send it once".into()),

@@ -18,7 +18,7 @@ use super::fingerprint::Secret;
 use super::key::KeySource;
 use super::mode::Mode;
 use super::scope::Scope;
-use crate::database::{DEFAULT_LEASE, DerivedPool, Mistake, Options};
+use crate::database::{DEFAULT_LEASE, DerivedPool, Error, Mistake, Options, checks};
 
 const LOG: &str = "pg_idempotency::axum::config";
 pub(crate) const DEFAULT_OPERATION: &str = "http:v1";
@@ -83,6 +83,37 @@ impl Config {
             derived_pool: DerivedPool::default(),
             warned: Arc::default(),
         }
+    }
+
+    /// Rejects the values that cannot work, and warns about those that are probably not meant.
+    pub fn check(&self) -> Result<(), Error> {
+        checks::key_header(&self.key_source.header)?;
+        checks::operation(&self.operation)?;
+        checks::schema(&self.options.schema)?;
+        self.scope_setting.as_deref().map_or(Ok(()), checks::scope_setting)?;
+        if self.mode == Some(Mode::Attempt) {
+            checks::lease(self.lease)?;
+        }
+        for (option, is_zero, unlimited) in [
+            ("max_request_bytes", self.max_request_bytes == 0, "usize::MAX"),
+            ("max_response_bytes", self.max_response_bytes == 0, "usize::MAX"),
+            ("response_timeout", self.response_timeout.is_zero(), "Duration::MAX"),
+            ("attempt_timeout", self.attempt_timeout.is_zero(), "Duration::MAX"),
+        ] {
+            if is_zero {
+                self.warn(
+                    None,
+                    Mistake::OPTION,
+                    &format!("{option} is a limit of zero; for no limit, pass {unlimited}"),
+                );
+            }
+        }
+        if self.scope_setting.as_ref().is_some_and(|name| !name.contains('.')) {
+            let message =
+                "scope_setting has no prefix, so it must be a built-in setting; use a name such as app.tenant";
+            self.warn(None, Mistake::OPTION, message);
+        }
+        Ok(())
     }
 
     pub fn observer(&self) -> Observer {

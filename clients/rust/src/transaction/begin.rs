@@ -86,7 +86,7 @@ impl Slot {
         if matches!(*state, State::Unused) {
             let observer = self.observer.upgrade().unwrap_or_default();
             let identity = self.receive(request, &observer).await?;
-            let begun = self.begin(request, identity).await.map_err(|it| it.blame_options(&self.config.operation));
+            let begun = self.begin(request, identity).await;
             match &begun {
                 Ok(State::Replayed(replay)) => observer.set(RequestOutcome::of_retry(Ok(replay))),
                 Ok(_) => {}

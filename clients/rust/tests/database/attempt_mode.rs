@@ -37,8 +37,6 @@ async fn wrong_setups_fail_before_the_handler_runs() {
         Router::new().route("/", post(handler)).route_layer(database.attempt_layer()),
         Router::new().route("/", post(handler)).layer(CaptureLayer).layer(database.attempt_layer()),
         app(handler, nobody),
-        app(handler, database.attempt_layer().lease(Duration::ZERO)),
-        app(handler, database.attempt_layer().key_header("no name")),
         app(async |_: CurrentAttempt| {}, database.layer()),
     ] {
         assert_eq!(send(&app, keyed("k")).await.problem(), (500, "configuration".into()));

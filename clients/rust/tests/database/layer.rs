@@ -62,42 +62,17 @@ async fn unprotected_scope_ignores_the_key() {
 
     let nobody = IdempotencyLayer::new(database.pool.clone(), |_| None::<i64>);
     let long = IdempotencyLayer::new(database.pool.clone(), |_| "x".repeat(256));
-    let unversioned = database.layer().operation("orders");
-    for layer in [guests().required(true), guests().scope_setting("app.tenant"), nobody, long, unversioned] {
+    for layer in [guests().required(true), guests().scope_setting("app.tenant"), nobody, long] {
         assert_eq!(send(&app(order, layer), keyed("k")).await.problem(), configuration());
     }
     assert!(database.take_orders().await.is_empty());
 }
 
 #[tokio::test]
-async fn options_that_the_database_rejects_are_not_the_fault_of_the_client() {
-    use crate::support::app;
-    for database in [Database::new(1).await, Database::legacy(1).await] {
-        let day = Duration::from_secs(24 * 3600);
-        for mode in [Mode::Transaction, Mode::Attempt] {
-            for operation in ["orders", "", "Orders:v1", "nul\0:v1"] {
-                let response = send(&app(order, database.layer().mode(mode).operation(operation)), keyed("k")).await;
-                assert_eq!(response.problem(), configuration(), "{mode:?} {operation:?}");
-            }
-            let response = send(&app(order, database.layer().mode(mode)), keyed("k".repeat(256))).await;
-            assert_eq!(response.problem(), (400, "invalid_argument".into()));
-        }
-        for lease in [day * 31, Duration::MAX] {
-            let response = send(&app(order, database.attempt_layer().lease(lease)), keyed("k")).await;
-            assert_eq!(response.problem(), configuration(), "{lease:?}");
-        }
-        assert!(database.take_orders().await.is_empty());
-        assert_eq!(send(&app(order, database.attempt_layer().lease(day * 30)), keyed("k")).await.status, 200);
-    }
-}
-
-#[tokio::test]
-async fn mistakes_name_their_option_or_troubleshooting_entry() {
+async fn mistakes_name_their_troubleshooting_entry() {
     let (database, (log, _guard)) = (Database::new(1).await, Log::capture());
     send(&app(order, database.layer().schema("missing")), keyed("k")).await;
-    send(&app(order, database.layer().mode(Mode::Transaction).operation("orders")), keyed("k")).await;
     for end in [
-        r#"the layer for "orders" has an invalid option error.sources=[operation must be a name"#,
         "if it moves money. See troubleshooting.md#a-route-is-not-set-up in the manual.",
         "to schema(). See troubleshooting.md#a-function-is-not-found in the manual.",
     ] {

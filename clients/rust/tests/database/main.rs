@@ -18,6 +18,7 @@ mod install;
 mod layer;
 mod nesting;
 mod once;
+mod options;
 mod recovery;
 mod replay;
 mod secrets;

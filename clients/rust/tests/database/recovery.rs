@@ -21,7 +21,10 @@ async fn recover<F: Future<Output = Result<Verdict, BoxError>>>(
     pool: &PgPool,
     decide: impl FnMut(UnsettledAttempt) -> F,
 ) -> Result<Value, Error> {
-    recover_after(pool, decide, Duration::ZERO, Duration::ZERO).await
+    // Lets the shortest valid attempt_timeout pass.
+    let timeout = Duration::from_millis(1);
+    tokio::time::sleep(timeout).await;
+    recover_after(pool, decide, Duration::ZERO, timeout).await
 }
 
 /// Returns the counts that are not zero.

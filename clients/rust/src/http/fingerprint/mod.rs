@@ -14,7 +14,7 @@ use sha2::{Digest, Sha256};
 
 use self::form::hex;
 use super::encoding::{self, content_type, media_type};
-use crate::database::{Detail, Error};
+use crate::database::{Detail, Error, checks};
 
 /// Larger JSON and URL-encoded bodies are hashed as bytes.
 const MAX_PARSED_BYTES: usize = 16 << 20;
@@ -44,10 +44,8 @@ pub(crate) struct Secret(Hmac<Sha256>);
 
 impl Secret {
     pub fn new(secret: &[u8]) -> Result<Self, Error> {
-        let keyed = Hmac::new_from_slice(secret).ok().filter(|_| !secret.is_empty());
-        keyed.map(Self).ok_or_else(|| {
-            Error::configuration("fingerprint_secret is empty; pass at least 32 random bytes, or omit the option")
-        })
+        checks::fingerprint_secret(secret)?;
+        Hmac::new_from_slice(secret).map(Self).map_err(|error| Error::configuration(error.to_string()))
     }
 
     fn sign(&self, digest: &str) -> String {
