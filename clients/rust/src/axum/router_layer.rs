@@ -6,9 +6,7 @@ use std::sync::Arc;
 use axum::http::request::Parts;
 
 use super::layer::IdempotencyLayer;
-use super::service::Idempotency;
-
-pub(super) type Exemption = dyn Fn(&Parts) -> bool + Send + Sync;
+use super::service::{Exemption, Idempotency};
 
 /// The layer for a whole router, which [`IdempotencyLayer::exempt`] creates. The [module](super#a-whole-router) has an
 /// example.

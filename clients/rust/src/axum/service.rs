@@ -8,18 +8,20 @@ use std::{fmt, mem};
 use axum::BoxError;
 use axum::body::{Body, Bytes, HttpBody};
 use axum::http::Request;
+use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use futures_util::future::BoxFuture;
 use tower_service::Service;
 
 use super::nesting::yields_to_outer;
-use super::router_layer::Exemption;
 use crate::attempt::start::start;
 use crate::database::transaction::IN_TRANSACTION;
 use crate::http::key::takes_key;
 use crate::http::{Config, Mode, Upload};
 use crate::transaction::begin::Role;
 use crate::transaction::commit::Exchange;
+
+pub(super) type Exemption = dyn Fn(&Parts) -> bool + Send + Sync;
 
 /// The service that [`IdempotencyLayer`](crate::axum::IdempotencyLayer) creates.
 ///
