@@ -1,7 +1,9 @@
 // Idempotency-Key support for Express.
 import type { ErrorRequestHandler, Request, RequestHandler } from 'express';
+import { setupError } from './database/setup-error.js';
 import { inAttempt } from './express/attempt.js';
 import { inTransaction } from './express/transaction.js';
+import { checkDefaults } from './http/nesting.js';
 import type { RouteOptions } from './http/options.js';
 import { problem } from './http/problem.js';
 import { observeResponse } from './node/attempt/response-tap.js';
@@ -39,13 +41,23 @@ export const mapErrors: ErrorRequestHandler = (error, _request, response, next) 
  * The handler must respond, throw or call `next(error)`. In transaction mode, `next()` without an error rolls back with
  * 500. If no parser has read the body, the adapter buffers it, up to `maxRequestBytes`, and the handler can still read
  * it.
+ *
+ * `handler` can also be a router, whose middleware then counts as part of the handler. A request that matches none of
+ * its routes passes on.
  */
 export function idempotency(defaults: Options) {
+  checkDefaults(defaults);
   // eslint-disable-next-line @typescript-eslint/no-explicit-any -- These are Express's own defaults.
   return function idempotent<Params = Request['params'], ResBody = any, ReqBody = any, Query = Request['query']>(
     handler: RequestHandler<Params, ResBody, ReqBody, Query>,
     options: Partial<Options> = {},
   ): RequestHandler<Params, ResBody, ReqBody, Query> {
+    if (typeof handler !== 'function') {
+      throw setupError(
+        'idempotent is not middleware; pass it a handler or a router, as in app.use(idempotent(router))',
+        'a-route-is-not-set-up',
+      );
+    }
     const merged = { ...defaults, ...options };
     return merged.mode === 'attempt' ? inAttempt(handler, merged) : inTransaction(handler, merged);
   };

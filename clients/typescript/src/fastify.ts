@@ -1,7 +1,9 @@
 // Idempotency-Key support for Fastify.
 import type { FastifyReply, FastifyRequest, preParsingHookHandler, RouteShorthandOptions } from 'fastify';
 import { inAttempt } from './fastify/attempt.js';
+import { send } from './fastify/nesting.js';
 import { inTransaction } from './fastify/transaction.js';
+import { checkDefaults } from './http/nesting.js';
 import type { RouteOptions } from './http/options.js';
 import { problem } from './http/problem.js';
 import { observeBody } from './node/request.js';
@@ -23,7 +25,7 @@ export const captureBody: preParsingHookHandler = (request, _reply, payload, don
 export function mapErrors(error: Error, request: FastifyRequest, reply: FastifyReply): void {
   const mapped = problem(error, (cause) => request.log.error(cause));
   if (!mapped) throw error;
-  reply.code(mapped.status).headers(Object.fromEntries(mapped.headers)).send(mapped.body);
+  send(reply, mapped);
 }
 
 /**
@@ -33,9 +35,10 @@ export function mapErrors(error: Error, request: FastifyRequest, reply: FastifyR
  *
  * The key is reserved after all preHandler hooks, including those that a plugin adds in onRoute, so a replay passes
  * them too. A multipart body that the handler reads with `request.file()` is buffered first, up to `maxRequestBytes`.
- * Attempt mode also needs `wrapHandler`.
+ * Attempt mode also needs `wrapHandler`. To protect all routes of a plugin, call `idempotent` in an onRoute hook.
  */
 export function idempotency(defaults: Options) {
+  checkDefaults(defaults);
   return function idempotent<const T extends object = object>(
     routeOptions?: T & RouteShorthandOptions,
     options: Partial<Options> = {},

@@ -1,6 +1,7 @@
 // Idempotency-Key support for handlers that take a Request and return a Response, such as Next.js route handlers.
 import { inAttempt } from './fetch/attempt.js';
 import { inTransaction } from './fetch/transaction.js';
+import { checkDefaults, enclosingOf, setEnclosing } from './http/nesting.js';
 import type { RouteOptions } from './http/options.js';
 import { problem } from './http/problem.js';
 import { toResponse } from './web/response.js';
@@ -21,12 +22,21 @@ export type Options<R extends Request = Request> = RouteOptions<R>;
  * code makes of another error, so return such responses from the handler.
  */
 export function idempotency<Base extends Request = Request>(defaults: Options<Base>) {
+  checkDefaults(defaults);
   return function idempotent<R extends Base, Rest extends unknown[]>(
     handler: (request: R, ...rest: Rest) => Response | Promise<Response>,
     options: Partial<Options<R>> = {},
   ): (request: R, ...rest: Rest) => Promise<Response> {
     const merged: Options<R> = { ...defaults, ...options };
-    return merged.mode === 'attempt' ? inAttempt(handler, merged) : inTransaction(handler, merged);
+    const protect = merged.mode === 'attempt' ? inAttempt(handler, merged) : inTransaction(handler, merged);
+    return async (request, ...rest) => {
+      const outer = enclosingOf(request);
+      try {
+        return await protect(request, ...rest);
+      } finally {
+        setEnclosing(request, outer); // The caller may pass the same object again.
+      }
+    };
   };
 }
 

@@ -1,6 +1,7 @@
 // Idempotency-Key support for NestJS, on Express or Fastify.
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { Observable } from 'rxjs';
+import { checkDefaults } from './http/nesting.js';
 import type { RouteOptions } from './http/options.js';
 import { problem } from './http/problem.js';
 import { inAttempt } from './nestjs/attempt.js';
@@ -64,7 +65,9 @@ export function idempotency<Provider = AnyProvider, Request extends object = Any
   ): new (provider: Provider) => IdempotencyInterceptor<Request> {
     class InjectedIdempotencyInterceptor extends IdempotencyInterceptor<Request> {
       constructor(provider: Provider) {
-        super({ ...getDefaults(provider), ...options });
+        const defaults = getDefaults(provider);
+        checkDefaults(defaults);
+        super({ ...defaults, ...options });
       }
     }
     // TypeScript emits the same metadata for an @Injectable() class. NestJS has loaded reflect-metadata.

@@ -116,6 +116,7 @@ export class Claim {
   private hasProviderResponded = false;
   private withholdsRefusals = true;
   private isTimedOut = false;
+  private rejection?: Error;
   private finished?: Promise<void>;
 
   constructor(
@@ -175,15 +176,21 @@ export class Claim {
     this[fact] = true;
   }
 
+  /** Reports an error of this package that has kept the handler from running. */
+  reject(error: Error): void {
+    this.isNotPerformed = true;
+    this.rejection = error;
+  }
+
   /**
-   * Returns the response to send instead, if this one could hide the effect of an earlier run: a client takes a 4xx as
-   * final, and pays again with a new key. Call `finish` before sending it.
+   * Returns the response to send instead, after `reject`, or if this one could hide the effect of an earlier run: a
+   * client takes a 4xx as final, and pays again with a new key. Call `finish` before sending it.
    */
   substitute(status: number, headers: Iterable<[string, string]>): HttpResponse | undefined {
     const isFinal = isClientError(status) && ruleFor(status).attempt === 'store';
-    if (!isFinal || !this.withholdsRefusals || this.hasProviderResponded) return undefined;
+    if (!this.rejection && (!isFinal || !this.withholdsRefusals || this.hasProviderResponded)) return undefined;
     this.replacedStatus = status;
-    const response = problem(new OutcomeUnknownError(UNSETTLED))!;
+    const response = problem(this.rejection ?? new OutcomeUnknownError(UNSETTLED), this.log)!;
     return { ...response, headers: [...sharedHeaders([...headers], this.outerHeaders), ...response.headers] };
   }
 
@@ -231,7 +238,8 @@ export class Claim {
 
   private async decide(outcome: Captured | string, hasStopped: boolean): Promise<Ending> {
     const { replacedStatus } = this;
-    if (replacedStatus) return () => this.giveUp(`status ${replacedStatus} after an unsettled run`, false);
+    if (replacedStatus && !this.rejection)
+      return () => this.giveUp(`status ${replacedStatus} after an unsettled run`, false);
     const mayRepeat = hasStopped && !this.isTimedOut;
     const note = typeof outcome === 'string' ? outcome : `status ${outcome.status}`;
     if (this.isNotPerformed && !this.isTimedOut) return () => this.owner.release(note).then(() => 'freed');

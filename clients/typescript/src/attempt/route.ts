@@ -8,13 +8,14 @@ import { setupError } from '../database/setup-error.js';
 import { AWAIT_DURABILITY, type Key } from '../database/statements.js';
 import { Report } from '../http/events.js';
 import type { Fingerprint } from '../http/fingerprint/request.js';
+import { setEnclosing } from '../http/nesting.js';
 import { DEFAULT_OPERATION } from '../http/options.js';
 import { finalUnknown, problem } from '../http/problem.js';
 import type { HeaderList, HttpResponse } from '../http/response.js';
 import { type Incoming, Route } from '../http/route.js';
 import { withEntry } from '../support/troubleshooting.js';
 import { ignore } from '../support/warnings.js';
-import { attemptOf, Claim } from './claim.js';
+import { Claim } from './claim.js';
 import { Connections } from './connections.js';
 
 export interface Exchange<Request> extends Incoming<Request> {
@@ -39,12 +40,12 @@ const REPEATABLE_DEFAULT = withEntry(
 export class AttemptRoute<Request extends object> extends Route<Request> {
   readonly #connections = new Connections(this.options);
 
-  /** If this returns true, the adapter calls the handler directly instead of `admit`. */
+  /** If this returns true, the adapter calls the handler directly instead of `admit`. Throws like `isCovered`. */
   bypasses(incoming: Incoming<Request>): boolean {
+    if (this.isCovered(incoming)) return true;
     // A handler that was written for transaction mode keeps working, on the pool.
     this.bindPool(incoming);
-    // If a request passes two protected routes, the first one's claim covers both.
-    return !this.mayNeedKey(incoming) || attemptOf(incoming.request) !== undefined;
+    return !this.mayApply(incoming);
   }
 
   /** Rejects with any error that the framework should handle, such as one of `scope`. */
@@ -53,6 +54,7 @@ export class AttemptRoute<Request extends object> extends Route<Request> {
     const report = new Report(this.options, log);
     let owned: Claim | undefined;
     try {
+      if (!(await this.enter(exchange))) return 'unprotected';
       const { key } = await this.identify(exchange, report);
       if (!key) return 'unprotected';
       key.scopeSetting = this.options.scopeSetting;
@@ -68,6 +70,7 @@ export class AttemptRoute<Request extends object> extends Route<Request> {
       await claim.readContract();
       if (exchange.hasResponded()) return await claim.skip().then(() => 'responded');
       claim.start(exchange.request, row, exchange.outerHeaders());
+      setEnclosing(exchange.request, { route: this, reject: claim.reject.bind(claim) });
       return claim;
     } catch (error) {
       report.sendError(error);

@@ -2,10 +2,11 @@
 import type { NextFunction, Request, RequestHandler } from 'express';
 import type { ClientBase } from 'pg';
 import { unfit } from '../database/shared-transaction/rejection-errors.js';
+import { enclosingOf, setEnclosing } from '../http/nesting.js';
 import type { RouteOptions } from '../http/options.js';
 import { NodeExchange } from '../node/transaction/exchange.js';
 import { TransactionRoute } from '../transaction/route.js';
-import { isNextError, toError } from './next.js';
+import { isNextError, isRouter, toError } from './next.js';
 
 declare global {
   // eslint-disable-next-line @typescript-eslint/no-namespace -- Express's types are extended through this namespace.
@@ -17,19 +18,32 @@ declare global {
   }
 }
 
+/** Rolls back a request that has left the router without a response. */
+const PASSED_ON = new Error('the request has left the router');
+
 export function inTransaction<Params, ResBody, ReqBody, Query>(
   handler: RequestHandler<Params, ResBody, ReqBody, Query>,
   options: RouteOptions<Request>,
 ): RequestHandler<Params, ResBody, ReqBody, Query> {
   const route = new TransactionRoute(options);
-  return (request, response, next) => {
+  return (request, response, leave) => {
+    const outer = enclosingOf(request);
+    const next: NextFunction = (error?: unknown) => {
+      setEnclosing(request, outer);
+      leave(error);
+    };
     const exchange = new NodeExchange(request as unknown as Request, response);
     if (route.bypasses(exchange)) return handler(request, response, next);
     const routerNext = request.next;
     const call = async () => handler(request, response, next);
     const forward = (error: unknown) => {
       request.next = routerNext;
-      next(error);
+      if (error !== PASSED_ON) return next(error);
+      // A later handler must not succeed after the router's writes were discarded.
+      next(
+        exchange.reviewErrorStatus &&
+          unfit('a router in idempotent() has written, but none of its routes has responded'),
+      );
     };
     void exchange.serve(route, {
       bypass: () => void call().catch((error: unknown) => next(toError(error))),
@@ -38,6 +52,7 @@ export function inTransaction<Params, ResBody, ReqBody, Query>(
         const onError: NextFunction = (error?: unknown) => {
           if (!isNextError(error)) {
             if (response.writableEnded) return;
+            if (isRouter(handler)) return void run.raise(PASSED_ON);
             // Errors in a later handler would not be visible here, so its work could not be rolled back.
             error = unfit('an idempotent() handler must respond instead of calling next()');
           }

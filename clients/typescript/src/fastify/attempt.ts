@@ -9,18 +9,19 @@ import type {
 } from 'fastify';
 import { AttemptRoute } from '../attempt/route.js';
 import { setupError } from '../database/setup-error.js';
+import { SAFE_METHODS } from '../http/key.js';
 import type { RouteOptions } from '../http/options.js';
 import { NodeExchange } from '../node/attempt/exchange.js';
 import { isThenable, type Run } from '../node/attempt/run.js';
 import { ignore } from '../support/warnings.js';
+import { adaptersOf, choiceOf, ifChosen, withAdapter } from './nesting.js';
 
-const INSTALL = "add app.addHook('onRoute', wrapHandler) before the route";
+const INSTALL = "add app.addHook('onRoute', wrapHandler) before the route, and after any hook that calls idempotent()";
 
-// Members of a route's `config`, which Fastify passes to onRoute hooks and to requests.
-const ROUTE = Symbol('attempt route');
-const IS_WRAPPED = Symbol('wrapped');
+/** A member of a route's `config`: the adapters for which `wrapHandler` has wrapped the handler. */
+const WRAPPED = Symbol('wrapped');
 
-type Config = { [ROUTE]?: AttemptRoute<FastifyRequest>; [IS_WRAPPED]?: true };
+const wrappedOf = (config: unknown): unknown[] => (config as { [WRAPPED]?: unknown[] } | undefined)?.[WRAPPED] ?? [];
 
 function exchangeOf(request: FastifyRequest, reply: FastifyReply, missing?: string) {
   const exchange = new NodeExchange(request, reply, (error) => request.log.error(error));
@@ -31,18 +32,33 @@ function exchangeOf(request: FastifyRequest, reply: FastifyReply, missing?: stri
  * An onRoute hook that attempt mode requires: `app.addHook('onRoute', wrapHandler)`, before the routes. The key is
  * claimed in the wrapped handler, and so after every preHandler hook. Other routes are not changed.
  */
-export function wrapHandler(this: { version: string }, routeOptions: { config?: unknown; handler: unknown }): void {
-  const config = routeOptions.config as Config | undefined;
-  const route = config?.[ROUTE];
-  if (!route || config[IS_WRAPPED]) return;
-  if (parseInt(this.version) < 5) throw setupError("mode 'attempt' needs Fastify 5 or later", 'a-route-is-not-set-up');
-  routeOptions.config = { ...config, [IS_WRAPPED]: true };
-  const handler = routeOptions.handler as RouteHandlerMethod;
-  // eslint-disable-next-line no-restricted-syntax -- Once per route.
-  routeOptions.handler = function (this: FastifyInstance, request: FastifyRequest, reply: FastifyReply) {
+export function wrapHandler(
+  this: { version: string },
+  routeOptions: { config?: unknown; handler: unknown; method?: string | string[] },
+): void {
+  // The handler of a WebSocket route has other arguments.
+  if ([routeOptions.method ?? ''].flat().every((method) => SAFE_METHODS.has(method))) return;
+  for (const route of adaptersOf(routeOptions.config)) {
+    const wrapped = wrappedOf(routeOptions.config);
+    if (!(route instanceof AttemptRoute) || wrapped.includes(route)) continue;
+    if (parseInt(this.version) < 5)
+      throw setupError("mode 'attempt' needs Fastify 5 or later", 'a-route-is-not-set-up');
+    routeOptions.config = { ...(routeOptions.config as object), [WRAPPED]: [...wrapped, route] };
+    routeOptions.handler = protect(route, routeOptions.handler as RouteHandlerMethod);
+  }
+}
+
+function protect(route: AttemptRoute<FastifyRequest>, handler: RouteHandlerMethod): RouteHandlerMethod {
+  return function (this: FastifyInstance, request, reply) {
     const exchange = exchangeOf(request, reply);
     const call = () => handler.call(this, request, reply);
-    return route.bypasses(exchange) ? call() : serve(route, exchange, reply, call);
+    const attempt = () => (route.bypasses(exchange) ? call() : serve(route, exchange, reply, call));
+    const choice = choiceOf(route, request, reply);
+    if (!choice) return attempt();
+    return choice.then((isChosen) => {
+      const result = isChosen === undefined ? undefined : isChosen ? attempt() : call();
+      return result === undefined ? reply : result; // Fastify then waits for the reply.
+    });
   };
 }
 
@@ -51,16 +67,18 @@ export function inAttempt(
   options: RouteOptions<FastifyRequest>,
 ): RouteShorthandOptions {
   const route = new AttemptRoute(options);
-  const requireWrapper: preHandlerHookHandler = (request, reply, done) => {
-    if ((request.routeOptions.config as Config)[IS_WRAPPED]) return done();
+  const reportMissing = ifChosen(route, (request, reply, done) => {
     const exchange = exchangeOf(request, reply, INSTALL);
     if (route.bypasses(exchange)) return done();
     exchange.serve(route, { bypass: done, start: ignore, sendPlaceholder: () => void reply.send() }).catch(done);
+  });
+  const requireWrapper: preHandlerHookHandler = function (request, reply, done) {
+    if (wrappedOf(request.routeOptions.config).includes(route)) done();
+    else reportMissing.call(this, request, reply, done);
   };
-  const config: Config = { ...routeOptions.config, [ROUTE]: route, [IS_WRAPPED]: undefined };
   return {
     ...routeOptions,
-    config,
+    config: withAdapter(routeOptions.config, route),
     preHandler: [routeOptions.preHandler ?? [], requireWrapper].flat(),
   } as RouteShorthandOptions;
 }

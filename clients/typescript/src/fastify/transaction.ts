@@ -5,6 +5,7 @@ import type { RouteOptions } from '../http/options.js';
 import type { HeaderMap } from '../node/response.js';
 import { NodeExchange } from '../node/transaction/exchange.js';
 import { TransactionRoute } from '../transaction/route.js';
+import { ifChosen, withAdapter } from './nesting.js';
 import { lastPreHandler, onHandlerEnd } from './private-api.js';
 
 const ON_ERROR = Symbol('onError');
@@ -64,7 +65,8 @@ export function inTransaction(
 
   return {
     ...routeOptions,
-    preHandler: [routeOptions.preHandler ?? [], lastPreHandler(reserve)].flat(),
+    config: withAdapter(routeOptions.config, route),
+    preHandler: [routeOptions.preHandler ?? [], lastPreHandler(ifChosen(route, reserve))].flat(),
     onError: [rollBack, routeOptions.onError ?? []].flat(),
   } as RouteShorthandOptions;
 }

@@ -8,6 +8,7 @@ import { ignore } from '../support/warnings.js';
 import { relay, substitute } from '../web/attempt.js';
 import { toResponse } from '../web/response.js';
 import { honoFingerprint, outerHeadersOf, setResponse } from './context.js';
+import { patternOf } from './routes.js';
 
 const INSTALL = 'add app.use(captureResponse) before all other middleware';
 
@@ -73,6 +74,7 @@ export function inAttempt(options: RouteOptions<Context>): MiddlewareHandler {
       method: c.req.method,
       missing: isHono3(c) ? 'upgrade to Hono 4 or later' : capture ? undefined : INSTALL,
       header: (name) => c.req.header(name),
+      pattern: () => patternOf(c),
       fingerprint: (maxRequestBytes) => honoFingerprint(c.req, maxRequestBytes),
       outerHeaders: () => [...outerHeadersOf(c)],
       hasResponded: () => c.finalized || Boolean(capture?.hasResponded),

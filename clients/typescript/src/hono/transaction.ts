@@ -8,6 +8,7 @@ import type { Run } from '../transaction/run.js';
 import { toResponse } from '../web/response.js';
 import { WebExchange } from '../web/transaction.js';
 import { honoFingerprint, outerHeadersOf, setResponse } from './context.js';
+import { patternOf } from './routes.js';
 
 const WATCH = Symbol('error watch');
 
@@ -61,8 +62,8 @@ class HonoExchange extends WebExchange<Context> {
     super(c, c.req.raw);
   }
 
-  override pattern(): string {
-    return this.request.req.routePath;
+  pattern(): string | undefined {
+    return patternOf(this.request);
   }
 
   override fingerprint(maxRequestBytes?: number): Promise<Fingerprint> {

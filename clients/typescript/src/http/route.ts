@@ -5,11 +5,12 @@ import { isFinished, unfinishedError } from '../core/result.js';
 import type { Row } from '../database/columns.js';
 import { originalPool } from '../database/shared-transaction/pool.js';
 import { Key } from '../database/statements.js';
-import type { Log } from '../support/warnings.js';
+import { type Log, warn } from '../support/warnings.js';
 import { acceptable } from './encoding.js';
-import type { Report } from './events.js';
+import { Report } from './events.js';
 import { type Fingerprint, secretOf, withSecret } from './fingerprint/request.js';
 import { addKeySource, checkKey, KEY_HEADER, parseKey, SAFE_METHODS } from './key.js';
+import { checkNested, enclosingOf, setEnclosing } from './nesting.js';
 import { checkOptions, DEFAULT_OPERATION, MAX_RESPONSE_BYTES, type RouteOptions, scopeName } from './options.js';
 import type { HttpResponse } from './response.js';
 import { toReplay } from './stored.js';
@@ -23,13 +24,18 @@ export interface Incoming<Request> {
   readonly log?: Log;
   /** `name` is in lower case. */
   header(name: string): string | undefined;
+  /** The route's path pattern, for messages. */
+  pattern?(): string | undefined;
   fingerprint(maxRequestBytes?: number): Promise<Fingerprint>;
 }
+
+const nameOf = <Request>(incoming: Incoming<Request>) => `${incoming.method} ${incoming.pattern?.() ?? 'request'}`;
 
 export abstract class Route<Request extends object> {
   // Fastify's request refers to this object. Logging it must not show the options, which can include a secret.
   readonly #options: RouteOptions<Request>;
   readonly #secret?: KeyObject;
+  readonly #warned = new Set<string>();
 
   constructor(options: RouteOptions<Request>) {
     checkOptions(options);
@@ -50,15 +56,55 @@ export abstract class Route<Request extends object> {
     return this.options.log ?? log ?? console.error;
   }
 
+  warnOnce(incoming: Incoming<Request>, problem: string): void {
+    const message = `${nameOf(incoming)}: ${problem}`;
+    if (this.#warned.has(message)) return;
+    this.#warned.add(message);
+    warn(message, this.options.log);
+  }
+
+  /** For a framework that lists a route's adapters: returns this one, or the `inner` one that serves the request. */
+  async choose(incoming: Incoming<Request>, [next, ...rest]: Route<Request>[]): Promise<Route<Request>> {
+    if (!next) return this;
+    if (SAFE_METHODS.has(incoming.method) || (await this.exempts(incoming))) return next.choose(incoming, rest);
+    const { key } = await this.identify(incoming, new Report(this.options, this.logOf(incoming)));
+    for (const inner of key ? [next, ...rest] : [next]) inner.compare(this.options, incoming, Boolean(key));
+    return key ? this : next.choose(incoming, rest);
+  }
+
+  /** Whether an outer adapter already does this one's work. If their options conflict, frees its key and throws. */
+  protected isCovered(incoming: Incoming<Request>): boolean {
+    const outer = enclosingOf(incoming.request);
+    if (!outer) return false;
+    try {
+      const isSame = this.compare(outer.route.options, incoming, Boolean(outer.reject));
+      // A second transaction would take a second connection, which deadlocks once requests hold them all.
+      return Boolean(outer.reject || (isSame && outer.hasTransaction && !this.mayNeedKey(incoming)));
+    } catch (error) {
+      outer.reject?.(error as Error);
+      throw error;
+    }
+  }
+
+  /** Returns false if it is known, without calling the application's functions, that a request needs no protection. */
+  protected mayApply(incoming: Incoming<Request>): boolean {
+    if (SAFE_METHODS.has(incoming.method)) return false;
+    // Even without a key, an inner adapter must know whether the request is exempt.
+    if (this.options.exempt || this.mayNeedKey(incoming)) return true;
+    setEnclosing(incoming.request, { route: this });
+    return false;
+  }
+
+  /** Returns false if the request is exempt. Otherwise, inner adapters compare their options with this one's. */
+  protected async enter(incoming: Incoming<Request>): Promise<boolean> {
+    if (this.options.exempt && (await this.exempts(incoming))) return false;
+    setEnclosing(incoming.request, { route: this });
+    return true;
+  }
+
   /** Makes `transactionOf` return the pool, for a request that has no transaction. */
   protected bindPool(incoming: Incoming<Request>): void {
     new Binding(incoming.request, this.pool, this.logOf(incoming));
-  }
-
-  /** Returns false if it is known, without calling `keyFrom`, that the request runs without a key. */
-  protected mayNeedKey(incoming: Incoming<Request>): boolean {
-    if (SAFE_METHODS.has(incoming.method)) return false;
-    return Boolean(this.options.required || this.options.keyFrom) || this.keyHeaderOf(incoming) !== undefined;
   }
 
   /**
@@ -97,6 +143,23 @@ export abstract class Route<Request extends object> {
     const accepted = await acceptable(response, incoming.header('accept-encoding'), maxResponseBytes);
     report.sendReplay(accepted);
     return accepted;
+  }
+
+  private async exempts({ request }: Incoming<Request>): Promise<boolean> {
+    return (await this.options.exempt?.(request)) === true;
+  }
+
+  /** Returns whether the options are the same. */
+  private compare(outer: RouteOptions<never>, incoming: Incoming<Request>, holdsKey: boolean): boolean {
+    const warning = checkNested(outer, this.options, nameOf(incoming), holdsKey);
+    if (warning) this.warnOnce(incoming, warning);
+    return !warning;
+  }
+
+  /** Returns false if it is known, without calling `keyFrom`, that the request runs without a key. */
+  private mayNeedKey(incoming: Incoming<Request>): boolean {
+    if (SAFE_METHODS.has(incoming.method)) return false;
+    return Boolean(this.options.required || this.options.keyFrom) || this.keyHeaderOf(incoming) !== undefined;
   }
 
   private keyHeaderOf(incoming: Incoming<Request>): string | undefined {

@@ -22,6 +22,9 @@ const OBSERVATION = Symbol('observation');
 
 type Observed = IncomingMessage & { [OBSERVATION]?: Observation };
 
+/** The requests of Express and Fastify name their route in different places. */
+type Routed = object & { route?: { path?: unknown }; routeOptions?: { url?: string } };
+
 /** The request of Express or Fastify, with Node's own objects. */
 export class NodeIncoming<Request extends object> implements Incoming<Request> {
   readonly method: string;
@@ -42,6 +45,11 @@ export class NodeIncoming<Request extends object> implements Incoming<Request> {
 
   header(name: string): string | undefined {
     return this.raw.headers[name]?.toString();
+  }
+
+  pattern(): string | undefined {
+    const { route, routeOptions } = this.request as Routed;
+    return routeOptions?.url ?? route?.path?.toString();
   }
 
   fingerprint(maxRequestBytes?: number): Promise<Fingerprint> {

@@ -38,7 +38,6 @@ const DISGUISED =
 /** The parts of a route that its requests need. */
 interface Policy<Request extends object> extends Route<Request> {
   readonly settings: RunSettings;
-  warnOnce(exchange: Exchange<Request>, problem: string): void;
 }
 
 export class Handling<Request extends object> {

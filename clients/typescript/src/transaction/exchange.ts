@@ -4,8 +4,6 @@ import type { Incoming } from '../http/route.js';
 import type { Run } from './run.js';
 
 export interface Exchange<Request> extends Incoming<Request> {
-  /** The route's path pattern, for warnings. */
-  pattern(): string | undefined;
   receiveBody(maxBytes: number): Promise<void>;
   hasClientLeft(): boolean;
   /** Starts the handler, and reports its response or error to `run`. */

@@ -6,6 +6,7 @@ import { prepareWatching } from '../database/shared-transaction/other-connection
 import { AWAIT_DURABILITY, type Call, type Key, OUTCOME } from '../database/statements.js';
 import { Report } from '../http/events.js';
 import { SAFE_METHODS } from '../http/key.js';
+import { setEnclosing } from '../http/nesting.js';
 import { MAX_REQUEST_BYTES, MAX_RESPONSE_BYTES, type RouteOptions } from '../http/options.js';
 import { problem } from '../http/problem.js';
 import type { HttpResponse } from '../http/response.js';
@@ -13,7 +14,6 @@ import { Route } from '../http/route.js';
 import { isError, isServerError, ruleFor } from '../http/status.js';
 import { raisedStatus } from '../http/thrown.js';
 import { legacySettings } from '../legacy/route-options.js';
-import { warn } from '../support/warnings.js';
 import { Handling } from './commit.js';
 import type { Exchange } from './exchange.js';
 import { RequestTransaction } from './request-transaction.js';
@@ -23,7 +23,6 @@ const RESERVED = OUTCOME.and({ role: "pg_catalog.current_setting('role')" });
 
 export class TransactionRoute<Request extends object> extends Route<Request> {
   readonly settings: RunSettings;
-  private readonly warned = new Set<string>();
 
   constructor(options: RouteOptions<Request>) {
     super(options);
@@ -42,9 +41,10 @@ export class TransactionRoute<Request extends object> extends Route<Request> {
     };
   }
 
-  /** If this returns true, the adapter calls the handler directly instead of `serve`. */
+  /** If this returns true, the adapter calls the handler directly instead of `serve`. Throws like `isCovered`. */
   bypasses(exchange: Exchange<Request>): boolean {
-    if (this.mayNeedKey(exchange)) return false;
+    if (this.isCovered(exchange)) return true;
+    if (this.mayApply(exchange)) return false;
     const isRead = SAFE_METHODS.has(exchange.method) && !this.options.scopeSetting;
     if (!this.settings.usesContext && !isRead) return false;
     this.bindPool(exchange);
@@ -59,6 +59,7 @@ export class TransactionRoute<Request extends object> extends Route<Request> {
     const { options } = this;
     const report = new Report(options, this.logOf(exchange));
     try {
+      if (!(await this.enter(exchange))) return void this.bindPool(exchange);
       const { scope, key } = await this.identify(exchange, report, Boolean(options.scopeSetting));
       if (scope === undefined && this.settings.usesContext) return void this.bindPool(exchange);
       if (!key) await exchange.receiveBody(options.maxRequestBytes ?? MAX_REQUEST_BYTES);
@@ -73,13 +74,6 @@ export class TransactionRoute<Request extends object> extends Route<Request> {
       if (response) return response;
       throw error;
     }
-  }
-
-  warnOnce(exchange: Exchange<Request>, problem: string): void {
-    const message = `${exchange.method} ${exchange.pattern() ?? 'request'}: ${problem}`;
-    if (this.warned.has(message)) return;
-    this.warned.add(message);
-    warn(message, this.options.log);
   }
 
   private async transact(exchange: Exchange<Request>, report: Report, scope?: string, key?: Key, reserve?: Call) {
@@ -104,6 +98,8 @@ export class TransactionRoute<Request extends object> extends Route<Request> {
     if (key) transaction.blocks.settings.ownRole = row.role as string;
     if (!key || row.state === 'acquired') {
       const handling = new Handling(this, exchange, transaction, key);
+      const reject = key && transaction.fail.bind(transaction);
+      setEnclosing(exchange.request, { route: this, hasTransaction: true, reject });
       report.hasRun = true;
       const response = await handling.respond();
       report.send(handling.isCommitted ? 'executed' : rolledBack(response.status));

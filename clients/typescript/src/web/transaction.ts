@@ -30,10 +30,6 @@ export abstract class WebExchange<Context extends object> implements Exchange<Co
     return this.raw.headers.get(name) ?? undefined;
   }
 
-  pattern(): string | undefined {
-    return undefined;
-  }
-
   fingerprint(maxRequestBytes?: number): Promise<Fingerprint> {
     return webFingerprint(this.raw, maxRequestBytes);
   }

@@ -7,9 +7,6 @@ import { wrap } from '../response.js';
 import { keepBody, receiveNodeBody } from '../upload.js';
 import { HeldResponse } from './held-response.js';
 
-/** The requests of Express and Fastify name their route in different places. */
-type Routed = object & { route?: { path?: unknown }; routeOptions?: { url?: string } };
-
 export interface Handler {
   /** Starts the application's handler, and reports its errors to `raise`. Its response is captured. */
   start(raise: (error: unknown, render: () => void) => boolean, run: Run): void;
@@ -62,11 +59,6 @@ export class NodeExchange<Request extends object> extends NodeIncoming<Request> 
     if (this.response.headersSent || this.hasClientLeft()) return listener();
     this.response.once('close', () => listener());
     held.review((status) => void listener(status));
-  }
-
-  pattern(): string | undefined {
-    const { route, routeOptions } = this.request as Routed;
-    return routeOptions?.url ?? route?.path?.toString();
   }
 
   receiveBody(maxBytes: number): Promise<void> {

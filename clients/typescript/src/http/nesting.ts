@@ -1,0 +1,89 @@
+// The rule for an adapter that runs inside another one. The inner options never apply to a key that the outer adapter
+// holds, because after an update of the package, a retry would then be a new key of another operation.
+import { LEASE_MS } from '../core/lease.js';
+import { setupError } from '../database/setup-error.js';
+import { withEntry } from '../support/troubleshooting.js';
+import { KEY_HEADER } from './key.js';
+import {
+  ATTEMPT_TIMEOUT_MS,
+  DEFAULT_OPERATION,
+  MAX_REQUEST_BYTES,
+  MAX_RESPONSE_BYTES,
+  type RouteOptions,
+} from './options.js';
+
+type Options = RouteOptions<never>;
+
+/** The adapter that a request has entered, and that has not exempted it. */
+export interface Enclosing {
+  readonly route: { readonly options: Options };
+  readonly hasTransaction?: boolean;
+  /** Set if the adapter holds a key. Frees it, and makes the error the response, whatever the application sends. */
+  readonly reject?: (error: Error) => void;
+}
+
+// Next.js bundles several copies of the package.
+const ENCLOSING = Symbol.for('pg-idempotency.v1.enclosing');
+
+type Enclosed = { [ENCLOSING]?: Enclosing };
+
+export const enclosingOf = (request: object): Enclosing | undefined => (request as Enclosed)[ENCLOSING];
+
+export function setEnclosing(request: object, enclosing?: Enclosing): void {
+  (request as Enclosed)[ENCLOSING] = enclosing;
+}
+
+/** Ignoring one of these options of the inner adapter can repeat a write or expose data. */
+const ESSENTIAL = ['mode', 'operation', 'storeBody', 'fingerprintSecret', 'required'];
+const NOT_COMPARED = ['pool', 'attemptPool', 'scope', 'exempt', 'keyFrom', 'isFailure', 'onOutcome', 'log'];
+/** Options that are not listed are off by default. */
+const DEFAULTS: Partial<Options> = {
+  mode: 'transaction',
+  operation: DEFAULT_OPERATION,
+  storeBody: true,
+  keyHeader: KEY_HEADER,
+  schema: 'idempotency',
+  waitTimeoutMs: 0,
+  leaseMs: LEASE_MS,
+  attemptTimeoutMs: ATTEMPT_TIMEOUT_MS,
+  maxRequestBytes: MAX_REQUEST_BYTES,
+  maxResponseBytes: MAX_RESPONSE_BYTES,
+  unusedTransaction: 'warn',
+};
+
+/**
+ * Call this before the handler runs. If the outer adapter `holdsKey`, an essential difference throws
+ * `ConfigurationError`. For any other difference, it returns a warning without `routeName`.
+ */
+export function checkNested(outer: Options, inner: Options, routeName: string, holdsKey: boolean): string | undefined {
+  const names = (Object.keys({ ...outer, ...inner }) as (keyof Options)[])
+    .filter((name) => !NOT_COMPARED.includes(name) && valueOf(outer, name) !== valueOf(inner, name))
+    // If only the outer adapter requires a key, the inner one loses nothing.
+    .filter((name) => name !== 'required' || inner.required);
+  if (!names.length) return undefined;
+  const essential = names.filter((name) => ESSENTIAL.includes(name));
+  const problem =
+    "the route's adapter runs inside another adapter, which would ignore its " +
+    `${(essential.length ? essential : names).join(', ')}; ` +
+    'exempt the route from the outer adapter, or give both the same options';
+  if (essential.length && holdsKey) throw setupError(`${routeName}: ${problem}`, 'two-adapters-conflict');
+  return withEntry(problem, 'two-adapters-conflict');
+}
+
+function valueOf(options: Options, name: keyof Options): unknown {
+  // A null waitTimeoutMs selects the database's setting.
+  if (name === 'waitTimeoutMs' && options[name] === null) return null;
+  const value = options[name] ?? DEFAULTS[name] ?? false;
+  if (name === 'keyHeader') return String(value).toLowerCase();
+  return name === 'fingerprintSecret' && value ? Buffer.from(value as string).toString('hex') : value;
+}
+
+/** Checks the options that all routes of `idempotency()` share. */
+export function checkDefaults(defaults?: Pick<Options, 'exempt'>): void {
+  if (defaults?.exempt === undefined) return;
+  throw setupError(
+    "exempt is not allowed in the defaults, because an exempt route's own adapter would inherit it and protect nothing; " +
+      'pass it to the idempotent() call for the router or the application',
+    'an-option-is-rejected',
+  );
+}

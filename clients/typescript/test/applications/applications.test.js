@@ -1,0 +1,166 @@
+// One adapter around a whole application, its exemptions, and routes that have their own adapter.
+import assert from 'node:assert/strict';
+import { randomUUID } from 'node:crypto';
+import { before, describe, test } from 'node:test';
+import { transactionOf } from 'pg-idempotency';
+import { admin, count, insert, newPool, until } from '../support/database.js';
+import { FRAMEWORKS } from '../support/servers.js';
+import { start } from './servers.js';
+
+const MODES = ['transaction', 'attempt'];
+const pool = newPool();
+
+const header = (request, name) => {
+  const { headers } = request.req?.raw ?? request;
+  return headers.get?.(name) ?? headers[name];
+};
+const summary = ({ status, replayed, reason }) => [status, reason ?? (replayed ? 'replayed' : 'ran')].join(' ');
+
+/** Each test is a new customer, whose `send` returns the summary of the response. */
+function newCustomer(application) {
+  const name = randomUUID();
+  const records = `SELECT k.operation, a.state FROM idempotency.idempotency_keys AS k,
+                          idempotency.find_attempt(k.scope, k.operation, k.request_key) AS a WHERE k.scope = $1`;
+  return {
+    send: async (path, { headers, ...rest } = {}) =>
+      summary(await application({ path, headers: { 'x-customer': name, 'content-length': 2, ...headers }, ...rest })),
+    orders: () => count(name),
+    records: async () => (await admin.query(records, [name])).rows.map((row) => `${row.operation} ${row.state}`),
+  };
+}
+
+async function placeOrder(request) {
+  await transactionOf(request).query(insert(header(request, 'x-customer')));
+  return { connections: pool.totalCount - pool.idleCount };
+}
+
+for (const framework of FRAMEWORKS) {
+  for (const mode of MODES) {
+    describe(`${framework}, ${mode} mode`, () => {
+      const logged = [];
+      const warnings = (path) =>
+        logged
+          .filter(({ name }) => name === 'IdempotencyWarning')
+          .map(({ message }) => message)
+          .filter((message) => framework === 'fetch' || message.startsWith(`POST ${path}: `));
+      const scope = (request) => header(request, 'x-customer');
+      const shared = { pool, scope, mode, log: (error) => logged.push(error) };
+      const otherMode = MODES.find((each) => each !== mode);
+      const ESSENTIAL = {
+        mode: otherMode,
+        operation: 'own:v1',
+        storeBody: false,
+        fingerprintSecret: 's'.repeat(32),
+        required: true,
+      };
+      const routes = {
+        '/orders': undefined,
+        // Explicit defaults, another spelling of the header and other functions are no difference.
+        '/same': { ...shared, scope: () => 'other', storeBody: true, keyHeader: 'idempotency-key', required: false },
+        '/minor': { ...shared, waitTimeoutMs: 5 },
+        ...Object.fromEntries(
+          Object.entries(ESSENTIAL).map(([name, value]) => [`/${name}`, { ...shared, [name]: value }]),
+        ),
+        ...Object.fromEntries(
+          MODES.map((own) => [`/own-${own}`, { ...shared, mode: own, operation: 'own:v1', storeBody: false }]),
+        ),
+      };
+      let application;
+      let scopeCalls = 0;
+      before(async () => {
+        const exempt = async (request) => JSON.parse(header(request, 'x-exempt') ?? 'false');
+        const outer = { ...shared, exempt, scope: (request) => (scopeCalls++, scope(request)) };
+        application = await start(framework, placeOrder, outer, routes);
+      });
+      const exempt = { headers: { 'x-exempt': 'true' } };
+
+      test('every write is protected, and a read is not', async () => {
+        const { send, orders } = newCustomer(application);
+        for (const method of ['POST', 'PUT', 'PATCH', 'DELETE']) {
+          const request = ['/orders', { method, key: method }];
+          assert.deepEqual([await send(...request), await send(...request)], ['201 ran', '201 replayed']);
+        }
+        assert.equal(await orders(), 4);
+        assert.equal(
+          await send('/orders', { method: 'GET', key: 'POST', headers: { 'content-length': 0 } }),
+          '201 ran',
+        );
+      });
+
+      // A Fetch API function has no routes that the adapter could see.
+      if (framework !== 'fetch') {
+        test('an unmatched path gets 404, and leaves its key free', async () => {
+          const { send, records } = newCustomer(application);
+          for (const key of ['k', 'k', '']) assert.equal(await send('/missing', { key }), '404 ran');
+          const isClaimed = framework === 'express' && mode === 'attempt';
+          assert.deepEqual(await records(), isClaimed ? ['http:v1 released'] : []);
+        });
+      }
+
+      test('only true exempts a request', async () => {
+        const { send, records } = newCustomer(application);
+        scopeCalls = 0;
+        assert.deepEqual([await send('/orders', exempt), await send('/orders', exempt)], ['201 ran', '201 ran']);
+        assert.deepEqual([scopeCalls, await records()], [0, []]);
+        await send('/orders', { headers: { 'x-exempt': '"true"' } });
+        assert.equal(await send('/orders'), '201 replayed');
+      });
+
+      for (const own of MODES) {
+        test(`an exempt route has its own adapter in ${own} mode`, async () => {
+          const { send, orders, records } = newCustomer(application);
+          const path = `/own-${own}`;
+          logged.length = 0;
+          assert.deepEqual([await send(path, exempt), await send(path, exempt)], ['201 ran', '410 gone']);
+          assert.equal(await send(path, { ...exempt, key: '' }), '201 ran');
+          assert.deepEqual([await orders(), await records(), logged], [2, ['own:v1 completed'], []]);
+        });
+      }
+
+      test('an inner adapter with the same options adds nothing', async () => {
+        const { send, orders, records } = newCustomer(application);
+        logged.length = 0;
+        assert.deepEqual([await send('/same'), await send('/same')], ['201 ran', '201 replayed']);
+        assert.deepEqual([await orders(), await records()], [1, ['http:v1 completed']]);
+        await until(() => pool.totalCount === pool.idleCount);
+        const { body } = await application({ path: '/same', key: '', headers: { 'x-customer': 'guest' } });
+        assert.deepEqual([JSON.parse(body).connections, logged], [mode === 'transaction' ? 1 : 0, []]);
+      });
+
+      test('a minor difference is logged once', async () => {
+        const { send } = newCustomer(application);
+        logged.length = 0;
+        const responses = [await send('/minor'), await send('/minor'), await send('/minor', { key: 'other' })];
+        assert.deepEqual(responses, ['201 ran', '201 replayed', '201 ran']);
+        assert.equal(warnings('/minor').length, 1);
+        assert.match(warnings('/minor')[0], /ignore its waitTimeoutMs;.*two-adapters-conflict/s);
+      });
+
+      // All adapters share the comparison.
+      for (const name of framework === 'fetch' ? Object.keys(ESSENTIAL) : ['mode', 'storeBody']) {
+        test(`another ${name} is rejected before the handler, and frees the key`, async () => {
+          const { send, orders, records } = newCustomer(application);
+          logged.length = 0;
+          for (let tries = 0; tries < 2; tries++) assert.equal(await send(`/${name}`), '500 configuration');
+          const isClaimed = mode === 'attempt' && framework !== 'fastify';
+          assert.deepEqual([await orders(), await records()], [0, isClaimed ? ['http:v1 released'] : []]);
+          assert.match(logged[0].message, new RegExp(`^POST (/${name}|request): .* ignore its ${name};`));
+          // A released key keeps its mode and its fingerprint.
+          if (isClaimed && ['mode', 'fingerprintSecret'].includes(name)) return;
+          assert.deepEqual([await send(`/${name}`, exempt), await orders()], ['201 ran', 1]);
+        });
+      }
+
+      test('without a key, the inner adapter works alone, and a difference is logged', async () => {
+        const { send, orders } = newCustomer(application);
+        logged.length = 0;
+        assert.equal(await send('/required', { key: '' }), '400 invalid_key');
+        for (const path of ['/mode', '/operation']) assert.equal(await send(path, { key: '' }), '201 ran');
+        assert.equal(await orders(), 2);
+        for (const name of ['required', 'mode', 'operation']) {
+          assert.equal(warnings(`/${name}`).filter((message) => message.includes(`ignore its ${name};`)).length, 1);
+        }
+      });
+    });
+  }
+}
