@@ -3,11 +3,14 @@ import type { Server } from 'node:http';
 import { drainAttempts } from 'pg-idempotency';
 
 /**
- * On SIGTERM, stops accepting requests, waits for the running ones and for their attempts, calls `close` to end the
- * pool, and exits. `limitMs` must be shorter than the time until SIGKILL, which is 30 seconds in Kubernetes.
+ * On SIGTERM or SIGINT, stops accepting requests, waits for the running ones and for their attempts, calls `close` to
+ * end the pool, and exits. `limitMs` must be shorter than the platform's time until SIGKILL, such as 30 seconds in
+ * Kubernetes.
  */
 export function stopOnSigterm(server: Server, close: () => Promise<unknown>, limitMs = 25_000): void {
-  process.once('SIGTERM', async () => {
+  // The listeners stay, because a signal can arrive twice: from the terminal, and from a launcher such as npm.
+  const signaled = new Promise((resolve) => process.on('SIGTERM', resolve).on('SIGINT', resolve));
+  void signaled.then(async () => {
     const deadline = Date.now() + limitMs;
     // A client that keeps its connection open must not delay the shutdown.
     server.prependListener('request', (_request, response) => response.setHeader('Connection', 'close'));

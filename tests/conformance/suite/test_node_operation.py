@@ -14,6 +14,7 @@ from support import HERE, until
 
 pytestmark = [pytest.mark.only("express"), pytest.mark.once, pytest.mark.direct, pytest.mark.slow]
 FREE, HELD = 61, 62  # Advisory locks.
+SIGNALS = dict.fromkeys(["express", "nestjs", "fetch"], signal.SIGTERM) | dict.fromkeys(["fastify", "hono"], signal.SIGINT)
 
 
 class Server:
@@ -55,7 +56,7 @@ def start(database, tmp_path):
         yield lambda framework, limit_ms: Server(stack, database, tmp_path / "log", framework, limit_ms)
 
 
-@pytest.mark.parametrize("framework", ["express", "fastify", "nestjs", "hono", "fetch"])
+@pytest.mark.parametrize("framework", SIGNALS)
 def test_shutdown_loses_no_outcome_and_each_is_observed(database, start, framework):
     server = start(framework, 600_000)
     for _ in range(2):  # These connections stay open.
@@ -67,8 +68,9 @@ def test_shutdown_loses_no_outcome_and_each_is_observed(database, start, framewo
     left.close()
     early.close()
 
-    server.process.send_signal(signal.SIGTERM)
+    server.process.send_signal(SIGNALS[framework])
     server.await_line("closed")
+    server.process.send_signal(SIGNALS[framework])  # A launcher can forward a signal that the process also got.
     assert server.states() == {"done": "completed", "left": "pending", "early": "pending"}
     database.execute("SELECT pg_advisory_unlock(%s)", [HELD])
     assert server.process.wait(120) == 0, server.log.read_text()
