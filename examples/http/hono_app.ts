@@ -21,7 +21,7 @@ app.use(async (c, next) => {
 });
 
 app.post('/orders', idempotent(), async (c) => {
-  const values = [c.get('customer'), (await c.req.json()).item];
+  const values = [c.get('customer'), (await c.req.json<{ item: string }>()).item];
   const { rows } = await transactionOf(c).query('INSERT INTO orders (customer, item) VALUES ($1, $2) RETURNING id', values);
   return c.json(rows[0], 201);
 });
@@ -29,7 +29,7 @@ app.post('/orders', idempotent(), async (c) => {
 const inviting = idempotent({ mode: 'attempt', operation: 'app:v1' });
 
 app.post('/invitations', inviting, async (c) => {
-  const { email } = await c.req.json();
+  const { email } = await c.req.json<{ email: string }>();
   const sql = 'INSERT INTO invitations (customer, email) VALUES ($1, $2) RETURNING id';
   const { rows } = await pool.query(sql, [c.get('customer'), email]);
   await sendInvitation(email);
