@@ -14,7 +14,8 @@ from support import HERE, until
 
 pytestmark = [pytest.mark.only("express"), pytest.mark.once, pytest.mark.direct, pytest.mark.slow]
 FREE, HELD = 61, 62  # Advisory locks.
-SIGNALS = dict.fromkeys(["express", "nestjs", "fetch"], signal.SIGTERM) | dict.fromkeys(["fastify", "hono"], signal.SIGINT)
+SIGNALS = dict.fromkeys(["express", "nestjs", "fetch"], signal.SIGTERM)
+SIGNALS |= dict.fromkeys(["fastify", "hono"], signal.SIGINT)
 
 
 class Server:

@@ -18,7 +18,8 @@ import { idempotency } from 'pg-idempotency/hono';
 const pool = new pg.Pool();
 const log = ({ message }) => console.log(message);
 const app = new Hono().use(idempotency({ pool, scope: () => crypto.randomUUID(), mode: 'transaction', log })());
-await app.post('/orders/:id', (c) => c.json({})).request('/orders/7', { method: 'POST', headers: { 'Idempotency-Key': 'k' } });
+app.post('/orders/:id', (c) => c.json({}));
+await app.request('/orders/7', { method: 'POST', headers: { 'Idempotency-Key': 'k' } });
 await pool.end();
 """
 

@@ -14,7 +14,7 @@ const CHOICE = Symbol('chosen adapter');
 type Config = { [ADAPTERS]?: Adapter[] };
 type Chosen = FastifyRequest & { [CHOICE]?: Promise<Adapter> };
 
-/** The adapters in a route's `config`, which Fastify passes to onRoute hooks and to requests. The outermost is first. */
+/** The adapters in a route's `config`, which Fastify passes to onRoute hooks and to requests; outermost first. */
 export const adaptersOf = (config: unknown): Adapter[] => (config as Config | undefined)?.[ADAPTERS] ?? [];
 
 export const withAdapter = (config: object | undefined, adapter: Adapter): object => ({

@@ -82,8 +82,8 @@ function valueOf(options: Options, name: keyof Options): unknown {
 export function checkDefaults(defaults?: Pick<Options, 'exempt'>): void {
   if (defaults?.exempt === undefined) return;
   throw setupError(
-    "exempt is not allowed in the defaults, because an exempt route's own adapter would inherit it and protect nothing; " +
-      'pass it to the idempotent() call for the router or the application',
+    "exempt is not allowed in the defaults, because an exempt route's own adapter would inherit it and " +
+      'protect nothing; pass it to the idempotent() call for the router or the application',
     'an-option-is-rejected',
   );
 }
