@@ -7,7 +7,10 @@ import { markConnectionError } from './server-errors.js';
 /** Runs a statement with the placeholders $1, $2, ... and returns its rows. */
 export type Query = (text: string, values: (string | null)[]) => Promise<Row[]>;
 
-export const isPool = (database: object): database is Pool => 'totalCount' in database;
+/** For a string, the error of `in` would show it, and it can be a URL with a password. */
+export const hasMember = (value: unknown, name: string): boolean =>
+  Object(value) === value && name in (value as object);
+export const isPool = (database: unknown): database is Pool => hasMember(database, 'totalCount');
 /** Reads a boolean that was cast to text, or that the application's type parsers may have left as text. */
 export const isTrue = (value: unknown): boolean => value === true || value === 't' || value === 'true';
 

@@ -3,7 +3,17 @@ import type { ClientBase, Pool } from 'pg';
 import type { Step, StepResult } from './batch.js';
 import { column, type Row } from './columns.js';
 import { exclusive } from './concurrent-calls.js';
-import { connect, guard, isInTransaction, isPool, isTrue, probeTransaction, type Query } from './connection.js';
+import {
+  connect,
+  guard,
+  hasMember,
+  isInTransaction,
+  isPool,
+  isTrue,
+  probeTransaction,
+  type Query,
+} from './connection.js';
+import { isPrisma, type PrismaClientLike, prismaTransaction } from './prisma.js';
 import { callbackTransaction, supervise } from './shared-transaction/callback.js';
 import { isInRequest } from './shared-transaction/pool.js';
 import { abortedLate } from './shared-transaction/rejection-errors.js';
@@ -17,22 +27,29 @@ export interface Driver<Tx> {
 }
 
 /**
- * The first argument of the core functions: a node-postgres pool or client, whose callbacks receive a client, or a
- * `Driver`, such as the result of `fromDrizzle`. Concurrent calls require a pool; on a single client or transaction,
- * they throw `ConfigurationError`.
+ * The first argument of the core functions: a node-postgres pool or client, whose callbacks receive a client; a Prisma
+ * client, whose callbacks receive its interactive transaction; or a `Driver`, such as the result of `fromDrizzle`.
+ * Concurrent calls require a pool or a Prisma client; on a single connection or transaction, they throw
+ * `ConfigurationError`.
  */
-export type Database<Tx> = Driver<Tx> | Pool | ClientBase;
+export type Database<Tx> = Driver<Tx> | PrismaClientLike<Tx> | Pool | ClientBase;
 
 /** `row` is the result of the call that was sent with BEGIN, if any. */
 type Work<T> = (tx: ClientBase, query: Query, last: Query, row?: Row) => Promise<T>;
 
+export const isNodePostgres = (database: unknown): database is Pool | ClientBase =>
+  !isPrisma(database) && (isPool(database) || hasMember(database, 'query')) && !hasMember(database, 'transaction');
+
 export function toDriver<Tx>(database: Database<Tx>): Driver<Tx> {
-  if ('transaction' in database) {
-    if ('dialect' in database) throw new TypeError('pass fromDrizzle(db), or a Driver for another ORM');
-    return database;
+  if (isPrisma<Tx>(database)) return { transaction: (work) => prismaTransaction(database, work) };
+  if (isNodePostgres(database)) {
+    const driver: Driver<ClientBase> = { transaction: (work) => transact(database, (tx, query) => work(tx, query)) };
+    return driver as Driver<Tx>;
   }
-  const driver: Driver<ClientBase> = { transaction: (work) => transact(database, (tx, query) => work(tx, query)) };
-  return driver as Driver<Tx>;
+  if (hasMember(database, 'transaction') && !hasMember(database, 'dialect')) return database;
+  throw new TypeError(
+    'database must be a node-postgres pool or client, a Prisma client, fromDrizzle(db), or a Driver for another ORM',
+  );
 }
 
 const TESTING = "SELECT nullif(current_setting('idempotency.transactional_tests', true), '')::boolean::text AS testing";
@@ -56,8 +73,8 @@ export function keyedTransaction<Tx, T>(
 ): Promise<T> {
   const run = async (tx: unknown, query: Query, last: Query, row?: Row) =>
     work(tx as Tx, last, row ?? (await first.run(query)), query);
-  if ('transaction' in database) return toDriver(database).transaction((tx, query) => run(tx, query, query));
-  return transact(database, run, first);
+  if (isNodePostgres(database)) return transact(database, run, first);
+  return toDriver(database).transaction((tx, query) => run(tx, query, query));
 }
 
 async function transact<T>(database: Pool | ClientBase, work: Work<T>, first?: Call): Promise<T> {

@@ -10,15 +10,25 @@ const INVALID_VALUE = /^22(001|003|007|008|009|015|021|023|032|P02|P03|P05)$/;
 const UNDEFINED_SCHEMA_OR_FUNCTION = /^(3F000|42883)$/;
 const REASON = /^Reason: (idempotency_\w+)\. ?/;
 const connectionErrors = new WeakSet<object>();
+const serverErrors = new WeakMap<Error, DriverError>();
 
 export const IN_FAILED_TRANSACTION = '25P02';
 
 type Field = 'severity' | 'code' | 'constraint' | 'constraint_name' | 'detail' | 'hint' | 'position';
 type DriverError = Error & Partial<Record<Field, string>>;
 
+export type ServerFields = Pick<DriverError, 'message' | 'code' | 'detail' | 'hint'>;
+
+/** Notes what the server reported, for an error that has it in another form. The error itself stays unchanged. */
+export function markServerError(error: Error, fields: ServerFields): Error {
+  serverErrors.set(error, Object.assign(new Error(fields.message, { cause: error }), fields, { severity: 'ERROR' }));
+  return error;
+}
+
 /** Unwraps the errors of Drizzle and Sequelize, but not an application's own: it has already chosen a response. */
 function driverError(error: unknown): DriverError | undefined {
   if (!(error instanceof Error)) return undefined;
+  if (serverErrors.has(error)) return serverErrors.get(error);
   if ('sql' in error && 'original' in error && error.original instanceof Error) return error.original;
   return 'query' in error && error.cause instanceof Error ? error.cause : error;
 }
@@ -58,7 +68,10 @@ const explained = ({ message, detail, hint }: DriverError): string =>
 export function translateCall(error: unknown, schema: string, name: string): unknown {
   const cause = driverError(error);
   // Only an error in the statement itself has a position; one in a trigger that the statement fires has none.
-  if (!UNDEFINED_SCHEMA_OR_FUNCTION.test(sqlstate(error)) || !cause?.position) return translate(error);
+  // Prisma drops the position, but the message names the missing object in every language.
+  const missing = sqlstate(error) === '3F000' ? schema : name;
+  const isInStatement = serverErrors.has(error as Error) ? cause?.message.includes(missing) : cause?.position;
+  if (!UNDEFINED_SCHEMA_OR_FUNCTION.test(sqlstate(error)) || !isInStatement) return translate(error);
   return setupError(
     `schema "${schema}" has no function ${name}, so "idempotency" is not installed there or is too old; ` +
       'run installSql() in a migration, or pass the schema of an existing installation as the option schema',

@@ -9,9 +9,9 @@ import { translateCall } from './server-errors.js';
 export const DEFAULT_SCHEMA = 'idempotency';
 export const STATE = new Columns({ state: 'state' });
 export const OUTCOME = STATE.and({ replayed: 'replayed', response: 'response', status: 'http_status' });
-/** Makes COMMIT wait until all earlier commits are durable. A standby cannot write the message. */
+/** Makes COMMIT wait until all earlier commits are durable. A standby cannot write the message. Prisma needs text. */
 export const AWAIT_DURABILITY =
-  "SELECT pg_catalog.pg_logical_emit_message(true, 'idempotency', '') WHERE NOT pg_catalog.pg_is_in_recovery()";
+  "SELECT pg_catalog.pg_logical_emit_message(true, 'idempotency', '')::text WHERE NOT pg_catalog.pg_is_in_recovery()";
 
 /** The OIDs of the built-in types. */
 const TYPES = { integer: 23, text: 25, interval: 1186, uuid: 2950, jsonb: 3802 };

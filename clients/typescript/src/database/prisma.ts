@@ -1,0 +1,63 @@
+// The driver for a Prisma client. It uses only two public methods, so Prisma is not a dependency.
+import type { Row } from './columns.js';
+import { exclusive } from './concurrent-calls.js';
+import type { Query } from './connection.js';
+import { ConfigurationError } from './errors.js';
+import { markServerError, type ServerFields } from './server-errors.js';
+
+/** A Prisma client or its interactive transaction. `Tx` is the transaction that the application's callback receives. */
+export interface PrismaClientLike<Tx> {
+  $transaction<T>(work: (tx: Tx) => Promise<T>): Promise<T>;
+  $queryRawUnsafe(text: string, ...values: unknown[]): PromiseLike<unknown>;
+}
+
+type Raw = Pick<PrismaClientLike<unknown>, '$queryRawUnsafe'>;
+
+/** Test for this first: a client has a member for each model, which can be named `transaction` or `query`. */
+export const isPrisma = <Tx>(database: unknown): database is PrismaClientLike<Tx> =>
+  typeof (database as Partial<Raw> | undefined)?.$queryRawUnsafe === 'function';
+
+/** In an interactive transaction, Prisma uses a savepoint. */
+export async function prismaTransaction<Tx, T>(
+  client: PrismaClientLike<Tx>,
+  work: (tx: Tx, query: Query) => Promise<T>,
+): Promise<T> {
+  if (typeof client.$transaction !== 'function') {
+    throw new ConfigurationError(
+      'this release of Prisma cannot nest transactions; pass the client instead of its transaction, ' +
+        "and run your queries on the callback's argument",
+    );
+  }
+  const run = () => client.$transaction((tx) => work(tx, prismaQuery(tx as Raw)));
+  // Only the client has $connect.
+  return '$connect' in client ? run() : exclusive(client, run);
+}
+
+export const prismaQuery =
+  (client: Raw): Query =>
+  async (text, values) => {
+    try {
+      return (await client.$queryRawUnsafe(text, ...values)) as Row[];
+    } catch (error) {
+      const fields = serverFields((error as { meta?: Meta } | undefined)?.meta ?? {});
+      throw fields ? markServerError(error as Error, fields) : error;
+    }
+  };
+
+/** The member `meta` of Prisma's error for a raw query. */
+interface Meta {
+  driverAdapterError?: { cause?: { originalCode?: string; originalMessage?: string; detail?: string; hint?: string } };
+  code?: string;
+  message?: string;
+}
+
+/** Prisma's query engine, before release 7, joins the fields into one message. */
+const JOINED = /^(?:[^:\n]+: )?(.*?)(?:\nDETAIL: (.*?))?(?:\nHINT: (.*))?$/s;
+
+function serverFields({ driverAdapterError, code, message = '' }: Meta): ServerFields | undefined {
+  const { originalCode, originalMessage = '', ...fields } = driverAdapterError?.cause ?? {};
+  if (originalCode) return { code: originalCode, message: originalMessage, detail: fields.detail, hint: fields.hint };
+  if (!/^[0-9A-Z]{5}$/.test(code ?? '')) return undefined;
+  const [, primary, detail, hint] = JOINED.exec(message)!;
+  return { code: code!, message: primary, detail, hint };
+}
