@@ -1,6 +1,8 @@
 // Resolves the keys of an operation that have no outcome, from a scheduled job.
 import type { ClientBase } from 'pg';
 import { rejectGenerator } from '../core/callback.js';
+import { essential, FUNCTION, lenient, numeric, readOptions, readValue, type Rules } from '../core/option-rules.js';
+import { SCHEMA_ONLY } from '../core/options.js';
 import { Result } from '../core/result.js';
 import { column, Columns, type Row } from '../database/columns.js';
 import { isTrue } from '../database/connection.js';
@@ -85,6 +87,15 @@ export interface RecoveryCounts {
   tooRecent: number;
 }
 
+const OLDER_THAN = numeric('a finite number of milliseconds that is not negative', (ms) => ms >= 0 && ms < Infinity);
+const TIMEOUT = numeric('a finite and positive number of milliseconds', (ms) => ms > 0 && ms < Infinity);
+const RULES: Rules<RecoverOptions> = {
+  ...SCHEMA_ONLY,
+  // With the default instead of a longer time, RUN_AGAIN could repeat a run that is still working.
+  attemptTimeoutMs: { ...essential(TIMEOUT, ATTEMPT_TIMEOUT_MS), unset: 'undefined' },
+  log: lenient(FUNCTION),
+};
+
 /** Large, because the database examines all unfinished attempts of the operation for each page. */
 const PAGE_SIZE = 10_000;
 const milliseconds = (time: string) => `1000 * pg_catalog.date_part('epoch', ${time})`;
@@ -130,22 +141,12 @@ export async function recoverAttempts<Tx = ClientBase>(
   operation: string,
   decide: (attempt: UnsettledAttempt) => Verdict<Tx> | PromiseLike<Verdict<Tx>>,
   olderThanMs: number,
-  { attemptTimeoutMs = ATTEMPT_TIMEOUT_MS, schema, log }: RecoverOptions = {},
+  options?: RecoverOptions,
 ): Promise<RecoveryCounts> {
-  if (typeof decide !== 'function') throw new InvalidArgumentError('decide must be a function of the attempt');
-  if (!(
-    Number.isFinite(olderThanMs) &&
-    olderThanMs >= 0 &&
-    Number.isFinite(attemptTimeoutMs) &&
-    attemptTimeoutMs > 0
-  )) {
-    throw new InvalidArgumentError(
-      withEntry(
-        'olderThanMs must be a finite number that is not negative, and attemptTimeoutMs a positive one',
-        'an-attempt-cannot-start',
-      ),
-    );
-  }
+  readValue('decide', decide, FUNCTION, InvalidArgumentError);
+  olderThanMs = readValue('olderThanMs', olderThanMs, OLDER_THAN, InvalidArgumentError);
+  options = readOptions('recoverAttempts()', options, RULES, InvalidArgumentError);
+  const { attemptTimeoutMs = ATTEMPT_TIMEOUT_MS, schema, log } = options;
   const driver = toDriver(database);
   if (await isInOpenTransaction(database)) {
     throw new InTransactionError(

@@ -1,9 +1,11 @@
 // Lets an operator decide what the retries of a request with an unknown outcome get.
 import type { ClientBase } from 'pg';
+import { readOptions, type Rules, when } from '../core/option-rules.js';
+import { SCHEMA_ONLY } from '../core/options.js';
 import { type Database, toDriver } from '../database/driver.js';
 import { InvalidArgumentError } from '../database/errors.js';
 import { type Argument, integer, jsonb, Key, STATE, text } from '../database/statements.js';
-import { DEFAULT_OPERATION } from '../http/options.js';
+import { DEFAULT_OPERATION, OPERATION } from '../http/options.js';
 import { HEADER_NAME, toList } from '../http/response.js';
 import { hasBody, isStorableStatus } from '../http/status.js';
 import { fromStored, toStored } from '../http/stored.js';
@@ -31,6 +33,12 @@ export interface ResolveOptions {
   schema?: string;
 }
 
+const RULES: Rules<ResolveOptions> = {
+  ...SCHEMA_ONLY,
+  note: { ...when('a string with the evidence for the decision', (note) => note != null), unset: 'never' },
+  operation: OPERATION,
+};
+
 /**
  * Resolves a key whose outcome is unknown. The role needs `operate` access. Commits, unless a transaction is already open.
  * Throws `InvalidArgumentError` for a response that could not be replayed, and `WrongStateError` if the attempt is
@@ -41,8 +49,10 @@ export async function resolveAttempt<Tx = ClientBase>(
   scope: string,
   key: string,
   response: Resolution | typeof RUN_AGAIN,
-  { note, operation = DEFAULT_OPERATION, schema }: ResolveOptions,
+  options: ResolveOptions,
 ): Promise<void> {
+  options = readOptions('resolveAttempt()', options, RULES, InvalidArgumentError);
+  const { note, operation = DEFAULT_OPERATION, schema } = options;
   const args =
     response === RUN_AGAIN ? [text('retry'), text(note)] : [text('completed'), text(note), ...toArguments(response)];
   const call = new Key(schema, scope, operation, key).call('reconcile_attempt', STATE, ...args);

@@ -15,7 +15,8 @@ import { withEntry } from '../support/troubleshooting.js';
 import { rejectGenerator } from './callback.js';
 import { track, untrack } from './drain.js';
 import { Lease, LEASE_MS } from './lease.js';
-import type { Options } from './once.js';
+import { essential, FUNCTION, milliseconds, readOptions, readValue, type Rules } from './option-rules.js';
+import { type Options, RULES } from './options.js';
 import { BEGIN_WAIT_MS, type Commit, NOT_RECORDED, Ownership } from './ownership.js';
 import { isFinished, type Outcome, type Result, toOutcome, toResult, unfinishedError } from './result.js';
 
@@ -50,6 +51,13 @@ export interface AttemptOptions<T, Tx> extends Options {
   leaseMs?: number;
 }
 
+const MAX_LEASE_MS = 30 * 86_400_000;
+const ATTEMPT_RULES: Rules<AttemptOptions<unknown, unknown>> = {
+  ...RULES,
+  record: essential(FUNCTION),
+  leaseMs: milliseconds(1, MAX_LEASE_MS),
+};
+
 const BEGUN = OUTCOME.and({
   provider_key: 'provider_key',
   request: 'request',
@@ -78,10 +86,11 @@ export async function attempt<R, T, Tx = ClientBase>(
   key: string,
   request: R,
   fn: (attempt: Attempt<R>) => T | Result<T> | PromiseLike<T | Result<T>>,
-  options: AttemptOptions<T, Tx> = {},
+  options?: AttemptOptions<T, Tx>,
 ): Promise<Outcome<T>> {
+  options = readOptions('attempt()', options, ATTEMPT_RULES);
   const { leaseMs = LEASE_MS, waitTimeoutMs = BEGIN_WAIT_MS } = options;
-  rejectGenerator(fn);
+  rejectGenerator(readValue('fn', fn, FUNCTION));
   rejectGenerator(options.record);
   const driver = toDriver(database);
   const commit: Commit = (statement) => driver.transaction((_, query) => statement.run(query));

@@ -6,7 +6,8 @@ import { type Database, keyedTransaction } from '../database/driver.js';
 import { endedTransaction } from '../database/shared-transaction/rejection-errors.js';
 import { type Argument, AWAIT_DURABILITY, Call, interval, jsonb, text } from '../database/statements.js';
 import { runCallback } from './callback.js';
-import type { Options } from './once.js';
+import { readOptions } from './option-rules.js';
+import { type Options, RULES } from './options.js';
 
 const BEGAN = new Columns({ began: 'extract(epoch FROM pg_catalog.transaction_timestamp())' });
 const ACCEPTED = BEGAN.and({ first: 'accept_message' });
@@ -21,14 +22,15 @@ export async function consume<Tx = ClientBase>(
   messageId: string,
   message: unknown,
   fn: (tx: Tx) => unknown,
-  options: Options = {},
+  options?: Options,
 ): Promise<boolean> {
+  const { schema, waitTimeoutMs, durableReplays } = readOptions('consume()', options, RULES);
   const content: Argument = message == null ? ['jsonb', null] : jsonb(message);
-  const args = [text(subscriber), text(messageId), content, interval(options.waitTimeoutMs)];
-  const accept = new Call(options.schema, 'accept_message', ACCEPTED, args);
+  const args = [text(subscriber), text(messageId), content, interval(waitTimeoutMs)];
+  const accept = new Call(schema, 'accept_message', ACCEPTED, args);
   return keyedTransaction(database, accept, async (tx, last, { first, began }, query) => {
     if (!isTrue(first)) {
-      if (options.durableReplays) await last(AWAIT_DURABILITY, []);
+      if (durableReplays) await last(AWAIT_DURABILITY, []);
       return false;
     }
     await runCallback(database, fn, tx);

@@ -1,5 +1,6 @@
 // The attempts that this process has not finished, and waiting for them before it exits.
 import { MAX_TIMER_MS, nextTurn, within } from '../support/timers.js';
+import { lenient, numeric, readValue } from './option-rules.js';
 
 interface Running {
   warn(reason: string): void;
@@ -9,6 +10,8 @@ interface Running {
 const STATE = Symbol.for('pg-idempotency.v1.running');
 const shared = globalThis as { [STATE]?: { running: Set<Running>; waiting: Set<() => void> } };
 const { running, waiting } = (shared[STATE] ??= { running: new Set(), waiting: new Set() });
+
+const TIMEOUT = lenient(numeric('a number of milliseconds, or drainAttempts() does not wait', (ms) => !isNaN(ms)));
 
 export const track = (attempt: Running): void => void running.add(attempt);
 
@@ -25,7 +28,7 @@ export function untrack(attempt: Running): void {
  * Returns the number of attempts that remain, and logs their keys. Never rejects.
  */
 export async function drainAttempts(timeoutMs: number): Promise<number> {
-  const end = performance.now() + timeoutMs;
+  const end = performance.now() + (readValue('timeoutMs', timeoutMs, TIMEOUT) ?? 0);
   // In the next turn, a finished attempt has released its response, and its caller may have begun another.
   await nextTurn();
   while (running.size && performance.now() < end) {

@@ -3,20 +3,9 @@ import type { ClientBase } from 'pg';
 import { type Database, keyedTransaction } from '../database/driver.js';
 import { AWAIT_DURABILITY, Key, OUTCOME } from '../database/statements.js';
 import { runCallback } from './callback.js';
+import { readOptions } from './option-rules.js';
+import { type Options, RULES } from './options.js';
 import { type Outcome, type Result, toOutcome, toResult } from './result.js';
-
-/** The options of `once` and `consume`, which `attempt` also accepts. */
-export interface Options {
-  /**
-   * How many milliseconds to wait for a transaction that holds the key, before `InProgressError`. `null` uses the
-   * database's setting, which is the default except in `attempt`, where the default is 100.
-   */
-  waitTimeoutMs?: number | null;
-  /** The schema of the extension or the SQL edition. Default: `idempotency`. */
-  schema?: string;
-  /** Makes the COMMIT of a replay wait until the stored result is durable. Only the SQL edition needs it. */
-  durableReplays?: boolean;
-}
 
 /**
  * Runs `fn` once per key and stores its result, a JSON value or a `Result`. An error rolls back the work and frees the
@@ -34,6 +23,9 @@ export interface Options {
  * nothing if `fn` leaves a transaction open, or does what transaction mode rejects in a route, such as writing on the
  * pool instead of `tx`. These checks need node-postgres, with or without Drizzle. With another driver, `fn` must not
  * send COMMIT or ROLLBACK.
+ *
+ * With a Prisma client, `tx` is its interactive transaction, to which the client's `transactionOptions` apply. A write
+ * on the client itself is not detected: it commits separately, so a retry can repeat it.
  */
 export async function once<T, Tx = ClientBase>(
   database: Database<Tx>,
@@ -42,14 +34,15 @@ export async function once<T, Tx = ClientBase>(
   key: string,
   request: unknown,
   fn: (tx: Tx) => T | Result<T> | PromiseLike<T | Result<T>>,
-  options: Options = {},
+  options?: Options,
 ): Promise<Outcome<T>> {
-  const record = new Key(options.schema, scope, operation, key);
-  return keyedTransaction(database, record.reserve(request, options.waitTimeoutMs), async (tx, last, row) => {
+  const { schema, waitTimeoutMs, durableReplays } = readOptions('once()', options, RULES);
+  const record = new Key(schema, scope, operation, key);
+  return keyedTransaction(database, record.reserve(request, waitTimeoutMs), async (tx, last, row) => {
     if (row.state === 'acquired') {
       return toOutcome<T>(await record.finish(toResult(await runCallback(database, fn, tx)), OUTCOME).run(last));
     }
-    if (options.durableReplays) await last(AWAIT_DURABILITY, []);
+    if (durableReplays) await last(AWAIT_DURABILITY, []);
     return toOutcome<T>(row);
   });
 }

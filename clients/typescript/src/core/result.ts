@@ -2,6 +2,13 @@
 import type { Row } from '../database/columns.js';
 import { isTrue } from '../database/connection.js';
 import { InProgressError, OutcomeUnknownError } from '../database/errors.js';
+import { FLAG, type Rule, readOptions } from './option-rules.js';
+
+// The provider may already have acted, so nothing is rejected here. The database checks the status.
+const RULES: Record<'httpStatus' | 'refused', Rule> = {
+  httpStatus: { form: 'a status', read: (value) => value },
+  refused: FLAG,
+};
 
 /** Return this instead of a plain response to set the status (100 to 599) or to store a refusal. */
 export class Result<T> {
@@ -10,8 +17,9 @@ export class Result<T> {
 
   constructor(
     readonly response: T,
-    { httpStatus = 200, refused = false } = {},
+    options?: { httpStatus?: number; refused?: boolean },
   ) {
+    const { httpStatus = 200, refused = false } = readOptions('Result', options, RULES);
     this.httpStatus = httpStatus;
     this.refused = refused;
   }

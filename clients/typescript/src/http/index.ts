@@ -1,9 +1,10 @@
 // The entry point pg-idempotency/http: helpers for operators, and for routes that call attempt() or once() themselves.
 import type { IncomingMessage } from 'node:http';
+import { lenient, readOptions, readValue } from '../core/option-rules.js';
 import { fingerprint as nodeFingerprint } from '../node/request.js';
 import { webFingerprint } from '../web/request.js';
 import { type Fingerprint, secretOf, withSecret } from './fingerprint/request.js';
-import type { RouteOptions } from './options.js';
+import { BYTES, type RouteOptions, SECRET } from './options.js';
 
 export {
   NOT_YET,
@@ -30,9 +31,12 @@ export type { HttpResponse } from './response.js';
 export async function fingerprint(
   request: (IncomingMessage & { originalUrl?: string }) | Request,
   maxRequestBytes?: number,
-  options: Pick<RouteOptions<never>, 'fingerprintSecret'> = {},
+  options?: Pick<RouteOptions<never>, 'fingerprintSecret'>,
 ): Promise<Fingerprint> {
-  const secret = secretOf(options);
+  const secret = secretOf(readOptions('fingerprint()', options, { fingerprintSecret: SECRET }));
+  // Ignoring an object in this position would drop its secret.
+  const rule = typeof maxRequestBytes === 'object' ? BYTES : lenient(BYTES);
+  maxRequestBytes = maxRequestBytes == null ? undefined : readValue('maxRequestBytes', maxRequestBytes, rule);
   const plain =
     'bodyUsed' in request ? webFingerprint(request, maxRequestBytes) : nodeFingerprint(request, maxRequestBytes);
   return withSecret(await plain, secret);

@@ -1,9 +1,26 @@
 // The options of a protected route.
+import { types } from 'node:util';
 import type { Pool } from 'pg';
+import {
+  essential,
+  FLAG,
+  FUNCTION,
+  INVALID,
+  isName,
+  lenient,
+  milliseconds,
+  numeric,
+  readOptions,
+  type Rule,
+  type Rules,
+  toNumber,
+  when,
+} from '../core/option-rules.js';
+import { RULES as CORE_RULES } from '../core/options.js';
 import { isPool } from '../database/connection.js';
-import { ConfigurationError } from '../database/errors.js';
 import { setupError } from '../database/setup-error.js';
 import { MAX_TIMER_MS } from '../support/timers.js';
+import { KEY_HEADER } from './key.js';
 import { HEADER_NAME, type HttpResponse } from './response.js';
 
 /**
@@ -187,41 +204,101 @@ export const MAX_REQUEST_BYTES = 16 * 1024 * 1024;
 export const MAX_RESPONSE_BYTES = 8 * 1024 * 1024;
 const MAX_SCOPE_BYTES = 255;
 
-/** Throws `ConfigurationError` for the first invalid option. */
-export function checkOptions<Request>(options: RouteOptions<Request>): void {
-  const { pool, scope, operation = DEFAULT_OPERATION, isolationLevel, unusedTransaction } = options;
-  const reject = (message: string) => {
-    throw new ConfigurationError(message);
+/** As in the body parsers of Express, `1kb` is 1024 bytes. */
+function toBytes(value: unknown): number {
+  const [, number, unit] = (typeof value === 'string' && /^([\d.]+) *([kmg]?b)$/i.exec(value)) || [];
+  return Math.floor(unit ? Number(number) * 1024 ** 'bkmg'.indexOf(unit[0].toLowerCase()) : toNumber(value));
+}
+
+const matches = (pattern: RegExp, value: unknown) => typeof value === 'string' && pattern.test(value);
+/** A value such as `condition && 'name'` or an empty environment variable selects the default. */
+const orFalsy = (rule: Rule): Rule => ({ ...rule, read: (value) => (value ? rule.read(value) : undefined) });
+const oneOf = (values: readonly unknown[]) =>
+  orFalsy(when(`one of: ${values.join(', ')}`, (value) => values.includes(value)));
+/** For a flag that does harm if it is true by mistake, as it is for the string `'false'`. */
+const strictFlag = (toleratesFalsy: boolean): Rule => ({
+  ...FLAG,
+  tolerate: (value) =>
+    /^(true|t|yes|y|on|1)$/i.test(String(value)) ? true : !value && toleratesFalsy ? false : INVALID,
+});
+
+export const BYTES = numeric("a number of bytes, or a size such as '1mb'", (bytes) => bytes >= 0, toBytes);
+// The database's error for an invalid operation would reach the client as 400.
+export const OPERATION: Rule = {
+  ...when("a name and a version, such as 'orders:v1'", (value) => matches(/^[a-z0-9][a-z0-9_.-]*:v[0-9]+$/, value)),
+  unset: 'undefined',
+  essential: { default: DEFAULT_OPERATION },
+};
+export const SECRET: Rule = {
+  ...when(
+    'a string or a Uint8Array, and not empty; check its environment variable, or omit the option',
+    (value) => (typeof value === 'string' || types.isUint8Array(value)) && value.length,
+  ),
+  unset: 'omitted',
+  essential: {},
+};
+
+function routeRules(isAttempt: boolean): Rules<RouteOptions<never>> {
+  // With an invalid value of these options, requests fail only in transaction mode.
+  const inTransaction = (rule: Rule) => (isAttempt ? lenient(rule) : rule);
+  const onlyInTransaction = (rule: Rule, defaultValue?: unknown) => (isAttempt ? rule : essential(rule, defaultValue));
+  return {
+    pool: { ...essential(when('a node-postgres Pool, or the result of transactionalPool()', isPool)), unset: 'never' },
+    scope: { ...essential(FUNCTION), form: 'a function of the request', unset: 'never' },
+    mode: essential(oneOf(MODES), 'transaction'),
+    exempt: essential(FUNCTION),
+    // No client sends a header under its CGI name, so every request would run unprotected.
+    keyHeader: essential(
+      when(
+        "the name of a header as the client sends it, such as 'X-Idempotency-Key', without 'HTTP_'",
+        (value) => matches(HEADER_NAME, value) && !matches(/^HTTP_/i, value),
+      ),
+      KEY_HEADER,
+    ),
+    keyFrom: { ...essential(FUNCTION), unset: 'undefined' },
+    isFailure: { ...essential(FUNCTION), unset: 'undefined' },
+    onOutcome: FUNCTION,
+    // Attempt mode stores the body for every value but false.
+    storeBody: { ...essential(strictFlag(!isAttempt), true), unset: 'undefined' },
+    fingerprintSecret: SECRET,
+    leaseMs: milliseconds(1, MAX_TIMER_MS),
+    attemptTimeoutMs: milliseconds(1, MAX_TIMER_MS),
+    attemptPool: orFalsy(when('a node-postgres Pool', isPool)),
+    operation: OPERATION,
+    required: essential(FLAG, false),
+    waitTimeoutMs: inTransaction(CORE_RULES.waitTimeoutMs),
+    rollbackClientErrors: onlyInTransaction(inTransaction(strictFlag(true)), false),
+    keepCommittedWrites: onlyInTransaction(FLAG, false),
+    unusedTransaction: oneOf(UNUSED_TRANSACTION),
+    durableReplays: CORE_RULES.durableReplays,
+    maxRequestBytes: lenient(BYTES),
+    maxResponseBytes: inTransaction(BYTES),
+    responseTimeoutMs: inTransaction(milliseconds(1, MAX_TIMER_MS)),
+    isolationLevel: onlyInTransaction(oneOf(ISOLATION_LEVELS)),
+    preparedStatements: FLAG,
+    schema: CORE_RULES.schema,
+    scopeSetting: essential(orFalsy(when("the name of a setting, such as 'app.tenant_id'", isName))),
+    log: lenient(FUNCTION),
   };
-  if (!pool || !isPool(pool)) reject('pool must be a node-postgres Pool, or the result of transactionalPool()');
-  if (typeof scope !== 'function') reject('scope must be a function of the request');
-  // The database's error for an invalid operation would reach the client as 400.
-  if (!/^[a-z0-9][a-z0-9_.-]*:v[0-9]+$/.test(operation)) {
-    reject(`operation '${operation}' must be a name and a version, such as 'orders:v1'`);
+}
+
+const RULES = { transaction: routeRules(false), attempt: routeRules(true) };
+
+/**
+ * Throws `ConfigurationError` for the first option that is rejected. Replaces a value of another type, such as a numeric
+ * string, with the declared one.
+ */
+export function checkOptions<Request>(options: RouteOptions<Request>): void {
+  const checked = readOptions('a route', options, options.mode === 'attempt' ? RULES.attempt : RULES.transaction);
+  for (const name of Object.keys(RULES.attempt) as (keyof typeof checked)[]) {
+    if (options[name] !== checked[name]) Reflect.set(options, name, checked[name]);
   }
-  if (options.mode && !MODES.includes(options.mode)) reject(`mode must be one of: ${MODES.join(', ')}`);
-  if (isolationLevel && !ISOLATION_LEVELS.includes(isolationLevel)) {
-    reject(`isolationLevel must be one of: ${ISOLATION_LEVELS.join(', ')}`);
+  if (checked.keepCommittedWrites && checked.rollbackClientErrors) {
+    throw setupError(
+      'keepCommittedWrites and rollbackClientErrors contradict each other; set only one',
+      'an-option-is-rejected',
+    );
   }
-  if (unusedTransaction && !UNUSED_TRANSACTION.includes(unusedTransaction)) {
-    reject(`unusedTransaction must be one of: ${UNUSED_TRANSACTION.join(', ')}`);
-  }
-  if (options.keepCommittedWrites && options.rollbackClientErrors) {
-    reject('keepCommittedWrites and rollbackClientErrors contradict each other; set only one');
-  }
-  if (options.keyHeader !== undefined && !HEADER_NAME.test(options.keyHeader)) {
-    reject("keyHeader must be the name of a header, such as 'X-Idempotency-Key'");
-  }
-  for (const name of ['keyFrom', 'isFailure', 'onOutcome'] as const) {
-    if (options[name] !== undefined && typeof options[name] !== 'function') reject(`${name} must be a function`);
-  }
-  for (const name of ['leaseMs', 'attemptTimeoutMs'] as const) {
-    const ms = options[name] ?? 1;
-    if (!(typeof ms === 'number' && ms >= 1 && ms <= MAX_TIMER_MS)) {
-      reject(`${name} must be a number of milliseconds from 1 to ${MAX_TIMER_MS}`);
-    }
-  }
-  if (options.attemptPool && !isPool(options.attemptPool)) reject('attemptPool must be a node-postgres Pool');
 }
 
 /** Returns the scope's name, or undefined for `UNPROTECTED`. */

@@ -1,0 +1,33 @@
+// The options that several functions share.
+import { DEFAULT_SCHEMA } from '../database/statements.js';
+import { essential, FLAG, isName, milliseconds, type Rule, type Rules, when } from './option-rules.js';
+
+/** The options of `once` and `consume`, which `attempt` also accepts. */
+export interface Options {
+  /**
+   * How many milliseconds to wait for a transaction that holds the key, before `InProgressError`. `null` uses the
+   * database's setting, which is the default except in `attempt`, where the default is 100.
+   */
+  waitTimeoutMs?: number | null;
+  /** The schema of the extension or the SQL edition. Default: `idempotency`. */
+  schema?: string;
+  /** Makes the COMMIT of a replay wait until the stored result is durable. Only the SQL edition needs it. */
+  durableReplays?: boolean;
+}
+
+// An interval cannot be infinite before PostgreSQL 17. The database does not limit a wait of this length.
+const INDEFINITELY = 1e12;
+const { read: readTime } = milliseconds(0, Number.MAX_SAFE_INTEGER);
+
+export const RULES: Rules<Options> = {
+  waitTimeoutMs: {
+    form: 'a number of milliseconds that is not negative, or null',
+    read: (value) => (value === null ? null : readTime(value === Infinity ? INDEFINITELY : value)),
+    unset: 'undefined',
+  },
+  // Another schema has other keys and contracts.
+  schema: essential(when("the name of a schema, such as 'idempotency'", isName), DEFAULT_SCHEMA),
+  durableReplays: essential(FLAG, false),
+};
+
+export const SCHEMA_ONLY: { schema: Rule } = { schema: RULES.schema };
