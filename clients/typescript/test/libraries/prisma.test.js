@@ -1,0 +1,166 @@
+// The core functions on a Prisma client.
+import assert from 'node:assert/strict';
+import { randomUUID } from 'node:crypto';
+import { test } from 'node:test';
+import { PrismaPg } from '@prisma/adapter-pg';
+import { attempt, consume, once, purge, setRetention } from 'pg-idempotency';
+import { problem } from 'pg-idempotency/http';
+import { reset } from 'pg-idempotency/testing';
+import { admin, atEnd, connection, count, items, select, until } from '../support/database.js';
+import { Prisma, PrismaClient } from './prisma/client/index.js';
+
+// The schema has a model named Transaction, so the client has a member with the name of a Driver's method.
+const transactionOptions = { maxWait: 60_000, timeout: 60_000 };
+const prisma = new PrismaClient({ adapter: new PrismaPg(connection), transactionOptions });
+atEnd(() => prisma.$disconnect());
+
+const never = () => assert.fail('the callback must not run');
+const sessions = (condition) =>
+  select(`SELECT count(*)::int FROM pg_stat_activity WHERE datname = current_database() AND ${condition}`);
+
+function fixture() {
+  const customer = randomUUID();
+  const write = (tx, item = '') => tx.orders.create({ data: { customer, item } });
+  return {
+    customer,
+    write,
+    writeAndFail: (tx) => write(tx).then(() => Promise.reject(new RangeError())),
+    run: (fn, db = prisma, options = {}) => once(db, customer, 'order:v1', 'k', { item: 'lamp' }, fn, options),
+    deliver: (fn, db = prisma, options = {}) => consume(db, customer, 'm', { item: 'lamp' }, fn, options),
+  };
+}
+
+for (const [kind, db] of Object.entries({ client: prisma, 'extended client': prisma.$extends({}) })) {
+  test(`${kind}: a failed callback frees the key, and a retry replays`, async () => {
+    const { customer, write, writeAndFail, run, deliver } = fixture();
+    await assert.rejects(run(writeAndFail, db), RangeError);
+    await assert.rejects(deliver(writeAndFail, db), RangeError);
+    assert.equal(await count(customer), 0);
+    const first = await run(write, db);
+    assert.deepEqual([first.replayed, first.response.customer], [false, customer]);
+    assert.deepEqual(await run(never, db, { durableReplays: true }), { ...first, replayed: true });
+    assert.deepEqual([await deliver(write, db), await deliver(never, db, { durableReplays: true })], [true, false]);
+    assert.equal(await count(customer), 2);
+  });
+}
+
+test('concurrent duplicates wait for the first call', async () => {
+  const { customer, write, run, deliver } = fixture();
+  async function writeWhenOthersWait(tx) {
+    await until(async () => (await sessions("wait_event_type = 'Lock'")) === 2);
+    return write(tx);
+  }
+  const thrice = (call) => Promise.all([1, 2, 3].map(() => call(writeWhenOthersWait)));
+  assert.deepEqual((await thrice(deliver)).sort(), [false, false, true]);
+  assert.deepEqual((await thrice(run)).map(({ replayed }) => replayed).sort(), [false, true, true]);
+  assert.equal(await count(customer), 2);
+});
+
+test('errors are translated', async () => {
+  const { customer, run, deliver } = fixture();
+  const isInProgress = (call) => assert.rejects(call(never, prisma, { waitTimeoutMs: 0 }), { name: 'InProgressError' });
+  await run(() => isInProgress(run));
+  await deliver(() => isInProgress(deliver));
+  await assert.rejects(consume(prisma, customer, 'm', {}, never), { name: 'RequestMismatchError' });
+  await assert.rejects(once(prisma, customer, 'order:v1', 'k', { item: 'desk' }, never), (error) => {
+    assert.deepEqual([error.name, problem(error).status], ['RequestMismatchError', 422]);
+    assert.equal(error.message, 'idempotency key reused with different request');
+    return /Differing paths: \/item/.test(error.cause.detail);
+  });
+  for (const id of ['', undefined]) {
+    await assert.rejects(consume(prisma, customer, id, {}, never), { name: 'InvalidArgumentError' });
+  }
+  for (const schema of ['missing', 'public']) {
+    await assert.rejects(run(never, prisma, { schema }), { name: 'ConfigurationError', message: /installSql/ });
+  }
+  await assert.rejects(consume(prisma, customer, 'nul', '\0', never), (error) => {
+    return error instanceof Prisma.PrismaClientKnownRequestError && problem(error, () => {}).status === 400;
+  });
+});
+
+test("the errors of Prisma's former query engine are translated", async () => {
+  const message = 'ERROR: reused\nDETAIL: Reason: idempotency_request_mismatch. Differing paths: /a.\nHINT: Do not.';
+  const error = Object.assign(new Error(), { code: 'P2010', meta: { code: '22023', message } });
+  const client = { $transaction: (work) => work(client), $queryRawUnsafe: () => Promise.reject(error) };
+  await assert.rejects(fixture().run(never, client), { name: 'RequestMismatchError', message: 'reused' });
+});
+
+test("the callback's database error passes through, and commits nothing even if it is caught", async () => {
+  const { customer, write, run, deliver } = fixture();
+  const duplicate = async (tx) => tx.orders.create({ data: await write(tx) });
+  for (const call of [run, deliver]) {
+    await assert.rejects(call(duplicate), { code: 'P2002' });
+    await assert.rejects(
+      call((tx) => duplicate(tx).catch(() => {})),
+      /25P02/,
+    );
+    await assert.rejects(call((tx) => write(tx, 'commit fails')));
+    await call(write);
+  }
+  assert.equal(await count(customer), 2);
+});
+
+test('an ID is the same key as with node-postgres', async () => {
+  const { customer } = fixture();
+  for (const id of ['2026-01-02T03:04:05.000Z', '{"a": 1}', 7, 2n ** 60n, Buffer.from('é')]) {
+    assert.equal(await consume(prisma, customer, id, null, () => {}), true);
+    assert.equal(await consume(admin, customer, id, null, never), false);
+  }
+});
+
+test("Prisma's timeout rolls back the work and frees the key", async (t) => {
+  const { customer, write, run, deliver } = fixture();
+  for (const call of [run, deliver]) {
+    const timers = t.mock.method(globalThis, 'setTimeout');
+    async function slow(tx) {
+      await write(tx);
+      // Of the two timers with this delay, the first was for maxWait.
+      const timer = timers.mock.calls.findLast(({ arguments: [, ms] }) => ms === transactionOptions.timeout);
+      timers.mock.restore();
+      await timer.arguments[0]();
+    }
+    await assert.rejects(call(slow), { code: 'P2028', message: /expired transaction/ });
+    await call(write);
+  }
+  assert.equal(await count(customer), 2);
+});
+
+test('an interactive transaction is joined with a savepoint', async () => {
+  const { customer, write, writeAndFail, run, deliver } = fixture();
+  async function work(tx) {
+    await write(tx, 'outer');
+    await assert.rejects(deliver(writeAndFail, tx), RangeError);
+    const [first, concurrent] = [deliver(write, tx), run(never, tx)];
+    await assert.rejects(concurrent, { name: 'ConfigurationError', message: /concurrent/ });
+    assert.equal(await first, true);
+    await assert.rejects(consume(tx, customer, 'm', {}, never), { name: 'RequestMismatchError' });
+    await assert.rejects(attempt(tx, customer, 'charge:v1', 'k', {}, never), { name: 'InTransactionError' });
+    assert.equal(await count(customer), 0);
+  }
+  await assert.rejects(
+    prisma.$transaction((tx) => work(tx).then(() => writeAndFail(tx))),
+    RangeError,
+  );
+  await prisma.$transaction(work);
+  assert.deepEqual([await items(customer), await deliver(never)], [['', 'outer'], false]);
+  await assert.rejects(deliver(never, { $queryRawUnsafe: never }), /cannot nest transactions/);
+});
+
+test('a write on the shared client commits separately, so a retry repeats it', async () => {
+  const { customer, write, writeAndFail, deliver } = fixture();
+  await assert.rejects(
+    deliver(() => writeAndFail(prisma)),
+    RangeError,
+  );
+  assert.deepEqual([await deliver(() => write(prisma)), await count(customer)], [true, 2]);
+});
+
+test('the other functions accept a Prisma client', async () => {
+  const { customer, write } = fixture();
+  const schema = 'from prisma';
+  await reset(prisma, { schema });
+  const call = () => attempt(prisma, customer, 'label:v1', 'k', {}, () => 1, { schema, record: (tx) => write(tx) });
+  assert.deepEqual([(await call()).replayed, (await call()).replayed, await count(customer)], [false, true, 1]);
+  await setRetention(prisma, 'label:v1', '1 ms', { schema });
+  await until(() => purge(prisma, { schema, maxRows: 10 }).then(async () => !(await call()).replayed));
+});

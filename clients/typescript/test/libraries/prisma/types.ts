@@ -1,0 +1,21 @@
+// What the compiler infers for a callback's argument. "npm run lint" checks this file; nothing runs it.
+import type { ClientBase, Pool } from 'pg';
+import { attempt, consume, once, purge } from 'pg-idempotency';
+import type { Prisma, PrismaClient } from './client/index.js';
+
+declare const prisma: PrismaClient;
+declare const pool: Pool;
+const data = { customer: 'ada', item: 'lamp' };
+
+export async function check(): Promise<number> {
+  await consume(prisma, 'shop', 'm', data, (tx) => tx satisfies Prisma.TransactionClient);
+  // @ts-expect-error -- The argument is not `any`, and not the client itself.
+  await consume(prisma, 'shop', 'm', data, (tx) => tx.$connect());
+  await prisma.$transaction((outer) => consume(outer, 'shop', 'm', data, (tx) => tx.orders.create({ data })));
+  const extended = prisma.$extends({ model: { orders: { place: () => 1 } } });
+  await consume(extended, 'shop', 'm', data, (tx) => tx.orders.place());
+  await attempt(prisma, 'ada', 'label:v1', 'k', data, () => 1, { record: (tx) => tx.orders.create({ data }) });
+  await purge(prisma);
+  await consume(pool, 'shop', 'm', data, (tx) => tx satisfies ClientBase);
+  return (await once(prisma, 'ada', 'order:v1', 'k', data, (tx) => tx.orders.create({ data }))).response.id;
+}
