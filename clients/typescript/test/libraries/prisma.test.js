@@ -1,6 +1,8 @@
 // The core functions on a Prisma client.
 import assert from 'node:assert/strict';
+import { spawnSync } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
+import { createRequire } from 'node:module';
 import { test } from 'node:test';
 import { PrismaPg } from '@prisma/adapter-pg';
 import { attempt, consume, once, purge, setRetention } from 'pg-idempotency';
@@ -163,4 +165,12 @@ test('the other functions accept a Prisma client', async () => {
   assert.deepEqual([(await call()).replayed, (await call()).replayed, await count(customer)], [false, true, 1]);
   await setRetention(prisma, 'label:v1', '1 ms', { schema });
   await until(() => purge(prisma, { schema, maxRows: 10 }).then(async () => !(await call()).replayed));
+});
+
+test("the callback's argument has the type of the client's transaction", () => {
+  const { resolve } = createRequire(import.meta.url);
+  const flags = '--noEmit --strict --skipLibCheck --module nodenext --lib es2023 --types node'.split(' ');
+  const args = [resolve('typescript/bin/tsc'), ...flags, resolve('./prisma/types.ts')];
+  const { status, stdout } = spawnSync(process.execPath, args, { encoding: 'utf8' });
+  assert.equal(status, 0, stdout);
 });

@@ -1,4 +1,4 @@
-// What the compiler infers for a callback's argument. "npm run lint" checks this file; nothing runs it.
+// What the compiler infers for a callback's argument. A test compiles this file; nothing runs it.
 import type { ClientBase, Pool } from 'pg';
 import { attempt, consume, once, purge } from 'pg-idempotency';
 import type { Prisma, PrismaClient } from './client/index.js';
