@@ -39,6 +39,8 @@ export class IdempotencyInterceptor<Request extends object = AnyRequest> {
 
   /** Throws `ConfigurationError` for an invalid option. */
   constructor(options: Options<Request>) {
+    // The check replaces values such as numeric strings.
+    if (Object.isFrozen(options)) options = { ...options };
     this.protect = options.mode === 'attempt' ? inAttempt(options) : inTransaction(options);
   }
 

@@ -13,6 +13,8 @@ from django.urls import URLPattern, URLResolver
 from .. import http
 from .._core.install import install, migrate
 from .._database.statements import DEFAULT_SCHEMA, checked_retention, contract
+from .._http.exemption import exemption
+from .._http.option_checks import check_arguments
 from .._http.options import Options, Owner
 from .._http.route import Route
 from .._legacy.routes import declared
@@ -117,10 +119,11 @@ def idempotent_patterns(
     check_versions("django")
     route = declared(options)
     check_private_names("django", route.mode)
-    return attach(Adapter(route, _protector(route, scope, using), exempt), patterns)
+    return attach(Adapter(route, _protector(route, scope, using), exemption(exempt, "request")), patterns)
 
 
 def _protector(route: Route, scope: Callable[[Any], Owner], using: str) -> Callable[[Any], Any]:
+    check_arguments(scope=scope, using=using)
     return partial(in_attempt if route.mode == "attempt" else in_transaction, route=route, scope=scope, using=using)
 
 

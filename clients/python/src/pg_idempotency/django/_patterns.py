@@ -18,7 +18,6 @@ from django.urls import URLPattern, URLResolver
 
 from .._http.fingerprint import MULTIPART, media_type
 from .._http.route import SAFE_METHODS, Route
-from .._support.log import warn_once
 from ..errors import setup_error
 from ._nesting import note_handled
 from ._request import django_request, header
@@ -32,23 +31,7 @@ class Adapter:
     route: Route
     protect: Callable[[Any], Any]
     """The decorator of the route's mode."""
-    exempt: Callable[[HttpRequest], object] | None = None
-
-    def __post_init__(self) -> None:
-        if self.exempt is not None and (not callable(self.exempt) or iscoroutinefunction(self.exempt)):
-            raise setup_error(
-                "exempt must be a synchronous function of the request that returns True or False",
-                "an-option-is-rejected",
-            )
-
-    def exempts(self, request: HttpRequest) -> bool:
-        result = self.exempt(request) if self.exempt else False
-        if result and result is not True:
-            warn_once(
-                f"exempt returned a {type(result).__name__}, which exempts nothing; return True or False",
-                "an-option-is-rejected",
-            )
-        return result is True
+    exempts: Callable[[HttpRequest], bool] = lambda _: False
 
     def protect_handler(self, view: Any, request: Any) -> None:
         """Overrides the method that dispatch() will call, on the view instance, which serves only this request."""

@@ -1,7 +1,6 @@
 // The fingerprint of a request, and the secret that keys its digests.
 import { createHmac, createSecretKey, type KeyObject } from 'node:crypto';
-import { types } from 'node:util';
-import { ConfigurationError, InvalidArgumentError, RequestTooLargeError } from '../../database/errors.js';
+import { InvalidArgumentError, RequestTooLargeError } from '../../database/errors.js';
 import { partition } from '../text.js';
 import { queryDigest, requote } from './form.js';
 
@@ -25,16 +24,9 @@ export async function toFingerprint(method: string, target: string, body: string
   return { method, path: requote(path), query: await queryDigest(query), body };
 }
 
-/** Returns a copy of the option's value, if it is given. Throws `ConfigurationError` if it cannot be used. */
-export function secretOf(options: { fingerprintSecret?: unknown }): KeyObject | undefined {
-  // An explicit undefined is usually an unset environment variable.
-  if (!('fingerprintSecret' in options)) return undefined;
-  const { fingerprintSecret: value } = options;
-  const bytes = typeof value === 'string' ? Buffer.from(value) : value;
-  if (types.isUint8Array(bytes) && bytes.length) return createSecretKey(bytes);
-  throw new ConfigurationError(
-    'fingerprintSecret must be a string or a Uint8Array, and not empty; check its environment variable, or omit the option',
-  );
+/** Returns a copy of the option's value, which has been checked. */
+export function secretOf({ fingerprintSecret }: { fingerprintSecret?: string | Uint8Array }): KeyObject | undefined {
+  return fingerprintSecret ? createSecretKey(Buffer.from(fingerprintSecret)) : undefined;
 }
 
 /** With a secret, a copy of the database is not enough to guess a request's content. */
