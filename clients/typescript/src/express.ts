@@ -43,7 +43,7 @@ export const mapErrors: ErrorRequestHandler = (error, _request, response, next) 
  * it.
  *
  * `handler` can also be a router, whose middleware then counts as part of the handler. A request that matches none of
- * its routes passes on.
+ * its routes passes on. In attempt mode, the response of the later handlers is then stored, including a 404.
  */
 export function idempotency(defaults: Options) {
   checkDefaults(defaults);

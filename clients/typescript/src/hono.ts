@@ -2,7 +2,6 @@
 import type { Context, MiddlewareHandler } from 'hono';
 import { inAttempt } from './hono/attempt.js';
 import { outerHeadersOf, setResponse } from './hono/context.js';
-import { isLast } from './hono/routes.js';
 import { inTransaction } from './hono/transaction.js';
 import { checkDefaults } from './http/nesting.js';
 import type { RouteOptions } from './http/options.js';
@@ -18,7 +17,7 @@ export type Options = RouteOptions<Context>;
 /**
  * Returns `idempotent(options?)`: middleware that runs the rest of a route once per Idempotency-Key. The route's
  * options override `defaults`. `idempotent` throws `ConfigurationError` for an invalid option. With `app.use`, it
- * leaves a request alone that matches nothing after it.
+ * also protects `app.notFound`, so the 404 for an unmatched path is stored.
  *
  * In transaction mode, an error rolls the request back, and the queries of `app.onError` run on the pool, outside the
  * transaction. Attempt mode needs `captureResponse` and Hono 4 or later; otherwise a keyed request gets 500 before its
@@ -28,9 +27,7 @@ export function idempotency(defaults: Options) {
   checkDefaults(defaults);
   return function idempotent(options: Partial<Options> = {}): MiddlewareHandler {
     const merged = { ...defaults, ...options };
-    const protect = merged.mode === 'attempt' ? inAttempt(merged) : inTransaction(merged);
-    const middleware: MiddlewareHandler = (c, next) => (isLast(c, middleware) ? next() : protect(c, next));
-    return middleware;
+    return merged.mode === 'attempt' ? inAttempt(merged) : inTransaction(merged);
   };
 }
 

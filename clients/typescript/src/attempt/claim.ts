@@ -176,9 +176,9 @@ export class Claim {
     this[fact] = true;
   }
 
-  /** Reports an error of this package that has kept the handler from running. */
-  reject(error: Error): void {
-    this.isNotPerformed = true;
+  /** Reports an error of this package that has kept a handler from running. It frees the key if none has acted. */
+  reject(error: Error, mayHaveActed = false): void {
+    this.isNotPerformed ||= !mayHaveActed;
     this.rejection = error;
   }
 
@@ -243,7 +243,7 @@ export class Claim {
     const mayRepeat = hasStopped && !this.isTimedOut;
     const note = typeof outcome === 'string' ? outcome : `status ${outcome.status}`;
     if (this.isNotPerformed && !this.isTimedOut) return () => this.owner.release(note).then(() => 'freed');
-    if (typeof outcome === 'string' || this.isNotPerformed) return () => this.giveUp(note, mayRepeat);
+    if (typeof outcome === 'string' || this.isNotPerformed || this.rejection) return () => this.giveUp(note, mayRepeat);
     const { status, headers, body } = outcome;
     if (ruleFor(status).attempt === 'unsettled') return () => this.giveUp(note, mayRepeat);
     // It rejects only if the application's log function fails.

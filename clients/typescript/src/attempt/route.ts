@@ -42,14 +42,15 @@ export class AttemptRoute<Request extends object> extends Route<Request> {
 
   /** If this returns true, the adapter calls the handler directly instead of `admit`. Throws like `isCovered`. */
   bypasses(incoming: Incoming<Request>): boolean {
-    if (this.isCovered(incoming)) return true;
+    const isCovered = this.isCovered(incoming);
     // A handler that was written for transaction mode keeps working, on the pool.
     this.bindPool(incoming);
-    return !this.mayApply(incoming);
+    return isCovered || !this.mayApply(incoming);
   }
 
   /** Rejects with any error that the framework should handle, such as one of `scope`. */
   async admit(exchange: Exchange<Request>): Promise<Admission> {
+    if (this.options.exempt && (await this.isHeld(exchange))) return 'unprotected';
     const log = this.logOf(exchange);
     const report = new Report(this.options, log);
     let owned: Claim | undefined;

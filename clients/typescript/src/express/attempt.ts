@@ -1,11 +1,9 @@
 // Runs an Express handler in an attempt.
-import type { NextFunction, Request, RequestHandler, Response } from 'express';
-import { attemptOf } from '../attempt/claim.js';
+import type { NextFunction, Request, RequestHandler } from 'express';
 import { AttemptRoute } from '../attempt/route.js';
+import { enclosingOf } from '../http/nesting.js';
 import type { RouteOptions } from '../http/options.js';
-import { isUnmatched } from '../http/status.js';
 import { NodeExchange } from '../node/attempt/exchange.js';
-import { wrap } from '../node/response.js';
 import { inNextTurn } from '../support/timers.js';
 import { isNextError, isRouter, toError } from './next.js';
 
@@ -16,10 +14,16 @@ export function inAttempt<Params, ResBody, ReqBody, Query>(
   const route = new AttemptRoute(options);
   return (request, response, next) => {
     const exchange = new NodeExchange(request as unknown as Request, response);
-    if (route.bypasses(exchange)) return handler(request, response, next);
+    const start = (next: NextFunction) => {
+      // The handler may act, and then pass the request to an adapter whose options conflict.
+      const enclosing = enclosingOf(request);
+      if (enclosing && !isRouter(handler)) enclosing.mayHaveActed = true;
+      return handler(request, response, next);
+    };
+    if (route.bypasses(exchange)) return start(next);
     const call = async (next: NextFunction) => {
       try {
-        await handler(request, response, next);
+        await start(next);
       } catch (error) {
         next(toError(error));
       }
@@ -29,9 +33,7 @@ export function inAttempt<Params, ResBody, ReqBody, Query>(
         bypass: () => void call(next),
         sendPlaceholder: () => void response.end(),
         start(run) {
-          const outerRoute: unknown = request.route;
           const onNext: NextFunction = (error?: unknown) => {
-            if (isRouter(handler) && !isNextError(error)) freeIfUnmatched(request, response, outerRoute);
             // Express closes the connection for an error after the head, which would lose the bytes that are held back.
             if (isNextError(error) && run.raise()) void run.released.then(() => inNextTurn(() => next(error)));
             else next(error);
@@ -41,12 +43,4 @@ export function inAttempt<Params, ResBody, ReqBody, Query>(
       })
       .catch((error: unknown) => next(toError(error)));
   };
-}
-
-/** The attempt also covers the handlers after the router, so only the response shows that no route has matched. */
-function freeIfUnmatched(request: Pick<Request, 'route'>, response: Response, outerRoute: unknown): void {
-  wrap(response, 'end', (args, end) => {
-    if (request.route === outerRoute && isUnmatched(response.statusCode)) attemptOf(request)?.notPerformed();
-    return end(...args);
-  });
 }

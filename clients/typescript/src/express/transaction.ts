@@ -18,7 +18,7 @@ declare global {
   }
 }
 
-/** Rolls back a request that has left the router without a response. */
+/** Rolls back a request that has matched none of the router's routes. */
 const PASSED_ON = new Error('the request has left the router');
 
 export function inTransaction<Params, ResBody, ReqBody, Query>(
@@ -35,10 +35,12 @@ export function inTransaction<Params, ResBody, ReqBody, Query>(
     const exchange = new NodeExchange(request as unknown as Request, response);
     if (route.bypasses(exchange)) return handler(request, response, next);
     const routerNext = request.next;
+    const outerRoute: unknown = request.route;
     const call = async () => handler(request, response, next);
     const forward = (error: unknown) => {
       request.next = routerNext;
       if (error !== PASSED_ON) return next(error);
+      if (!outer?.hasTransaction) route.bindPool(exchange);
       // A later handler must not succeed after the router's writes were discarded.
       next(
         exchange.reviewErrorStatus &&
@@ -52,7 +54,7 @@ export function inTransaction<Params, ResBody, ReqBody, Query>(
         const onError: NextFunction = (error?: unknown) => {
           if (!isNextError(error)) {
             if (response.writableEnded) return;
-            if (isRouter(handler)) return void run.raise(PASSED_ON);
+            if (isRouter(handler) && request.route === outerRoute) return void run.raise(PASSED_ON);
             // Errors in a later handler would not be visible here, so its work could not be rolled back.
             error = unfit('an idempotent() handler must respond instead of calling next()');
           }

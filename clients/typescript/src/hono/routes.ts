@@ -1,10 +1,10 @@
 // The routes that match a request, in every major version of Hono.
-import type { Context, MiddlewareHandler } from 'hono';
+import type { Context } from 'hono';
 
 /** The method of middleware, and of `app.all`. */
 const ALL = 'ALL';
 
-type Matched = { method: string; path: string; handler: unknown }[];
+type Matched = { method: string; path: string }[];
 
 let helper: ((c: Context) => Matched) | undefined;
 
@@ -17,7 +17,7 @@ function matchedRoutes(c: Context): Matched {
     helper ??= require('hono/route').matchedRoutes;
     return helper!(c);
   } catch {
-    return []; // The request is still protected. The application's Hono may be bundled, and so be another copy.
+    return []; // Only messages need it. The application's Hono may be bundled, and so be another copy.
   }
 }
 
@@ -25,10 +25,4 @@ function matchedRoutes(c: Context): Matched {
 export function patternOf(c: Context): string | undefined {
   const rest = matchedRoutes(c).slice(c.req.routeIndex);
   return (rest.find(({ method }) => method !== ALL) ?? rest.at(-1))?.path;
-}
-
-/** Whether only Hono's 404 follows this middleware. Middleware that the application calls itself is not in the list. */
-export function isLast(c: Context, middleware: MiddlewareHandler): boolean {
-  const matched = matchedRoutes(c);
-  return c.req.routeIndex === matched.length - 1 && matched.at(-1)!.handler === middleware;
 }

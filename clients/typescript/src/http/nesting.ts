@@ -2,6 +2,7 @@
 // holds, because after an update of the package, a retry would then be a new key of another operation.
 import { LEASE_MS } from '../core/lease.js';
 import { setupError } from '../database/setup-error.js';
+import { originalPool } from '../database/shared-transaction/pool.js';
 import { withEntry } from '../support/troubleshooting.js';
 import { KEY_HEADER } from './key.js';
 import {
@@ -18,8 +19,10 @@ type Options = RouteOptions<never>;
 export interface Enclosing {
   readonly route: { readonly options: Options };
   readonly hasTransaction?: boolean;
-  /** Set if the adapter holds a key. Frees it, and makes the error the response, whatever the application sends. */
-  readonly reject?: (error: Error) => void;
+  /** Whether a wrapped handler has started, so that a later conflict must not free the key of an attempt. */
+  mayHaveActed?: boolean;
+  /** Set if the adapter holds a key. Makes the error the response, whatever the application sends. */
+  readonly reject?: (error: Error, mayHaveActed?: boolean) => void;
 }
 
 // Next.js bundles several copies of the package.
@@ -35,7 +38,9 @@ export function setEnclosing(request: object, enclosing?: Enclosing): void {
 
 /** Ignoring one of these options of the inner adapter can repeat a write or expose data. */
 const ESSENTIAL = ['mode', 'operation', 'storeBody', 'fingerprintSecret', 'required'];
-const NOT_COMPARED = ['pool', 'attemptPool', 'scope', 'exempt', 'keyFrom', 'isFailure', 'onOutcome', 'log'];
+/** In transaction mode, so can these, because the handler would get the outer adapter's transaction. */
+const ESSENTIAL_IN_TRANSACTION = ['pool', 'scopeSetting', 'isolationLevel'];
+const NOT_COMPARED = ['attemptPool', 'scope', 'exempt', 'keyFrom', 'isFailure', 'onOutcome', 'log'];
 /** Options that are not listed are off by default. */
 const DEFAULTS: Partial<Options> = {
   mode: 'transaction',
@@ -61,20 +66,35 @@ export function checkNested(outer: Options, inner: Options, routeName: string, h
     // If only the outer adapter requires a key, the inner one loses nothing.
     .filter((name) => name !== 'required' || inner.required);
   if (!names.length) return undefined;
-  const essential = names.filter((name) => ESSENTIAL.includes(name));
-  const problem =
-    "the route's adapter runs inside another adapter, which would ignore its " +
-    `${(essential.length ? essential : names).join(', ')}; ` +
-    'exempt the route from the outer adapter, or give both the same options';
-  if (essential.length && holdsKey) throw setupError(`${routeName}: ${problem}`, 'two-adapters-conflict');
-  return withEntry(problem, 'two-adapters-conflict');
+  const essential = names.filter((name) => isEssential(inner, name));
+  if (essential.length && holdsKey) throw conflictError(routeName, essential);
+  return withEntry(ignores(essential.length ? essential : names), 'two-adapters-conflict');
+}
+
+export const conflictError = (routeName: string, names: string[]): Error =>
+  setupError(`${routeName}: ${ignores(names)}`, 'two-adapters-conflict');
+
+const ignores = (names: string[]): string =>
+  `the route's adapter runs inside another adapter, which would ignore its ${names.join(', ')}; ` +
+  'exempt the route from the outer adapter, or give both the same options';
+
+export const TWO_CONNECTIONS = withEntry(
+  "the route's adapter runs inside another adapter's transaction and cannot share it, so the request holds " +
+    'two connections, which deadlocks once concurrent requests hold them all; exempt the route from the outer adapter',
+  'two-adapters-conflict',
+);
+
+function isEssential(inner: Options, name: keyof Options): boolean {
+  if (ESSENTIAL.includes(name)) return true;
+  return inner.mode !== 'attempt' && ESSENTIAL_IN_TRANSACTION.includes(name) && Boolean(inner[name]);
 }
 
 function valueOf(options: Options, name: keyof Options): unknown {
+  if (name === 'pool') return originalPool(options.pool);
   // A null waitTimeoutMs selects the database's setting.
   if (name === 'waitTimeoutMs' && options[name] === null) return null;
   const value = options[name] ?? DEFAULTS[name] ?? false;
-  if (name === 'keyHeader') return String(value).toLowerCase();
+  if (name === 'keyHeader' || name === 'scopeSetting') return String(value).toLowerCase();
   return name === 'fingerprintSecret' && value ? Buffer.from(value as string).toString('hex') : value;
 }
 

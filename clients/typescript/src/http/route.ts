@@ -10,7 +10,7 @@ import { acceptable } from './encoding.js';
 import { Report } from './events.js';
 import { type Fingerprint, secretOf, withSecret } from './fingerprint/request.js';
 import { addKeySource, checkKey, KEY_HEADER, parseKey, SAFE_METHODS } from './key.js';
-import { checkNested, enclosingOf, setEnclosing } from './nesting.js';
+import { checkNested, conflictError, enclosingOf, setEnclosing, TWO_CONNECTIONS } from './nesting.js';
 import { checkOptions, DEFAULT_OPERATION, MAX_RESPONSE_BYTES, type RouteOptions, scopeName } from './options.js';
 import type { HttpResponse } from './response.js';
 import { toReplay } from './stored.js';
@@ -68,22 +68,41 @@ export abstract class Route<Request extends object> {
     if (!next) return this;
     if (SAFE_METHODS.has(incoming.method) || (await this.exempts(incoming))) return next.choose(incoming, rest);
     const { key } = await this.identify(incoming, new Report(this.options, this.logOf(incoming)));
-    for (const inner of key ? [next, ...rest] : [next]) inner.compare(this.options, incoming, Boolean(key));
+    for (const inner of key ? [next, ...rest] : [next]) {
+      inner.compare(this.options, incoming, Boolean(key));
+      if (key && (await inner.exempts(incoming))) throw conflictError(nameOf(incoming), ['exempt']);
+    }
     return key ? this : next.choose(incoming, rest);
   }
 
-  /** Whether an outer adapter already does this one's work. If their options conflict, frees its key and throws. */
+  /**
+   * Whether an outer adapter already does this one's work. If their options conflict, rejects its request and throws.
+   * `exempt` may be asynchronous, so an adapter that has it must also call `isHeld`.
+   */
   protected isCovered(incoming: Incoming<Request>): boolean {
     const outer = enclosingOf(incoming.request);
     if (!outer) return false;
     try {
       const isSame = this.compare(outer.route.options, incoming, Boolean(outer.reject));
-      // A second transaction would take a second connection, which deadlocks once requests hold them all.
-      return Boolean(outer.reject || (isSame && outer.hasTransaction && !this.mayNeedKey(incoming)));
+      if (outer.reject) return !this.options.exempt || SAFE_METHODS.has(incoming.method);
+      if (!isSame || !outer.hasTransaction) return false;
+      if (!this.mayNeedKey(incoming)) return true;
+      this.warnOnce(incoming, TWO_CONNECTIONS);
+      return false;
     } catch (error) {
-      outer.reject?.(error as Error);
+      outer.reject?.(error as Error, outer.mayHaveActed);
       throw error;
     }
+  }
+
+  /** Whether an outer adapter holds the key. It would store the response, so an exemption is a conflict. */
+  protected async isHeld(incoming: Incoming<Request>): Promise<boolean> {
+    const outer = enclosingOf(incoming.request);
+    if (!outer?.reject) return false;
+    if (!(await this.exempts(incoming))) return true;
+    const error = conflictError(nameOf(incoming), ['exempt']);
+    outer.reject(error, outer.mayHaveActed);
+    throw error;
   }
 
   /** Returns false if it is known, without calling the application's functions, that a request needs no protection. */
@@ -103,7 +122,7 @@ export abstract class Route<Request extends object> {
   }
 
   /** Makes `transactionOf` return the pool, for a request that has no transaction. */
-  protected bindPool(incoming: Incoming<Request>): void {
+  bindPool(incoming: Incoming<Request>): void {
     new Binding(incoming.request, this.pool, this.logOf(incoming));
   }
 

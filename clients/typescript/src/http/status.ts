@@ -11,7 +11,6 @@ interface Rule {
 }
 
 const [UNAUTHORIZED, REQUEST_TIMEOUT, CONFLICT, TOO_EARLY, TOO_MANY_REQUESTS] = [401, 408, 409, 425, 429];
-const [NOT_FOUND, METHOD_NOT_ALLOWED] = [404, 405];
 const [NO_CONTENT, RESET_CONTENT, NOT_MODIFIED] = [204, 205, 304];
 
 /**
@@ -38,8 +37,6 @@ export const isInterim = (status: number): boolean => status < 200;
 export const isError = (status: number): boolean => status >= 400;
 export const isServerError = (status: number): boolean => status >= 500;
 export const isClientError = (status: number): boolean => isError(status) && !isServerError(status);
-/** The statuses of a request that matches no route. */
-export const isUnmatched = (status: number): boolean => status === NOT_FOUND || status === METHOD_NOT_ALLOWED;
 /** Includes redirects. */
 export const isSuccess = (status: unknown): status is number =>
   typeof status === 'number' && status >= 200 && status < 400;

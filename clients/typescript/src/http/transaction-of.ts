@@ -30,6 +30,8 @@ export class Binding {
     const own = request.transaction;
     const isFree = own == null ? !(isStrict && 'transaction' in request) : own === request[BINDING]?.client;
     if (transaction && isFree) request.transaction = this.client = sharedClient(transaction, 'request');
+    // A later transaction must recognize the client that this request still has.
+    else this.client = request[BINDING]?.client;
     request[BINDING] = this;
   }
 

@@ -57,6 +57,7 @@ export class TransactionRoute<Request extends object> extends Route<Request> {
    */
   async serve(exchange: Exchange<Request>): Promise<HttpResponse | undefined> {
     const { options } = this;
+    if (options.exempt && (await this.isHeld(exchange))) return undefined;
     const report = new Report(options, this.logOf(exchange));
     try {
       if (!(await this.enter(exchange))) return void this.bindPool(exchange);

@@ -52,11 +52,14 @@ for (const framework of FRAMEWORKS) {
         storeBody: false,
         fingerprintSecret: 's'.repeat(32),
         required: true,
+        exempt: async () => true,
+        ...(mode === 'transaction' && { pool: newPool(), scopeSetting: 'app.tenant', isolationLevel: 'serializable' }),
       };
       const routes = {
         '/orders': undefined,
         // Explicit defaults, another spelling of the header and other functions are no difference.
         '/same': { ...shared, scope: () => 'other', storeBody: true, keyHeader: 'idempotency-key', required: false },
+        '/not-exempt': { ...shared, exempt: async () => false },
         '/minor': { ...shared, waitTimeoutMs: 5 },
         ...Object.fromEntries(
           Object.entries(ESSENTIAL).map(([name, value]) => [`/${name}`, { ...shared, [name]: value }]),
@@ -89,11 +92,12 @@ for (const framework of FRAMEWORKS) {
 
       // A Fetch API function has no routes that the adapter could see.
       if (framework !== 'fetch') {
-        test('an unmatched path gets 404, and leaves its key free', async () => {
+        test('an unmatched path gets 404, which is stored if the adapter encloses its handler', async () => {
           const { send, records } = newCustomer(application);
-          for (const key of ['k', 'k', '']) assert.equal(await send('/missing', { key }), '404 ran');
-          const isClaimed = framework === 'express' && mode === 'attempt';
-          assert.deepEqual(await records(), isClaimed ? ['http:v1 released'] : []);
+          const isStored = framework === 'hono' || (framework === 'express' && mode === 'attempt');
+          const responses = [await send('/missing'), await send('/missing'), await send('/missing', { key: '' })];
+          assert.deepEqual(responses, ['404 ran', isStored ? '404 replayed' : '404 ran', '404 ran']);
+          assert.deepEqual(await records(), isStored ? ['http:v1 completed'] : []);
         });
       }
 
@@ -127,6 +131,13 @@ for (const framework of FRAMEWORKS) {
         assert.deepEqual([JSON.parse(body).connections, logged], [mode === 'transaction' ? 1 : 0, []]);
       });
 
+      test('an inner exemption that does not select the request adds nothing', async () => {
+        const { send, orders, records } = newCustomer(application);
+        logged.length = 0;
+        assert.deepEqual([await send('/not-exempt'), await send('/not-exempt')], ['201 ran', '201 replayed']);
+        assert.deepEqual([await orders(), await records(), logged], [1, ['http:v1 completed'], []]);
+      });
+
       test('a minor difference is logged once', async () => {
         const { send } = newCustomer(application);
         logged.length = 0;
@@ -137,7 +148,7 @@ for (const framework of FRAMEWORKS) {
       });
 
       // All adapters share the comparison.
-      for (const name of framework === 'fetch' ? Object.keys(ESSENTIAL) : ['mode', 'storeBody']) {
+      for (const name of framework === 'fetch' ? Object.keys(ESSENTIAL) : ['mode', 'storeBody', 'exempt']) {
         test(`another ${name} is rejected before the handler, and frees the key`, async () => {
           const { send, orders, records } = newCustomer(application);
           logged.length = 0;

@@ -14,7 +14,7 @@ import * as forHono from 'pg-idempotency/hono';
 import * as forNest from 'pg-idempotency/nestjs';
 import { clientOf } from '../attempt/servers.js';
 import { newScope } from '../attempt/support.js';
-import { count, insert } from '../support/database.js';
+import { count, insert, newPool } from '../support/database.js';
 
 const MODES = ['transaction', 'attempt'];
 const KEYED = { method: 'POST', headers: { 'idempotency-key': 'k' } };
@@ -50,7 +50,7 @@ for (const mode of MODES) {
     const { options, scope } = newScope({ mode });
     const idempotent = forExpress.idempotency(options);
     const second = express.Router().post('/pay', (req, res, next) => {
-      transactionOf(req)
+      (mode === 'attempt' ? transactionOf(req) : req.transaction)
         .query(insert(scope))
         .then(() => res.sendStatus(404), next);
     });
@@ -66,10 +66,19 @@ for (const mode of MODES) {
     assert.equal(await (await handler(request)).text(), await (await handler(request)).text());
   });
 
-  test(`Hono, ${mode} mode: an adapter that the last handler calls still protects it`, async () => {
-    const middleware = forHono.idempotency(newScope({ mode }).options)();
-    const app = new Hono().use(forHono.captureResponse);
-    app.post('/', (c) => middleware(c, async () => void (c.res = c.text(randomUUID()))));
+  test(`Fetch API, ${mode} mode: an inner adapter's handler never gets the outer adapter's pool`, async () => {
+    const idempotent = forFetch.idempotency(newScope({ mode }).options);
+    const handler = async (request) =>
+      Response.json((await transactionOf(request).query('SHOW application_name')).rows);
+    const app = idempotent(idempotent(handler, { pool: newPool({ application_name: 'inner' }) }));
+    // In transaction mode, a key makes it a conflict.
+    const response = await app(new Request('http://127.0.0.1/', mode === 'attempt' ? KEYED : { method: 'POST' }));
+    assert.deepEqual(await response.json(), [{ application_name: 'inner' }]);
+  });
+
+  test(`Hono, ${mode} mode: a notFound handler is protected`, async () => {
+    const app = new Hono().use(forHono.captureResponse, forHono.idempotency(newScope({ mode }).options)());
+    app.notFound((c) => c.text(randomUUID(), 201));
     assert.equal(await (await app.request('/', KEYED)).text(), await (await app.request('/', KEYED)).text());
   });
 
@@ -98,6 +107,62 @@ test('Express, transaction mode: no later handler succeeds after the writes of a
   let runs = 0;
   const send = await listen(forExpress.idempotency(options)(router), (req, res) => res.json(++runs));
   assert.deepEqual([(await send()).status, runs, await count(scope)], [500, 0, 0]);
+});
+
+test('Express, transaction mode: a route of the router cannot pass a request on', async () => {
+  const router = express.Router().post('/pay', (req, res, next) => next());
+  const idempotent = forExpress.idempotency(newScope({ mode: 'transaction' }).options);
+  const send = await listen(idempotent(router), (req, res) => res.sendStatus(201));
+  assert.equal((await send()).reason, 'configuration');
+});
+
+test('Express, transaction mode: a request that was passed on uses the pool', async () => {
+  const { options, scope } = newScope({ mode: 'transaction' });
+  const send = await listen(forExpress.idempotency(options)(express.Router()), (req, res, next) => {
+    transactionOf(req)
+      .query(insert(scope))
+      .then(() => res.sendStatus(201), next);
+  });
+  assert.deepEqual([(await send()).status, await count(scope)], [201, 1]);
+});
+
+test('Express, attempt mode: middleware that has acted before a 404 does not run again', async () => {
+  let runs = 0;
+  const router = express.Router().use((req, res, next) => (runs++, next()));
+  const send = await listen(forExpress.idempotency(newScope().options)(router));
+  assert.deepEqual([(await send()).status, (await send()).replayed, runs], [404, true, 1]);
+});
+
+for (const inRouter of [false, true]) {
+  test(`Express, attempt mode: a conflict after a handler${inRouter ? ' in a router' : ''} keeps the key`, async () => {
+    const { options, state } = newScope();
+    const idempotent = forExpress.idempotency(options);
+    let runs = 0;
+    const chain = [
+      idempotent((req, res, next) => (runs++, next())),
+      idempotent((req, res) => res.sendStatus(201), { storeBody: false }),
+      (error, req, res, next) => (res.headersSent ? next(error) : res.sendStatus(400)),
+    ];
+    const send = await listen(inRouter ? idempotent(express.Router().use(chain)) : chain);
+    assert.deepEqual([(await send()).reason, (await send()).status, runs], ['configuration', 409, 1]);
+    assert.equal(await state(), 'unknown');
+  });
+}
+
+test('transaction mode: an inner adapter may omit the settings of the outer transaction', async () => {
+  const { options } = newScope({ mode: 'transaction' });
+  const idempotent = forFetch.idempotency(options);
+  const inner = idempotent(() => new Response(null, { status: 201 }));
+  const app = idempotent(inner, { scopeSetting: 'app.tenant', isolationLevel: 'serializable' });
+  assert.equal((await app(new Request('http://127.0.0.1/', KEYED))).status, 201);
+});
+
+test('transaction mode: an inner adapter that takes a second connection warns', async () => {
+  const { options, logged } = newScope({ mode: 'transaction', unusedTransaction: 'ignore' });
+  const idempotent = forFetch.idempotency(options);
+  const app = idempotent(idempotent(() => new Response(null, { status: 201 }), { keyFrom: () => 'k' }));
+  assert.equal((await app(new Request('http://127.0.0.1/', { method: 'POST' }))).status, 201);
+  assert.match(logged.join(), /two connections.*exempt the route.*two-adapters-conflict/s);
 });
 
 test("Hono: a warning names the route, not the application's middleware", async () => {
