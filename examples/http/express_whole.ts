@@ -33,9 +33,11 @@ const api = express.Router();
 api.patch('/orders/:id', mayEdit, async (req, res) => {
   res.json(await changeOrder(req.customer, req.params.id, req.body.item));
 });
-api.post('/tokens', (_req, res) => {
+const tokens = express.Router();
+tokens.post('/', (_req, res) => {
   res.status(201).json({ token: randomUUID() });
 });
+api.use('/tokens', tokens);
 
 export const app = express();
 
@@ -46,5 +48,5 @@ api.post('/payments', idempotent(createPayment, {
 app.use(captureBody, express.json(), authenticate);
 app.use(idempotent(api, {
   operation: 'app:v1',
-  exempt: (req) => /^\/(tokens|payments)\/?$/i.test(req.path),
+  exempt: (req) => /^\/(tokens|payments)(\/|$)/i.test(req.path),
 }));

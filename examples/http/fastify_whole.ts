@@ -31,7 +31,8 @@ app.addHook('onRequest', async (request, reply) => {
 
 const idempotent = idempotency({ pool, scope: (req) => req.customer, mode: 'attempt' });
 app.addHook('onRoute', (route) => {
-  const exempt = () => ['/tokens', '/payments'].includes(route.url);
+  const isExempt = ['/tokens', '/payments'].includes(route.url);
+  const exempt = () => isExempt;
   Object.assign(route, idempotent(route, { operation: 'app:v1', exempt }));
 });
 app.addHook('onRoute', wrapHandler);
@@ -42,4 +43,6 @@ app.patch<Change>('/orders/:id', { preHandler: isActive }, async (request, reply
   if (readOnly.has(request.customer)) return reply.code(403).send();
   return changeOrder(request.customer, request.params.id, request.body.item);
 });
-app.post('/tokens', (_request, reply) => reply.code(201).send({ token: randomUUID() }));
+app.register(async (tokens) => {
+  tokens.post('/', (_request, reply) => reply.code(201).send({ token: randomUUID() }));
+}, { prefix: '/tokens' });

@@ -76,6 +76,11 @@ def test_token_is_not_stored(ada):
     assert ([ada.send("POST", "/tokens") for _ in range(2)], ada.operations()) == ([(201, False)] * 2, [])
 
 
+def test_token_is_not_stored_under_another_spelling(ada):
+    path = {"express": "/Tokens//", "fastify": "/tokens/", "nestjs": "/Tokens/"}.get(ada.framework, "/tokens?a")
+    assert ([ada.send("POST", path) for _ in range(2)], ada.operations()) == ([(201, False)] * 2, [])
+
+
 def test_payment_has_its_own_operation(ada):
     # The request names no order, so the handler refuses it.
     assert [ada.send("POST", "/payments") for _ in range(2)] == [(400, False), (400, True)]
@@ -83,7 +88,7 @@ def test_payment_has_its_own_operation(ada):
 
 
 def test_unmatched_path_gets_404(ada):
-    is_stored = ada.framework == "fetch"
+    is_stored = ada.framework in ("express", "hono", "fetch")
     responses = [ada.send("POST", "/missing", key) for key in ["k", "k", None]]
     assert responses == [(404, False), (404, is_stored), (404, False)]
     assert ada.operations() == ["app:v1"] * is_stored
