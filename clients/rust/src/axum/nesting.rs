@@ -9,24 +9,19 @@ use crate::http::key::takes_key;
 use crate::http::{Config, Mode};
 use crate::transaction::begin::{Role, Slot};
 
-/// Ignoring one of these options of the inner layer can repeat a write or expose data.
-const ESSENTIAL: [&str; 5] = ["mode", "operation", "store_body", "fingerprint_secret", "required"];
-
 /// Returns true if the inner layer must pass the request on unchanged. After an error, the key is free.
 pub(super) fn yields_to_outer(inner: &Config, role: Role, request: &Parts) -> Result<bool, Error> {
     let Some(outer) = request.extensions.get::<Slot>() else { return Ok(false) };
-    if role == Role::Exempt || outer.role == Role::Exempt {
-        return Ok(role == Role::Exempt);
-    }
     let (config, attempt) = (&*outer.config, request.extensions.get::<CurrentAttempt>());
     let holds_key = match (config.mode, outer.role) {
+        (_, Role::Exempt) => return Ok(false),
         (Some(Mode::Attempt), _) => attempt.is_some(),
         (_, Role::Router) => takes_key(&request.method) && (config.required || config.key_source.is_present(request)),
         // Released programs rely on the inner layer here, and their stored keys have its scope and operation.
         _ => false,
     };
-    let names = differences(config, inner);
-    let essential: Vec<_> = names.iter().copied().filter(|name| ESSENTIAL.contains(name)).collect();
+    let names = if role == Role::Exempt { vec!["exempt"] } else { differences(config, inner) };
+    let essential: Vec<_> = names.iter().copied().filter(|name| is_essential(name, inner)).collect();
     let message = |names: &[&str]| {
         format!(
             "the route's layer runs inside another layer, and only one of them can set {}; exempt the route from the \
@@ -37,10 +32,22 @@ pub(super) fn yields_to_outer(inner: &Config, role: Role, request: &Parts) -> Re
     if holds_key && !essential.is_empty() {
         attempt.inspect(|attempt| attempt.not_performed());
         return Err(Mistake::NESTING.error(&format!("{}: {}", route(request), message(&essential))));
-    } else if !names.is_empty() {
+    } else if role != Role::Exempt && !names.is_empty() {
         inner.warn(request.extensions.get(), Mistake::NESTING, &message(&names));
     }
     Ok(holds_key)
+}
+
+/// Returns true if ignoring this option of the inner layer can misplace or repeat a write, or expose data.
+fn is_essential(name: &str, inner: &Config) -> bool {
+    match name {
+        "exempt" | "mode" | "operation" | "store_body" | "fingerprint_secret" | "required" => true,
+        // In attempt mode too, `Tx` comes from the layer that holds the key.
+        "pool" => true,
+        "scope_setting" => inner.scope_setting.is_some(),
+        "isolation_level" => inner.isolation_level.is_some(),
+        _ => false,
+    }
 }
 
 /// The path itself could contain the client's data.
@@ -48,7 +55,7 @@ fn route(request: &Parts) -> &str {
     request.extensions.get().map_or("a fallback", axum::extract::MatchedPath::as_str)
 }
 
-/// Functions and pools are not compared.
+/// Functions and `attempt_pool` are not compared.
 fn differences(outer: &Config, inner: &Config) -> Vec<&'static str> {
     let (outer_calls, inner_calls) = (&outer.options, &inner.options);
     let options = [
@@ -58,6 +65,8 @@ fn differences(outer: &Config, inner: &Config) -> Vec<&'static str> {
         ("fingerprint_secret", outer.fingerprint_secret != inner.fingerprint_secret),
         // If only the outer layer requires a key, the inner one loses nothing.
         ("required", inner.required && !outer.required),
+        // Clones of a pool share one allocation, which contains the options.
+        ("pool", !std::ptr::eq(outer.pool.options(), inner.pool.options())),
         ("key_header", !outer.key_source.header.eq_ignore_ascii_case(&inner.key_source.header)),
         ("schema", outer_calls.schema != inner_calls.schema),
         ("wait_timeout", outer_calls.wait_timeout != inner_calls.wait_timeout),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::extract::Request;
 use axum::{Router, routing::post};
 use pg_idempotency::Error;
-use pg_idempotency::axum::{CaptureLayer, IdempotencyLayer, IsolationLevel, Mode, Tx, UnusedTransaction};
+use pg_idempotency::axum::{CaptureLayer, IdempotencyLayer, IsolationLevel, Mode, Scope, Tx, UnusedTransaction};
 
 use crate::support::{Database, Log, insert, keyed, send};
 
@@ -63,10 +63,8 @@ async fn other_difference_is_logged_once_and_ignored() {
             ("durable_replays", outer.clone().durable_replays(true)),
             ("max_request_bytes", outer.clone().max_request_bytes(1)),
             ("max_response_bytes", outer.clone().max_response_bytes(1)),
-            ("scope_setting", outer.clone().scope_setting("app.tenant")),
             ("rollback_client_errors", outer.clone().rollback_client_errors(true)),
             ("response_timeout", outer.clone().response_timeout(second)),
-            ("isolation_level", outer.clone().isolation_level(IsolationLevel::Serializable)),
             ("unused_transaction", outer.clone().unused_transaction(UnusedTransaction::Error)),
             ("lease", outer.clone().lease(second)),
             ("attempt_timeout", outer.clone().attempt_timeout(second)),
@@ -84,7 +82,7 @@ async fn equal_options_and_functions_cause_no_warning() {
     let (database, (log, _guard)) = (Database::new(1).await, Log::capture());
     for (mode, _) in MODES {
         let outer = database.layer().mode(mode).required(true).fingerprint_secret("secret").unwrap();
-        let inner = IdempotencyLayer::new(database.observer.clone(), |_| -> i64 { panic!("scope was called") });
+        let inner = IdempotencyLayer::new(database.pool.clone(), |_| -> i64 { panic!("scope was called") });
         let inner = inner.mode(mode).key_header("idempotency-key").is_failure(|_| true);
         let app = nested(&outer, inner.fingerprint_secret("secret").unwrap());
         assert_protected_once(&database, &app, mode.as_str()).await;
@@ -122,12 +120,85 @@ async fn without_exempt_only_attempt_mode_holds_the_key() {
 }
 
 #[tokio::test]
-async fn exempting_inner_layer_leaves_the_key_to_the_outer_one() {
+async fn another_pool_fails_and_frees_the_key() {
     let database = Database::new(1).await;
     for (mode, _) in MODES {
-        let layer = database.layer().mode(mode);
+        let (outer, (log, _guard)) = (database.layer().mode(mode), Log::capture());
+        let inner = IdempotencyLayer::new(database.observer.clone(), |_| "ada").mode(mode);
+        let response = send(&nested(&outer, inner), keyed(mode.as_str())).await;
+        assert_eq!((response.status, log.count("can set pool;")), (500, 1), "{mode:?}");
+        assert_protected_once(&database, &nested(&outer, outer.clone()), mode.as_str()).await;
+    }
+}
+
+#[tokio::test]
+async fn transaction_option_conflicts_only_if_the_inner_layer_sets_it() {
+    let database = Database::new(1).await;
+    for (mode, _) in MODES {
+        let plain = database.layer().mode(mode);
+        let strict = plain.clone().scope_setting("app.user").isolation_level(IsolationLevel::RepeatableRead);
+        for (name, inner) in [
+            ("scope_setting", strict.clone().scope_setting("app.tenant")),
+            ("isolation_level", strict.clone().isolation_level(IsolationLevel::Serializable)),
+        ] {
+            let (key, (log, _guard)) = (format!("{mode:?} {name}"), Log::capture());
+            assert_eq!(send(&nested(&strict, inner.clone()), keyed(&key)).await.status, 500, "{key}");
+            assert_eq!(log.count(&format!("can set {name};")), 1, "{key}");
+            assert_eq!(send(&nested(&plain, inner), keyed(&key)).await.status, 500, "{key}");
+            assert_protected_once(&database, &nested(&strict, strict.clone()), &key).await;
+        }
+        let (log, _guard) = Log::capture();
+        assert_protected_once(&database, &nested(&strict, plain), mode.as_str()).await;
+        assert_eq!(log.count("can set scope_setting, isolation_level;"), 1, "{mode:?}");
+    }
+}
+
+#[tokio::test]
+async fn inner_exemption_fails_if_the_outer_layer_holds_the_key() {
+    let database = Database::new(1).await;
+    for (mode, _) in MODES {
+        let (layer, (log, _guard)) = (database.layer().mode(mode), Log::capture());
         let routes = Router::new().route("/", post(order)).route_layer(layer.clone().exempt(|_| true));
-        let app = routes.route_layer(layer.exempt(|_| false)).layer(CaptureLayer);
-        assert_protected_once(&database, &app, mode.as_str()).await;
+        let app = routes.route_layer(layer.clone().exempt(|_| false)).layer(CaptureLayer);
+        let response = send(&app, keyed(mode.as_str())).await;
+        assert_eq!((response.status, log.count("can set exempt;")), (500, 1), "{mode:?}");
+        assert_protected_once(&database, &nested(&layer, layer.clone()), mode.as_str()).await;
+    }
+}
+
+#[tokio::test]
+async fn exempting_inner_layer_otherwise_works_alone() {
+    let (database, (log, _guard)) = (Database::new(1).await, Log::capture());
+    let show = async |mut tx: Tx| -> String {
+        let query = "SELECT concat(current_setting('application_name'), ' ', current_setting('app.tenant', true))";
+        sqlx::query_scalar(query).fetch_one(&mut *tx).await.unwrap()
+    };
+    for (mode, _) in MODES {
+        let inner = database.layer().mode(mode).scope_setting("app.tenant").exempt(|_| true);
+        let routes = Router::new().route("/", post(show)).route_layer(inner);
+        let outer = IdempotencyLayer::new(database.observer.clone(), |_| "bob").mode(mode);
+        for (app, request) in [
+            (routes.clone().route_layer(outer.clone().exempt(|_| false)), Request::post("/")),
+            (routes.clone().route_layer(outer.clone().exempt(|_| true)), keyed("k")),
+            (routes.route_layer(outer.mode(Mode::Transaction)), keyed("k")),
+        ] {
+            assert_eq!(send(&app, request).await.body, "app ada", "{mode:?}");
+        }
+    }
+    let keys = database.text("SELECT count(*) FROM idempotency.idempotency_record").await;
+    assert_eq!((keys.as_str(), log.count("WARN")), ("0", 0));
+}
+
+#[tokio::test]
+async fn guest_route_must_be_exempt_in_transaction_mode() {
+    let database = Database::new(1).await;
+    for (mode, exempt, runs) in [(Mode::Attempt, false, 1), (Mode::Transaction, true, 1), (Mode::Transaction, false, 2)]
+    {
+        let (key, (log, _guard)) = (format!("{mode:?} {exempt}"), Log::capture());
+        let outer = IdempotencyLayer::new(database.pool.clone(), |_| Scope::UNPROTECTED).mode(mode);
+        let app = route(database.layer().mode(mode)).route_layer(outer.exempt(move |_| exempt)).layer(CaptureLayer);
+        assert_eq!([send(&app, keyed(&key)).await.status, send(&app, keyed(&key)).await.status], [200, 200]);
+        assert_eq!(database.take_orders().await.len(), runs, "{key}");
+        assert_eq!(log.count("key was ignored"), usize::from(!exempt), "{key}");
     }
 }
