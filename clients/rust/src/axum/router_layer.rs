@@ -31,9 +31,11 @@ impl IdempotencyLayer {
     /// `test` selects. Call it after setting the options.
     ///
     /// An exempt route can have its own layer. Without one, its [`Tx`](super::Tx) is the same as for a request without
-    /// a key, so `scope_setting` still applies.
+    /// a key, so `scope_setting` still applies and needs a scope.
     ///
-    /// `test` runs when the request reaches the layer. In a nested router, `request.uri` lacks the prefix.
+    /// `test` runs when the request reaches the layer. Compare the extension
+    /// [`MatchedPath`](axum::extract::MatchedPath), which is the route's pattern with the prefixes of all nested routers,
+    /// such as `/users/{id}/tokens`. It is absent for a fallback, and outside a service from `nest_service`.
     pub fn exempt(self, test: impl Fn(&Parts) -> bool + Send + Sync + 'static) -> RouterLayer {
         RouterLayer { layer: self, exemption: Arc::new(test) }
     }

@@ -7,13 +7,13 @@ use axum::body::Body;
 use axum::extract::{FromRequestParts, Request};
 use axum::http::request::{Builder, Parts};
 use axum::http::{Method, StatusCode};
-use axum::middleware::from_extractor;
-use axum::routing::{any, post};
+use axum::middleware::{from_extractor, map_request, map_response};
+use axum::routing::{any, get, post};
 use axum::{Extension, Router};
 use axum_app::whole_router::protect;
 use axum_app::{Customer, scope_of};
 use pg_idempotency::Error;
-use pg_idempotency::axum::{CurrentAttempt, IdempotencyLayer, Keyed, Mode, Tx};
+use pg_idempotency::axum::{CurrentAttempt, IdempotencyLayer, Keyed, Mode, Scope, Tx};
 
 use crate::support::{Database, Log, insert, send};
 
@@ -95,12 +95,14 @@ async fn exempt_route_has_a_transaction_without_a_key() {
         order(tx).await.unwrap();
         if request.uri().query().is_some() { StatusCode::BAD_REQUEST } else { StatusCode::OK }
     };
-    let routes = Router::new().route("/tokens", post(issue).put(async || {}));
+    let routes = Router::new().route("/users/{id}/tokens", post(issue).put(async || {}));
     for mode in MODES {
         let unscoped = IdempotencyLayer::new(database.pool.clone(), |_| -> i64 { panic!("scope was called") });
         let unscoped = unscoped.mode(mode).required(true).key_from(|_| panic!("key_from was called"));
         let app = protect(routes.clone(), unscoped.on_outcome(|_| tracing::warn!("on_outcome was called")));
-        for (method, path, status) in [("POST", "/tokens", 200), ("POST", "/tokens?", 400), ("PUT", "/tokens", 200)] {
+        for (method, path, status) in
+            [("POST", "/users/7/tokens", 200), ("POST", "/users/7/tokens?", 400), ("PUT", "/users/7/tokens", 200)]
+        {
             for request in [keyless(method, path), keyed(mode, method, path), keyed(mode, method, path)] {
                 let response = send(&app, request).await;
                 assert_eq!((response.status, response.replayed), (status, false), "{mode:?} {method} {path}");
@@ -117,10 +119,12 @@ async fn exempt_route_keeps_row_security_and_the_key_header() {
     let tenant = async |mut tx: Tx| -> String {
         sqlx::query_scalar("SELECT current_setting('app.tenant')").fetch_one(&mut *tx).await.unwrap()
     };
-    let routes = Router::new().route("/tokens", post(tenant)).route("/payments", post(async |it: Keyed<Body>| it.key));
+    let routes = Router::new()
+        .route("/users/{id}/tokens", post(tenant))
+        .route("/payments", post(async |it: Keyed<Body>| it.key));
     for mode in MODES {
         let app = protect(routes.clone(), layer(&database, mode).scope_setting("app.tenant").key_header("X-Key"));
-        assert_eq!(send(&app, keyless("POST", "/tokens")).await.body, "ada");
+        assert_eq!(send(&app, keyless("POST", "/users/7/tokens")).await.body, "ada");
         assert_eq!(send(&app, keyless("POST", "/payments").header("X-Key", "k")).await.body, "k");
     }
 }
@@ -133,8 +137,8 @@ async fn exempt_route_follows_its_own_layer() {
         let tokens = post(order).route_layer(outer.clone().mode(Mode::Transaction).store_body(false));
         let payments = outer.clone().mode(Mode::Attempt).operation("charge:v1").required(true);
         let pay = post(async |attempt: CurrentAttempt| attempt.provider_key).route_layer(payments);
-        let app = protect(Router::new().route("/tokens", tokens).route("/payments", pay), outer);
-        for (path, retry) in [("/tokens", (410, true)), ("/payments", (200, true))] {
+        let app = protect(Router::new().route("/users/{id}/tokens", tokens).route("/payments", pay), outer);
+        for (path, retry) in [("/users/7/tokens", (410, true)), ("/payments", (200, true))] {
             assert_eq!(send(&app, keyed(mode, "POST", path)).await.status, 200);
             let response = send(&app, keyed(mode, "POST", path)).await;
             assert_eq!((response.status, response.replayed), retry, "{mode:?} {path}");
@@ -143,6 +147,48 @@ async fn exempt_route_follows_its_own_layer() {
     }
     assert_eq!(database.text(&format!("{KEYS} WHERE operation = 'charge:v1'")).await, "2");
     assert_eq!((database.text(KEYS).await.as_str(), log.count("WARN")), ("4", 0));
+}
+
+#[tokio::test]
+async fn exempt_login_needs_its_own_layer_with_a_scope_setting() {
+    let database = Database::new(1).await;
+    let guest = IdempotencyLayer::new(database.pool.clone(), |_| Scope::UNPROTECTED).mode(Mode::Transaction);
+    let outer = guest.clone().scope_setting("app.tenant").exempt(|_| true);
+    for (login, status) in [(post(order), 500), (post(order).route_layer(guest), 200)] {
+        let app = Router::new().route("/login", login).route_layer(outer.clone());
+        assert_eq!(send(&app, Request::post("/login")).await.status, status);
+    }
+}
+
+#[tokio::test]
+async fn exemption_names_the_route_with_its_prefixes() {
+    let database = Database::new(1).await;
+    let (layer, tokens) = (layer(&database, Mode::Transaction), Router::new().route("/tokens", post(order)));
+    let inside = Router::new().nest("/users/{id}", protect(tokens.clone(), layer.clone()));
+    for app in [inside, protect(Router::new().nest("/users/{id}", tokens), layer)] {
+        assert_eq!(send(&app, keyed(Mode::Transaction, "POST", "/users/7/tokens")).await.status, 200);
+        assert_eq!(database.text(KEYS).await, "0");
+    }
+}
+
+#[tokio::test]
+async fn wrong_method_reaches_later_layers_and_uses_no_key() {
+    let database = Database::new(1).await;
+    let routes = Router::new().route("/orders", post(order));
+    let cors = map_response(async |response: axum::response::Response| ([("vary", "origin")], response));
+    let public = Router::new().route("/orders", get(async || {}));
+    let without_fallback =
+        routes.clone().route_layer(layer(&database, Mode::Transaction).required(true).exempt(|_| false));
+    for app in [protect(routes, layer(&database, Mode::Attempt)), without_fallback] {
+        let app = app.merge(public.clone()).layer(cors.clone());
+        for request in
+            [keyless("OPTIONS", "/orders"), keyless("PUT", "/orders"), keyed(Mode::Attempt, "PUT", "/orders")]
+        {
+            let response = send(&app, request).await;
+            assert_eq!((response.status, response.headers.contains_key("vary")), (405, true));
+        }
+    }
+    assert_eq!(database.text(KEYS).await, "0");
 }
 
 #[derive(Clone, Default)]
@@ -166,13 +212,14 @@ async fn revoked_user_gets_a_replay_only_past_later_checks() {
     let routes = Router::new()
         .route("/middleware", post(order).route_layer(from_extractor::<Member>()))
         .route("/before-tx", post(async |_: Member, tx| order(tx).await))
-        .route("/after-tx", post(async |tx, _: Member| order(tx).await));
-    for (mode, statuses) in [(Mode::Transaction, [403, 403, 200]), (Mode::Attempt, [200, 200, 200])] {
+        .route("/after-tx", post(async |tx, _: Member| order(tx).await))
+        .route("/with-tx", post(order).route_layer(map_request(async |_: Tx, _: Member, request: Request| request)));
+    for (mode, statuses) in [(Mode::Transaction, [403, 403, 200, 200]), (Mode::Attempt, [200; 4])] {
         let revoked = Revoked::default();
         let app = protect(routes.clone(), layer(&database, mode));
         let guarded = app.clone().route_layer(from_extractor::<Member>()).layer(Extension(revoked.clone()));
         let app = app.layer(Extension(revoked.clone()));
-        for (path, status) in ["/middleware", "/before-tx", "/after-tx"].into_iter().zip(statuses) {
+        for (path, status) in ["/middleware", "/before-tx", "/after-tx", "/with-tx"].into_iter().zip(statuses) {
             revoked.0.store(false, Relaxed);
             assert_eq!(send(&guarded, keyed(mode, "POST", path)).await.status, 200);
             revoked.0.store(true, Relaxed);
