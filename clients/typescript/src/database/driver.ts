@@ -41,12 +41,15 @@ export const isNodePostgres = (database: unknown): database is Pool | ClientBase
   !isPrisma(database) && (isPool(database) || hasMember(database, 'query')) && !hasMember(database, 'transaction');
 
 export function toDriver<Tx>(database: Database<Tx>): Driver<Tx> {
-  if (isPrisma<Tx>(database)) return { transaction: (work) => prismaTransaction(database, work) };
+  // A subclass of Prisma's client can be a Driver. The member for a model named Transaction is not a function.
+  if (isPrisma<Tx>(database) && typeof (database as Partial<Driver<Tx>>).transaction !== 'function') {
+    return { transaction: (work) => prismaTransaction(database, work) };
+  }
   if (isNodePostgres(database)) {
     const driver: Driver<ClientBase> = { transaction: (work) => transact(database, (tx, query) => work(tx, query)) };
     return driver as Driver<Tx>;
   }
-  if (hasMember(database, 'transaction') && !hasMember(database, 'dialect')) return database;
+  if (hasMember(database, 'transaction') && !hasMember(database, 'dialect')) return database as Driver<Tx>;
   throw new TypeError(
     'database must be a node-postgres pool or client, a Prisma client, fromDrizzle(db), or a Driver for another ORM',
   );

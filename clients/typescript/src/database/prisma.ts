@@ -1,4 +1,5 @@
 // The driver for a Prisma client. It uses only two public methods, so Prisma is not a dependency.
+import { MAX_TIMER_MS } from '../support/timers.js';
 import type { Row } from './columns.js';
 import { exclusive } from './concurrent-calls.js';
 import type { Query } from './connection.js';
@@ -7,7 +8,7 @@ import { markServerError, type ServerFields } from './server-errors.js';
 
 /** A Prisma client or its interactive transaction. `Tx` is the transaction that the application's callback receives. */
 export interface PrismaClientLike<Tx> {
-  $transaction<T>(work: (tx: Tx) => Promise<T>): Promise<T>;
+  $transaction<T>(work: (tx: Tx) => Promise<T>, options?: { timeout?: number }): Promise<T>;
   $queryRawUnsafe(text: string, ...values: unknown[]): PromiseLike<unknown>;
 }
 
@@ -17,7 +18,12 @@ type Raw = Pick<PrismaClientLike<unknown>, '$queryRawUnsafe'>;
 export const isPrisma = <Tx>(database: unknown): database is PrismaClientLike<Tx> =>
   typeof (database as Partial<Raw> | undefined)?.$queryRawUnsafe === 'function';
 
-/** In an interactive transaction, Prisma uses a savepoint. */
+/**
+ * In an interactive transaction, Prisma uses a savepoint.
+ *
+ * An operation such as `upsert` has several statements. If Prisma rolls back between two of them, it still sends the
+ * rest, which then commit without the key. So its timeout must not fire, and a failure first aborts the transaction.
+ */
 export async function prismaTransaction<Tx, T>(
   client: PrismaClientLike<Tx>,
   work: (tx: Tx, query: Query) => Promise<T>,
@@ -28,16 +34,36 @@ export async function prismaTransaction<Tx, T>(
         "and run your queries on the callback's argument",
     );
   }
-  const run = () => client.$transaction((tx) => work(tx, prismaQuery(tx as Raw)));
+  async function workOrAbort(tx: Tx): Promise<T> {
+    try {
+      return await work(tx, prismaQuery(tx as Raw));
+    } catch (error) {
+      await abort(tx as Raw);
+      throw error;
+    }
+  }
+  const run = () => client.$transaction(workOrAbort, { timeout: MAX_TIMER_MS });
   // Only the client has $connect.
   return '$connect' in client ? run() : exclusive(client, run);
 }
+
+const ABORT = "DO $$ BEGIN RAISE 'pg-idempotency is rolling back after an earlier error'; END $$";
+
+/** While this statement runs, a running operation queues its next one, which fails and precedes the ROLLBACK. */
+async function abort(tx: Raw): Promise<void> {
+  while (isSkipped(await tx.$queryRawUnsafe(ABORT).then(undefined, () => []))) continue;
+}
+
+/** Prisma batches the queries of one tick. After one has failed, the others resolve without having run. */
+const isSkipped = (rows: unknown): boolean => rows === undefined;
 
 export const prismaQuery =
   (client: Raw): Query =>
   async (text, values) => {
     try {
-      return (await client.$queryRawUnsafe(text, ...values)) as Row[];
+      const rows = await client.$queryRawUnsafe(text, ...values);
+      if (!isSkipped(rows)) return rows as Row[];
+      throw new ConfigurationError('a Prisma query failed after the callback had returned; await every query on tx');
     } catch (error) {
       const fields = serverFields((error as { meta?: Meta } | undefined)?.meta ?? {});
       throw fields ? markServerError(error as Error, fields) : error;

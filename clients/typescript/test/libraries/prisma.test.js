@@ -20,12 +20,27 @@ const never = () => assert.fail('the callback must not run');
 const sessions = (condition) =>
   select(`SELECT count(*)::int FROM pg_stat_activity WHERE datname = current_database() AND ${condition}`);
 
+const waiters = () => sessions("wait_event_type = 'Lock'");
+
+/** Blocks the queries on `orders` until `work` has settled. */
+async function whileLocked(work) {
+  const client = await admin.connect();
+  try {
+    await client.query('BEGIN; LOCK orders');
+    await work();
+  } finally {
+    await client.query('COMMIT').finally(() => client.release());
+  }
+}
+
 function fixture() {
   const customer = randomUUID();
   const write = (tx, item = '') => tx.orders.create({ data: { customer, item } });
   return {
     customer,
     write,
+    // Prisma sends a SELECT, and then an INSERT.
+    upsert: (tx) => tx.orders.upsert({ where: { id: -1 }, create: { customer, item: '' }, update: {} }),
     writeAndFail: (tx) => write(tx).then(() => Promise.reject(new RangeError())),
     run: (fn, db = prisma, options = {}) => once(db, customer, 'order:v1', 'k', { item: 'lamp' }, fn, options),
     deliver: (fn, db = prisma, options = {}) => consume(db, customer, 'm', { item: 'lamp' }, fn, options),
@@ -49,7 +64,7 @@ for (const [kind, db] of Object.entries({ client: prisma, 'extended client': pri
 test('concurrent duplicates wait for the first call', async () => {
   const { customer, write, run, deliver } = fixture();
   async function writeWhenOthersWait(tx) {
-    await until(async () => (await sessions("wait_event_type = 'Lock'")) === 2);
+    await until(async () => (await waiters()) === 2);
     return write(tx);
   }
   const thrice = (call) => Promise.all([1, 2, 3].map(() => call(writeWhenOthersWait)));
@@ -110,21 +125,83 @@ test('an ID is the same key as with node-postgres', async () => {
   }
 });
 
-test("Prisma's timeout rolls back the work and frees the key", async (t) => {
+test("the client's timeout ends neither a blocked operation nor a waiting duplicate", async (t) => {
+  const options = { ...transactionOptions, timeout: 1 };
+  const hasty = new PrismaClient({ adapter: new PrismaPg(connection), transactionOptions: options });
+  t.after(() => hasty.$disconnect());
+  const { customer, upsert, deliver } = fixture();
+  let results, hasEnded;
+  await whileLocked(() => {
+    results = Promise.all([deliver(upsert, hasty), deliver(upsert, hasty)]);
+    results.catch(() => (hasEnded = true));
+    return until(async () => hasEnded || (await waiters()) === 2);
+  });
+  assert.deepEqual([(await results).sort(), await count(customer)], [[false, true], 1]);
+});
+
+const missing = (tx) => tx.orders.update({ where: { id: -1 }, data: { item: '' } });
+
+for (const [when, { isJoined, beforeFailure }] of Object.entries({
+  'on a client': {},
+  'in a transaction that commits': { isJoined: true },
+  'and another operation fails in the same tick': { beforeFailure: (tx) => void missing(tx).catch(() => {}) },
+})) {
+  test(`a running operation writes nothing if the callback fails ${when}`, async () => {
+    const { customer, upsert, deliver } = fixture();
+    let operation, result, hasFailed;
+    async function fail(tx) {
+      operation = upsert(tx).catch((error) => error);
+      await until(waiters);
+      beforeFailure?.(tx);
+      hasFailed = true;
+      throw new RangeError();
+    }
+    const call = (db) => assert.rejects(deliver(fail, db), RangeError);
+    await whileLocked(() => {
+      result = isJoined ? prisma.$transaction((tx) => call(tx).then(() => operation)) : call(prisma);
+      return until(() => hasFailed);
+    });
+    await Promise.all([result, operation]);
+    assert.equal(await count(customer), 0);
+    assert.match((await operation).message, /transaction is aborted/);
+    assert.deepEqual([await deliver(upsert), await count(customer)], [true, 1]);
+  });
+}
+
+test('a query that is not awaited either does not run, or is reported if it fails', async () => {
   const { customer, write, run, deliver } = fixture();
   for (const call of [run, deliver]) {
-    const timers = t.mock.method(globalThis, 'setTimeout');
-    async function slow(tx) {
-      await write(tx);
-      // Of the two timers with this delay, the first was for maxWait.
-      const timer = timers.mock.calls.findLast(({ arguments: [, ms] }) => ms === transactionOptions.timeout);
-      timers.mock.restore();
-      await timer.arguments[0]();
-    }
-    await assert.rejects(call(slow), { code: 'P2028', message: /expired transaction/ });
-    await call(write);
+    const failing = call((tx) => write(tx).then(() => void missing(tx).catch(() => {})));
+    await assert.rejects(failing, { name: 'ConfigurationError', message: /await every query/ });
   }
-  assert.equal(await count(customer), 2);
+  assert.deepEqual([await deliver((tx) => void write(tx)), await count(customer)], [true, 0]);
+});
+
+test("an extension's own transaction commits separately, unlike a setting in the callback", async () => {
+  const { customer, writeAndFail, deliver } = fixture();
+  const setTenant = (db) => db.$executeRaw`SELECT set_config('app.tenant_id', ${customer}, true)`;
+  async function withTenant(tx) {
+    await setTenant(tx);
+    assert.deepEqual(await tx.$queryRaw`SELECT current_setting('app.tenant_id') AS id`, [{ id: customer }]);
+    await writeAndFail(tx);
+  }
+  await assert.rejects(deliver(withTenant), RangeError);
+  assert.equal(await count(customer), 0);
+  const $allOperations = async ({ args, query }) => (await prisma.$transaction([setTenant(prisma), query(args)]))[1];
+  const extended = prisma.$extends({ query: { $allModels: { $allOperations } } });
+  await assert.rejects(deliver(writeAndFail, extended), RangeError);
+  assert.equal(await count(customer), 1);
+});
+
+test('a client that implements Driver keeps its own transaction', async () => {
+  // In a real subclass, this schema's model would hide the method.
+  const service = {
+    $transaction: never,
+    $queryRawUnsafe: never,
+    transaction: (work) => prisma.$transaction((tx) => work(tx, (text, values) => tx.$queryRawUnsafe(text, ...values))),
+  };
+  const { customer, write, deliver } = fixture();
+  assert.deepEqual([await deliver(write, service), await count(customer)], [true, 1]);
 });
 
 test('an interactive transaction is joined with a savepoint', async () => {
