@@ -81,7 +81,7 @@ const routeRows = (strict, otherMode) => ({
 });
 
 const route = (options, handler = () => new Response('secret', { status: 201 })) =>
-  api.idempotency({ pool, scope: () => 's', mode: 'transaction', unusedTransaction: 'ignore', ...options })(handler);
+  api.idempotency({ pool, scope: () => 's', mode: 'transaction', unusedTransaction: 'ignore' })(handler, options);
 
 async function resolve(options) {
   const key = randomUUID();
@@ -120,7 +120,6 @@ const TABLES = {
   setRetention: [(options) => api.setRetention(pool, 'kept:v1', '1 day', options), { schema }],
   configureOperation: [(options) => api.configureOperation(pool, 'kept:v1', {}, options), { schema }],
   installSql: [(options) => api.installSql(options), { schema }],
-  reset: [(options) => api.reset(pool, options), { schema }],
   fingerprint: [(options) => api.fingerprint(post('k'), undefined, options), { fingerprintSecret }],
 };
 
@@ -150,6 +149,12 @@ test('a misspelled name is rejected only if ignoring it does harm', async () => 
     [{ 'Key-Header': 'X-Key' }, REJECT],
     [{ store_body: 'false' }, REJECT],
     [{ store_body: false, storeBody: true }, REJECT],
+    [{ store_body: 'false', storeBody: true }, REJECT],
+    [{ requred: true, required: false }, REJECT],
+    [{ MODE: 'attempt' }, REJECT],
+    [{ schema2: 'other' }, REJECT],
+    [{ pool2: newPool() }, WARN],
+    [{ MODE: 'production' }, WARN],
     [{ store_body: false, storeBody: false }, WARN],
     [{ store_body: true }, WARN],
     [{ key_header: undefined }, WARN],
@@ -182,6 +187,19 @@ test('every adapter checks its options, and adds none', async () => {
   }
 });
 
+test('an option without a setter is converted, or else reported', async () => {
+  const { IdempotencyInterceptor } = require('pg-idempotency/nestjs');
+  for (const [configurable, expected, value] of [
+    [true, OK, 1024],
+    [false, WARN, '1kb'],
+  ]) {
+    const options = { pool, scope: fn, mode: 'transaction' };
+    Object.defineProperty(options, 'maxRequestBytes', { get: () => '1kb', configurable });
+    await expect(expected, 'maxRequestBytes', () => new IdempotencyInterceptor(options));
+    assert.equal(options.maxRequestBytes, value);
+  }
+});
+
 for (const mode of ['transaction', 'attempt']) {
   test(`${mode} mode: a value of another type works as meant`, async () => {
     for (const [options, bytes, expected] of [
@@ -205,6 +223,10 @@ for (const mode of ['transaction', 'attempt']) {
 test('the other arguments', async () => {
   for (const [expected, name, call] of [
     [REJECT, 'schema', () => api.installSql('keys')],
+    [REJECT, 'schema', () => api.setRetention(pool, 'kept:v1', '1 day', 'keys')],
+    [REJECT, 'schema', () => api.purge(pool, 'keys')],
+    [REJECT, 'schema', () => api.consume(pool, 's', 'unused', {}, never, 'keys')],
+    ...['keys', 1, { searchPath: 'keys' }, { schema: '' }].map((it) => [REJECT, 'schema', () => api.reset(pool, it)]),
     [WARN, 'options of installSql', () => api.installSql('idempotency')],
     [WARN, 'options of Result', () => new api.Result(1, 402)],
     [REJECT, 'options of attempt', () => api.attempt(pool, 's', 'work:v1', 'unused', {}, never, fn)],

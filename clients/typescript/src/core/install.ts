@@ -1,6 +1,5 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { setupError } from '../database/setup-error.js';
 import { DEFAULT_SCHEMA } from '../database/statements.js';
 import { readOptions } from './option-rules.js';
 import { SCHEMA_ONLY } from './options.js';
@@ -13,9 +12,6 @@ const read = (name: string) => readFileSync(join(__dirname, '..', name), 'utf8')
  * extension is too old for this package. The function reads files of the package, so do not call it from bundled code.
  */
 export function installSql(options?: { schema?: string }): string {
-  if (typeof options === 'string' && options !== DEFAULT_SCHEMA) {
-    throw setupError("installSql() takes the schema as an option, as in { schema: 'keys' }", 'an-option-is-rejected');
-  }
   const { schema = DEFAULT_SCHEMA } = readOptions('installSql()', options, SCHEMA_ONLY);
   const script = read('install.sql').replace('@schema@', Buffer.from(schema).toString('hex'));
   // In a replacement string, the edition's dollar signs would be patterns.

@@ -2,6 +2,7 @@
 // Any other mistake is a warning, because released programs may contain it. No message shows a value, which can be a
 // secret or a URL.
 import { ConfigurationError } from '../database/errors.js';
+import { DEFAULT_SCHEMA } from '../database/statements.js';
 import { withEntry } from '../support/troubleshooting.js';
 import { warn } from '../support/warnings.js';
 
@@ -76,14 +77,11 @@ export function readOptions<Options extends object>(
   Rejection: ErrorType = ConfigurationError,
 ): Options {
   if (options != null && typeof options !== 'object') {
-    // A callback in this position, such as `record`, would never run.
-    const rule = when('an object', () => false);
-    options = readValue(
-      `the options of ${owner}`,
-      options,
-      typeof options === 'function' ? rule : lenient(rule),
-      Rejection,
-    );
+    // A callback in this position, such as `record`, would never run. With a schema's name, the default would be used.
+    const isSchema = 'schema' in rules && typeof options === 'string' && options !== DEFAULT_SCHEMA;
+    const rule = when(isSchema ? "an object, such as { schema: 'keys' }" : 'an object', () => false);
+    const isHarmful = isSchema || typeof options === 'function';
+    options = readValue(`the options of ${owner}`, options, isHarmful ? rule : lenient(rule), Rejection);
   }
   const given = (options ?? {}) as Record<string, unknown>;
   const result: Record<string, unknown> = {};
@@ -96,7 +94,7 @@ export function readOptions<Options extends object>(
     const meant = Object.keys(rules).find((known) => isMisspelling(name, known)) as keyof Options & string;
     const advice = meant ? `write ${meant}` : `its options are ${Object.keys(rules).join(', ')}`;
     const problem = `${name} is not an option of ${owner}; ${advice}`;
-    if (meant && losesProtection(rules[meant], given[name], result[meant], bare(name) === bare(meant))) {
+    if (meant && losesProtection(name, given[name], meant, rules[meant], result[meant])) {
       throw new Rejection(withEntry(problem, 'an-option-is-rejected'));
     }
     warnOfOption(problem);
@@ -109,11 +107,14 @@ function isUnset({ unset }: Rule, value: unknown, isGiven: boolean): boolean {
   return unset === 'undefined' ? value === undefined : unset === 'omitted' && !isGiven;
 }
 
-/** Whether ignoring the value of a misspelled option does harm. `actual` is the value under the right name. */
-function losesProtection({ essential, read }: Rule, value: unknown, actual: unknown, isSameWord: boolean): boolean {
-  if (!essential || value == null || value === (actual ?? essential.default)) return false;
-  // A similar word with another kind of value, such as `model` or `scopes`, is the application's own member.
-  return isSameWord || read(value) !== INVALID;
+/** Whether ignoring the value of a misspelled option does harm. `actual` is the value under the name `meant`. */
+function losesProtection(name: string, value: unknown, meant: string, rule: Rule, actual: unknown): boolean {
+  if (!rule.essential || value == null || value === (actual ?? rule.essential.default)) return false;
+  const isSet = actual !== undefined;
+  // The application's own members include `pool2` with `pool`, `MODE: 'production'` with `mode`, and a similar word
+  // with another kind of value, such as `model` or `scopes`. For a flag, any value can be meant to override `actual`.
+  if (isSet && name.replace(/_?[\dA-Z]$/, '') === meant) return false;
+  return rule.read(value) !== INVALID || (bare(name) === bare(meant) && (!isSet || typeof actual === 'boolean'));
 }
 
 /** Removes what differs between the packages' spellings: case, separators and the unit. */
@@ -133,7 +134,7 @@ function isMisspelling(name: string, known: string): boolean {
 export const warned = new Set<string>();
 
 /** Many routes and calls share their options. It is a process warning, because `log` may not be usable yet. */
-function warnOfOption(problem: string): void {
+export function warnOfOption(problem: string): void {
   if (warned.has(problem)) return;
   warned.add(problem);
   warn(withEntry(problem, 'an-option-is-rejected'));

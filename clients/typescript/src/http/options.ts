@@ -14,6 +14,7 @@ import {
   type Rule,
   type Rules,
   toNumber,
+  warnOfOption,
   when,
 } from '../core/option-rules.js';
 import { RULES as CORE_RULES } from '../core/options.js';
@@ -291,7 +292,11 @@ const RULES = { transaction: routeRules(false), attempt: routeRules(true) };
 export function checkOptions<Request>(options: RouteOptions<Request>): void {
   const checked = readOptions('a route', options, options.mode === 'attempt' ? RULES.attempt : RULES.transaction);
   for (const name of Object.keys(RULES.attempt) as (keyof typeof checked)[]) {
-    if (options[name] !== checked[name]) Reflect.set(options, name, checked[name]);
+    const value = checked[name];
+    // A getter without a setter can only be redefined.
+    if (options[name] === value || Reflect.set(options, name, value)) continue;
+    if (Reflect.defineProperty(options, name, { value, configurable: true })) continue;
+    warnOfOption(`${name} is read-only, so its value is not converted and may not apply; pass a copy of the options`);
   }
   if (checked.keepCommittedWrites && checked.rollbackClientErrors) {
     throw setupError(
