@@ -48,11 +48,15 @@ def create_token(request: Request) -> Response:
 
 router = routers.DefaultRouter()
 router.register("orders", OrderViewSet, basename="order")
-urlpatterns: list[URLPattern | URLResolver] = [path("", include(router.urls)), path("tokens", create_token)]
+urlpatterns: list[URLPattern | URLResolver] = [
+    path("", include(router.urls)),
+    path("tokens", create_token, name="token"),
+]
 
 
 def is_exempt(request: HttpRequest) -> bool:
-    return request.path_info.startswith(("/login", "/tokens", "/payments"))
+    match = request.resolver_match
+    return match is not None and match.url_name in {"login", "token", "payment"}
 
 
 urlpatterns = idempotent_patterns(

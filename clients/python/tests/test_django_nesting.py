@@ -1,5 +1,6 @@
 """A Django view with its own adapter, inside another adapter."""
 
+from functools import wraps
 from itertools import product
 
 import pytest
@@ -8,9 +9,12 @@ from django.db import connections
 from django.http import HttpResponse
 from django.test import Client
 from django.urls import path
+from django.utils.decorators import method_decorator
+from django.views import View
 from django_support import MODES, add, sender, serve_patterns, with_middleware  # noqa: F401
 from pg_idempotency.django import idempotent, idempotent_patterns
 from rest_framework.decorators import api_view
+from rest_framework.views import APIView
 from test_django_comparison import operation
 
 pytestmark = pytest.mark.usefixtures("with_middleware")
@@ -37,6 +41,7 @@ def in_two_patterns(inner, outer):
 
 
 def catching(view):
+    @wraps(view)
     def caller(request):
         try:
             return view(request)
@@ -65,6 +70,64 @@ def test_essential_difference_fails_and_frees_the_key(database, logged, kind, ou
         assert logged(f"ignore its {next(iter(difference), 'mode')}")
         response = KINDS[kind](options(outer), options(outer))(key)
         assert (response.status_code, "Idempotent-Replayed" in response, rows(database)) == (201, False, ["a"])
+
+
+@pytest.mark.parametrize("base", [View, APIView])
+@pytest.mark.parametrize("place", ["method", "super", "called function", "caught"])
+def test_attempt_is_freed_only_before_the_handler(case, base, place):
+    outer, runs = options("attempt", scope=lambda _: case.scope, operation="http:v1"), []
+    inner = idempotent(**outer, store_body=False)
+
+    class Parent(base):
+        @method_decorator(inner)
+        def post(self, request):
+            return write(request)
+
+    class Child(Parent):
+        def post(self, request):
+            runs.append(request)
+            if place == "super":
+                return super().post(request)
+            return (catching(inner(write)) if place == "caught" else inner(write))(request)
+
+    view = (Parent if place == "method" else Child).as_view()
+    send, key = sender(idempotent(**outer)(view) if base is View else view), new_key()
+    if base is APIView:
+        serve_patterns(idempotent_patterns([path("", view)], **outer))
+    statuses = [send(key).status_code for _ in range(2)]
+    assert (statuses, len(runs)) == (([500, 500], 0) if place == "method" else ([500, 409], 1))
+
+
+@pytest.mark.parametrize("mode", MODES)
+def test_inner_exemption_fails_and_frees_the_key(database, logged, mode):
+    exempting, key = options(mode, exempt=lambda _: True), new_key()
+    send = in_two_patterns(exempting, options(mode))
+    assert ([reason(send(key)) for _ in range(2)], rows(database)) == ([(500, "configuration")] * 2, [])
+    assert logged("ignore its exempt;") and send({}).status_code == 201
+    database.execute("DELETE FROM entry")
+    assert in_two_patterns(exempting, exempting)(key).status_code == 201
+    database.execute("DELETE FROM entry")
+    response = in_two_patterns(options(mode), options(mode))(key)
+    assert (response.status_code, "Idempotent-Replayed" in response) == (201, False)
+
+
+@pytest.mark.parametrize(
+    ("outer", "inner", "status"),
+    [(None, "app.tenant", 500), ("app.user", "app.tenant", 500), ("app.user", None, 201), ("app.a", "app.A", 201)],
+)
+def test_inner_scope_setting(database, outer, inner, status):
+    send = KINDS["patterns"](options("transaction", scope_setting=inner), options("transaction", scope_setting=outer))
+    assert (send(new_key()).status_code, rows(database)) == (status, ["a"] * (status == 201))
+
+
+@pytest.mark.parametrize("mode", MODES)
+@pytest.mark.parametrize(("exempt", "status"), [(False, 201), (True, 403)])
+def test_check_above_the_inner_decorator_precedes_a_replay_only_if_exempt(mode, exempt, status):
+    inner, key, revoked = idempotent(**options(mode))(write), new_key(), []
+    checked = wraps(inner)(lambda request: HttpResponse(status=403) if revoked else inner(request))
+    send = in_patterns(checked, options(mode, exempt=lambda _: exempt))
+    revoked.append(send(key))
+    assert (revoked[0].status_code, send(key).status_code) == (201, status)
 
 
 def test_asynchronous_views():

@@ -1,6 +1,7 @@
 """One adapter for many Django views, and the warning for a view that has none."""
 
 import runpy
+from dataclasses import dataclass
 from functools import wraps
 from pathlib import Path
 from types import SimpleNamespace
@@ -9,7 +10,7 @@ import pytest
 from asgiref.sync import async_to_sync
 from comparison import compare, new_key, reason, rows
 from django.http import HttpResponse, HttpResponseRedirect
-from django.test import AsyncClient, Client
+from django.test import AsyncClient, Client, override_settings
 from django.urls import include, path, re_path, reverse
 from django.utils.decorators import method_decorator
 from django.views import View
@@ -87,13 +88,14 @@ def test_every_write_replays(database, options, target, logged):
 
 def test_other_requests_are_unchanged_and_use_no_key(options, logged):
     requests = [("/api/entries.json", "get"), ("/single", "options"), ("/single", "put"), ("/function", "put"), ("/x",)]
+    requests.append(("/single", "headers"))  # The view has an attribute of this name.
     key, results = new_key(), []
     for patterns in API, idempotent_patterns(API, required=True, **options):
         serve_patterns(patterns)
         responses = [send(headers, *request) for request in requests for headers in ({}, key)]
         results.append([(each.status_code, dict(each.headers), each.content) for each in responses])
     assert results[0] == results[1]
-    assert [each[0] for each in results[1][::2]] == [200, 200, 405, 405, 404]
+    assert [each[0] for each in results[1][::2]] == [200, 200, 405, 405, 404, 405]
     assert reason(send({}, "/single")) == (400, "invalid_key")
     assert send(key, "/single").status_code == 201 and not logged("")
 
@@ -189,13 +191,14 @@ def test_wrong_arguments(options, patterns, exempt, name):
         idempotent_patterns(patterns, exempt=exempt, **options)
 
 
-def test_example_with_revoked_access(database):
-    serve_patterns(runpy.run_path(Path(__file__).parents[3] / "examples/http/django_urls.py")["urlpatterns"])
+def test_example_under_a_prefix_with_revoked_access(database):
+    example = runpy.run_path(Path(__file__).parents[3] / "examples/http/django_urls.py")["urlpatterns"]
+    serve_patterns([path("en/", include(example))])
     database.execute("""SELECT idempotency.configure_operation('app:v1', '{"reconcile": false}')""")
     client, user, key = APIClient(), SimpleNamespace(pk="eve", is_authenticated=True, is_staff=True), new_key()
     client.force_authenticate(user)
-    assert [client.post("/tokens", headers=key).status_code for _ in range(2)] == [201, 410]
-    url = f"/orders/{client.post('/orders/', {'item': 'urls'}, headers=new_key()).json()['id']}/"
+    assert [client.post("/en/tokens", headers=key).status_code for _ in range(2)] == [201, 410]
+    url = f"/en/orders/{client.post('/en/orders/', {'item': 'urls'}, headers=new_key()).json()['id']}/"
 
     def rename(headers):
         return client.patch(url, {"item": "renamed"}, format="json", headers=headers).status_code
@@ -208,7 +211,7 @@ def test_example_with_revoked_access(database):
 
 
 @pytest.mark.parametrize("base", [View, APIView, viewsets.ViewSet])
-def test_dispatch(database, options, base):
+def test_dispatch(database, options, base, logged):
     denied = []
 
     @method_decorator(idempotent(**options), name="dispatch")
@@ -227,10 +230,10 @@ def test_dispatch(database, options, base):
     assert [send(key, method=each).status_code for each in ("head", "put", "post")] == [200, 405, 201]
     compare(database, send, 201, "a")
     denied.append(True)
-    assert send(key).status_code == 403
+    assert (send(key).status_code, logged("")) == (403, [])
 
 
-def test_dispatch_of_an_asynchronous_view(options):
+def test_dispatch_of_an_asynchronous_view(options, logged):
     @method_decorator(idempotent(**options), name="dispatch")
     class Decorated(View):
         async def post(self, request):
@@ -240,6 +243,62 @@ def test_dispatch_of_an_asynchronous_view(options):
     key = new_key()
     statuses = [(each.status_code, "Idempotent-Replayed" in each) for each in (send({}), send(key), send(key))]
     assert statuses == [(200, False), *([(200, False), (200, True)] if "operation" in options else [(500, False)] * 2)]
+    assert not logged("dispatch()")
+
+
+@pytest.mark.parametrize("kind", ["no method", "unused method", "redirect", "asynchronous", "required"])
+def test_work_in_dispatch_causes_a_warning(options, logged, kind):
+    class Rpc(View):
+        def dispatch(self, request):
+            return redirect() if kind == "redirect" else HttpResponse()
+
+    class AsyncRpc(View):
+        view_is_async = True
+
+        async def dispatch(self, request):
+            return HttpResponse()
+
+    if kind == "unused method":
+        Rpc.post = write
+    decorator = method_decorator(idempotent(**options, required=kind == "required"), name="dispatch")
+    serve_patterns([path("", decorator(AsyncRpc if kind == "asynchronous" else Rpc).as_view())])
+    send(new_key(), method="get"), send({})
+    assert len(logged("")) == (kind == "required")
+    assert send(new_key()).status_code < 400
+    assert len(logged("")) == len(logged("dispatch() has handled a write")) == 1
+
+
+def test_decorator_without_wraps_causes_a_warning(logged):
+    def hiding(view):
+        return lambda request: view(request)
+
+    own = api_view(["POST"])(protected(write))
+    patterns = [path("own", hiding(own)), path("exempt", hiding(function)), path("", hiding(function))]
+    options = {"scope": lambda _: "ada", "mode": "transaction", "exempt": lambda request: request.path == "/exempt"}
+    serve_patterns(idempotent_patterns(patterns, **options))
+    with override_settings(MIDDLEWARE=[]):
+        for request in ({}, "/"), (new_key(), "/own"), (new_key(), "/exempt"), (new_key(), "/", "put"):
+            Entry.objects.all().delete()
+            assert send(*request).status_code in (201, 405) and not logged("")
+        assert (send(new_key()).status_code, len(logged("functools.wraps"))) == (201, 1)
+
+
+@pytest.mark.parametrize("has_key", [False, True])
+def test_frozen_exception_reaches_its_handler(options, has_key):
+    @dataclass(frozen=True)
+    class Declined(Exception):
+        status: int
+
+    class Declining(APIView):
+        @method_decorator(idempotent(**options))
+        def post(self, request):
+            raise Declined(402)
+
+        def handle_exception(self, error):
+            return Response(status=error.status)
+
+    serve_patterns([path("", Declining.as_view())])
+    assert send(new_key() if has_key else {}).status_code == 402
 
 
 def redirect(*_):
@@ -261,6 +320,14 @@ class RedirectsToLogin(View):
     post, dispatch = protected(write), redirect
 
 
+@method_decorator(protected, name="dispatch")
+class DecoratedRedirect(View):
+    post = write
+
+    def dispatch(self, request):
+        return redirect()
+
+
 @pytest.mark.parametrize(
     ("view", "exempt", "warns"),
     [
@@ -276,6 +343,7 @@ class RedirectsToLogin(View):
         (denying(protected(write), lambda: HttpResponse(status=401)), None, False),
         (denying(function), lambda _: False, False),
         (RedirectsToLogin.as_view(), None, False),
+        (DecoratedRedirect.as_view(), None, False),
     ],
 )
 @pytest.mark.parametrize("is_async", [False, True])
@@ -291,4 +359,4 @@ def test_middleware_warns_once(logged, view, exempt, warns, is_async):
     assert not logged(UNPROTECTED)
     for name in "ab":
         assert post(f"/{name}", new_key()).status_code < 500
-    assert [each.split()[0] for each in logged(UNPROTECTED)] == ["/^[a-z]+$"] * warns
+    assert [each.split()[0] for each in logged("a retry runs it again")] == ["/^[a-z]+$"] * warns

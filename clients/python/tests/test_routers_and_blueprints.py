@@ -2,6 +2,7 @@
 
 import runpy
 import uuid
+from dataclasses import dataclass
 from datetime import timedelta
 from functools import wraps
 from pathlib import Path
@@ -14,6 +15,7 @@ import pytest
 from comparison import add, engine, new_key, reason, rows
 from fastapi import APIRouter, Depends, FastAPI, HTTPException, WebSocket
 from fastapi.requests import HTTPConnection
+from fastapi.responses import Response
 from fastapi.routing import APIRoute
 from fastapi.testclient import TestClient
 from flask.views import MethodView
@@ -245,6 +247,56 @@ def test_inner_adapter_with_another_session_fails(database, kind):
             return shop.work(session)
 
     assert (reason(shop.send("POST", "/", new_key())), shop.runs, shop.operations()) == (CONFLICT, 0, [])
+
+
+@pytest.mark.parametrize(("kind", "mode"), [*((FlaskShop, mode) for mode in MODES), (FastApiShop, "transaction")])
+def test_inner_exemption_fails_and_frees_the_key(database, kind, mode, logged):
+    shop, key = kind(database), new_key()
+    if kind is FlaskShop:
+        shop.serve({"mode": mode})
+        shop.idempotent.protect(shop.app, mode=mode)
+    else:
+        app, idempotent = shop.create()
+        (router := shop.router({"mode": mode})).post("/free")(lambda: "secret")
+        app.include_router(router, prefix="/api", dependencies=[idempotent(mode=mode)])
+    assert [reason(shop.send("POST", "/free", key)) for _ in range(2)] == [CONFLICT] * 2
+    assert shop.runs == 0 and logged("would ignore its exempt;")
+    assert shop.twice(path="/free", headers={}) == (200, 200, False)
+    shop.serve({"mode": mode}, {"mode": mode})
+    assert shop.twice(path="/free", headers=key) == (200, 200, True)
+
+
+def test_dependency_of_the_same_router_is_the_exempt_routes_own_adapter(database):
+    app, idempotent = (shop := FastApiShop(database)).create()
+    route_class = idempotent.route_class(mode="attempt", exempt=lambda _: True)
+    router = APIRouter(route_class=route_class, dependencies=[idempotent(mode="transaction")])
+    router.post("/")(lambda: None)
+    app.include_router(router, prefix="/api")
+    assert shop.twice() == (200, 200, True)
+
+
+@pytest.mark.parametrize("kind", [FlaskShop, FastApiShop])
+@pytest.mark.parametrize("has_key", [False, True])
+def test_frozen_exception_reaches_its_handler(database, kind, has_key):
+    @dataclass(frozen=True)
+    class Declined(Exception):
+        pass
+
+    def view():
+        raise Declined
+
+    app = (shop := kind(database)).create()[0]
+    if kind is FlaskShop:
+        shop.idempotent.init_app(app)
+        shop.idempotent.protect(app, mode="attempt")
+        app.register_error_handler(Declined, lambda _: ("", 402))
+        app.post("/")(view)
+    else:  # FastAPI itself changes an exception that passes a dependency with yield, such as a session.
+        idempotent = pg_idempotency.fastapi.Idempotency(scope=shop.scope, attempt_pool=engine)
+        app.router.route_class = idempotent.route_class(mode="attempt")
+        app.add_exception_handler(Declined, lambda *_: Response(status_code=402))
+        app.post("/api/")(view)
+    assert shop.send("POST", "/", new_key() if has_key else {}).status_code == 402
 
 
 def test_flask_protects_current_app_after_a_blueprint(database):

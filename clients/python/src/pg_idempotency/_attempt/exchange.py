@@ -3,7 +3,7 @@
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -181,8 +181,7 @@ class Exchange:
         if not self.is_open or self._fault:
             raise UnavailableError("the request ended before its handler started")
 
-    @contextmanager
-    def running(self) -> Iterator[None]:
+    def running(self) -> AbstractContextManager[object, None]:
         """Encloses the handler, in its own thread or task. Raises `Skipped` if it is too late to run the handler."""
         with self._lock, mapping_errors(self):
             if self.replacement:  # Another decorator has caught Skipped.
@@ -196,17 +195,17 @@ class Exchange:
                 self._has_acted |= not self.attempt._is_declared_idle
                 self.attempt._is_declared_idle = self.attempt._has_provider_responded = False
             self._handlers, self._has_run = self._handlers + 1, True
-        try:
-            yield
-        except Exception:
-            raise
-        except BaseException:
+        # Not @contextmanager, which sets an attribute of the handler's exception, and so fails if that is frozen.
+        stack: ExitStack[None] = ExitStack()
+        stack.push(self._handler_ended)
+        return stack
+
+    def _handler_ended(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
+        if error is not None and not isinstance(error, Exception):
             self.spoil("the handler was interrupted")
-            raise
-        finally:
-            with self._lock:
-                self._handlers -= 1
-                self._settle()
+        with self._lock:
+            self._handlers -= 1
+            self._settle()
 
     def spoil(self, cause: str) -> None:
         """Prevents storing the response. The cause must not contain request data."""

@@ -22,7 +22,9 @@ def check_nested(outer: Route, inner: Route, route_name: str, *, holds_key: bool
     names = _differences(outer, inner)
     if not names:
         return
-    essential = [name for name in names if name in ESSENTIAL]
+    # Without its setting, the handler's transaction would not be restricted to the caller's rows.
+    needs_setting = inner.scope_setting and inner.mode != "attempt"
+    essential = [name for name in names if name in ESSENTIAL or (name == "scope_setting" and needs_setting)]
     message = (
         f"{route_name}: the route's adapter runs inside another adapter, which would ignore its "
         f"{', '.join(essential or names)}; exempt the route from the outer adapter, or give both the same options"
@@ -30,6 +32,16 @@ def check_nested(outer: Route, inner: Route, route_name: str, *, holds_key: bool
     if essential and holds_key:
         raise setup_error(message, "two-adapters-conflict")
     warn_once(message, "two-adapters-conflict")
+
+
+def check_exemption(route_name: str, *, holds_key: bool) -> None:
+    """Call this if an adapter exempts the request. If an outer one `holds_key`, the caller must free the key."""
+    if holds_key:
+        raise setup_error(
+            f"{route_name}: the route's adapter runs inside another adapter, which would ignore its exempt; "
+            "exempt the route from the outer adapter too",
+            "two-adapters-conflict",
+        )
 
 
 def check_same_transaction(outer: object, inner: object, route_name: str) -> None:
@@ -56,6 +68,6 @@ def _value(route: Route, name: str) -> object:
     value = getattr(route, name)
     if name == "mode":
         return value or "transaction"
-    if name == "key_header":
-        return value.lower()
+    if name in ("key_header", "scope_setting"):
+        return value and value.lower()
     return value.encode() if name == "fingerprint_secret" and isinstance(value, str) else value

@@ -21,6 +21,7 @@ from .._legacy.routes import declared
 from .._support.private_names import check_private_names, is_ninja_operation
 from .._support.versions import check_versions
 from ..errors import setup_error
+from ._api_views import extend_initial
 from ._attempt.decorator import current_attempt
 from ._attempt.decorator import protect as in_attempt
 from ._attempt.middleware import IdempotencyMiddleware
@@ -29,7 +30,7 @@ from ._own_responses import problem_response
 from ._patterns import Adapter, attach
 from ._request import fingerprint, header
 from ._transaction.decorator import protect as in_transaction
-from ._unprotected import DECORATED
+from ._unprotected import DECORATED, watching_dispatch
 
 __all__ = [
     "IdempotencyMiddleware",
@@ -56,7 +57,11 @@ def idempotent(
     `UNPROTECTED`. With any other result, the request gets 500. Place the decorator below `@api_view` or `@api.post`,
     and below any decorator that checks permissions. Raises `ConfigurationError` above the first two, on a class and
     directly on `dispatch`. With `method_decorator(..., name="dispatch")`, it protects the class's write methods,
-    after the checks in `dispatch`. With django-ninja, the OpenAPI schema shows the header and the error responses.
+    after the checks in `dispatch`; work in `dispatch` itself is not protected, and causes a warning. With django-ninja,
+    the OpenAPI schema shows the header and the error responses.
+
+    Inside `idempotent_patterns`, a replay also skips the decorators between `@api_view` and this one, and those on a
+    method. Exempt a view that has a check there.
 
     In transaction mode, the view must be synchronous:
 
@@ -85,7 +90,7 @@ def idempotent(
         if is_dispatch and isinstance(bound := unwrap(view, stop=lambda each: isinstance(each, partial)), partial):
             instance = cast(Any, bound.func).__self__
             Adapter(route, protect).protect_handler(instance, instance.request)
-            return view
+            return cast(View, watching_dispatch(view, instance, route))
         is_outer = hasattr(view, "cls") or is_ninja_operation(view)
         if isinstance(view, type) or is_outer or is_dispatch:
             raise setup_error(
@@ -108,7 +113,8 @@ def idempotent_patterns(
     """Returns URL patterns whose REST framework views, also those of includes, are protected as with `idempotent`.
 
     Authentication, permissions, throttling and the rest of `initial()` run first. A replay skips the handler method
-    with its decorators, and so `get_queryset()` and object permissions. Other views need the decorator.
+    with its decorators, and so `get_queryset()` and object permissions. That also applies to a check above a view's
+    own `@idempotent`, so exempt such a view. Other views need the decorator; `IdempotencyMiddleware` reports them.
 
     `exempt(request)` receives Django's `HttpRequest` after authentication. If it returns True, the request is left
     alone, and its view can have its own decorator.
@@ -119,7 +125,9 @@ def idempotent_patterns(
     check_versions("django")
     route = declared(options)
     check_private_names("django", route.mode)
-    return attach(Adapter(route, _protector(route, scope, using), exemption(exempt, "request")), patterns)
+    copies = attach(Adapter(route, _protector(route, scope, using), exemption(exempt, "request")), patterns)
+    extend_initial()
+    return copies
 
 
 def _protector(route: Route, scope: Callable[[Any], Owner], using: str) -> Callable[[Any], Any]:

@@ -1,11 +1,12 @@
 """Tracks the adapters that a request has entered, and applies the rule for one inside another."""
 
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from dataclasses import replace
-from typing import Any, NamedTuple, NoReturn
+from collections.abc import Callable
+from contextlib import ContextDecorator
+from dataclasses import dataclass, replace
+from inspect import getclosurevars, unwrap
+from typing import Any, NoReturn
 
-from .._http.nesting import check_nested
+from .._http.nesting import check_exemption, check_nested
 from .._http.route import SAFE_METHODS, Route
 from ..errors import ConfigurationError
 from ._request import django_request, route_name
@@ -13,13 +14,24 @@ from ._request import django_request, route_name
 # An attribute of the request: the adapters whose views are running, outermost first.
 _ADAPTERS = "_idempotency_adapters"
 
-Reject = Callable[[ConfigurationError], NoReturn]
+View = Callable[..., Any]
 
 
-class _Outer(NamedTuple):
+@dataclass
+class Enclosing(ContextDecorator):
+    """Encloses a view. @contextmanager would set an attribute of the view's exception, which can be frozen."""
+
+    request: Any
     route: Route
     using: str
-    reject: Reject | None
+    reject: Callable[[ConfigurationError, View], NoReturn] | None = None
+    """Set if the adapter holds the key. It fails the request, and receives the view of the inner adapter."""
+
+    def __enter__(self) -> None:
+        _adapters(self.request).append(self)
+
+    def __exit__(self, *_: object) -> None:
+        _adapters(self.request).pop()
 
 
 def note_handled(request: Any) -> None:
@@ -31,17 +43,7 @@ def is_handled(request: Any) -> bool:
     return _ADAPTERS in vars(request)
 
 
-@contextmanager
-def enclosing(request: Any, route: Route, using: str, reject: Reject | None = None) -> Iterator[None]:
-    """Encloses the view. An adapter that holds the key passes `reject`, which frees it and fails the request."""
-    (adapters := _adapters(request)).append(_Outer(route, using, reject))
-    try:
-        yield
-    finally:
-        adapters.pop()
-
-
-def check_enclosing(request: Any, route: Route, using: str) -> None:
+def check_enclosing(request: Any, route: Route, using: str, view: View) -> None:
     """Call this first, and leave its exception to the outer adapter."""
     if request.method in SAFE_METHODS:
         return
@@ -59,9 +61,34 @@ def check_enclosing(request: Any, route: Route, using: str) -> None:
             check_nested(outer.route, inner, route_name(request), holds_key=outer.reject is not None)
         except ConfigurationError as error:
             assert outer.reject
-            outer.reject(error)
+            outer.reject(error, view)
 
 
-def _adapters(request: Any) -> list[_Outer]:
-    adapters: list[_Outer] = vars(django_request(request)).setdefault(_ADAPTERS, [])
+def check_exempt(request: Any, view: View) -> None:
+    """Call this instead of an adapter that exempts the request."""
+    reject = next((each.reject for each in _adapters(request) if each.reject), None)
+    try:
+        check_exemption(route_name(request), holds_key=reject is not None)
+    except ConfigurationError as error:
+        assert reject
+        reject(error, view)
+
+
+def is_same_handler(outer: View, inner: View, request: Any) -> bool:
+    """False if `inner` is a function that the handler calls, possibly after it has had an effect."""
+    method = getattr(getattr(outer, "view_class", None), request.method.lower(), None)
+    return _function(inner) in [_function(each) for each in (outer, method) if each]
+
+
+def _function(view: View) -> object:
+    """Returns the application's function, without its decorators."""
+    view = unwrap(view)
+    view = getattr(view, "__func__", view)
+    if getattr(view, "__module__", None) == "rest_framework.decorators":  # @api_view does not use wraps().
+        return unwrap(getclosurevars(view).nonlocals.get("func", view))
+    return view
+
+
+def _adapters(request: Any) -> list[Enclosing]:
+    adapters: list[Enclosing] = vars(django_request(request)).setdefault(_ADAPTERS, [])
     return adapters

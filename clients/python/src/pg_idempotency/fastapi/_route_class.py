@@ -7,11 +7,15 @@ from typing import Any
 from fastapi import Depends, FastAPI, Request, routing
 from fastapi.routing import APIRoute
 
+from .._http.nesting import check_exemption
 from .._http.route import SAFE_METHODS, Route
 from .._support.log import warn_once
+from ..errors import ConfigurationError
 from ._attempt.decorator import Protection
 from ._endpoint import with_last_dependency
 from ._nesting import Nesting, adapters
+from ._request import route_name
+from ._transaction.middleware import Exchange
 
 
 class _ProtectingRoute(APIRoute):
@@ -25,8 +29,12 @@ def route_class(route: Route, adapter: Protection, is_exempt: Callable[[APIRoute
         nesting = Nesting.of(request)
         nesting.outermost, nesting.route_class = nesting.outermost or route, route
 
-    async def exempt() -> None:
-        pass
+    async def exempt(request: Request) -> None:
+        try:
+            check_exemption(route_name(request.scope), holds_key=bool(Nesting.of(request).holder))
+        except ConfigurationError as error:
+            Exchange.of(request).map_error(error)  # Only an adapter in transaction mode runs this early.
+            raise
 
     adapters.add(exempt)
 
@@ -40,7 +48,8 @@ def route_class(route: Route, adapter: Protection, is_exempt: Callable[[APIRoute
             first = exempt if is_exempt(self) else defer_inner
             if first is defer_inner:
                 endpoint = adapter(endpoint) if route.mode == "attempt" else with_last_dependency(endpoint, adapter)
-                endpoint = with_last_dependency(endpoint, Depends(_run_inner))
+                if _has_adapter(self.dependant):  # A frozen exception cannot pass a dependency with yield.
+                    endpoint = with_last_dependency(endpoint, Depends(_run_inner))
             options |= {"name": self.name, "dependencies": [Depends(first), *self.dependencies]}
             super().__init__(path, endpoint, **options)
 

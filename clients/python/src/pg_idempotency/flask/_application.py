@@ -8,6 +8,7 @@ from flask import Blueprint, Flask, Request, request
 
 from .._http.route import SAFE_METHODS
 from ..errors import setup_error
+from ._nesting import proceed_exempt
 
 
 class Adapter(NamedTuple):
@@ -38,8 +39,8 @@ def _adapters(app: Any) -> list[Adapter]:
             for target in [*map(app.blueprints.get, request.blueprints), app]:  # From the innermost.
                 for adapter in adapters:
                     # Not "is", because the target can be the proxy current_app.
-                    if adapter.target == target and not adapter.is_exempt(request):
-                        call = partial(adapter.run, call)
+                    if adapter.target == target:
+                        call = partial(proceed_exempt if adapter.is_exempt(request) else adapter.run, call)
         return call()
 
     app.dispatch_request = dispatch_request

@@ -8,7 +8,7 @@ from typing import Any
 from flask import current_app, request
 
 from .._attempt.exchange import NAME
-from .._http.nesting import check_nested, check_same_transaction
+from .._http.nesting import check_exemption, check_nested, check_same_transaction
 from .._http.route import SAFE_METHODS, Route
 from ..errors import ConfigurationError
 from ._attempt import current_attempt
@@ -38,6 +38,18 @@ def checking_outer(protected: Callable[..., Any], route: Route, session: GetSess
         return protected(*args, **kwargs)
 
     return wrapper
+
+
+def proceed_exempt(dispatch: Callable[[], Any]) -> Any:
+    """Runs instead of an adapter that exempts the request."""
+    attempt = current_attempt()
+    try:
+        check_exemption(route_name(), holds_key=bool(attempt or open_reservation()))
+    except ConfigurationError as error:
+        if attempt:
+            attempt.not_performed()
+        raise_mapped(error)
+    return dispatch()
 
 
 def _check(route: Route, session: GetSession) -> None:

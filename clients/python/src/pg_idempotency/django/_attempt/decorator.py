@@ -2,8 +2,8 @@
 
 import inspect
 import sys
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 from functools import partial, wraps
 from typing import Any, NoReturn
@@ -18,7 +18,7 @@ from ..._http.options import Owner
 from ..._http.route import SAFE_METHODS, Route
 from ..._support.blocking import run
 from ...errors import ConfigurationError, setup_error
-from .._nesting import check_enclosing, enclosing
+from .._nesting import Enclosing, View, check_enclosing, is_same_handler
 from .._openapi import describe
 from .._own_responses import django_response
 from .._request import fingerprint, header, is_from_ninja_test_client, request_of, route_name
@@ -45,12 +45,18 @@ def protect(view: Callable[..., Any], route: Route, scope: Callable[[Any], Owner
     route = replace(route, key_from=route.key_from and _blocking(route.key_from))
     claim = partial(_claim, route, _blocking(scope), using)
 
+    def enclosing(exchange: Exchange | None, request: Any) -> Enclosing:
+        if not exchange:
+            return Enclosing(request, route, using)
+        return Enclosing(request, exchange.route or route, using, partial(_reject, exchange, request, view))
+
     @wraps(view)
     def wrapper(*args: Any, **kwargs: Any) -> Any:
         request = request_of(args)
-        check_enclosing(request, route, using)
+        check_enclosing(request, route, using, view)
         try:
-            with _running(claim(request), request, route, using):
+            exchange = claim(request)
+            with _running(exchange), enclosing(exchange, request):
                 return view(*args, **kwargs)
         except Skipped as skipped:
             return _respond(request, skipped)
@@ -58,13 +64,13 @@ def protect(view: Callable[..., Any], route: Route, scope: Callable[[Any], Owner
     @wraps(view)
     async def async_wrapper(*args: Any, **kwargs: Any) -> Any:
         request = request_of(args)
-        check_enclosing(request, route, using)
+        check_enclosing(request, route, using, view)
         try:
             may_have_key = route.required or route.key_from or header(request, route.key_header) is not None
             # In the request's own thread, scope can load request.user.
             is_write = request.method not in SAFE_METHODS
             exchange = await sync_to_async(claim)(request) if may_have_key and is_write else None
-            with _running(exchange, request, route, using):
+            with _running(exchange), enclosing(exchange, request):
                 return await view(*args, **kwargs)
         except Skipped as skipped:
             return _respond(request, skipped)
@@ -110,19 +116,13 @@ def _claim(route: Route, scope: Callable[[Any], Owner], using: str, request: Any
     return exchange
 
 
-@contextmanager
-def _running(exchange: Exchange | None, request: Any, route: Route, using: str) -> Iterator[None]:
-    if not exchange:
-        with enclosing(request, route, using):
-            yield
-    else:
-        with exchange.running(), enclosing(request, exchange.route or route, using, partial(_reject, exchange)):
-            yield
+def _running(exchange: Exchange | None) -> AbstractContextManager[object, None]:
+    return exchange.running() if exchange else nullcontext()
 
 
-def _reject(exchange: Exchange, error: ConfigurationError) -> NoReturn:
-    assert exchange.attempt
-    exchange.attempt.not_performed()
+def _reject(exchange: Exchange, request: Any, view: View, error: ConfigurationError, inner: View) -> NoReturn:
+    if exchange.attempt and is_same_handler(view, inner, request):
+        exchange.attempt.not_performed()
     with mapping_errors(exchange):
         raise error
 

@@ -15,7 +15,7 @@ from ..._http.nesting import check_nested
 from ..._http.options import Owner
 from ..._http.route import Route
 from ...errors import setup_error
-from .._nesting import check_enclosing, enclosing
+from .._nesting import Enclosing, check_enclosing
 from .._own_responses import problem_response
 from .._request import django_request, header, request_of
 from . import boundary, ninja, rest_framework
@@ -53,14 +53,14 @@ def protect(view: Callable[..., Any], route: Route, scope: Callable[[Any], Owner
     def wrapper(*args: Any, **kwargs: Any) -> Any:
         request, handler = request_of(args), partial(view, *args, **kwargs)
         api_view = partial(rest_framework.dispatching_view, request)
-        check_enclosing(request, route, using)
+        check_enclosing(request, route, using, view)
         try:
             exchange = prepare(request)
         except Exception as error:
             if not (problem := http.problem(error)):
                 raise
             return rest_framework.replace(api_view(), problem_response(problem))
-        handler = enclosing(request, route, using, exchange.reject if exchange else None)(handler)
+        handler = Enclosing(request, route, using, exchange.reject if exchange else None)(handler)
         if not exchange:
             return handler()
         is_adopted = boundary.adopt(exchange)

@@ -79,7 +79,7 @@ class Exchange(Reservation):
             self.is_running = False
         return self.replacement
 
-    def reject(self, error: ConfigurationError) -> NoReturn:
+    def reject(self, error: ConfigurationError, _inner: object) -> NoReturn:
         """Fails the request from inside the view, even if the view catches the error."""
         self.guard.failure = error
         raise error

@@ -68,7 +68,7 @@ class _Context:
                 raise self._claim
         return self._claim
 
-    def running(self) -> AbstractContextManager[None]:
+    def running(self) -> AbstractContextManager[object, None]:
         return self.exchange.running() if self.exchange and self.exchange.route else nullcontext()
 
     def returned(self, result: Any) -> Any:
