@@ -54,7 +54,9 @@ export function inTransaction<Params, ResBody, ReqBody, Query>(
         const onError: NextFunction = (error?: unknown) => {
           if (!isNextError(error)) {
             if (response.writableEnded) return;
-            if (isRouter(handler) && request.route === outerRoute) return void run.raise(PASSED_ON);
+            // For HEAD, Express sets the route even if it has no handler for that method.
+            const isUnmatched = request.route === outerRoute || request.method === 'HEAD';
+            if (isRouter(handler) && isUnmatched) return void run.raise(PASSED_ON);
             // Errors in a later handler would not be visible here, so its work could not be rolled back.
             error = unfit('an idempotent() handler must respond instead of calling next()');
           }

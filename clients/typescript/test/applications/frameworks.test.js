@@ -1,6 +1,7 @@
 // What is particular to one framework when an adapter protects a whole application.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
+import { once } from 'node:events';
 import { test } from 'node:test';
 import express from 'express';
 import Fastify from 'fastify';
@@ -114,6 +115,15 @@ test('Express, transaction mode: a route of the router cannot pass a request on'
   const idempotent = forExpress.idempotency(newScope({ mode: 'transaction' }).options);
   const send = await listen(idempotent(router), (req, res) => res.sendStatus(201));
   assert.equal((await send()).reason, 'configuration');
+});
+
+test('Express, transaction mode: HEAD passes a router that has only a write route', async (t) => {
+  const { options } = newScope({ mode: 'transaction', scopeSetting: 'app.tenant' });
+  const router = express.Router().post('/pay', (req, res) => res.end());
+  const server = express().use(forExpress.captureBody, forExpress.idempotency(options)(router)).listen(0, '127.0.0.1');
+  t.after(() => server.close().closeAllConnections());
+  await once(server, 'listening');
+  assert.equal((await fetch(`http://127.0.0.1:${server.address().port}/pay`, { method: 'HEAD' })).status, 404);
 });
 
 test('Express, transaction mode: a request that was passed on uses the pool', async () => {
