@@ -1,10 +1,11 @@
 // The driver for a Prisma client. It uses only two public methods, so Prisma is not a dependency.
-import { MAX_TIMER_MS } from '../support/timers.js';
+import { MAX_TIMER_MS, within } from '../support/timers.js';
 import type { Row } from './columns.js';
 import { exclusive } from './concurrent-calls.js';
 import type { Query } from './connection.js';
 import { ConfigurationError } from './errors.js';
 import { markServerError, type ServerFields } from './server-errors.js';
+import { setupError } from './setup-error.js';
 
 /** A Prisma client or its interactive transaction. `Tx` is the transaction that the application's callback receives. */
 export interface PrismaClientLike<Tx> {
@@ -34,24 +35,42 @@ export async function prismaTransaction<Tx, T>(
         "and run your queries on the callback's argument",
     );
   }
+  const isClient = '$connect' in client; // An interactive transaction lacks this method.
   async function workOrAbort(tx: Tx): Promise<T> {
     try {
-      return await work(tx, prismaQuery(tx as Raw));
+      const result = work(tx, prismaQuery(tx as Raw));
+      return await (isClient ? inTime(result) : result);
     } catch (error) {
       await abort(tx as Raw);
       throw error;
     }
   }
   const run = () => client.$transaction(workOrAbort, { timeout: MAX_TIMER_MS });
-  // Only the client has $connect.
-  return '$connect' in client ? run() : exclusive(client, run);
+  return isClient ? run() : exclusive(client, run);
+}
+
+const TIME_LIMIT_MS = 60_000;
+
+/** Replaces Prisma's timeout. Callbacks that wait for another connection would otherwise hold the pool indefinitely. */
+async function inTime<T>(work: Promise<T>): Promise<T> {
+  const boxed = work.then((value) => ({ value }));
+  const result = await within(TIME_LIMIT_MS, boxed);
+  if (result) return result.value;
+  throw setupError(
+    'the Prisma transaction has taken more than 60 seconds, and is rolled back; run every query on tx, ' +
+      'or for longer work pass your own interactive transaction',
+    'concurrent-requests-can-stall',
+  );
 }
 
 const ABORT = "DO $$ BEGIN RAISE 'pg-idempotency is rolling back after an earlier error'; END $$";
 
 /** While this statement runs, a running operation queues its next one, which fails and precedes the ROLLBACK. */
 async function abort(tx: Raw): Promise<void> {
-  while (isSkipped(await tx.$queryRawUnsafe(ABORT).then(undefined, () => []))) continue;
+  // An extension that swallows errors makes every round look skipped.
+  for (let round = 0; round < 5; round++) {
+    if (!isSkipped(await tx.$queryRawUnsafe(ABORT).then(undefined, () => []))) return;
+  }
 }
 
 /** Prisma batches the queries of one tick. After one has failed, the others resolve without having run. */

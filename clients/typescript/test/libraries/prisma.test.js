@@ -139,6 +139,32 @@ test("the client's timeout ends neither a blocked operation nor a waiting duplic
   assert.deepEqual([(await results).sort(), await count(customer)], [[false, true], 1]);
 });
 
+test('a callback that waits for the exhausted pool is rolled back at the time limit', async (t) => {
+  const small = new PrismaClient({ adapter: new PrismaPg({ ...connection, max: 1 }), transactionOptions });
+  t.after(() => small.$disconnect());
+  const { customer, write, deliver } = fixture();
+  const timers = t.mock.method(globalThis, 'setTimeout');
+  let lateWrite;
+  const stalled = deliver(async (tx) => {
+    await write(tx);
+    await (lateWrite = small.orders.count().then(() => write(tx)));
+  }, small);
+  await until(() => lateWrite !== undefined);
+  // The earlier timer of that length is Prisma's maxWait.
+  timers.mock.calls.findLast((call) => call.arguments[1] === 60_000).arguments[0]();
+  await assert.rejects(stalled, /more than 60 seconds/);
+  await assert.rejects(lateWrite, { code: 'P2028' });
+  assert.deepEqual([await count(customer), await deliver(write, small)], [0, true]);
+});
+
+test('a failure ends although an extension swallows errors', async () => {
+  let queries = 0;
+  const $allOperations = ({ args, query }) => (++queries < 50 ? query(args).catch(() => {}) : query(args));
+  const { customer, writeAndFail, deliver } = fixture();
+  await assert.rejects(deliver(writeAndFail, prisma.$extends({ query: { $allOperations } })), RangeError);
+  assert.deepEqual([queries < 50, await count(customer)], [true, 0]);
+});
+
 const missing = (tx) => tx.orders.update({ where: { id: -1 }, data: { item: '' } });
 
 for (const [when, { isJoined, beforeFailure }] of Object.entries({
