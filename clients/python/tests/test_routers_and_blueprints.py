@@ -299,6 +299,24 @@ def test_frozen_exception_reaches_its_handler(database, kind, has_key):
     assert shop.send("POST", "/", new_key() if has_key else {}).status_code == 402
 
 
+@pytest.mark.parametrize("path", ["/exempt", "/decorated"])
+def test_flask_sub_request_does_not_free_the_attempt(database, path):
+    app, _, session = (shop := FlaskShop(database)).create()
+    shop.idempotent.init_app(app)
+    shop.idempotent.protect(app, mode="attempt", exempt=lambda request: request.path == "/exempt")
+    app.post("/exempt", endpoint="exempt")(lambda: "")
+    app.post("/decorated", endpoint="decorated")(shop.idempotent(mode="attempt", store_body=False)(lambda: ""))
+
+    @app.post("/")
+    def batch():
+        shop.work(session)
+        with app.request_context(dict(flask.request.environ, PATH_INFO=path)):
+            return [app.full_dispatch_request().status_code]
+
+    shop.twice()
+    assert shop.runs == 1
+
+
 def test_flask_protects_current_app_after_a_blueprint(database):
     app, blueprint, session = (shop := FlaskShop(database)).create()
     shop.idempotent.protect(blueprint, mode="transaction")

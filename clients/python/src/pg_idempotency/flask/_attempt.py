@@ -17,6 +17,7 @@ from .._support.blocking import run
 from ..errors import setup_error
 from ._request import fingerprint
 
+_HAS_CLAIMED = "_idempotency_has_claimed"
 _PHRASES = {status.value: status.phrase for status in HTTPStatus}
 
 
@@ -24,6 +25,12 @@ def current_attempt() -> RouteAttempt | None:
     """Returns the attempt of the current request, or None unless it has a key and a route with `mode="attempt"`."""
     exchange: Exchange | None = request.environ.get(NAME)
     return exchange.attempt if exchange else None
+
+
+def free_own_attempt() -> None:
+    """A sub-request with a copy of the environ shares the attempt of a view that may already have acted."""
+    if (attempt := current_attempt()) and hasattr(request, _HAS_CLAIMED):
+        attempt.not_performed()
 
 
 def protect(
@@ -53,6 +60,7 @@ def protect(
                     return None
                 identity, encodings = fingerprint(route.max_request_bytes), request.headers.get("Accept-Encoding")
                 run(exchange.claim(source.blocking_store(), route, report, identity, encodings))
+                setattr(request, _HAS_CLAIMED, True)
         return exchange
 
     @wraps(view)

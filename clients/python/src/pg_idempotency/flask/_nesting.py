@@ -11,7 +11,7 @@ from .._attempt.exchange import NAME
 from .._http.nesting import check_exemption, check_nested, check_same_transaction
 from .._http.route import SAFE_METHODS, Route
 from ..errors import ConfigurationError
-from ._attempt import current_attempt
+from ._attempt import current_attempt, free_own_attempt
 from ._request import route_name
 from ._transaction.decorator import open_reservation, raise_mapped
 
@@ -32,8 +32,8 @@ def checking_outer(protected: Callable[..., Any], route: Route, session: GetSess
         try:
             _check(route, session)
         except ConfigurationError as error:
-            if (attempt := current_attempt()) and _precedes_handler(protected):
-                attempt.not_performed()
+            if _precedes_handler(protected):
+                free_own_attempt()
             raise_mapped(error)
         return protected(*args, **kwargs)
 
@@ -42,12 +42,10 @@ def checking_outer(protected: Callable[..., Any], route: Route, session: GetSess
 
 def proceed_exempt(dispatch: Callable[[], Any]) -> Any:
     """Runs instead of an adapter that exempts the request."""
-    attempt = current_attempt()
     try:
-        check_exemption(route_name(), holds_key=bool(attempt or open_reservation()))
+        check_exemption(route_name(), holds_key=bool(current_attempt() or open_reservation()))
     except ConfigurationError as error:
-        if attempt:
-            attempt.not_performed()
+        free_own_attempt()
         raise_mapped(error)
     return dispatch()
 
