@@ -35,13 +35,13 @@ export async function prismaTransaction<Tx, T>(
         "and run your queries on the callback's argument",
     );
   }
-  const isClient = '$connect' in client; // An interactive transaction lacks this method.
+  const isClient = Boolean((client as { $connect?: unknown }).$connect); // An interactive transaction lacks this method.
   async function workOrAbort(tx: Tx): Promise<T> {
     try {
       const result = work(tx, prismaQuery(tx as Raw));
       return await (isClient ? inTime(result) : result);
     } catch (error) {
-      await abort(tx as Raw);
+      await abort(tx as Raw, isClient ? ABORT_ALL_LEVELS : ABORT);
       throw error;
     }
   }
@@ -64,12 +64,14 @@ async function inTime<T>(work: Promise<T>): Promise<T> {
 }
 
 const ABORT = "DO $$ BEGIN RAISE 'pg-idempotency is rolling back after an earlier error'; END $$";
+// Prisma undoes open savepoints one by one, and a nested callback that returns meanwhile would send a real COMMIT.
+const ABORT_ALL_LEVELS = `ROLLBACK AND CHAIN; ${ABORT}`;
 
 /** While this statement runs, a running operation queues its next one, which fails and precedes the ROLLBACK. */
-async function abort(tx: Raw): Promise<void> {
+async function abort(tx: Raw, statement: string): Promise<void> {
   // An extension that swallows errors makes every round look skipped.
   for (let round = 0; round < 5; round++) {
-    if (!isSkipped(await tx.$queryRawUnsafe(ABORT).then(undefined, () => []))) return;
+    if (!isSkipped(await tx.$queryRawUnsafe(statement).then(undefined, () => []))) return;
   }
 }
 

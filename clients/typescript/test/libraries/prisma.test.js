@@ -8,7 +8,7 @@ import { PrismaPg } from '@prisma/adapter-pg';
 import { attempt, consume, once, purge, setRetention } from 'pg-idempotency';
 import { problem } from 'pg-idempotency/http';
 import { reset } from 'pg-idempotency/testing';
-import { admin, atEnd, connection, count, items, select, until } from '../support/database.js';
+import { admin, atEnd, connection, count, items, newPool, select, until } from '../support/database.js';
 import { Prisma, PrismaClient } from './prisma/client/index.js';
 
 // The schema has a model named Transaction, so the client has a member with the name of a Driver's method.
@@ -155,6 +155,31 @@ test('a callback that waits for the exhausted pool is rolled back at the time li
   await assert.rejects(stalled, /more than 60 seconds/);
   await assert.rejects(lateWrite, { code: 'P2028' });
   assert.deepEqual([await count(customer), await deliver(write, small)], [0, true]);
+});
+
+test('a nested transaction that returns during the rollback commits nothing', async (t) => {
+  const pool = newPool({ max: 1 });
+  let resume;
+  pool.on('connect', (client) => {
+    const query = client.query.bind(client);
+    client.query = (config, ...rest) => {
+      if (config.text?.startsWith('ROLLBACK TO')) resume();
+      return query(config, ...rest);
+    };
+  });
+  const watched = new PrismaClient({ adapter: new PrismaPg(pool), transactionOptions });
+  t.after(() => watched.$disconnect());
+  const { customer, write, deliver } = fixture();
+  let nested;
+  async function fail(tx) {
+    await write(tx);
+    nested = tx.$transaction(() => new Promise((resolve) => (resume = resolve))).catch(() => {});
+    await until(() => resume);
+    throw new RangeError();
+  }
+  await assert.rejects(deliver(fail, watched), RangeError);
+  await nested;
+  assert.deepEqual([await count(customer), await deliver(write, watched), await count(customer)], [0, true, 1]);
 });
 
 test('a failure ends although an extension swallows errors', async () => {
