@@ -291,8 +291,10 @@ def test_frozen_exception_reaches_its_handler(database, kind, has_key):
         shop.idempotent.protect(app, mode="attempt")
         app.register_error_handler(Declined, lambda _: ("", 402))
         app.post("/")(view)
-    else:  # FastAPI itself changes an exception that passes a dependency with yield, such as a session.
+    else:  # FastAPI itself changes an exception that passes a dependency with yield, or a span of its tracing.
+        app = shop.app = FastAPI(telemetry={"tracing": False})
         idempotent = pg_idempotency.fastapi.Idempotency(scope=shop.scope, attempt_pool=engine)
+        idempotent.init_app(app)
         app.router.route_class = idempotent.route_class(mode="attempt")
         app.add_exception_handler(Declined, lambda *_: Response(status_code=402))
         app.post("/api/")(view)
