@@ -35,13 +35,14 @@ test('an error in the request that parses a statement does not affect the next o
   assert.equal(await other.send({ key: 'used' }), 201);
   const failures = {
     'before Parse': [{ scopeSetting: 'work_mem' }, {}, 400],
-    'in Bind': [{ waitTimeoutMs: 1e30 }, {}, 400],
+    'in Bind': [{ scope: () => '€' }, {}, 400],
     'in reserve_request': [{ scope: () => 'shared' }, { key: 'used', body: 'other' }, 422],
     'in an aborted transaction': [{}, { sql: "SELECT fail('40001')" }, 503],
     'at COMMIT': [{}, { sql: insert('other', 'commit fails') }, '23505'],
   };
   for (const [where, [options, request, expected]] of Object.entries(failures)) {
     const pool = newPool({ max: 1 });
+    await pool.query("SET client_encoding = 'EUC_JP'"); // The bytes of '€' are invalid in it.
     const [failing, next] = [route(pool, options), route(pool)];
     const status = await failing.send(request).catch((error) => error.code);
     assert.deepEqual([where, status, await failing.rows()], [where, expected, 0]);
