@@ -24,9 +24,9 @@ import { type Outcome, type Result, toOutcome, toResult } from './result.js';
  * pool instead of `tx`. These checks need node-postgres, with or without Drizzle. With another driver, `fn` must not
  * send COMMIT or ROLLBACK.
  *
- * With a Prisma client, `tx` is its interactive transaction, without Prisma's timeout. Await every query. A write on
- * the client itself, or through an extension that opens its own transaction, is not detected: it commits separately, so
- * a retry can repeat it.
+ * With a Prisma client, `tx` is its interactive transaction, and a limit of 60 seconds replaces Prisma's timeout. Await
+ * every query. A write on the client itself, or through an extension that opens its own transaction, is not detected:
+ * it commits separately, so a retry can repeat it.
  */
 export async function once<T, Tx = ClientBase>(
   database: Database<Tx>,

@@ -3,6 +3,7 @@
 import { LEASE_MS } from '../core/lease.js';
 import { setupError } from '../database/setup-error.js';
 import { originalPool } from '../database/shared-transaction/pool.js';
+import { DEFAULT_SCHEMA } from '../database/statements.js';
 import { withEntry } from '../support/troubleshooting.js';
 import { KEY_HEADER } from './key.js';
 import {
@@ -47,7 +48,7 @@ const DEFAULTS: Partial<Options> = {
   operation: DEFAULT_OPERATION,
   storeBody: true,
   keyHeader: KEY_HEADER,
-  schema: 'idempotency',
+  schema: DEFAULT_SCHEMA,
   waitTimeoutMs: 0,
   leaseMs: LEASE_MS,
   attemptTimeoutMs: ATTEMPT_TIMEOUT_MS,
