@@ -801,6 +801,23 @@ BEGIN ATOMIC
      WHERE NOT @extschema@.idempotency_delete_contract(NULL::@extschema@.operation_contract, operation);
 END;
 
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_fate(
+    state text,
+    completed_at timestamptz,
+    expired_before timestamptz,
+    forgotten_before timestamptz
+) RETURNS text
+LANGUAGE sql IMMUTABLE PARALLEL SAFE
+BEGIN ATOMIC
+    -- A NULL time retains the record: either the record is not finished, or its operation has no retention.
+    SELECT CASE WHEN state <> ALL (ARRAY['completed', 'refused', 'abandoned', 'gone']) THEN NULL
+                WHEN completed_at < forgotten_before THEN 'deleted'
+                WHEN state = 'gone' THEN NULL
+                WHEN completed_at < expired_before
+                THEN CASE WHEN state = 'abandoned' OR forgotten_before IS NOT NULL THEN 'gone' ELSE 'deleted' END
+           END;
+END;
+
 CREATE OR REPLACE FUNCTION @extschema@.forget_scope(scope text) RETURNS int8
 LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_forget_scope_0_1';
@@ -1204,7 +1221,7 @@ CREATE OR REPLACE VIEW @extschema@.idempotency_unfinished_attempt AS
            (SELECT concat('role ', h.role, ', application ' || NULLIF(h.application_name, ''))
               FROM @extschema@.idempotency_attempt_history AS h
              WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
-               AND h.attempt = r.attempt AND h.event = ANY (ARRAY['begun', 'taken_over'])
+               AND h.attempt = r.attempt AND h.event = ANY (ARRAY['begun', 'taken_over']) AND h.role <> ''
              ORDER BY h.happened_at DESC LIMIT 1) AS owner,
            a.released_at, k.kind,
            LEAST(a.unsettled_from, CASE WHEN h.runs > 1 THEN h.first_at END) AS since,
@@ -1875,7 +1892,11 @@ BEGIN
     'tombstone, but one of a key that abandon_request() has canceled is retained indefinitely'$command$,
         $command$COMMENT ON COLUMN @extschema@.operation_contract.reconcile IS
     'Whether an attempt without an outcome is kept and reported until it is reconciled; otherwise it is purged when '
-    'the retention has passed since the end of its lease'$command$
+    'the retention has passed since the end of its lease'$command$,
+        $command$COMMENT ON COLUMN @extschema@.idempotency_attempt_history.role IS
+    'Current user; empty in an entry begun that was added later'$command$,
+        $command$COMMENT ON COLUMN @extschema@.idempotency_attempt_history.login_role IS
+    'Session user; empty in an entry begun that was added later'$command$
     ]::text[] LOOP
         BEGIN
             EXECUTE command;

@@ -29,7 +29,13 @@ SHARED = """
 
 # A plan that was cached while a table was empty would keep scanning it, hence enable_seqscan.
 # Before PostgreSQL 18 that setting inflates the cost of unavoidable scans, which triggers JIT.
-AS_OWNER = "SECURITY DEFINER SET search_path FROM CURRENT SET enable_seqscan = off SET jit = off"
+# The last clause undoes idempotency_use_lz4(). It names pglz, which every server accepts in a dump.
+AS_OWNER = (
+    "SECURITY DEFINER SET search_path FROM CURRENT SET enable_seqscan = off SET jit = off "
+    "SET default_toast_compression = pglz"
+)
+# idempotency_checked_state() takes the place of this constraint.
+STATE_CHECK = re.compile(r",\n    CONSTRAINT idempotency_record_state_check CHECK \(.*?\n    \)", re.DOTALL)
 BODY_START = re.compile(r"LANGUAGE plpgsql [^$]*@as_owner@[^$]*\$\$\n(#variable_conflict \w+\n)?")
 READS_RECORDS = re.compile(r"(FROM|JOIN) @extschema@\.idempotency_record\b")
 # Shared functions look up their schema in pg_extension.
@@ -97,7 +103,7 @@ def own_statements(root: Path) -> Iterator[Statement]:
 def shared_statements(root: Path) -> Iterator[Statement]:
     """Yield the extension's definitions that work without its library."""
     for text in split(with_limits(without_comments(install_script(root)), root)):
-        statement = parse(re.sub(r"(pg_catalog\.)?pg_extension\b", EXTENSION_ROW, text))
+        statement = parse(re.sub(r"(pg_catalog\.)?pg_extension\b", EXTENSION_ROW, STATE_CHECK.sub("", text)))
         # The triggers on operation_contract invalidate the library's cache.
         if statement and "MODULE_PATHNAME" not in text:
             if not statement.identity.endswith(" ON operation_contract"):

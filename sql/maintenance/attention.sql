@@ -33,7 +33,7 @@ CREATE VIEW @extschema@.idempotency_unfinished_attempt AS
            (SELECT concat('role ', h.role, ', application ' || NULLIF(h.application_name, ''))
               FROM @extschema@.idempotency_attempt_history AS h
              WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
-               AND h.attempt = r.attempt AND h.event = ANY (ARRAY['begun', 'taken_over'])
+               AND h.attempt = r.attempt AND h.event = ANY (ARRAY['begun', 'taken_over']) AND h.role <> ''
              ORDER BY h.happened_at DESC LIMIT 1) AS owner,
            a.released_at, k.kind,
            LEAST(a.unsettled_from, CASE WHEN h.runs > 1 THEN h.first_at END) AS since,

@@ -61,7 +61,7 @@ CREATE FUNCTION @extschema@.idempotency_fate(
 LANGUAGE sql IMMUTABLE PARALLEL SAFE
 BEGIN ATOMIC
     -- A NULL time retains the record: either the record is not finished, or its operation has no retention.
-    SELECT CASE WHEN state = 'pending' OR state = 'unknown' THEN NULL
+    SELECT CASE WHEN state <> ALL (ARRAY['completed', 'refused', 'abandoned', 'gone']) THEN NULL
                 WHEN completed_at < forgotten_before THEN 'deleted'
                 WHEN state = 'gone' THEN NULL
                 WHEN completed_at < expired_before

@@ -244,7 +244,6 @@ impl<'a> AttemptStore<'_, 'a> {
         let Some(created_at) = self.store.reserve_attempt(&new, &details)? else {
             return Ok(None);
         };
-        self.add_history(AttemptEvent::Begun, lease.number, lease.token, None)?;
         let record = Record {
             state: RecordState::Pending,
             request,
@@ -256,11 +255,13 @@ impl<'a> AttemptStore<'_, 'a> {
             created_at,
             completed_at: None,
         };
-        Ok(Some(self.acquired(&AttemptRecord {
+        let begun = AttemptRecord {
             record,
             details,
             xmin: 0,
-        })))
+        };
+        self.record_event(&begun, AttemptEvent::Begun, lease.number, lease.token, None)?;
+        Ok(Some(self.acquired(&begun)))
     }
 
     /// Transfers a released or expired attempt to a new owner. Returns `None` if another transaction has changed the

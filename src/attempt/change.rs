@@ -1,4 +1,4 @@
-//! Updates an attempt's record by compare-and-set, and appends events to its history.
+//! Updates an attempt's record by compare-and-set.
 
 use crate::attempt::history::History;
 use crate::attempt::report::AttemptReport;
@@ -12,8 +12,8 @@ use crate::once::{count, result, unfinished, ROUNDS};
 use crate::pg::memory::Memory;
 use crate::pg::{transaction, waiting};
 use crate::record::{
-    AttemptDetails, AttemptEvent, AttemptRecord, FencingToken, HistoryEntry, Outcome, RecordResult,
-    RecordState, ReportedState,
+    AttemptDetails, AttemptEvent, AttemptRecord, FencingToken, Outcome, RecordResult, RecordState,
+    ReportedState,
 };
 use crate::store::{Deadline, Store};
 use crate::value::Text;
@@ -82,6 +82,8 @@ pub(super) struct AttemptStore<'s, 'a> {
     pub memory: Memory<'a>,
     /// How long to wait for another transaction that is changing the record.
     pub deadline: Deadline,
+    /// The contract's setting `reconcile`.
+    pub is_reconciled: bool,
 }
 
 impl<'s, 'a> AttemptStore<'s, 'a> {
@@ -91,6 +93,7 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
             identity: checked.identity()?,
             memory: checked.memory,
             deadline,
+            is_reconciled: checked.contract.reconcile,
         })
     }
 
@@ -213,30 +216,9 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
         }
         if let Some(event) = change.event {
             let token = details.token.or(found.details.token);
-            self.add_history(event, details.number, token, change.note)?;
+            self.record_event(found, event, details.number, token, change.note)?;
         }
         Ok(Some(found.with(result, details)))
-    }
-
-    /// Appends an event to the attempt's history. Forces a synchronous commit, because the client acts on the event
-    /// outside the database, for example by calling the provider, so a crash must not undo it.
-    pub fn add_history(
-        &self,
-        event: AttemptEvent,
-        number: i32,
-        token: Option<FencingToken>,
-        note: Option<Text<'a>>,
-    ) -> Result<()> {
-        transaction::force_synchronous_commit();
-        let entry = HistoryEntry {
-            id: None,
-            event,
-            number,
-            token,
-            note,
-            happened_at: transaction::clock(),
-        };
-        self.store.add_history(self.identity, &entry)
     }
 
     /// Returns the idempotency key to send to the provider. This is the record's existing key, `stored`, unless there

@@ -149,6 +149,7 @@ fn take_over<'a>(
             identity,
             memory,
             deadline: arguments::deadline_for(&contract, None)?,
+            is_reconciled: contract.reconcile,
         };
         let until = now.saturating_add(lease.unwrap_or(contract.lease));
         let report = match attempts.decide_begin(&found, &contract, random::uuid(), until, now)? {

@@ -8,6 +8,7 @@ pub mod begin;
 mod change;
 mod checks;
 pub mod claim;
+mod events;
 pub mod find;
 mod history;
 pub mod owner;

@@ -7,6 +7,14 @@ use crate::record::{AttemptDetails, AttemptRecord, HistoryEntry, RecordResult};
 use crate::store::heap::{Direct, IndexLookup};
 use crate::store::{Deadline, NewRecord, Store};
 
+/// Whose roles and application name a history entry shows.
+#[derive(Clone, Copy)]
+pub enum Author {
+    Caller,
+    /// Leaves them empty.
+    Unknown,
+}
+
 impl<'a> Store<'a> {
     /// Reads a record including its attempt columns. Uses the same kind of snapshot as [`Store::find`].
     pub fn find_attempt(&self, identity: Identity<'a>) -> Result<Option<AttemptRecord<'a>>> {
@@ -68,16 +76,28 @@ impl<'a> Store<'a> {
     /// Returns the attempt history of a key, oldest entry first.
     pub fn history(&self, identity: Identity<'a>) -> Result<Vec<HistoryEntry<'a>>> {
         // A new key has no history, and one index probe confirms that without running a statement.
-        if self.heap.has_no_history(identity)? {
+        if let Direct::Done(false) = self.heap.has_history(identity)? {
             return Ok(Vec::new());
         }
         self.history_by_sql(identity)
     }
 
+    pub fn has_history(&self, identity: Identity<'a>) -> Result<bool> {
+        match self.heap.has_history(identity)? {
+            Direct::Done(has_history) => Ok(has_history),
+            Direct::Declined => Ok(!self.history_by_sql(identity)?.is_empty()),
+        }
+    }
+
     /// Appends an entry to the history of a key.
-    pub fn add_history(&self, identity: Identity<'a>, entry: &HistoryEntry<'a>) -> Result<()> {
+    pub fn add_history(
+        &self,
+        identity: Identity<'a>,
+        entry: &HistoryEntry<'a>,
+        author: Author,
+    ) -> Result<()> {
         transaction::prevent_if_read_only(c"INSERT");
-        let values = self.history_values(entry);
+        let values = self.history_values(entry, author);
         match self.heap.add_history(identity, &values)? {
             Direct::Done(()) => Ok(()),
             Direct::Declined => self.add_history_by_sql(identity, &values),

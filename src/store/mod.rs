@@ -25,6 +25,8 @@ mod shards;
 mod spi;
 mod statements;
 
+pub use attempts::Author;
+
 use crate::error::Result;
 use crate::identity::{Identity, RecordTable};
 use crate::pg::memory::Memory;

@@ -4,7 +4,7 @@ use crate::error::{Error, Result};
 use crate::identity::RecordTable;
 use crate::pg::{roles, setting};
 use crate::record::{self, AttemptDetails, AttemptRecord, HistoryEntry, Record};
-use crate::store::Store;
+use crate::store::{Author, Store};
 use crate::value::{Row, Value};
 
 /// The error for a row that no call of the extension can have written.
@@ -33,9 +33,19 @@ impl<'a> Store<'a> {
     }
 
     /// The non-key columns of a new history row, in the order of `layout::HISTORY`.
-    pub(super) fn history_values(&self, entry: &HistoryEntry<'a>) -> [Value<'a>; 8] {
+    pub(super) fn history_values(
+        &self,
+        entry: &HistoryEntry<'a>,
+        author: Author,
+    ) -> [Value<'a>; 8] {
         let text = |text: Vec<u8>| Value::Text(self.memory.text(&text));
-        let [role, login_role] = roles::names_of_callers();
+        let ([role, login_role], application) = match author {
+            Author::Caller => (
+                roles::names_of_callers(),
+                setting::value(c"application_name"),
+            ),
+            Author::Unknown => Default::default(),
+        };
         [
             Value::Text(entry.event.name()),
             Value::Int(entry.number),
@@ -46,7 +56,7 @@ impl<'a> Store<'a> {
             Value::Timestamp(entry.happened_at),
             text(role),
             text(login_role),
-            setting::value(c"application_name").map_or(Value::Null, text),
+            application.map_or(Value::Null, text),
         ]
     }
 }

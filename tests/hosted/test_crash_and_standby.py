@@ -17,6 +17,17 @@ RESTART_AS_STANDBY = """cluster_ctl stop -w -t 120; as_server_user touch "$CLUST
                         cluster_ctl start -w -t 120 --log "$CLUSTER/server.log" """
 
 
+# The WAL writer is suspended while idle, so an asynchronous commit stays unflushed, and the crash loses it.
+CRASH_AFTER_CALL = """
+    writer=$(sql -c "SELECT pid FROM pg_stat_activity WHERE backend_type = 'walwriter'")
+    until kill -STOP "$writer" && [ "$(sql -c "SELECT wait_event FROM pg_stat_activity WHERE pid = $writer")" = WalWriterMain ]
+    do kill -CONT "$writer"; sleep 0.05; done
+    sql -c 'SET synchronous_commit = off' -c "$1" -c "INSERT INTO public.orders VALUES ('lost')" || true
+    kill -KILL "$writer"
+    cluster_ctl stop -m immediate -w
+    cluster_ctl start -w -t 120 --log "$CLUSTER/server.log" """
+
+
 def order(key):
     return f"""SELECT replayed, response FROM idempotency.run_sql_once('s', 'order:v1', '{key}', '{{}}',
                $$INSERT INTO public.orders VALUES ('{key}') RETURNING item$$)"""
@@ -41,3 +52,22 @@ def test_crash_and_standby(sh, start_server):
     assert query("SELECT pg_is_in_recovery()") == "t"
     assert query(order("committed")) == 't|"committed"'
     assert query(order("new")) == "ERROR:  25006"
+
+
+def test_attempt_without_history_survives_a_crash(sh, start_server):
+    start_server("autovacuum = off", "bgwriter_lru_maxpages = 0", tolerated="(?i)WAL writer.* signal 9")
+    sh.run(SET_UP)
+    contract = """idempotency.configure_operation('mail:v1', '{"retention": "1 day", "reconcile": false}')"""
+    sh.run('sql -c "SELECT $1"', contract)
+    stored = """SELECT string_agg(state, ' ' ORDER BY request_key), (SELECT count(*) FROM orders),
+                       (SELECT count(*) FROM idempotency.idempotency_attempt_history)
+                  FROM idempotency.idempotency_record"""
+    token = "md5('t')::uuid"
+    for call, states in [
+        (f"begin_attempt('s', 'mail:v1', k, '1', token => {token}) FROM unnest('{{a,b}}'::text[]) AS k", "pending pending"),
+        (f"complete_attempt('s', 'mail:v1', 'a', {token}, '2')", "completed pending"),
+        # A large response takes the general path.
+        (f"refuse_attempt('s', 'mail:v1', 'b', {token}, to_jsonb(repeat('x', 4000)))", "completed refused"),
+    ]:
+        sh.run(CRASH_AFTER_CALL, f"SELECT idempotency.{call}")
+        assert sh.run('sql -c "$1"', stored).strip() == f"{states}|0|0"

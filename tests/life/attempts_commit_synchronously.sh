@@ -12,19 +12,22 @@ for library in ../../scripts/lib/{common,cluster}.sh ../harness/assertions.sh; d
 done
 LEVELS=(off local remote_write on remote_apply)
 run() { sql "${@/#/--command=}"; }
-# call FUNCTION KEY: prints a call that changes the key.
+# call FUNCTION KEY: prints a call that changes the key. An attempt of mail:v1 writes no history.
 call() {
     local key="'s', 'pay:v1', '$2'" token="md5('$2')::uuid"
     case $1 in
+    begin_mail) say "SELECT FROM begin_attempt(${key/pay/mail}, '1', '1 hour', $token)" ;;
+    complete_mail) say "SELECT FROM complete_attempt(${key/pay/mail}, $token, '1')" ;;
     begin_attempt) say "SELECT FROM $1($key, '1', '1 hour', $token)" ;;
     checkpoint_attempt) say "SELECT FROM $1($key, $token, 'sent')" ;;
     complete_attempt) say "SELECT FROM $1($key, $token, '1')" ;;
     abandon_request) say "SELECT FROM $1('s', 'pay:v1', 'abandoned $2')" ;;
     esac
 }
-FUNCTIONS=(begin_attempt checkpoint_attempt complete_attempt abandon_request)
+FUNCTIONS=(begin_attempt checkpoint_attempt complete_attempt abandon_request begin_mail complete_mail)
 run 'CREATE EXTENSION idempotency' 'CREATE TABLE control (n int)' 'ALTER SYSTEM SET autovacuum = off' \
-    'ALTER SYSTEM SET bgwriter_lru_maxpages = 0' 'SELECT FROM pg_reload_conf()'
+    'ALTER SYSTEM SET bgwriter_lru_maxpages = 0' 'SELECT FROM pg_reload_conf()' \
+    "SELECT FROM configure_operation('mail:v1', jsonb_build_object('retention', '1 day', 'reconcile', false))"
 
 # ---- A crash. The WAL writer is suspended while idle, so an asynchronous commit stays unflushed.
 WRITER=$(run "SELECT pid FROM pg_stat_activity WHERE backend_type = 'walwriter'")
@@ -48,12 +51,12 @@ for level in "${LEVELS[@]}"; do
 done
 COMMITS=$("$CLUSTER_BIN/pg_waldump" --path "$CLUSTER/data/pg_wal" --rmgr Transaction --start "$START" \
     --end "$(run 'SELECT pg_current_wal_flush_lsn()')" | grep COMMIT)
-check 'no commit has the flag that makes standbys fsync' '20 0' "$(wc -l <<<"$COMMITS") $(grep -c '; sync' <<<"$COMMITS")"
+check 'no commit has the flag that makes standbys fsync' '30 0' "$(wc -l <<<"$COMMITS") $(grep -c '; sync' <<<"$COMMITS")"
 run 'SET synchronous_commit = off' BEGIN "$(call begin_attempt prepared)" "PREPARE TRANSACTION 'p'" "COMMIT PREPARED 'p'" \
-    "$(call begin_attempt last)" 'INSERT INTO control VALUES (1)'
+    "$(call begin_attempt last)" "$(call begin_mail last)" 'INSERT INTO control VALUES (1)'
 kill -KILL "$WRITER"
 "$(dirname "${BASH_SOURCE[0]}")/../harness/restart.sh" immediate
-check 'the crash loses only the asynchronous control' '0 abandoned|5 completed|5 pending|2' \
+check 'the crash loses only the asynchronous control' '0 abandoned|5 completed|10 pending|3' \
     "$(run 'SELECT count(*) FROM control' 'SELECT state, count(*) FROM idempotency_record GROUP BY 1 ORDER BY 1' | xargs)"
 
 # ---- A synchronous standby that confirms writes. It flushes only at the end of a segment.
@@ -84,7 +87,7 @@ waits() {
     check_match "$level: $1 waits" 'canceling wait for synchronous replication' "$(cat "$result")"
 }
 for level in "${LEVELS[@]}"; do
-    for name in begin_attempt abandon_request; do waits "$name" "$(call "$name" "standby $level")"; done
+    for name in begin_attempt abandon_request begin_mail complete_mail; do waits "$name" "$(call "$name" "standby $level")"; done
     waits 'a completion before SET LOCAL' BEGIN "$(call complete_attempt "standby $level")" \
         "SET LOCAL synchronous_commit = $level" COMMIT
     waits 'PREPARE TRANSACTION' BEGIN "$(call begin_attempt "prepared $level")" "PREPARE TRANSACTION '$level'"

@@ -40,13 +40,13 @@ BEGIN
 END $$;
 
 -- Rejects a token that this key has had before, because the owner that was replaced may still use it.
-CREATE FUNCTION @extschema@.idempotency_require_unused(r @extschema@.idempotency_record, token uuid) RETURNS void
+CREATE FUNCTION @extschema@.idempotency_require_unused(scope text, operation text, request_key text, token uuid)
+RETURNS text
 LANGUAGE plpgsql AS $$
 #variable_conflict use_variable
 BEGIN
-    IF EXISTS (SELECT FROM idempotency_history(r.scope, r.operation, r.request_key) AS h WHERE h.token = token) THEN
-        PERFORM idempotency_error('stale_token');
-    END IF;
+    PERFORM FROM idempotency_history(scope, operation, request_key) AS h WHERE h.token = token;
+    RETURN CASE WHEN FOUND THEN idempotency_error('stale_token') END;
 END $$;
 
 -- Transfers an attempt without a live lease to a new owner, or marks its outcome as unknown if it may not be repeated.
@@ -57,7 +57,7 @@ CREATE FUNCTION @extschema@.idempotency_take_over(
 LANGUAGE plpgsql AS $$
 BEGIN
     IF idempotency_may_repeat(r, contract) THEN
-        PERFORM idempotency_require_unused(r, token) WHERE token IS NOT NULL;
+        PERFORM idempotency_require_unused(r.scope, r.operation, r.request_key, token) WHERE token IS NOT NULL;
         r.provider_key := COALESCE(r.provider_key,
                                    idempotency_provider_key(bound, r.scope, r.operation, r.request_key));
         r.attempt := LEAST(COALESCE(r.attempt, 0), 2147483646) + 1;
@@ -86,6 +86,10 @@ DECLARE
     would_change boolean;
     is_locked boolean := false;
     has_waited boolean;
+    provider_key pg_catalog.text;
+    new_token pg_catalog.uuid;
+    lease_until pg_catalog.timestamptz;
+    created_at pg_catalog.timestamptz;
     unused pg_catalog.text;
 BEGIN
     SELECT * INTO contract FROM operation_contract AS c WHERE c.operation = operation;
@@ -105,30 +109,32 @@ BEGIN
             END IF;
             -- Get the provider key before the insert, because waiting for the secret while holding a key could
             -- deadlock.
-            r.provider_key := idempotency_provider_key(bound, scope, operation, request_key);
-            r.token := COALESCE(token, gen_random_uuid());
-            r.lease_until := idempotency_lease_end(lease, contract.lease);
-            r.created_at := idempotency_insert(bound, scope, operation, request_key, request,
-                lease_until => r.lease_until, token => r.token, provider_key => r.provider_key);
-            CONTINUE WHEN r.created_at IS NULL;
-            r.scope := scope;
-            r.operation := operation;
-            r.request_key := request_key;
-            r.request := request;
-            r.attempt := 1;
+            provider_key := idempotency_provider_key(bound, scope, operation, request_key);
+            new_token := COALESCE(token, gen_random_uuid());
+            lease_until := idempotency_lease_end(lease, contract.lease);
+            created_at := idempotency_insert(bound, scope, operation, request_key, request,
+                lease_until => lease_until, token => new_token, provider_key => provider_key);
+            CONTINUE WHEN created_at IS NULL;
             IF token IS NOT NULL THEN
-                PERFORM idempotency_require_unused(r, token);
+                unused := idempotency_require_unused(scope, operation, request_key, token);
             END IF;
-            unused := idempotency_add_history(r, 'begun', r.token);
+            IF contract.reconcile IS NOT FALSE THEN
+                unused := idempotency_add_history(scope, operation, request_key, 1, 'begun', new_token);
+            END IF;
+            unused := idempotency_commit_synchronously();
             unused := idempotency_set_local('acquired', 'on');
+            unused := idempotency_set_current(scope, operation, request_key, 1);
             -- If the insert waited for a transaction that rolled back, restart the lease so that the wait does not
             -- shorten it.
-            IF clock_timestamp() > r.created_at + interval '100 ms' THEN
-                r.state := 'pending';
-                r.lease_until := idempotency_lease_end(lease, contract.lease);
-                unused := idempotency_store_attempt(r);
+            IF clock_timestamp() > created_at + interval '100 ms' THEN
+                lease_until := idempotency_lease_end(lease, contract.lease);
+                UPDATE idempotency_record AS i SET lease_until = lease_until
+                 WHERE i.scope = scope AND i.operation = operation AND i.request_key = request_key;
+                PERFORM idempotency_error('serialization') WHERE NOT FOUND;
             END IF;
-            RETURN idempotency_owner_result(r, 'acquired');
+            RETURN ROW(scope, operation, request_key, 'acquired', false, NULL, NULL, NULL, NULL, NULL, NULL, created_at,
+                       NULL, NULL, new_token, 1, lease_until, NULL, NULL, NULL, provider_key,
+                       request)::idempotency_attempt;
         ELSIF r.state IN ('completed', 'refused') AND r.comparison IS NULL AND r.request = request THEN
             RETURN idempotency_attempt_result(r, r.state, true, contract.retention, false);
         ELSIF r.attempt IS NULL AND idempotency_is_held(scope, operation, request_key) THEN

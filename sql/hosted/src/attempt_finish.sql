@@ -89,6 +89,9 @@ CREATE FUNCTION @extschema@.idempotency_end_attempt(
 ) RETURNS @extschema@.idempotency_record
 LANGUAGE plpgsql AS $$
 DECLARE
+    event text := CASE WHEN note IS NOT NULL AND state <> 'abandoned' THEN 'reconciled_' || state
+                       WHEN note IS NOT NULL OR idempotency_records_finish(contract.reconcile, r.attempt, r.state)
+                       THEN state END;
     unused text;
 BEGIN
     IF r.state NOT IN ('pending', 'unknown') THEN
@@ -114,8 +117,7 @@ BEGIN
     r.completed_at := clock_timestamp();
     r.lease_until := NULL;
     r.recovery_data := NULL;
-    unused := idempotency_store_attempt(
-        r, CASE WHEN note IS NULL OR state = 'abandoned' THEN state ELSE 'reconciled_' || state END, note);
+    unused := idempotency_store_attempt(r, event, note);
     RETURN r;
 END $$;
 
@@ -128,26 +130,9 @@ DECLARE
     contract @extschema@.operation_contract := idempotency_owner_contract(scope, operation, request_key, token);
     bound int4 := idempotency_bound(NULL, contract.wait_timeout);
     r @extschema@.idempotency_record;
-    unused text;
 BEGIN
     IF response IS NULL OR NOT idempotency_is_status(http_status) THEN
         PERFORM idempotency_require('response', response), idempotency_check_status(http_status);
-    -- If nothing else needs checking, a single statement locks and ends the attempt.
-    ELSIF bound IS NULL AND idempotency_local('acquired') = ''
-          AND idempotency_is_small(response, contract.max_response_bytes)
-          AND (http_status = ANY (contract.transient_statuses)) IS NOT TRUE
-          AND current_setting('transaction_isolation') = 'read committed'
-          AND current_setting('transaction_read_only') = 'off' THEN
-        UPDATE idempotency_record AS i
-           SET state = state, response = response, http_status = http_status, completed_at = clock_timestamp(),
-               lease_until = NULL, recovery_data = NULL
-         WHERE i.scope = scope AND i.operation = operation AND i.request_key = request_key AND i.token = token
-           AND i.state = 'pending'
-        RETURNING * INTO r;
-        IF FOUND THEN
-            unused := idempotency_add_history(r, state, token);
-            RETURN idempotency_owner_result(r, state, false, contract.retention);
-        END IF;
     END IF;
     -- Wait for at least a second: a polling retry locks the row briefly, which must not keep the owner from storing the
     -- result.
@@ -157,14 +142,6 @@ BEGIN
     END IF;
     RETURN idempotency_owner_result(idempotency_end_attempt(r, contract, state, response, http_status), state,
                                     r.state = state, contract.retention);
-END $$;
-
-CREATE FUNCTION @extschema@.complete_attempt(
-    scope text, operation text, request_key text, token uuid, response jsonb, http_status int4 DEFAULT 200
-) RETURNS @extschema@.idempotency_attempt
-LANGUAGE plpgsql COST 1000 @as_owner@ AS $$
-BEGIN
-    RETURN idempotency_finish_attempt(scope, operation, request_key, token, 'completed', response, http_status);
 END $$;
 
 CREATE FUNCTION @extschema@.refuse_attempt(
@@ -332,7 +309,7 @@ BEGIN
     r.lease_until := '-infinity';
     PERFORM idempotency_store_attempt(r, 'reconciled_retry', note, last_token);
     IF new_provider_key THEN
-        PERFORM idempotency_add_history(r, 'provider_key_replaced', NULL);
+        PERFORM idempotency_add_history(scope, operation, request_key, r.attempt, 'provider_key_replaced', NULL);
     END IF;
     RETURN idempotency_attempt_result(r, 'released', false, NULL, true);
 END $$;

@@ -38,6 +38,7 @@ BEGIN
     PERFORM idempotency_owner_contract(scope, operation, request_key, token);
     SELECT * INTO r FROM idempotency_record AS i
      WHERE i.scope = scope AND i.operation = operation AND i.request_key = request_key;
+    r.state := idempotency_checked_state(r.state);
     r.attempt := r.attempt - 1;
     may_have_acted := r.token IS DISTINCT FROM token OR idempotency_unsettled_from(r) IS NOT NULL;
 END $$;

@@ -1,15 +1,14 @@
 -- Reading and changing the records of attempts. A record is changed only while its row is locked.
 
 CREATE FUNCTION @extschema@.idempotency_add_history(
-    r @extschema@.idempotency_record, event text, token uuid, note text DEFAULT NULL
-) RETURNS text
+    scope text, operation text, request_key text, attempt int4, event text, token uuid, note text DEFAULT NULL
+) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN
     INSERT INTO @extschema@.idempotency_attempt_history (scope, operation, request_key, event, attempt, token, note,
                                                          role, login_role, application_name)
-    VALUES (r.scope, r.operation, r.request_key, event, COALESCE(r.attempt, 0), token, note,
+    VALUES (scope, operation, request_key, event, COALESCE(attempt, 0), token, note,
             idempotency_session_role(), idempotency_login_role(), current_setting('application_name'));
-    RETURN idempotency_commit_synchronously();
 END $$;
 
 CREATE FUNCTION @extschema@.idempotency_history(scope text, operation text, request_key text)
@@ -18,13 +17,32 @@ LANGUAGE sql STABLE AS $$
     SELECT * FROM idempotency_attempt_history AS h WHERE h.scope = $1 AND h.operation = $2 AND h.request_key = $3
 $$;
 
+-- Whether the history records that an attempt has been finished by its worker. With "reconcile": false, a first run that
+-- goes straight from its beginning to its response writes no history. The arguments are from before the change.
+CREATE FUNCTION @extschema@.idempotency_records_finish(reconcile bool, attempt int4, state text) RETURNS bool
+LANGUAGE sql IMMUTABLE
+RETURN (NOT reconcile AND attempt = 1 AND state = 'pending') IS NOT TRUE;
+
 -- Writes a changed record, and adds event to its history unless that is NULL. If the change clears the record's token,
--- the history entry gets old_token.
+-- the history entry gets old_token. An event or an outcome makes the transaction commit synchronously.
 CREATE FUNCTION @extschema@.idempotency_store_attempt(
     r @extschema@.idempotency_record, event text DEFAULT NULL, note text DEFAULT NULL, old_token uuid DEFAULT NULL
 ) RETURNS text
 LANGUAGE plpgsql AS $$
+DECLARE
+    unused text;
 BEGIN
+    -- Old tokens are checked against the entry begun, which a first run may have omitted. The contract may have changed
+    -- since, so only the history can tell. The role that began the run is not known.
+    IF event NOT IN ('completed', 'refused') THEN
+        INSERT INTO idempotency_attempt_history (scope, operation, request_key, happened_at, event, attempt, token,
+                                                 role, login_role)
+        SELECT i.scope, i.operation, i.request_key, i.created_at, 'begun', 1, i.token, '', ''
+          FROM idempotency_record AS i
+         WHERE i.scope = r.scope AND i.operation = r.operation AND i.request_key = r.request_key
+           AND i.attempt = 1 AND i.token IS NOT NULL
+           AND NOT EXISTS (SELECT FROM idempotency_history(r.scope, r.operation, r.request_key));
+    END IF;
     UPDATE idempotency_record AS i
        SET state = r.state, response = r.response, http_status = r.http_status, completed_at = r.completed_at,
            attempt = COALESCE(r.attempt, 0), token = r.token, lease_until = r.lease_until,
@@ -33,7 +51,11 @@ BEGIN
     IF NOT FOUND THEN
         PERFORM idempotency_error('serialization');
     END IF;
-    RETURN CASE WHEN event IS NOT NULL THEN idempotency_add_history(r, event, COALESCE(r.token, old_token), note) END;
+    IF event IS NOT NULL THEN
+        unused := idempotency_add_history(r.scope, r.operation, r.request_key, r.attempt, event,
+                                          COALESCE(r.token, old_token), note);
+    END IF;
+    RETURN CASE WHEN event IS NOT NULL OR r.state <> 'pending' THEN idempotency_commit_synchronously() END;
 END $$;
 
 -- Waits for a transaction that is changing a record, and keeps the row lock if keeps_lock is true. Returns whether the
@@ -90,6 +112,7 @@ BEGIN
         SELECT * INTO r FROM idempotency_record AS i
          WHERE i.scope = scope AND i.operation = operation AND i.request_key = request_key;
         may_change := FOUND AND (token IS NULL OR r.token = token) IS TRUE;
+        r.state := idempotency_checked_state(r.state);
         IF is_locked OR is_read_only OR r.state NOT IN ('pending', 'unknown') OR NOT (may_change OR has_one_snapshot)
         THEN
             RETURN r;
@@ -169,14 +192,20 @@ LANGUAGE sql SET search_path FROM CURRENT
 RETURN make_interval(secs => GREATEST(CASE WHEN isfinite(deadline)
                                            THEN date_part('epoch', deadline - clock_timestamp()) END, 0));
 
+-- Makes current_request() return this attempt.
+CREATE FUNCTION @extschema@.idempotency_set_current(scope text, operation text, request_key text, attempt int4)
+RETURNS text
+LANGUAGE sql
+RETURN @extschema@.idempotency_set_local('attempt',
+                                         array_to_json(ARRAY[scope, operation, request_key, attempt::text])::text);
+
 -- Builds the result for an attempt's owner, and makes current_request() return this attempt.
 CREATE FUNCTION @extschema@.idempotency_owner_result(
     r @extschema@.idempotency_record, state text, replayed bool DEFAULT false, retention interval DEFAULT NULL
 ) RETURNS @extschema@.idempotency_attempt
 LANGUAGE plpgsql AS $$
 DECLARE
-    unused text := idempotency_set_local('attempt',
-        array_to_json(ARRAY[r.scope, r.operation, r.request_key, r.attempt::text])::text);
+    unused text := idempotency_set_current(r.scope, r.operation, r.request_key, r.attempt);
 BEGIN
     RETURN idempotency_attempt_result(r, state, replayed, retention, true);
 END $$;
@@ -215,10 +244,14 @@ END $$;
 CREATE FUNCTION @extschema@.idempotency_require_durable(r @extschema@.idempotency_record) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN
-    IF NOT EXISTS (SELECT FROM idempotency_attempt_history AS h
-                    WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
-                      AND h.token = r.token AND h.event IN ('begun', 'taken_over')
-                      AND idempotency_is_own(h.xmin, h.happened_at)) THEN
+    -- If the run wrote no entry when it began, the record decides. Its xmin alone could be that of a renewal.
+    IF NOT COALESCE((SELECT bool_or(idempotency_is_own(h.xmin, h.happened_at)) FROM idempotency_attempt_history AS h
+                      WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
+                        AND h.token = r.token AND h.event IN ('begun', 'taken_over') AND h.role <> ''),
+                    (SELECT i.created_at >= now() AND idempotency_is_own(i.xmin, i.created_at)
+                       FROM idempotency_record AS i
+                      WHERE i.scope = r.scope AND i.operation = r.operation AND i.request_key = r.request_key
+                        AND i.token = r.token), false) THEN
         RETURN;
     ELSIF NULLIF(current_setting('idempotency.transactional_tests', true), '')::bool IS NOT TRUE THEN
         PERFORM idempotency_fail('55000', 'idempotency_same_transaction', 'attempt was begun by this transaction',

@@ -20,10 +20,11 @@ BEGIN
                         WHERE scale(n::numeric) IS NULL);
 END $$;
 
--- Whether a value is small enough to be stored without further checks. One byte of jsonb prints as at most 9217 bytes.
+-- Whether a value is small enough to be stored without further checks, and without lz4. One byte of jsonb prints as at
+-- most 9217 bytes.
 CREATE FUNCTION @extschema@.idempotency_is_small(body jsonb, max_bytes int4) RETURNS bool
 LANGUAGE sql STABLE
-RETURN body IS NULL OR @extschema@.idempotency_size(body) <= COALESCE(max_bytes, @default_body_bytes@) / 9217
+RETURN body IS NULL OR @extschema@.idempotency_size(body) <= LEAST(max_bytes, @default_body_bytes@) / 9217
                    AND NOT body @? @extschema@.idempotency_large_numbers();
 
 -- A lower bound for the number of digits in a value's text, computed without printing it. In the binary form of a
@@ -72,6 +73,17 @@ BEGIN
                 THEN format('is too large as text: %s bytes, at most %s are allowed', size, max_bytes) END;
 END $$;
 
+-- Compresses with lz4, if the server has it, until the calling SECURITY DEFINER function returns. Unlike a column's
+-- compression method, this leaves nothing in a dump that needs lz4.
+CREATE FUNCTION @extschema@.idempotency_use_lz4() RETURNS text
+LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN set_config('default_toast_compression', 'lz4', true);
+EXCEPTION WHEN invalid_parameter_value THEN
+    RETURN NULL;
+END $$;
+
+-- Raises an error if a value cannot be stored, and otherwise prepares for compressing it.
 CREATE FUNCTION @extschema@.idempotency_check_body(
     argument text, body jsonb, max_bytes int4,
     advice text DEFAULT 'Pass a smaller value, or raise the limit with configure_operation().'
@@ -79,6 +91,7 @@ CREATE FUNCTION @extschema@.idempotency_check_body(
 LANGUAGE plpgsql AS $$
 DECLARE
     problem text := idempotency_body_problem(body, max_bytes);
+    unused text := idempotency_use_lz4();
 BEGIN
     IF problem IS NOT NULL THEN
         PERFORM idempotency_invalid(argument || ' ' || problem,

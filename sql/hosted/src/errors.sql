@@ -62,6 +62,9 @@ BEGIN
     WHEN 'record_missing' THEN
         PERFORM idempotency_wrong_state('Could not update the key''s record.',
             'Check for a trigger, rule or row security policy that suppresses the update.');
+    WHEN 'invalid_record' THEN
+        PERFORM idempotency_wrong_state('The record was modified outside the extension.',
+            'Run verify_idempotency(), and restore the record.');
     WHEN 'key_and_amount' THEN
         PERFORM idempotency_invalid('key and positive amount required',
             'Pass a key that is not empty and an amount of at least 1.');

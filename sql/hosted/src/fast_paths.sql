@@ -1,8 +1,8 @@
--- The two calls that every protected route makes.
+-- The calls that every protected route makes.
 --
 -- PL/pgSQL initializes each expression that it reaches once per transaction, and each selected column once per
 -- statement. These functions therefore handle the common case themselves, with few expressions and columns. Every other
--- case goes to a general function in requests.sql, which must give the same result for the common case too.
+-- case goes to a general function, which must give the same result for the common case too.
 
 -- The common case is a transaction's first reservation, for a new key and a small request.
 CREATE FUNCTION @extschema@.reserve_request(
@@ -94,4 +94,48 @@ BEGIN
         END IF;
     END IF;
     RETURN idempotency_finish(scope, operation, request_key, 'completed', response, http_status);
+END $$;
+
+-- The common case is a small response for a pending attempt that an earlier transaction began, without a wait_timeout.
+-- A single statement then locks and finishes the attempt.
+CREATE FUNCTION @extschema@.complete_attempt(
+    scope text, operation text, request_key text, token uuid, response jsonb, http_status int4 DEFAULT 200
+) RETURNS @extschema@.idempotency_attempt
+LANGUAGE plpgsql COST 1000 @as_owner@ AS $$
+#variable_conflict use_variable
+DECLARE
+    retention interval;
+    max_bytes integer;
+    transient_statuses integer[];
+    configured interval;
+    reconcile boolean;
+    r pg_catalog.record;
+    unused pg_catalog.text;
+BEGIN
+    SELECT c.retention, c.max_response_bytes, c.transient_statuses, c.wait_timeout, c.reconcile
+      INTO retention, max_bytes, transient_statuses, configured, reconcile
+      FROM operation_contract AS c WHERE c.operation = operation;
+    IF configured IS NULL AND (current_setting('idempotency.wait_timeout', true) <> '') IS NOT TRUE
+       AND idempotency_local('acquired') = '' AND response IS NOT NULL AND idempotency_is_small(response, max_bytes)
+       AND idempotency_is_status(http_status) AND (http_status = ANY (transient_statuses)) IS NOT TRUE
+       AND current_setting('transaction_isolation') = 'read committed'
+       AND current_setting('transaction_read_only') = 'off' THEN
+        UPDATE idempotency_record AS i
+           SET state = 'completed', response = response, http_status = http_status, completed_at = clock_timestamp(),
+               lease_until = NULL, recovery_data = NULL
+         WHERE i.scope = scope AND i.operation = operation AND i.request_key = request_key AND i.token = token
+           AND i.state = 'pending' AND i.attempt > 0
+        RETURNING i.created_at, i.completed_at, i.attempt, i.recovery_point, i.provider_key INTO r;
+        IF FOUND THEN
+            IF idempotency_records_finish(reconcile, r.attempt, 'pending') THEN
+                unused := idempotency_add_history(scope, operation, request_key, r.attempt, 'completed', token);
+            END IF;
+            unused := idempotency_commit_synchronously();
+            unused := idempotency_set_current(scope, operation, request_key, r.attempt);
+            RETURN ROW(scope, operation, request_key, 'completed', false, response, http_status, NULL, NULL, NULL, NULL,
+                       r.created_at, r.completed_at, idempotency_after(r.completed_at, retention), token, r.attempt,
+                       NULL, NULL, r.recovery_point, NULL, r.provider_key, NULL)::idempotency_attempt;
+        END IF;
+    END IF;
+    RETURN idempotency_finish_attempt(scope, operation, request_key, token, 'completed', response, http_status);
 END $$;

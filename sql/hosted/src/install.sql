@@ -30,6 +30,7 @@ DECLARE
     old_privileges pg_catalog.text[] := '{}';
     old_grantees pg_catalog.text;
     lacks_reconcile boolean := false;
+    has_state_check boolean := false;
     parts pg_catalog.jsonb;
     definition pg_catalog.text[];
     item pg_catalog.text;
@@ -148,7 +149,6 @@ BEGIN
          WHERE p.oid = to_regprocedure('idempotency_reserve(text, text, text, jsonb, interval, bool)')
            AND a.grantee <> p.proowner AND has_function_privilege(a.grantee, p.oid, 'EXECUTE');
         installed_version := '0.2.0';
-        changed := '{TABLE idempotency_record}';
         old_objects := ARRAY[
             'TABLE account', 'TABLE request_result', 'TABLE processed_message', 'TABLE idempotency_record',
             'TABLE accepted_message',
@@ -172,6 +172,12 @@ BEGIN
             WHERE a.attrelid = to_regclass('operation_contract') AND a.attname = 'reconcile') THEN
         lacks_reconcile := true;
         changed := changed || '{TABLE operation_contract}';
+    END IF;
+
+    -- Version 0.7.0 dropped a constraint.
+    IF string_to_array(installed_version, '.')::int4[] < '{0,7,0}' THEN
+        has_state_check := true;
+        changed := changed || '{TABLE idempotency_record}';
     END IF;
 
     -- Complete the statements.
@@ -265,6 +271,9 @@ BEGIN
             idempotency_accepted_state, idempotency_accept, idempotency_functions;
     ELSIF lacks_reconcile THEN
         ALTER TABLE operation_contract ADD COLUMN IF NOT EXISTS reconcile bool;
+    END IF;
+    IF has_state_check THEN
+        ALTER TABLE idempotency_record DROP CONSTRAINT IF EXISTS idempotency_record_state_check;
     END IF;
 
     -- Create new objects, and replace installed routines and views. An unrelated object of the same name causes an

@@ -105,6 +105,7 @@ DECLARE
     new_messages pg_catalog.jsonb[];
     inserted pg_catalog.text[];
     accepted pg_catalog.text[];
+    unused pg_catalog.text := idempotency_use_lz4();
 BEGIN
     PERFORM idempotency_check_scope('subscriber', subscriber), idempotency_check_batch('message_ids', message_ids),
             idempotency_check_dimensions('messages', messages);

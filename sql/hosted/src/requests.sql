@@ -21,11 +21,18 @@ RETURN CASE WHEN state <> 'pending' THEN state
             THEN 'in_progress'
             ELSE 'expired' END;
 
+-- Returns the state of a stored record, or raises an error if it is not valid. The extension has a CHECK constraint,
+-- which this edition omits, because the server would parse and plan it again for every statement.
+CREATE FUNCTION @extschema@.idempotency_checked_state(state text) RETURNS text
+LANGUAGE sql
+RETURN CASE WHEN state <> ALL ('{pending,completed,refused,unknown,abandoned,gone}')
+            THEN @extschema@.idempotency_error('invalid_record') ELSE state END;
+
 CREATE FUNCTION @extschema@.idempotency_outcome_of(r @extschema@.idempotency_record, retention interval)
 RETURNS @extschema@.idempotency_outcome
 LANGUAGE plpgsql AS $$
 BEGIN
-    IF r.state <> 'pending' THEN
+    IF idempotency_checked_state(r.state) <> 'pending' THEN
         RETURN idempotency_result(r.state, r.state <> 'unknown', r.created_at, r.completed_at, retention, r.response,
                                   r.http_status, r.sqlstate, r.message, r.detail, r.hint);
     ELSIF r.attempt IS NULL AND idempotency_is_held(r.scope, r.operation, r.request_key) THEN
@@ -38,7 +45,7 @@ END $$;
 CREATE FUNCTION @extschema@.idempotency_check_retry(r @extschema@.idempotency_record, request jsonb) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN
-    IF r.state IN ('abandoned', 'gone') THEN
+    IF idempotency_checked_state(r.state) IN ('abandoned', 'gone') THEN
         PERFORM idempotency_key_error(r.scope, r.operation, r.request_key, r.state);
     ELSIF r.comparison IS NOT NULL THEN
         PERFORM idempotency_error('unsupported_record');

@@ -96,11 +96,12 @@ impl<'a> HeapAccess<'a> {
         Direct::Done(write::fetch_version(&open, &tid, update).unwrap_or(false))
     }
 
-    /// Whether an index lookup proves that a key has no history.
-    pub fn has_no_history(&self, identity: Identity<'a>) -> Result<bool> {
-        Ok(self
-            .open_auxiliary(self.installation.history()?, pg_sys::AccessShareLock)
-            .is_some_and(|open| open.fetch(identity.key().values(), |_| ()).row().is_none()))
+    /// Whether a key has a history entry.
+    pub fn has_history(&self, identity: Identity<'a>) -> Result<Direct<bool>> {
+        let open = self.open_auxiliary(self.installation.history()?, pg_sys::AccessShareLock);
+        Ok(open.map_or(Direct::Declined, |open| {
+            Direct::Done(open.fetch(identity.key().values(), |_| ()).row().is_some())
+        }))
     }
 
     /// Inserts a history row with these non-key columns.

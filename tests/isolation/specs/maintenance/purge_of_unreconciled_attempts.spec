@@ -1,10 +1,11 @@
-# The purge of attempts that nobody reconciles runs concurrently with their owners, with retries and with contract
-# changes. It waits for nothing, and removes no attempt that has changed.
+# The purge of attempts that nobody reconciles runs concurrently with their workers, with retries and with contract
+# changes. It waits for nothing, and removes no attempt that has changed. The attempt begins before the contract is set,
+# so that it has a history.
 
 setup
 {
-    SELECT configure_operation('test:v1', jsonb_build_object('retention', '30 days', 'reconcile', false, 'repeatable', true));
     SELECT state FROM begin_attempt('s', 'test:v1', 'k', '1', token => 'aaaaaaaa-0000-4000-8000-000000000000');
+    SELECT configure_operation('test:v1', jsonb_build_object('retention', '30 days', 'reconcile', false, 'repeatable', true));
     CREATE VIEW total AS
         SELECT (SELECT concat(state, ' ', attempt) FROM idempotency_record) AS record, (SELECT count(*) FROM idempotency_attempt_history) AS history;
 }

@@ -183,7 +183,7 @@ pub struct Attempt {
 impl Attempt {
     pub fn new(identity: &Identity) -> Self {
         Self {
-            world: World::new(identity.owner == OPERATIONS[1]),
+            world: World::new(identity.owner == OPERATIONS[1], true),
             known: Known::of(&identity.key),
         }
     }

@@ -37,14 +37,15 @@ impl Step {
 #[derive(Clone, Debug)]
 pub struct Sequence {
     pub is_repeatable: bool,
+    pub is_reconciled: bool,
     pub steps: Vec<Step>,
     /// Each kind of call with its predicted state or error reason, for measuring coverage.
     pub results: Vec<(Discriminant<Call>, &'static str)>,
 }
 
 pub fn sequence(rng: &mut StdRng) -> Sequence {
-    let is_repeatable = rng.random_bool(0.5);
-    let mut world = World::new(is_repeatable);
+    let (is_repeatable, is_reconciled) = (rng.random_bool(0.5), rng.random_bool(0.5));
+    let mut world = World::new(is_repeatable, is_reconciled);
     let (mut steps, mut results): (Vec<Step>, Vec<_>) = Default::default();
     for number in 0..rng.random_range(7..=15) {
         let step = match steps.last() {
@@ -69,6 +70,7 @@ pub fn sequence(rng: &mut StdRng) -> Sequence {
     }
     Sequence {
         is_repeatable,
+        is_reconciled,
         steps,
         results,
     }

@@ -111,8 +111,9 @@ async fn shorten(
         )
     });
     let repeatable = if sequence.is_repeatable { "" } else { "not " };
+    let reconciled = if sequence.is_reconciled { "" } else { "not " };
     Ok(format!(
-        "of an operation that is {repeatable}repeatable:{}\n  {found}",
+        "of an operation that is {repeatable}repeatable and {reconciled}reconciled:{}\n  {found}",
         steps.collect::<String>()
     ))
 }

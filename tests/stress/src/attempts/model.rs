@@ -13,6 +13,7 @@ pub struct Undoable {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct World {
     pub is_repeatable: bool,
+    pub is_reconciled: bool,
     pub now: Undoable,
     /// The states at the start of the open transaction, and at its savepoint.
     before: Option<Undoable>,
@@ -21,15 +22,38 @@ pub struct World {
 }
 
 impl World {
-    pub fn new(is_repeatable: bool) -> Self {
+    pub fn new(is_repeatable: bool, is_reconciled: bool) -> Self {
         World {
             is_repeatable,
+            is_reconciled,
             ..World::default()
         }
     }
 
     pub fn key(&self, key: usize) -> &Key {
         &self.now.keys[key]
+    }
+
+    /// Adds an event to the key's history. Without reconciliation, an ordinary first run leaves none.
+    pub fn note(&mut self, key: usize, event: Event, token: Option<Token>) {
+        let (number, record) = (self.key(key).number(), self.key(key).record);
+        if ![Event::Begun, Event::Completed, Event::Refused].contains(&event) {
+            self.note_missing_beginning(key);
+        } else if !self.is_reconciled
+            && number == 1
+            && record.is_some_and(|record| record.state == State::Pending)
+        {
+            return;
+        }
+        self.now.keys[key].history.push((event, token, number));
+    }
+
+    pub fn note_missing_beginning(&mut self, key: usize) {
+        let key = &mut self.now.keys[key];
+        let token = key.record.and_then(|record| record.token);
+        if key.history.is_empty() && key.number() == 1 && token.is_some() {
+            key.history.push((Event::Begun, token, 1));
+        }
     }
 
     /// Predicts the result of `find_attempt` for the key.

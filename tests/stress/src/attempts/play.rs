@@ -21,23 +21,33 @@ const AHEAD: usize = 24;
 pub struct Player {
     client: Client,
     statements: HashMap<Statement, Prepared>,
-    /// A non-repeatable and a repeatable operation, dedicated to this player so that it claims only its attempts.
-    operations: [String; 2],
+    /// Each player has dedicated operations, so that it claims only its attempts.
+    number: usize,
+}
+
+fn operation(player: usize, is_repeatable: bool, is_reconciled: bool) -> String {
+    format!("walk-{player}-{is_repeatable}-{is_reconciled}:v1")
 }
 
 impl Player {
     pub async fn new(client: Client, number: usize) -> Result<Self> {
-        let operations = [format!("once-{number}:v1"), format!("again-{number}:v1")];
         client
-            .batch_execute(&format!(
+            .batch_execute(
                 "SET client_min_messages = warning;
-                 SELECT define_operation('{}'),
-                        configure_operation('{}', jsonb_build_object('repeatable', true, 'repeatable_for', '1 day'));
                  CREATE TEMP TABLE saved (step int, request_key text, row idempotency_record);
                  CREATE INDEX ON saved (request_key)",
-                operations[0], operations[1]
-            ))
+            )
             .await?;
+        for (repeatable, reconcile) in [(false, false), (false, true), (true, false), (true, true)]
+        {
+            client
+                .batch_execute(&format!(
+                    "SELECT configure_operation('{}', jsonb_build_object('retention', '30 days', 'reconcile', {reconcile},
+                         'repeatable', {repeatable}, 'repeatable_for', CASE WHEN {repeatable} THEN '1 day' END))",
+                    operation(number, repeatable, reconcile)
+                ))
+                .await?;
+        }
         let mut statements = HashMap::new();
         for statement in Statement::ALL {
             let text = statement.text();
@@ -50,14 +60,14 @@ impl Player {
         Ok(Player {
             client,
             statements,
-            operations,
+            number,
         })
     }
 
     /// Runs a sequence with `name` as its request key. Returns the first difference from the model, if any.
     pub async fn play(&self, name: u64, sequence: &Sequence) -> Result<Option<String>> {
         let name = &name.to_string();
-        let operation = &self.operations[usize::from(sequence.is_repeatable)];
+        let operation = &operation(self.number, sequence.is_repeatable, sequence.is_reconciled);
         let at = |key: usize| [SCOPES[key], operation, name].map(|part| Some(part.to_owned()));
         let found = self.compare(name, sequence, &at).await?;
         self.client.batch_execute("ROLLBACK").await?;
@@ -77,7 +87,7 @@ impl Player {
         sequence: &Sequence,
         at: &(dyn Fn(usize) -> [Option<String>; 3] + Sync),
     ) -> Result<Option<String>> {
-        let mut world = World::new(sequence.is_repeatable);
+        let mut world = World::new(sequence.is_repeatable, sequence.is_reconciled);
         let (mut known, mut sent) = (Known::of(name), Vec::new());
         for &step in &sequence.steps {
             if !world.allows(step.call) {

@@ -50,11 +50,6 @@ impl World {
         record
     }
 
-    fn note(&mut self, key: usize, event: Event, token: Option<Token>) {
-        let number = self.key(key).number();
-        self.now.keys[key].history.push((event, token, number));
-    }
-
     fn require_durable(&self, key: usize, token: Option<Token>) -> Result<(), Rejection> {
         match token {
             Some(token) if self.now.begun.contains(&(key, token)) => Err(SAME_TRANSACTION),
@@ -73,6 +68,7 @@ impl World {
         if seen.any(|token| token == next.token) {
             return Err(STALE);
         }
+        self.note_missing_beginning(key);
         self.put(key, next);
         self.note(key, event, next.token);
         self.now.begun.extend(next.token.map(|token| (key, token)));

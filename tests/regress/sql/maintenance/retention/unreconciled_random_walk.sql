@@ -5,8 +5,10 @@
 SET client_min_messages = error;
 SELECT configure_operation('walk:v1', '{"lease": "30 hours", "retention": "60 hours", "reconcile": false}');
 CREATE TABLE t.world AS SELECT 0 AS hour, false AS reconciles, false AS repeats, false AS has_tombstones;
--- ended is the end of the lease, or the time of the release or completion. token is that of the latest owner.
-CREATE TABLE t.model (key text PRIMARY KEY, state text, ended int, is_unsettled bool, token uuid, is_token_valid bool);
+-- ended is the end of the lease, or the time of the release or completion. token is that of the latest worker, and
+-- first_token that of the first run.
+CREATE TABLE t.model (key text PRIMARY KEY, state text, ended int, is_unsettled bool, token uuid, is_token_valid bool,
+                      first_token uuid, has_history bool);
 CREATE TABLE t.covered (what text);
 
 CREATE FUNCTION t.pick(step int, salt text, choices text[]) RETURNS text LANGUAGE sql
@@ -26,21 +28,28 @@ DECLARE
     is_owned bool := m.state IN ('pending', 'unknown') AND m.is_token_valid;
     acquires bool := m.state IS NULL OR m.state = 'pending' AND NOT is_running AND w.repeats
                      OR m.state = 'released' AND (w.repeats OR NOT m.is_unsettled);
+    old t.model := m;
     result text := (t.attempt(format(CASE action
+        WHEN 'old token' THEN $c$SELECT state FROM begin_attempt('s', 'walk:v1', %1$L, '1', token => %4$L)$c$
         WHEN 'begin' THEN $c$SELECT state FROM begin_attempt('s', 'walk:v1', %1$L, '1', token => %3$L)$c$
         WHEN 'fail' THEN $c$SELECT state FROM fail_attempt('s', 'walk:v1', %L, %L)$c$
         WHEN 'release' THEN $c$SELECT state FROM release_attempt('s', 'walk:v1', %L, %L)$c$
         WHEN 'complete' THEN $c$SELECT state FROM complete_attempt('s', 'walk:v1', %L, %L, '1')$c$
         WHEN 'verdict' THEN $c$SELECT state FROM reconcile_attempt('s', 'walk:v1', %L, 'completed', 'found', '1')$c$
-        END, k, COALESCE(m.token, new_token), new_token))).result;
+        END, k, COALESCE(m.token, new_token), new_token, m.first_token))).result;
 BEGIN
+    -- The first run's token never acquires the key again, whatever the contract said when that run began.
+    IF action = 'old token' THEN
+        INSERT INTO t.covered SELECT 'old token rejected' WHERE acquires;
+    END IF;
     PERFORM t.expect('permission to run', result IS NOT DISTINCT FROM 'acquired', action = 'begin' AND acquires);
     IF action = 'begin' AND acquires THEN
-        m := (k, 'pending', w.hour + 30, (m.state = 'pending' OR m.is_unsettled) IS TRUE, new_token, true);
-    ELSIF action = 'begin' AND m.state IN ('pending', 'released') AND NOT is_running THEN
+        m := (k, 'pending', w.hour + 30, (m.state = 'pending' OR m.is_unsettled) IS TRUE, new_token, true,
+              COALESCE(m.first_token, new_token), m.has_history);
+    ELSIF action IN ('begin', 'old token') AND m.state IN ('pending', 'released') AND NOT (is_running OR acquires) THEN
         m.state := 'unknown';
     ELSIF action = 'fail' AND m.state = 'pending' AND w.repeats OR action = 'release' AND m.state = 'pending' THEN
-        m := (k, 'released', w.hour, m.is_unsettled OR action = 'fail', m.token, false);
+        m := (k, 'released', w.hour, m.is_unsettled OR action = 'fail', m.token, false, m.first_token, true);
     ELSIF action = 'fail' AND is_owned THEN
         m.state := 'unknown';
         m.ended := LEAST(m.ended, w.hour);
@@ -49,6 +58,9 @@ BEGIN
         m.state := 'completed';
         m.ended := w.hour;
     END IF;
+    -- Without reconciliation, the beginning of the first run and its direct completion leave no history.
+    m.has_history := old.has_history IS TRUE OR (m.state, m.token) IS DISTINCT FROM (old.state, old.token)
+                     AND (w.reconciles OR old.state IS NOT NULL AND action <> 'complete');
     DELETE FROM t.model WHERE key = k;
     INSERT INTO t.model SELECT m.* WHERE m.state IS NOT NULL;
 END $$;
@@ -85,7 +97,7 @@ DECLARE
     action text;
 BEGIN
     FOR step IN 1..steps LOOP
-        action := t.pick(step, 'action', '{begin,begin,begin,begin,begin,fail,fail,release,complete,verdict,day,day,purge,configure}');
+        action := t.pick(step, 'action', '{begin,begin,begin,begin,begin,fail,fail,release,complete,verdict,old token,day,day,purge,configure}');
         IF action = 'day' THEN
             PERFORM t.pass('24 hours');
             UPDATE t.world SET hour = hour + 24;
@@ -97,6 +109,8 @@ BEGIN
             PERFORM configure_operation('walk:v1', jsonb_build_object('reconcile', w.reconciles, 'repeatable', w.repeats,
                         'tombstone_retention', CASE WHEN w.has_tombstones THEN '48 hours' END)) FROM t.world AS w;
             PERFORM t.expect('the setting', needs_reconciliation('walk:v1'), w.reconciles) FROM t.world AS w;
+        ELSIF action = 'old token' THEN
+            PERFORM t.call(action, key, NULL) FROM (TABLE t.model ORDER BY key) AS m WHERE token <> first_token OR NOT is_token_valid;
         ELSE
             PERFORM t.call(action, t.pick(step, 'key', '{a,b,c,d,e,f,g,h}'), md5(step::text)::uuid);
         END IF;
@@ -105,7 +119,7 @@ BEGIN
                     FROM idempotency_record ORDER BY request_key),
             ARRAY(SELECT concat(key, ' ', state) FROM t.model ORDER BY key));
         PERFORM t.expect('the list of histories', ARRAY(SELECT DISTINCT request_key FROM idempotency_attempt_history ORDER BY 1),
-            ARRAY(SELECT key COLLATE "C" FROM t.model WHERE state <> 'gone' ORDER BY 1));
+            ARRAY(SELECT key COLLATE "C" FROM t.model WHERE state <> 'gone' AND has_history ORDER BY 1));
         COMMIT;
     END LOOP;
 END $$;
