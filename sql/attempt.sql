@@ -33,10 +33,11 @@ COMMENT ON COLUMN @extschema@.idempotency_attempt.operation IS 'Name and version
 COMMENT ON COLUMN @extschema@.idempotency_attempt.request_key IS
     'Idempotency key that the client has chosen for the request';
 COMMENT ON COLUMN @extschema@.idempotency_attempt.state IS
-    'acquired: the caller performs the attempt; in_progress: another owner has a valid lease; expired: the lease has '
-    'expired; released: it has no owner; unknown: its outcome is unknown; completed, refused: finished; abandoned: '
-    'the key was abandoned before it was used; gone: only a tombstone is left';
-COMMENT ON COLUMN @extschema@.idempotency_attempt.replayed IS 'Whether the attempt had ended before this call';
+    'acquired: the caller performs the attempt; in_progress: another worker holds a valid lease; expired: the lease '
+    'has expired, so the run may have acted; released: it has no outcome, and the next call may start another run; '
+    'unknown: its outcome is unknown; completed, refused: finished; abandoned: the key was abandoned before it was '
+    'used; gone: only a tombstone is left';
+COMMENT ON COLUMN @extschema@.idempotency_attempt.replayed IS 'Whether the attempt had finished before this call';
 COMMENT ON COLUMN @extschema@.idempotency_attempt.response IS 'Stored response';
 COMMENT ON COLUMN @extschema@.idempotency_attempt.http_status IS 'HTTP status of the response, 100 to 599';
 COMMENT ON COLUMN @extschema@.idempotency_attempt.sqlstate IS 'SQLSTATE, if the request was refused by an error';
@@ -48,10 +49,10 @@ COMMENT ON COLUMN @extschema@.idempotency_attempt.completed_at IS 'Time at which
 COMMENT ON COLUMN @extschema@.idempotency_attempt.expires_at IS
     'Earliest time at which the record may be purged, by the current retention of the operation; NULL means never';
 COMMENT ON COLUMN @extschema@.idempotency_attempt.token IS
-    'Fencing token, which the owner passes with every call; only shown to the owner and to operators';
+    'Fencing token, which the worker passes with every call; only shown to the current worker and to operators';
 COMMENT ON COLUMN @extschema@.idempotency_attempt.attempt IS 'Number of the attempt, from 1, for display';
-COMMENT ON COLUMN @extschema@.idempotency_attempt.lease_until IS 'End of the owner''s lease';
-COMMENT ON COLUMN @extschema@.idempotency_attempt.retry_after IS 'Remaining time of another owner''s lease';
+COMMENT ON COLUMN @extschema@.idempotency_attempt.lease_until IS 'End of the current worker''s lease';
+COMMENT ON COLUMN @extschema@.idempotency_attempt.retry_after IS 'Remaining time of another worker''s lease';
 COMMENT ON COLUMN @extschema@.idempotency_attempt.recovery_point IS 'Last checkpoint of the attempt';
 COMMENT ON COLUMN @extschema@.idempotency_attempt.recovery_data IS
     'Data that the attempt needs to continue from its checkpoint';
@@ -137,8 +138,8 @@ LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_begin_attempt_0_1';
 
 COMMENT ON FUNCTION @extschema@.begin_attempt(text, text, text, jsonb, interval, uuid, interval) IS
-    'Begins an effect outside the database, or takes it over from an owner whose lease has expired. State acquired: '
-    'commit, then perform it; in_progress: another owner has a valid lease; unknown: its outcome is unknown; '
+    'Begins an effect outside the database, or takes it over from a worker whose lease has expired. State acquired: '
+    'commit, then perform it; in_progress: another worker holds a valid lease; unknown: its outcome is unknown; '
     'otherwise the finished record is returned. Errors: 22023 invalid argument, key reused with a different request, '
     'abandoned or gone, token already used, 42501 scope not granted, 55P03 key held by another transaction';
 
@@ -153,9 +154,9 @@ LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_renew_attempt_0_1';
 
 COMMENT ON FUNCTION @extschema@.renew_attempt(text, text, text, uuid, interval) IS
-    'Renews the lease of an attempt''s owner (heartbeat). State acquired: continue until lease_until; unknown: report '
-    'the outcome if you learn it; any other state: stop. Raises no error if the attempt has ended or was taken over. '
-    'Errors: 22023 invalid argument, 42501 scope not granted';
+    'Renews the lease of an attempt''s current worker (heartbeat). State acquired: continue until lease_until; '
+    'unknown: report the outcome if you learn it; any other state: stop. Raises no error if the attempt has finished '
+    'or was taken over. Errors: 22023 invalid argument, 42501 scope not granted';
 
 CREATE FUNCTION @extschema@.checkpoint_attempt(
     scope text,
@@ -170,9 +171,9 @@ LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_checkpoint_attempt_0_1';
 
 COMMENT ON FUNCTION @extschema@.checkpoint_attempt(text, text, text, uuid, text, jsonb, interval) IS
-    'Stores a checkpoint from which another owner can continue the attempt, in the transaction of the caller, and '
-    'renews the lease. Errors: 22023 invalid argument or stale token, 42501 scope not granted, 55000 the attempt has '
-    'ended';
+    'Stores a checkpoint from which another worker can continue the attempt, in the transaction of the caller, and '
+    'renews the lease. Errors: 22023 invalid argument or old token, 42501 scope not granted, 55000 the attempt has '
+    'finished';
 
 CREATE FUNCTION @extschema@.complete_attempt(
     scope text,
@@ -186,9 +187,9 @@ LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_complete_attempt_0_1';
 
 COMMENT ON FUNCTION @extschema@.complete_attempt(text, text, text, uuid, jsonb, int4) IS
-    'Ends an attempt and stores the response that retries get, in a later transaction than the one that began it; can '
-    'be repeated with the same response. Errors: 22023 invalid argument or stale token, 42501 scope not granted, '
-    '55000 begun by this transaction, ended with a different result, or a status that is not final';
+    'Finishes an attempt and stores the response that retries get, in a later transaction than the one that began it; '
+    'can be repeated with the same response. Errors: 22023 invalid argument or old token, 42501 scope not granted, '
+    '55000 begun by this transaction, finished with a different result, or a status that is not final';
 
 CREATE FUNCTION @extschema@.refuse_attempt(
     scope text,
@@ -202,7 +203,7 @@ LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_refuse_attempt_0_1';
 
 COMMENT ON FUNCTION @extschema@.refuse_attempt(text, text, text, uuid, jsonb, int4) IS
-    'Ends an attempt and stores a final refusal, which retries get. Errors: those of complete_attempt()';
+    'Finishes an attempt and stores a final refusal, which retries get. Errors: those of complete_attempt()';
 
 CREATE FUNCTION @extschema@.mark_attempt_unknown(
     scope text,
@@ -215,9 +216,9 @@ LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_mark_attempt_unknown_0_1';
 
 COMMENT ON FUNCTION @extschema@.mark_attempt_unknown(text, text, text, uuid, text) IS
-    'Marks an attempt whose outcome its owner does not know: it is not repeated until its owner or '
-    'reconcile_attempt() sets the outcome. Errors: 22023 invalid argument or stale token, 42501 scope not granted, '
-    '55000 begun by this transaction, or the attempt has ended';
+    'Marks an attempt as unknown: no other run starts until its worker stores the outcome or reconcile_attempt() '
+    'records a verdict. Errors: 22023 invalid argument or old token, 42501 scope not granted, 55000 begun by this '
+    'transaction, or the attempt has finished';
 
 CREATE FUNCTION @extschema@.release_attempt(
     scope text,
@@ -231,7 +232,7 @@ AS 'MODULE_PATHNAME', 'idempotency_release_attempt_0_1';
 
 COMMENT ON FUNCTION @extschema@.release_attempt(text, text, text, uuid, text) IS
     'Releases an attempt of which nothing was performed: the next caller takes it over at once, and the token becomes '
-    'invalid. Errors: 22023 invalid argument or stale token, 42501 scope not granted, 55000 the attempt has ended, or '
+    'invalid. Errors: 22023 invalid argument or old token, 42501 scope not granted, 55000 the attempt has finished, or '
     'its outcome is unknown';
 
 CREATE FUNCTION @extschema@.retry_attempt(
@@ -247,7 +248,7 @@ AS 'MODULE_PATHNAME', 'idempotency_retry_attempt_0_2';
 COMMENT ON FUNCTION @extschema@.retry_attempt(text, text, text, uuid, text) IS
     'Releases an attempt that got no response from a provider that honours idempotency keys: the next caller takes it '
     'over with the same provider_key while it is repeatable, and the token becomes invalid. Errors: 22023 invalid '
-    'argument or stale token, 42501 scope not granted, 55000 the operation is not repeatable, the attempt has ended, '
+    'argument or old token, 42501 scope not granted, 55000 the operation is not repeatable, the attempt has finished, '
     'or its outcome is unknown';
 
 CREATE FUNCTION @extschema@.fail_attempt(
@@ -264,8 +265,8 @@ AS 'MODULE_PATHNAME', 'idempotency_fail_attempt_0_6';
 
 COMMENT ON FUNCTION @extschema@.fail_attempt(text, text, text, uuid, text, int4) IS
     'Ends a run that may have acted, like retry_attempt() if the operation is repeatable and otherwise like '
-    'mark_attempt_unknown(), and returns the attempt''s state. Changes nothing if the token is stale or the attempt '
-    'has ended. With an http_status that is not transient, changes nothing and returns NULL. Errors: 22023 invalid '
+    'mark_attempt_unknown(), and returns the attempt''s state. Changes nothing if the token is old or the attempt has '
+    'finished. With an http_status that is not transient, changes nothing and returns NULL. Errors: 22023 invalid '
     'argument, 42501 scope not granted, 55000 begun by this transaction';
 
 CREATE FUNCTION @extschema@.attempt_may_have_acted(
@@ -279,8 +280,8 @@ LANGUAGE c VOLATILE PARALLEL UNSAFE
 AS 'MODULE_PATHNAME', 'idempotency_attempt_may_have_acted_0_6';
 
 COMMENT ON FUNCTION @extschema@.attempt_may_have_acted(text, text, text, uuid) IS
-    'Returns whether another run than the token''s may have called the provider: an earlier run is unsettled, or the '
-    'token is stale; reads only and never waits. Errors: 22023 invalid argument, 42501 scope not granted';
+    'Returns whether another run than the token''s may have called the provider: the outcome of an earlier run is '
+    'unknown, or the token is old; reads only and never waits. Errors: 22023 invalid argument, 42501 scope not granted';
 
 CREATE FUNCTION @extschema@.needs_reconciliation(operation text) RETURNS bool
 LANGUAGE c VOLATILE PARALLEL UNSAFE
@@ -318,10 +319,11 @@ LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_reconcile_attempt_0_1';
 
 COMMENT ON FUNCTION @extschema@.reconcile_attempt(text, text, text, text, text, jsonb, int4, uuid, bool) IS
-    'Records a verdict on an unknown, expired or released attempt: completed, refused, or retry, which permits one '
-    'more acquisition; abandoned ends a released attempt that is settled. To replace the verdict retry, pass its '
-    'entry_id as expected_token. Errors: 22023 invalid argument, or not the expected attempt, 42501 scope not granted, '
-    '55000 the attempt''s lease has not expired, it cannot be abandoned, or it was reconciled with a different result';
+    'Records a verdict on an attempt that is unknown or released, or whose lease has expired: completed, refused, or '
+    'retry, which permits one more acquisition; abandoned cancels a released attempt that is known to have had no '
+    'effect. To replace the verdict retry, pass its entry_id as expected_token. Errors: 22023 invalid argument, or not '
+    'the expected attempt, 42501 scope not granted, 55000 the attempt''s lease has not expired, it cannot be '
+    'abandoned, or it was reconciled with a different result';
 
 CREATE FUNCTION @extschema@.claim_stale_attempts(
     max_rows int4,
@@ -332,5 +334,5 @@ LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000 ROWS 100
 AS 'MODULE_PATHNAME', 'idempotency_claim_stale_attempts_0_1';
 
 COMMENT ON FUNCTION @extschema@.claim_stale_attempts(int4, text, interval) IS
-    'Takes over expired and released attempts, skipping locked rows; an unsettled attempt that is not repeatable '
-    'becomes unknown. Errors: 22023 invalid argument, 42501 no scope granted';
+    'Takes over attempts that were released or whose lease has expired, skipping locked rows; an attempt that may have '
+    'acted and is not repeatable gets the state unknown. Errors: 22023 invalid argument, 42501 no scope granted';

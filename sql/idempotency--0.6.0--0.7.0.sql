@@ -455,6 +455,21 @@ BEGIN ATOMIC
              WHERE r.total IS NULL) IS NULL;
 END;
 
+COMMENT ON COLUMN @extschema@.idempotency_attempt.state IS
+    'acquired: the caller performs the attempt; in_progress: another worker holds a valid lease; expired: the lease '
+    'has expired, so the run may have acted; released: it has no outcome, and the next call may start another run; '
+    'unknown: its outcome is unknown; completed, refused: finished; abandoned: the key was abandoned before it was '
+    'used; gone: only a tombstone is left';
+
+COMMENT ON COLUMN @extschema@.idempotency_attempt.replayed IS 'Whether the attempt had finished before this call';
+
+COMMENT ON COLUMN @extschema@.idempotency_attempt.token IS
+    'Fencing token, which the worker passes with every call; only shown to the current worker and to operators';
+
+COMMENT ON COLUMN @extschema@.idempotency_attempt.lease_until IS 'End of the current worker''s lease';
+
+COMMENT ON COLUMN @extschema@.idempotency_attempt.retry_after IS 'Remaining time of another worker''s lease';
+
 CREATE OR REPLACE FUNCTION @extschema@.begin_attempt(
     scope text,
     operation text,
@@ -467,6 +482,12 @@ CREATE OR REPLACE FUNCTION @extschema@.begin_attempt(
 LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_begin_attempt_0_1';
 
+COMMENT ON FUNCTION @extschema@.begin_attempt(text, text, text, jsonb, interval, uuid, interval) IS
+    'Begins an effect outside the database, or takes it over from a worker whose lease has expired. State acquired: '
+    'commit, then perform it; in_progress: another worker holds a valid lease; unknown: its outcome is unknown; '
+    'otherwise the finished record is returned. Errors: 22023 invalid argument, key reused with a different request, '
+    'abandoned or gone, token already used, 42501 scope not granted, 55P03 key held by another transaction';
+
 CREATE OR REPLACE FUNCTION @extschema@.renew_attempt(
     scope text,
     operation text,
@@ -476,6 +497,11 @@ CREATE OR REPLACE FUNCTION @extschema@.renew_attempt(
 ) RETURNS @extschema@.idempotency_attempt
 LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_renew_attempt_0_1';
+
+COMMENT ON FUNCTION @extschema@.renew_attempt(text, text, text, uuid, interval) IS
+    'Renews the lease of an attempt''s current worker (heartbeat). State acquired: continue until lease_until; '
+    'unknown: report the outcome if you learn it; any other state: stop. Raises no error if the attempt has finished '
+    'or was taken over. Errors: 22023 invalid argument, 42501 scope not granted';
 
 CREATE OR REPLACE FUNCTION @extschema@.checkpoint_attempt(
     scope text,
@@ -489,6 +515,11 @@ CREATE OR REPLACE FUNCTION @extschema@.checkpoint_attempt(
 LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_checkpoint_attempt_0_1';
 
+COMMENT ON FUNCTION @extschema@.checkpoint_attempt(text, text, text, uuid, text, jsonb, interval) IS
+    'Stores a checkpoint from which another worker can continue the attempt, in the transaction of the caller, and '
+    'renews the lease. Errors: 22023 invalid argument or old token, 42501 scope not granted, 55000 the attempt has '
+    'finished';
+
 CREATE OR REPLACE FUNCTION @extschema@.complete_attempt(
     scope text,
     operation text,
@@ -499,6 +530,11 @@ CREATE OR REPLACE FUNCTION @extschema@.complete_attempt(
 ) RETURNS @extschema@.idempotency_attempt
 LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_complete_attempt_0_1';
+
+COMMENT ON FUNCTION @extschema@.complete_attempt(text, text, text, uuid, jsonb, int4) IS
+    'Finishes an attempt and stores the response that retries get, in a later transaction than the one that began it; '
+    'can be repeated with the same response. Errors: 22023 invalid argument or old token, 42501 scope not granted, '
+    '55000 begun by this transaction, finished with a different result, or a status that is not final';
 
 CREATE OR REPLACE FUNCTION @extschema@.refuse_attempt(
     scope text,
@@ -511,6 +547,9 @@ CREATE OR REPLACE FUNCTION @extschema@.refuse_attempt(
 LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_refuse_attempt_0_1';
 
+COMMENT ON FUNCTION @extschema@.refuse_attempt(text, text, text, uuid, jsonb, int4) IS
+    'Finishes an attempt and stores a final refusal, which retries get. Errors: those of complete_attempt()';
+
 CREATE OR REPLACE FUNCTION @extschema@.mark_attempt_unknown(
     scope text,
     operation text,
@@ -520,6 +559,11 @@ CREATE OR REPLACE FUNCTION @extschema@.mark_attempt_unknown(
 ) RETURNS @extschema@.idempotency_attempt
 LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_mark_attempt_unknown_0_1';
+
+COMMENT ON FUNCTION @extschema@.mark_attempt_unknown(text, text, text, uuid, text) IS
+    'Marks an attempt as unknown: no other run starts until its worker stores the outcome or reconcile_attempt() '
+    'records a verdict. Errors: 22023 invalid argument or old token, 42501 scope not granted, 55000 begun by this '
+    'transaction, or the attempt has finished';
 
 CREATE OR REPLACE FUNCTION @extschema@.release_attempt(
     scope text,
@@ -531,6 +575,11 @@ CREATE OR REPLACE FUNCTION @extschema@.release_attempt(
 LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_release_attempt_0_1';
 
+COMMENT ON FUNCTION @extschema@.release_attempt(text, text, text, uuid, text) IS
+    'Releases an attempt of which nothing was performed: the next caller takes it over at once, and the token becomes '
+    'invalid. Errors: 22023 invalid argument or old token, 42501 scope not granted, 55000 the attempt has finished, or '
+    'its outcome is unknown';
+
 CREATE OR REPLACE FUNCTION @extschema@.retry_attempt(
     scope text,
     operation text,
@@ -540,6 +589,12 @@ CREATE OR REPLACE FUNCTION @extschema@.retry_attempt(
 ) RETURNS @extschema@.idempotency_attempt
 LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_retry_attempt_0_2';
+
+COMMENT ON FUNCTION @extschema@.retry_attempt(text, text, text, uuid, text) IS
+    'Releases an attempt that got no response from a provider that honours idempotency keys: the next caller takes it '
+    'over with the same provider_key while it is repeatable, and the token becomes invalid. Errors: 22023 invalid '
+    'argument or old token, 42501 scope not granted, 55000 the operation is not repeatable, the attempt has finished, '
+    'or its outcome is unknown';
 
 CREATE OR REPLACE FUNCTION @extschema@.fail_attempt(
     scope text,
@@ -552,6 +607,16 @@ CREATE OR REPLACE FUNCTION @extschema@.fail_attempt(
 )
 LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_fail_attempt_0_6';
+
+COMMENT ON FUNCTION @extschema@.fail_attempt(text, text, text, uuid, text, int4) IS
+    'Ends a run that may have acted, like retry_attempt() if the operation is repeatable and otherwise like '
+    'mark_attempt_unknown(), and returns the attempt''s state. Changes nothing if the token is old or the attempt has '
+    'finished. With an http_status that is not transient, changes nothing and returns NULL. Errors: 22023 invalid '
+    'argument, 42501 scope not granted, 55000 begun by this transaction';
+
+COMMENT ON FUNCTION @extschema@.attempt_may_have_acted(text, text, text, uuid) IS
+    'Returns whether another run than the token''s may have called the provider: the outcome of an earlier run is '
+    'unknown, or the token is old; reads only and never waits. Errors: 22023 invalid argument, 42501 scope not granted';
 
 CREATE FUNCTION @extschema@.needs_reconciliation(operation text) RETURNS bool
 LANGUAGE c VOLATILE PARALLEL UNSAFE
@@ -575,6 +640,13 @@ CREATE OR REPLACE FUNCTION @extschema@.reconcile_attempt(
 LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_reconcile_attempt_0_1';
 
+COMMENT ON FUNCTION @extschema@.reconcile_attempt(text, text, text, text, text, jsonb, int4, uuid, bool) IS
+    'Records a verdict on an attempt that is unknown or released, or whose lease has expired: completed, refused, or '
+    'retry, which permits one more acquisition; abandoned cancels a released attempt that is known to have had no '
+    'effect. To replace the verdict retry, pass its entry_id as expected_token. Errors: 22023 invalid argument, or not '
+    'the expected attempt, 42501 scope not granted, 55000 the attempt''s lease has not expired, it cannot be '
+    'abandoned, or it was reconciled with a different result';
+
 CREATE OR REPLACE FUNCTION @extschema@.claim_stale_attempts(
     max_rows int4,
     operation text DEFAULT NULL,
@@ -582,6 +654,10 @@ CREATE OR REPLACE FUNCTION @extschema@.claim_stale_attempts(
 ) RETURNS SETOF @extschema@.idempotency_attempt
 LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000 ROWS 100
 AS 'MODULE_PATHNAME', 'idempotency_claim_stale_attempts_0_1';
+
+COMMENT ON FUNCTION @extschema@.claim_stale_attempts(int4, text, interval) IS
+    'Takes over attempts that were released or whose lease has expired, skipping locked rows; an attempt that may have '
+    'acted and is not repeatable gets the state unknown. Errors: 22023 invalid argument, 42501 no scope granted';
 
 CREATE OR REPLACE FUNCTION @extschema@.create_provider_secret() RETURNS bool
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE COST 1000
@@ -660,9 +736,9 @@ BEGIN
                    'WHERE operation = %L AND (kind IS NOT NULL OR released)', schema, contract.operation)
        INTO unresolved;
     IF unresolved > 0 THEN
-        RAISE WARNING 'operation "%" has unresolved keys, which will now expire', contract.operation USING
-            DETAIL = format('Keys without an outcome: %s.', unresolved),
-            HINT = 'If they may include payments, set reconcile to true again, and settle them with '
+        RAISE WARNING 'operation "%" has unfinished attempts, which will now expire', contract.operation USING
+            DETAIL = format('Affected attempts: %s.', unresolved),
+            HINT = 'If they may include payments, set reconcile to true again, and record their verdicts with '
                    'reconcile_attempt() first.';
     END IF;
 END
@@ -817,6 +893,106 @@ BEGIN ATOMIC
                 THEN CASE WHEN state = 'abandoned' OR forgotten_before IS NOT NULL THEN 'gone' ELSE 'deleted' END
            END;
 END;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_forget_rows(
+    scope text,
+    account_id int8,
+    operation text DEFAULT NULL,
+    request_key text DEFAULT NULL
+) RETURNS int8
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+-- Citus sends timestamps to workers as text in the session's DateStyle, so use an unambiguous format.
+SET DateStyle = ISO
+AS $function$
+DECLARE
+    schema CONSTANT pg_catalog.text := (
+        SELECT e.extnamespace::pg_catalog.regnamespace FROM pg_catalog.pg_extension AS e
+         WHERE e.extname OPERATOR(pg_catalog.=) 'idempotency');
+    records record;
+    which pg_catalog.text;
+    forgotten pg_catalog.int8 := 0;
+    changed pg_catalog.int8;
+    is_open pg_catalog.bool;
+BEGIN
+    FOR records IN EXECUTE pg_catalog.format($$
+        SELECT t.* FROM %1$s.idempotency_record_tables() AS t
+         WHERE $1 IS NULL
+            OR t.built_in IS NOT DISTINCT FROM (SELECT o FROM %1$s.idempotency_built_in_operations() AS o
+                                                 WHERE o OPERATOR(pg_catalog.=) $1)
+        $$, schema) USING operation
+    LOOP
+        records.state := pg_catalog.replace(records.state, '{schema}', schema);
+        which := CASE WHEN operation IS NULL THEN records.is_of_scope ELSE records.is_request END;
+        -- The tombstone's retention begins now. An abandoned key is erased too if it still holds the data of an
+        -- attempt.
+        EXECUTE pg_catalog.format($$
+            UPDATE %1$s.%2$I AS r SET %3$s, %4$I = $5
+             WHERE %5$s AND (%7$s OPERATOR(pg_catalog.=) ANY ('{completed,refused}') AND NOT %6$s%8$s)
+            $$, schema, records.table_name, COALESCE(records.erase, records.mark_gone), records.completed_at, which,
+                records.is_erased, records.state,
+            CASE WHEN records.built_in IS NULL
+                 THEN $$ OR r.state OPERATOR(pg_catalog.=) 'abandoned'
+                   AND pg_catalog.num_nonnulls(r.request, r.comparison, r.attempt) OPERATOR(pg_catalog.>) 0$$ END)
+          USING scope, account_id, operation, request_key, pg_catalog.clock_timestamp();
+        GET DIAGNOSTICS changed = ROW_COUNT;
+        forgotten := forgotten + changed;
+        IF records.built_in IS NULL THEN
+            -- Also erase the attempts that abandon_request() could cancel: they have no checkpoint, and every worker
+            -- has called release_attempt(). The attempt number also counts the runs, in case the history was truncated.
+            EXECUTE format($$
+                UPDATE %1$s.idempotency_record AS r SET %3$s, lease_until = NULL, completed_at = $5
+                 WHERE %2$s AND r.state = 'pending' AND r.lease_until = '-infinity' AND r.recovery_point IS NULL
+                   AND (SELECT count(*) FILTER (WHERE h.event = 'released')
+                               >= GREATEST(r.attempt, count(*) FILTER (WHERE h.event IN ('begun', 'taken_over')))
+                          FROM %1$s.idempotency_attempt_history AS h
+                         WHERE h.scope = $1 AND h.operation = r.operation AND h.request_key = r.request_key)
+                $$, schema, which, records.mark_gone)
+              USING scope, account_id, operation, request_key, clock_timestamp();
+            GET DIAGNOSTICS changed = ROW_COUNT;
+            forgotten := forgotten + changed;
+            -- The record's condition also works on the history table, whose key columns have the same names.
+            EXECUTE pg_catalog.format($$
+                DELETE FROM %1$s.idempotency_attempt_history AS r
+                 WHERE %2$s AND EXISTS (SELECT FROM %1$s.idempotency_record AS k
+                                         WHERE k.scope OPERATOR(pg_catalog.=) r.scope
+                                           AND k.operation OPERATOR(pg_catalog.=) r.operation
+                                           AND k.request_key OPERATOR(pg_catalog.=) r.request_key
+                                           AND k.state OPERATOR(pg_catalog.=) 'gone')
+                $$, schema, which) USING scope, account_id, operation, request_key;
+        END IF;
+        -- A table that was rewritten after the transaction's snapshot appears empty, so nothing was erased. pg_class is
+        -- read with that snapshot, whereas pg_relation_filenode() is current; the statements above hold the locks.
+        IF current_setting('transaction_isolation') IN ('repeatable read', 'serializable') AND EXISTS (
+            SELECT FROM unnest(ARRAY[records.table_name, 'idempotency_attempt_history']) AS t (name)
+                   CROSS JOIN to_regclass(format('%s.%I', schema, t.name)) AS root
+                   LEFT JOIN LATERAL pg_partition_tree(root) AS p ON p.isleaf
+                   LEFT JOIN pg_class AS c ON c.oid = COALESCE(p.relid, root)
+             WHERE (t.name = records.table_name OR records.built_in IS NULL)
+               AND NULLIF(c.relfilenode, 0) IS DISTINCT FROM pg_relation_filenode(COALESCE(p.relid, root)))
+        THEN
+            RAISE serialization_failure USING
+                MESSAGE = 'could not erase records, because their table was rewritten during this transaction',
+                HINT = 'Retry the transaction.';
+        END IF;
+        EXECUTE pg_catalog.format($$
+            SELECT EXISTS (SELECT 1 FROM %1$s.%2$I AS r
+                            WHERE %3$s AND %4$s OPERATOR(pg_catalog.=) ANY ('{pending,unknown}'))
+            $$, schema, records.table_name, which, records.state)
+           INTO is_open USING scope, account_id, operation, request_key;
+        IF is_open THEN
+            EXECUTE pg_catalog.format('SELECT %s.idempotency_raise($1, $2, $3, $4)', schema)
+              USING CASE WHEN operation IS NULL THEN '01000' ELSE '55000' END,
+                    CASE WHEN operation IS NULL THEN 'requests that are not finished were not erased'
+                         ELSE 'request is not finished' END,
+                    'Finish the request, then retry. To finish an attempt, use reconcile_attempt() with verdict '
+                    'completed or refused; after a retry verdict, use begin_attempt() and refuse_attempt().',
+                    'idempotency_wrong_state';
+        END IF;
+    END LOOP;
+    RETURN forgotten;
+END
+$function$;
 
 CREATE OR REPLACE FUNCTION @extschema@.forget_scope(scope text) RETURNS int8
 LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
@@ -987,8 +1163,8 @@ END
 $function$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_purge_unfinished(regclass, int4) IS
-    'Internal: purges up to max_rows expired attempts that nobody reconciles, and returns their number and the '
-    'positions of the tombstones that it has written';
+    'Internal: purges up to max_rows unfinished attempts that are older than their retention and that nobody '
+    'reconciles, and returns their number and the positions of the tombstones that it has written';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_apply_grant_change() RETURNS trigger
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
@@ -1269,7 +1445,7 @@ CREATE OR REPLACE VIEW @extschema@.idempotency_unfinished_attempt AS
            SELECT r.lease_until = '-infinity' AS released,
                   CASE WHEN r.lease_until = '-infinity' THEN COALESCE(h.last_at, r.created_at) END AS released_at,
                   CASE WHEN r.lease_until <> '-infinity' THEN r.lease_until
-                       -- A released attempt's outcome is in doubt unless every run ended with release_attempt().
+                       -- A released attempt's outcome is unknown unless every run ended with release_attempt().
                        WHEN r.state = 'unknown' OR h.releases < h.runs THEN COALESCE(h.last_at, r.created_at)
                   END AS unsettled_from) AS a
      CROSS JOIN LATERAL (
@@ -1288,8 +1464,8 @@ CREATE OR REPLACE VIEW @extschema@.idempotency_unfinished_attempt AS
        AND (c.reconcile IS NOT FALSE OR r.lease_until > now());
 
 COMMENT ON VIEW @extschema@.idempotency_unfinished_attempt IS
-    'Internal: attempts of all scopes that are running or wait for an outcome; unsettled_from is the end of the lease '
-    'or the time of the release, NULL if it was safely released; kind and since are those of idempotency_attention';
+    'Internal: unfinished attempts of all scopes; unsettled_from is the end of the lease or the time of the release, '
+    'NULL if it was safely released; kind and since are those of idempotency_attention';
 
 CREATE OR REPLACE VIEW @extschema@.idempotency_attention WITH (security_barrier) AS
     SELECT a.kind, r.scope, r.operation, r.request_key,
@@ -1298,17 +1474,17 @@ CREATE OR REPLACE VIEW @extschema@.idempotency_attention WITH (security_barrier)
            concat(
                format(
                    CASE WHEN a.kind = 'unknown' THEN 'The outcome of attempt %s is unknown, and retries are rejected.'
-                        WHEN a.kind = 'retrying' THEN 'The request keeps being retried without an outcome, and has '
+                        WHEN a.kind = 'retrying' THEN 'The request is still unfinished after several retries, and has '
                                                       'reached attempt %s.'
                         WHEN a.kind = 'released' THEN 'Attempt %s was released and has not been resumed within the '
                                                       'retention.'
                         WHEN r.released THEN 'Attempt %s was released for a retry, and the provider may already '
                                              'have been called.'
-                        ELSE 'The lease of attempt %s has expired: its owner may have failed before or after '
+                        ELSE 'The lease of attempt %s has expired: its worker may have failed before or after '
                              'it called the provider.' END,
                    r.attempt),
                ' Its last checkpoint was ' || quote_literal(r.recovery_point) || '.',
-               ' Its owner was ' || r.owner || '.',
+               ' Its worker was ' || r.owner || '.',
                CASE a.kind WHEN 'unknown' THEN ' Ask'
                            WHEN 'retrying' THEN ' Fix the cause, or stop the retries, let the lease end, and ask'
                            ELSE ' Unless a retry finishes it, ask' END,
@@ -1335,16 +1511,32 @@ CREATE OR REPLACE VIEW @extschema@.idempotency_attention WITH (security_barrier)
      WHERE e.expired_records > 0
        AND (SELECT @extschema@.idempotency_has_access('read'::text, NULL::text));
 
+COMMENT ON VIEW @extschema@.idempotency_attention IS
+    'What needs attention: attempts that are unknown, keep failing, or were released longer ago than the retention, '
+    'for the scopes that the current user may read; with access to all scopes also prepared transactions that hold '
+    'keys, and expired records that are not purged';
+
+COMMENT ON COLUMN @extschema@.idempotency_attention.since IS
+    'Time since which it needs attention; a recent entry may disappear without intervention';
+
 CREATE OR REPLACE VIEW @extschema@.idempotency_recoverable_attempt WITH (security_barrier) AS
     SELECT r.scope, r.operation, r.request_key, r.created_at, r.last_run_at, r.entry_id, r.was_unsettled,
            r.unsettled_from IS NULL AS is_freed
       FROM @extschema@.idempotency_unfinished_attempt AS r
-     -- A freed attempt with a checkpoint has done part of its work, which only a new owner can continue.
+     -- A released attempt with a checkpoint has done part of its work, which only another run can continue.
      WHERE (r.kind = ANY (ARRAY['unknown', 'stale'])
             OR r.unsettled_from IS NULL AND r.recovery_point IS NULL
                AND r.released_at < @extschema@.idempotency_before(r.retention, '0'::interval))
        AND ((SELECT @extschema@.idempotency_has_access('operate'::text, NULL::text))
             OR @extschema@.idempotency_has_access('operate'::text, r.scope));
+
+COMMENT ON VIEW @extschema@.idempotency_recoverable_attempt IS
+    'Internal: unfinished attempts that are not in progress, for find_recoverable_attempts()';
+
+COMMENT ON FUNCTION @extschema@.find_recoverable_attempts(text, interval, int4, text, text) IS
+    'Returns a page of an operation''s unknown or released attempts whose latest run began more than older_than ago, '
+    'ordered by scope and key; reads only. Pass expected_token to reconcile_attempt(). Errors: 22023 invalid argument, '
+    '42501 no scope granted';
 
 CREATE OR REPLACE VIEW @extschema@.idempotency_metrics WITH (security_barrier) AS
     WITH counter AS (
@@ -1387,8 +1579,8 @@ CREATE OR REPLACE VIEW @extschema@.idempotency_metrics WITH (security_barrier) A
            CASE WHEN b.reason IS NULL THEN COALESCE(c.without_key, 0) END AS without_key
       FROM (SELECT c.operation COLLATE "C" FROM counter AS c WHERE c.operation IS NOT NULL
             UNION SELECT k.operation FROM @extschema@.operation_contract AS k
-            -- Include operations with open attempts, because the estimate's sample can miss an operation that has few
-            -- records.
+            -- Include operations with unfinished attempts, because the estimate's sample can miss an operation that has
+            -- few records.
             UNION SELECT a.operation FROM attempt AS a
             UNION SELECT e.operation FROM estimate AS e) AS o (operation)
      CROSS JOIN absence AS b
@@ -1404,6 +1596,10 @@ COMMENT ON COLUMN @extschema@.idempotency_metrics.stale_attempts IS
 
 COMMENT ON COLUMN @extschema@.idempotency_metrics.unknown_attempts IS
     'Attempts whose outcome is unknown; 0 if the operation is not reconciled';
+
+COMMENT ON COLUMN @extschema@.idempotency_metrics.unsettled_age_seconds IS
+    'Longest time for which an attempt that idempotency_attention lists as stale, retrying or unknown has needed '
+    'attention';
 
 CREATE OR REPLACE FUNCTION @extschema@.explain_request(
     scope text,
@@ -1890,9 +2086,13 @@ BEGIN
         $command$COMMENT ON COLUMN @extschema@.operation_contract.tombstone_retention IS
     'How long after its retention a tombstone of a record is retained, so that a retry is rejected; NULL: there is no '
     'tombstone, but one of a key that abandon_request() has canceled is retained indefinitely'$command$,
+        $command$COMMENT ON COLUMN @extschema@.operation_contract.lease IS
+    'How long a worker may perform an attempt without renewing its lease'$command$,
+        $command$COMMENT ON COLUMN @extschema@.operation_contract.repeatable IS
+    'Whether an attempt may be performed again although an earlier run may have acted'$command$,
         $command$COMMENT ON COLUMN @extschema@.operation_contract.reconcile IS
-    'Whether an attempt without an outcome is kept and reported until it is reconciled; otherwise it is purged when '
-    'the retention has passed since the end of its lease'$command$,
+    'Whether an unfinished attempt is kept and reported until it is reconciled; otherwise it is purged when the '
+    'retention has passed since the end of its lease'$command$,
         $command$COMMENT ON COLUMN @extschema@.idempotency_attempt_history.role IS
     'Current user; empty in an entry begun that was added later'$command$,
         $command$COMMENT ON COLUMN @extschema@.idempotency_attempt_history.login_role IS

@@ -44,7 +44,7 @@ pub struct Contract {
     /// `idempotency.wait_timeout` applies.
     #[serde(with = "microseconds")]
     pub wait_timeout: Option<i64>,
-    /// Whether an attempt without an outcome waits for a verdict. Otherwise it expires like a finished record.
+    /// Whether an unfinished attempt waits for a verdict. Otherwise it expires like a finished record.
     pub reconcile: bool,
 }
 

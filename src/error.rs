@@ -151,11 +151,11 @@ impl Error {
                 .hint(if is_live {
                     "The attempt's lease has not expired. Retry later with the same key."
                 } else {
-                    "The attempt's lease has expired or its outcome is unknown. Continue it with begin_attempt(), or settle it with reconcile_attempt()."
+                    "The attempt's lease has expired or its outcome is unknown. Continue it with begin_attempt(), or record a verdict with reconcile_attempt()."
                 }),
             Error::StaleAttempt => ErrorReport::new("22023", "token is not the current token of the attempt")
                 .reason("idempotency_stale_attempt")
-                .hint("Nothing was changed. Stop performing the request, since another owner may have taken it over; find_attempt() shows its state."),
+                .hint("Nothing was changed. Stop performing the request, since another worker may have taken it over; find_attempt() shows its state."),
             Error::SameTransaction => ErrorReport::new("55000", "attempt was begun by this transaction")
                 .reason("idempotency_same_transaction")
                 .hint("Commit before you perform the effect: the record must be durable before an external system is called. A test that rolls everything back can set \"idempotency.transactional_tests\"."),

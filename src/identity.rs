@@ -321,7 +321,7 @@ pub fn scope<'a>(what: &str, text: Option<Text<'a>>) -> Result<Text<'a>> {
     if text.bytes().iter().all(u8::is_ascii_whitespace) {
         return Err(Error::argument(
             format!("{what} must not be blank"),
-            "Pass the owner of the key, such as an account or a tenant.",
+            "Pass the user or tenant that the key belongs to.",
         ));
     }
     Ok(text)

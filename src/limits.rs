@@ -40,7 +40,7 @@ pub const MAX_NOTE_BYTES: usize = 8192;
 /// form.
 pub const DEFAULT_BODY_BYTES: usize = 16 * 1024 * 1024;
 
-/// The longest lease that a call may request, in days. An owner that needs more time must renew its lease.
+/// The longest lease that a call may request, in days. A worker that needs more time must renew its lease.
 pub const MAX_LEASE_DAYS: i64 = stored::LEASE_DAYS;
 
 /// [`MAX_LEASE_DAYS`] in microseconds.

@@ -81,7 +81,7 @@ CREATE VIEW @extschema@.idempotency_unfinished_attempt AS
            SELECT r.lease_until = '-infinity' AS released,
                   CASE WHEN r.lease_until = '-infinity' THEN COALESCE(h.last_at, r.created_at) END AS released_at,
                   CASE WHEN r.lease_until <> '-infinity' THEN r.lease_until
-                       -- A released attempt's outcome is in doubt unless every run ended with release_attempt().
+                       -- A released attempt's outcome is unknown unless every run ended with release_attempt().
                        WHEN r.state = 'unknown' OR h.releases < h.runs THEN COALESCE(h.last_at, r.created_at)
                   END AS unsettled_from) AS a
      CROSS JOIN LATERAL (
@@ -99,8 +99,8 @@ CREATE VIEW @extschema@.idempotency_unfinished_attempt AS
        -- An attempt that nobody reconciles needs no attention after its lease has ended, because the purge removes it.
        AND (c.reconcile IS NOT FALSE OR r.lease_until > now());
 COMMENT ON VIEW @extschema@.idempotency_unfinished_attempt IS
-    'Internal: attempts of all scopes that are running or wait for an outcome; unsettled_from is the end of the lease '
-    'or the time of the release, NULL if it was safely released; kind and since are those of idempotency_attention';
+    'Internal: unfinished attempts of all scopes; unsettled_from is the end of the lease or the time of the release, '
+    'NULL if it was safely released; kind and since are those of idempotency_attention';
 
 CREATE VIEW @extschema@.idempotency_attention WITH (security_barrier) AS
     SELECT a.kind, r.scope, r.operation, r.request_key,
@@ -109,17 +109,17 @@ CREATE VIEW @extschema@.idempotency_attention WITH (security_barrier) AS
            concat(
                format(
                    CASE WHEN a.kind = 'unknown' THEN 'The outcome of attempt %s is unknown, and retries are rejected.'
-                        WHEN a.kind = 'retrying' THEN 'The request keeps being retried without an outcome, and has '
+                        WHEN a.kind = 'retrying' THEN 'The request is still unfinished after several retries, and has '
                                                       'reached attempt %s.'
                         WHEN a.kind = 'released' THEN 'Attempt %s was released and has not been resumed within the '
                                                       'retention.'
                         WHEN r.released THEN 'Attempt %s was released for a retry, and the provider may already '
                                              'have been called.'
-                        ELSE 'The lease of attempt %s has expired: its owner may have failed before or after '
+                        ELSE 'The lease of attempt %s has expired: its worker may have failed before or after '
                              'it called the provider.' END,
                    r.attempt),
                ' Its last checkpoint was ' || quote_literal(r.recovery_point) || '.',
-               ' Its owner was ' || r.owner || '.',
+               ' Its worker was ' || r.owner || '.',
                CASE a.kind WHEN 'unknown' THEN ' Ask'
                            WHEN 'retrying' THEN ' Fix the cause, or stop the retries, let the lease end, and ask'
                            ELSE ' Unless a retry finishes it, ask' END,
@@ -146,11 +146,11 @@ CREATE VIEW @extschema@.idempotency_attention WITH (security_barrier) AS
      WHERE e.expired_records > 0
        AND (SELECT @extschema@.idempotency_has_access('read'::text, NULL::text));
 COMMENT ON VIEW @extschema@.idempotency_attention IS
-    'What needs attention: attempts that are stale, keep failing, have an unknown outcome, or were released longer ago '
-    'than the retention, for the scopes that the current user may read; with access to all scopes also prepared '
-    'transactions that hold keys, and expired records that are not purged';
+    'What needs attention: attempts that are unknown, keep failing, or were released longer ago than the retention, '
+    'for the scopes that the current user may read; with access to all scopes also prepared transactions that hold '
+    'keys, and expired records that are not purged';
 COMMENT ON COLUMN @extschema@.idempotency_attention.kind IS 'stale, retrying, unknown, released, prepared or purge';
 COMMENT ON COLUMN @extschema@.idempotency_attention.since IS
-    'Time since which it needs attention; a recent entry may resolve itself';
+    'Time since which it needs attention; a recent entry may disappear without intervention';
 COMMENT ON COLUMN @extschema@.idempotency_attention.situation IS 'What has happened, and what to find out first';
 COMMENT ON COLUMN @extschema@.idempotency_attention.next_statement IS 'Statement to run next';

@@ -149,9 +149,9 @@ BEGIN
                    'WHERE operation = %L AND (kind IS NOT NULL OR released)', schema, contract.operation)
        INTO unresolved;
     IF unresolved > 0 THEN
-        RAISE WARNING 'operation "%" has unresolved keys, which will now expire', contract.operation USING
-            DETAIL = format('Keys without an outcome: %s.', unresolved),
-            HINT = 'If they may include payments, set reconcile to true again, and settle them with '
+        RAISE WARNING 'operation "%" has unfinished attempts, which will now expire', contract.operation USING
+            DETAIL = format('Affected attempts: %s.', unresolved),
+            HINT = 'If they may include payments, set reconcile to true again, and record their verdicts with '
                    'reconcile_attempt() first.';
     END IF;
 END

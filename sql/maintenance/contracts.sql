@@ -55,9 +55,9 @@ COMMENT ON COLUMN @extschema@.operation_contract.max_request_bytes IS
 COMMENT ON COLUMN @extschema@.operation_contract.max_response_bytes IS
     'Maximum size of a response in bytes, as jsonb and as text';
 COMMENT ON COLUMN @extschema@.operation_contract.lease IS
-    'How long the owner of an attempt may act without renewing its lease';
+    'How long a worker may perform an attempt without renewing its lease';
 COMMENT ON COLUMN @extschema@.operation_contract.repeatable IS
-    'Whether an attempt may be performed again although an earlier owner may have called the provider';
+    'Whether an attempt may be performed again although an earlier run may have acted';
 COMMENT ON COLUMN @extschema@.operation_contract.ignored_paths IS
     'JSON pointers to parts of a request that are not compared; * matches every element of an array';
 COMMENT ON COLUMN @extschema@.operation_contract.default_values IS
@@ -79,8 +79,8 @@ COMMENT ON COLUMN @extschema@.operation_contract.wait_timeout IS
     'How long a call without a wait_timeout argument waits for a transaction that holds its key; NULL means '
     'idempotency.wait_timeout';
 COMMENT ON COLUMN @extschema@.operation_contract.reconcile IS
-    'Whether an attempt without an outcome is kept and reported until it is reconciled; otherwise it is purged when '
-    'the retention has passed since the end of its lease';
+    'Whether an unfinished attempt is kept and reported until it is reconciled; otherwise it is purged when the '
+    'retention has passed since the end of its lease';
 COMMENT ON CONSTRAINT operation_contract_pkey ON @extschema@.operation_contract IS 'One contract per operation';
 COMMENT ON INDEX @extschema@.operation_contract_pkey IS 'Used to look up a contract at the first call of each session';
 

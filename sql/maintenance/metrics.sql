@@ -78,8 +78,8 @@ CREATE VIEW @extschema@.idempotency_metrics WITH (security_barrier) AS
            CASE WHEN b.reason IS NULL THEN COALESCE(c.without_key, 0) END AS without_key
       FROM (SELECT c.operation COLLATE "C" FROM counter AS c WHERE c.operation IS NOT NULL
             UNION SELECT k.operation FROM @extschema@.operation_contract AS k
-            -- Include operations with open attempts, because the estimate's sample can miss an operation that has few
-            -- records.
+            -- Include operations with unfinished attempts, because the estimate's sample can miss an operation that has
+            -- few records.
             UNION SELECT a.operation FROM attempt AS a
             UNION SELECT e.operation FROM estimate AS e) AS o (operation)
      CROSS JOIN absence AS b
@@ -116,7 +116,8 @@ COMMENT ON COLUMN @extschema@.idempotency_metrics.stale_attempts IS
 COMMENT ON COLUMN @extschema@.idempotency_metrics.unknown_attempts IS
     'Attempts whose outcome is unknown; 0 if the operation is not reconciled';
 COMMENT ON COLUMN @extschema@.idempotency_metrics.unsettled_age_seconds IS
-    'Time for which the oldest stale, retrying or unknown attempt has had no outcome';
+    'Longest time for which an attempt that idempotency_attention lists as stale, retrying or unknown has needed '
+    'attention';
 COMMENT ON COLUMN @extschema@.idempotency_metrics.records IS 'Estimated number of records';
 COMMENT ON COLUMN @extschema@.idempotency_metrics.expired_records IS
     'Estimated number of expired records that are not purged';

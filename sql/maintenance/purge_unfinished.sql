@@ -99,5 +99,5 @@ BEGIN
 END
 $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_purge_unfinished(regclass, int4) IS
-    'Internal: purges up to max_rows expired attempts that nobody reconciles, and returns their number and the '
-    'positions of the tombstones that it has written';
+    'Internal: purges up to max_rows unfinished attempts that are older than their retention and that nobody '
+    'reconciles, and returns their number and the positions of the tombstones that it has written';

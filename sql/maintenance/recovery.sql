@@ -1,17 +1,17 @@
--- Lists the keys that a recovery job must settle. The notes at the top of views.sql apply here too.
+-- Lists the attempts that a recovery job must reconcile. The notes at the top of views.sql apply here too.
 
 CREATE VIEW @extschema@.idempotency_recoverable_attempt WITH (security_barrier) AS
     SELECT r.scope, r.operation, r.request_key, r.created_at, r.last_run_at, r.entry_id, r.was_unsettled,
            r.unsettled_from IS NULL AS is_freed
       FROM @extschema@.idempotency_unfinished_attempt AS r
-     -- A freed attempt with a checkpoint has done part of its work, which only a new owner can continue.
+     -- A released attempt with a checkpoint has done part of its work, which only another run can continue.
      WHERE (r.kind = ANY (ARRAY['unknown', 'stale'])
             OR r.unsettled_from IS NULL AND r.recovery_point IS NULL
                AND r.released_at < @extschema@.idempotency_before(r.retention, '0'::interval))
        AND ((SELECT @extschema@.idempotency_has_access('operate'::text, NULL::text))
             OR @extschema@.idempotency_has_access('operate'::text, r.scope));
 COMMENT ON VIEW @extschema@.idempotency_recoverable_attempt IS
-    'Internal: attempts without an outcome and without a running owner, for find_recoverable_attempts()';
+    'Internal: unfinished attempts that are not in progress, for find_recoverable_attempts()';
 
 CREATE FUNCTION @extschema@.idempotency_check_recovery(operation text, older_than interval, max_rows int4) RETURNS void
 LANGUAGE c VOLATILE PARALLEL UNSAFE
@@ -57,6 +57,6 @@ BEGIN ATOMIC
      ORDER BY r.scope, r.request_key;
 END;
 COMMENT ON FUNCTION @extschema@.find_recoverable_attempts(text, interval, int4, text, text) IS
-    'Returns a page of an operation''s attempts that have no outcome and whose latest run began more than older_than '
-    'ago, ordered by scope and key; reads only. Pass expected_token to reconcile_attempt(). Errors: 22023 invalid '
-    'argument, 42501 no scope granted';
+    'Returns a page of an operation''s unknown or released attempts whose latest run began more than older_than ago, '
+    'ordered by scope and key; reads only. Pass expected_token to reconcile_attempt(). Errors: 22023 invalid argument, '
+    '42501 no scope granted';

@@ -256,8 +256,8 @@ BEGIN
         GET DIAGNOSTICS changed = ROW_COUNT;
         forgotten := forgotten + changed;
         IF records.built_in IS NULL THEN
-            -- Also erase the attempts that abandon_request() could cancel: they have no checkpoint, and every owner has
-            -- called release_attempt(). The attempt number also counts the owners, in case the history was truncated.
+            -- Also erase the attempts that abandon_request() could cancel: they have no checkpoint, and every worker
+            -- has called release_attempt(). The attempt number also counts the runs, in case the history was truncated.
             EXECUTE format($$
                 UPDATE %1$s.idempotency_record AS r SET %3$s, lease_until = NULL, completed_at = $5
                  WHERE %2$s AND r.state = 'pending' AND r.lease_until = '-infinity' AND r.recovery_point IS NULL
@@ -303,7 +303,7 @@ BEGIN
               USING CASE WHEN operation IS NULL THEN '01000' ELSE '55000' END,
                     CASE WHEN operation IS NULL THEN 'requests that are not finished were not erased'
                          ELSE 'request is not finished' END,
-                    'Finish the request, then retry. To end an attempt, use reconcile_attempt() with verdict '
+                    'Finish the request, then retry. To finish an attempt, use reconcile_attempt() with verdict '
                     'completed or refused; after a retry verdict, use begin_attempt() and refuse_attempt().',
                     'idempotency_wrong_state';
         END IF;

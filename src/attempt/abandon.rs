@@ -9,9 +9,9 @@ use crate::once::{count, ROUNDS};
 use crate::record::{AttemptEvent, Outcome, RecordResult, RecordState, ReportedState};
 use crate::store::Deadline;
 
-/// Marks the key as abandoned if it is certain that no owner called the provider. Otherwise returns the attempt's final
-/// outcome, or the state `unknown` if the attempt has not finished. Fails with 55P03 if the lease has not expired or
-/// `deadline` passes.
+/// Marks the key as abandoned if it is certain that no worker called the provider. Otherwise returns the attempt's
+/// final outcome, or the state `unknown` if the attempt has not finished. Fails with 55P03 if the lease has not expired
+/// or `deadline` passes.
 pub fn abandon<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Result<Outcome<'a>> {
     let attempts = AttemptStore::of(checked, deadline)?;
     for _ in 0..ROUNDS {

@@ -1,4 +1,4 @@
-//! `begin_attempt`: starts an attempt or takes over an expired one.
+//! `begin_attempt`: starts an attempt or takes over one that was released or whose lease has expired.
 
 use crate::attempt::change::{set_current, AttemptStore, Change};
 use crate::attempt::checks;
@@ -185,7 +185,7 @@ impl<'a> AttemptStore<'_, 'a> {
             contract.repeatable && contract.repeatable_for.is_none_or(|limit| age < limit)
         };
         let (state, created_at) = (AttemptState::of(found), found.record.created_at);
-        // A non-repeatable request can still be taken over if no earlier owner called the provider, and a replaced
+        // A non-repeatable request can still be taken over if no earlier run called the provider, and a replaced
         // provider key restarts the `repeatable_for` period. Only the history shows either fact, so read it only if one
         // of them could change the decision.
         let history = self.history_if(
@@ -195,10 +195,10 @@ impl<'a> AttemptStore<'_, 'a> {
         Ok(state.begin(token, until, is_repeatable(key_issued_at), &history, now))
     }
 
-    /// Checks that a fencing token chosen by the caller is not in the key's history, because a replaced owner may still
-    /// be using it. Returns `true` if the token is unused or `None`. A used token fails with `StaleAttempt`, unless the
-    /// record has changed since `found` was read: a concurrent retry may have just stored the token, so this returns
-    /// `false` and the caller must read the record again.
+    /// Checks that a fencing token chosen by the caller is not in the key's history, because a replaced worker may
+    /// still be using it. Returns `true` if the token is unused or `None`. A used token fails with `StaleAttempt`,
+    /// unless the record has changed since `found` was read: a concurrent retry may have just stored the token, so this
+    /// returns `false` and the caller must read the record again.
     fn require_unused(
         &self,
         token: Option<FencingToken>,
@@ -264,8 +264,8 @@ impl<'a> AttemptStore<'_, 'a> {
         Ok(Some(self.acquired(&begun)))
     }
 
-    /// Transfers a released or expired attempt to a new owner. Returns `None` if another transaction has changed the
-    /// record.
+    /// Transfers an attempt that was released, or whose lease has expired, to a new worker. Returns `None` if another
+    /// transaction has changed the record.
     pub(super) fn take_over(
         &self,
         found: &AttemptRecord<'a>,

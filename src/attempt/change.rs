@@ -99,7 +99,7 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
 
     /// Reads the record, passes it to the closure `decide`, and carries out the returned [`Decision`]. Starts over if
     /// another transaction changes the record first. Returns `None` if there is no record. `owner` is the caller's
-    /// fencing token, if it passed one; a call with a stale token does not wait for concurrent writers.
+    /// fencing token, if it passed one; a call with an old token does not wait for concurrent writers.
     pub fn decide(
         &self,
         owner: Option<FencingToken>,
@@ -271,12 +271,12 @@ pub(super) fn set_current(checked: &CheckedRequest<'_>, report: &AttemptReport<'
 }
 
 pub(super) const ENDED_DIFFERENTLY: Error = Error::WrongState {
-    detail: "The attempt has already ended in another state or with another response.",
+    detail: "The attempt has already finished in another state or with another response.",
     hint: "Get the stored response with find_attempt().",
 };
 
-/// Handles a call that tries to end an attempt that has already ended. Replays the stored outcome if `result` equals
-/// it, and otherwise fails with 55000.
+/// Handles a call that tries to finish an attempt that has already finished. Replays the stored outcome if `result`
+/// equals it, and otherwise fails with 55000.
 pub(super) fn replay_end<'a>(
     found: &AttemptRecord<'a>,
     checked: &CheckedRequest<'a>,

@@ -127,7 +127,7 @@ fn operated_scopes<'a>(store: &Store<'a>, memory: Memory<'a>) -> Result<Option<V
     Ok(Some(scopes))
 }
 
-/// Takes over the expired attempts whose request can safely be sent again, and marks the other expired attempts as
+/// Takes over each attempt without a valid lease if its request can safely be sent again, and otherwise marks it as
 /// unknown. Returns a report and the contract for every attempt that it changed. `lease` is in microseconds; `None`
 /// uses each contract's lease.
 fn take_over<'a>(

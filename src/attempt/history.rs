@@ -1,4 +1,4 @@
-//! Derives facts about an attempt's earlier owners from its history entries. Does not call the server.
+//! Derives facts about an attempt's earlier runs from its history entries. Does not call the server.
 
 use crate::record::{AttemptEvent, FencingToken, HistoryEntry};
 
@@ -18,7 +18,7 @@ impl<'a> History<'a> {
             .filter(move |entry| acquires.contains(&entry.event))
     }
 
-    /// Returns the number of the latest attempt that `reconcile_attempt` settled with the verdict `retry`. Attempts
+    /// Returns the number of the latest attempt for which `reconcile_attempt` recorded the verdict `retry`. Attempts
     /// after `number` are ignored.
     pub fn last_reconciled(&self, number: i32) -> Option<i32> {
         let numbers = self
@@ -37,13 +37,13 @@ impl<'a> History<'a> {
         })
     }
 
-    /// Whether every owner of the attempts numbered `after + 1` to `number` called `release_attempt`, which declares
+    /// Whether every worker of the attempts numbered `after + 1` to `number` called `release_attempt`, which declares
     /// that the provider was not called. Returns false if their history entries were deleted. Entries are selected by
     /// attempt number instead of time, because the clock may have been set back.
     pub fn all_released(&self, after: i32, number: i32) -> bool {
         let is_later = |entry: &&HistoryEntry<'_>| entry.number > after;
         let expected = usize::try_from(number.saturating_sub(after)).unwrap_or(0);
-        // If the record was restored from a backup but the history was not, the history can list more owners than the
+        // If the record was restored from a backup but the history was not, the history can list more runs than the
         // record's attempt number implies.
         let owners = self.owners().filter(is_later).count().max(expected);
         self.events(AttemptEvent::Released).filter(is_later).count() >= owners
@@ -55,7 +55,7 @@ impl<'a> History<'a> {
         !self.all_released(self.last_reconciled(number).unwrap_or(0), number)
     }
 
-    /// Whether a run before attempt `number`, which `token` holds, is unsettled.
+    /// Whether a run before attempt `number`, which `token` holds, may have acted.
     pub fn has_unsettled_run_before(mut self, number: i32, token: FencingToken) -> bool {
         self.0.retain(|entry| entry.token != Some(token));
         self.is_unsettled(number.saturating_sub(1))

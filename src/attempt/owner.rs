@@ -1,4 +1,4 @@
-//! The functions that an attempt's owner calls with its fencing token: `renew_attempt`, `checkpoint_attempt`,
+//! The functions that an attempt's worker calls with its fencing token: `renew_attempt`, `checkpoint_attempt`,
 //! `complete_attempt`, `refuse_attempt`, `mark_attempt_unknown`, `release_attempt`, `retry_attempt`, `fail_attempt` and
 //! `attempt_may_have_acted`.
 
@@ -191,8 +191,8 @@ fn by_owner<'a>(
     pack(call, &checked, &act(&AttemptOwner::of(&checked, token)?)?)
 }
 
-/// The validated arguments of a call that passes a fencing token. The token may be stale, so each method compares it
-/// with the record's token.
+/// The validated arguments of a call that passes a fencing token. The token may be old, so each method compares it with
+/// the record's token.
 struct AttemptOwner<'o, 'a> {
     checked: &'o CheckedRequest<'a>,
     token: FencingToken,
@@ -228,7 +228,7 @@ impl<'o, 'a> AttemptOwner<'o, 'a> {
         recovery_data: Option<Json<'a>>,
         lease: i64,
     ) -> Result<AttemptReport<'a>> {
-        // The owner calls the provider next, so the recovery point must survive a crash.
+        // The worker calls the provider next, so the recovery point must survive a crash.
         transaction::force_synchronous_commit();
         self.decide(|found| {
             let until = self.now().saturating_add(lease);
@@ -244,7 +244,7 @@ impl<'o, 'a> AttemptOwner<'o, 'a> {
         })
     }
 
-    /// Ends the attempt as completed or refused. A retry with an equal response returns the stored outcome.
+    /// Finishes the attempt as completed or refused. A retry with an equal response returns the stored outcome.
     fn finish(
         &self,
         state: RecordState,
@@ -285,7 +285,8 @@ impl<'o, 'a> AttemptOwner<'o, 'a> {
         })
     }
 
-    /// Also returns the note that the history will have, which is the earlier one if this owner has marked the attempt.
+    /// Also returns the note that the history will have, which is the earlier one if this worker has marked the
+    /// attempt.
     fn decide_unknown(
         &self,
         found: &AttemptRecord<'a>,

@@ -1,4 +1,4 @@
-//! `reconcile_attempt`: an operator settles an attempt whose outcome is unknown.
+//! `reconcile_attempt`: an operator records a verdict on an attempt whose outcome is unknown.
 
 use crate::attempt::change::{released, replay_end, AttemptStore, Change, Decision};
 use crate::attempt::checks;
@@ -58,7 +58,7 @@ fn reconcile<'a>(
     if new_provider_key && verdict != ReconcileVerdict::RetryWithNewKey {
         return Err(Error::argument(
             "new_provider_key is only allowed with verdict retry",
-            "A request that has ended is not sent to the provider again.",
+            "A finished request is not sent to the provider again.",
         ));
     }
     let reconciliation = Reconciliation {
@@ -87,7 +87,7 @@ struct Reconciliation<'a> {
     response: Option<Json<'a>>,
     /// `None` if the verdict stores no response.
     http_status: Option<i32>,
-    /// The token or a history entry of the attempt that the operator examined, which prevents settling a later one.
+    /// The token or a history entry of the attempt that the operator examined, which prevents a verdict on a later one.
     expected: Option<FencingToken>,
     deadline: Deadline,
 }

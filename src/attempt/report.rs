@@ -1,4 +1,5 @@
-//! The result of the attempt functions. The owner sees all attempt columns; other callers see only the state and lease.
+//! The result of the attempt functions. The current worker sees all attempt columns; other callers see only the state
+//! and lease.
 
 use crate::contract::Contract;
 use crate::error::Result;
@@ -64,7 +65,7 @@ pub(super) fn columns<'a>(
 pub(super) struct AttemptReport<'a> {
     pub outcome: Outcome<'a>,
     pub details: AttemptDetails<'a>,
-    /// The time left on another owner's lease, in microseconds.
+    /// The time left on another worker's lease, in microseconds.
     pub retry_after: Option<i64>,
     /// The request body, returned to the caller that must perform it.
     pub request: Option<Json<'a>>,

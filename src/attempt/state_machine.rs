@@ -1,7 +1,7 @@
 //! The state transitions of an attempt. This module does not call the server: the current time is an argument.
 //!
 //! Only the holder of the current token may act on an attempt. The lease only determines when another caller may take
-//! the attempt over, so an owner whose lease has expired may still finish it before a takeover. The caller stores a
+//! the attempt over, so a worker whose lease has expired may still finish it before a takeover. The caller stores a
 //! transition by compare-and-set against the state from which it was computed.
 //!
 //! Times are microseconds since 2000-01-01 UTC.
@@ -14,9 +14,9 @@ use crate::record::{AttemptEvent, AttemptRecord, FencingToken, Lease, RecordStat
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct AttemptState {
     pub state: RecordState,
-    /// The attempt number: 1 for the key's first owner, incremented at each takeover.
+    /// The attempt number: 1 for the key's first run, incremented at each takeover.
     pub number: i32,
-    /// The owner's fencing token, or `None` if the attempt has no owner.
+    /// The current worker's fencing token, or `None` if the attempt has no worker.
     pub token: Option<FencingToken>,
     pub lease_until: Option<i64>,
 }
@@ -26,7 +26,7 @@ pub(super) struct AttemptState {
 pub(super) enum Transition {
     /// The attempt moves to this state, and the event is appended to its history.
     Becomes(AttemptState, AttemptEvent),
-    /// The attempt had already ended. The caller must check whether the stored result equals the new one.
+    /// The attempt had already finished. The caller must check whether the stored result equals the new one.
     HasEnded,
 }
 
@@ -36,7 +36,7 @@ pub(super) enum BeginDecision {
     /// The caller already holds the current token, so it is retrying after a lost response.
     AlreadyOwned(AttemptState),
     TakenOver(AttemptState),
-    /// The lease of another owner has not expired.
+    /// The lease of another worker has not expired.
     InProgress,
     /// The provider may have been called and the request cannot safely be sent again, so the outcome becomes unknown.
     Expired(AttemptState),
@@ -64,7 +64,7 @@ const MAY_HAVE_ACTED: Error = Error::WrongState {
 
 const UNKNOWN: Error = Error::WrongState {
     detail: "The outcome of the attempt is unknown.",
-    hint: "Complete or refuse it if you know the outcome, or settle it with reconcile_attempt().",
+    hint: "Complete or refuse it if you know the outcome, or record a verdict with reconcile_attempt().",
 };
 
 const RELEASED: Error = Error::WrongState {
@@ -79,7 +79,7 @@ const HAS_VERDICT: Error = Error::WrongState {
 };
 
 const ENDED: Error = Error::WrongState {
-    detail: "The attempt has ended.",
+    detail: "The attempt has finished.",
     hint: "Get the stored response with find_attempt() or find_request().",
 };
 
@@ -134,7 +134,7 @@ impl AttemptState {
         }
     }
 
-    /// Returns the state after a release: still pending, but without an owner or a valid token.
+    /// Returns the state after a release: still pending, but without a worker or a valid token.
     fn released(self) -> Self {
         AttemptState {
             state: RecordState::Pending,
@@ -186,7 +186,8 @@ impl AttemptState {
                 BeginDecision::Expired(self.until(released_at).unknown(now))
             }
             Lease::GivenBack => BeginDecision::TakenOver(self.next(token, until)),
-            // An expired attempt always has a token, unless the record was modified outside the extension.
+            // An attempt whose lease has expired always has a token, unless the record was modified outside the
+            // extension.
             Lease::HasRunOut if is_repeatable && self.token.is_some() => {
                 BeginDecision::TakenOver(self.next(token, until))
             }
@@ -194,25 +195,25 @@ impl AttemptState {
         }
     }
 
-    /// Extends the lease to `until`. Returns `None` if the token is stale or the attempt is no longer pending.
+    /// Extends the lease to `until`. Returns `None` if the token is old or the attempt is no longer pending.
     pub fn renew(self, token: FencingToken, until: i64) -> Option<Self> {
         (self.state == RecordState::Pending && self.is_held_by(token)).then(|| self.until(until))
     }
 
-    /// Returns the state after a checkpoint, which extends the lease of a pending attempt. Fails if the token is stale
-    /// or the attempt has ended.
+    /// Returns the state after a checkpoint, which extends the lease of a pending attempt. Fails if the token is old or
+    /// the attempt has finished.
     pub fn checkpoint(self, token: FencingToken, until: i64) -> Result<Self> {
         self.require(token)?;
         match self.state {
             RecordState::Pending => Ok(self.until(until)),
-            // The attempt is marked as unknown, but its owner may only be slow. Accept the checkpoint, because it helps
-            // the operator who reconciles the attempt.
+            // The attempt is marked as unknown, but its worker may only be slow. Accept the checkpoint, because it
+            // helps the operator who reconciles the attempt.
             RecordState::Unknown => Ok(self),
             _ => Err(ENDED),
         }
     }
 
-    /// Ends the attempt in `state`, which is completed or refused. Fails if the token is stale.
+    /// Finishes the attempt in `state`, which is completed or refused. Fails if the token is old.
     pub fn finish(self, token: FencingToken, state: RecordState) -> Result<Transition> {
         self.require(token)?;
         let event = match state {
@@ -227,7 +228,7 @@ impl AttemptState {
         })
     }
 
-    /// Ends the lease and marks the outcome as unknown. Fails if the token is stale or the attempt has ended.
+    /// Ends the lease and marks the outcome as unknown. Fails if the token is old or the attempt has finished.
     pub fn mark_unknown(self, token: FencingToken, now: i64) -> Result<Self> {
         self.require(token)?;
         match self.state {
@@ -236,7 +237,7 @@ impl AttemptState {
         }
     }
 
-    /// Releases a pending attempt. Fails if the token is stale, the outcome is unknown or the attempt has ended.
+    /// Releases a pending attempt. Fails if the token is old, the outcome is unknown or the attempt has finished.
     pub fn release(self, token: FencingToken) -> Result<Self> {
         self.require(token)?;
         match self.state {
@@ -269,7 +270,7 @@ impl AttemptState {
             (RecordState::Pending, Lease::Runs(_)) => {
                 return Err(Error::WrongState {
                     detail: "The attempt's lease has not expired.",
-                    hint: "Wait until the lease has expired, or have the owner call mark_attempt_unknown().",
+                    hint: "Wait until the lease has expired, or have the worker call mark_attempt_unknown().",
                 })
             }
             (RecordState::Pending, Lease::GivenBack) => {
@@ -307,7 +308,7 @@ impl AttemptState {
     }
 
     /// Returns the abandoned state, or `None` if the provider may have been called. That is the case if the attempt has
-    /// a checkpoint, or if any of its owners did not call `release_attempt`.
+    /// a checkpoint, or if any of its workers did not call `release_attempt`.
     pub fn abandon(self, has_checkpoint: bool, history: &History<'_>) -> Option<Self> {
         (self.is_released() && !has_checkpoint && history.all_released(0, self.number))
             .then(|| self.ended(RecordState::Abandoned))

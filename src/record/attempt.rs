@@ -10,15 +10,15 @@ use crate::value::{Json, Row, Text, Value};
 /// The `lease_until` of a released attempt: `-infinity`.
 pub const GIVEN_BACK: i64 = i64::MIN;
 
-/// A fencing token: the UUID that identifies the current owner of an attempt.
+/// A fencing token: the UUID that identifies the current worker of an attempt.
 pub type FencingToken = [u8; 16];
 
 /// The attempt columns that every lookup in `idempotency_record` reads. [`AttemptDetails`] has the full set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AttemptSummary {
-    /// The attempt number: 1 for the key's first owner, incremented at each takeover.
+    /// The attempt number: 1 for the key's first run, incremented at each takeover.
     pub number: i32,
-    /// When the current owner's lease expires.
+    /// When the current worker's lease expires.
     pub lease_until: Option<i64>,
 }
 
@@ -28,9 +28,9 @@ pub enum Lease {
     /// The lease is valid for this many more microseconds.
     Runs(i64),
     HasRunOut,
-    /// The attempt was released and has no owner.
+    /// The attempt was released and has no worker.
     GivenBack,
-    /// `lease_until` is NULL or further ahead than the longest possible lease. The current owner can still finish the
+    /// `lease_until` is NULL or further ahead than the longest possible lease. The current worker can still finish the
     /// attempt, but no other caller can take it over.
     Missing,
 }
@@ -55,12 +55,12 @@ impl Lease {
 pub struct AttemptDetails<'a> {
     pub number: i32,
     pub lease_until: Option<i64>,
-    /// The owner's token; `None` if there is no owner.
+    /// The current worker's token; `None` if there is no worker.
     pub token: Option<FencingToken>,
     /// The name of the last checkpoint, as passed to `checkpoint_attempt`.
     pub recovery_point: Option<Text<'a>>,
     pub recovery_data: Option<Json<'a>>,
-    /// The idempotency key that the owner sends to the external provider.
+    /// The idempotency key that the worker sends to the external provider.
     pub provider_key: Option<Text<'a>>,
 }
 
@@ -148,7 +148,8 @@ pub enum AttemptEvent {
     Retried,
     Completed,
     Refused,
-    /// An operator settled the attempt with `reconcile_attempt`. This and the next two variants are its three verdicts.
+    /// An operator reconciled the attempt with `reconcile_attempt`. This and the next two variants are its three
+    /// verdicts.
     ReconciledCompleted,
     ReconciledRefused,
     ReconciledRetry,
@@ -206,7 +207,7 @@ pub struct HistoryEntry<'a> {
     pub id: Option<[u8; 16]>,
     pub event: AttemptEvent,
     pub number: i32,
-    /// The owner's fencing token. For a release, this is the token that the release invalidated.
+    /// The worker's fencing token. For a release, this is the token that the release invalidated.
     pub token: Option<FencingToken>,
     pub note: Option<Text<'a>>,
     pub happened_at: i64,

@@ -11,7 +11,7 @@ use crate::value::Text;
 pub enum ReportedState {
     /// The caller holds the reservation or attempt, and must perform the request.
     Acquired,
-    /// Another caller owns the attempt, and its lease has not expired.
+    /// Another worker holds a valid lease on the attempt.
     InProgress,
     /// The attempt's lease has expired.
     Expired,

@@ -8,7 +8,7 @@ pub enum RecordState {
     Pending,
     Completed,
     Refused,
-    /// An attempt ended without a known outcome, so the external effect may or may not have happened.
+    /// The attempt's outcome is unknown: the external effect may or may not have happened.
     Unknown,
     /// The key was canceled before any effect ran. Later requests with the key are rejected.
     Abandoned,

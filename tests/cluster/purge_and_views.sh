@@ -131,7 +131,7 @@ SELECT n, 'note:v1', days || kind, '1', 1, CASE kind WHEN 'crashed' THEN gen_ran
 INSERT INTO idempotency_attempt_history (scope, operation, request_key, happened_at, event, attempt, role, login_role)
 SELECT n, 'note:v1', days || kind, at, 'begun', 1, '', '' FROM seed, unnest('{crashed,released}'::text[]) AS kind;
 SQL
-check_match 'turning reconciliation off warns' 'Keys without an outcome: 60' \
+check_match 'turning reconciliation off warns' 'Affected attempts: 60' \
     "$(as_keeper -c "SELECT configure_operation('note:v1', '{\"reconcile\": false}')" | grep DETAIL)"
 check '  and ends the alert' '0|0|f' "$(PGUSER=keeper on "${WORKERS[0]}" -c "SELECT
     (SELECT count(*) FROM idempotency_attention WHERE operation = 'note:v1'),

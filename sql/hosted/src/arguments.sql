@@ -60,7 +60,7 @@ BEGIN
     IF NOT idempotency_is_scope(name) THEN
         PERFORM idempotency_check_name(argument, name);
         PERFORM idempotency_invalid(argument || ' must not be blank',
-            'Pass the owner of the key, such as an account or a tenant.');
+            'Pass the user or tenant that the key belongs to.');
     END IF;
 END $$;
 

@@ -1,12 +1,12 @@
 -- Beginning, taking over, finding and abandoning attempts.
 
--- For a released attempt, returns the time since which its outcome has been in doubt, or NULL if no owner can have
+-- For a released attempt, returns the time since which its outcome has been unknown, or NULL if no worker can have
 -- called the provider. The view idempotency_unfinished_attempt has the same rule, but a cached plan on it may scan all
--- open attempts. If the record has a token, that owner's entries are ignored.
+-- unfinished attempts. If the record has a token, that worker's entries are ignored.
 CREATE FUNCTION @extschema@.idempotency_unsettled_from(r @extschema@.idempotency_record) RETURNS timestamptz
 LANGUAGE plpgsql AS $$
 BEGIN
-    -- The attempt number also counts the owners, so that a truncated history cannot make the attempt look safely
+    -- The attempt number also counts the runs, so that a truncated history cannot make the attempt look safely
     -- released.
     RETURN (SELECT COALESCE(max(h.happened_at), r.created_at)
               FROM (SELECT h.*, COALESCE(max(h.attempt) FILTER (WHERE h.event = 'reconciled_retry'
@@ -18,7 +18,7 @@ BEGIN
                               count(*) FILTER (WHERE h.event IN ('begun', 'taken_over') AND h.attempt > h.reconciled)));
 END $$;
 
--- Whether a pending attempt without a live lease may be performed again.
+-- Whether a pending attempt without a valid lease may be performed again.
 CREATE FUNCTION @extschema@.idempotency_may_repeat(
     r @extschema@.idempotency_record, contract @extschema@.operation_contract
 ) RETURNS bool
@@ -39,7 +39,7 @@ BEGIN
          WHERE h.event = 'provider_key_replaced'));
 END $$;
 
--- Rejects a token that this key has had before, because the owner that was replaced may still use it.
+-- Rejects a token that this key has had before, because the worker that was replaced may still use it.
 CREATE FUNCTION @extschema@.idempotency_require_unused(scope text, operation text, request_key text, token uuid)
 RETURNS text
 LANGUAGE plpgsql AS $$
@@ -49,8 +49,8 @@ BEGIN
     RETURN CASE WHEN FOUND THEN idempotency_error('stale_token') END;
 END $$;
 
--- Transfers an attempt without a live lease to a new owner, or marks its outcome as unknown if it may not be repeated.
--- The record must be locked. Returns the changed record.
+-- Transfers an attempt without a valid lease to a new worker, or marks its outcome as unknown if it may not be
+-- repeated. The record must be locked. Returns the changed record.
 CREATE FUNCTION @extschema@.idempotency_take_over(
     r @extschema@.idempotency_record, contract @extschema@.operation_contract, lease interval, token uuid, bound int4
 ) RETURNS @extschema@.idempotency_record
@@ -142,7 +142,7 @@ BEGIN
         END IF;
 
         -- A caller that will change the record locks it. Any other caller only waits for a concurrent change, which a
-        -- nonzero xmax indicates, and keeps no lock that would block the owner.
+        -- nonzero xmax indicates, and keeps no lock that would block the worker.
         would_change := r.state = 'pending'
             AND (r.token = token OR idempotency_reported_state(r.state, r.lease_until) <> 'in_progress') IS TRUE;
         IF r.state IN ('pending', 'unknown') AND NOT is_locked AND (would_change OR has_waited IS NULL AND EXISTS (
@@ -157,7 +157,7 @@ BEGIN
             RETURN idempotency_attempt_result(r, CASE r.state WHEN 'pending' THEN 'in_progress' ELSE r.state END,
                                               false, NULL, false);
         ELSIF r.token = token THEN
-            -- The current owner is retrying a call whose result it did not receive.
+            -- The current worker is retrying a call whose result it did not receive.
             r.provider_key := COALESCE(r.provider_key, idempotency_provider_key(bound, scope, operation, request_key));
             r.lease_until := idempotency_lease_end(lease, contract.lease);
             PERFORM idempotency_store_attempt(r), idempotency_commit_synchronously();
@@ -297,7 +297,7 @@ BEGIN
     END IF;
 END $$;
 
--- Implements abandon_request() for an attempt, which is abandoned only if no owner can have called the provider.
+-- Implements abandon_request() for an attempt, which is abandoned only if no worker can have called the provider.
 -- Returns NULL if the record no longer exists.
 CREATE FUNCTION @extschema@.idempotency_abandon_attempt(
     scope text, operation text, request_key text, bound int4, retention interval
@@ -320,7 +320,7 @@ BEGIN
     ELSIF r.attempt IS NULL AND r.lease_until IS NULL THEN
         PERFORM idempotency_error('committed_pending');
     ELSIF state = 'released' AND r.recovery_point IS NULL AND (
-        -- Every owner has released the attempt, and the history lists all of its owners.
+        -- Every worker has released the attempt, and the history lists all of its runs.
         WITH history AS (SELECT * FROM idempotency_history(r.scope, r.operation, r.request_key))
         SELECT count(*) >= r.attempt
                AND bool_and((h.token IN (SELECT l.token FROM history AS l WHERE l.event = 'released')) IS TRUE)
@@ -333,7 +333,7 @@ BEGIN
         PERFORM idempotency_store_attempt(r, 'abandoned');
         RETURN idempotency_result('abandoned', false, r.created_at, r.completed_at);
     END IF;
-    -- Nothing was changed. Roll back this block to release the row lock, which would keep the owner from storing its
+    -- Nothing was changed. Roll back this block to release the row lock, which would keep the worker from storing its
     -- result.
     RAISE SQLSTATE 'IDM01';
 EXCEPTION WHEN SQLSTATE 'IDM01' THEN

@@ -1,6 +1,6 @@
--- The functions for the owner of an attempt, and reconcile_attempt() for an operator.
+-- The functions for an attempt's worker, and reconcile_attempt() for an operator.
 
--- Checks the arguments that all functions for an attempt's owner share, and returns the operation's contract.
+-- Checks the arguments that all functions for an attempt's worker share, and returns the operation's contract.
 CREATE FUNCTION @extschema@.idempotency_owner_contract(
     scope text, operation text, request_key text, token uuid, OUT contract @extschema@.operation_contract
 )
@@ -14,7 +14,7 @@ BEGIN
     END IF;
 END $$;
 
--- Locks and returns an attempt. Raises an error if it has a different token or has ended.
+-- Locks and returns an attempt. Raises an error if it has a different token or has finished.
 CREATE FUNCTION @extschema@.idempotency_open_attempt(
     scope text, operation text, request_key text, token uuid, wait_timeout interval,
     OUT r @extschema@.idempotency_record
@@ -72,7 +72,7 @@ BEGIN
     r := idempotency_open_attempt(scope, operation, request_key, token, contract.wait_timeout);
     r.recovery_point := recovery_point;
     r.recovery_data := recovery_data;
-    -- Only a pending attempt's lease is renewed. The owner of an unknown attempt may merely be slow, so its checkpoint
+    -- Only a pending attempt's lease is renewed. The worker of an unknown attempt may merely be slow, so its checkpoint
     -- is still stored for the operator.
     IF r.state = 'pending' THEN
         r.lease_until := idempotency_lease_end(lease, contract.lease);
@@ -81,8 +81,8 @@ BEGIN
     RETURN idempotency_owner_result(r, CASE r.state WHEN 'pending' THEN 'acquired' ELSE r.state END);
 END $$;
 
--- Ends a locked attempt and returns the changed record. If the attempt has already ended, its result must be the same.
--- A non-null note means that an operator is reconciling the attempt.
+-- Finishes a locked attempt and returns the changed record. If the attempt has already finished, its result must be the
+-- same. A non-null note means that an operator is reconciling the attempt.
 CREATE FUNCTION @extschema@.idempotency_end_attempt(
     r @extschema@.idempotency_record, contract @extschema@.operation_contract, state text, response jsonb,
     http_status int4, note text DEFAULT NULL
@@ -134,8 +134,8 @@ BEGIN
     IF response IS NULL OR NOT idempotency_is_status(http_status) THEN
         PERFORM idempotency_require('response', response), idempotency_check_status(http_status);
     END IF;
-    -- Wait for at least a second: a polling retry locks the row briefly, which must not keep the owner from storing the
-    -- result.
+    -- Wait for at least a second: a polling retry locks the row briefly, which must not keep the worker from storing
+    -- the result.
     r := idempotency_locked_attempt(int4larger(bound, 1000), scope, operation, request_key, token);
     IF r.token IS DISTINCT FROM token THEN
         PERFORM idempotency_key_error(scope, operation, request_key, 'stale_token');
@@ -152,7 +152,7 @@ BEGIN
     RETURN idempotency_finish_attempt(scope, operation, request_key, token, 'refused', response, http_status);
 END $$;
 
--- Marks a locked attempt as unknown, unless its owner has already done so. Returns the note that the history has.
+-- Marks a locked attempt as unknown, unless its worker has already done so. Returns the note that the history has.
 CREATE FUNCTION @extschema@.idempotency_mark_unknown(r @extschema@.idempotency_record, note text) RETURNS text
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -199,7 +199,7 @@ BEGIN
     r := idempotency_open_attempt(scope, operation, request_key, token, contract.wait_timeout);
     IF r.state = 'unknown' THEN
         PERFORM idempotency_wrong_state('The outcome of the attempt is unknown.',
-            'Complete or refuse it if you know the outcome, or settle it with reconcile_attempt().');
+            'Complete or refuse it if you know the outcome, or record a verdict with reconcile_attempt().');
     ELSIF event = 'retried' AND contract.repeatable IS NOT TRUE THEN
         PERFORM idempotency_wrong_state('The operation''s contract does not set repeatable.',
             'Call mark_attempt_unknown(). If the provider deduplicates by the provider key, set repeatable and '
@@ -256,7 +256,7 @@ BEGIN
             'Omit both arguments. Only the verdicts completed and refused store a response.');
     ELSIF verdict <> 'retry' AND new_provider_key THEN
         PERFORM idempotency_invalid('new_provider_key is only allowed with verdict retry',
-            'A request that has ended is not sent to the provider again.');
+            'A finished request is not sent to the provider again.');
     END IF;
     http_status := COALESCE(http_status, CASE verdict WHEN 'refused' THEN 422 ELSE 200 END);
     PERFORM idempotency_check_note(note), idempotency_require('note', note), idempotency_check_status(http_status);
@@ -281,7 +281,7 @@ BEGIN
         PERFORM idempotency_key_error(scope, operation, request_key, 'stale_token');
     ELSIF state = 'in_progress' THEN
         PERFORM idempotency_wrong_state('The attempt''s lease has not expired.',
-            'Wait until the lease has expired, or have the owner call mark_attempt_unknown().');
+            'Wait until the lease has expired, or have the worker call mark_attempt_unknown().');
     -- If two operators reconcile the same attempt, the second must have seen the first one's verdict.
     ELSIF is_settled AND is_reconciled AND (verdict = 'retry' OR expected_token IS NULL) THEN
         PERFORM idempotency_wrong_state('The attempt already has the verdict retry.',

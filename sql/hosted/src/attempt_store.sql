@@ -166,7 +166,7 @@ BEGIN
     RETURN @extschema@.idempotency_derive_provider_key(secret, ARRAY[scope, operation, request_key, replaced]);
 END $$;
 
--- The result of an attempt function. Only the owner gets the token, the checkpoint and the provider key.
+-- The result of an attempt function. Only the current worker gets the token, the checkpoint and the provider key.
 CREATE FUNCTION @extschema@.idempotency_attempt_result(
     r @extschema@.idempotency_record, state text, replayed bool, retention interval, is_owner bool
 ) RETURNS @extschema@.idempotency_attempt
@@ -199,7 +199,7 @@ LANGUAGE sql
 RETURN @extschema@.idempotency_set_local('attempt',
                                          array_to_json(ARRAY[scope, operation, request_key, attempt::text])::text);
 
--- Builds the result for an attempt's owner, and makes current_request() return this attempt.
+-- Builds the result for an attempt's current worker, and makes current_request() return this attempt.
 CREATE FUNCTION @extschema@.idempotency_owner_result(
     r @extschema@.idempotency_record, state text, replayed bool DEFAULT false, retention interval DEFAULT NULL
 ) RETURNS @extschema@.idempotency_attempt

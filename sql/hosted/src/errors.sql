@@ -48,16 +48,16 @@ BEGIN
     WHEN 'open_attempt' THEN
         PERFORM idempotency_fail('55P03', 'idempotency_in_progress', 'an attempt holds the idempotency key',
             'The attempt''s lease has expired or its outcome is unknown. '
-            'Continue it with begin_attempt(), or settle it with reconcile_attempt().');
+            'Continue it with begin_attempt(), or record a verdict with reconcile_attempt().');
     WHEN 'stale_token' THEN
         PERFORM idempotency_fail('22023', 'idempotency_stale_attempt', 'token is not the current token of the attempt',
-            'Nothing was changed. Stop performing the request, since another owner may have taken it over; '
+            'Nothing was changed. Stop performing the request, since another worker may have taken it over; '
             'find_attempt() shows its state.');
     WHEN 'ended' THEN
-        PERFORM idempotency_wrong_state('The attempt has ended.',
+        PERFORM idempotency_wrong_state('The attempt has finished.',
             'Get the stored response with find_attempt() or find_request().');
     WHEN 'ended_differently' THEN
-        PERFORM idempotency_wrong_state('The attempt has already ended in another state or with another response.',
+        PERFORM idempotency_wrong_state('The attempt has already finished in another state or with another response.',
             'Get the stored response with find_attempt().');
     WHEN 'record_missing' THEN
         PERFORM idempotency_wrong_state('Could not update the key''s record.',

@@ -10,8 +10,8 @@ RETURN ROW(state, replayed, response, http_status, code, message, detail, hint, 
            CASE WHEN state = ANY ('{completed,refused}') THEN @extschema@.idempotency_after(completed_at, retention) END
        )::@extschema@.idempotency_outcome;
 
--- The state of a record as reported to other transactions. A lease longer than the stored limit counts as expired,
--- because no release grants one.
+-- The state of a record as reported to other transactions. A lease longer than the stored limit is treated as if it had
+-- expired, because no release grants one.
 CREATE FUNCTION @extschema@.idempotency_reported_state(state text, lease_until timestamptz) RETURNS text
 LANGUAGE sql
 RETURN CASE WHEN state <> 'pending' THEN state

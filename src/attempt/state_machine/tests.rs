@@ -191,7 +191,7 @@ fn a_malformed_attempt_becomes_unknown() {
     }
 }
 
-/// Builds a history from `events`, in which the owner of attempt `n` has the token `[n; 16]`.
+/// Builds a history from `events`, in which the worker of attempt `n` has the token `[n; 16]`.
 fn history(events: &[AttemptEvent]) -> History<'static> {
     let mut number = 0;
     let entry = |&event| {
@@ -229,7 +229,7 @@ fn a_released_attempt_depends_on_its_earlier_owners() {
             true,
             false,
         ),
-        // The history was deleted, so nothing proves that the owner released the attempt.
+        // The history was deleted, so nothing proves that the worker released the attempt.
         (&[], 1, true, false),
         // The record was restored from a backup, so it is at attempt 1 although the history shows a takeover.
         (&[Begun, Released, TakenOver], 1, true, false),
@@ -313,7 +313,7 @@ impl Random {
     }
 }
 
-/// Simulates owners that make random calls at random times, each with a token that was issued earlier.
+/// Simulates workers that make random calls at random times, each with a token that was issued earlier.
 #[test]
 fn no_sequence_of_calls_lets_two_owners_act() {
     let (mut replaced, mut ended) = (0, 0);
@@ -369,7 +369,7 @@ fn no_sequence_of_calls_lets_two_owners_act() {
             } else if lease.state == RecordState::Pending {
                 assert!(
                     !is_live,
-                    "no owner is replaced before its lease expires: {of}"
+                    "no worker is replaced before its lease expires: {of}"
                 );
             }
             if next.token != lease.token {
@@ -387,6 +387,6 @@ fn no_sequence_of_calls_lets_two_owners_act() {
     }
     assert!(
         replaced > 300 && ended > 30,
-        "{replaced} owners were replaced, {ended} ended it"
+        "{replaced} workers were replaced, {ended} finished it"
     );
 }

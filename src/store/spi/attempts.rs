@@ -160,7 +160,8 @@ impl<'a> Store<'a> {
         Ok(!changed.is_empty())
     }
 
-    /// Locks and returns expired attempts, oldest first, followed by released attempts. Skips locked rows.
+    /// Locks and returns the attempts whose lease has expired, oldest first, followed by released attempts. Skips
+    /// locked rows.
     ///
     /// Lists the candidates first and locks them by key, because Citus cannot lock rows on several shards in one
     /// statement.

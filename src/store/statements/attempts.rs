@@ -9,11 +9,11 @@ pub enum OnAttempts {
     Reserve,
     /// Updates an attempt's record, unless the record has changed since this call read it.
     Change,
-    /// Lists expired and released attempts without locking them.
+    /// Lists the attempts that were released or whose lease has expired, without locking them.
     ListStale,
     /// Like `ListStale`, but planned with its parameter values, as Citus requires for a query on several shards.
     ListStaleOnShards,
-    /// Locks and reads an attempt if it is still expired or released. Skips it if another transaction has locked it.
+    /// Locks and reads an attempt if it still has no valid lease. Skips it if another transaction has locked it.
     LockStale,
     History,
     AddHistory,

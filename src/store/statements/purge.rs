@@ -24,7 +24,8 @@ pub enum OnPurge {
     IsSharded,
     BeginShardRound,
     PurgeShards,
-    /// Purges the expired attempts of operations that are not reconciled. Requires the SQL objects of 0.7.0.
+    /// Purges unfinished attempts that are older than their retention, for operations that are not reconciled. Requires
+    /// the SQL objects of 0.7.0.
     PurgeUnfinished,
 }
 

@@ -35,8 +35,8 @@ const INTERVAL: Rule = {
 /**
  * Creates an operation's contract, or changes the named settings of an existing one. Call it in a migration, as the
  * owner of the tables. Throws `InvalidArgumentError` for an unknown setting or an invalid value, and `TypeError` for
- * `undefined`. Warnings, such as the one about unresolved keys that will now expire, are not thrown; look for them in the
- * server's log. Commits, unless a transaction is already open.
+ * `undefined`. Warnings, such as the one about unfinished attempts that will now expire, are not thrown; look for them
+ * in the server's log. Commits, unless a transaction is already open.
  */
 export async function configureOperation<Tx = ClientBase>(
   database: Database<Tx>,
