@@ -95,10 +95,8 @@ COMMENT ON COLUMN @extschema@.idempotency_attempt_history.attempt IS 'Number of 
 COMMENT ON COLUMN @extschema@.idempotency_attempt_history.token IS
     'Fencing token of the attempt at that time; never issued again';
 COMMENT ON COLUMN @extschema@.idempotency_attempt_history.note IS 'Note of the caller';
-COMMENT ON COLUMN @extschema@.idempotency_attempt_history.role IS
-    'Current user; empty in an entry begun that was added later';
-COMMENT ON COLUMN @extschema@.idempotency_attempt_history.login_role IS
-    'Session user; empty in an entry begun that was added later';
+COMMENT ON COLUMN @extschema@.idempotency_attempt_history.role IS 'Current user';
+COMMENT ON COLUMN @extschema@.idempotency_attempt_history.login_role IS 'Session user';
 COMMENT ON COLUMN @extschema@.idempotency_attempt_history.application_name IS
     'Value of application_name in the session';
 COMMENT ON CONSTRAINT idempotency_attempt_history_pkey ON @extschema@.idempotency_attempt_history IS

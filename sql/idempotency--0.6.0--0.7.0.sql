@@ -977,7 +977,7 @@ BEGIN
         END IF;
         EXECUTE pg_catalog.format($$
             SELECT EXISTS (SELECT 1 FROM %1$s.%2$I AS r
-                            WHERE %3$s AND %4$s OPERATOR(pg_catalog.=) ANY ('{pending,unknown}'))
+                            WHERE %3$s AND %4$s OPERATOR(pg_catalog.<>) ALL ('{completed,refused,abandoned,gone}'))
             $$, schema, records.table_name, which, records.state)
            INTO is_open USING scope, account_id, operation, request_key;
         IF is_open THEN
@@ -1491,8 +1491,10 @@ CREATE OR REPLACE VIEW @extschema@.idempotency_attention WITH (security_barrier)
                ' the provider for the outcome, with the provider_key that idempotency_keys shows, and record it.'
            ) AS situation,
            -- The last argument identifies the state that this row shows, so the verdict fails after any later run.
+           -- Without a history, it stays a placeholder for the token, which access read may not see.
            regexp_replace(@extschema@.idempotency_next_statement(a.kind, r.scope, r.operation, r.request_key),
-                          '''[^'']*''[)];$', quote_nullable(r.entry_id) || ');') AS next_statement
+                          CASE WHEN r.entry_id IS NULL THEN '^$' ELSE '''[^'']*''[)];$' END,
+                          quote_nullable(r.entry_id) || ');') AS next_statement
       FROM @extschema@.idempotency_unfinished_attempt AS r
      CROSS JOIN LATERAL (SELECT COALESCE(r.kind, 'released')) AS a (kind)
      -- A purge does not delete these released attempts, because their work may still have to be done.
@@ -2092,11 +2094,7 @@ BEGIN
     'Whether an attempt may be performed again although an earlier run may have acted'$command$,
         $command$COMMENT ON COLUMN @extschema@.operation_contract.reconcile IS
     'Whether an unfinished attempt is kept and reported until it is reconciled; otherwise it is purged when the '
-    'retention has passed since the end of its lease'$command$,
-        $command$COMMENT ON COLUMN @extschema@.idempotency_attempt_history.role IS
-    'Current user; empty in an entry begun that was added later'$command$,
-        $command$COMMENT ON COLUMN @extschema@.idempotency_attempt_history.login_role IS
-    'Session user; empty in an entry begun that was added later'$command$
+    'retention has passed since the end of its lease'$command$
     ]::text[] LOOP
         BEGIN
             EXECUTE command;

@@ -295,7 +295,7 @@ BEGIN
         END IF;
         EXECUTE pg_catalog.format($$
             SELECT EXISTS (SELECT 1 FROM %1$s.%2$I AS r
-                            WHERE %3$s AND %4$s OPERATOR(pg_catalog.=) ANY ('{pending,unknown}'))
+                            WHERE %3$s AND %4$s OPERATOR(pg_catalog.<>) ALL ('{completed,refused,abandoned,gone}'))
             $$, schema, records.table_name, which, records.state)
            INTO is_open USING scope, account_id, operation, request_key;
         IF is_open THEN

@@ -63,7 +63,7 @@ BEGIN
         r.attempt := LEAST(COALESCE(r.attempt, 0), 2147483646) + 1;
         r.token := COALESCE(token, gen_random_uuid());
         r.lease_until := idempotency_lease_end(lease, contract.lease);
-        PERFORM idempotency_store_attempt(r, 'taken_over'), idempotency_set_local('acquired', 'on');
+        PERFORM idempotency_store_attempt(r, 'taken_over'), idempotency_note_acquired();
     ELSE
         r.lease_until := LEAST(CASE r.lease_until WHEN '-infinity' THEN idempotency_unsettled_from(r)
                                                   ELSE r.lease_until END, clock_timestamp());
@@ -118,11 +118,14 @@ BEGIN
             IF token IS NOT NULL THEN
                 unused := idempotency_require_unused(scope, operation, request_key, token);
             END IF;
-            IF contract.reconcile IS NOT FALSE THEN
+            -- Each call copies the setting, so a transaction that begins thousands of attempts uses the history.
+            IF NOT contract.reconcile AND octet_length(idempotency_local('acquired')) < 262144 THEN
+                unused := idempotency_note_acquired(idempotency_run(scope, operation, request_key, new_token));
+            ELSE
                 unused := idempotency_add_history(scope, operation, request_key, 1, 'begun', new_token);
+                unused := idempotency_note_acquired();
             END IF;
             unused := idempotency_commit_synchronously();
-            unused := idempotency_set_local('acquired', 'on');
             unused := idempotency_set_current(scope, operation, request_key, 1);
             -- If the insert waited for a transaction that rolled back, restart the lease so that the wait does not
             -- shorten it.

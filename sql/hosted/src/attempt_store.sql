@@ -239,19 +239,29 @@ BEGIN
     END IF;
 END $$;
 
+-- Identifies a run in the setting idempotency_sql.acquired.
+CREATE FUNCTION @extschema@.idempotency_run(scope text, operation text, request_key text, token uuid) RETURNS text
+LANGUAGE sql STABLE
+RETURN array_to_json(ARRAY[scope, operation, request_key, token::text])::text;
+
+-- Notes that this transaction has acquired an attempt. run is NULL if the history shows that.
+CREATE FUNCTION @extschema@.idempotency_note_acquired(run text DEFAULT NULL) RETURNS text
+LANGUAGE sql
+RETURN @extschema@.idempotency_set_local(
+    'acquired', COALESCE(NULLIF(@extschema@.idempotency_local('acquired'), ''), 'on') || COALESCE(run, ''));
+
 -- Rejects finishing an attempt that this transaction began: the provider was called before the record was durable.
 -- idempotency.transactional_tests allows it, and prevents the commit instead.
 CREATE FUNCTION @extschema@.idempotency_require_durable(r @extschema@.idempotency_record) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN
-    -- If the run wrote no entry when it began, the record decides. Its xmin alone could be that of a renewal.
-    IF NOT COALESCE((SELECT bool_or(idempotency_is_own(h.xmin, h.happened_at)) FROM idempotency_attempt_history AS h
-                      WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
-                        AND h.token = r.token AND h.event IN ('begun', 'taken_over') AND h.role <> ''),
-                    (SELECT i.created_at >= now() AND idempotency_is_own(i.xmin, i.created_at)
-                       FROM idempotency_record AS i
-                      WHERE i.scope = r.scope AND i.operation = r.operation AND i.request_key = r.request_key
-                        AND i.token = r.token), false) THEN
+    -- An entry without a role was added after the run had begun.
+    IF strpos(idempotency_local('acquired') COLLATE "C",
+              idempotency_run(r.scope, r.operation, r.request_key, r.token)) = 0
+       AND NOT EXISTS (SELECT FROM idempotency_attempt_history AS h
+                        WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
+                          AND h.token = r.token AND h.event IN ('begun', 'taken_over') AND h.role <> ''
+                          AND idempotency_is_own(h.xmin, h.happened_at)) THEN
         RETURN;
     ELSIF NULLIF(current_setting('idempotency.transactional_tests', true), '')::bool IS NOT TRUE THEN
         PERFORM idempotency_fail('55000', 'idempotency_same_transaction', 'attempt was begun by this transaction',

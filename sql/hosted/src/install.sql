@@ -149,6 +149,7 @@ BEGIN
          WHERE p.oid = to_regprocedure('idempotency_reserve(text, text, text, jsonb, interval, bool)')
            AND a.grantee <> p.proowner AND has_function_privilege(a.grantee, p.oid, 'EXECUTE');
         installed_version := '0.2.0';
+        changed := '{TABLE idempotency_record}';
         old_objects := ARRAY[
             'TABLE account', 'TABLE request_result', 'TABLE processed_message', 'TABLE idempotency_record',
             'TABLE accepted_message',
@@ -175,7 +176,9 @@ BEGIN
     END IF;
 
     -- Version 0.7.0 dropped a constraint.
-    IF string_to_array(installed_version, '.')::int4[] < '{0,7,0}' THEN
+    IF EXISTS (SELECT FROM pg_constraint AS c
+                WHERE c.conrelid = records AND c.conname = 'idempotency_record_state_check')
+       AND installed_version IS NOT NULL THEN
         has_state_check := true;
         changed := changed || '{TABLE idempotency_record}';
     END IF;

@@ -6,7 +6,8 @@
 --   idempotency_sql.reservations   the number of open reservations; empty until a pending record is inserted
 --   idempotency_sql.reservation    the entry of one open reservation
 --   idempotency_sql.attempt        the attempt that the transaction acted on last
---   idempotency_sql.acquired       set once the transaction has begun or taken over an attempt
+--   idempotency_sql.acquired       set once the transaction has begun or taken over an attempt; lists the runs
+--                                  that it has begun without a history entry
 --   idempotency_sql.test           set once it has finished such an attempt, after which it cannot commit
 --
 -- Further open reservations have an infinite lease, by which the index on leases finds them. The first has none, so

@@ -33,8 +33,9 @@ SELECT t.start('has an entry');
 SELECT state FROM release_attempt('s', 'mail:v1', 'released', t.token('released'));
 SELECT state FROM retry_attempt('s', 'mail:v1', 'retried', t.token('retried'));
 SELECT state FROM begin_attempt('s', 'mail:v1', 'taken over', '1', '1 microsecond', t.token('second'));
--- The description names no role for a run whose role is not known.
-SELECT request_key, situation ~ 'role' AS names_role FROM idempotency_attention WHERE kind = 'stale' ORDER BY 1;
+-- The description names no role for a run whose role is not known. Without an entry, the operator must supply the token.
+SELECT request_key, situation ~ 'role' AS names_role, next_statement ~ 'token in idempotency_keys' AS asks_for_token
+  FROM idempotency_attention WHERE kind = 'stale' ORDER BY 1;
 SELECT configure_operation('mail:v1', '{"reconcile": false}');
 SELECT state FROM release_attempt('s', 'mail:v1', 'has an entry', t.token('has an entry'));
 SELECT state FROM mark_attempt_unknown('s', 'mail:v1', 'marked', t.token('marked'));
@@ -53,6 +54,8 @@ TRUNCATE idempotency_record, idempotency_attempt_history;
 -- The transaction that began a run cannot finish it, also after a renewal or an event.
 SELECT t.start('earlier'), t.start('earlier, expired', '1 microsecond', 'wait:v1');
 BEGIN;
+-- As if another session had begun these two after this transaction started.
+UPDATE idempotency_record SET created_at = clock_timestamp();
 SELECT t.start('new'), t.start('new, renewed'), t.start('new, expired', '1 microsecond', 'wait:v1');
 SELECT state FROM unnest('{earlier,"new, renewed"}'::text[]) AS k, renew_attempt('s', 'mail:v1', k, t.token(k));
 SELECT state FROM unnest('{"earlier, expired","new, expired"}'::text[]) AS k, begin_attempt('s', 'wait:v1', k, '1');
@@ -60,3 +63,10 @@ SELECT request_key, a.result, a.code
   FROM (TABLE idempotency_record ORDER BY request_key) AS r,
        t.attempt(format('SELECT state FROM complete_attempt(%L, %L, %L, %L, ''2'')', scope, operation, request_key, token)) AS a;
 COMMIT;
+-- The same holds for each of many attempts.
+BEGIN;
+SELECT count(t.start(lpad(n::text, 255))) FROM generate_series(1, 1000) AS n;
+SELECT a.code, count(*)
+  FROM idempotency_record, t.attempt(format('SELECT complete_attempt(%L, %L, %L, %L, ''2'')', scope, operation, request_key, token)) AS a
+ WHERE length(request_key) = 255 AND request_key ~ '00$' GROUP BY 1;
+ROLLBACK;

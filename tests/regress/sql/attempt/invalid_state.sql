@@ -16,7 +16,7 @@ CREATE TABLE t.before AS TABLE idempotency_record;
 SELECT split_part(call, '(', 1) AS function, a.result, a.code, count(*)
   FROM unnest(ARRAY[
            $$reserve_request(%s, '1')$$, $$run_sql_once(%s, '1', 'SELECT 1')$$, $$complete_request(%s, '2')$$, $$find_request(%s)$$,
-           $$abandon_request(%s)$$, $$reset_request(%s)$$, $$begin_attempt(%s, '1')$$, $$find_attempt(%s)$$,
+           $$abandon_request(%s)$$, $$reset_request(%s)$$, $$forget_request(%s)$$, $$begin_attempt(%s, '1')$$, $$find_attempt(%s)$$,
            $$renew_attempt(%s, %L)$$, $$checkpoint_attempt(%s, %L, 'p')$$, $$complete_attempt(%s, %L, '2')$$,
            $$refuse_attempt(%s, %L, '2')$$, $$release_attempt(%s, %L)$$, $$retry_attempt(%s, %L)$$, $$fail_attempt(%s, %L)$$,
            $$mark_attempt_unknown(%s, %L)$$, $$attempt_may_have_acted(%s, %L)$$,
