@@ -10,6 +10,7 @@ from attempt_support import IN_PROGRESS, UNKNOWN, until
 from django.http import Http404
 from fastapi import HTTPException, Response
 from pg_idempotency._attempt.store import BlockingStore, LoopStore
+from pg_idempotency._database.statements import Call
 from pg_idempotency.http import RecoveryCounts, recover_attempts
 from test_round_trips import WAITING
 from werkzeug.exceptions import NotFound
@@ -142,7 +143,7 @@ def test_later_declaration_does_not_settle_an_earlier_run(case, logged):
         case.runs[2].may_have_acted = False
 
 
-@pytest.mark.parametrize("function", ["attempt_may_have_acted", "needs_reconciliation"])
+@pytest.mark.parametrize("function", ["to_regproc", "attempt_may_have_acted", "needs_reconciliation"])
 def test_handler_does_not_run_without_knowing(case, framework, statements, function):
     send = case.serve(framework, operation="charge:v1")
     send_all(case, send, responding(500))
@@ -183,6 +184,19 @@ def test_ordinary_endings(case, release, statements, logged, options, handlers, 
         assert "42883" not in statements.errors and reasons(logged)[: len(expected)] == expected
 
 
+def test_ordinary_attempt_does_not_check_the_version(database, case, monkeypatch):
+    def recording(call, placeholder):
+        sent.append((rendered := render(call, placeholder))[0])
+        return rendered
+
+    send, sent, render = case.serve("flask", store_body=False), [], Call.render
+    monkeypatch.setattr(Call, "render", recording)
+    for _ in "first request", "replay":
+        send()
+        package.attempt(database, case.scope, "charge:v1", "k", {}, lambda _: 1)
+    assert (len(sent), [sql for sql in sent if "to_regproc" in sql or "has_function_privilege" in sql]) == (6, [])
+
+
 def test_only_unknown_keys_and_repeated_runs_read_the_contract(case, statements):
     def calls(send, handler):
         statements.clear()
@@ -192,7 +206,7 @@ def test_only_unknown_keys_and_repeated_runs_read_the_contract(case, statements)
     assert calls(send, responding(201)) == (201, ["begin_attempt", "complete_attempt"])
     assert calls(send, responding(201)) == (201, ["begin_attempt"])
     case.scope += "-failed"
-    assert calls(send, responding(502)) == (502, ["begin_attempt", "fail_attempt"])
+    assert calls(send, responding(502)) == (502, ["begin_attempt", "to_regproc", "fail_attempt"])
     assert calls(send, responding(201)) == (500, ["begin_attempt", *read])
     statements.failing = ["needs_reconciliation"]
     assert (send().problem, len(case.runs)) == ((503, "unavailable"), 2)

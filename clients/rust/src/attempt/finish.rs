@@ -147,7 +147,7 @@ async fn store(config: &Config, owner: &Owner, recording: &Recording) -> Result<
             result => return result,
         }
     }
-    if owner.is_legacy() && status.is_client_error() {
+    if status.is_client_error() && owner.is_legacy().await? {
         let check = || async {
             let mut connection = owner.pool.acquire().await?;
             stored::check_status(&mut connection, &owner.key, Some(&owner.token), status.as_u16()).await

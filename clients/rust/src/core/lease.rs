@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use sqlx::postgres::PgRow;
 use sqlx::{PgPool, Row};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, OnceCell};
 
 use super::drain::Running;
 use crate::database::statements::{self, Statement, is_acquired};
@@ -58,22 +58,24 @@ pub(crate) struct Owner {
     pub running: Running,
     /// True unless all earlier runs of the key are known to be settled.
     may_have_acted: AtomicBool,
-    /// True if the functions of version 0.6.0 cannot be called.
-    is_legacy: AtomicBool,
+    /// Whether the role may call the functions of version 0.6.0, once a statement has needed one.
+    has_new_functions: OnceCell<bool>,
+    /// After an update, a session that has loaded the older library sees those functions but cannot call them.
+    has_old_library: AtomicBool,
 }
 
 impl Owner {
     /// Registers a run that is about to claim its key.
     pub fn new(pool: PgPool, key: Key, token: String, autocommit: bool) -> Self {
-        let (running, (lease, may_have_acted, is_legacy)) = (Running::new(&key), Default::default());
-        Self { pool, key, token, lease, autocommit, running, may_have_acted, is_legacy }
+        let running = Running::new(&key);
+        let (lease, may_have_acted, has_new_functions, has_old_library) = Default::default();
+        Self { pool, key, token, lease, autocommit, running, may_have_acted, has_new_functions, has_old_library }
     }
 
     /// Reads the row with which `begin_attempt`, sent at `sent`, has acquired the key.
     pub fn acquired(&mut self, row: &PgRow, sent: Instant) -> Result<(), Error> {
         self.lease.confirm(sent, self.key.lease);
         self.token = row.try_get("token")?;
-        self.is_legacy = AtomicBool::new(row.try_get("is_legacy")?);
         self.may_have_acted = AtomicBool::new(row.try_get::<i32, _>("attempt")? > 1);
         Ok(())
     }
@@ -94,7 +96,7 @@ impl Owner {
     pub async fn needs_reconciliation(&self) -> Result<bool, Error> {
         const FUNCTION: &str = "needs_reconciliation";
         let Key { options, operation, .. } = &self.key;
-        if !self.run(|| statements::may_call(options, FUNCTION)).await?.try_get::<bool, _>(0)? {
+        if !self.may_call(FUNCTION).await? {
             return Ok(true);
         }
         match self.run(|| statements::select(options, "*", FUNCTION, "$1").bind(operation)).await {
@@ -104,8 +106,14 @@ impl Owner {
         }
     }
 
-    pub fn is_legacy(&self) -> bool {
-        self.is_legacy.load(Relaxed)
+    /// Returns true if the functions of version 0.6.0 cannot be called. A first run that succeeds has no need to ask.
+    pub async fn is_legacy(&self) -> Result<bool, Error> {
+        let has_new_functions = self.has_new_functions.get_or_try_init(|| self.may_call("fail_attempt")).await?;
+        Ok(!has_new_functions || self.has_old_library.load(Relaxed))
+    }
+
+    async fn may_call(&self, function: &str) -> Result<bool, Error> {
+        Ok(self.run(|| statements::may_call(&self.key.options, function)).await?.try_get(0)?)
     }
 
     /// Runs `work`, and then waits for a running renewal, which holds a lock on the record.
@@ -204,13 +212,12 @@ impl Owner {
 
     /// Runs a function of version 0.6.0, or returns `None`.
     async fn run_unless_legacy(&self, statement: impl Fn() -> Statement) -> Result<Option<PgRow>, Error> {
-        if self.is_legacy() {
+        if self.is_legacy().await? {
             return Ok(None);
         }
         match self.run(statement).await {
-            // After an update, a session that has loaded the older library sees the function but cannot call it.
             Err(error) if error.has_sqlstate(UNDEFINED_FUNCTION) => {
-                self.is_legacy.store(true, Relaxed);
+                self.has_old_library.store(true, Relaxed);
                 Ok(None)
             }
             result => result.map(Some),

@@ -131,16 +131,13 @@ pub(crate) async fn accept(within: &mut Transaction<'_>, message: &Message, cont
 pub(crate) fn begin_attempt(key: &Key, request: &str, token: Option<&str>, wait_timeout: Duration) -> Statement {
     let columns = format!(
         "{OUTCOME}, token::text, provider_key, request::text, attempt, \
-         pg_catalog.date_part('epoch', retry_after) AS retry_after, \
-         pg_catalog.has_function_privilege(\
-             pg_catalog.to_regproc(pg_catalog.quote_ident($8) || '.fail_attempt'), 'EXECUTE') IS NOT TRUE AS is_legacy"
+         pg_catalog.date_part('epoch', retry_after) AS retry_after"
     );
     call(key, &columns, "begin_attempt", "$4::jsonb, $5::interval, $6::uuid, $7::interval")
         .bind(request)
         .bind(interval(key.lease))
         .bind(token)
         .bind(interval(wait_timeout))
-        .bind(&key.options.schema)
 }
 
 /// For an attempt that the caller has not acquired, fails unless the row has a stored outcome.

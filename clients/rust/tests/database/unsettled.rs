@@ -235,6 +235,38 @@ async fn database_of_0_6_0_has_the_same_outcomes_and_no_error() {
 }
 
 #[tokio::test]
+async fn ordinary_attempt_does_not_check_the_version() {
+    let database = Database::new(1).await;
+    let pool = &database.pool;
+    let app = planned(database.attempt_layer().attempt_pool(pool.clone()).store_body(false));
+    let prepared = async |name: &str| -> bool {
+        let query = "SELECT bool_or(strpos(statement, $1) > 0) FROM pg_prepared_statements";
+        sqlx::query_scalar(query).bind(name).fetch_one(pool).await.unwrap()
+    };
+    for _ in ["first request", "replay"] {
+        run(&app, "k", "201").await;
+        attempt(pool, Key::new("ada", "charge:v1", "k"), &(), async |_| Ok(()), async |_, _| Ok(())).await.unwrap();
+    }
+    assert_eq!((prepared("begin_attempt").await, prepared("to_regproc").await), (true, false));
+    run(&app, "failed", "500").await;
+    assert!(prepared("to_regproc").await);
+}
+
+#[tokio::test]
+async fn update_is_noticed_without_a_restart() {
+    let database = Database::new(1).await;
+    let app = planned(database.attempt_layer());
+    for (rename, may_have_acted) in [
+        ("ALTER FUNCTION idempotency.fail_attempt RENAME TO hidden", "true"),
+        ("ALTER FUNCTION idempotency.hidden RENAME TO fail_attempt", "false"),
+    ] {
+        database.observer.execute(rename).await.unwrap();
+        run(&app, may_have_acted, "429 not_performed").await;
+        assert_eq!(run(&app, may_have_acted, "201").await.body, may_have_acted);
+    }
+}
+
+#[tokio::test]
 async fn only_unknown_keys_and_repeated_runs_read_the_contract() {
     let database = Database::new(1).await;
     let replace = async |condition: &str| {

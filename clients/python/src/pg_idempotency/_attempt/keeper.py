@@ -136,7 +136,8 @@ class Keeper:
             await self._store_result(not_stored(status), status)
 
     async def _store_result(self, result: Result, status: int) -> None:
-        if not is_success(status) and result.http_status != status and not self._lease.is_database_current:
+        hides_status = not is_success(status) and result.http_status != status
+        if hides_status and not await self._lease.is_database_current(self._persist):
             # Only the server knows the contract's transient statuses, and the stored status is not the real one.
             try:
                 await self._persist(self._lease.finish(Result(None, status), _ROLL_BACK))

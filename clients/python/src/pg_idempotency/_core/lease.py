@@ -16,11 +16,7 @@ STATEMENT_WAIT = 0.1
 """How long a duplicate waits for a statement of the key's owner. Giving up writes an error to the server's log."""
 NOT_STARTED = "the handler did not start"
 OUTCOME_UNKNOWN = "the outcome of the request with this idempotency key is not known yet"
-_BEGUN = (
-    f"{OUTCOME}, provider_key, request::text, attempt, extract(epoch FROM retry_after)::float8, "
-    "pg_catalog.has_function_privilege(pg_catalog.to_regproc("
-    "pg_catalog.concat(pg_catalog.quote_ident(?::text), '.fail_attempt'))::pg_catalog.oid, 'EXECUTE'::text)"
-)
+_BEGUN = f"{OUTCOME}, provider_key, request::text, attempt, extract(epoch FROM retry_after)::float8"
 _LOWEST_TRANSIENT_STATUS = 400
 _UNDEFINED_FUNCTION = "42883"
 _CONVERTED = (
@@ -41,12 +37,11 @@ class Lease:
         # The lease survives one failed renewal.
         self.renewal_interval = seconds / 3
         self.may_have_acted = self._has_warned = self._has_marked = False
-        self.is_database_current = False
-        """Whether the database has the functions of 0.6.0. Calling a missing one would log an error on the server."""
+        self._is_database_current: bool | None = None
 
     def begin(self, request: object, wait_timeout: float | None) -> Call:
         arguments = jsonb(request), self.duration, self.token, interval(wait_timeout)
-        return self.key.call("begin_attempt", _BEGUN, *arguments)._replace(column_values=(self.key.schema,))
+        return self.key.call("begin_attempt", _BEGUN, *arguments)
 
     def renew(self) -> Call:
         return self.key.call("renew_attempt", "state", self.token, self.duration)
@@ -58,20 +53,26 @@ class Lease:
         """Ends the ownership without a result."""
         return self.key.call(function, "state", self.token, text(note), *arguments)
 
+    async def is_database_current(self, send: Send) -> bool:
+        """Whether the role can call the functions of 0.6.0. A first run that succeeds has no need to ask."""
+        if self._is_database_current is None:
+            self._is_database_current = (await send(may_call(self.key.schema, "fail_attempt")))[0] is True
+        return self._is_database_current
+
     async def _send_if_current(self, send: Send, call: Call) -> Row | None:
         """Returns None if the database does not have the function."""
         try:
-            return await send(call) if self.is_database_current else None
+            return await send(call) if await self.is_database_current(send) else None
         except Exception as error:
             if not _has_old_library(error):
                 raise
-            self.is_database_current = False
+            self._is_database_current = False
             return None
 
     async def prepare(self, send: Send, acquired: Row) -> None:
         """Sets `may_have_acted`. If this raises an error, the key has been given up, and the handler must not run."""
         try:
-            provider_key, number, self.is_database_current = acquired[4], acquired[6], acquired[8] is True
+            provider_key, number = acquired[4], acquired[6]
             if not (isinstance(provider_key, str) and provider_key and isinstance(number, int)):
                 raise ConfigurationError(_CONVERTED)
             self.may_have_acted = number > 1
@@ -86,7 +87,8 @@ class Lease:
         """Reads the contract's `reconcile`. It counts as true if the role cannot call that function of 0.7.0."""
         call = Call(self.key.schema, "needs_reconciliation", "*", (text(self.key.operation),))
         try:
-            return (await send(may_call(call)))[0] is not True or (await send(call))[0] is not False
+            is_callable = (await send(may_call(call.schema, call.function)))[0] is True
+            return not is_callable or (await send(call))[0] is not False
         except Exception as error:
             if not _has_old_library(error):
                 raise

@@ -59,13 +59,11 @@ class Call(NamedTuple):
     function: str
     columns: str
     arguments: Sequence[Argument]
-    column_values: tuple[str, ...] = ()
-    """The value of each "?" in `columns`. Only `render` supports them."""
 
     def render(self, placeholder: Placeholder) -> tuple[str, tuple[str | None, ...]]:
         arguments = ", ".join(argument[0] for argument in self.arguments)
         values = tuple(value for argument in self.arguments for value in argument[1:])
-        return _select(self.schema, self.function, self.columns, arguments, placeholder), self.column_values + values
+        return _select(self.schema, self.function, self.columns, arguments, placeholder), values
 
     def inline(self) -> str:
         """Returns the statement with its values as literals, for a script."""
@@ -85,7 +83,7 @@ def _select(schema: str, function: str, columns: str, arguments: str, placeholde
     if placeholder == "%s":
         schema = schema.replace("%", "%%")
     marks = repeat("%s") if placeholder == "%s" else map("${}".format, count(1))
-    columns, arguments = (re.sub(r"\?", lambda _: next(marks), part) for part in (columns, arguments))
+    arguments = re.sub(r"\?", lambda _: next(marks), arguments)
     return f'SELECT {columns} FROM "{schema}".{function}({arguments})'
 
 
@@ -173,11 +171,11 @@ def checked_retention(duration: timedelta | None) -> timedelta | None:
     return cast(timedelta | None, checked("retention", duration, TypeError))
 
 
-def may_call(call: Call) -> Call:
+def may_call(schema: str, function: str) -> Call:
     """Asks whether the function exists and the role may call it. Trying it would log an error on the server."""
-    schema = call.schema.replace('"', '""')
+    schema = schema.replace('"', '""')
     allowed = "pg_catalog.has_function_privilege(to_regproc::pg_catalog.oid, 'EXECUTE'::text)"
-    return Call("pg_catalog", "to_regproc", allowed, (text(f'"{schema}".{call.function}'),))
+    return Call("pg_catalog", "to_regproc", allowed, (text(f'"{schema}".{function}'),))
 
 
 def purge_batch(schema: str, size: int) -> Call:
