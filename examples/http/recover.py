@@ -1,4 +1,4 @@
-"""The job that resolves the unknown keys of POST /payments. Run it every minute, with `operate` access."""
+"""The job that reconciles the unknown attempts of POST /payments. Run it every minute, with `operate` access."""
 
 import json
 import sys

@@ -1,4 +1,4 @@
-// The job that resolves the unknown keys of POST /payments. Run it every minute, with `operate` access.
+// The job that reconciles the unknown attempts of POST /payments. Run it every minute, with `operate` access.
 import pg from 'pg';
 import { NOT_YET, recoverAttempts, type UnsettledAttempt, type Verdict } from 'pg-idempotency/http';
 import { finalReply, NOT_CHARGED, type Reply } from './payment.js';

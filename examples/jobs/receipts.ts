@@ -24,7 +24,7 @@ export function receiptSender(pool: Pool, sendEmail: SendEmail, leaseMs = 30_000
         await job.moveToDelayed(Date.now() + (error.retryAfterMs ?? 1000), token);
         throw new DelayedError();
       }
-      // Only an operator can resolve an unknown outcome.
+      // Only an operator can reconcile an unknown attempt.
       throw error instanceof OutcomeUnknownError ? new UnrecoverableError(error.message) : error;
     }
   };

@@ -1,6 +1,6 @@
 -- The shop's tables and contracts.
 
--- One row for each try to charge an order, committed with its attempt.
+-- One row for each attempt to charge an order, committed with that attempt.
 CREATE TABLE payment (
     order_id text,
     request_key text,

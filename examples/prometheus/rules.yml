@@ -3,7 +3,7 @@ groups:
   - name: idempotency
     interval: 15s
     rules:
-      # The recovery job can resolve a burst after one minute, so a pending period could miss it.
+      # The recovery job can reconcile a burst after one minute, so a pending period could miss it.
       - alert: IdempotencyAttemptsAccumulate
         expr: sum without (metric) (sql_idempotency_metrics{metric=~"stale_attempts|unknown_attempts"}) > 10
         keep_firing_for: 5m
@@ -22,7 +22,7 @@ groups:
           severity: page
         annotations:
           summary: The recovery job has not completed a pass for 15 minutes
-          description: No unknown attempt is being resolved. Check the job's schedule and log.
+          description: No unknown attempt is being reconciled. Check the job's schedule and log.
 
       # The window and the pending period add up to the five minutes.
       - alert: IdempotencyMonitoringFailed

@@ -1,4 +1,4 @@
-"""What mode="attempt" does, and logs, when a run ends without an outcome or follows such a run."""
+"""What mode="attempt" does, and logs, when a run's outcome is unknown, and in the runs after it."""
 
 import itertools
 import json

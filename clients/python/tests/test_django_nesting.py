@@ -103,7 +103,7 @@ def test_inner_exemption_fails_and_frees_the_key(database, logged, mode):
     exempting, key = options(mode, exempt=lambda _: True), new_key()
     send = in_two_patterns(exempting, options(mode))
     assert ([reason(send(key)) for _ in range(2)], rows(database)) == ([(500, "configuration")] * 2, [])
-    assert logged("ignore its exempt;") and send({}).status_code == 201
+    assert logged("that the route exempts;") and send({}).status_code == 201
     database.execute("DELETE FROM entry")
     assert in_two_patterns(exempting, exempting)(key).status_code == 201
     database.execute("DELETE FROM entry")

@@ -1,4 +1,4 @@
-"""recover_attempts(), with keys that routes have left without an outcome."""
+"""recover_attempts(), with attempts that routes have left unfinished."""
 
 import json
 import threading
@@ -163,7 +163,8 @@ def test_failing_and_undecided_keys_starve_no_other(incident, logged, monkeypatc
     for key in decisions:
         incident.send(key)
     assert incident.recover(lambda each: decisions[each.key]()) == RecoveryCounts(recovered=1, not_yet=1, failed=9)
-    assert [line[-2] for line in logged(f'could not recover a key: operation="{incident.operation}"')] == [*"abdefghij"]
+    lines = logged(f'could not reconcile an attempt: operation="{incident.operation}"')
+    assert [line[-2] for line in lines] == [*"abdefghij"]
     assert (incident.rows(), incident.recover(lambda _: NOT_YET)) == (1, RecoveryCounts(not_yet=10))
 
 

@@ -260,7 +260,7 @@ def test_inner_exemption_fails_and_frees_the_key(database, kind, mode, logged):
         (router := shop.router({"mode": mode})).post("/free")(lambda: "secret")
         app.include_router(router, prefix="/api", dependencies=[idempotent(mode=mode)])
     assert [reason(shop.send("POST", "/free", key)) for _ in range(2)] == [CONFLICT] * 2
-    assert shop.runs == 0 and logged("would ignore its exempt;")
+    assert shop.runs == 0 and logged("that the route exempts;")
     assert shop.twice(path="/free", headers={}) == (200, 200, False)
     shop.serve({"mode": mode}, {"mode": mode})
     assert shop.twice(path="/free", headers=key) == (200, 200, True)

@@ -17,8 +17,8 @@ export type Options<R extends Request = Request> = RouteOptions<R>;
  *
  * In transaction mode, a thrown redirect keeps the handler's writes, and reaches the framework after COMMIT. The
  * adapter recognizes a thrown `Response`, and the values that `redirect()` throws in Next.js and SvelteKit. In attempt
- * mode, a thrown `Response` is stored, and any other error leaves the key without an outcome. After an
- * unsettled run, an error that names a 4xx status is logged and replaced by 409. The adapter cannot see a 4xx that outer
+ * mode, a thrown `Response` is stored, and any other error leaves the outcome unknown. If an earlier run may have
+ * acted, an error that names a 4xx status is logged and replaced by 409. The adapter cannot see a 4xx that outer
  * code makes of another error, so return such responses from the handler.
  */
 export function idempotency<Base extends Request = Request>(defaults: Options<Base>) {

@@ -62,7 +62,7 @@ class InProgressError(IdempotencyError):
 
     reason, http_status = "idempotency_in_progress", 409
     retry_after: float | None = None
-    """The seconds until the lease of the running attempt ends, unless it is renewed. None if unknown."""
+    """The seconds until the current worker's lease ends, unless it is renewed. None if unknown."""
 
 
 class StaleAttemptError(IdempotencyError):

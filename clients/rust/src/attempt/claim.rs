@@ -26,7 +26,7 @@ pub(super) enum Claim {
     FinalUnknown,
 }
 
-/// Sends the result of the claim, and if the key was acquired, owns it until the outcome is recorded.
+/// Sends the result of the claim, and if the key was acquired, holds it until the outcome is recorded.
 pub(super) async fn own(
     config: Arc<Config>,
     mut owner: Owner,

@@ -69,7 +69,7 @@ impl CurrentAttempt {
         }
     }
 
-    /// Returns true if an earlier run of this key is unsettled, so the provider may have acted. It is false on the
+    /// Returns true if the outcome of an earlier run is unknown, so the provider may have acted. It is false on the
     /// first run, after [`not_performed`](Self::not_performed) in every earlier run, and after
     /// [`RunAgain`](crate::axum::Resolution::RunAgain). With a database of version 0.5.0, it is true on every later
     /// run.
@@ -125,8 +125,8 @@ impl CurrentAttempt {
         self.lease.is_lost()
     }
 
-    /// Declares that the handler has done nothing and will do nothing. When it has ended, the key is freed, and its
-    /// response is sent but not stored. This does not settle an [earlier run](Self::may_have_acted).
+    /// Declares that the handler has done nothing and will do nothing. When it has ended, the attempt is released, and
+    /// the response is sent but not stored. The outcome of an [earlier run](Self::may_have_acted) stays unknown.
     ///
     /// ```
     /// # use axum::http::StatusCode;

@@ -23,7 +23,7 @@ const LOG: &str = "pg_idempotency::axum::attempt::outcome";
 const FIRST_RETRY: Duration = Duration::from_millis(100);
 const SLOWEST_RETRY: Duration = Duration::from_secs(5);
 
-/// The owner's ends of a request's channels.
+/// The ends of a request's channels that the attempt's task holds.
 pub(super) struct Reports {
     pub progress: Arc<Progress>,
     /// Closed if the handler or its response stream has stopped early.

@@ -1,4 +1,4 @@
-//! The job that resolves the keys of an operation that have no outcome.
+//! The recovery job, which reconciles an operation's unknown attempts.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -52,7 +52,7 @@ pub struct RecoveryCounts {
     pub run_again: u64,
     /// `decide` returned [`Verdict::NotYet`], or returned [`Verdict::RunAgain`] before `attempt_timeout` had passed.
     pub not_yet: u64,
-    /// The key was free, and its client did not return within the retention. A retry now gets status 410.
+    /// The attempt was released, and its client did not return within the retention. A retry now gets status 410.
     pub abandoned: u64,
     /// A retry or another worker was faster, or has held the key for more than a second.
     pub raced: u64,
@@ -62,11 +62,13 @@ pub struct RecoveryCounts {
     pub too_recent: u64,
 }
 
-/// Resolves the keys of `operation` that have no outcome. Schedule it like the purge; workers may overlap.
+/// Reconciles the attempts of `operation` whose outcome is unknown. Schedule it like the purge; workers may overlap.
 ///
 /// It calls `decide` once for each key whose latest run began more than `older_than` ago and holds no lease. No
-/// transaction or lock is open meanwhile. Give your provider calls a timeout, because keys are decided one at a time. A
-/// freed key that was never unsettled is ended without `decide` after the operation's retention.
+/// transaction or lock is open meanwhile. Give your provider calls a timeout, because keys are decided one at a time.
+///
+/// If no client retries a released attempt within the operation's retention, the job abandons the attempt. It skips
+/// `decide` if the attempt's outcome was never unknown.
 ///
 /// For a key of the function [`attempt`](crate::attempt), use [`Recovered::value`] instead of [`Recovered::new`].
 ///
@@ -143,7 +145,7 @@ pub async fn recover_attempts<F: Future<Output = Result<Verdict, BoxError>>>(
                 Ok(()) => {}
                 Err(Setback::Raced) => counts.raced += 1,
                 Err(Setback::Failed(cause)) => {
-                    let message = format!("could not recover an idempotency key: {}", describe(key));
+                    let message = format!("could not reconcile an attempt: {}", describe(key));
                     let cause = quote(&cause.to_string());
                     tracing::error!(target: "pg_idempotency::axum::attempt::recover", "{message} error={cause}");
                     counts.failed += 1;

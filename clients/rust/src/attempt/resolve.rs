@@ -1,4 +1,4 @@
-//! An operator's decision about a key whose outcome is unknown.
+//! Lets an operator reconcile one unknown attempt.
 
 use axum::response::{IntoResponse, Response};
 use sqlx::{Acquire, Postgres};
@@ -25,7 +25,7 @@ impl Resolution {
     }
 }
 
-/// Resolves a key whose attempt is unknown, expired or released. The role needs `operate` access.
+/// Reconciles an unknown or released attempt, by recording an operator's verdict. The role needs `operate` access.
 ///
 /// `key` has the request's scope, the route's operation (by default `http:v1`), the client's key and the schema. `note`
 /// gives the reason, and is kept in the attempt's history. `database` is as for [`once`](crate::once).
@@ -34,7 +34,7 @@ impl Resolution {
 ///
 /// [`Error::InvalidArgument`] if the status is not 200 to 599 or the body exceeds the contract's limit,
 /// [`Error::ResponseNotStored`] if the body fails or exceeds 8 MiB, and [`Error::WrongState`] if the attempt is
-/// running or has ended, or if no attempt has this key. Nothing is changed then.
+/// in progress or finished, or if no attempt has this key. Nothing is changed then.
 ///
 /// ```
 /// use axum::{Json, http::StatusCode};

@@ -10,11 +10,11 @@ use sqlx::PgConnection;
 use crate::core::recovery::Record;
 use crate::database::{BoxError, Completion, Error, IntoCompletion, statements};
 
-/// A key without an outcome, for which [`recover_attempts`](crate::axum::recover_attempts) needs a [`Verdict`].
+/// An unknown attempt, for which [`recover_attempts`](crate::axum::recover_attempts) needs a [`Verdict`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct UnsettledAttempt {
-    /// The user or tenant that owns the key.
+    /// The user or tenant that the key belongs to.
     pub scope: String,
     /// The client's key.
     pub key: String,

@@ -19,7 +19,7 @@ use crate::transaction::begin::Slot;
 /// Without such a layer, the fingerprint has plain digests, so add one if the request contains a password.
 ///
 /// Add [`CaptureLayer`](super::CaptureLayer) to the router. Otherwise a disconnect cancels the provider call, and leaves
-/// the attempt unsettled.
+/// its outcome unknown.
 ///
 /// ```
 /// # use axum::{Json, extract::State};

@@ -61,7 +61,7 @@ const NO_MODE: &str = "an IdempotencyLayer has no mode, so it uses older default
 pub struct IdempotencyLayer(Arc<Config>);
 
 impl IdempotencyLayer {
-    /// `scope` returns the authenticated user or tenant that owns the request's key; see [`Scope`].
+    /// `scope` returns the authenticated user or tenant that the request's key belongs to; see [`Scope`].
     ///
     /// In transaction mode, it is called when `Tx` is extracted, so it sees the extensions that middleware and earlier
     /// extractors have set. In attempt mode, it is called when the request reaches the layer.

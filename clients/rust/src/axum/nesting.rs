@@ -9,7 +9,10 @@ use crate::http::key::takes_key;
 use crate::http::{Config, Mode};
 use crate::transaction::begin::{Role, Slot};
 
-/// Returns true if the inner layer must pass the request on unchanged. After an error, the key is free.
+const EXEMPT: &str = "the route's layer runs inside another layer, which would protect a request that the route \
+    exempts; exempt the route from the outer layer too";
+
+/// Returns true if the inner layer must pass the request on unchanged. After an error, a retry can use the key.
 pub(super) fn yields_to_outer(inner: &Config, role: Role, request: &Parts) -> Result<bool, Error> {
     let Some(outer) = request.extensions.get::<Slot>() else { return Ok(false) };
     let (config, attempt) = (&*outer.config, request.extensions.get::<CurrentAttempt>());
@@ -22,12 +25,13 @@ pub(super) fn yields_to_outer(inner: &Config, role: Role, request: &Parts) -> Re
     };
     let names = if role == Role::Exempt { vec!["exempt"] } else { differences(config, inner) };
     let essential: Vec<_> = names.iter().copied().filter(|name| is_essential(name, inner)).collect();
-    let message = |names: &[&str]| {
-        format!(
+    let message = |names: &[&str]| match names {
+        ["exempt"] => EXEMPT.into(),
+        _ => format!(
             "the route's layer runs inside another layer, and only one of them can set {}; exempt the route from the \
              outer layer, or give both the same options",
             names.join(", ")
-        )
+        ),
     };
     if holds_key && !essential.is_empty() {
         attempt.inspect(|attempt| attempt.not_performed());

@@ -18,7 +18,7 @@ use crate::database::{BoxError, Completion, Detail, Error, IntoCompletion, Key, 
 pub struct Attempt {
     /// The idempotency key to send to the provider. It is the same on every retry.
     pub provider_key: String,
-    /// Counts the owners of this key, from 1.
+    /// Counts the runs for this key, from 1.
     pub number: i32,
     request: String,
     may_have_acted: bool,
@@ -31,7 +31,7 @@ impl Attempt {
         statements::decode("request", &self.request)
     }
 
-    /// Returns true if an earlier run of this key is unsettled, so the provider may have acted. It is false on the
+    /// Returns true if the outcome of an earlier run is unknown, so the provider may have acted. It is false on the
     /// first run, after [`Failure::not_performed`] in every earlier run, and after the verdict `retry`. With a database
     /// of version 0.5.0, it is true on every later run.
     ///
@@ -95,7 +95,7 @@ impl<E: Into<BoxError>> From<E> for Failure {
 ///
 /// If `call` has returned a response, the error says that the provider was called, and has it as [`Error::response`].
 ///
-/// After any other failure than `not_performed`, the attempt is unsettled: a retry calls the provider with the same
+/// After any other failure than `not_performed`, the outcome is unknown: a retry calls the provider with the same
 /// provider key if the operation is `repeatable`, and otherwise fails with `OutcomeUnknown`. If the contract has
 /// `"reconcile": false`, the error is the same, until the purge removes the key. A repeated run's refusal is stored with
 /// either setting.
@@ -225,7 +225,7 @@ async fn finish<T: DeserializeOwned>(
     transaction.end(result).await.inspect(|_| owner.running.set_open(false))
 }
 
-/// Ends the attempt in the background if its future is dropped, so that a retry need not wait for the lease.
+/// Ends the run in the background if its future is dropped, so that a retry need not wait for the lease.
 struct Unfinished {
     owner: Arc<Owner>,
     ending: Option<Ending<'static>>,

@@ -1,4 +1,4 @@
-//! The attempts that this process is running, and the warning for a key that is left without an outcome.
+//! The attempts that this process is running, and the warning for a run whose outcome is unknown.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -14,7 +14,7 @@ static RUNS: LazyLock<watch::Sender<BTreeMap<u64, Arc<Entry>>>> = LazyLock::new(
 struct Entry {
     key: Key,
     warned: AtomicBool,
-    /// True while the run waits for another owner of the key.
+    /// True while the run waits for another worker that holds the key.
     is_waiting: AtomicBool,
 }
 
@@ -43,7 +43,7 @@ impl Running {
         Self { id, entry, is_open: false.into() }
     }
 
-    /// A run is open from the commit of its claim until it has completed or freed the key.
+    /// A run is open from the commit of its claim until it has finished or released the attempt.
     pub fn set_open(&self, is_open: bool) {
         self.is_open.store(is_open, Relaxed);
         self.entry.is_waiting.store(false, Relaxed);
@@ -74,7 +74,7 @@ impl Drop for Running {
 }
 
 /// Waits until no attempt of this process is running or being recorded, for at most `timeout`. Returns the number of
-/// attempts that remain, and logs a warning with each of their keys, unless another request owns it.
+/// attempts that remain, and logs a warning with each of their keys, unless another request holds it.
 ///
 /// It covers [`attempt`](crate::attempt) and routes in attempt mode, also those that begin while it waits. axum's
 /// graceful shutdown is not enough, because it does not wait for a request whose client has left. Call this after the

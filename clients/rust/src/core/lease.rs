@@ -1,4 +1,4 @@
-//! The owner of an attempt, who renews its lease and ends it, for `attempt` and for routes in attempt mode.
+//! One run of an attempt: renews its lease and records its end, for `attempt` and for routes in attempt mode.
 
 use std::error::Error as StdError;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -56,7 +56,7 @@ pub(crate) struct Owner {
     /// If false, each statement gets a transaction, because the pool may have no statement cache.
     autocommit: bool,
     pub running: Running,
-    /// True unless all earlier runs of the key are known to be settled.
+    /// True unless the database has confirmed that no earlier run's outcome is unknown.
     may_have_acted: AtomicBool,
     /// Whether the role may call the functions of version 0.6.0, once a statement has needed one.
     has_new_functions: OnceCell<bool>,
@@ -80,7 +80,7 @@ impl Owner {
         Ok(())
     }
 
-    /// Returns true if an earlier run of the key is unsettled. The first run needs no statement.
+    /// Returns true if the outcome of an earlier run is unknown. The first run needs no statement.
     pub async fn may_have_acted(&self) -> Result<bool, Error> {
         let ask =
             || statements::call(&self.key, "may_have_acted", "attempt_may_have_acted", "$4::uuid").bind(&self.token);
@@ -149,7 +149,7 @@ impl Owner {
                 if released {
                     self.running.set_open(false);
                     if self.may_have_acted.load(Relaxed) {
-                        self.running.warn("this run did nothing, but an earlier run is unsettled");
+                        self.running.warn("this run did nothing, but an earlier run may have acted");
                     }
                 }
                 released
@@ -192,7 +192,7 @@ impl Owner {
     }
 
     fn failed(&self, state: &str, note: &str) -> bool {
-        // The confirmation of a commit was lost, or another run has ended the key.
+        // The confirmation of a commit was lost, or another run has finished the attempt.
         if !matches!(state, "completed" | "refused" | "abandoned") {
             self.running.warn(note);
         }

@@ -1,4 +1,4 @@
-//! Lists the keys that have no outcome, and stores the verdict for one of them.
+//! Lists the attempts that need a verdict, and stores the verdict for one of them.
 
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
@@ -89,14 +89,14 @@ pub(crate) async fn list(
     })
 }
 
-/// Whether the key has got an outcome or a running owner since it was listed, which can be long ago.
+/// Whether the attempt is now finished or in progress. It may have been listed long ago.
 pub(crate) async fn is_taken(pool: &PgPool, key: &Key) -> Result<bool, Error> {
     let statement = statements::select(&key.options, "state", "find_attempt", "$1, $2, $3");
     let rows = statements::fetch_pooled(pool, statement.bind(&key.scope).bind(&key.operation).bind(&key.key)).await?;
     Ok(!rows.iter().any(|row| matches!(row.try_get("state"), Ok("unknown" | "expired" | "released"))))
 }
 
-/// Commits the decision for a `row` of [`list`], together with the writes of `record`.
+/// Commits the verdict for a `row` of [`list`], together with the writes of `record`.
 pub(crate) async fn settle(
     pool: &PgPool,
     key: &Key,

@@ -178,7 +178,7 @@ impl fmt::Display for Detail {
 }
 
 impl Error {
-    /// For [`Error::InProgress`] from [`attempt`](crate::attempt), returns the time until the owner's lease ends.
+    /// For [`Error::InProgress`] from [`attempt`](crate::attempt), returns the time until the worker's lease ends.
     /// Returns `None` if that is unknown, and for other errors.
     ///
     /// ```

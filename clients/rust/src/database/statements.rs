@@ -158,7 +158,7 @@ pub(crate) fn encode_response<T: Serialize>(completion: &Completion<T>) -> Resul
     Ok(Completion { response, refused: completion.refused, http_status: completion.http_status })
 }
 
-/// Builds the call that stores the response of a request, or of the attempt that `token` owns.
+/// Builds the call that stores the response of a request, or of the attempt that `token` holds.
 pub(crate) fn finish(key: &Key, columns: &str, completion: &Completion<String>, token: Option<&str>) -> Statement {
     let verb = if completion.refused { "refuse" } else { "complete" };
     let statement = match token {

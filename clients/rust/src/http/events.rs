@@ -49,8 +49,8 @@ pub enum RequestOutcome {
     Unknown,
     /// The handler ran without effect: it called `not_performed`, or rolled back with a status below 500.
     Freed,
-    /// Another failure that a retry may resolve: a rollback after a 5xx response, a panic or a disconnect, a failed run
-    /// of a repeatable route, or an unavailable database.
+    /// Another failure after which a retry may succeed: a rollback after a 5xx response, a panic or a disconnect, a
+    /// failed run of a repeatable route, or an unavailable database.
     Failed,
     /// The layer rejected the request before it reserved the key, as for a malformed key or an oversized body.
     Rejected,

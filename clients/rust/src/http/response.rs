@@ -18,7 +18,7 @@ pub(crate) const REPLAYED: HeaderName = HeaderName::from_static("idempotent-repl
 ///
 /// Use it for a redirect that refuses a request. Without a [mode](crate::axum::IdempotencyLayer::mode), also add it
 /// to the responses of your error type, because an error that becomes a 403 or 404 would commit the writes that
-/// preceded it. In attempt mode, it rolls back [`Tx`](crate::axum::Tx) but does not free the key.
+/// preceded it. In attempt mode, it rolls back [`Tx`](crate::axum::Tx) but does not release the attempt.
 ///
 /// ```
 /// use axum::{http::StatusCode, response::{IntoResponse, Response}};

@@ -1,4 +1,4 @@
-//! The owner of a key.
+//! The user or tenant that a key belongs to.
 
 use crate::database::{Error, Mistake};
 

@@ -20,7 +20,7 @@ pub(crate) enum Final {
     Always,
     /// For a transaction: only if the response has `Commit`.
     IfMarked,
-    /// For an attempt: not after an unsettled run, unless the provider has responded.
+    /// For an attempt: not if an earlier run may have acted, unless the provider has responded.
     IfSettled,
     Never,
 }

@@ -68,7 +68,7 @@ impl Exchange {
 
     pub async fn finish(self, response: Response) -> Response {
         let response = self.end_transaction(response).await.into_response();
-        // A request that has no outcome yet was rolled back.
+        // If no event has been set yet, the request was rolled back.
         self.observer.set_by_status(response.status(), RequestOutcome::Freed);
         response
     }

@@ -161,7 +161,7 @@ async fn inner_exemption_fails_if_the_outer_layer_holds_the_key() {
         let routes = Router::new().route("/", post(order)).route_layer(layer.clone().exempt(|_| true));
         let app = routes.route_layer(layer.clone().exempt(|_| false)).layer(CaptureLayer);
         let response = send(&app, keyed(mode.as_str())).await;
-        assert_eq!((response.status, log.count("can set exempt;")), (500, 1), "{mode:?}");
+        assert_eq!((response.status, log.count("that the route exempts;")), (500, 1), "{mode:?}");
         assert_protected_once(&database, &nested(&layer, layer.clone()), mode.as_str()).await;
     }
 }

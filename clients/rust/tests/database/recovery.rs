@@ -104,7 +104,7 @@ async fn failing_and_undecided_keys_starve_no_other() {
     });
     assert_eq!(counts.await.unwrap(), json!({"failed": 8, "not_yet": 150, "recovered": 1, "run_again": 1}));
     assert_eq!(database.take_orders().await, ["z charged"]);
-    assert_eq!(log.count("could not recover"), 8);
+    assert_eq!(log.count("could not reconcile"), 8);
     assert_eq!(log.count(r#"scope="ada" key="decide" error="the provider\nis down""#), 1);
 
     let last = seen.lock().unwrap().pop().unwrap();

@@ -1,4 +1,4 @@
-//! A run that follows an unsettled one, and what failed runs write to the logs.
+//! A run that follows one with an unknown outcome, and what failed runs write to the logs.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -70,7 +70,7 @@ async fn later_run_cannot_hide_an_earlier_one() {
         assert_eq!(log.count(&format!("key={plan:?}")), warnings, "{plan}");
     }
 
-    // A run that does nothing neither unsettles nor settles the key. A verdict settles it.
+    // A run that does nothing leaves may_have_acted as it was. A verdict clears it.
     for (plan, expected) in
         [("429 not_performed", "false"), ("500", "false"), ("503 not_performed", "true"), ("500", "true")]
     {
@@ -166,7 +166,7 @@ async fn canceled_call_ends_at_once_unless_it_has_a_task() {
     assert_eq!((log.count(r#"key="dropped" reason="the call was canceled"#), log.count(NO_OUTCOME)), (2, 2));
 }
 
-/// Produces each ordinary outcome. Returns `may_have_acted` after a freed run, and the number of failed transactions.
+/// Produces each ordinary outcome. Returns `may_have_acted` after a release, and the number of failed transactions.
 async fn ordinary_outcomes(database: Database) -> (bool, i64) {
     database.observer.execute(TRANSIENT).await.unwrap();
     let default = planned(database.attempt_layer());

@@ -1,4 +1,4 @@
-// One request's ownership of a key: it begins the attempt, renews the lease and records the outcome.
+// One request's run: it begins the attempt, renews the lease and records the outcome.
 import { setTimeout as sleep } from 'node:timers/promises';
 import { track, untrack } from '../core/drain.js';
 import { Lease, LEASE_MS } from '../core/lease.js';
@@ -36,10 +36,10 @@ export interface RouteAttempt {
   /** Counts the runs for this key, from 1. */
   readonly number: number;
   /**
-   * True if an earlier run is unsettled, so the provider may already have acted. Look up that effect before any check
-   * of your own. A 4xx response other than 408 then leaves the key `unknown`, and the client gets 409, unless you have
-   * called `providerResponded` or the contract has `reconcile: false`. Before database version 0.6.0, true for every
-   * later run.
+   * True if the outcome of an earlier run is unknown, so the provider may already have acted. Look up that effect
+   * before any check of your own. A 4xx response other than 408 then leaves the key `unknown`, and the client gets 409,
+   * unless you have called `providerResponded` or the contract has `reconcile: false`. Before database version 0.6.0,
+   * true for every later run.
    */
   readonly mayHaveActed: boolean;
   /** True if the lease has expired or the key is no longer this request's. Start no further provider calls then. */
@@ -126,7 +126,7 @@ export class Claim {
     private readonly report: Report,
     private readonly log: Log,
   ) {
-    // Fastify's logger is off by default, so the warning of a key without an outcome does not use it.
+    // Fastify's logger is off by default, so the warning about an unknown outcome does not use it.
     this.owner = new Ownership(key, (call) => connections.call(call), options.log);
     this.lease = new Lease(options.leaseMs ?? LEASE_MS, () => connections.call(this.owner.renewal(this.lease.ms)));
     this.maxResponseBytes = options.maxResponseBytes ?? MAX_RESPONSE_BYTES;
@@ -176,7 +176,7 @@ export class Claim {
     this[fact] = true;
   }
 
-  /** Reports an error of this package that has kept a handler from running. It frees the key if none has acted. */
+  /** Reports this package's error that has kept a handler from running. If none has acted, the attempt is released. */
   reject(error: Error, mayHaveActed = false): void {
     this.isNotPerformed ||= !mayHaveActed;
     this.rejection = error;
@@ -200,7 +200,7 @@ export class Claim {
     return this.cancel(this.log);
   }
 
-  /** Frees the key of a handler that has not started. */
+  /** Releases the attempt of a handler that has not started. */
   cancel(log: Log): Promise<void> {
     const { owner } = this;
     clearTimeout(this.timeout);

@@ -1,4 +1,4 @@
-// Resolves the keys of an operation that have no outcome, from a scheduled job.
+// The recovery job, which reconciles an operation's unknown attempts.
 import type { ClientBase } from 'pg';
 import { rejectGenerator } from '../core/callback.js';
 import { essential, FUNCTION, lenient, numeric, readOptions, readValue, type Rules } from '../core/option-rules.js';
@@ -24,7 +24,7 @@ import { type Resolution, RUN_AGAIN, toArguments } from './resolve.js';
 /** Return this from `decide` if the outcome is not known yet. The next call of `recoverAttempts` asks again. */
 export const NOT_YET: unique symbol = Symbol.for('pg-idempotency.not-yet');
 
-/** A key without an outcome. */
+/** An attempt whose outcome is unknown. */
 export interface UnsettledAttempt {
   scope: string;
   key: string;
@@ -48,7 +48,7 @@ export interface Recovered<Tx = ClientBase> {
   response: Resolution | Result<unknown>;
   /**
    * Writes the application's missing rows, in the transaction that stores the response. It does not run if a retry or
-   * another worker was faster. If it throws, the key stays without an outcome.
+   * another worker was faster. If it throws, the attempt stays unfinished.
    */
   record?: (tx: Tx) => unknown;
 }
@@ -77,7 +77,7 @@ export interface RecoveryCounts {
   runAgain: number;
   /** `decide` returned `NOT_YET`, or returned `RUN_AGAIN` before `attemptTimeoutMs` had passed. */
   notYet: number;
-  /** The key was free, and its client did not return within the retention. A retry now gets 410. */
+  /** The attempt was released, and its client did not return within the retention. A retry now gets 410. */
   abandoned: number;
   /** A retry or another worker was faster. */
   raced: number;
@@ -125,9 +125,9 @@ const WITHOUT_OUTCOME_OR_LEASE: unknown[] = ['unknown', 'expired', 'released'];
 const COUNTS = { completed: 'recovered', refused: 'recovered', retry: 'runAgain', abandoned: 'abandoned' } as const;
 
 /**
- * Calls `decide` once for each key of `operation` that has no outcome, and whose latest run began more than
- * `olderThanMs` milliseconds ago. `decide` asks the provider, while no transaction or lock is open. A key that fails
- * is logged and counted, and the others continue. Several workers may call this concurrently.
+ * Reconciles the attempts of `operation` whose outcome is unknown. It calls `decide` once for each attempt whose latest
+ * run began more than `olderThanMs` milliseconds ago. `decide` asks the provider, while no transaction or lock is open.
+ * A key that fails is logged and counted, and the others continue. Several workers may call this concurrently.
  *
  * `olderThanMs` may be 0. Until `attemptTimeoutMs` has passed, the run may still be working, so `RUN_AGAIN` counts as
  * `NOT_YET`. A response applies at once: return a failure only after you have made sure that the run can no longer
@@ -174,7 +174,7 @@ export async function recoverAttempts<Tx = ClientBase>(
   }
 }
 
-/** Whether the key has got an outcome or a running owner since it was listed, which can be long ago. */
+/** Whether the attempt is now finished or in progress. It may have been listed long ago. */
 async function isTaken<Tx>(driver: Driver<Tx>, key: Key): Promise<boolean> {
   const [found] = await driver.transaction((_, query) => key.call('find_attempt', STATE).rows(query));
   return !WITHOUT_OUTCOME_OR_LEASE.includes(found?.state);
@@ -197,7 +197,7 @@ async function recover<Tx>(
     if (decision !== RUN_AGAIN && !response) {
       throw new InvalidArgumentError('decide must return { response }, RUN_AGAIN or NOT_YET');
     }
-    // A key that is listed although it is free has had its time to run again.
+    // An attempt that was released to run again is listed only after its client has had the time to retry.
     const [verdict, stored] = response
       ? toVerdict(response)
       : ([isTrue(row.is_freed) ? 'abandoned' : 'retry', NO_RESPONSE] as const);

@@ -1,4 +1,4 @@
-// Lets an operator decide what the retries of a request with an unknown outcome get.
+// Lets an operator reconcile one unknown attempt.
 import type { ClientBase } from 'pg';
 import { readOptions, type Rules, when } from '../core/option-rules.js';
 import { SCHEMA_ONLY } from '../core/options.js';
@@ -25,7 +25,7 @@ export interface Resolution {
 
 /** The options of `resolveAttempt`. */
 export interface ResolveOptions {
-  /** The evidence for the decision. It is kept in the attempt's history. */
+  /** The evidence for the verdict. It is kept in the attempt's history. */
   note: string;
   /** The route's operation. Default: `http:v1`. */
   operation?: string;
@@ -35,14 +35,16 @@ export interface ResolveOptions {
 
 const RULES: Rules<ResolveOptions> = {
   ...SCHEMA_ONLY,
-  note: { ...when('a string with the evidence for the decision', (note) => note != null), unset: 'never' },
+  note: { ...when('a string with the evidence for the verdict', (note) => note != null), unset: 'never' },
   operation: OPERATION,
 };
 
 /**
- * Resolves a key whose outcome is unknown. The role needs `operate` access. Commits, unless a transaction is already open.
+ * Reconciles an unknown attempt, by recording an operator's verdict. The role needs `operate` access. Commits, unless a
+ * transaction is already open.
+ *
  * Throws `InvalidArgumentError` for a response that could not be replayed, and `WrongStateError` if the attempt is
- * running or has ended, or if no attempt has this scope, operation and key.
+ * in progress or finished, or if no attempt has this scope, operation and key.
  */
 export async function resolveAttempt<Tx = ClientBase>(
   database: Database<Tx>,

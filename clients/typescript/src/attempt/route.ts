@@ -113,7 +113,10 @@ export class AttemptRoute<Request extends object> extends Route<Request> {
     return super.replay(exchange, row, report);
   }
 
-  /** Only a repeatable key is acquired while it is unsettled, but an older database reports every later run as such. */
+  /**
+   * Only a repeatable operation runs again after an unknown outcome. `mayHaveActed` does not prove that, because with
+   * an older database it is true for every later run.
+   */
   private async rejectRepeatableDefault({ owner }: Claim): Promise<void> {
     if (owner.key.operation !== DEFAULT_OPERATION || !owner.mayHaveActed) return;
     if (await owner.retry('the default operation is repeatable')) throw new ConfigurationError(REPEATABLE_DEFAULT);

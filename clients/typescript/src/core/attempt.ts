@@ -26,11 +26,12 @@ export interface Attempt<R> {
   providerKey: string;
   /** The request as the first caller passed it. */
   request: R;
-  /** Counts the owners of this key, from 1. */
+  /** Counts the runs for this key, from 1. */
   number: number;
   /**
-   * True if an earlier run is unsettled, so the provider may already have acted. Then return a refusal only if it is
-   * the provider's: a refusal of your own would hide that effect. Before database version 0.6.0, true for every later run.
+   * True if the outcome of an earlier run is unknown, so the provider may already have acted. Then return a refusal
+   * only if it is the provider's: a refusal of your own would hide that effect. Before database version 0.6.0, true for
+   * every later run.
    */
   readonly mayHaveActed: boolean;
   /** Becomes true if a renewal finds that the lease was lost. Start no further provider calls then. */
@@ -69,7 +70,7 @@ const RECONNECT_DELAYS_MS = [0, 200];
 
 /**
  * Commits an attempt, calls the provider through `fn`, and stores its result, a JSON value or a `Result`. An error from
- * `fn` is thrown again and leaves the attempt unsettled, unless it is `NotPerformedError`. That includes the error
+ * `fn` is thrown again and leaves the outcome unknown, unless it is `NotPerformedError`. That includes the error
  * of an aborted call, so do not pass a request's `AbortSignal` to the provider if the call should finish.
  *
  * Throws `InTransactionError`, `InProgressError`, `OutcomeUnknownError` or `RequestMismatchError` without calling `fn`.

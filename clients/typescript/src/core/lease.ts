@@ -1,4 +1,4 @@
-// Renews the lease of a running attempt, for `attempt` and for routes.
+// Renews the lease of an attempt in progress, for `attempt` and for routes.
 import type { Row } from '../database/columns.js';
 import { ignore } from '../support/warnings.js';
 

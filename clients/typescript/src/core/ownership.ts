@@ -10,7 +10,7 @@ import { type Log, warnOfKey } from '../support/warnings.js';
 /** Runs a statement and commits it. */
 export type Commit = (statement: Call) => Promise<Row>;
 
-/** Outlasts a statement of the key's owner. Without it, a duplicate that meets one writes an error to the server's log. */
+/** How long a duplicate waits for a statement of the current worker. Giving up writes an error to the server's log. */
 export const BEGIN_WAIT_MS = 100;
 export const NOT_RECORDED = 'the outcome could not be recorded';
 
@@ -18,10 +18,10 @@ const UNDEFINED_FUNCTION = '42883';
 const MAY_HAVE_ACTED = new Columns({ acted: 'may_have_acted' });
 const NEEDS_RECONCILIATION = new Columns({ needed: 'needs_reconciliation' });
 
-/** Each method that leaves the key without an outcome logs that. A `note` goes into the attempt's history. */
+/** Each method that leaves the outcome unknown logs that. A `note` goes into the attempt's history. */
 export class Ownership {
   readonly token: Argument = ['uuid', randomUUID()];
-  /** Whether an earlier run is unsettled. Set by `readHistory`. */
+  /** Whether the outcome of an earlier run is unknown. Set by `readHistory`. */
   mayHaveActed = false;
 
   private hasNewFunctions?: boolean;
@@ -71,7 +71,7 @@ export class Ownership {
   /** Ends a run that had no effect. */
   async release(note: string): Promise<void> {
     await this.end('release_attempt', note);
-    if (this.mayHaveActed) this.warn('not performed, but an earlier run is unsettled');
+    if (this.mayHaveActed) this.warn('not performed, but an earlier run may have acted');
   }
 
   /** Ends a run that may have had an effect, and returns whether a retry may run it again. */
@@ -104,12 +104,12 @@ export class Ownership {
 
   /** Keeps retries from running, even on a repeatable operation. */
   async markUnknown(note: string, reason = note): Promise<void> {
-    // The database accepts a second call only with the same note. In a wrong state, the attempt has ended.
+    // The database accepts a second call only with the same note. In a wrong state, the attempt is finished.
     await this.end('mark_attempt_unknown', (this.unknownNote ??= note)).catch(falseIfWrongState);
     this.warn(reason);
   }
 
-  /** Logs once that the key has no outcome. `reason` must not contain the application's data. */
+  /** Logs once that the outcome is unknown. `reason` must not contain the application's data. */
   warn(reason: string): void {
     if (this.hasWarned) return;
     this.hasWarned = true;

@@ -39,7 +39,7 @@ export class GoneError extends IdempotencyError {
 export class InProgressError extends IdempotencyError {
   override readonly reason = 'idempotency_in_progress';
   override readonly httpStatus = 409;
-  /** From `attempt`: the milliseconds until the other owner's lease ends, unless it is renewed. Undefined if unknown. */
+  /** From `attempt`: the milliseconds until the worker's lease ends, unless it is renewed. Undefined if unknown. */
   readonly retryAfterMs?: number;
 }
 

@@ -20,7 +20,7 @@ type Options = RouteOptions<never>;
 export interface Enclosing {
   readonly route: { readonly options: Options };
   readonly hasTransaction?: boolean;
-  /** Whether a wrapped handler has started, so that a later conflict must not free the key of an attempt. */
+  /** Whether a wrapped handler has started, so that a later conflict must not release the attempt. */
   mayHaveActed?: boolean;
   /** Set if the adapter holds a key. Makes the error the response, whatever the application sends. */
   readonly reject?: (error: Error, mayHaveActed?: boolean) => void;
@@ -68,12 +68,16 @@ export function checkNested(outer: Options, inner: Options, routeName: string, h
     .filter((name) => name !== 'required' || inner.required);
   if (!names.length) return undefined;
   const essential = names.filter((name) => isEssential(inner, name));
-  if (essential.length && holdsKey) throw conflictError(routeName, essential);
+  if (essential.length && holdsKey) throw setupError(`${routeName}: ${ignores(essential)}`, 'two-adapters-conflict');
   return withEntry(ignores(essential.length ? essential : names), 'two-adapters-conflict');
 }
 
-export const conflictError = (routeName: string, names: string[]): Error =>
-  setupError(`${routeName}: ${ignores(names)}`, 'two-adapters-conflict');
+export const exemptionError = (routeName: string): Error =>
+  setupError(
+    `${routeName}: the route's adapter runs inside another adapter, which would protect a request that the route ` +
+      'exempts; exempt the route from the outer adapter too',
+    'two-adapters-conflict',
+  );
 
 const ignores = (names: string[]): string =>
   `the route's adapter runs inside another adapter, which would ignore its ${names.join(', ')}; ` +

@@ -46,7 +46,7 @@ const UNUSED_TRANSACTION = ['warn', 'error', 'ignore'] as const;
  * - `in_progress`, `mismatch`, `gone`: the request got that 409, 422 or 410.
  * - `unknown`: the request left the key unknown, could not record its outcome, or got `outcome_unknown` (409 or 500).
  * - `freed`: the handler had no effect. It called `notPerformed()`, or rolled back with a status below 500.
- * - `failed`: any other failure that a retry may resolve.
+ * - `failed`: any other failure after which a retry may succeed.
  * - `rejected`: the adapter rejected the request, for example for a malformed key or an oversized body.
  */
 export type RequestOutcome =
@@ -71,8 +71,8 @@ export interface RouteOptions<Request> {
    */
   pool: Pool;
   /**
-   * Returns the authenticated owner of the key: a string of 1 to 255 bytes without NUL, an integer, or `UNPROTECTED`.
-   * With any other result, including null or a blank string, the request gets 500.
+   * Returns the authenticated user or tenant that the key belongs to: a string of 1 to 255 bytes without NUL, an
+   * integer, or `UNPROTECTED`. With any other result, including null or a blank string, the request gets 500.
    */
   scope: (request: Request) => Scope | Promise<Scope>;
   /**
@@ -121,7 +121,7 @@ export interface RouteOptions<Request> {
   leaseMs?: number;
   /**
    * Attempt mode: the time after which the key of a running handler becomes `unknown`, from 1 to 2,147,483,647 ms. A
-   * later response is still stored unless an operator has decided. Default: 15 minutes.
+   * later response is still stored unless an operator has reconciled the attempt. Default: 15 minutes.
    */
   attemptTimeoutMs?: number;
   /**

@@ -26,7 +26,7 @@ export function problem(error: unknown, log: (error: unknown) => void = console.
   if (isServerError(status) || (status === 400 && sqlstate(known.cause))) log(known);
   const message = known instanceof RequestMismatchError ? describeMismatch(known) : known.message;
   const detail = isServerError(status) ? 'the server could not complete the request; retry with the same key' : message;
-  // An unknown outcome lasts until an operator resolves it.
+  // An unknown outcome lasts until the attempt is reconciled.
   const isTemporary = status === 503 || (status === 409 && !(known instanceof OutcomeUnknownError));
   return toResponse(status, known.reason, detail, isTemporary ? [['retry-after', '1']] : []);
 }

@@ -10,7 +10,7 @@ import { acceptable } from './encoding.js';
 import { Report } from './events.js';
 import { type Fingerprint, secretOf, withSecret } from './fingerprint/request.js';
 import { addKeySource, checkKey, KEY_HEADER, parseKey, SAFE_METHODS } from './key.js';
-import { checkNested, conflictError, enclosingOf, setEnclosing, TWO_CONNECTIONS } from './nesting.js';
+import { checkNested, exemptionError, enclosingOf, setEnclosing, TWO_CONNECTIONS } from './nesting.js';
 import { checkOptions, DEFAULT_OPERATION, MAX_RESPONSE_BYTES, type RouteOptions, scopeName } from './options.js';
 import type { HttpResponse } from './response.js';
 import { toReplay } from './stored.js';
@@ -70,7 +70,7 @@ export abstract class Route<Request extends object> {
     const { key } = await this.identify(incoming, new Report(this.options, this.logOf(incoming)));
     for (const inner of key ? [next, ...rest] : [next]) {
       inner.compare(this.options, incoming, Boolean(key));
-      if (key && (await inner.exempts(incoming))) throw conflictError(nameOf(incoming), ['exempt']);
+      if (key && (await inner.exempts(incoming))) throw exemptionError(nameOf(incoming));
     }
     return key ? this : next.choose(incoming, rest);
   }
@@ -100,7 +100,7 @@ export abstract class Route<Request extends object> {
     const outer = enclosingOf(incoming.request);
     if (!outer?.reject) return false;
     if (!(await this.exempts(incoming))) return true;
-    const error = conflictError(nameOf(incoming), ['exempt']);
+    const error = exemptionError(nameOf(incoming));
     outer.reject(error, outer.mayHaveActed);
     throw error;
   }

@@ -6,7 +6,7 @@ interface Rule {
    * `transient` rolls back, unless `keepCommittedWrites` finds writes to keep.
    */
   transaction: 'commit' | 'transient' | 'rollback';
-  /** `unsettled` stores nothing, and leaves the key without an outcome. */
+  /** `unsettled` stores nothing, and leaves the outcome unknown. */
   attempt: 'store' | 'unsettled';
 }
 

@@ -155,7 +155,8 @@ for (const framework of FRAMEWORKS) {
           for (let tries = 0; tries < 2; tries++) assert.equal(await send(`/${name}`), '500 configuration');
           const isClaimed = mode === 'attempt' && framework !== 'fastify';
           assert.deepEqual([await orders(), await records()], [0, isClaimed ? ['http:v1 released'] : []]);
-          assert.match(logged[0].message, new RegExp(`^POST (/${name}|request): .* ignore its ${name};`));
+          const conflict = name === 'exempt' ? 'that the route exempts' : `ignore its ${name}`;
+          assert.match(logged[0].message, new RegExp(`^POST (/${name}|request): .* ${conflict};`));
           // A released key keeps its mode and its fingerprint.
           if (isClaimed && ['mode', 'fingerprintSecret'].includes(name)) return;
           assert.deepEqual([await send(`/${name}`, exempt), await orders()], ['201 ran', 1]);

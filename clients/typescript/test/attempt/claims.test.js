@@ -179,7 +179,7 @@ test("the contract's limits apply, also to a response whose body is not stored",
   }
 });
 
-test('an escaping NotPerformedError does not free the key', async () => {
+test('an escaping NotPerformedError does not release the attempt', async () => {
   const { send, state } = route(() => Promise.reject(new NotPerformedError()));
   await assert.rejects(send(), NotPerformedError);
   assert.equal(await state(), 'unknown');
@@ -208,7 +208,7 @@ test('the default operation is never repeated', async (t) => {
   assert.match(logged[0].message, /operation/);
 });
 
-test('an operator resolves an unknown key', async () => {
+test('an operator reconciles an unknown attempt', async () => {
   const { send, scope, state, attempts } = route(() => new Response('', { status: 500 }));
   const resolve = (response) => resolveAttempt(pool, scope, 'k', response, { note: 'asked the provider' });
   await send();

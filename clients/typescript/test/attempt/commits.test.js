@@ -129,7 +129,7 @@ test('Express: a file that is not sent after a disconnect leaves the key unknown
 });
 
 for (const framework of ['express', 'fastify', 'hono', 'nestjs on fastify']) {
-  test(`${framework}: an abandoned stream may still have a producer, so a repeatable key is not freed`, async () => {
+  test(`${framework}: an abandoned stream may still have a producer, so its attempt is not released`, async () => {
     const body = new PassThrough();
     const { options, state } = newScope({ operation: 'charge:v1', maxResponseBytes: 1 });
     const send = await start(framework, () => (body.write('long'), { body }), options);

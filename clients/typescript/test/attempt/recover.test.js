@@ -166,7 +166,7 @@ test('failing and undecided keys are visited once, stay unchanged, and do not st
   assert.deepEqual(await recover(() => NOT_YET), { ...NONE, notYet: 10 });
 });
 
-test('a freed key is abandoned after the retention, without decide only if it was never unsettled', async () => {
+test('a released attempt is abandoned after the retention, without decide only if it was never unknown', async () => {
   const freed = await incident({ first: (attempt) => (attempt.notPerformed(), lost()), retention: '1 day' });
   assert.deepEqual(await freed.recover(assert.fail), NONE);
   await age(freed.scope);

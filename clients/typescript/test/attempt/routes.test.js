@@ -170,7 +170,7 @@ for (const framework of FRAMEWORKS) {
         }),
       }),
     })) {
-      test(`after an unsettled run, a ${name} 4xx is replaced, and the key is unknown`, async () => {
+      test(`after a run that may have acted, a ${name} 4xx is replaced, and the key is unknown`, async () => {
         const handler = ({ attempt }) => (attempt.mayHaveActed ? respond() : { status: 502 });
         const { send, state, outcomes, reasons } = await route(handler, { operation: 'charge:v1' });
         await send();
@@ -182,7 +182,7 @@ for (const framework of FRAMEWORKS) {
       });
     }
 
-    test("after an unsettled run, a timeout's 4xx is replaced too", withMiddleware, async () => {
+    test("after a run that may have acted, a timeout's 4xx is replaced too", withMiddleware, async () => {
       const [started, end] = [gate(), gate()];
       const timeouts = [gate(), started];
       const handler = ({ attempt }) => (attempt.mayHaveActed ? (started.open(), end) : { status: 502 });
@@ -201,7 +201,7 @@ for (const framework of FRAMEWORKS) {
       });
     }
 
-    test('a repeatable route runs again with the same provider key, and only notPerformed frees a key', async () => {
+    test('a repeatable route runs again with the same provider key, and only notPerformed releases', async () => {
       const steps = [() => Promise.reject(new Error('no response')), () => ({ status: 502 }), () => {}];
       const { send, attempts } = await route(() => steps.shift()(), { operation: 'charge:v1' });
       for (const status of [500, 502, 201, 201]) assert.equal((await send()).status, status);

@@ -1,4 +1,4 @@
-// Runs that leave a key without an outcome, on a current database and on those of earlier releases.
+// Runs whose outcome is unknown, on a current database and on those of earlier releases.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { readFileSync } from 'node:fs';
@@ -55,7 +55,7 @@ for (const schema of ['idempotency', ...Object.keys(RELEASES)]) {
         if (isCurrent) assert.deepEqual(errors, []);
       });
 
-    check('after an unsettled run, only the provider can give a final 4xx', async () => {
+    check('after a run that may have acted, only the provider can give a final 4xx', async () => {
       const failure = { isFailure: () => true };
       for (const [second, options, status, final] of [
         [() => respond(409), {}, 'outcome_unknown', 'unknown'],
@@ -106,7 +106,7 @@ for (const schema of ['idempotency', ...Object.keys(RELEASES)]) {
       );
       for (const status of [502, 502, 201]) assert.equal((await send()).status, status);
       assert.equal(attempts[2].mayHaveActed, true);
-      assert.deepEqual(reasons(), ['status 502', 'not performed, but an earlier run is unsettled']);
+      assert.deepEqual(reasons(), ['status 502', 'not performed, but an earlier run may have acted']);
     });
 
     check('a failure or a transient status is logged once, and reported', async () => {
@@ -296,7 +296,7 @@ test("a session with the extension's older library uses the older statements", a
   assert.equal((await attempt(stale, randomUUID(), 'single:v1', 'k', {}, refuse)).state, 'refused');
 });
 
-test("a duplicate that meets the owner's statement causes no error in the server's log", async () => {
+test("a duplicate that meets the worker's statement causes no error in the server's log", async () => {
   const owner = await pool.connect();
   const isBlocking = () =>
     select('SELECT count(*) > 0 FROM pg_stat_activity WHERE $1 = ANY (pg_blocking_pids(pid))', owner.processID);

@@ -32,7 +32,7 @@ impl<S: Sync> FromRequestParts<S> for Customer {
     }
 }
 
-/// The authenticated customer owns the key.
+/// The key belongs to the authenticated customer.
 pub fn scope_of(request: &Parts) -> Option<String> {
     request.extensions.get().map(|Customer(name)| name.clone())
 }

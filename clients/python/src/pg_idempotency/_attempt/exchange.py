@@ -30,7 +30,7 @@ class RouteAttempt:
     provider_key: str
     """The idempotency key to send to the provider. It is the same whenever the handler runs for this key."""
     number: int
-    """Counts the owners of this key, from 1."""
+    """Counts the runs for this key, from 1."""
     key: str = field(default="", kw_only=True)
     """The client's key, as the database stores it in `request_key`."""
     _has_lost_lease: Callable[[], bool] = field(default=bool, repr=False)
@@ -64,7 +64,7 @@ class RouteAttempt:
     def not_performed(self) -> None:
         """Declares that the handler certainly had no effect. Its response is not stored, and a retry runs it again.
 
-        In a route, raising `NotPerformedError` does not free the key.
+        In a route, raising `NotPerformedError` does not release the attempt.
         """
         self._is_declared_idle = True
 
@@ -122,7 +122,7 @@ class Exchange:
     async def claim(
         self, store: Store, route: Route, report: Report, request: dict[str, str], accept_encoding: str | None
     ) -> None:
-        """Raises `Skipped` or one of the package's errors, unless this request now owns the report's key."""
+        """Raises `Skipped` or one of the package's errors, unless this request has acquired the report's key."""
         assert report.key
         self.route, lease, report.outcome = route, Lease(report.key, route.lease), "failed"
         with report.sending_errors():
@@ -187,7 +187,7 @@ class Exchange:
             if self.replacement:  # Another decorator has caught Skipped.
                 raise self.replace(self.replacement)
             if not self.attempt or self._is_settled:
-                raise UnavailableError("the request does not own its key")
+                raise UnavailableError("the request does not hold its key")
             if not self._has_run:
                 self._require_client()
             elif not self._handlers:

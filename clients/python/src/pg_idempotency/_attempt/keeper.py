@@ -28,7 +28,7 @@ _recording: set["Keeper"] = set()
 
 
 class Ending(NamedTuple):
-    """How a request has ended. Without a result, the key is freed if `is_free`, and otherwise has no outcome."""
+    """How a request has ended. Without a result, the outcome is unknown, unless `is_free` releases the attempt."""
 
     note: str
     result: Result | None = None

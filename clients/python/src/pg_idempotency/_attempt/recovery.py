@@ -1,4 +1,4 @@
-"""The job that gives an outcome to the attempts of an operation that have none."""
+"""The recovery job, which reconciles an operation's unknown attempts."""
 
 import json
 from collections import Counter
@@ -59,7 +59,7 @@ NOT_YET: Final = NotYet.NOT_YET
 
 @dataclass(frozen=True)
 class Recovered:
-    """The decision that a request has ended. It is final."""
+    """The verdict that finishes an attempt. It is final."""
 
     response: Response | Result
     """What retries get: a `Response` for a route, with a status from 200 to 599, or a `Result` for the core function
@@ -76,7 +76,7 @@ class UnsettledAttempt:
     """The argument of `decide`: a key whose handler may have acted."""
 
     scope: str
-    """The owner of the key."""
+    """The user or tenant that the key belongs to."""
     key: str
     """The client's key."""
     provider_key: str
@@ -102,11 +102,11 @@ class RecoveryCounts:
     not_yet: int = 0
     """`decide` returned `NOT_YET`, or returned `RUN_AGAIN` before `attempt_timeout` had passed."""
     abandoned: int = 0
-    """The key was free, and its client did not return within the retention. Retries get 410."""
+    """The attempt was released, and its client did not return within the retention. Retries get 410."""
     raced: int = 0
     """A retry or another worker changed the key first, or held it for more than a second."""
     failed: int = 0
-    """`decide` or `record` raised an exception, or the decision was invalid. The key is unchanged, and is logged."""
+    """`decide` or `record` raised an exception, or the verdict was invalid. The key is unchanged, and is logged."""
     too_recent: int = 0
     """The latest run began less than `older_than` ago, so the key was skipped."""
 
@@ -132,11 +132,12 @@ def recover_attempts(
     attempt_timeout: float | timedelta = DEFAULT_ATTEMPT_TIMEOUT,
     schema: str = DEFAULT_SCHEMA,
 ) -> RecoveryCounts:
-    """Calls `decide` once for each key of `operation` that has no outcome, and commits each decision.
+    """Reconciles the attempts of `operation` whose outcome is unknown. Calls `decide` once for each of them.
 
-    `decide(attempt)` asks the provider, and returns `Recovered`, `RUN_AGAIN` or `NOT_YET`. No transaction is open
-    meanwhile. It may read on the connection, but must leave its writes to `Recovered.record`, because several workers
-    can decide the same key. An exception or any other result counts as `failed`, and the remaining keys are visited.
+    `decide(attempt)` asks the provider, and returns a verdict: `Recovered`, `RUN_AGAIN` or `NOT_YET`. No transaction is
+    open meanwhile, and each verdict is committed separately. `decide` may read on the connection, but must leave its
+    writes to `Recovered.record`, because several jobs can reconcile the same attempt. An exception or any other result
+    counts as `failed`, and the remaining keys are visited.
 
     `older_than` is the minimum time since a key's latest run began, and may be 0. `attempt_timeout` must be that of the
     operation's routes. Until it has passed, the run may still be working, so `RUN_AGAIN` counts as `NOT_YET`.
@@ -144,8 +145,8 @@ def recover_attempts(
     example by canceling the payment at the provider. No age proves that a frozen handler has stopped, so make your rows
     unique on the provider key.
 
-    A key that was freed by `not_performed()` or `RUN_AGAIN`, and whose client has not returned within the retention, is
-    abandoned; after `RUN_AGAIN`, only if `decide` returns that again.
+    `not_performed()` and `RUN_AGAIN` release an attempt. If its client does not retry within the retention, the job
+    abandons the attempt. After `RUN_AGAIN`, it first calls `decide` again, which must return the same verdict.
 
     The connection is synchronous, and its role needs `operate` access. Raises `InvalidArgumentError` for an invalid
     time, `InTransactionError` inside a transaction, `ConfigurationError` if the database objects are older than 0.6.0,
@@ -159,7 +160,7 @@ def recover_attempts(
     if database.in_transaction():
         raise InTransactionError(
             with_entry(
-                "recover_attempts() cannot run inside a transaction, because it commits each decision; commit first",
+                "recover_attempts() cannot run inside a transaction, because it commits each verdict; commit first",
                 "an-attempt-cannot-start",
             )
         )
@@ -198,7 +199,7 @@ def _list(database: Driver, schema: str, operation: str) -> Iterator[_Listed]:
 
 
 def _is_taken(database: Driver, key: Key) -> bool:
-    """Whether the key has got an outcome or a running owner since it was listed, which can be long ago."""
+    """Whether the attempt is now finished or in progress. It may have been listed long ago."""
     return database.commit(key.call("find_attempt", "pg_catalog.min(state)"))[0] not in _WITHOUT_OUTCOME_OR_LEASE
 
 
@@ -271,5 +272,5 @@ def _ask(database: Driver, decide: _Decide, attempt: UnsettledAttempt) -> object
 
 
 def _failed(key: Key) -> str:
-    logger.exception("could not recover a key: %s", fields(operation=key.operation, scope=key.scope, key=key.key))
+    logger.exception("could not reconcile an attempt: %s", fields(operation=key.operation, scope=key.scope, key=key.key))
     return "failed"

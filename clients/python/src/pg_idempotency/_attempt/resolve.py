@@ -1,4 +1,4 @@
-"""Records an operator's decision about one key of mode="attempt" that has no outcome."""
+"""Lets an operator reconcile one unknown attempt of mode="attempt"."""
 
 from enum import Enum
 from typing import Final
@@ -16,7 +16,7 @@ class RunAgain(Enum):
 
 
 RUN_AGAIN: Final = RunAgain.RUN_AGAIN
-"""The decision that the handler had no effect, so that the next retry runs it again."""
+"""The verdict that the handler had no effect, so that the next retry runs it again."""
 
 
 def resolve_attempt(
@@ -29,15 +29,15 @@ def resolve_attempt(
     operation: str = DEFAULT_OPERATION,
     schema: str = DEFAULT_SCHEMA,
 ) -> None:
-    """Records an operator's decision about a key of `mode="attempt"` whose outcome is unknown.
+    """Reconciles an unknown attempt of a route with `mode="attempt"`, by recording an operator's verdict.
 
     `scope` and `key` are the `scope` and `request_key` that the view `idempotency_attention` lists. Retries then get
-    `response`, whose status is 200 to 599; that decision is final. With `RUN_AGAIN`, the next retry runs the handler.
+    `response`, whose status is 200 to 599; that verdict is final. With `RUN_AGAIN`, the next retry runs the handler.
     `note` gives the reason, for the attempt's history. The connection is synchronous, and its role needs `operate`
     access. Commits unless a transaction is open.
 
     Raises `InvalidArgumentError` if the response could not be replayed, and `WrongStateError` if the attempt is
-    running or has ended, or if no attempt has this scope, operation and key.
+    in progress or finished, or if no attempt has this scope, operation and key.
     """
     schema = checked("schema", schema)
     verdict, result = ("retry", None) if response is RUN_AGAIN else ("completed", replayable(response))

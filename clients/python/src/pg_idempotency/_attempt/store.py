@@ -67,7 +67,7 @@ class LoopSignal(Signal):
 
 class Store(ABC):
     async def call(self, call: Call) -> Row:
-        """Commits one call. Each carries its owner's token, so it can be sent again on a new connection."""
+        """Commits one call. Each carries its run's fencing token, so it can be sent again on a new connection."""
         for _ in range(2):
             try:
                 with translated(call.schema, call.function):

@@ -46,7 +46,7 @@ class Attempt:
     request: Any
     """The request as the first caller passed it."""
     number: int
-    """Counts the owners of this key, from 1."""
+    """Counts the runs for this key, from 1."""
     lease_lost: bool = False
     """Becomes true if a renewal finds that the lease was lost. Start no further provider calls then."""
     _may_have_acted: bool = field(default=False, compare=False, repr=False)
@@ -77,7 +77,7 @@ def attempt(
     """Commits an attempt, calls the provider through `fn`, and stores its result, a JSON value or a `Result`.
 
     `record(connection, response)` runs in the transaction that completes the attempt, but not for a refusal. An
-    exception from `fn` is raised again and leaves the attempt unsettled, unless it is `NotPerformedError`. So does
+    exception from `fn` is raised again and leaves the outcome unknown, unless it is `NotPerformedError`. So does
     an interruption, such as `KeyboardInterrupt`. If `Attempt.may_have_acted` is true, return no refusal but the
     provider's.
 

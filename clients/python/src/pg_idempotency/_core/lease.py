@@ -1,4 +1,4 @@
-"""The statements of one owner of an attempt, which attempt() and mode="attempt" share."""
+"""The statements of one run of an attempt, which attempt() and mode="attempt" share."""
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
@@ -13,7 +13,7 @@ Send = Callable[[Call], Awaitable[Row]]
 DEFAULT_LEASE = 30.0
 DEFAULT_ATTEMPT_TIMEOUT = 900.0
 STATEMENT_WAIT = 0.1
-"""How long a duplicate waits for a statement of the key's owner. Giving up writes an error to the server's log."""
+"""How long a duplicate waits for a statement of the current worker. Giving up writes an error to the server's log."""
 NOT_STARTED = "the handler did not start"
 OUTCOME_UNKNOWN = "the outcome of the request with this idempotency key is not known yet"
 _BEGUN = f"{OUTCOME}, provider_key, request::text, attempt, extract(epoch FROM retry_after)::float8"
@@ -26,7 +26,7 @@ _CONVERTED = (
 
 
 class Lease:
-    """The calls of one owner of an attempt. Its coroutines suspend only if `send` does.
+    """The calls of one run of an attempt. Its coroutines suspend only if `send` does.
 
     A note is stored and logged, so it must not contain request data.
     """
@@ -50,7 +50,7 @@ class Lease:
         return self.key.finish(result, token=self.token, columns=columns)
 
     def end(self, function: str, note: str, *arguments: Argument) -> Call:
-        """Ends the ownership without a result."""
+        """Ends the run without a result."""
         return self.key.call(function, "state", self.token, text(note), *arguments)
 
     async def is_database_current(self, send: Send) -> bool:
@@ -95,7 +95,7 @@ class Lease:
             return True
 
     async def fail_if_transient(self, send: Send, status: int) -> str | None:
-        """Ends the attempt if the contract lists the status, and returns its state. A 0.5.0 database gives None."""
+        """Ends the run if the contract lists the status, and returns the new state. A 0.5.0 database gives None."""
         if status < _LOWEST_TRANSIENT_STATUS:
             return None
         note = f"transient status {status}"
@@ -109,7 +109,7 @@ class Lease:
         """Prevents another run, even of a repeatable operation."""
         self.warn(note)
         if not self._has_marked:
-            with suppress(WrongStateError):  # An operator has decided.
+            with suppress(WrongStateError):  # An operator has reconciled the attempt.
                 await send(self.end("mark_attempt_unknown", note))
             self._has_marked = True
 
@@ -142,7 +142,7 @@ class Lease:
         return "unknown"
 
     def warn(self, reason: str) -> None:
-        """Logs, once for this run, that the key is left without an outcome."""
+        """Logs, once for this run, that the attempt is left unfinished and may have acted."""
         if not self._has_warned:
             self._has_warned, key = True, self.key
             line = fields(operation=key.operation, scope=key.scope, key=key.key, reason=reason)
@@ -160,7 +160,7 @@ def _has_old_library(error: Exception) -> bool:
 
 
 def require_finished(state: str, retry_after: float | None = None) -> None:
-    """Raises the error for a key that has no stored response and that the caller does not own."""
+    """Raises the error for a key that has no stored response and that the caller has not acquired."""
     if state == "in_progress":
         error = InProgressError("a request with this idempotency key is in progress")
         error.retry_after = retry_after

@@ -50,14 +50,14 @@ class OutcomeEvent:
     - `unknown`: the request left the key `unknown`, could not record its outcome, or found the key `unknown` (409,
       or 500 if the contract has `reconcile` set to false).
     - `freed`: the handler called `not_performed()`, or its transaction rolled back with a status below 500.
-    - `failed`: another failure that a retry may resolve, such as a rollback with a 5xx status, a failed run of a
+    - `failed`: another failure after which a retry may succeed, such as a rollback with a 5xx status, a failed run of a
       repeatable route, or an unavailable database.
     - `rejected`: the key or the request was not acceptable, so the key was not reserved.
     """
     operation: str
     """The route's operation."""
     scope: str | None
-    """The owner of the key, or None if the key is None."""
+    """The user or tenant that the key belongs to, or None if the key is None."""
     key: str | None
     """The client's key, or None if it or the scope is invalid. Do not use it or the scope as a metric's label."""
     mode: Mode

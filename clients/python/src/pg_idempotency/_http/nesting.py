@@ -16,8 +16,8 @@ _NOT_COMPARED = ("key_from", "is_failure", "on_outcome", "attempt_pool")
 def check_nested(outer: Route, inner: Route, route_name: str, *, holds_key: bool) -> None:
     """Call this before the handler runs. `route_name` must not contain request data.
 
-    If the outer adapter `holds_key`, an essential difference raises `ConfigurationError`, and the caller must free the
-    key. Every other difference is logged once.
+    If the outer adapter `holds_key`, an essential difference raises `ConfigurationError`, and the caller must roll
+    back or release the attempt. Every other difference is logged once.
     """
     names = _differences(outer, inner)
     if not names:
@@ -35,11 +35,11 @@ def check_nested(outer: Route, inner: Route, route_name: str, *, holds_key: bool
 
 
 def check_exemption(route_name: str, *, holds_key: bool) -> None:
-    """Call this if an adapter exempts the request. If an outer one `holds_key`, the caller must free the key."""
+    """Call this if an adapter exempts the request. If an outer one `holds_key`, the caller must give the key up."""
     if holds_key:
         raise setup_error(
-            f"{route_name}: the route's adapter runs inside another adapter, which would ignore its exempt; "
-            "exempt the route from the outer adapter too",
+            f"{route_name}: the route's adapter runs inside another adapter, which would protect a request that "
+            "the route exempts; exempt the route from the outer adapter too",
             "two-adapters-conflict",
         )
 

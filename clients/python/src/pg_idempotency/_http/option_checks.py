@@ -117,7 +117,7 @@ _ONLY_IN: dict[str, Mode] = {
     "attempt_pool": "attempt",
 }
 ARGUMENTS = {
-    "scope": Form("a function that returns the owner of the key", callable),
+    "scope": Form("a function that returns the user or tenant that the key belongs to", callable),
     "session": optional(Form("a function that provides the session, or a scoped_session", callable)),
     "using": Form("the alias of a database in DATABASES", is_text),
 }

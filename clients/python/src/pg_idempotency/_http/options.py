@@ -126,7 +126,7 @@ class Options(TypedDict, total=False):
     """
     attempt_timeout: float | timedelta
     """Attempt mode: how long the lease of a running handler is renewed; at least 0.001. The key then becomes `unknown`,
-    but a later response is still stored unless an operator has decided. Default: 900.
+    but a later response is still stored unless an operator has reconciled the attempt. Default: 900.
     """
     attempt_pool: Any
     """Attempt mode: a dedicated SQLAlchemy `Engine` for the package's statements, or in FastAPI also an `AsyncEngine`.

@@ -11,7 +11,7 @@ class Rule(NamedTuple):
     transaction: Literal["commit", "roll back"]
     """A commit stores the response with the handler's work. A rollback frees the key."""
     attempt: Literal["store", "no outcome"]
-    """Without an outcome, the key becomes `unknown`, or is released if its operation is repeatable."""
+    """If nothing is stored, the attempt becomes unknown, or is released if its operation is repeatable."""
 
 
 # Only a 4xx status can have its own row: a success must commit, and a 5xx is a failure.

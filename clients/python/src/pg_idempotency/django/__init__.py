@@ -53,12 +53,14 @@ def idempotent(
 ) -> Callable[[View], View]:
     """Runs a view function or method once per Idempotency-Key, which it stores in the database `using`.
 
-    `scope(request)` returns the authenticated owner of the key: a string of 1 to 255 bytes, an integer, a UUID or
-    `UNPROTECTED`. With any other result, the request gets 500. Place the decorator below `@api_view` or `@api.post`,
-    and below any decorator that checks permissions. Raises `ConfigurationError` above the first two, on a class and
-    directly on `dispatch`. With `method_decorator(..., name="dispatch")`, it protects the class's write methods,
-    after the checks in `dispatch`; work in `dispatch` itself is not protected, and causes a warning. With django-ninja,
-    the OpenAPI schema shows the header and the error responses.
+    `scope(request)` returns the authenticated user or tenant that the key belongs to: a string of 1 to 255 bytes, an
+    integer, a UUID or `UNPROTECTED`. With any other result, the request gets 500.
+
+    Place the decorator below `@api_view` or `@api.post`, and below any decorator that checks permissions. Raises
+    `ConfigurationError` above the first two, on a class and directly on `dispatch`. With
+    `method_decorator(..., name="dispatch")`, it protects the class's write methods, after the checks in `dispatch`;
+    work in `dispatch` itself is not protected, and causes a warning. With django-ninja, the OpenAPI schema shows the
+    header and the error responses.
 
     Inside `idempotent_patterns`, a replay also skips the decorators between `@api_view` and this one, and those on a
     method. Exempt a view that has a check there.

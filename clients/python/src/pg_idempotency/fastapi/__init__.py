@@ -31,10 +31,11 @@ class Idempotency:
     """Protects routes, so that they run once per Idempotency-Key.
 
     `session` is the dependency that provides the handlers' Session or AsyncSession. `scope` is a dependency that
-    authenticates the request and returns the owner of the key: a string of 1 to 255 bytes, an integer, a UUID or
-    `UNPROTECTED`. With any other result, the request gets 500. With `mode="attempt"`, both also run for requests
-    without a key. The session then only provides the connection settings, and `attempt_pool` can replace it. The
-    options are defaults, which each route can override.
+    authenticates the request and returns the user or tenant that the key belongs to: a string of 1 to 255 bytes, an
+    integer, a UUID or `UNPROTECTED`. With any other result, the request gets 500.
+
+    With `mode="attempt"`, both dependencies also run for requests without a key. The session then only provides the
+    connection settings, and `attempt_pool` can replace it. The options are defaults, which each route can override.
     """
 
     def __init__(
@@ -95,7 +96,7 @@ class Idempotency:
           10 seconds, or 0.25 seconds if there are background tasks. While the database is unavailable, the response to
           an unhandled exception waits for up to 60 seconds.
         - After a disconnect, `request.is_disconnected()` stays false until the response is complete. If a middleware
-          cancels the handler, or the server does while the client is connected, the key has no outcome.
+          cancels the handler, or the server does while the client is connected, the outcome is unknown.
         - If another decorator calls a `def` handler directly in the event loop, a keyed request gets 500. Declare that
           handler with `async def`.
         - Trio is not supported.

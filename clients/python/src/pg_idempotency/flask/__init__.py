@@ -35,8 +35,9 @@ class Idempotency:
     `db.session` exists only during a request, as in Alchemical, pass `lambda: db.session`. With `mode="attempt"`, the
     session only provides the connection settings, and `attempt_pool` can replace it.
 
-    `scope()` returns the authenticated owner of the key: a string of 1 to 255 bytes, an integer, a UUID or
-    `UNPROTECTED`. With any other result, the request gets 500. The options are defaults, which each route can override.
+    `scope()` returns the authenticated user or tenant that the key belongs to: a string of 1 to 255 bytes, an integer,
+    a UUID or `UNPROTECTED`. With any other result, the request gets 500. The options are defaults, which each route can
+    override.
     """
 
     def __init__(

@@ -183,7 +183,7 @@ async def _run_async(context: _Context, handler: Callable[[], Awaitable[Any]]) -
 
 
 async def _uninterrupted(claim: Coroutine[Any, Any, None]) -> None:
-    """A canceled statement may still commit. A claim that finishes can instead free the key again."""
+    """A canceled statement may still commit. A claim that finishes can instead release the attempt."""
     task = start_task(claim)
     task.add_done_callback(lambda _: task.cancelled() or task.exception())  # Nobody may be left to read it.
     await asyncio.shield(task)
