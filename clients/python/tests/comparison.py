@@ -70,7 +70,7 @@ def run(database, send, headers, *, clean=True):
 
 
 def compare(database, send, status, expected_rows, *, stored=True, keyed_rows=None):
-    """`keyed_rows` declares one of the exceptions that docs/http.md lists."""
+    """`keyed_rows` declares one of the exceptions that docs/transaction-mode.md lists."""
     plain = run(database, send, {})
     assert (plain.status, plain.rows) == (status, list(expected_rows))
     check(database, send, plain if keyed_rows is None else plain._replace(rows=list(keyed_rows)), stored)
@@ -116,7 +116,7 @@ def programs(kinds, count):
 
 
 def compare_program(database, send, program, keep):
-    """The rules of docs/http.md, stated in terms of the run without a key."""
+    """The rules of docs/transaction-mode.md, stated in terms of the run without a key."""
     plain = run(database, send, {})
     assert plain.status == program.status
     is_final = not program.raises and program.status not in NOT_FINAL

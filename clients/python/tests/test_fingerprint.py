@@ -1,4 +1,4 @@
-"""Digests against the definition in docs/http-reference.md, in the direct form that release 0.3.0 computed."""
+"""Digests against the definition in docs/stored-format.md, in the direct form that release 0.3.0 computed."""
 
 import json
 import random

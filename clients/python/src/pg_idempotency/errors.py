@@ -262,7 +262,7 @@ def is_lost(error: BaseException) -> bool:
 
 
 def differing_paths(detail: str) -> list[str]:
-    """Returns the paths in the DETAIL of a mismatch, whose format docs/reference.md defines."""
+    """Returns the paths in the DETAIL of a mismatch, whose format docs/reference-errors.md defines."""
     paths = detail.partition("Differing paths: ")[2].removesuffix(".").removesuffix(", and possibly more")
     return re.split(r", (?=/|…|\.\.\.)", paths) if paths else []
 

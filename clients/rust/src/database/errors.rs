@@ -242,7 +242,7 @@ impl Error {
         self.has_sqlstate("25006")
     }
 
-    /// Returns the paths that a mismatch lists, in the format of docs/reference.md#differing-paths.
+    /// Returns the paths that a mismatch lists, in the format of docs/reference-errors.md#differing-paths.
     pub(crate) fn differing_paths(&self) -> Option<Vec<&str>> {
         let detail = reported(self.cause()?)?.detail()?;
         let list = detail.strip_prefix("Reason: idempotency_request_mismatch. Differing paths: ")?.strip_suffix('.')?;

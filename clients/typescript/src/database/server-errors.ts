@@ -93,7 +93,7 @@ export function classify(error: unknown): errors.IdempotencyError | undefined {
 export const unavailableError = (cause: unknown): errors.UnavailableError =>
   new errors.UnavailableError('the database could not complete the request', { cause });
 
-/** The paths that the DETAIL of a mismatch lists, in the format that docs/reference.md defines. */
+/** The paths that the DETAIL of a mismatch lists, in the format that docs/reference-errors.md defines. */
 export function differingPaths({ cause }: errors.RequestMismatchError): string[] {
   const list = /Differing paths: (.*?)(?:, and possibly more)?\.$/s.exec((cause as DriverError)?.detail ?? '')?.[1];
   return list?.split(/, (?=\/|…|\.\.\.)/) ?? [];

@@ -1,4 +1,4 @@
-//! The request fingerprint. docs/http-reference.md defines it; a change would make retries mismatch.
+//! The request fingerprint. docs/stored-format.md defines it; a change would make retries mismatch.
 
 mod form;
 mod json;

@@ -1,4 +1,4 @@
-// The digest of a request body. docs/http-reference.md defines it; a change would make retries mismatch.
+// The digest of a request body. docs/stored-format.md defines it; a change would make retries mismatch.
 import { createHash, type Hash } from 'node:crypto';
 import { Bytes } from '../bytes.js';
 import { partition } from '../text.js';

@@ -1,4 +1,4 @@
-"""The canonical form of a query string or a form, as docs/http-reference.md defines it.
+"""The canonical form of a query string or a form, as docs/stored-format.md defines it.
 
 Pairs are sorted in small batches that are then merged, because a Python object for each pair of a large body would
 need many times the body's size.

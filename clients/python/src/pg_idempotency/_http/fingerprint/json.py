@@ -1,4 +1,4 @@
-"""The canonical form of a JSON document, as docs/http-reference.md defines it.
+"""The canonical form of a JSON document, as docs/stored-format.md defines it.
 
 json.loads needs up to 70 times the document's size and holds the GIL until it returns, so only a small document uses
 it. This parser copies tokens into one buffer instead, and each of its steps is short.
