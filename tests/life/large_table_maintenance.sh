@@ -17,7 +17,7 @@ for edition in extension sql_edition; do
     export PGDATABASE=$edition
     run -c 'CREATE SCHEMA idempotency'
     if [ $edition = extension ]; then run -c 'CREATE EXTENSION idempotency'; else run -f "$ROOT/sql/hosted/idempotency.sql"; fi
-    run -c "$(advice '^ALTER TABLE .* SET .autovacuum')"
+    run -c "$(advice '^ALTER TABLE')"
     # Eight retention periods of ascending keys, of which one in a hundred remains as a tombstone. The last is not purged.
     run >/dev/null <<'SQL'
 SELECT configure_operation('a:v1', '{"retention": "1 day"}');
