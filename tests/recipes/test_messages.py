@@ -1,4 +1,4 @@
-"""docs/messages.md and docs/jobs.md. See also test_transactions.py."""
+"""docs/messages.md, docs/message-history.md and docs/jobs.md. See also test_transactions.py."""
 
 import itertools
 
@@ -68,7 +68,7 @@ def test_import_continues_after_an_error(database):
 
 @pytest.mark.extension
 def test_move_from_consume_once_includes_a_running_call(database):
-    recipe, message = Recipe("messages.md", "Starting with a history"), "0f9d1a52-6c1e-4b7a-9e0d-3a5b8c7d6e4f"
+    recipe, message = Recipe("message-history.md", "From consume_once"), "0f9d1a52-6c1e-4b7a-9e0d-3a5b8c7d6e4f"
     database.execute("INSERT INTO idempotency.account VALUES (1, 0)")
     credit, move = f"SELECT idempotency.consume_once('billing', '{message}', 1, 50)", recipe.between("BEGIN", "COMMIT")
     overlap(database, lambda one: one.execute(credit), lambda other: run(other, move)).result()

@@ -1,4 +1,4 @@
-"""docs/external-calls.md: second cards, webhooks and workers, with an attempt in each state."""
+"""docs/external-calls.md and docs/second-cards.md: workers and webhooks, with an attempt in each state."""
 
 import psycopg
 import pytest
@@ -45,7 +45,7 @@ ENDED = {"unused": None, "abandoned": "abandoned", "refused": "refused", "erased
 @pytest.fixture
 def shop(database):
     database.execute(WORKER.find("configure_operation"))
-    Recipe(PAGE, "Second cards and webhooks", "A second card", "Webhooks").define(database)
+    Recipe("second-cards.md", "The example", "A second card", "Webhooks").define(database)
     return database
 
 
@@ -153,7 +153,7 @@ def test_webhook_arrives_before_the_packages_record(shop):
 
 
 def test_second_card_after_a_worker_has_released_the_try(shop):
-    claim = Recipe(PAGE, "Claiming stale attempts").find("claim_stale_attempts")
+    claim = Recipe(PAGE, "Take over from a crashed worker").find("claim_stale_attempts")
     run(shop, [BEGIN, RELEASE, claim, RELEASE, claim, RELEASE])
     assert begin(shop, 2) == "acquired"
 
@@ -167,7 +167,7 @@ def test_replaced_worker_writes_nothing(shop):
 
 
 def test_two_workers_claim_an_attempt_once(database):
-    recipe = Recipe(PAGE, "Claiming stale attempts").define(database)
+    recipe = Recipe(PAGE, "Take over from a crashed worker").define(database)
     first = run(database, [BEGIN.replace("token", "provider_key"), EXPIRE])
     claim, claimed = recipe.find("claim_stale_attempts").removesuffix("\\gset"), []
 
@@ -179,7 +179,7 @@ def test_two_workers_claim_an_attempt_once(database):
 
 
 def test_worker_backs_off_and_stops(database):
-    recipe = Recipe(PAGE, "Claiming stale attempts").define(database)
+    recipe = Recipe(PAGE, "Take over from a crashed worker").define(database)
     first = run(database, [BEGIN.replace("token", "provider_key")])
     claim, back_off = recipe.find("claim_stale_attempts"), recipe.find("renew_attempt").replace("1 second", "1 hour")
     for number in range(2, 11):
@@ -194,22 +194,22 @@ def test_worker_backs_off_and_stops(database):
 
 
 def test_two_operators_decide_once(database):
-    recipe = Recipe(PAGE, "Unknown outcomes")
-    run(database, recipe.between("begin_attempt", "mark_attempt_unknown"))
+    recipe = Recipe("recovery.md", "Reconcile by hand")
+    run(database, recipe.between("begin_attempt", "pg_sleep"))
     verdict = recipe.find("reconcile_attempt")
     second = overlap(database, lambda one: one.execute(verdict), lambda two: two.execute(verdict.replace("AB", "CD")))
     assert isinstance(second.exception(), psycopg.errors.ObjectNotInPrerequisiteState)
 
 
 def test_verdict_for_an_outage_skips_running_requests(database):
-    recipe = Recipe("reference.md", "Verdicts by hand")
+    recipe = Recipe("recovery.md", "Reconcile by hand")
     crash, verdict = recipe.find("begin_attempt"), recipe.find("WITH outage")
     database.execute(crash.replace("1 millisecond", "1 hour"))
     database.execute(f"{EXPIRE} WHERE request_key <> 'k-1'")
     assert [[row.request_key for row in database.execute(verdict)] for _ in range(2)] == [["k-2", "k-3"], []]
 
 
-def test_next_owner_resumes_after_a_crash(database):
+def test_next_worker_resumes_after_a_crash(database):
     recipe = Recipe(PAGE, "Several steps").define(database)
     variables = run(database, recipe.between("begin_attempt", "checkpoint_attempt"))
     resume = recipe.find("recovery_point")

@@ -45,7 +45,6 @@ CASES = {
     "debit": account("Debit an account once", "debit_once", 1900, ("1", "debit:v1", "checkout-1"), ("100", "101")),
     "credit": account("Credit an account from a message", "consume_once", 2050, None, ("50)", "51)")),
     "refund": account("Credit an account from a message", "md5", 2030, None, ("30)", "31)")),
-    "batch_credit": account("Credit a batch with one statement", "WITH batch", 2055),
     "transfer": Case(
         Recipe("accounts.md", "A transfer between two accounts"), "run_once", "ledger", [700, 300],
         ("ada", "transfer:v1", "t-1"), ("300", "301"), "SELECT array_agg(cents ORDER BY wallet_id) FROM wallet",
