@@ -10,7 +10,7 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: An operation has more than 10 stale or unknown attempts
+          summary: An operation has more than 10 unknown attempts
           description: >-
             Customers may have been charged and received an error. Check the latest deployment, the provider and the
             recovery job.

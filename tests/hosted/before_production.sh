@@ -38,8 +38,8 @@ for edition in sql_edition extension; do
         -c "UPDATE idempotency.processed_message SET processed_at = now() - interval '91 days'" \
         -c "UPDATE idempotency.accepted_message SET accepted_at = now() - interval '91 days'"
 
-    # The crontab's command, without its five time fields, and connected to this database.
-    job=$(blocks crontab | cut -d ' ' -f 6- | sed -E "s|postgresql://[^ ]+|postgresql://jobs@/$edition|")
+    # The crontab's variable and command, without the five time fields, and connected to this database.
+    job=$(blocks crontab | sed -E "s|^[*]([^ ]* ){5}||; s|postgresql://[^ ]+|postgresql://jobs@/$edition|")
     PATH=$(dirname "$PSQL"):$PATH sh -c "$job"
     is '  the scheduled command purges the expired key' "$(alerts) $(request old) $(request recent)" 'AttemptOverdue f t'
     is '  and the failed request without reconciliation' "$(states app:v1)" ''

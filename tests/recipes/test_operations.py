@@ -1,4 +1,4 @@
-"""docs/recovery.md: settling the keys of chosen routes, and moving a route to another operation."""
+"""docs/recovery.md: reconciling the keys of chosen routes, and moving a route to another operation."""
 
 import psycopg
 import pytest
@@ -6,7 +6,7 @@ from faults import expire_leases, value
 from manual import Recipe, blocks
 from psycopg.types.json import Jsonb
 
-LIST, SETTLE = blocks("recovery.md", "Settle chosen keys", "sql")
+LIST, SETTLE = blocks("recovery.md", "Reconcile chosen keys", "sql")
 [COPY] = blocks("recovery.md", "Change a route's operation", "sql")
 BEGIN = "SELECT * FROM idempotency.begin_attempt('ada', %s, %s, %s)"
 ENDINGS = {
@@ -73,7 +73,7 @@ def test_only_the_chosen_routes_are_settled(database: psycopg.Connection) -> Non
 
 
 def test_no_key_of_a_moved_route_runs_again(database: psycopg.Connection) -> None:
-    Recipe("http.md", "Without reconciliation").define(database)
+    Recipe("attempt-mode.md", "Without reconciliation").define(database)
     send(database, "/invitations", "completed")
     send(database, "/payments", "completed")
     database.execute(COPY)  # A later copy must skip these keys.

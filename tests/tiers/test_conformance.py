@@ -75,5 +75,8 @@ def test_manual():
 def test_payment_tables():
     """The tests of the payment recipe run examples/http/schema.sql instead of the manual's copy."""
     [block] = re.findall(r"(?ms)^```sql\n(.*?)^```$", (ROOT / "docs/payments.md").read_text())
-    schema = (ROOT / "examples/http/schema.sql").read_text()
-    assert [part for part in block.split("\n\n") if part not in schema] == []
+    schema, *parts = (
+        " ".join(re.sub(r"--.*", "", sql).split())  # The manual has shorter lines and comments.
+        for sql in [(ROOT / "examples/http/schema.sql").read_text(), *block.split("\n\n")]
+    )
+    assert [part for part in parts if part not in schema] == []
