@@ -9,7 +9,7 @@ from sphinx import addnodes  # type: ignore[import-not-found]
 # For each kind of code: its pattern, the page whose tables define it, and a phrase that longer queries match.
 KINDS = (
     (re.compile(r"\b[45]\d\d\b"), "http-reference", "HTTP {0} error"),
-    (re.compile(r"\b(?:\d[0-9A-Z]|P0|XX)[0-9A-Z]{3}\b"), "reference", "SQLSTATE {0} error"),
+    (re.compile(r"\b(?:\d[0-9A-Z]|P0|XX)[0-9A-Z]{3}\b"), "reference-errors", "SQLSTATE {0} error"),
 )
 # Its numbers are measurements.
 NOT_INDEXED = "benchmarks"

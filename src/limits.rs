@@ -1,5 +1,5 @@
 //! The limits on arguments and stored values. `sql/limits.sql` defines them for SQL code, and the regression test
-//! `limits_agree` compares both files with `docs/reference.md`.
+//! `limits_agree` compares both files with `docs/reference-errors.md`.
 
 /// Upper bounds on the records that any release may have stored. Lookups, comparisons and replays use these bounds, so
 /// that lowering a limit on new input never makes an existing record unusable. Never lower them.

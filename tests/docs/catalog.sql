@@ -1,5 +1,5 @@
--- Lists, as JSON, the public functions, views, composite types, tables and settings that docs/reference.md must describe.
--- Objects whose comment begins with "Internal:" are omitted; the page may still name them.
+-- Lists, as JSON, the public functions, views, composite types, tables and settings that the reference must describe.
+-- Objects whose comment begins with "Internal:" are omitted; the reference may still name them.
 LOAD 'idempotency';
 -- Prints the extension's types without their schema.
 SET search_path = idempotency, public;

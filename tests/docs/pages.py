@@ -5,8 +5,8 @@
     pages.py ROOT session CHAPTER FOLDER     that chapter as a psql script; its Python blocks are written to FOLDER
     pages.py ROOT judge CHAPTER              what psql printed, on standard input, against what the page says
     pages.py ROOT links                      links and anchors of every page, and how long the pages are
-    pages.py ROOT reference                  docs/reference.md against the extension's objects: catalog.sql's answer
-                                             on standard input
+    pages.py ROOT reference                  docs/reference*.md and docs/deprecated.md against the extension's objects:
+                                             catalog.sql's answer on standard input
 
 A chapter is what stands under a heading of the first or second level, or a whole tutorial. Its blocks are run in their
 order:
@@ -33,9 +33,11 @@ RUN = ("sql", "python")
 FENCE = re.compile(r"^(`{3,})\s*(\S*)\s*(.*)$")
 HEADING = re.compile(r"^(#{1,6})\s+(.*?)\s*#*$")
 LINK = re.compile(r"!?\[(?:[^\[\]]|\[[^\]]*\])*\]\(\s*<?([^)\s>]+)>?[^)]*\)")
+# A row of the table of functions in docs/reference.md, which links to the function's heading.
+INDEX_ROW = re.compile(r"^\| \[`(\w+)`\]\([\w.-]+#\1\) \|", re.MULTILINE)
 ERROR = re.compile(r"(?:ERROR|FATAL):  ([0-9A-Z]{5}):")
 
-# The front page and the others, the reference apart, which is looked up and not read.
+# In lines.
 LONGEST_FRONT_PAGE = 250
 LONGEST_PAGE = 400
 # The pages whose sections build on each other.
@@ -260,8 +262,8 @@ def check_links(root: Path) -> Iterator[str]:
             elif wanted and target in pages and wanted not in pages[target].anchors:
                 yield f"{where} line {line}: no heading has the anchor {to}"
     for page in manual(root):
-        longest = {"readme": LONGEST_FRONT_PAGE, "reference": None}.get(page.name, LONGEST_PAGE)
-        if longest and page.length > longest:
+        longest = LONGEST_FRONT_PAGE if page.name == "readme" else LONGEST_PAGE
+        if page.length > longest:
             yield f"{page.path.relative_to(root)}: {page.length} lines, and {longest} are the limit"
 
 
@@ -281,9 +283,10 @@ def reasons(root: Path) -> set[str]:
 
 def check_reference(root: Path, catalog: Catalog) -> Iterator[str]:
     """Every object has its place, and its signature or its columns stand there as the catalog has them."""
-    path = root / "docs" / "reference.md"
-    page, source = read(path), path.read_text(encoding="utf-8")
-    headings = " ".join(heading for _, heading in page.headings)
+    pages = [page for page in manual(root) if page.name.startswith("reference") or page.name == "deprecated"]
+    source = "\n".join(page.path.read_text(encoding="utf-8") for page in pages)
+    indexed = INDEX_ROW.findall((root / "docs" / "reference.md").read_text(encoding="utf-8"))
+    headings = " ".join(heading for page in pages for _, heading in page.headings)
     text = " ".join(re.sub(r"^```.*?^```$", "", source, flags=re.DOTALL | re.MULTILINE).split())
     named = set(re.findall(r"`([^`]+)`", text))
     for entry in catalog["entries"]:
@@ -293,15 +296,18 @@ def check_reference(root: Path, catalog: Catalog) -> Iterator[str]:
                 yield f"no heading names the {kind} {name}"
         elif name not in named:
             yield f"no place for the {kind} {name}"
+        if kind == "function" and name not in indexed:
+            yield f"docs/reference.md does not list the function {name}"
         if signature and len(parts) <= MOST_ARGUMENTS:
             if signature not in text:
                 yield f"not as the catalog has it: {signature}"
         else:
             yield from (f"no place for {part} of the {kind} {name}" for part in parts if part not in named)
     known = {entry["name"] for entry in catalog["entries"]} | set(catalog["others"])
-    for line, heading in page.headings:
-        gone = [word for word in re.findall(r"\b[a-z]+(?:_[a-z]+)+\b", heading) if word not in known]
-        yield from (f"docs/reference.md line {line}: the extension has no {word}" for word in gone)
+    for page in pages:
+        for line, heading in page.headings:
+            gone = [word for word in re.findall(r"\b[a-z]+(?:_[a-z]+)+\b", heading) if word not in known]
+            yield from (f"docs/{page.path.name} line {line}: the extension has no {word}" for word in gone)
     yield from (f"no place for {reason}" for reason in sorted(reasons(root)) if reason not in named)
 
 

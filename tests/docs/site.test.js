@@ -95,7 +95,7 @@ test('every mermaid block becomes a diagram', async (t) => {
 });
 
 for (const [query, result] of [
-  ['debit_once', 'reference.html#debit-once'],
+  ['debit_once', 'reference-accounts.html#debit-once'],
   ['set_retention', 'python/pg_idempotency.html#pg_idempotency.set_retention'],
   ['transactionalPool', 'typescript/index.html#ts-index-transactionalpool'],
 ]) {
@@ -134,6 +134,28 @@ test('on a desktop, 88 columns of code fit, and a longer line wraps instead of s
   );
   assert.deepEqual(full, short);
   assert.equal(long.width, short.width);
+});
+
+test('on a phone, code wraps, and only printed output scrolls', async (t) => {
+  const page = await openTab(t, 360);
+  const scrolling = [];
+  for (const name of manual) {
+    await page.goto(base + name.replace(/md$/, 'html'));
+    const blocks = page.locator('article div:not(.highlight-text, .highlight-mermaid) > .highlight > pre');
+    const tooWide = await blocks.evaluateAll((all) =>
+      all.filter((block) => block.scrollWidth > block.clientWidth).map((block) => block.textContent.slice(0, 40)),
+    );
+    scrolling.push(...tooWide.map((start) => `${name}: ${start}`));
+  }
+  assert.deepEqual(scrolling, []);
+
+  await page.goto(`${base}deprecated.html`);
+  const scrolls = (language) =>
+    page.locator(`.highlight-${language} pre`).first().evaluate((block) => {
+      block.textContent = ' column |'.repeat(20);
+      return block.scrollWidth > block.clientWidth;
+    });
+  assert.deepEqual({ sql: await scrolls('sql'), text: await scrolls('text') }, { sql: false, text: true });
 });
 
 test("a phone shows an option's meaning at full width, with its column's heading", async (t) => {
@@ -185,7 +207,7 @@ test('the API pages start with the entry point, and show no private name', () =>
 
 test("a heading has GitHub's anchor", async (t) => {
   const page = await openTab(t, 1280);
-  await page.goto(`${base}reference.html#debit_once`);
+  await page.goto(`${base}reference-accounts.html#debit_once`);
   assert.equal(await page.locator(':target').count(), 1);
 });
 

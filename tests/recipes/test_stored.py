@@ -1,4 +1,4 @@
-"""docs/reference.md, "What is stored": who can read each item, and what erasure leaves."""
+"""docs/reference-views.md, "What is stored": who can read each item, and what erasure leaves."""
 
 import uuid
 

@@ -33,9 +33,8 @@ def test_links(sh):
 
 
 @pytest.mark.docs
-@pytest.mark.parametrize("name", ["old_links", "messages", "rules"])
-def test_guides(sh, name):
-    sh.run('python3 -B tests/docs/guides.py "$1"', name)
+def test_pages_that_messages_name(sh):
+    sh.run("python3 -B tests/docs/guides.py")
 
 
 @pytest.mark.docs

@@ -41,9 +41,9 @@ echo '[a](docs/second.md#gone) ![b](no.svg) [c](#gone) [d](https://example.org/#
 check 'links that do not' \
     'README.md line 19: no heading has the anchor docs/second.md#gone|README.md line 19: there is no no.svg|README.md line 19: no heading has the anchor #gone' \
     "$(said links)"
-seq 401 >"$TREE/docs/long.md"
-check 'a page that is too long' 'docs/long.md: 401 lines, and 400 are the limit' "$(said links | tr '|' '\n' | tail -n 1)"
-rm "$TREE/docs/long.md"
+seq 401 >"$TREE/docs/reference.md"
+check 'a page that is too long' 'docs/reference.md: 401 lines, and 400 are the limit' "$(said links | tr '|' '\n' | tail -n 1)"
+rm "$TREE/docs/reference.md"
 
 mkdir "$WORK/programs"
 pages session second/did-it-commit "$WORK/programs" >"$WORK/session"
@@ -76,19 +76,30 @@ catalog='{"others": ["f_g"], "entries": [
     {"kind": "view", "name": "v_w", "signature": null, "parts": ["one"]},
     {"kind": "setting", "name": "s.t", "signature": null, "parts": []}]}'
 cat >"$TREE/docs/reference.md" <<'MD'
+| [`f_g`](deprecated.md#f_g) | Does nothing |
+MD
+cat >"$TREE/docs/deprecated.md" <<'MD'
 ### f_g
 `f_g(a text)
 → text`
+MD
+cat >"$TREE/docs/reference-views.md" <<'MD'
 ### v_w
 `one`, `s.t`, `22023`, `idempotency_no`
 MD
 check 'a reference that is whole' '' "$(said reference <<<"$catalog")"
 cat >"$TREE/docs/reference.md" <<'MD'
+| [`f_g`](deprecated.md#another) | Does nothing |
+MD
+check 'an index that does not lead to a function' 'docs/reference.md does not list the function f_g' \
+    "$(said reference <<<"$catalog")"
+rm "$TREE/docs/deprecated.md"
+cat >"$TREE/docs/reference-views.md" <<'MD'
 ### f_g, old_f
 `f_g(a int) → text`
 MD
 check 'one that is not' \
-    'not as the catalog has it: f_g(a text) → text|no heading names the view v_w|no place for one of the view v_w|no place for the setting s.t|docs/reference.md line 1: the extension has no old_f|no place for 22023|no place for idempotency_no' \
+    'docs/reference.md does not list the function f_g|not as the catalog has it: f_g(a text) → text|no heading names the view v_w|no place for one of the view v_w|no place for the setting s.t|docs/reference-views.md line 1: the extension has no old_f|no place for 22023|no place for idempotency_no' \
     "$(said reference <<<"$catalog")"
 
 # A copy of the script reads the quick start of the stub tree.

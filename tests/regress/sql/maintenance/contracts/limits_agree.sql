@@ -1,7 +1,7 @@
 -- Each limit in the reference is the one that calls enforce. The extension's calls use src/limits.rs, and contracts and
 -- the SQL edition's calls use sql/limits.sql.
 \i tests/regress/helpers/start.psql
-\set reference `sed -n '/^## Limits/,/^## [^L]/p' docs/reference.md`
+\set reference `sed -n '/^## Limits/,/^## [^L]/p' docs/reference-errors.md`
 CREATE TABLE t.documented AS
 SELECT m[1] AS name, replace(m[2], ',', '')::int * CASE m[3] WHEN 'MiB' THEN 1048576 ELSE 1 END AS value
   FROM regexp_matches(:'reference', '^\| ([^|]+) \| ([0-9,]+) (\w+) \|$', 'gn') AS m;
