@@ -223,7 +223,7 @@ async function recover<Tx>(
     if (step !== 'decide' && isConnectionError(error)) throw error;
     // The message of a database error can quote a row or the response.
     const message = sqlstate(error) ? `SQLSTATE ${sqlstate(error)}` : error instanceof Error ? error.message : '';
-    warnOfKey('idempotency key was not recovered', key, { step, error: message }, log, error);
+    warnOfKey('could not reconcile an attempt', key, { step, error: message }, log, error);
     return 'failed';
   }
 }

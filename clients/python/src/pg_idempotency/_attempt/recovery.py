@@ -272,5 +272,6 @@ def _ask(database: Driver, decide: _Decide, attempt: UnsettledAttempt) -> object
 
 
 def _failed(key: Key) -> str:
-    logger.exception("could not reconcile an attempt: %s", fields(operation=key.operation, scope=key.scope, key=key.key))
+    line = fields(operation=key.operation, scope=key.scope, key=key.key)
+    logger.exception("could not reconcile an attempt: %s", line)
     return "failed"
