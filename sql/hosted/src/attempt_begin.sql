@@ -118,8 +118,8 @@ BEGIN
             IF token IS NOT NULL THEN
                 unused := idempotency_require_unused(scope, operation, request_key, token);
             END IF;
-            -- Each call copies the setting, so a transaction that begins thousands of attempts uses the history.
-            IF NOT contract.reconcile AND octet_length(idempotency_local('acquired')) < 262144 THEN
+            -- Each call copies the setting, so a transaction that begins hundreds of attempts uses the history.
+            IF NOT contract.reconcile AND octet_length(idempotency_local('acquired')) < 32768 THEN
                 unused := idempotency_note_acquired(idempotency_run(scope, operation, request_key, new_token));
             ELSE
                 unused := idempotency_add_history(scope, operation, request_key, 1, 'begun', new_token);

@@ -65,7 +65,7 @@ SELECT request_key, a.result, a.code
 COMMIT;
 -- The same holds for each of many attempts.
 BEGIN;
-SELECT count(t.start(lpad(n::text, 255))) FROM generate_series(1, 1000) AS n;
+SELECT count(t.start(lpad(n::text, 255))) FROM generate_series(1, 200) AS n;
 SELECT a.code, count(*)
   FROM idempotency_record, t.attempt(format('SELECT complete_attempt(%L, %L, %L, %L, ''2'')', scope, operation, request_key, token)) AS a
  WHERE length(request_key) = 255 AND request_key ~ '00$' GROUP BY 1;
