@@ -1,4 +1,5 @@
-\set account random(1, :accounts)
-\set key random(1000000000000000000, 9000000000000000000)
-SELECT token, provider_key FROM begin_attempt(:account, :operation, :key, :small) \gset
-SELECT state FROM complete_attempt(:account, :operation, :key, :token, :small);
+SELECT state = 'acquired' AS acquired, token, provider_key, response AS stored, http_status
+  FROM begin_attempt(:account, :operation, :key, :request) \gset
+\if :acquired
+    SELECT state FROM complete_attempt(:account, :operation, :key, :token, :response, 201);
+\endif

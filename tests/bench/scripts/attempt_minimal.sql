@@ -1,7 +1,3 @@
-\set account random(1, :accounts)
-\set key random(1000000000000000000, 9000000000000000000)
-INSERT INTO handwritten.minimal (scope, operation, request_key, request, token, lease_until)
-VALUES (:account, :operation, :key, :small, gen_random_uuid(), clock_timestamp() + interval '1 minute')
-ON CONFLICT DO NOTHING RETURNING token \gset
-UPDATE handwritten.minimal SET state = 'completed', response = :small, lease_until = NULL
- WHERE scope = :account AND operation = :operation AND request_key = :key AND token = :token AND state = 'pending';
+INSERT INTO minimal.record (scope, operation, request_key, request) VALUES (:account, :operation, :key, :request);
+UPDATE minimal.record SET response = :response, http_status = 201
+ WHERE scope = :account AND operation = :operation AND request_key = :key;

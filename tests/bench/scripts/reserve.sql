@@ -1,6 +1,6 @@
-\set account random(1, :accounts)
-\set key random(1000000000000000000, 9000000000000000000)
 BEGIN;
-SELECT state FROM reserve_request(:account, :operation, :key, :small);
-SELECT state FROM complete_request(:account, :operation, :key, :small);
+SELECT state = 'acquired' AS acquired, response AS stored, http_status FROM reserve_request(:account, :operation, :key, :request) \gset
+\if :acquired
+    SELECT state FROM complete_request(:account, :operation, :key, :response, 201);
+\endif
 COMMIT;

@@ -1,6 +1,4 @@
-\set account random(1, :accounts)
-\set key random(1000000000000000000, 9000000000000000000)
 BEGIN;
-INSERT INTO handwritten.minimal (scope, operation, request_key, request) VALUES (:account, :operation, :key, :small) ON CONFLICT DO NOTHING;
-UPDATE handwritten.minimal SET state = 'completed', response = :small WHERE scope = :account AND operation = :operation AND request_key = :key;
+INSERT INTO minimal.record (scope, operation, request_key, request, response, http_status)
+VALUES (:account, :operation, :key, :request, :response, 201);
 COMMIT;

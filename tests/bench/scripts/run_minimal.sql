@@ -1,5 +1,3 @@
-\set account random(1, :accounts)
-\set key random(1000000000000000000, 9000000000000000000)
 WITH moved AS (
     UPDATE minimal.account SET balance = balance - :amount WHERE account_id = :account RETURNING account_id, balance)
 INSERT INTO minimal.record (scope, operation, request_key, request, response)

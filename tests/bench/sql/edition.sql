@@ -1,6 +1,9 @@
--- Gives the SQL edition, in schema edition, its callers and the same rows as the extension.
+-- Gives the SQL edition, in schema edition, its caller and the same rows as the extension.
 GRANT USAGE ON SCHEMA edition TO bench;
-SELECT edition.grant_idempotency(role, 'use', '{*}') FROM unnest('{bench_edition,bench_edition_lz4}'::regrole[]) AS role;
+SELECT edition.grant_idempotency('bench_edition', 'use', '{*}');
 INSERT INTO edition.account TABLE public.account;
+-- Leaves the same free space as in the other tables of accounts.
+UPDATE edition.account SET balance = balance;
 INSERT INTO edition.request_result TABLE public.request_result;
 INSERT INTO edition.idempotency_record TABLE public.idempotency_record;
+INSERT INTO edition.idempotency_attempt_history TABLE public.idempotency_attempt_history;

@@ -3,8 +3,6 @@ CREATE ROLE bench LOGIN IN ROLE pg_read_all_stats;
 CREATE ROLE bench_spi LOGIN IN ROLE bench;
 ALTER ROLE bench_spi SET idempotency.table_access = 'spi';
 
--- For these roles, the same scripts call the SQL edition.
+-- For this role, the same scripts call the SQL edition.
 CREATE ROLE bench_edition LOGIN IN ROLE bench;
 ALTER ROLE bench_edition SET search_path = edition;
-CREATE ROLE bench_edition_lz4 LOGIN IN ROLE bench;
-ALTER ROLE bench_edition_lz4 SET search_path = edition;

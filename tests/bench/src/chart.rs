@@ -8,65 +8,52 @@ use plotters::coord::Shift;
 use plotters::prelude::*;
 use plotters::style::text_anchor::{HPos, Pos, VPos};
 
-use crate::load::{
-    Contender, BARE, BY_HAND, DEBIT, DEBIT_EDITION, DEBIT_SPI, ONE_STATEMENT, RUN_MINIMAL,
-    RUN_ONCE, RUN_ONCE_EDITION, RUN_SQL_ONCE, TYPED,
+use crate::actions::{
+    Action, ATTEMPT, CPU_BOUND, DEBIT, DURABLE, EDITION, EXTENSION, REPLAYED, RESERVATION, RUN_ONCE,
 };
-use crate::measures::calls::{ATTEMPTS, DURABLE_ATTEMPTS, EDITION, EXTENSION, RESERVATIONS};
-use crate::measures::throughput::{ASYNCHRONOUS, SYNCHRONOUS};
 use crate::report::{median, number, range, Rate, Report};
 
-/// A panel's title, its group in the report, and the contenders to draw. An empty list selects all.
-pub type Panel = (&'static str, &'static str, &'static [Contender]);
+pub struct Panel {
+    title: String,
+    group: String,
+    /// The names of the contenders to draw, or `None` for all.
+    contenders: Option<[&'static str; 3]>,
+}
 
-const DEBITS: &[Contender] = &[
-    DEBIT,
-    DEBIT_SPI,
-    DEBIT_EDITION,
-    BARE,
-    TYPED,
-    ONE_STATEMENT,
-    BY_HAND,
+/// Each action, and the subject of its panels' titles.
+const ACTIONS: [(Action, &str); 4] = [
+    (DEBIT, "Debits"),
+    (RUN_ONCE, "Calls of run_once"),
+    (RESERVATION, "Reservations"),
+    (ATTEMPT, "Attempts"),
 ];
-const EFFECTS: &[Contender] = &[RUN_ONCE, RUN_SQL_ONCE, RUN_ONCE_EDITION, RUN_MINIMAL];
 
 /// The chart of docs/benchmarks.md.
-pub const FIGURES: &[Panel] = &[
-    (
-        "Debits per second, asynchronous commit",
-        ASYNCHRONOUS,
-        DEBITS,
-    ),
-    ("Debits per second, synchronous commit", SYNCHRONOUS, DEBITS),
-    (
-        "Effects per second, asynchronous commit",
-        ASYNCHRONOUS,
-        EFFECTS,
-    ),
-    (
-        "Effects per second, synchronous commit",
-        SYNCHRONOUS,
-        EFFECTS,
-    ),
-    ("Reservations per second, fsync off", RESERVATIONS, &[]),
-    ("Attempts per second, fsync off", ATTEMPTS, &[]),
-    ("Attempts per second, fsync on", DURABLE_ATTEMPTS, &[]),
-];
+pub fn figures() -> Vec<Panel> {
+    let panels = ACTIONS.iter().flat_map(|(action, subject)| {
+        [CPU_BOUND, DURABLE].map(|mode| Panel {
+            title: format!("{subject} per second, {mode}"),
+            group: action.group(mode),
+            contenders: None,
+        })
+    });
+    panels.collect()
+}
 
-/// The chart of the README: each call with its hardest baseline.
-pub const HEADLINE: &[Panel] = &[
-    (
-        "Debits per second, asynchronous commit",
-        ASYNCHRONOUS,
-        &[DEBIT, DEBIT_EDITION, TYPED],
-    ),
-    (
-        "Effects per second, asynchronous commit",
-        ASYNCHRONOUS,
-        &[RUN_ONCE, RUN_ONCE_EDITION, RUN_MINIMAL],
-    ),
-    ("Attempts per second, fsync off", ATTEMPTS, &[]),
-];
+/// The chart of the README: each action in both editions, and its correct baseline.
+pub fn headline() -> Vec<Panel> {
+    let panel = |action: &Action, subject: &str, mode| Panel {
+        title: format!("{subject} per second, {CPU_BOUND}"),
+        group: action.group(mode),
+        contenders: Some([EXTENSION, EDITION, action.baseline.name]),
+    };
+    let first_calls = ACTIONS
+        .iter()
+        .map(|(action, subject)| panel(action, subject, CPU_BOUND));
+    first_calls
+        .chain([panel(&RUN_ONCE, "Replays of run_once", REPLAYED)])
+        .collect()
+}
 
 const WIDTH: u32 = 860;
 const LABELS: i32 = 230;
@@ -86,15 +73,21 @@ type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
 pub fn draw(path: &Path, report: &Report, panels: &[Panel]) -> Result<()> {
     let panels: Vec<_> = panels
         .iter()
-        .map(|(title, group, contenders)| {
-            let is_drawn = |rate: &&Rate| {
-                rate.group == *group
-                    && (contenders.is_empty() || contenders.iter().any(|one| one.name == rate.name))
-            };
-            let mut rates: Vec<_> = report.rates.iter().filter(is_drawn).collect();
-            rates.sort_by(|a, b| median(&b.samples).total_cmp(&median(&a.samples)));
-            (*title, rates)
-        })
+        .map(
+            |Panel {
+                 title,
+                 group,
+                 contenders,
+             }| {
+                let is_drawn = |rate: &&Rate| {
+                    rate.group == *group
+                        && contenders.is_none_or(|names| names.contains(&rate.name.as_str()))
+                };
+                let mut rates: Vec<_> = report.rates.iter().filter(is_drawn).collect();
+                rates.sort_by(|a, b| median(&b.samples).total_cmp(&median(&a.samples)));
+                (title.as_str(), rates)
+            },
+        )
         .filter(|(_, rates)| !rates.is_empty())
         .collect();
     let height: i32 = panels.iter().map(|(_, rates)| panel_height(rates)).sum();
@@ -154,9 +147,9 @@ fn panel(area: &Area<'_>, title: &str, rates: &[&Rate]) -> Result<()> {
 
 /// Highlights the bars of the two editions.
 fn colour(name: &str) -> RGBColor {
-    if name.ends_with(EDITION) {
+    if name.starts_with(EDITION) {
         OUR_EDITION
-    } else if name == EXTENSION || name.contains("_once") {
+    } else if name.starts_with(EXTENSION) {
         OURS
     } else {
         OTHERS

@@ -3,6 +3,8 @@
 use anyhow::{bail, Context, Result};
 use postgres::Client;
 
+use crate::actions::{RECONCILED, RESERVED, UNRECONCILED};
+use crate::load::{REQUEST, RESPONSE};
 use crate::server::{Server, CALLER, OWNER, SPI_CALLER};
 use crate::Bench;
 
@@ -10,13 +12,12 @@ use crate::Bench;
 const BALANCE: i64 = 1_000_000_000_000;
 
 /// The schemas that have an `account` table. Each contender uses a separate one.
-const ACCOUNTS: [&str; 7] = [
+const ACCOUNTS: [&str; 6] = [
     "public",
     "bare",
     "effect",
-    "one_statement",
-    "typed",
     "by_hand",
+    "reserving",
     "minimal",
 ];
 
@@ -31,10 +32,25 @@ pub fn create(server: &Server, name: &str, accounts: u64) -> Result<()> {
         "postgres",
         &format!("CREATE DATABASE {name} TEMPLATE template0"),
     )?;
+    server.run(name, include_str!("../sql/baselines.sql"))?;
     server.run(name, include_str!("../sql/database.sql"))?;
     ACCOUNTS
         .iter()
         .try_for_each(|schema| add_accounts(server, name, schema, accounts))
+}
+
+/// Creates the database `name` as a copy of `source`, which must have no sessions.
+pub fn copy(server: &Server, source: &str, name: &str) -> Result<()> {
+    server.run(
+        "postgres",
+        &format!("CREATE DATABASE {name} TEMPLATE {source} STRATEGY file_copy"),
+    )
+}
+
+/// Configures the operations of reservations and attempts, for the edition in that schema.
+pub fn add_contracts(server: &Server, name: &str, schema: &str) -> Result<()> {
+    let contracts = include_str!("../sql/contracts.sql");
+    server.run(name, &format!("SET search_path = {schema};\n{contracts}"))
 }
 
 /// Installs the SQL edition next to the extension, with a copy of its accounts and records.
@@ -44,6 +60,7 @@ pub fn add_edition(server: &Server, name: &str) -> Result<()> {
         name,
         &format!("SET idempotency_sql.install_schema = edition;\n{edition}"),
     )?;
+    add_contracts(server, name, "edition")?;
     server.run(name, include_str!("../sql/edition.sql"))
 }
 
@@ -87,16 +104,63 @@ pub fn seed(server: &Server, name: &str, accounts: u64) -> Result<()> {
         name,
         &format!(
             "SELECT count(debit_once(n, 'replay', 1)) FROM generate_series(1, {accounts}) AS n;
-             INSERT INTO one_statement.request_result SELECT * FROM request_result;
-             INSERT INTO typed.debit SELECT account_id, request_key, 1, {BALANCE} - 1 FROM request_result;
-             INSERT INTO by_hand.debit TABLE typed.debit;
+             INSERT INTO by_hand.debit SELECT account_id, request_key, 1, {BALANCE} - 1 FROM request_result;
+             INSERT INTO minimal.debit TABLE by_hand.debit;
              INSERT INTO idempotency_record
                     (scope, operation, request_key, state, request, response, http_status, completed_at)
-             SELECT account_id::text, 'take:v1', request_key, 'completed', request, response, 200, created_at
-               FROM request_result;
-             INSERT INTO minimal.record SELECT scope, operation, request_key, request, response FROM idempotency_record"
+             SELECT account_id::text, 'take:v1', request_key, 'completed',
+                    jsonb_build_object('account_id', account_id, 'amount', 1), response, 200, created_at
+               FROM request_result"
         ),
+    )?;
+    // The debits have updated each of the extension's accounts, which leaves free space for HOT updates.
+    for schema in ACCOUNTS.iter().filter(|schema| **schema != "public") {
+        server.run(
+            name,
+            &format!("UPDATE {schema}.account SET balance = balance - 1"),
+        )?;
+    }
+    copy_records(
+        server,
+        name,
+        &["by_hand.record", "reserving.record", "minimal.record"],
     )
+}
+
+/// Like `seed`, for reservations and attempts.
+pub fn seed_requests(server: &Server, name: &str, scopes: u64) -> Result<()> {
+    add_contracts(server, name, "public")?;
+    let keys = format!("generate_series(1, {scopes}) AS n, LATERAL (SELECT n::text, md5(n::text)::uuid) AS k (scope, token)");
+    let attempts =
+        format!("{keys}, unnest('{{{UNRECONCILED},{RECONCILED}}}'::text[]) AS operation");
+    // An attempt cannot end in the transaction that began it.
+    for statement in [
+        format!(
+            "INSERT INTO idempotency_record
+                    (scope, operation, request_key, state, request, response, http_status, completed_at)
+             SELECT scope, '{RESERVED}', 'replay', 'completed', '{REQUEST}', '{RESPONSE}', 201, now() FROM {keys}"
+        ),
+        format!("SELECT count(begin_attempt(scope, operation, 'replay', '{REQUEST}', '1 hour', token)) FROM {attempts}"),
+        format!("SELECT count(complete_attempt(scope, operation, 'replay', token, '{RESPONSE}', 201)) FROM {attempts}"),
+    ] {
+        server.run(name, &statement)?;
+    }
+    copy_records(
+        server,
+        name,
+        &["by_hand.record", "by_hand.attempt", "minimal.record"],
+    )
+}
+
+/// Copies the rows of `idempotency_record` into baselines' tables.
+pub fn copy_records(server: &Server, name: &str, tables: &[&str]) -> Result<()> {
+    const COLUMNS: &str = "scope, operation, request_key, request, response, http_status";
+    tables.iter().try_for_each(|table| {
+        server.run(
+            name,
+            &format!("INSERT INTO {table} ({COLUMNS}) SELECT {COLUMNS} FROM idempotency_record"),
+        )
+    })
 }
 
 /// Checks that each role's calls use the intended access path, since the results would otherwise be mislabeled.

@@ -1,15 +1,17 @@
 //! Runs a load with the server's pgbench, whose low client overhead has little effect on the measurements.
 
 use std::fs;
+use std::io::Write;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use anyhow::{bail, Context, Result};
 
-use crate::server::{Server, CALLER, EDITION_CALLER, SPI_CALLER};
+use crate::server::{Server, CALLER, EDITION_CALLER};
 
-/// An order of 8 kB, which scripts use as `:large`.
-const LARGE_BODY: &str = include_str!("../scripts/order.json");
+/// A request's fingerprint and its response, as the HTTP packages store them.
+pub const REQUEST: &str = r#"{"method": "POST", "path": "/orders", "body": "9f9f9f9f9f9f9f9f9f9f9f9f9f9f9f9f9f9f9f9f9f9f9f9f9f9f9f9f9f9f9f9f"}"#;
+pub const RESPONSE: &str = r#"{"version": 1, "headers": ["content-type: application/json"], "body": "eyJpZCI6IDEyMzQ1NiwgIml0ZW0iOiAibGFtcCJ9"}"#;
 
 /// One variant in a comparison: a script in `scripts/`, and the role that runs it.
 #[derive(Clone, Copy)]
@@ -17,6 +19,7 @@ pub struct Contender {
     pub name: &'static str,
     pub script: &'static str,
     pub user: &'static str,
+    pub operation: &'static str,
 }
 
 /// A script that the ordinary application role runs.
@@ -25,10 +28,16 @@ pub const fn contender(name: &'static str, script: &'static str) -> Contender {
         name,
         script,
         user: CALLER,
+        operation: "debit:v1",
     }
 }
 
 impl Contender {
+    /// The same script, with another `:operation`.
+    pub const fn of(self, operation: &'static str) -> Self {
+        Self { operation, ..self }
+    }
+
     /// The same script, calling the SQL edition.
     pub const fn in_edition(self, name: &'static str) -> Self {
         Self {
@@ -39,25 +48,16 @@ impl Contender {
     }
 }
 
-pub const DEBIT: Contender = contender("debit_once", "debit_once");
-pub const DEBIT_EDITION: Contender = DEBIT.in_edition("debit_once, SQL edition");
-pub const DEBIT_SPI: Contender = Contender {
-    user: SPI_CALLER,
-    ..contender("debit_once, SPI", "debit_once")
-};
-pub const BARE: Contender = contender("bare UPDATE", "bare_update");
-pub const TYPED: Contender = contender("one statement, typed table", "typed");
-pub const ONE_STATEMENT: Contender = contender("one statement, same table", "one_statement");
-pub const BY_HAND: Contender = contender("PL/pgSQL function, typed table", "by_hand");
-
-pub const RUN_ONCE: Contender = contender("run_once", "run_once");
-pub const RUN_ONCE_EDITION: Contender = RUN_ONCE.in_edition("run_once, SQL edition");
-pub const RUN_SQL_ONCE: Contender = contender("run_sql_once", "run_sql_once");
-pub const RUN_MINIMAL: Contender = contender("one statement, minimal table", "run_minimal");
-
-pub const REPLAY: Contender = contender("replay", "replay");
-pub const REPLAY_EDITION: Contender = REPLAY.in_edition("replay, SQL edition");
-pub const STORED_REPLY: Contender = contender("SELECT by primary key", "stored_reply");
+/// How a script gets its `:key`.
+#[derive(Clone, Copy)]
+pub enum Keys {
+    /// A random number of 19 digits, which pgbench generates.
+    Random,
+    /// A random UUID. It costs a round trip, so it suits only benchmarks that measure no time.
+    Uuid,
+    /// The key of the seeded records, which makes every call a retry.
+    Seeded,
+}
 
 #[derive(Clone, Copy)]
 pub enum Length {
@@ -75,8 +75,9 @@ pub struct Load<'a> {
     pub accounts: u64,
     /// The value of `synchronous_commit`.
     pub synchronous: bool,
-    /// The same seed produces the same accounts and keys.
-    pub seed: Option<u64>,
+    pub keys: Keys,
+    /// The `:response` of reservations and attempts.
+    pub response: &'a str,
 }
 
 pub struct Done {
@@ -108,6 +109,13 @@ impl Latencies {
 }
 
 impl Load<'_> {
+    pub fn synchronous(self) -> Self {
+        Self {
+            synchronous: true,
+            ..self
+        }
+    }
+
     pub fn run(&self, server: &Server, contender: Contender) -> Result<Done> {
         self.run_with(server, contender, &[])
     }
@@ -124,30 +132,39 @@ impl Load<'_> {
         latencies
     }
 
-    fn run_with(&self, server: &Server, contender: Contender, more: &[&str]) -> Result<Done> {
-        let script = Path::new(env!("CARGO_MANIFEST_DIR"))
+    /// Returns the contender's script, preceded by the commands that choose its account and key.
+    fn script(&self, contender: Contender) -> Result<String> {
+        let path = Path::new(env!("CARGO_MANIFEST_DIR"))
             .join("scripts")
             .join(contender.script)
             .with_extension("sql");
-        let operation = match contender.script {
-            name if name.starts_with("run_") => "take:v1",
-            name if name.starts_with("reserve") || name.starts_with("attempt") => "order:v1",
-            _ => "debit:v1",
+        let script =
+            fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
+        let key = match self.keys {
+            Keys::Random => r"\set key random(1000000000000000000, 9000000000000000000)",
+            Keys::Uuid => r"SELECT gen_random_uuid() AS key \gset",
+            Keys::Seeded => "",
         };
+        let accounts = self.accounts;
+        Ok(format!(
+            "\\set account random(1, {accounts})\n{key}\n{script}"
+        ))
+    }
+
+    fn run_with(&self, server: &Server, contender: Contender, more: &[&str]) -> Result<Done> {
+        let script = self.script(contender)?;
         // More threads than CPUs would only add contention.
         let processors = std::thread::available_parallelism().map_or(1, |n| n.get() as u64);
         let mut command = Command::new(&server.pgbench);
         command
-            .args(["--no-vacuum", "--protocol=prepared"])
-            .arg(format!("--file={}", script.display()))
+            .args(["--no-vacuum", "--protocol=prepared", "--file=-"])
             .arg(format!("--client={}", self.clients))
             .arg(format!("--jobs={}", processors.min(self.clients)))
-            .arg(format!("--define=accounts={}", self.accounts))
             .arg("--define=amount=1")
-            .arg(format!("--define=operation={operation}"))
-            .arg("--define=seeded=replay")
-            .arg(r#"--define=small={"item": "lamp", "quantity": 2}"#)
-            .arg(format!("--define=large={LARGE_BODY}"))
+            .arg(format!("--define=operation={}", contender.operation))
+            .arg("--define=key=replay")
+            .arg(format!("--define=request={REQUEST}"))
+            .arg(format!("--define=response={}", self.response))
             .arg(format!("--host={}", server.host))
             .arg(format!("--port={}", server.port))
             .arg(format!("--username={}", contender.user))
@@ -166,13 +183,16 @@ impl Load<'_> {
             )),
         };
         command.args(more);
-        if let Some(seed) = self.seed {
-            command.arg(format!("--random-seed={seed}"));
-        }
-        let output = command
+        let mut pgbench = command
             .arg(self.database)
-            .output()
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
             .with_context(|| format!("cannot run {}", server.pgbench.display()))?;
+        let input = pgbench.stdin.as_mut().context("pgbench has no input")?;
+        input.write_all(script.as_bytes())?;
+        let output = pgbench.wait_with_output()?;
         let told = String::from_utf8_lossy(&output.stdout);
         if !output.status.success() {
             let errors = String::from_utf8_lossy(&output.stderr);

@@ -1,9 +1,11 @@
 //! Benchmarks the `idempotency` extension against hand-written and unprotected SQL.
 //!
 //! `make bench` builds the extension, starts a temporary server and runs this program. The benchmarks are in
-//! `measures/`. `load.rs` runs pgbench, `rounds.rs` alternates the contenders, and `report.rs` and `chart.rs` write the
-//! results. An error in a benchmark fails the run, but a missed performance target does not.
+//! `measures/`. `actions.rs` lists the contenders, `load.rs` runs pgbench, `rounds.rs` alternates the contenders, and
+//! `report.rs` and `chart.rs` write the results. An error in a benchmark fails the run, but a missed performance target
+//! does not.
 
+mod actions;
 mod chart;
 mod circumstances;
 mod database;
@@ -22,7 +24,7 @@ use std::time::Instant;
 use anyhow::{bail, Context, Result};
 use clap::Parser;
 
-use crate::load::{Length, Load};
+use crate::load::{Keys, Length, Load, RESPONSE};
 use crate::measures::{MEASURES, RETIRED, STEADY};
 use crate::report::{Failure, Report};
 use crate::server::Server;
@@ -43,6 +45,9 @@ struct Options {
     /// The directory of a Citus coordinator's Unix socket.
     #[arg(long)]
     coordinator: Option<String>,
+    /// The socket directory of a second server, whose `shared_buffers` is a few megabytes.
+    #[arg(long)]
+    small: Option<String>,
     /// The output directory for figures.md, figures.svg and headline.svg.
     #[arg(long)]
     out: PathBuf,
@@ -77,6 +82,7 @@ pub struct Bench {
     server: Server,
     pooler: Option<u16>,
     coordinator: Option<String>,
+    small: Option<String>,
     out: PathBuf,
     seconds: u64,
     clients: u64,
@@ -95,7 +101,8 @@ impl Bench {
             length: Length::Seconds(self.seconds),
             accounts: self.accounts,
             synchronous: false,
-            seed: None,
+            keys: Keys::Random,
+            response: RESPONSE,
         }
     }
 }
@@ -145,6 +152,7 @@ fn run() -> Result<bool> {
         },
         pooler: options.pooler,
         coordinator: options.coordinator,
+        small: options.small,
         out: options.out,
         seconds: options.seconds,
         clients: options.clients,
@@ -201,8 +209,8 @@ fn keep(out: &Path, report: &Report) -> Result<()> {
     let chart = out.join("figures.svg");
     fs::write(&figures, report.markdown())
         .with_context(|| format!("cannot write {}", figures.display()))?;
-    chart::draw(&chart, report, chart::FIGURES)?;
-    chart::draw(&out.join("headline.svg"), report, chart::HEADLINE)?;
+    chart::draw(&chart, report, &chart::figures())?;
+    chart::draw(&out.join("headline.svg"), report, &chart::headline())?;
     println!("kept in {} and {}", figures.display(), chart.display());
     Ok(())
 }

@@ -21,7 +21,7 @@ pub struct Figure {
 
 /// One contender's raw samples, for the report's second table and the chart.
 pub struct Rate {
-    pub group: &'static str,
+    pub group: String,
     pub name: String,
     pub unit: &'static str,
     pub samples: Vec<f64>,
@@ -64,13 +64,13 @@ impl Report {
 
     pub fn rate(
         &mut self,
-        group: &'static str,
+        group: &str,
         name: impl Into<String>,
         unit: &'static str,
         samples: Vec<f64>,
     ) {
         self.rates.push(Rate {
-            group,
+            group: group.to_owned(),
             name: name.into(),
             unit,
             samples,
@@ -78,7 +78,7 @@ impl Report {
     }
 
     /// Adds one round's sample to a rate.
-    pub fn sample(&mut self, group: &'static str, name: &str, unit: &'static str, sample: f64) {
+    pub fn sample(&mut self, group: &str, name: &str, unit: &'static str, sample: f64) {
         let mut rates = self.rates.iter_mut();
         match rates.find(|rate| rate.group == group && rate.name == name) {
             Some(rate) => rate.samples.push(sample),
@@ -109,7 +109,7 @@ impl Report {
         let mut rates = vec![row(["workload", "variant", "median", "range"])];
         for rate in &self.rates {
             rates.push(vec![
-                rate.group.to_owned(),
+                rate.group.clone(),
                 rate.name.clone(),
                 with_unit(median(&rate.samples), rate.unit),
                 spread(&rate.samples),

@@ -4,7 +4,7 @@
 use anyhow::Result;
 
 use crate::load::{Contender, Length, Load};
-use crate::report::{Rate, Reach, Report};
+use crate::report::{Reach, Report};
 use crate::server::Server;
 
 /// One sample per round for each contender.
@@ -75,24 +75,27 @@ impl Rounds {
             .collect()
     }
 
-    /// Adds the ratio of `call` to `baseline` to the report, if both were measured.
+    /// Adds the ratio of `call` to `baseline` to the report.
     pub fn compare(&self, report: &mut Report, group: &str, call: Contender, baseline: Contender) {
-        let ratios = self.ratios(call, baseline);
-        if !ratios.is_empty() {
-            let name = format!("{group}: {} / {}", call.name, baseline.name);
-            report.figure(name, Reach::Told, ratios);
-        }
+        self.compare_with_target(report, group, call, baseline, Reach::Told);
+    }
+
+    pub fn compare_with_target(
+        &self,
+        report: &mut Report,
+        group: &str,
+        call: Contender,
+        baseline: Contender,
+        target: Reach,
+    ) {
+        let name = format!("{group}: {} / {}", call.name, baseline.name);
+        report.figure(name, target, self.ratios(call, baseline));
     }
 
     /// Adds each contender's samples to the report, under the heading `group`.
-    pub fn tell(&self, report: &mut Report, group: &'static str, unit: &'static str) {
+    pub fn tell(&self, report: &mut Report, group: &str, unit: &'static str) {
         for (contender, samples) in &self.0 {
-            report.rates.push(Rate {
-                group,
-                name: contender.name.to_owned(),
-                unit,
-                samples: samples.clone(),
-            });
+            report.rate(group, contender.name, unit, samples.clone());
         }
     }
 }

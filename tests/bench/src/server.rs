@@ -13,8 +13,6 @@ pub const CALLER: &str = "bench";
 pub const SPI_CALLER: &str = "bench_spi";
 /// Like `CALLER`, but its `search_path` selects the SQL edition.
 pub const EDITION_CALLER: &str = "bench_edition";
-/// Like `EDITION_CALLER`, but its large values are compressed with lz4.
-pub const LZ4_EDITION_CALLER: &str = "bench_edition_lz4";
 
 #[derive(Clone)]
 pub struct Server {

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use anyhow::Result;
 use postgres::{Config, NoTls};
 
-use crate::load::{Contender, BARE, DEBIT};
+use crate::actions::{self, BARE};
+use crate::load::Contender;
 use crate::report::{Reach, Report};
 use crate::server::{Server, CALLER};
 use crate::{database, rounds, Bench, DATABASE};
@@ -15,6 +16,10 @@ use crate::{database, rounds, Bench, DATABASE};
 /// The database that `tests/bench/cluster.sh` prepares.
 const DISTRIBUTED: &str = "spread";
 
+const DEBIT: Contender = Contender {
+    name: "debit_once",
+    ..actions::DEBIT.extension
+};
 const DEBIT_ON_CLUSTER: Contender = Contender {
     name: "debit_once, three nodes",
     ..DEBIT
@@ -118,7 +123,7 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
     bench.server.settle(DATABASE)?;
 
     let contenders = [DEBIT, DEBIT_ON_CLUSTER, BARE, BARE_ON_CLUSTER];
-    let rounds = rounds::rates_at(&contenders, bench.rounds, |contender| {
+    let rounds = rounds::rates_at(&contenders, bench.rounds.min(5), |contender| {
         let (server, database) = if [DEBIT.name, BARE.name].contains(&contender.name) {
             (&bench.server, DATABASE)
         } else {

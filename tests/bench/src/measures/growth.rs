@@ -2,7 +2,8 @@
 
 use anyhow::Result;
 
-use crate::load::{Contender, Length, Load, DEBIT};
+use crate::actions::DEBIT;
+use crate::load::{Contender, Length, Load};
 use crate::report::{number, Reach, Report};
 use crate::{database, rounds, Bench};
 
@@ -13,7 +14,10 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
     let server = &bench.server;
     let records = if bench.long { 10_000_000 } else { 1_000_000 };
     // Each contender is named after its database.
-    let [few, many] = ["few", "many"].map(|name| Contender { name, ..DEBIT });
+    let [few, many] = ["few", "many"].map(|name| Contender {
+        name,
+        ..DEBIT.extension
+    });
     let sizes = [(few, FEW), (many, records)];
     let fill = |database, records| {
         server.run(database, "TRUNCATE request_result")?;
@@ -35,7 +39,7 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
         warming.run(server, size)?;
     }
 
-    let rounds = rounds::alternate(&[few, many], bench.rounds, |size, _| {
+    let rounds = rounds::alternate(&[few, many], bench.rounds.min(5), |size, _| {
         // Resets the small table, because each round would grow it significantly. The large one is barely affected.
         if size.name == few.name {
             fill(few.name, FEW)?;

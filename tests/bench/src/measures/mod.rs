@@ -1,7 +1,8 @@
 //! The list of benchmarks, in report order.
 
 mod batches;
-pub mod calls;
+mod cache;
+mod calls;
 mod cluster;
 mod growth;
 mod import;
@@ -14,7 +15,7 @@ mod purge_late;
 mod purge_scale;
 mod silence;
 mod steady;
-pub mod throughput;
+mod storage;
 mod views;
 mod wal;
 
@@ -42,31 +43,29 @@ pub const STEADY: &str = "steady";
 
 /// Names of earlier releases, which a script may still pass.
 pub const RETIRED: &[&str] = &[
+    "async",
     "backend",
     "footprint",
     "hosted",
     "ignored",
     "profile",
     "standby",
+    "sync",
 ];
 
 pub const MEASURES: &[Measure] = &[
-    measure(
-        "async",
-        "new calls, asynchronous commit",
-        throughput::asynchronous,
-    ),
-    measure(
-        "sync",
-        "new calls, synchronous commit",
-        throughput::synchronous,
-    ),
+    measure("debit", "debit_once", calls::debit),
+    measure("run_once", "run_once and run_sql_once", calls::run_once),
     measure("reserve", "reserve and complete", calls::reserve),
-    measure("large", "reserve and complete, 8 kB bodies", calls::large),
+    measure(
+        "large",
+        "reserve and complete, 16 kB response",
+        calls::large,
+    ),
     measure("attempts", "begin and complete an attempt", calls::attempts),
-    measure("replay", "replays", throughput::replays),
+    measure("replay", "replays", calls::replays),
     measure("silence", "what a replay writes", silence::run),
-    measure("hot", "one hot account, 32 clients", throughput::hot),
+    measure("hot", "one hot account, 32 clients", calls::hot),
     measure(
         "multixacts",
         "multixacts, 16 clients on 8 accounts",
@@ -76,6 +75,8 @@ pub const MEASURES: &[Measure] = &[
     measure("positions", "a long log in one transaction", positions::run),
     measure("pooler", "10,000 clients behind a pooler", pooler::run),
     measure("cluster", "three Citus nodes", cluster::run),
+    measure("storage", "WAL and disk space per key", storage::run),
+    measure("cache", "an index ten times shared_buffers", cache::run),
     measure("wal", "WAL of requests, purging and vacuum", wal::run),
     measure("growth", "rate as records grow", growth::run),
     measure(

@@ -2,7 +2,8 @@
 
 use anyhow::Result;
 
-use crate::load::{Length, Load, DEBIT};
+use crate::actions::DEBIT;
+use crate::load::Load;
 use crate::report::{Reach, Report};
 use crate::server::NEXT_MULTIXACT;
 use crate::{Bench, DATABASE};
@@ -12,12 +13,9 @@ const ACCOUNTS: u64 = 8;
 
 pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
     let load = Load {
-        database: DATABASE,
         clients: CLIENTS,
-        length: Length::Seconds(bench.seconds),
         accounts: ACCOUNTS,
-        synchronous: false,
-        seed: None,
+        ..bench.load(DATABASE)
     };
     let next = || {
         // pg_control_checkpoint() reports the value as of the latest checkpoint.
@@ -26,7 +24,7 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
     };
     bench.server.settle(DATABASE)?;
     let before = next()?;
-    let done = load.run(&bench.server, DEBIT)?;
+    let done = load.run(&bench.server, DEBIT.extension)?;
     let per_debit = (next()? - before) as f64 / done.transactions as f64;
     report.figure(
         "multixacts a debit, 16 clients on 8 accounts",

@@ -1,14 +1,15 @@
-//! Measures the purge rate on an idle server, and the effect of a purge on the latency of concurrent writers.
+//! Measures the purge rate on an idle server against a plain DELETE, and the effect of a purge on the latency of
+//! concurrent writers.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{bail, Context, Result};
 
-use crate::database;
-use crate::load::{Length, Load, DEBIT};
-use crate::report::{number, Reach, Report};
+use crate::actions::DEBIT;
+use crate::load::{contender, Contender, Length, Load};
+use crate::report::{number, range, Reach, Report};
 use crate::server::Server;
-use crate::Bench;
+use crate::{database, rounds, Bench};
 
 const DATABASE: &str = "purge";
 const WRITERS: u64 = 8;
@@ -16,6 +17,13 @@ const WRITERS: u64 = 8;
 const FRESH: u64 = 100_000;
 /// The `created_at` of an expired record.
 const PAST_RETENTION: &str = "now() - interval '31 days'";
+
+const PURGE: Contender = contender("purge_idempotency", "CALL purge_idempotency()");
+/// One transaction, which neither limits its locks nor checks when each record was committed.
+const DELETE: Contender = contender(
+    "plain DELETE",
+    "DELETE FROM request_result WHERE created_at < now() - interval '30 days'",
+);
 
 pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
     let server = &bench.server;
@@ -33,25 +41,25 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
     )?;
     fill(bench, FRESH, "now()")?;
 
-    let mut rates = Vec::new();
-    for _ in 0..rounds {
+    let rates = rounds::alternate(&[PURGE, DELETE], rounds, |contender, _| {
         fill(bench, expired, PAST_RETENTION)?;
-        let (from, to) = purge(server, DATABASE, expired)?;
-        rates.push(expired as f64 / (to - from));
-    }
+        let (from, to) = if contender.name == PURGE.name {
+            purge(server, DATABASE, expired)?
+        } else {
+            timed(server, DATABASE, DELETE.script)?
+        };
+        Ok(expired as f64 / (to - from))
+    })?;
 
-    let rate = rates.iter().copied().fold(f64::INFINITY, f64::min);
+    let (rate, _) = range(rates.of(PURGE));
     let (mut ratios, mut idle, mut busy) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..rounds {
         fill(bench, expired, PAST_RETENTION)?;
         let load = Load {
-            database: DATABASE,
             clients: WRITERS,
             // Long enough to outlast the purge, which works only a ninth of the time while other sessions are active.
             length: Length::Seconds(bench.seconds.max((12.0 * expired as f64 / rate) as u64 + 1)),
-            accounts: bench.accounts,
-            synchronous: true,
-            seed: None,
+            ..bench.load(DATABASE).synchronous()
         };
         // The first change to a page after a checkpoint logs the whole page. Without a warm-up, that would slow only
         // the baseline.
@@ -59,11 +67,13 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
             length: Length::Seconds(bench.seconds),
             ..load
         };
-        warm_up.run(server, DEBIT)?;
+        warm_up.run(server, DEBIT.extension)?;
         // The baseline runs as long as the load during the purge, because a few disk stalls dominate a short run's p99.
-        let before = load.latencies(server, DEBIT)?.p99(0.0, f64::INFINITY)?;
+        let before = load
+            .latencies(server, DEBIT.extension)?
+            .p99(0.0, f64::INFINITY)?;
         let (latencies, purged) = std::thread::scope(|scope| {
-            let writers = scope.spawn(|| load.latencies(server, DEBIT));
+            let writers = scope.spawn(|| load.latencies(server, DEBIT.extension));
             let purged = purge(server, DATABASE, expired);
             (writers.join(), purged)
         });
@@ -82,11 +92,9 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
     }
 
     let records = number(expired as f64);
-    report.figure(
-        format!("records purged a second, {records} expired"),
-        Reach::AtLeast(100_000.0),
-        rates,
-    );
+    let group = format!("records deleted per second, {records} expired");
+    rates.tell(report, &group, "/s");
+    rates.compare_with_target(report, &group, PURGE, DELETE, Reach::AtLeast(0.1));
     report.figure(
         format!("p99 of {WRITERS} writers while {records} records are purged / without"),
         Reach::AtMost(1.3),
@@ -110,9 +118,7 @@ fn fill(bench: &Bench, records: u64, created_at: &str) -> Result<()> {
 
 /// Purges all expired records, and returns the start and end times in seconds since the Unix epoch.
 pub fn purge(server: &Server, database: &str, expired: u64) -> Result<(f64, f64)> {
-    let from = now()?;
-    server.run(database, "CALL purge_idempotency()")?;
-    let to = now()?;
+    let (from, to) = timed(server, database, PURGE.script)?;
     let purged = server.number(
         database,
         "SELECT sum(records_purged)::bigint FROM idempotency_purge_progress",
@@ -121,6 +127,12 @@ pub fn purge(server: &Server, database: &str, expired: u64) -> Result<(f64, f64)
         bail!("{purged} records were purged, and not {expired}");
     }
     Ok((from, to))
+}
+
+fn timed(server: &Server, database: &str, statement: &str) -> Result<(f64, f64)> {
+    let from = now()?;
+    server.run(database, statement)?;
+    Ok((from, now()?))
 }
 
 fn now() -> Result<f64> {

@@ -40,7 +40,7 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
             ),
         )?;
         let mut ratios = Vec::new();
-        for round in 0..bench.rounds {
+        for round in 0..bench.rounds.min(5) {
             let mut times = [0.0; 2];
             for has_late in [round % 2, 1 - round % 2] {
                 times[has_late] = seconds(bench, kind, 30 * has_late)?;

@@ -4,11 +4,22 @@ use std::time::Instant;
 
 use anyhow::{ensure, Result};
 
+use crate::load::{contender, Contender};
 use crate::report::{Reach, Report};
 use crate::server::OWNER;
-use crate::{database, Bench};
+use crate::{database, rounds, Bench};
 
 const DATABASE: &str = "views";
+
+const VIEWS: [Contender; 2] = [
+    contender("idempotency_metrics", "TABLE idempotency_metrics"),
+    contender("idempotency_attention", "TABLE idempotency_attention"),
+];
+/// Counts the expired records as a hand-written monitor would, by reading the whole table.
+const SCAN: Contender = contender(
+    "a full scan",
+    "SELECT count(*) FROM idempotency_record WHERE completed_at < now() - interval '30 days'",
+);
 
 pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
     let server = &bench.server;
@@ -25,20 +36,20 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
     )?;
     server.run(DATABASE, "ANALYZE")?;
     let mut session = server.session(DATABASE, OWNER)?;
-    for view in ["idempotency_metrics", "idempotency_attention"] {
-        let mut times = Vec::new();
-        for _ in 0..bench.rounds {
-            let started = Instant::now();
-            let rows = session.query(&format!("TABLE {view}"), &[])?;
-            times.push(started.elapsed().as_secs_f64() * 1e3);
-            ensure!(!rows.is_empty(), "{view} is empty");
-        }
-        report.figure_in(
-            "ms",
-            format!("{view}, 3,000,000 records"),
-            Reach::AtMost(200.0),
-            times,
-        );
+    // The scan's duration would otherwise depend on the number of processors.
+    session.batch_execute("SET max_parallel_workers_per_gather = 0")?;
+    // The first scan also sets hint bits.
+    session.batch_execute(SCAN.script)?;
+    let times = rounds::alternate(&[VIEWS[0], SCAN, VIEWS[1]], bench.rounds, |query, _| {
+        let started = Instant::now();
+        let rows = session.query(query.script, &[])?;
+        ensure!(!rows.is_empty(), "{} is empty", query.name);
+        Ok(started.elapsed().as_secs_f64() * 1e3)
+    })?;
+    let group = "time to query 3,000,000 records";
+    times.tell(report, group, "ms");
+    for view in VIEWS {
+        times.compare_with_target(report, group, view, SCAN, Reach::AtMost(0.5));
     }
     database::drop(server, DATABASE)
 }

@@ -1,0 +1,1 @@
+SELECT by_hand.debit_once(:account, :key, :amount) AS response \gset

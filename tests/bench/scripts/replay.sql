@@ -1,2 +1,0 @@
-\set account random(1, :accounts)
-SELECT debit_once(:account, :seeded, :amount);

@@ -1,0 +1,1 @@
+SELECT replayed, response FROM reserving.run_once(:account, :operation, :key, jsonb_build_object('account_id', :account::bigint, 'amount', :amount::bigint)) \gset

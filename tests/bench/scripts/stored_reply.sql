@@ -1,2 +1,0 @@
-\set account random(1, :accounts)
-SELECT amount, balance FROM typed.debit WHERE account_id = :account AND request_key = :seeded;

@@ -1,0 +1,86 @@
+//! The actions that an application performs with a key, each with its implementations.
+
+use crate::load::{contender, Contender};
+use crate::server::SPI_CALLER;
+
+pub struct Action {
+    pub name: &'static str,
+    pub extension: Contender,
+    /// The leanest hand-written SQL that replays a retry and rejects a mismatch.
+    pub baseline: Contender,
+    /// Other calls of this project for the same action. They use the tables of `extension` and `edition()`.
+    pub variants: &'static [Contender],
+    /// Other hand-written SQL, mostly lower limits that cannot replay.
+    pub other_baselines: &'static [Contender],
+}
+
+impl Action {
+    pub const fn edition(&self) -> Contender {
+        self.extension.in_edition(EDITION)
+    }
+
+    /// The report's group for this action in that mode.
+    pub fn group(&self, mode: &str) -> String {
+        format!("{}, {mode}", self.name)
+    }
+}
+
+/// The modes: first calls whose commits do not wait for the disk, first calls whose commits do, and retries.
+pub const CPU_BOUND: &str = "CPU-bound";
+pub const DURABLE: &str = "durable";
+pub const REPLAYED: &str = "replayed";
+
+/// The name of each call starts with one of these.
+pub const EXTENSION: &str = "extension";
+pub const EDITION: &str = "SQL edition";
+
+pub const BARE: Contender = contender("bare UPDATE", "bare_update");
+pub const STORED_RESPONSE: Contender = contender("SELECT by primary key", "replay_minimal");
+
+pub const DEBIT: Action = Action {
+    name: "debit",
+    extension: contender(EXTENSION, "debit_once"),
+    baseline: contender("hand-written function", "debit_by_hand"),
+    variants: &[Contender {
+        user: SPI_CALLER,
+        ..contender("extension, SPI", "debit_once")
+    }],
+    other_baselines: &[contender("statement without replay", "debit_minimal"), BARE],
+};
+
+const TAKE: &str = "take:v1";
+pub const RUN_FUNCTION: Contender = contender("hand-written function", "run_function").of(TAKE);
+pub const RUN_ONCE: Action = Action {
+    name: "run_once",
+    extension: contender(EXTENSION, "run_once").of(TAKE),
+    baseline: contender("hand-written statement", "run_statement").of(TAKE),
+    variants: &[contender("extension, run_sql_once", "run_sql_once").of(TAKE)],
+    other_baselines: &[
+        RUN_FUNCTION,
+        contender("statement without replay", "run_minimal").of(TAKE),
+    ],
+};
+
+// These operations are configured in `contracts.sql`.
+pub const RESERVED: &str = "order:v1";
+pub const UNRECONCILED: &str = "email:v1";
+pub const RECONCILED: &str = "payment:v1";
+
+pub const RESERVATION: Action = Action {
+    name: "reservation",
+    extension: contender(EXTENSION, "reserve").of(RESERVED),
+    baseline: contender("hand-written statements", "reserve_by_hand").of(RESERVED),
+    variants: &[],
+    other_baselines: &[contender("INSERT without replay", "reserve_minimal").of(RESERVED)],
+};
+
+pub const WITH_HISTORY: Contender = contender("extension with history", "attempt").of(RECONCILED);
+pub const EDITION_WITH_HISTORY: Contender = WITH_HISTORY.in_edition("SQL edition with history");
+/// Only the variants have an operation that is reconciled, and that therefore keeps a history.
+pub const ATTEMPT: Action = Action {
+    name: "attempt",
+    extension: contender(EXTENSION, "attempt").of(UNRECONCILED),
+    baseline: contender("hand-written statements", "attempt_by_hand").of(UNRECONCILED),
+    variants: &[WITH_HISTORY, EDITION_WITH_HISTORY],
+    other_baselines: &[contender("statements without replay", "attempt_minimal").of(UNRECONCILED)],
+};
