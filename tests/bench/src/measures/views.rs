@@ -18,7 +18,7 @@ const VIEWS: [Contender; 2] = [
 /// Counts the expired records as a hand-written monitor would, by reading the whole table.
 const SCAN: Contender = contender(
     "a full scan",
-    "SELECT count(*) FROM idempotency_record WHERE completed_at < now() - interval '30 days'",
+    "SELECT count(*) FROM idempotency_record WHERE completed_at < (SELECT now() - interval '30 days')",
 );
 
 pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
