@@ -39,6 +39,11 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
         &format!("ALTER DATABASE {DATABASE} SET enable_seqscan = off"),
     )?;
     server.with_setting("autovacuum", "off", || {
+        // The WAL position is the server's, so a vacuum of another benchmark's tables would count too.
+        server.run(
+            "postgres",
+            "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE backend_type = 'autovacuum worker'",
+        )?;
         server.with_setting("fsync", "off", || measure(bench, report))
     })?;
     database::drop(server, DATABASE)
