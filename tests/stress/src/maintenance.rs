@@ -58,7 +58,7 @@ pub async fn send(
         .replace("{n}", &client.to_string())
         .replace("{k}", &rng.random_range(0..1000).to_string());
     let mut result = session.batch(&call).await;
-    // As docs/operations.md says, an import that overlaps an update can fail, and must then succeed when it runs again.
+    // As docs/upgrade.md says, an import that overlaps an update can fail, and must then succeed when it runs again.
     if is_updated
         && call.contains("import_")
         && matches!(&result, Err(Failure::Rejected(rejection)) if rejection.sqlstate == "42703")
