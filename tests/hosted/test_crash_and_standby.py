@@ -20,8 +20,8 @@ RESTART_AS_STANDBY = """cluster_ctl stop -w -t 120; as_server_user touch "$CLUST
 # The WAL writer is suspended while idle, so an asynchronous commit stays unflushed, and the crash loses it.
 CRASH_AFTER_CALL = """
     writer=$(sql -c "SELECT pid FROM pg_stat_activity WHERE backend_type = 'walwriter'")
-    until kill -STOP "$writer" && [ "$(sql -c "SELECT wait_event FROM pg_stat_activity WHERE pid = $writer")" = WalWriterMain ]
-    do kill -CONT "$writer"; sleep 0.05; done
+    waits_for() { sql -c "SELECT wait_event FROM pg_stat_activity WHERE pid = $writer"; }
+    until kill -STOP "$writer" && [ "$(waits_for)" = WalWriterMain ]; do kill -CONT "$writer"; sleep 0.05; done
     sql -c 'SET synchronous_commit = off' -c "$1" -c "INSERT INTO public.orders VALUES ('lost')" || true
     kill -KILL "$writer"
     cluster_ctl stop -m immediate -w
@@ -62,9 +62,9 @@ def test_attempt_without_history_survives_a_crash(sh, start_server):
     stored = """SELECT string_agg(state, ' ' ORDER BY request_key), (SELECT count(*) FROM orders),
                        (SELECT count(*) FROM idempotency.idempotency_attempt_history)
                   FROM idempotency.idempotency_record"""
-    token = "md5('t')::uuid"
+    token, keys = "md5('t')::uuid", "unnest('{a,b}'::text[])"
     for call, states in [
-        (f"begin_attempt('s', 'mail:v1', k, '1', token => {token}) FROM unnest('{{a,b}}'::text[]) AS k", "pending pending"),
+        (f"begin_attempt('s', 'mail:v1', k, '1', token => {token}) FROM {keys} AS k", "pending pending"),
         (f"complete_attempt('s', 'mail:v1', 'a', {token}, '2')", "completed pending"),
         # A large response takes the general path.
         (f"refuse_attempt('s', 'mail:v1', 'b', {token}, to_jsonb(repeat('x', 4000)))", "completed refused"),

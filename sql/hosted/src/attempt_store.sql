@@ -17,8 +17,8 @@ LANGUAGE sql STABLE AS $$
     SELECT * FROM idempotency_attempt_history AS h WHERE h.scope = $1 AND h.operation = $2 AND h.request_key = $3
 $$;
 
--- Whether the history records that an attempt has been finished by its worker. With "reconcile": false, a first run that
--- goes straight from its beginning to its response writes no history. The arguments are from before the change.
+-- Whether the history records that an attempt has been finished by its worker. With "reconcile": false, a first run
+-- that goes straight from its beginning to its response writes no history. The arguments are from before the change.
 CREATE FUNCTION @extschema@.idempotency_records_finish(reconcile bool, attempt int4, state text) RETURNS bool
 LANGUAGE sql IMMUTABLE
 RETURN (NOT reconcile AND attempt = 1 AND state = 'pending') IS NOT TRUE;
