@@ -126,9 +126,10 @@ CREATE VIEW @extschema@.idempotency_attention WITH (security_barrier) AS
                ' the provider for the outcome, with the provider_key that idempotency_keys shows, and record it.'
            ) AS situation,
            -- The last argument identifies the state that this row shows, so the verdict fails after any later run.
-           -- Without a history, it stays a placeholder for the token, which access read may not see.
+           -- For a first run without a history, it stays a placeholder for the token, which access read may not see.
            regexp_replace(@extschema@.idempotency_next_statement(a.kind, r.scope, r.operation, r.request_key),
-                          CASE WHEN r.entry_id IS NULL THEN '^$' ELSE '''[^'']*''[)];$' END,
+                          CASE WHEN r.entry_id IS NULL AND r.attempt = 1 AND NOT r.released THEN '^$'
+                               ELSE '''[^'']*''[)];$' END,
                           quote_nullable(r.entry_id) || ');') AS next_statement
       FROM @extschema@.idempotency_unfinished_attempt AS r
      CROSS JOIN LATERAL (SELECT COALESCE(r.kind, 'released')) AS a (kind)
