@@ -42,7 +42,7 @@ help:
 	@echo 'make installcheck   run regression tests on the running server at PGHOST and PGPORT'
 	@echo 'make demo           run a demonstration on a temporary server'
 	@echo 'make docs           build the manual as a site in target/site/html; needs no Rust or server'
-	@echo 'make generate       write the derived files: the SQL edition and the update script'
+	@echo 'make generate       write the derived files: limits, errors, the SQL edition and the update script'
 	@echo 'make test           run the quick tests; TIER=long runs the rest; PG=15|16|17|18|19|all, ONLY=pattern'
 	@echo 'make clients        test drivers in ten languages, installing any missing languages'
 	@echo 'make shell          open psql on a temporary server that keeps running; END=1 removes it'

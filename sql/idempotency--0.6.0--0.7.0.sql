@@ -188,7 +188,6 @@ LANGUAGE sql IMMUTABLE PARALLEL SAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     SELECT CASE name
-        -- Stored limits. Never lower them.
         WHEN 'stored_lease_days' THEN 30
         WHEN 'max_name_bytes' THEN 255
         WHEN 'max_key_bytes' THEN 1024
@@ -196,7 +195,6 @@ BEGIN ATOMIC
         WHEN 'max_body_levels' THEN 5000
         WHEN 'max_default_values_bytes' THEN 1048576
         WHEN 'max_default_values_levels' THEN 64
-        -- Input limits and defaults. They must not exceed the stored limits.
         WHEN 'max_lease_days' THEN 30
         WHEN 'default_lease_seconds' THEN 60
         WHEN 'default_key_bytes' THEN 255

@@ -2,8 +2,7 @@
 //! nesting depth. Also rejects NaN and infinite numbers.
 
 use crate::error::{Error, Result};
-use crate::limits::stored::{BODY_BYTES, BODY_LEVELS};
-use crate::limits::DEFAULT_BODY_BYTES;
+use crate::limits::{DEFAULT_BODY_BYTES, MAX_BODY_BYTES, MAX_BODY_LEVELS};
 use crate::pg::printed::printed;
 use crate::value::Json;
 use core::fmt::Display;
@@ -15,10 +14,10 @@ pub fn admit(what: impl Display, json: Json<'_>, most: usize) -> Result<()> {
     within(what, json, most, hint)
 }
 
-/// Validates a body that is only compared with a stored one, as in a retry. The size limit is [`BODY_BYTES`] instead of
-/// the contract's limit, which may have been lowered since the first call.
+/// Validates a body that is only compared with a stored one, as in a retry. The size limit is [`MAX_BODY_BYTES`]
+/// instead of the contract's limit, which may have been lowered since the first call.
 pub fn admit_compared(what: impl Display, json: Json<'_>) -> Result<()> {
-    within(what, json, BODY_BYTES, "Pass a smaller value.")
+    within(what, json, MAX_BODY_BYTES, "Pass a smaller value.")
 }
 
 /// Applies the default limits to a message of `consume_once`, whose contract has no size setting.
@@ -27,34 +26,19 @@ pub fn admit_message(json: Json<'_>) -> Result<()> {
 }
 
 fn within(what: impl Display, json: Json<'_>, most: usize, hint: &'static str) -> Result<()> {
-    let too_large = |size: usize, as_text: &str| {
-        Err(Error::argument(
-            format!("{what} is too large{as_text}: {size} bytes, at most {most} are allowed"),
-            hint,
-        ))
-    };
     let size = json.image().len();
     if size > most {
-        return too_large(size, "");
+        return Err(Error::too_large(what, size, most, hint));
     }
     let printed = printed(json);
     if printed.has_special_number {
-        return Err(Error::argument(
-            format!("{what} contains NaN or an infinite number"),
-            "JSON has no such numbers, so a dump of the value could not be restored. Pass them as strings.",
-        ));
+        return Err(Error::not_finite(what));
     }
     if printed.bytes > most {
-        return too_large(printed.bytes, " as text");
+        return Err(Error::too_large_as_text(what, printed.bytes, most, hint));
     }
-    if printed.levels > BODY_LEVELS {
-        return Err(Error::argument(
-            format!(
-                "{what} is nested too deeply: {} levels, at most {BODY_LEVELS} are allowed",
-                printed.levels
-            ),
-            "Reduce the nesting of arrays and objects.",
-        ));
+    if printed.levels > MAX_BODY_LEVELS {
+        return Err(Error::too_deep(what, printed.levels));
     }
     Ok(())
 }

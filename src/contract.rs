@@ -1,10 +1,13 @@
 //! The contract of an operation: its built-in default settings, overridden by its row in `operation_contract`.
 
 use crate::json::{self, Comparison, Paths, StorageMode};
-use crate::limits::{DEFAULT_BODY_BYTES, DEFAULT_LEASE, MAX_LEASE, MAX_NAME_BYTES};
+use crate::limits::{DEFAULT_BODY_BYTES, DEFAULT_KEY_BYTES, DEFAULT_LEASE_SECONDS, MAX_LEASE_DAYS};
 use crate::pg::jsonb::{Node, OwnedJson};
 use serde::de::value::Error;
 use serde::{Deserialize, Serialize};
+
+/// The longest lease that a call may request, in microseconds.
+pub const MAX_LEASE: i64 = MAX_LEASE_DAYS * 86_400_000_000;
 
 /// The effective settings of an operation. Sizes are in bytes, and intervals in microseconds.
 ///
@@ -58,10 +61,10 @@ impl Default for Contract {
             refusal_sqlstates: vec!["P0001".to_owned()],
             transient_statuses: vec![],
             key_required: true,
-            max_key_bytes: MAX_NAME_BYTES,
+            max_key_bytes: DEFAULT_KEY_BYTES,
             max_request_bytes: DEFAULT_BODY_BYTES,
             max_response_bytes: DEFAULT_BODY_BYTES,
-            lease: DEFAULT_LEASE,
+            lease: DEFAULT_LEASE_SECONDS * 1_000_000,
             repeatable: false,
             ignored_paths: Paths::default(),
             keep_request: StorageMode::Whole,

@@ -44,10 +44,7 @@ impl<'a> Operation<'a> {
     pub fn parse(text: Option<Text<'a>>) -> Result<Self> {
         let text = name("operation", text)?;
         if !is_operation(text.bytes()) {
-            return Err(Error::argument(
-                "operation must be a name and a version, as in place-order:v1",
-                "A name has lower-case letters, digits, dots, dashes and underscores, and begins with a letter or digit.",
-            ));
+            return Err(Error::MalformedOperation);
         }
         let built_in = [Operation::Debit, Operation::Consume, Operation::Accept];
         Ok(built_in
@@ -280,12 +277,7 @@ pub fn account_of_scope(scope: Text<'_>) -> Result<i64> {
     core::str::from_utf8(scope.bytes())
         .ok()
         .and_then(|text| text.parse::<i64>().ok().filter(|id| id.to_string() == text))
-        .ok_or_else(|| {
-            Error::argument(
-                "the scope of a debit must be an account's id",
-                "Pass the id in digits, as account_id::text.",
-            )
-        })
+        .ok_or(Error::ScopeOfDebit)
 }
 
 /// Returns the scope of an account, which is its ID in decimal.
@@ -295,12 +287,7 @@ pub fn scope_of_account(account_id: i64) -> Vec<u8> {
 
 /// Parses a request key of `consume:v1` as a message ID. Fails with 22023 unless it is a UUID in the hyphenated form.
 pub fn message_of_key(request_key: Text<'_>) -> Result<[u8; 16]> {
-    parse_uuid(request_key.bytes()).ok_or_else(|| {
-        Error::argument(
-            "request_key must be a UUID for operation \"consume:v1\"",
-            "Pass the id as message_id::text.",
-        )
-    })
+    parse_uuid(request_key.bytes()).ok_or(Error::KeyOfCredit)
 }
 
 fn parse_uuid(text: &[u8]) -> Option<[u8; 16]> {
@@ -319,10 +306,7 @@ fn parse_uuid(text: &[u8]) -> Option<[u8; 16]> {
 pub fn scope<'a>(what: &str, text: Option<Text<'a>>) -> Result<Text<'a>> {
     let text = name(what, text)?;
     if text.bytes().iter().all(u8::is_ascii_whitespace) {
-        return Err(Error::argument(
-            format!("{what} must not be blank"),
-            "Pass the user or tenant that the key belongs to.",
-        ));
+        return Err(Error::blank_scope(what));
     }
     Ok(text)
 }
@@ -346,30 +330,19 @@ pub fn name<'a>(what: &str, text: Option<Text<'a>>) -> Result<Text<'a>> {
 }
 
 fn empty(what: &str) -> Error {
-    Error::argument(
-        format!("{what} must not be empty"),
-        "Pass a value that stays the same on every retry.",
-    )
+    Error::empty_argument(what)
 }
 
 /// Rejects an argument that is NULL. `what` is its name.
 pub fn required<T>(what: &str, value: Option<T>) -> Result<T> {
-    value.ok_or_else(|| {
-        Error::argument(
-            format!("{what} must not be null"),
-            "Pass a value for every argument that has no default.",
-        )
-    })
+    value.ok_or_else(|| Error::null_argument(what))
 }
 
 /// Rejects a text that is longer than `max_bytes`. `what` is the argument's name.
 pub fn within<'a>(what: &str, text: Text<'a>, max_bytes: usize) -> Result<Text<'a>> {
     let length = text.bytes().len();
     if length > max_bytes {
-        return Err(Error::argument(
-            format!("{what} is too long: {length} bytes, at most {max_bytes} are allowed"),
-            "Use a shorter value, such as a UUID or a digest.",
-        ));
+        return Err(Error::too_long(what, length, max_bytes));
     }
     Ok(text)
 }

@@ -1,13 +1,27 @@
-"""Write the derived SQL files: the SQL edition, the packages' installer, and the newest update script."""
+"""Write the derived files: the limits, the errors, the SQL edition, the packages' installer and the update script."""
 
 import argparse
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 
+import errors
 import hosted
+import limits
 import packages
+import reference
 import update
 from statements import ROOT, SourceError
+
+
+def derived_files(root: Path) -> Iterator[tuple[str, str]]:
+    """Yield each file's path and text. The SQL scripts include sql/limits.sql, so it must be written before them."""
+    yield from limits.generate(root)
+    yield errors.generate(root)
+    yield from reference.generate(root)
+    yield hosted.generate(root)
+    yield from packages.generate(root)
+    yield update.generate(root)
 
 
 def main() -> None:
@@ -17,15 +31,14 @@ def main() -> None:
     parser.add_argument("--root", type=Path, default=ROOT, help="the source tree; default: the one with this script")
     arguments = parser.parse_args()
     try:
-        derived = [hosted.generate(arguments.root), *packages.generate(arguments.root), update.generate(arguments.root)]
+        for name, text in derived_files(arguments.root):
+            path = arguments.root / name
+            if not path.exists() or path.read_text(encoding="utf-8") != text:
+                if arguments.check:
+                    sys.exit(f"error: {name} is out of date: run 'make generate'")
+                path.write_text(text, encoding="utf-8")
     except SourceError as error:
         sys.exit(f"error: {error}")
-    for name, text in derived:
-        path = arguments.root / name
-        if not path.exists() or path.read_text(encoding="utf-8") != text:
-            if arguments.check:
-                sys.exit(f"error: {name} is out of date: run 'make generate'")
-            path.write_text(text, encoding="utf-8")
 
 
 main()

@@ -10,12 +10,13 @@ from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 
+import errors
+import limits
 from statements import SourceError, Statement, current_version, install_script, parse, split, without_comments
 
 SOURCES = "sql/hosted/src"
 INSTALLER = "install.sql"
 GRANTS = "grants.sql"
-LIMITS = "sql/limits.sql"
 
 # Objects of the extension to include although no source file names them. The tables come first,
 # in the order in which they are purged.
@@ -94,7 +95,8 @@ def own_statements(root: Path) -> Iterator[Statement]:
     """Yield the statements of the SQL edition's source files."""
     levels = access_levels(root)
     for path in sorted(path for path in (root / SOURCES).rglob("*.sql") if path.name != INSTALLER):
-        for text in split(with_limits(without_comments(path.read_text(encoding="utf-8")), root)):
+        source = errors.substitute(without_comments(path.read_text(encoding="utf-8")), root)
+        for text in split(limits.substitute(source, root)):
             if not (statement := parse(text)):
                 raise SourceError(f"{path.name} may contain only definitions: {text[:80]}")
             yield with_caller_check(statement, levels)
@@ -102,7 +104,7 @@ def own_statements(root: Path) -> Iterator[Statement]:
 
 def shared_statements(root: Path) -> Iterator[Statement]:
     """Yield the extension's definitions that work without its library."""
-    for text in split(with_limits(without_comments(install_script(root)), root)):
+    for text in split(limits.substitute(without_comments(install_script(root)), root)):
         statement = parse(re.sub(r"(pg_catalog\.)?pg_extension\b", EXTENSION_ROW, STATE_CHECK.sub("", text)))
         # The triggers on operation_contract invalidate the library's cache.
         if statement and "MODULE_PATHNAME" not in text:
@@ -143,13 +145,6 @@ def select(root: Path) -> list[Statement]:
     while additions:
         add(additions.pop(0))
     return selected
-
-
-def with_limits(text: str, root: Path) -> str:
-    """Replace @NAME@ and calls of idempotency_limit() by the numbers, which need no privilege and fit in literals."""
-    for name, value in re.findall(r"WHEN '(\w+)' THEN (\d+)", (root / LIMITS).read_text(encoding="utf-8")):
-        text = text.replace(f"@{name}@", value).replace(f"@extschema@.idempotency_limit('{name}'::text)", value)
-    return text
 
 
 def escape(text: str) -> str:

@@ -5,7 +5,7 @@ use crate::balance::Direction;
 use crate::contract::Contract;
 use crate::error::{Error, Result};
 use crate::identity::{self, Identity, Operation, RecordTable};
-use crate::limits::MAX_NAME_BYTES;
+use crate::limits::DEFAULT_KEY_BYTES;
 use crate::once::outcome_row::pack;
 use crate::once::{arguments, once, permission, Effect, KeyedCall, OnceResult};
 use crate::pg::call::FunctionCall;
@@ -127,7 +127,7 @@ pub fn debit(
         .ok_or(Error::KeyAndAmount)?;
     Ok(DebitArguments {
         amount: positive(amount)?,
-        request_key: identity::within("request_key", request_key, MAX_NAME_BYTES)?,
+        request_key: identity::within("request_key", request_key, DEFAULT_KEY_BYTES)?,
         account_id: identity::required("account_id", account_id)?,
     })
 }

@@ -22,7 +22,7 @@ pub fn abandon<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Result<O
         };
         let outcome = Outcome::at(&found.record, now);
         match outcome.state {
-            ReportedState::InProgress => return Err(Error::HeldByAttempt { is_live: true }),
+            ReportedState::InProgress => return Err(Error::LiveAttempt),
             ReportedState::Expired | ReportedState::Released => {}
             _ => return attempts.wait_until_durable(&found).map(|()| outcome),
         }
@@ -47,5 +47,5 @@ pub fn abandon<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Result<O
             return Ok(performed(result, Some(found.record.created_at)));
         }
     }
-    Err(Error::SerializationFailure)
+    Err(Error::Serialization)
 }

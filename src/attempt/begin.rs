@@ -161,7 +161,7 @@ fn begin_or_find<'a>(
             return Ok(AttemptReport { request, ..report });
         }
     }
-    Err(Error::SerializationFailure)
+    Err(Error::Serialization)
 }
 
 /// Whether the record stores a redacted request or only a digest. This is read from the record's `comparison` column,
@@ -212,7 +212,7 @@ impl<'a> AttemptStore<'_, 'a> {
             return Ok(true);
         }
         if self.store.find_attempt(self.identity)?.as_ref() == found {
-            return Err(Error::StaleAttempt);
+            return Err(Error::StaleToken);
         }
         Ok(false)
     }

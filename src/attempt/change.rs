@@ -136,7 +136,7 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
                 }
             }
         }
-        Err(Error::SerializationFailure)
+        Err(Error::Serialization)
     }
 
     /// Reads the record after waiting for any transaction that is changing it. The returned flag is `false` if the
@@ -243,7 +243,7 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
     /// Fails with 55000 if this transaction has an unfinished reservation or a running effect for the key.
     pub fn require_not_reserved(&self) -> Result<()> {
         if unfinished::is_busy() && unfinished::is_open(&self.identity.to_owned()).is_some() {
-            return Err(Error::KeyUsedByOwnEffect);
+            return Err(Error::OwnEffect);
         }
         Ok(())
     }
@@ -270,11 +270,6 @@ pub(super) fn set_current(checked: &CheckedRequest<'_>, report: &AttemptReport<'
     Ok(())
 }
 
-pub(super) const ENDED_DIFFERENTLY: Error = Error::WrongState {
-    detail: "The attempt has already finished in another state or with another response.",
-    hint: "Get the stored response with find_attempt().",
-};
-
 /// Handles a call that tries to finish an attempt that has already finished. Replays the stored outcome if `result`
 /// equals it, and otherwise fails with 55000.
 pub(super) fn replay_end<'a>(
@@ -289,7 +284,7 @@ pub(super) fn replay_end<'a>(
         let outcome = Outcome::of(&found.record);
         Ok(Decision::Report(AttemptReport::to_owner(outcome, found)))
     } else {
-        Err(ENDED_DIFFERENTLY)
+        Err(Error::EndedDifferently)
     }
 }
 

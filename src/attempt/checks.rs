@@ -1,10 +1,10 @@
 //! Validates the arguments of the attempt functions.
 
-use crate::contract::Contract;
+use crate::contract::{Contract, MAX_LEASE};
 use crate::error::{Error, Result};
 use crate::grant::Access;
 use crate::identity;
-use crate::limits::{MAX_LEASE, MAX_LEASE_DAYS, MAX_NOTE_BYTES};
+use crate::limits::MAX_NOTE_BYTES;
 use crate::once::arguments::{request_by, CheckedRequest};
 use crate::pg::call::FunctionCall;
 use crate::value::Text;
@@ -32,10 +32,7 @@ pub(super) fn lease(contract: &Contract, lease: Option<i128>) -> Result<i64> {
 pub(super) fn explicit_lease(lease: i128) -> Result<i64> {
     match i64::try_from(lease) {
         Ok(lease @ 1..=MAX_LEASE) => Ok(lease),
-        _ => Err(Error::argument(
-            format!("lease must be greater than zero and at most {MAX_LEASE_DAYS} days"),
-            "Specify how long other callers must wait before taking over the attempt. Use renew_attempt() to extend a lease.",
-        )),
+        _ => Err(Error::LeaseOutOfRange),
     }
 }
 
@@ -43,10 +40,7 @@ pub(super) fn explicit_lease(lease: i128) -> Result<i64> {
 pub(super) fn note(note: Option<Text<'_>>) -> Result<Option<Text<'_>>> {
     let Some(note) = note else { return Ok(None) };
     if note.bytes().iter().all(u8::is_ascii_whitespace) {
-        return Err(Error::argument(
-            "note must not be blank",
-            "Describe the outcome and the evidence for it.",
-        ));
+        return Err(Error::BlankNote);
     }
     identity::within("note", note, MAX_NOTE_BYTES).map(Some)
 }

@@ -37,10 +37,7 @@ fn check_recovery<'a>(
     max_rows_checked(max_rows)?;
     check_operation(operation)?;
     if older_than < 0 {
-        return Err(Error::argument(
-            "older_than must not be negative",
-            "Pass a duration that exceeds the longest run of the operation.",
-        ));
+        return Err(Error::NegativeAge);
     }
     let store = Store::open(call.function(), call.memory())?;
     operated_scopes(&store, call.memory())?;
@@ -78,10 +75,7 @@ fn claim<'a>(
 fn max_rows_checked(max_rows: Option<i32>) -> Result<i32> {
     let max_rows = identity::required("max_rows", max_rows)?;
     if !(1..=MAX_CLAIMED).contains(&max_rows) {
-        return Err(Error::argument(
-            format!("max_rows must be between 1 and {MAX_CLAIMED}, not {max_rows}"),
-            "Process the attempts in batches that finish quickly.",
-        ));
+        return Err(Error::max_rows_out_of_range(max_rows));
     }
     Ok(max_rows)
 }
@@ -92,10 +86,7 @@ fn check_operation(operation: Option<Text<'_>>) -> Result<()> {
     }
     let operation = Operation::parse(operation)?;
     if operation.is_built_in() {
-        return Err(Error::argument(
-            format!("operation \"{operation}\" is built in"),
-            "Name an operation whose effect is outside the database.",
-        ));
+        return Err(Error::built_in_attempt(operation));
     }
     Ok(())
 }

@@ -2,9 +2,7 @@
 //! `complete_attempt`, `refuse_attempt`, `mark_attempt_unknown`, `release_attempt`, `retry_attempt`, `fail_attempt` and
 //! `attempt_may_have_acted`.
 
-use crate::attempt::change::{
-    released, replay_end, set_current, AttemptStore, Change, Decision, ENDED_DIFFERENTLY,
-};
+use crate::attempt::change::{released, replay_end, set_current, AttemptStore, Change, Decision};
 use crate::attempt::checks;
 use crate::attempt::report::{pack, AttemptReport};
 use crate::attempt::state_machine::{AttemptState, Transition};
@@ -261,7 +259,7 @@ impl<'o, 'a> AttemptOwner<'o, 'a> {
                     Transition::Becomes(next, event) => {
                         self.attempts.require_durable(self.token)?;
                         arguments::response(contract, response)?;
-                        arguments::final_status(contract, http_status, TRANSIENT)?;
+                        arguments::final_status(contract, http_status, Error::transient_attempt)?;
                         let change = Change::of(found, next)
                             .with_result(result::stored(self.checked, result))
                             .with_event(event, None);
@@ -281,7 +279,7 @@ impl<'o, 'a> AttemptOwner<'o, 'a> {
     fn mark_unknown(&self, note: Option<Text<'a>>) -> Result<AttemptReport<'a>> {
         self.decide(|found| match self.decide_unknown(found, note)? {
             (decision, kept) if kept == note => Ok(decision),
-            _ => Err(ENDED_DIFFERENTLY),
+            _ => Err(Error::EndedDifferently),
         })
     }
 
@@ -327,7 +325,7 @@ impl<'o, 'a> AttemptOwner<'o, 'a> {
         let next = AttemptState::of(found).release(self.token)?;
         if event == AttemptEvent::Retried {
             if !self.checked.contract.repeatable {
-                return Err(NOT_REPEATABLE);
+                return Err(Error::NotRepeatable);
             }
             // `retry_attempt` means that the provider was called. Calling the provider is safe only after the
             // attempt's record has been committed.
@@ -381,16 +379,8 @@ impl<'o, 'a> AttemptOwner<'o, 'a> {
         decide: impl Fn(&AttemptRecord<'a>) -> Result<Decision<'a>>,
     ) -> Result<AttemptReport<'a>> {
         let report = self.attempts.decide(Some(self.token), decide)?;
-        let report = report.ok_or(Error::StaleAttempt)?;
+        let report = report.ok_or(Error::StaleToken)?;
         set_current(self.checked, &report)?;
         Ok(report)
     }
 }
-
-const TRANSIENT: &str =
-    "Call release_attempt() if nothing was performed, or call the provider again.";
-
-const NOT_REPEATABLE: Error = Error::WrongState {
-    detail: "The operation's contract does not set repeatable.",
-    hint: "Call mark_attempt_unknown(). If the provider deduplicates by the provider key, set repeatable and repeatable_for with configure_operation().",
-};

@@ -41,25 +41,14 @@ fn reconcile<'a>(
         b"retry" if new_provider_key => (ReconcileVerdict::RetryWithNewKey, None),
         b"retry" => (ReconcileVerdict::Retry, None),
         b"abandoned" => (ReconcileVerdict::Abandoned, None),
-        _ => {
-            return Err(Error::argument(
-                "verdict must be completed, refused, retry or abandoned",
-                "Pass \"completed\" or \"refused\" to record the outcome, or \"retry\" to permit another attempt.",
-            ))
-        }
+        _ => return Err(Error::InvalidVerdict),
     };
     if default_status.is_none() && (response.is_some() || http_status.is_some()) {
         let name = String::from_utf8_lossy(name);
-        return Err(Error::argument(
-            format!("verdict {name} takes neither response nor http_status"),
-            "Omit both arguments. Only the verdicts completed and refused store a response.",
-        ));
+        return Err(Error::verdict_with_response(name));
     }
     if new_provider_key && verdict != ReconcileVerdict::RetryWithNewKey {
-        return Err(Error::argument(
-            "new_provider_key is only allowed with verdict retry",
-            "A finished request is not sent to the provider again.",
-        ));
+        return Err(Error::ProviderKeyWithoutRetry);
     }
     let reconciliation = Reconciliation {
         verdict,
@@ -77,8 +66,6 @@ fn reconcile<'a>(
         &reconcile_attempt(&checked, &reconciliation)?,
     )
 }
-
-const TRANSIENT: &str = "Pass a final http_status, or use verdict retry to permit another attempt.";
 
 /// The validated arguments of `reconcile_attempt`.
 struct Reconciliation<'a> {
@@ -141,7 +128,7 @@ fn reconcile_attempt<'a>(
             arguments::response(&checked.contract, response)?;
         }
         if let Some(status) = reconciliation.http_status {
-            arguments::final_status(&checked.contract, status, TRANSIENT)?;
+            arguments::final_status(&checked.contract, status, Error::transient_verdict)?;
         }
         let outcome = performed(result, Some(found.record.created_at));
         Ok(Decision::Change(
@@ -149,10 +136,7 @@ fn reconcile_attempt<'a>(
             outcome,
         ))
     })?;
-    let report = report.ok_or(Error::WrongState {
-        detail: "The key has no attempt.",
-        hint: "Check scope, operation and request_key.",
-    })?;
+    let report = report.ok_or(Error::NoAttempt)?;
     if replaces_key {
         attempts.add_history(
             AttemptEvent::ProviderKeyReplaced,

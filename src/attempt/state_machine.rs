@@ -57,32 +57,6 @@ pub(super) enum ReconcileVerdict {
     Abandoned,
 }
 
-const MAY_HAVE_ACTED: Error = Error::WrongState {
-    detail: "The attempt may have had an effect, so it cannot be abandoned.",
-    hint: "Find out its outcome, and pass the verdict completed, refused or retry.",
-};
-
-const UNKNOWN: Error = Error::WrongState {
-    detail: "The outcome of the attempt is unknown.",
-    hint: "Complete or refuse it if you know the outcome, or record a verdict with reconcile_attempt().",
-};
-
-const RELEASED: Error = Error::WrongState {
-    detail: "The attempt was released: the next caller can begin it.",
-    hint: "Acquire the attempt with begin_attempt(), then call complete_attempt() or refuse_attempt().",
-};
-
-const HAS_VERDICT: Error = Error::WrongState {
-    detail: "The attempt already has the verdict retry.",
-    hint: "To replace that verdict with completed or refused, pass its entry_id in idempotency_attempt_events as \
-           expected_token.",
-};
-
-const ENDED: Error = Error::WrongState {
-    detail: "The attempt has finished.",
-    hint: "Get the stored response with find_attempt() or find_request().",
-};
-
 impl AttemptState {
     pub fn of(attempt: &AttemptRecord<'_>) -> Self {
         AttemptState {
@@ -156,7 +130,7 @@ impl AttemptState {
         if self.is_held_by(token) {
             Ok(())
         } else {
-            Err(Error::StaleAttempt)
+            Err(Error::StaleToken)
         }
     }
 
@@ -209,7 +183,7 @@ impl AttemptState {
             // The attempt is marked as unknown, but its worker may only be slow. Accept the checkpoint, because it
             // helps the operator who reconciles the attempt.
             RecordState::Unknown => Ok(self),
-            _ => Err(ENDED),
+            _ => Err(Error::Ended),
         }
     }
 
@@ -233,7 +207,7 @@ impl AttemptState {
         self.require(token)?;
         match self.state {
             RecordState::Pending | RecordState::Unknown => Ok(self.unknown(now)),
-            _ => Err(ENDED),
+            _ => Err(Error::Ended),
         }
     }
 
@@ -242,8 +216,8 @@ impl AttemptState {
         self.require(token)?;
         match self.state {
             RecordState::Pending => Ok(self.released()),
-            RecordState::Unknown => Err(UNKNOWN),
-            _ => Err(ENDED),
+            RecordState::Unknown => Err(Error::UnknownOutcome),
+            _ => Err(Error::Ended),
         }
     }
 
@@ -263,25 +237,24 @@ impl AttemptState {
         if expected
             .is_some_and(|id| Some(id) != token && !history.is_current_entry(id, self.number))
         {
-            return Err(Error::StaleAttempt);
+            return Err(Error::StaleToken);
         }
         match (self.state, Lease::at(self.lease_until, now)) {
-            (RecordState::Unknown, _) | (RecordState::Pending, Lease::HasRunOut | Lease::Missing) => {}
-            (RecordState::Pending, Lease::Runs(_)) => {
-                return Err(Error::WrongState {
-                    detail: "The attempt's lease has not expired.",
-                    hint: "Wait until the lease has expired, or have the worker call mark_attempt_unknown().",
-                })
-            }
+            (RecordState::Unknown, _)
+            | (RecordState::Pending, Lease::HasRunOut | Lease::Missing) => {}
+            (RecordState::Pending, Lease::Runs(_)) => return Err(Error::LeaseRunning),
             (RecordState::Pending, Lease::GivenBack) => {
                 // If two operators reconcile the same attempt, the second must have seen the first one's verdict.
-                let ends = !matches!(verdict, ReconcileVerdict::Retry | ReconcileVerdict::RetryWithNewKey);
+                let ends = !matches!(
+                    verdict,
+                    ReconcileVerdict::Retry | ReconcileVerdict::RetryWithNewKey
+                );
                 let has_verdict = history.last_reconciled(self.number) == Some(self.number);
                 if has_verdict && !(ends && expected.is_some()) {
-                    return Err(HAS_VERDICT);
+                    return Err(Error::HasVerdict);
                 }
                 if verdict == ReconcileVerdict::Retry && !is_unsettled {
-                    return Err(RELEASED);
+                    return Err(Error::WasReleased);
                 }
             }
             _ => return Ok(Transition::HasEnded),
@@ -300,7 +273,7 @@ impl AttemptState {
             }
             ReconcileVerdict::Abandoned => {
                 if !self.is_released() || is_unsettled || has_checkpoint {
-                    return Err(MAY_HAVE_ACTED);
+                    return Err(Error::MayHaveActed);
                 }
                 Transition::Becomes(self.ended(RecordState::Abandoned), AttemptEvent::Abandoned)
             }

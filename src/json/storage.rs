@@ -1,6 +1,6 @@
 //! The storage modes for requests and responses, and the truncation of stored error texts.
 
-use crate::limits::REFUSAL_BYTES;
+use crate::limits::{MAX_REFUSAL_BYTES, MIN_REFUSAL_BYTES};
 use crate::pg::memory::allocator;
 use serde::{Deserialize, Serialize};
 
@@ -27,9 +27,9 @@ pub struct StoredDigest {
 const CUT: &str = " [truncated]";
 
 /// Truncates an error's texts, such as its message, detail and hint, so that together they fit in `most` bytes. `most`
-/// is first clamped to [`REFUSAL_BYTES`]. Returns `None` for each text that needs no truncation.
+/// is first clamped to the limits on a refusal. Returns `None` for each text that needs no truncation.
 pub fn stored_texts<const N: usize>(texts: [&[u8]; N], most: usize) -> [Option<String>; N] {
-    let mut left = most.clamp(REFUSAL_BYTES.0, REFUSAL_BYTES.1);
+    let mut left = most.clamp(MIN_REFUSAL_BYTES, MAX_REFUSAL_BYTES);
     texts.map(|text| {
         // Keep a text that is no longer than the suffix `CUT`, because truncating it would not make it shorter.
         let stored = (text.len() > left.max(CUT.len())).then(|| cut(text, left));
@@ -57,12 +57,12 @@ mod tests {
     #[test]
     fn a_long_text_is_cut_between_characters() {
         for (character, bytes) in [("x", 1), ("é", 2), ("€", 3), ("😀", 4)] {
-            let text = character.repeat(REFUSAL_BYTES.0);
+            let text = character.repeat(MIN_REFUSAL_BYTES);
             let [cut] = stored_texts([format!("x{text}").as_bytes()], 1);
             let cut = cut.expect("a cut text");
             let start = cut.strip_suffix(CUT).expect("the mark");
             assert_eq!(start.replace(character, "").trim_start_matches('x'), "");
-            assert!(cut.len() <= REFUSAL_BYTES.0 && cut.len() + bytes > REFUSAL_BYTES.0);
+            assert!(cut.len() <= MIN_REFUSAL_BYTES && cut.len() + bytes > MIN_REFUSAL_BYTES);
         }
     }
 

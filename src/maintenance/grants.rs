@@ -22,12 +22,7 @@ fn has_access<'a>(
     scope: Option<Text<'a>>,
 ) -> Result<Datum> {
     let access = identity::required("access", access)?;
-    let access = Access::named(access.bytes()).ok_or_else(|| {
-        Error::argument(
-            "access must be use, read, support or operate",
-            "Specify \"use\" to call the functions, \"read\" to read the views, \"support\" to also see requests and responses, or \"operate\" to also reconcile and purge.",
-        )
-    })?;
+    let access = Access::named(access.bytes()).ok_or(Error::InvalidAccess)?;
     let has = permission::has_access(call, access, scope)?;
     Ok(call.value(Value::Bool(has)))
 }

@@ -3,7 +3,7 @@
 use crate::error::{Error, Result};
 use crate::grant::Access;
 use crate::identity::{self, Operation};
-use crate::limits::CONTRACT_KEY_LIMIT;
+use crate::limits::MAX_KEY_BYTES;
 use crate::once::permission;
 use crate::pg::call::FunctionCall;
 use crate::pg::{errors, throttle, transaction};
@@ -35,10 +35,7 @@ fn purge(
 ) -> Result<Datum> {
     let batch_size = require_rows("batch_size", batch_size)?;
     if max_rows.is_some_and(|rows| rows < 1) || time_limit.is_some_and(|limit| limit <= 0) {
-        return Err(Error::argument(
-            "max_rows and time_limit must be greater than zero",
-            "Pass NULL for no limit.",
-        ));
+        return Err(Error::PurgeLimit);
     }
     operate(call, None)?;
     if !call.may_commit() {
@@ -132,10 +129,7 @@ fn operate<'a>(call: &FunctionCall<'a>, scope: Option<Text<'a>>) -> Result<Store
 fn require_rows(what: &str, rows: Option<i32>) -> Result<i32> {
     let rows = identity::required(what, rows)?;
     if rows < 1 {
-        return Err(Error::argument(
-            format!("{what} must be at least 1"),
-            "Specify the maximum number of records to purge per transaction, such as 1000.",
-        ));
+        return Err(Error::purge_batch_size(what));
     }
     Ok(rows)
 }
@@ -166,7 +160,7 @@ impl Erasure<'_> {
         request_key: Option<Text<'a>>,
     ) -> Result<(Text<'a>, Text<'a>)> {
         let operation = Operation::parse(operation)?;
-        let request_key = identity::request_key(request_key, CONTRACT_KEY_LIMIT)?;
+        let request_key = identity::request_key(request_key, MAX_KEY_BYTES)?;
         match operation {
             Operation::Debit => identity::account_of_scope(self.scope).map(drop)?,
             Operation::Consume => identity::message_of_key(request_key).map(drop)?,

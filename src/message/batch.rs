@@ -106,13 +106,7 @@ fn deliveries<'a>(
         None => vec![None; count],
     };
     if messages.len() != count {
-        return Err(Error::argument(
-            format!(
-                "messages must have as many elements as message_ids: {count}, not {}",
-                messages.len()
-            ),
-            "Pass a NULL element for a message without content, or NULL instead of the array if no message has content.",
-        ));
+        return Err(Error::message_count(count, messages.len()));
     }
     let pairs = message_ids.into_iter().zip(messages);
     Ok(allocator::collect(pairs.map(|(message_id, message)| {
@@ -158,19 +152,11 @@ pub fn unusable(deliveries: &[Delivery<'_>]) -> Vec<Option<Error>> {
 /// Returns the elements of the array argument named `what`. Fails with 22023 if it is NULL, is multidimensional,
 /// or has more than [`MAX_BATCH`] elements.
 pub fn elements_of_batch<T>(what: &str, list: Option<List<T>>) -> Result<Vec<Option<T>>> {
-    let list = list.ok_or_else(|| {
-        Error::argument(
-            format!("{what} must not be null"),
-            "array_agg() returns NULL for no rows. Use ARRAY(SELECT ...), which returns an empty array.",
-        )
-    })?;
+    let list = list.ok_or_else(|| Error::null_array(what))?;
     let elements = elements(what, list)?;
     let count = elements.len();
     if count > MAX_BATCH {
-        return Err(Error::argument(
-            format!("{what} must have at most {MAX_BATCH} elements, not {count}"),
-            "Split a larger batch into several calls.",
-        ));
+        return Err(Error::batch_too_large(what, count));
     }
     Ok(elements)
 }
@@ -178,10 +164,7 @@ pub fn elements_of_batch<T>(what: &str, list: Option<List<T>>) -> Result<Vec<Opt
 /// Returns the elements of the array argument named `what`. Fails with 22023 if the array is multidimensional.
 fn elements<T>(what: &str, list: List<T>) -> Result<Vec<Option<T>>> {
     if list.dimensions > 1 {
-        return Err(Error::argument(
-            format!("{what} must have one dimension, not {}", list.dimensions),
-            "Pass a one-dimensional array, as in ARRAY['a', 'b'].",
-        ));
+        return Err(Error::array_dimensions(what, list.dimensions));
     }
     Ok(list.elements)
 }

@@ -95,20 +95,12 @@ fn effect_of<'e, 'a: 'e>(call: &'e FunctionCall<'a>, function: Oid) -> Result<Ba
     })))
 }
 
-const WRONG_SHAPE: fn() -> Error = || {
-    Error::argument(
-        "effect must be a function of jsonb that returns jsonb, or of text[] and jsonb[] that returns void",
-        "The first form is called for each new message, the second once with all new messages and their IDs. The function must not return a set.",
-    )
-};
+const WRONG_SHAPE: fn() -> Error = || Error::UnsuitableBatchEffect;
 
 fn parse_on_error(text: Option<Text<'_>>) -> Result<OnError> {
     match identity::required("on_error", text)?.bytes() {
         b"continue" => Ok(OnError::Continue),
         b"stop" => Ok(OnError::Stop),
-        _ => Err(Error::argument(
-            "on_error must be continue or stop",
-            "Use stop if messages must be applied in order.",
-        )),
+        _ => Err(Error::InvalidFailureMode),
     }
 }

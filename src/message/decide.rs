@@ -1,6 +1,6 @@
 //! Decides which deliveries of a batch are new, and inserts their records.
 
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, INVALID_ARGUMENT};
 use crate::identity::{Identity, Operation};
 use crate::message::batch::{self, incoming, Delivery, MessageBatch};
 use crate::once::replay::{wait_until_durable, Durability};
@@ -145,7 +145,7 @@ pub fn decide_many<'a>(
             return Ok(MessageDecision::Failed);
         }
         let (Some(record), Some(stored)) = (&records[first[n]], &stored[first[n]]) else {
-            return Err(Error::SerializationFailure);
+            return Err(Error::Serialization);
         };
         if is_won[n] {
             return Ok(MessageDecision::Accepted);
@@ -160,7 +160,7 @@ pub fn decide_many<'a>(
             ReplayVerdict::Replay(_) if first[n] == n => Ok(MessageDecision::Duplicate),
             ReplayVerdict::Replay(_) => Ok(MessageDecision::DuplicateInBatch),
             // This message is too large or too deep to have been stored, so it cannot equal the accepted message.
-            ReplayVerdict::Incomparable(Error::Argument { .. }) => {
+            ReplayVerdict::Incomparable(error) if error.reason() == Some(INVALID_ARGUMENT) => {
                 count::mismatched(Operation::Accept);
                 Ok(MessageDecision::Mismatch)
             }

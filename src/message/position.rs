@@ -30,10 +30,7 @@ fn accept<'a>(
 ) -> Result<Datum> {
     let position = identity::required("position", position)?;
     if position < 0 {
-        return Err(Error::argument(
-            format!("position must not be negative: {position}"),
-            "Pass the message's offset in its stream, counted from 0 or 1.",
-        ));
+        return Err(Error::negative_position(position));
     }
     let StreamReader { store, stream } = reader(call, subscriber, stream)?;
     let deadline = deadline(call, &store, wait_timeout)?;
@@ -222,7 +219,7 @@ fn move_on<'a>(
             return Ok((stored, decisions));
         }
     }
-    Err(Error::SerializationFailure)
+    Err(Error::Serialization)
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use crate::contract::Contract;
 use crate::error::{Error, Result};
 use crate::grant::Access;
 use crate::identity::{self, Identity, Operation, RecordTable};
-use crate::limits::CONTRACT_KEY_LIMIT;
+use crate::limits::MAX_KEY_BYTES;
 use crate::once::first_call;
 use crate::once::permission::{contract_of, enter_by};
 use crate::pg::call::FunctionCall;
@@ -70,9 +70,9 @@ pub fn request_by<'a>(
             // The key's record may have been stored before the contract's `max_key_bytes` was lowered, so accept any
             // length up to the highest limit that a contract can set. `max_key_bytes` is enforced later, if the key has
             // no record.
-            let could_be = key.is_some_and(|key| key.bytes().len() <= CONTRACT_KEY_LIMIT);
+            let could_be = key.is_some_and(|key| key.bytes().len() <= MAX_KEY_BYTES);
             let max_bytes = if could_be {
-                CONTRACT_KEY_LIMIT
+                MAX_KEY_BYTES
             } else {
                 contract.max_key_bytes
             };
@@ -93,10 +93,7 @@ impl<'a> CheckedRequest<'a> {
     /// Rejects a built-in operation such as `debit:v1`, which only its dedicated SQL functions may perform.
     pub fn reject_built_in(&self) -> Result<()> {
         if self.operation.is_built_in() {
-            return Err(Error::argument(
-                format!("operation \"{}\" is built in", self.operation),
-                "Call debit_once(), consume_once() or accept_message(), or use a different operation name.",
-            ));
+            return Err(Error::built_in_operation(self.operation));
         }
         Ok(())
     }
@@ -185,9 +182,9 @@ pub fn response(contract: &Contract, response: Json<'_>) -> Result<()> {
 }
 
 /// Rejects an HTTP status that the contract lists as transient, because such a response must not be stored.
-pub fn final_status(contract: &Contract, http_status: i32, hint: &'static str) -> Result<()> {
+pub fn final_status(contract: &Contract, http_status: i32, error: fn(i32) -> Error) -> Result<()> {
     if contract.is_transient(http_status) {
-        return Err(Error::Transient { http_status, hint });
+        return Err(error(http_status));
     }
     Ok(())
 }
@@ -201,10 +198,7 @@ pub fn deadline_for(contract: &Contract, wait_timeout: Option<i128>) -> Result<D
     match u64::try_from(interval) {
         Ok(microseconds) => Ok(Deadline::after(Some(Duration::from_micros(microseconds)))),
         Err(_) if interval > 0 => Ok(Deadline::NEVER),
-        Err(_) => Err(Error::argument(
-            "wait_timeout must not be negative",
-            "Use 0 for no wait, or NULL for the operation's wait_timeout or idempotency.wait_timeout.",
-        )),
+        Err(_) => Err(Error::NegativeWait),
     }
 }
 
@@ -214,9 +208,6 @@ pub fn http_status(status: Option<i32>) -> Result<i32> {
     if (100..=599).contains(&status) {
         Ok(status)
     } else {
-        Err(Error::argument(
-            format!("http_status must be between 100 and 599, not {status}"),
-            "Pass the HTTP status code of the response.",
-        ))
+        Err(Error::status_out_of_range(status))
     }
 }

@@ -51,10 +51,7 @@ pub fn first_call(
 /// Rejects an operation without a contract if `idempotency.unknown_operations` is `refuse`.
 pub fn is_known(contract: &Contract, operation: Operation<'_>) -> Result<()> {
     if !contract.defined && !operation.is_built_in() && settings::rejects_unknown_operations() {
-        return Err(Error::argument(
-            format!("operation \"{operation}\" is not defined"),
-            "Define it with configure_operation(), or correct its spelling.",
-        ));
+        return Err(Error::undefined_operation(operation));
     }
     Ok(())
 }

@@ -180,7 +180,7 @@ pub fn reserve<'a>(
     if unfinished::is_busy()
         && unfinished::is_open(&call.identity.to_owned()) == Some(ReservationKind::Running)
     {
-        return Err(Error::KeyUsedByOwnEffect);
+        return Err(Error::OwnEffect);
     }
     call.require_visible_account(store)?;
     for _ in 0..ROUNDS {
@@ -208,5 +208,5 @@ pub fn reserve<'a>(
             return Ok(Reservation::Acquired { created_at, result });
         }
     }
-    Err(Error::SerializationFailure)
+    Err(Error::Serialization)
 }

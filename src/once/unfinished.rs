@@ -191,7 +191,7 @@ impl Reservations {
     fn check(&self) -> Result<()> {
         match self.running.len() + self.open.len() {
             0 => Ok(()),
-            open => Err(Error::Unfinished(open)),
+            open => Err(Error::unfinished(open)),
         }
     }
 }

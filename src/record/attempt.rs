@@ -2,10 +2,13 @@
 //! since 2000-01-01 UTC.
 
 use crate::identity::RecordTable;
-use crate::limits::stored;
+use crate::limits::STORED_LEASE_DAYS;
 use crate::record::state::RecordState;
 use crate::record::{json, or_null, Record, RecordResult};
 use crate::value::{Json, Row, Text, Value};
+
+/// The longest lease that any release has granted, in microseconds.
+const STORED_LEASE: i64 = STORED_LEASE_DAYS * 86_400_000_000;
 
 /// The `lease_until` of a released attempt: `-infinity`.
 pub const GIVEN_BACK: i64 = i64::MIN;
@@ -42,7 +45,7 @@ impl Lease {
             Some(GIVEN_BACK) => Lease::GivenBack,
             Some(until) => match until.saturating_sub(now) {
                 ..=0 => Lease::HasRunOut,
-                left @ 1..=stored::LEASE => Lease::Runs(left),
+                left @ 1..=STORED_LEASE => Lease::Runs(left),
                 // No lease is this long, so the clock was set back or the record was modified outside the extension.
                 _ => Lease::Missing,
             },

@@ -33,7 +33,7 @@ impl<'r, 'a> StoredComparison<'r, 'a> {
     }
 
     /// Returns the paths at which `incoming` differs from the stored request, or `None` if it matches. Fails if
-    /// `incoming` exceeds the bounds in `limits::stored`, or if a later version of the extension wrote the record's
+    /// `incoming` exceeds the limits on a stored body, or if a later version of the extension wrote the record's
     /// comparison rules.
     pub fn mismatch(&self, incoming: &IncomingRequest<'a>) -> Result<Option<Vec<Difference>>> {
         self.compare(incoming, Report::Paths)

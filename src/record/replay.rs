@@ -1,7 +1,7 @@
 //! Decides whether a call that finds an existing record is replayed or rejected. All SQL functions share this logic.
 
 use crate::error::{Error, Result};
-use crate::json::Difference;
+use crate::json::{self, Difference};
 use crate::record::attempt::Lease;
 use crate::record::compare::StoredComparison;
 use crate::record::outcome::Outcome;
@@ -92,13 +92,15 @@ impl<'a> ReplayVerdict<'a> {
     pub fn settle(self) -> Result<Outcome<'a>> {
         match self {
             ReplayVerdict::Replay(outcome) => Ok(outcome),
-            ReplayVerdict::Mismatch(differences) => Err(Error::Mismatch(differences)),
+            ReplayVerdict::Mismatch(differences) => {
+                Err(Error::mismatch(json::describe(&differences)))
+            }
             ReplayVerdict::Abandoned => Err(Error::Abandoned),
             ReplayVerdict::Gone => Err(Error::Gone),
-            ReplayVerdict::InProgress => Err(Error::HeldByAttempt { is_live: true }),
-            ReplayVerdict::OwnEffect => Err(Error::KeyUsedByOwnEffect),
+            ReplayVerdict::InProgress => Err(Error::LiveAttempt),
+            ReplayVerdict::OwnEffect => Err(Error::OwnEffect),
             ReplayVerdict::Incomparable(error) => Err(error),
-            ReplayVerdict::Unsettled => Err(Error::HeldByAttempt { is_live: false }),
+            ReplayVerdict::Unsettled => Err(Error::OpenAttempt),
         }
     }
 }

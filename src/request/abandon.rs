@@ -52,10 +52,7 @@ fn abandon_or_find<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Resu
     let store = &checked.store;
     let call = KeyedCall::of(checked, IncomingRequest::Nothing, deadline)?;
     if unfinished::is_busy() && unfinished::is_open(&call.identity.to_owned()).is_some() {
-        return Err(Error::WrongState {
-            detail: "This transaction holds the key.",
-            hint: "Roll the transaction back instead.",
-        });
+        return Err(Error::HeldByCaller);
     }
     if checked.operation == Operation::Consume {
         return abandon_message(checked, &call);
@@ -105,10 +102,9 @@ fn abandon_message<'a>(checked: &CheckedRequest<'a>, call: &KeyedCall<'a>) -> Re
         found = store.find(call.identity)?;
     }
     match found {
-        Some(record) if is_visible(checked, &record)? => call.evaluate(store, &record, Durability::Synchronous)?.settle(),
-        _ => Err(Error::argument(
-            "a message of consume:v1 cannot be abandoned",
-            "Stop the delivery at the broker, or use find_request() to check whether the message was applied.",
-        )),
+        Some(record) if is_visible(checked, &record)? => call
+            .evaluate(store, &record, Durability::Synchronous)?
+            .settle(),
+        _ => Err(Error::AbandonedCredit),
     }
 }

@@ -144,10 +144,7 @@ fn split_status<'a>(
         _ => None,
     };
     if status.is_none() {
-        return Err(Error::argument(
-            "member $http_status of a response must be an integer",
-            "Return it as in {\"$http_status\": 201}.",
-        ));
+        return Err(Error::StatusNotInteger);
     }
     let status = arguments::http_status(status)?;
     let members = object.children().filter(|(key, _)| *key != STATUS_MEMBER);

@@ -1,6 +1,6 @@
 //! The helper that the SQL function `import_requests` calls to validate and encode each imported request.
 
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, INVALID_ARGUMENT, TRANSIENT_STATUS};
 use crate::identity;
 use crate::once::{arguments, first_call};
 use crate::pg::call::FunctionCall;
@@ -31,7 +31,7 @@ fn imported<'a>(
             let is_held = Value::Bool(is_held);
             [Value::Null, is_held, request, comparison, response]
         }
-        Err(error @ (Error::Argument { .. } | Error::Transient { .. })) => {
+        Err(error) if matches!(error.reason(), Some(INVALID_ARGUMENT | TRANSIENT_STATUS)) => {
             let problem = call.memory().text(error.report().message.as_bytes());
             let mut columns = [Value::Null; 5];
             columns[0] = Value::Text(problem);
@@ -57,7 +57,7 @@ fn stored<'a>(
     });
     first_call::first_call(Some(contract), checked.identity()?, &incoming)?;
     let http_status = arguments::http_status(http_status)?;
-    arguments::final_status(contract, http_status, "Leave it out.")?;
+    arguments::final_status(contract, http_status, Error::transient_response)?;
     let response = identity::required("response", response)?;
     arguments::response(contract, response)?;
     let response = record::stored_response(memory, contract, &checked.parts(), response);

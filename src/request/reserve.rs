@@ -22,8 +22,6 @@ sql_functions! {
     idempotency_refuse_request_0_1(Text, Text, Text, Jsonb, Int) = refuse;
 }
 
-const RESERVE_FIRST: &str = "Call reserve_request() in the same transaction, and finish the request only if its state is acquired. ROLLBACK, or a rollback to an earlier savepoint, drops the reservation.";
-
 fn reserve<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,
@@ -78,14 +76,8 @@ fn complete_only<'a>(
     http_status: Option<i32>,
 ) -> Result<Datum> {
     let only = unfinished::only_reserved().map_err(|open| match open {
-        0 => Error::WrongState {
-            detail: "This transaction has no open reservation.",
-            hint: RESERVE_FIRST,
-        },
-        _ => Error::WrongState {
-            detail: "This transaction has more than one open reservation.",
-            hint: "Pass scope, operation and request key.",
-        },
+        0 => Error::NoReservation,
+        _ => Error::SeveralReservations,
     })?;
     let text = |bytes: &[u8]| Some(call.memory().text(bytes));
     let checked = arguments::request(
@@ -127,9 +119,7 @@ fn reserve_request<'a>(
     let is_reserved = unfinished::is_busy()
         && unfinished::is_open(&call.identity.to_owned()) == Some(ReservationKind::Reserved);
     let record = if is_reserved {
-        store
-            .find(call.identity)?
-            .ok_or(Error::SerializationFailure)?
+        store.find(call.identity)?.ok_or(Error::Serialization)?
     } else {
         match crate::once::reserve(store, &call, || Ok(None), None)? {
             Reservation::Acquired { created_at, .. } => {
@@ -161,11 +151,7 @@ fn finish_request<'a>(
 ) -> Result<Outcome<'a>> {
     let store = &checked.store;
     arguments::response(&checked.contract, response)?;
-    arguments::final_status(
-        &checked.contract,
-        http_status,
-        "Roll back the transaction, so that the client can retry with the same key.",
-    )?;
+    arguments::final_status(&checked.contract, http_status, Error::transient_response)?;
     let result = finished(state, response, http_status, store.now());
     let stored = || result::stored(checked, result);
     let identity = checked.as_reserved()?;
@@ -179,16 +165,9 @@ fn finish_request<'a>(
     if unfinished::has_finished(&owned) {
         return match store.find(identity)? {
             Some(record) if is_finished_as(&record, &stored()) => Ok(Outcome::of(&record)),
-            _ => Err(Error::WrongState {
-                detail:
-                    "This transaction has already finished the request with a different response or status.",
-                hint: "Call complete_request() or refuse_request() only once per reservation.",
-            }),
+            _ => Err(Error::FinishedDifferently),
         };
     }
     checked.admit_key()?;
-    Err(Error::WrongState {
-        detail: "This transaction has no reservation for the key.",
-        hint: RESERVE_FIRST,
-    })
+    Err(Error::NotReserved)
 }

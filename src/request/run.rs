@@ -122,22 +122,13 @@ fn run<'a>(
 fn unsuitable(unsuitable: UnsuitableEffect) -> Error {
     match unsuitable {
         UnsuitableEffect::Missing => Error::NoEffect,
-        UnsuitableEffect::WrongSignature => Error::argument(
-            "effect must be a function of one jsonb argument that returns jsonb",
-            "Set-returning functions, aggregates, window functions and procedures are not supported.",
-        ),
+        UnsuitableEffect::WrongSignature => Error::UnsuitableEffect,
     }
 }
 
 fn command_error(invalid: InvalidCommand) -> Error {
     match invalid {
-        InvalidCommand::NotOneStatement(statements) => Error::argument(
-            format!("command must be one statement, not {statements}"),
-            "Put several statements into a function, and call that with run_once().",
-        ),
-        InvalidCommand::Control => Error::argument(
-            "command must not be a transaction command, COPY FROM STDIN or COPY TO STDOUT",
-            "Use a statement such as INSERT, UPDATE, DELETE, MERGE, SELECT or CALL.",
-        ),
+        InvalidCommand::NotOneStatement(statements) => Error::several_commands(statements),
+        InvalidCommand::Control => Error::UnsuitableCommand,
     }
 }

@@ -2,7 +2,6 @@
 
 use crate::contract::Contract;
 use crate::error::{Error, Result};
-use crate::limits::MAX_CACHED_CONTRACTS;
 use crate::pg::jsonb::Node;
 use crate::pg::memory::Memory;
 use crate::pg::roles;
@@ -14,6 +13,9 @@ use crate::value::{ColumnType, Text, Value};
 use core::cell::RefCell;
 use std::collections::HashMap;
 use std::rc::Rc;
+
+/// Bounds a session's memory use if a client sends arbitrary operation names.
+const MAX_CACHED_CONTRACTS: usize = 1000;
 
 #[derive(Default)]
 struct Cache {

@@ -142,10 +142,8 @@ impl Installation {
     fn look_up(extension: Oid, namespace: Oid) -> Result<Installation> {
         // Read the invalidation counter first, so that an invalidation during the lookup marks the result as stale.
         let epoch = extension::epoch();
-        let schema = extension::schema_name(namespace).ok_or(Error::NoTable {
-            schema: String::new(),
-            table: ACCOUNT,
-        })?;
+        let schema = extension::schema_name(namespace)
+            .ok_or_else(|| Error::no_table(ACCOUNT, "").in_table("", ACCOUNT))?;
         // Until the tables' OIDs are known, an invalidation of any relation must count as a change.
         extension::watch_tables(vec![Oid::INVALID]);
         let tables = TABLES.map(|member| find(member, namespace, extension));
@@ -286,25 +284,19 @@ impl Installation {
     fn shared_table(&self, member: ExtensionTable) -> Result<TableRef> {
         let table = self.table(member)?;
         if self.is_cluster_worker && !self.is_distributed(table) {
-            return Err(Error::NotDistributed { table: table.name });
+            return Err(Error::not_distributed(table.name));
         }
         Ok(table)
     }
 
     fn table(&self, member: ExtensionTable) -> Result<TableRef> {
-        let schema = || self.schema.clone();
-        match self.tables[member.number()] {
-            TableLookup::Table(relation) => Ok(relation),
-            TableLookup::Other(kind) => Err(Error::NotATable {
-                schema: schema(),
-                table: member.name(),
-                kind,
-            }),
-            TableLookup::Missing => Err(Error::NoTable {
-                schema: schema(),
-                table: member.name(),
-            }),
-        }
+        let (table, schema) = (member.name(), &self.schema);
+        let error = match self.tables[member.number()] {
+            TableLookup::Table(relation) => return Ok(relation),
+            TableLookup::Other(kind) => Error::not_a_table(table, schema, kind),
+            TableLookup::Missing => Error::no_table(table, schema),
+        };
+        Err(error.in_table(schema, table))
     }
 }
 

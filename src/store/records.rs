@@ -70,9 +70,7 @@ impl<'a> Store<'a> {
             }
             // A record exists that the lookup did not see, so it was committed after the transaction's snapshot was
             // taken.
-            Some(Holder::Settled) if transaction::has_one_snapshot() => {
-                Err(Error::SerializationFailure)
-            }
+            Some(Holder::Settled) if transaction::has_one_snapshot() => Err(Error::Serialization),
             Some(_) => Ok(true),
         }
     }

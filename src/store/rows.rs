@@ -7,21 +7,15 @@ use crate::record::{self, AttemptDetails, AttemptRecord, HistoryEntry, Record};
 use crate::store::{Author, Store};
 use crate::value::{Row, Value};
 
-/// The error for a row that no call of the extension can have written.
-pub const UNREADABLE: Error = Error::WrongState {
-    detail: "The record was modified outside the extension.",
-    hint: "Run verify_idempotency(), and restore the record.",
-};
-
 /// Decodes a row into a record.
 pub fn read<'a>(table: RecordTable, row: &[Value<'a>]) -> Result<Record<'a>> {
-    record::read(table, row).ok_or(UNREADABLE)
+    record::read(table, row).ok_or(Error::InvalidRecord)
 }
 
 impl<'a> Store<'a> {
     /// Decodes the row of an attempt, and remembers its `xmin` for the durability wait.
     pub(super) fn read_attempt(&self, row: &[Value<'a>]) -> Result<AttemptRecord<'a>> {
-        let found = AttemptRecord::read(row).ok_or(UNREADABLE)?;
+        let found = AttemptRecord::read(row).ok_or(Error::InvalidRecord)?;
         self.note_xmin(found.xmin);
         Ok(found)
     }

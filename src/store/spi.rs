@@ -153,7 +153,7 @@ impl<'a> Store<'a> {
         let unsettled = |raised: &RaisedError| {
             let schema = &self.installation.schema;
             let constraint = raised.unique_violation_of(schema, table)?;
-            layout::is_arbiter(primary_key, &constraint).then_some(Error::SerializationFailure)
+            layout::is_arbiter(primary_key, &constraint).then_some(Error::Serialization)
         };
         errors::translating(
             || match deadline.left() {
@@ -219,19 +219,19 @@ impl<'a> Store<'a> {
         let result = record::result_columns(layout.table, result);
         let arguments = [identity.key().values(), &result].concat();
         let finished = self.run_returning_created_at(action, layout, &arguments)?;
-        finished.map(drop).ok_or(NOT_THERE)
+        finished.map(drop).ok_or(Error::RecordMissing)
     }
 
     /// Deletes the record of a request that this call has reserved, which frees its key.
     pub fn forget(&self, identity: Identity<'a>) -> Result<()> {
         let layout = layout::of(identity.table());
         if layout.table != RecordTable::Requests {
-            return Err(NOT_THERE);
+            return Err(Error::RecordMissing);
         }
         let key = identity.key();
         let forgotten =
             self.run_returning_created_at(Action::ForgetRequest, layout, key.values())?;
-        forgotten.map(drop).ok_or(NOT_THERE)
+        forgotten.map(drop).ok_or(Error::RecordMissing)
     }
 
     pub(super) fn transition_by_sql(
@@ -245,7 +245,7 @@ impl<'a> Store<'a> {
         let expected = [Value::Text(expected.name())];
         let arguments = [identity.key().values(), &expected, &result].concat();
         let changed = self.run_returning_created_at(Action::Transition, layout, &arguments)?;
-        changed.ok_or(NOT_THERE)
+        changed.ok_or(Error::RecordMissing)
     }
 
     pub(super) fn balance_by_sql(&self, account_id: i64) -> Result<Option<i64>> {
@@ -279,9 +279,3 @@ impl<'a> Store<'a> {
         })
     }
 }
-
-/// The error for an update or delete of a record that affected no row.
-pub const NOT_THERE: Error = Error::WrongState {
-    detail: "Could not update the key's record.",
-    hint: "Check for a trigger, rule or row security policy that suppresses the update.",
-};

@@ -10,7 +10,7 @@ as tenant -c "SELECT define_operation('a:v1', lease => '20 days', repeatable => 
 is 'an attempt has a lease of 20 days' "$(begin old NULL)" 'acquired|1'
 
 cp -r "$ROOT"/{Cargo.toml,sql,src} "$WORK"
-sed -i "s/'max_lease_days' THEN [0-9]*/'max_lease_days' THEN 7/" "$WORK/sql/limits.sql"
+sed -i '/^\[max_lease_days\]/{n;s/.*/value = 7/}' "$WORK/sql/limits.toml"
 FILE=$WORK/lowered.sql
 PYTHONPATH=$ROOT/scripts/generate python3 -B -c \
     'import hosted, pathlib, sys; print(hosted.generate(pathlib.Path(sys.argv[1]))[1])' "$WORK" >"$FILE"

@@ -33,8 +33,7 @@ CREATE FUNCTION @extschema@.idempotency_require(argument text, value anyelement)
 LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
 BEGIN
     IF value IS NULL THEN
-        PERFORM idempotency_invalid(argument || ' must not be null',
-            'Pass a value for every argument that has no default.');
+        PERFORM idempotency_error('null_argument', argument);
     END IF;
 END $$;
 
@@ -45,12 +44,9 @@ BEGIN
     IF name IS NULL THEN
         PERFORM idempotency_require(argument, name);
     ELSIF name = '' THEN
-        PERFORM idempotency_invalid(argument || ' must not be empty',
-            'Pass a value that stays the same on every retry.');
+        PERFORM idempotency_error('empty_argument', argument);
     ELSIF octet_length(name) > max_bytes THEN
-        PERFORM idempotency_invalid(format('%s is too long: %s bytes, at most %s are allowed', argument,
-                                           octet_length(name), max_bytes),
-            'Use a shorter value, such as a UUID or a digest.');
+        PERFORM idempotency_error('too_long', argument, octet_length(name)::text, max_bytes::text);
     END IF;
 END $$;
 
@@ -59,8 +55,7 @@ LANGUAGE plpgsql AS $$
 BEGIN
     IF NOT idempotency_is_scope(name) THEN
         PERFORM idempotency_check_name(argument, name);
-        PERFORM idempotency_invalid(argument || ' must not be blank',
-            'Pass the user or tenant that the key belongs to.');
+        PERFORM idempotency_error('blank_scope', argument);
     END IF;
 END $$;
 
@@ -69,8 +64,7 @@ LANGUAGE plpgsql AS $$
 BEGIN
     IF NOT idempotency_is_operation(operation) THEN
         PERFORM idempotency_check_name('operation', operation);
-        PERFORM idempotency_invalid('operation must be a name and a version, as in place-order:v1',
-            'A name has lower-case letters, digits, dots, dashes and underscores, and begins with a letter or digit.');
+        PERFORM idempotency_error('malformed_operation');
     END IF;
 END $$;
 
@@ -96,14 +90,11 @@ BEGIN
     IF (octet_length(request_key) BETWEEN 1 AND @max_key_bytes@) IS NOT TRUE THEN
         PERFORM idempotency_check_key(request_key, contract);
     ELSIF idempotency_is_built_in(operation) AND NOT allows_built_in THEN
-        PERFORM idempotency_invalid(format('operation "%s" is built in', operation),
-            'Call debit_once(), consume_once() or accept_message(), or use a different operation name.');
+        PERFORM idempotency_error('built_in_operation', operation);
     ELSIF operation = 'debit:v1' AND idempotency_account_of(scope) IS NULL THEN
-        PERFORM idempotency_invalid('the scope of a debit must be an account''s id',
-            'Pass the id in digits, as account_id::text.');
+        PERFORM idempotency_error('scope_of_debit');
     ELSIF operation = 'consume:v1' AND request_key COLLATE "C" !~* '^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$' THEN
-        PERFORM idempotency_invalid('request_key must be a UUID for operation "consume:v1"',
-            'Pass the id as message_id::text.');
+        PERFORM idempotency_error('key_of_credit');
     END IF;
 END $$;
 
@@ -116,8 +107,7 @@ LANGUAGE plpgsql AS $$
 BEGIN
     IF NOT idempotency_is_status(http_status) THEN
         PERFORM idempotency_require('http_status', http_status);
-        PERFORM idempotency_invalid(format('http_status must be between 100 and 599, not %s', http_status),
-            'Pass the HTTP status code of the response.');
+        PERFORM idempotency_error('status_out_of_range', http_status::text);
     END IF;
 END $$;
 
@@ -125,8 +115,7 @@ CREATE FUNCTION @extschema@.idempotency_check_dimensions(argument text, elements
 LANGUAGE plpgsql AS $$
 BEGIN
     IF array_ndims(elements) > 1 THEN
-        PERFORM idempotency_invalid(format('%s must have one dimension, not %s', argument, array_ndims(elements)),
-            'Pass a one-dimensional array, as in ARRAY[''a'', ''b''].');
+        PERFORM idempotency_error('array_dimensions', argument, array_ndims(elements)::text);
     END IF;
 END $$;
 
@@ -134,13 +123,10 @@ CREATE FUNCTION @extschema@.idempotency_check_batch(argument text, elements anya
 LANGUAGE plpgsql AS $$
 BEGIN
     IF elements IS NULL THEN
-        PERFORM idempotency_invalid(argument || ' must not be null',
-            'array_agg() returns NULL for no rows. Use ARRAY(SELECT ...), which returns an empty array.');
+        PERFORM idempotency_error('null_array', argument);
     ELSIF array_ndims(elements) > 1 OR cardinality(elements) > @max_batch@ THEN
         PERFORM idempotency_check_dimensions(argument, elements);
-        PERFORM idempotency_invalid(format('%s must have at most @max_batch@ elements, not %s', argument,
-                                           cardinality(elements)),
-            'Split a larger batch into several calls.');
+        PERFORM idempotency_error('batch_too_large', argument, cardinality(elements)::text);
     END IF;
 END $$;
 
@@ -161,8 +147,7 @@ LANGUAGE plpgsql AS $$
 BEGIN
     IF contract.operation IS NULL AND NOT idempotency_is_built_in(operation)
        AND lower(current_setting('idempotency.unknown_operations', true)) = 'refuse' THEN
-        PERFORM idempotency_invalid(format('operation "%s" is not defined', operation),
-            'Define it with configure_operation(), or correct its spelling.');
+        PERFORM idempotency_error('undefined_operation', operation);
     ELSIF request_key IS NOT NULL THEN
         PERFORM idempotency_check_key(request_key, contract);
     END IF;

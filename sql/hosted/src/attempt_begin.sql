@@ -179,11 +179,9 @@ LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM idempotency_require('max_rows', max_rows);
     IF max_rows NOT BETWEEN 1 AND @max_claimed@ THEN
-        PERFORM idempotency_invalid(format('max_rows must be between 1 and @max_claimed@, not %s', max_rows),
-            'Process the attempts in batches that finish quickly.');
+        PERFORM idempotency_error('max_rows_out_of_range', max_rows::text);
     ELSIF idempotency_is_built_in(operation) THEN
-        PERFORM idempotency_invalid(format('operation "%s" is built in', operation),
-            'Name an operation whose effect is outside the database.');
+        PERFORM idempotency_error('built_in_attempt', operation);
     ELSIF operation IS NOT NULL THEN
         PERFORM idempotency_check_operation(operation);
     END IF;

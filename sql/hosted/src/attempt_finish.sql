@@ -107,9 +107,8 @@ BEGIN
         PERFORM idempotency_check_body('response', response, contract.max_response_bytes);
     END IF;
     IF http_status = ANY (contract.transient_statuses) THEN
-        PERFORM idempotency_transient_status(http_status,
-            CASE WHEN note IS NULL THEN 'Call release_attempt() if nothing was performed, or call the provider again.'
-                 ELSE 'Pass a final http_status, or use verdict retry to permit another attempt.' END);
+        PERFORM idempotency_error(CASE WHEN note IS NULL THEN 'transient_attempt' ELSE 'transient_verdict' END,
+                                  http_status::text);
     END IF;
     r.state := state;
     r.response := response;
@@ -198,12 +197,9 @@ BEGIN
     PERFORM idempotency_check_note(note);
     r := idempotency_open_attempt(scope, operation, request_key, token, contract.wait_timeout);
     IF r.state = 'unknown' THEN
-        PERFORM idempotency_wrong_state('The outcome of the attempt is unknown.',
-            'Complete or refuse it if you know the outcome, or record a verdict with reconcile_attempt().');
+        PERFORM idempotency_error('unknown_outcome');
     ELSIF event = 'retried' AND contract.repeatable IS NOT TRUE THEN
-        PERFORM idempotency_wrong_state('The operation''s contract does not set repeatable.',
-            'Call mark_attempt_unknown(). If the provider deduplicates by the provider key, set repeatable and '
-            'repeatable_for with configure_operation().');
+        PERFORM idempotency_error('not_repeatable');
     ELSIF event = 'retried' AND idempotency_local('acquired') <> '' THEN
         PERFORM idempotency_require_durable(r);
     END IF;
@@ -249,14 +245,11 @@ BEGIN
     PERFORM idempotency_check_identity(scope, operation, request_key, contract),
             idempotency_require('verdict', verdict);
     IF verdict NOT IN ('completed', 'refused', 'retry', 'abandoned') THEN
-        PERFORM idempotency_invalid('verdict must be completed, refused, retry or abandoned',
-            'Pass "completed" or "refused" to record the outcome, or "retry" to permit another attempt.');
+        PERFORM idempotency_error('invalid_verdict');
     ELSIF verdict IN ('retry', 'abandoned') AND num_nonnulls(response, http_status) > 0 THEN
-        PERFORM idempotency_invalid(format('verdict %s takes neither response nor http_status', verdict),
-            'Omit both arguments. Only the verdicts completed and refused store a response.');
+        PERFORM idempotency_error('verdict_with_response', verdict);
     ELSIF verdict <> 'retry' AND new_provider_key THEN
-        PERFORM idempotency_invalid('new_provider_key is only allowed with verdict retry',
-            'A finished request is not sent to the provider again.');
+        PERFORM idempotency_error('provider_key_without_retry');
     END IF;
     http_status := COALESCE(http_status, CASE verdict WHEN 'refused' THEN 422 ELSE 200 END);
     PERFORM idempotency_check_note(note), idempotency_require('note', note), idempotency_check_status(http_status);
@@ -273,27 +266,22 @@ BEGIN
            min(h.event) FILTER (WHERE h.entry_id = expected_token AND h.attempt = r.attempt)
       INTO last_token, is_reconciled, expected_event FROM idempotency_history(scope, operation, request_key) AS h;
     IF r.state IS NULL THEN
-        PERFORM idempotency_wrong_state('The key has no attempt.', 'Check scope, operation and request_key.');
+        PERFORM idempotency_error('no_attempt');
     -- A history entry of the attempt can take the place of its token. After the verdict retry, it must be that verdict.
     ELSIF expected_token IS NOT NULL AND expected_token IS DISTINCT FROM
               COALESCE(r.token, CASE WHEN idempotency_unsettled_from(r) IS NOT NULL THEN last_token END)
           AND (expected_event = 'reconciled_retry' OR expected_event IS NOT NULL AND NOT is_reconciled) IS NOT TRUE THEN
         PERFORM idempotency_key_error(scope, operation, request_key, 'stale_token');
     ELSIF state = 'in_progress' THEN
-        PERFORM idempotency_wrong_state('The attempt''s lease has not expired.',
-            'Wait until the lease has expired, or have the worker call mark_attempt_unknown().');
+        PERFORM idempotency_error('lease_running');
     -- If two operators reconcile the same attempt, the second must have seen the first one's verdict.
     ELSIF is_settled AND is_reconciled AND (verdict = 'retry' OR expected_token IS NULL) THEN
-        PERFORM idempotency_wrong_state('The attempt already has the verdict retry.',
-            'To replace that verdict with completed or refused, pass its entry_id in idempotency_attempt_events as '
-            'expected_token.');
+        PERFORM idempotency_error('has_verdict');
     ELSIF is_settled AND verdict = 'retry' AND new_provider_key IS NOT TRUE THEN
-        PERFORM idempotency_wrong_state('The attempt was released: the next caller can begin it.',
-            'Acquire the attempt with begin_attempt(), then call complete_attempt() or refuse_attempt().');
+        PERFORM idempotency_error('was_released');
     ELSIF verdict = 'abandoned' AND r.state IN ('pending', 'unknown')
           AND NOT (is_settled AND r.recovery_point IS NULL) THEN
-        PERFORM idempotency_wrong_state('The attempt may have had an effect, so it cannot be abandoned.',
-            'Find out its outcome, and pass the verdict completed, refused or retry.');
+        PERFORM idempotency_error('may_have_acted');
     ELSIF verdict <> 'retry' OR r.state NOT IN ('pending', 'unknown') THEN
         http_status := CASE WHEN verdict <> 'abandoned' THEN http_status END;
         RETURN idempotency_attempt_result(idempotency_end_attempt(r, contract, verdict, response, http_status, note),

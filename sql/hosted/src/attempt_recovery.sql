@@ -57,8 +57,7 @@ BEGIN
     PERFORM idempotency_require('operation', operation), idempotency_require('older_than', older_than),
             idempotency_check_selection(max_rows, operation);
     IF older_than < interval '0' THEN
-        PERFORM idempotency_invalid('older_than must not be negative',
-            'Pass a duration that exceeds the longest run of the operation.');
+        PERFORM idempotency_error('negative_age');
     END IF;
 END $$;
 

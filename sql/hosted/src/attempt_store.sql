@@ -218,9 +218,7 @@ CREATE FUNCTION @extschema@.idempotency_check_lease(lease interval) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN
     IF NOT idempotency_is_lease(lease) THEN
-        PERFORM idempotency_invalid('lease must be greater than zero and at most @max_lease_days@ days',
-            'Specify how long other callers must wait before taking over the attempt. '
-            'Use renew_attempt() to extend a lease.');
+        PERFORM idempotency_error('lease_out_of_range');
     END IF;
 END $$;
 
@@ -233,7 +231,7 @@ CREATE FUNCTION @extschema@.idempotency_check_note(note text) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN
     IF ltrim(note, E' \t\n\f\r') = '' THEN
-        PERFORM idempotency_invalid('note must not be blank', 'Describe the outcome and the evidence for it.');
+        PERFORM idempotency_error('blank_note');
     ELSIF note IS NOT NULL THEN
         PERFORM idempotency_check_name('note', note, @max_note_bytes@);
     END IF;
@@ -264,9 +262,7 @@ BEGIN
                           AND idempotency_is_own(h.xmin, h.happened_at)) THEN
         RETURN;
     ELSIF NULLIF(current_setting('idempotency.transactional_tests', true), '')::bool IS NOT TRUE THEN
-        PERFORM idempotency_fail('55000', 'idempotency_same_transaction', 'attempt was begun by this transaction',
-            'Commit before you perform the effect: the record must be durable before an external system is called. '
-            'A test that rolls everything back can set "idempotency.transactional_tests".');
+        PERFORM idempotency_error('same_transaction');
     ELSIF idempotency_local('test') = '' THEN
         PERFORM idempotency_prevent_commit(r, 'queued');
     END IF;
@@ -294,10 +290,7 @@ BEGIN
             RETURN NULL;
         END IF;
     END IF;
-    PERFORM idempotency_fail('55000', 'idempotency_same_transaction',
-        'cannot commit a transaction that has finished an attempt that it began',
-        'Roll back the transaction. "idempotency.transactional_tests" is for tests that never commit; turn it off in '
-        'production.');
+    PERFORM idempotency_error('transactional_test');
 END $$;
 
 CREATE CONSTRAINT TRIGGER idempotency_test_rolled_back

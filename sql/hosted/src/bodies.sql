@@ -39,8 +39,8 @@ BEGIN
               FROM jsonb_array_elements(jsonb_path_query_array(body, 'strict $.** ? (@.type() == "number")')) AS n);
 END $$;
 
--- Why a value cannot be stored, or NULL. A value that is too long as text or too deep would break pg_dump or the
--- restore.
+-- Why a value cannot be stored, as an error's name and numbers, or NULL. A value that is too long as text or too deep
+-- would break pg_dump or the restore.
 CREATE FUNCTION @extschema@.idempotency_body_problem(body jsonb, max_bytes int4) RETURNS text
 LANGUAGE plpgsql STABLE AS $$
 DECLARE
@@ -49,28 +49,27 @@ DECLARE
 BEGIN
     max_bytes := LEAST(COALESCE(max_bytes, @default_body_bytes@), @max_body_bytes@);
     IF size > max_bytes THEN
-        RETURN format('is too large: %s bytes, at most %s are allowed', size, max_bytes);
+        RETURN format('too_large|%s|%s', size, max_bytes);
     ELSIF size > 8 * @max_body_levels@
           AND body @? 'strict $.**{@max_body_levels@} ? (@.type() == "array" || @.type() == "object")' THEN
-        RETURN 'is nested too deeply: at most @max_body_levels@ levels are allowed';
+        RETURN 'too_deep|over @max_body_levels@';
     ELSIF size > 32768 OR body @? idempotency_large_numbers() THEN
         IF NOT idempotency_is_finite(body) THEN
-            RETURN 'contains NaN or an infinite number';
+            RETURN 'not_finite';
         END IF;
         digits := idempotency_digits(body);
         -- Apart from the digits of numbers, one byte of jsonb prints as at most six bytes.
         IF digits + 6 * size <= max_bytes THEN
             RETURN NULL;
         ELSIF digits > max_bytes + @default_body_bytes@ THEN
-            RETURN format('is too large as text: over %s bytes, at most %s are allowed', digits, max_bytes);
+            RETURN format('too_large_as_text|over %s|%s', digits, max_bytes);
         END IF;
     -- Without large numbers, text is at most 1375 times the binary size: 12 bytes can hold 16383 decimal places.
     ELSIF size * 1375 <= max_bytes THEN
         RETURN NULL;
     END IF;
     size := octet_length(body::text);
-    RETURN CASE WHEN size > max_bytes
-                THEN format('is too large as text: %s bytes, at most %s are allowed', size, max_bytes) END;
+    RETURN CASE WHEN size > max_bytes THEN format('too_large_as_text|%s|%s', size, max_bytes) END;
 END $$;
 
 -- Compresses with lz4, if the server has it, until the calling SECURITY DEFINER function returns. Unlike a column's
@@ -90,15 +89,11 @@ CREATE FUNCTION @extschema@.idempotency_check_body(
 ) RETURNS void
 LANGUAGE plpgsql AS $$
 DECLARE
-    problem text := idempotency_body_problem(body, max_bytes);
+    problem text[] := string_to_array(idempotency_body_problem(body, max_bytes), '|');
     unused text := idempotency_use_lz4();
 BEGIN
     IF problem IS NOT NULL THEN
-        PERFORM idempotency_invalid(argument || ' ' || problem,
-            CASE WHEN starts_with(problem, 'is nested') THEN 'Reduce the nesting of arrays and objects.'
-                 WHEN starts_with(problem, 'contains')
-                 THEN 'JSON has no such numbers, so a dump of the value could not be restored. Pass them as strings.'
-                 ELSE advice END);
+        PERFORM idempotency_error(problem[1], VARIADIC argument || problem[2:] || advice);
     END IF;
 END $$;
 
@@ -168,9 +163,7 @@ END $$;
 
 CREATE FUNCTION @extschema@.idempotency_mismatch(paths text[]) RETURNS void
 LANGUAGE sql
-RETURN @extschema@.idempotency_fail('22023', 'idempotency_request_mismatch',
-    'idempotency key reused with different request',
-    'Send the original request again, or use a new key for a new request.',
+RETURN @extschema@.idempotency_error('mismatch',
     CASE WHEN paths = '{}' THEN 'The requests differ.'
          ELSE format('Differing paths: %s%s.', array_to_string(paths[1:@max_differences@], ', '),
                      CASE WHEN cardinality(paths) >= @max_differences@ THEN ', and possibly more' END) END);

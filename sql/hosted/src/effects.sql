@@ -69,8 +69,7 @@ BEGIN
     ELSIF response -> '$http_status' IS NOT NULL THEN
         IF NOT response @? 'strict $."$http_status" ? (@.type() == "number" && @ == @.floor() && @.abs() <= 2147483647)'
         THEN
-            PERFORM idempotency_invalid('member $http_status of a response must be an integer',
-                'Return it as in {"$http_status": 201}.');
+            PERFORM idempotency_error('status_not_integer');
         END IF;
         http_status := (response -> '$http_status')::int4;
         response := response - '$http_status';
@@ -123,13 +122,9 @@ BEGIN
             AND o.pronargs - o.pronargdefaults <= 1;
         RETURN CASE WHEN NOT FOUND THEN name END;
     ELSIF EXISTS (SELECT FROM pg_proc AS p WHERE p.oid = effect) THEN
-        PERFORM idempotency_invalid('effect must be a function of one jsonb argument that returns jsonb',
-            'Set-returning functions, aggregates, window functions and procedures are not supported.');
+        PERFORM idempotency_error('unsuitable_effect');
     END IF;
-    PERFORM idempotency_fail('42883', 'idempotency_invalid_argument', 'effect does not exist',
-        'Name an existing function, as in ''place_order(jsonb)''. '
-        'Prepare the statement again, or pass the function as a parameter ($1::regprocedure).',
-        'The function was dropped or recreated after the statement was prepared.');
+    PERFORM idempotency_error('no_effect');
 END $$;
 
 CREATE FUNCTION @extschema@.idempotency_call_function(effect regprocedure, request jsonb, OUT response jsonb)
@@ -162,14 +157,12 @@ BEGIN
 EXCEPTION WHEN invalid_cursor_definition THEN
     IF problem = SQLERRM THEN
         -- The statement count is approximate and may be too high; it is used only in the error message.
-        PERFORM idempotency_invalid(format('command must be one statement, not %s',
-                regexp_count(regexp_replace(command COLLATE "C", E'--[^\n]*|/[*][^*]*[*]/|''[^'']*''', '', 'g'),
-                             E'[^;\\s][^;]*')),
-            'Put several statements into a function, and call that with run_once().');
+        PERFORM idempotency_error('several_commands',
+            regexp_count(regexp_replace(command COLLATE "C", E'--[^\n]*|/[*][^*]*[*]/|''[^'']*''', '', 'g'),
+                         E'[^;\\s][^;]*')::text);
     ELSIF problem COLLATE "C" ~ 'BEGIN|TRANSACTION|COMMIT|ROLLBACK|SAVEPOINT|RELEASE'
           OR strpos(problem COLLATE "C", 'COPY') > 0 AND command COLLATE "C" ~* E'\\m(stdin|stdout)\\M' THEN
-        PERFORM idempotency_invalid('command must not be a transaction command, COPY FROM STDIN or COPY TO STDOUT',
-            'Use a statement such as INSERT, UPDATE, DELETE, MERGE, SELECT or CALL.');
+        PERFORM idempotency_error('unsuitable_command');
     END IF;
 END $$;
 

@@ -19,7 +19,7 @@ LANGUAGE sql STABLE AS $$
         ('{use}', '{idempotency_run, idempotency_begin_effect, idempotency_end_effect, idempotency_call,
             idempotency_call_function, idempotency_call_command, idempotency_check_command, idempotency_effect_name,
             idempotency_is_refusal, idempotency_digits, idempotency_large_numbers, idempotency_is_finite,
-            idempotency_require, idempotency_invalid, idempotency_fail}'),
+            idempotency_require, idempotency_error}'),
         ('{read}', '{idempotency_access_read, idempotency_attempt_for_read}'),
         ('{support}', '{idempotency_access_support, find_request, idempotency_attempt_for_support}'),
         ('{operate}', '{idempotency_access_operate, find_request, idempotency_attempt_for_operate, reconcile_attempt,
@@ -154,11 +154,9 @@ LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM @extschema@.idempotency_require_owner();
     IF NOT EXISTS (SELECT FROM pg_roles AS r WHERE r.oid = role) THEN
-        PERFORM idempotency_invalid('role must be an existing role', 'Name the role that the application connects as.');
+        PERFORM idempotency_error('invalid_role');
     ELSIF (access IN ('use', 'read', 'support', 'operate')) IS NOT TRUE THEN
-        PERFORM idempotency_invalid('access must be use, read, support or operate',
-            'Specify "use" to call the functions, "read" to read the views, "support" to also see requests and '
-            'responses, or "operate" to also reconcile and purge.');
+        PERFORM idempotency_error('invalid_access');
     END IF;
     -- Serialize grants, because concurrent ones would update the same catalog rows. This lock does not block calls.
     LOCK TABLE operation_contract IN SHARE UPDATE EXCLUSIVE MODE;

@@ -14,8 +14,7 @@ DECLARE
     setting text;
 BEGIN
     IF milliseconds < 0 THEN
-        PERFORM idempotency_invalid('wait_timeout must not be negative',
-            'Use 0 for no wait, or NULL for the operation''s wait_timeout or idempotency.wait_timeout.');
+        PERFORM idempotency_error('negative_wait');
     ELSIF milliseconds IS NULL THEN
         setting := current_setting('idempotency.wait_timeout');
         milliseconds := idempotency_milliseconds(setting);

@@ -110,10 +110,7 @@ BEGIN
     PERFORM idempotency_check_scope('subscriber', subscriber), idempotency_check_batch('message_ids', message_ids),
             idempotency_check_dimensions('messages', messages);
     IF cardinality(messages) <> cardinality(message_ids) THEN
-        PERFORM idempotency_invalid(format('messages must have as many elements as message_ids: %s, not %s',
-                                           cardinality(message_ids), cardinality(messages)),
-            'Pass a NULL element for a message without content, or NULL instead of the array if no message has '
-            'content.');
+        PERFORM idempotency_error('message_count', cardinality(message_ids)::text, cardinality(messages)::text);
     END IF;
     SELECT c.wait_timeout, c.max_request_bytes INTO configured, max_bytes FROM operation_contract AS c
      WHERE c.operation = 'accept:v1';

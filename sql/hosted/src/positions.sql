@@ -55,8 +55,7 @@ DECLARE
 BEGIN
     IF position IS NULL OR position < 0 OR wait_timeout < '0' THEN
         PERFORM idempotency_require('position', position), idempotency_bound(wait_timeout, NULL);
-        PERFORM idempotency_invalid(format('position must not be negative: %s', position),
-            'Pass the message''s offset in its stream, counted from 0 or 1.');
+        PERFORM idempotency_error('negative_position', position::text);
     END IF;
     FOR round IN 1..100 LOOP
         IF position <= idempotency_position(subscriber, stream) THEN

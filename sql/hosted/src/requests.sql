@@ -145,8 +145,7 @@ BEGIN
                 idempotency_check_body('response', response, contract.max_response_bytes);
     END IF;
     IF http_status = ANY (contract.transient_statuses) THEN
-        PERFORM idempotency_transient_status(http_status,
-            'Roll back the transaction, so that the client can retry with the same key.');
+        PERFORM idempotency_error('transient_response', http_status::text);
     ELSIF is_first THEN
         unused := idempotency_set_local('reservation', '');
     ELSIF idempotency_is_running(scope, operation, request_key)
@@ -157,14 +156,10 @@ BEGIN
         IF (r.state, r.response, r.http_status) = (state, response, http_status) THEN
             RETURN idempotency_outcome_of(r, contract.retention);
         ELSIF FOUND THEN
-            PERFORM idempotency_wrong_state('This transaction has already finished the request with a different '
-                                            'response or status.',
-                                            'Call complete_request() or refuse_request() only once per reservation.');
+            PERFORM idempotency_error('finished_differently');
         END IF;
         PERFORM idempotency_check_key(request_key, contract);
-        PERFORM idempotency_wrong_state('This transaction has no reservation for the key.',
-            'Call reserve_request() in the same transaction, and finish the request only if its state is acquired. '
-            'ROLLBACK, or a rollback to an earlier savepoint, drops the reservation.');
+        PERFORM idempotency_error('not_reserved');
     END IF;
     UPDATE idempotency_record AS i
        SET state = state, response = response, http_status = http_status, completed_at = clock_timestamp(),
@@ -197,12 +192,9 @@ BEGIN
     WHEN 1 THEN
         identity := idempotency_latest_reservation() -> 0;
     WHEN 0 THEN
-        PERFORM idempotency_wrong_state('This transaction has no open reservation.',
-            'Call reserve_request() in the same transaction, and finish the request only if its state is acquired. '
-            'ROLLBACK, or a rollback to an earlier savepoint, drops the reservation.');
+        PERFORM idempotency_error('no_reservation');
     ELSE
-        PERFORM idempotency_wrong_state('This transaction has more than one open reservation.',
-            'Pass scope, operation and request key.');
+        PERFORM idempotency_error('several_reservations');
     END CASE;
     IF identity IS NULL THEN
         PERFORM idempotency_error('record_missing');
@@ -265,7 +257,7 @@ BEGIN
         SELECT * INTO outcome FROM find_request(scope, operation, request_key);
         bound := idempotency_bound(wait_timeout, contract.wait_timeout);
         IF outcome.state = 'acquired' OR idempotency_is_running(scope, operation, request_key) THEN
-            PERFORM idempotency_wrong_state('This transaction holds the key.', 'Roll the transaction back instead.');
+            PERFORM idempotency_error('held_by_caller');
         ELSIF outcome.replayed THEN
             -- The client acts on this result, so it must be durable. Write a WAL record, because a commit waits for
             -- earlier commits to become durable only if its transaction has written WAL.
@@ -283,8 +275,7 @@ BEGIN
         ELSIF operation = 'consume:v1' AND round = 1 THEN
             PERFORM idempotency_probe(bound, scope, operation, request_key, 0);
         ELSIF operation = 'consume:v1' THEN
-            PERFORM idempotency_invalid('a message of consume:v1 cannot be abandoned',
-                'Stop the delivery at the broker, or use find_request() to check whether the message was applied.');
+            PERFORM idempotency_error('abandoned_credit');
         ELSIF operation = 'debit:v1' THEN
             IF NOT EXISTS (SELECT FROM account AS a WHERE a.account_id = scope::int8) THEN
                 PERFORM idempotency_no_account('request_result', scope::int8);

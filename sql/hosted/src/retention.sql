@@ -7,8 +7,7 @@ LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM idempotency_require(argument, rows);
     IF rows < 1 THEN
-        PERFORM idempotency_invalid(argument || ' must be at least 1',
-            'Specify the maximum number of records to purge per transaction, such as 1000.');
+        PERFORM idempotency_error('purge_batch_size', argument);
     END IF;
 END $$;
 
@@ -182,15 +181,12 @@ LANGUAGE plpgsql @as_owner@ AS $$
 BEGIN
     PERFORM idempotency_check_rows('batch_size', batch_size);
     IF max_rows < 1 OR time_limit <= '0' THEN
-        PERFORM idempotency_invalid('max_rows and time_limit must be greater than zero', 'Pass NULL for no limit.');
+        PERFORM idempotency_error('purge_limit');
     END IF;
     COMMIT;
 EXCEPTION WHEN invalid_transaction_termination THEN
     IF commit_error = SQLERRM THEN
-        PERFORM idempotency_fail('25001', 'idempotency_in_transaction',
-            'purge_idempotency() cannot run inside a transaction block',
-            'The procedure commits after each batch. '
-            'Call it outside a transaction block, or call purge_idempotency_batch() in your transaction.');
+        PERFORM idempotency_error('in_transaction');
     END IF;
 END $$;
 

@@ -123,9 +123,7 @@ BEGIN
             RETURN NULL;
         END IF;
     END IF;
-    PERFORM idempotency_fail('55000', 'idempotency_unfinished', 'unfinished idempotency reservation',
-        'Call complete_request() or refuse_request() for each reservation before committing, or roll back.',
-        format('Reservations that are neither completed nor refused: %s.', GREATEST(idempotency_reservations(), 1)));
+    PERFORM idempotency_error('unfinished', GREATEST(idempotency_reservations(), 1)::text);
 END $$;
 
 -- This trigger fires under every session_replication_role, but not for rows that a restore or a subscription inserts.

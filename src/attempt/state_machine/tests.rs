@@ -61,9 +61,9 @@ fn an_attempt_is_taken_over_only_after_its_lease() {
 #[test]
 fn only_the_current_token_may_act() {
     for lease in [live(), expired(), unknown(), ends()[0]] {
-        let stale = Err(Error::StaleAttempt);
+        let stale = Err(Error::StaleToken);
         assert_eq!(lease.finish(OTHER, RecordState::Completed), stale);
-        let stale = Err(Error::StaleAttempt);
+        let stale = Err(Error::StaleToken);
         assert_eq!(lease.checkpoint(OTHER, 200), stale);
         assert_eq!(lease.mark_unknown(OTHER, 100), stale);
         assert_eq!(lease.release(OTHER), stale);
@@ -94,7 +94,7 @@ fn the_owner_can_renew_checkpoint_and_finish() {
     assert_eq!(live().checkpoint(OWN, 200), Ok(renewed));
     assert_eq!(unknown().checkpoint(OWN, 200), Ok(unknown()));
     assert_eq!(live().mark_unknown(OWN, 100), Ok(unknown()));
-    assert_eq!(unknown().release(OWN), Err(UNKNOWN));
+    assert_eq!(unknown().release(OWN), Err(Error::UnknownOutcome));
     for (state, event) in [
         (RecordState::Completed, AttemptEvent::Completed),
         (RecordState::Refused, AttemptEvent::Refused),

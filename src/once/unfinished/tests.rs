@@ -23,7 +23,7 @@ fn only_an_unfinished_reservation_prevents_commit() {
     reserve("a", 1);
     reserve("b", 1);
     assert!(finish(&identity("a"), 1));
-    assert_eq!(check(), Err(Error::Unfinished(1)));
+    assert_eq!(check(), Err(Error::unfinished(1)));
     assert!(finish(&identity("b"), 1));
     assert_eq!(check(), Ok(()));
     assert!(!finish(&identity("b"), 1), "twice");
@@ -40,7 +40,7 @@ fn a_rollback_drops_new_reservations_and_reopens_finished_ones() {
     assert_eq!(is_open(&identity("outer")), Some(ReservationKind::Reserved));
     assert_eq!(is_open(&identity("inner")), None);
     assert!(!has_finished(&identity("inner")));
-    assert_eq!(check(), Err(Error::Unfinished(1)));
+    assert_eq!(check(), Err(Error::unfinished(1)));
     assert!(finish(&identity("outer"), 1));
     assert_eq!(check(), Ok(()));
 }
@@ -53,7 +53,7 @@ fn a_reopened_reservation_keeps_its_original_order() {
     reserve("a", 2);
     assert!(finish(&identity("a"), 2));
     subtransaction_ended(2, None);
-    assert_eq!(check(), Err(Error::Unfinished(2)));
+    assert_eq!(check(), Err(Error::unfinished(2)));
     assert_eq!(
         current(),
         Some(identity("later")),

@@ -188,7 +188,7 @@ impl<'a> Store<'a> {
         );
         let arguments = [table_argument(table), (key.value, key.kind)];
         let shard = self.as_shard_owner(table, text, &arguments, &[ColumnType::Bigint])?;
-        shard.ok_or(Error::SerializationFailure)
+        shard.ok_or(Error::Serialization)
     }
 
     /// Fails with 40001 if Citus would send the current role's statements to a node that no longer has the shard.
@@ -211,7 +211,7 @@ impl<'a> Store<'a> {
             &[ColumnType::Bigint; 2],
         )? {
             Some(group) if citus::groups_of_shard(shard).contains(&group) => Ok(()),
-            _ => Err(Error::SerializationFailure),
+            _ => Err(Error::Serialization),
         }
     }
 

@@ -104,7 +104,7 @@ impl<'a> Store<'a> {
         if transaction::has_one_snapshot()
             && self.look_up(identity, Self::latest)?.as_ref() != found
         {
-            return Err(Error::SerializationFailure);
+            return Err(Error::Serialization);
         }
         Ok(())
     }
@@ -277,7 +277,7 @@ impl<'a> Store<'a> {
             let make = || self.on_attempts(secret, OnAttempts::MakeSecret, &[], &[]);
             Self::until(deadline, make, || Error::InProgress)?;
         }
-        Err(Error::SerializationFailure)
+        Err(Error::Serialization)
     }
 }
 

@@ -97,11 +97,7 @@ impl<'a> Store<'a> {
         if gone.len() == message_ids.len() {
             Ok(())
         } else {
-            Err(Error::WrongState {
-                detail: "Could not delete the failed message's record.",
-                hint:
-                    "Check for a trigger, rule or row security policy that suppresses the deletion.",
-            })
+            Err(Error::RecordNotDeleted)
         }
     }
 }

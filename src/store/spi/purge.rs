@@ -8,7 +8,6 @@ use crate::error::{Error, Result};
 use crate::pg::spi::{self, NamedTable, StatementRun};
 use crate::pg::{errors, extension, locks, roles, setting, transaction};
 use crate::store::plans::{self, RunAs};
-use crate::store::rows::UNREADABLE;
 use crate::store::statements::late::LateColumns;
 use crate::store::statements::purge::{self, Features, Purged, CLAIMED};
 use crate::store::statements::{quoted, Action, OnPurge, Statement};
@@ -78,7 +77,7 @@ impl<'a> Store<'a> {
             // If the extension was dropped concurrently, fail with 40001. The purge's SQL functions would otherwise
             // fail with an internal error about an OID.
             if !self.installation.is_still(contracts) {
-                return Err(Error::SerializationFailure);
+                return Err(Error::Serialization);
             }
             roles::as_owner(contracts.owner, || setting::with_own(&SETTINGS, step))
         })
@@ -213,9 +212,9 @@ impl<'a> Store<'a> {
         };
         let [schema, name, built_in, is_of_operation, state, completed_at, mark_gone] = parts
         else {
-            return Err(UNREADABLE);
+            return Err(Error::InvalidRecord);
         };
-        let needed = |part| text(part).ok_or(UNREADABLE);
+        let needed = |part| text(part).ok_or(Error::InvalidRecord);
         let oid = |number| Oid::from(u32::try_from(number).unwrap_or_default());
         Ok(Some(Claimed {
             relation: oid(relation),
@@ -270,7 +269,7 @@ impl<'a> Store<'a> {
         let step = purge::step(&claimed.table, &self.installation.schema, features);
         let row = self.on_claimed(claimed, &step, &arguments, &[ColumnType::Bigint; 4])?;
         let [Value::Bigint(purged), block, item, Value::Bigint(retentions)] = row[..] else {
-            return Err(UNREADABLE);
+            return Err(Error::InvalidRecord);
         };
         // If the batch is full, the next one starts after the last record examined, even if that record was skipped
         // because another transaction had locked it. This guarantees that the round ends.
@@ -322,7 +321,10 @@ impl<'a> Store<'a> {
             Value::Bigint(number) => Some(*number),
             _ => None,
         });
-        numbers.collect::<Vec<_>>().try_into().or(Err(UNREADABLE))
+        numbers
+            .collect::<Vec<_>>()
+            .try_into()
+            .or(Err(Error::InvalidRecord))
     }
 
     fn on_progress(

@@ -4,7 +4,7 @@ set -euo pipefail
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
 cd "$WORK"
-mkdir src tests
+mkdir -p src/error tests
 cp -r "$ROOT"/{Cargo.toml,sql} .
 sed -i '0,/^version = .*/s//version = "9.10.0"/' Cargo.toml
 { cat "$ROOT/src/sql.rs" && echo '"../sql/part.sql"'; } >src/sql.rs

@@ -1,5 +1,4 @@
--- Each limit in the reference is the one that calls enforce. The extension's calls use src/limits.rs, and contracts and
--- the SQL edition's calls use sql/limits.sql.
+-- Each limit in the reference is the one that calls enforce.
 \i tests/regress/helpers/start.psql
 \set reference `sed -n '/^## Limits/,/^## [^L]/p' docs/reference-errors.md`
 CREATE TABLE t.documented AS

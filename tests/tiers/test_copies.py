@@ -1,0 +1,47 @@
+"""The packages are not generated, so their copies of the reasons and limits are compared with the source."""
+
+import re
+import tomllib
+
+import pytest
+from harness.shell import ROOT
+
+pytestmark = pytest.mark.lint
+PYTHON, TYPESCRIPT, RUST = "clients/python/src/pg_idempotency", "clients/typescript/src", "clients/rust/src"
+# For each file, a pattern that finds the reasons, without their prefix.
+REASONS = {
+    "clients/cases.json": r'"reason": "idempotency_(\w+)", "status"',
+    f"{PYTHON}/errors.py": r'reason.* = "idempotency_(\w+)"',
+    f"{TYPESCRIPT}/database/errors.ts": r"reason = 'idempotency_(\w+)'",
+    f"{RUST}/database/errors.rs": r'\w+ = "(\w+)", \d+;',
+}
+# The limit, the file, and a pattern that finds the copy.
+LIMITS = [
+    ("max_claimed", f"{PYTHON}/_attempt/recovery.py", r"_PAGE_SIZE = (.+)"),
+    ("max_claimed", f"{TYPESCRIPT}/attempt/recovery.ts", r"PAGE_SIZE = (.+);"),
+    ("max_claimed", f"{RUST}/core/recovery.rs", r"PAGE_ROWS: u16 = (.+);"),
+    ("max_lease_days", f"{PYTHON}/_support/option_forms.py", r"MAX_LEASE = timedelta\(days=(\d+)\)"),
+    ("max_lease_days", f"{TYPESCRIPT}/core/attempt.ts", r"MAX_LEASE_MS = (\d+) \* 86_400_000;"),
+    ("max_lease_days", f"{RUST}/database/checks.rs", r"LONGEST_LEASE.*\((\d+) \* 24 \* 3600\)"),
+    ("max_name_bytes", f"{PYTHON}/_http/option_checks.py", r"len\(value\) <= (\d+)"),
+    ("max_name_bytes", f"{PYTHON}/_http/route.py", r"len\(name\.encode\(\)\) > (\d+)"),
+    ("max_name_bytes", f"{TYPESCRIPT}/http/options.ts", r"MAX_SCOPE_BYTES = (.+);"),
+    ("max_name_bytes", f"{RUST}/database/checks.rs", r"operation\.len\(\) <= (\d+)"),
+    ("max_name_bytes", f"{RUST}/http/scope.rs", r"name\.len\(\) > (\d+)"),
+]
+
+
+def test_package_copies():
+    sources = [tomllib.loads(path.read_text()) for path in ROOT.glob("sql/errors/*.toml")]
+    reasons = {row["reason"] for source in sources for row in source["condition"] if "reason" in row}
+    limits = tomllib.loads((ROOT / "sql/limits.toml").read_text())
+    changes = []
+    for path, pattern in REASONS.items():
+        # A package also has reasons that the database never raises.
+        copies = {f"idempotency_{name}" for name in re.findall(pattern, (ROOT / path).read_text())}
+        changes += [f"{path}: add the reason {reason}" for reason in sorted(reasons - copies)]
+    for name, path, pattern in LIMITS:
+        copies = {int(copy) for copy in re.findall(pattern, (ROOT / path).read_text())}
+        if copies != {limits[name]["value"]}:
+            changes.append(f"{path}: {pattern} must be {limits[name]['value']}, as {name} in sql/limits.toml")
+    assert reasons and not changes, "\n".join(changes)
