@@ -11,21 +11,21 @@ use core::fmt::Display;
 /// storing anything.
 pub fn admit(what: impl Display, json: Json<'_>, most: usize) -> Result<()> {
     let hint = "Pass a smaller value, or raise the limit with configure_operation().";
-    within(what, json, most, hint)
+    check(what, json, most, hint)
 }
 
 /// Validates a body that is only compared with a stored one, as in a retry. The size limit is [`MAX_BODY_BYTES`]
 /// instead of the contract's limit, which may have been lowered since the first call.
 pub fn admit_compared(what: impl Display, json: Json<'_>) -> Result<()> {
-    within(what, json, MAX_BODY_BYTES, "Pass a smaller value.")
+    check(what, json, MAX_BODY_BYTES, "Pass a smaller value.")
 }
 
 /// Applies the default limits to a message of `consume_once`, whose contract has no size setting.
 pub fn admit_message(json: Json<'_>) -> Result<()> {
-    within("message", json, DEFAULT_BODY_BYTES, "Pass a smaller value.")
+    check("message", json, DEFAULT_BODY_BYTES, "Pass a smaller value.")
 }
 
-fn within(what: impl Display, json: Json<'_>, most: usize, hint: &'static str) -> Result<()> {
+fn check(what: impl Display, json: Json<'_>, most: usize, hint: &'static str) -> Result<()> {
     let size = json.image().len();
     if size > most {
         return Err(Error::too_large(what, size, most, hint));

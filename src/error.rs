@@ -19,8 +19,10 @@ pub const TRANSIENT_STATUS: &str = "idempotency_transient_status";
 /// Declares [`Error`]. Each entry has a SQLSTATE, a reason, and format strings for the message, detail and hint. An
 /// error without values becomes a variant, which costs nothing to create, and any other becomes a function.
 macro_rules! errors {
-    (variants { $($variant:ident = $code:literal, $why:literal, $($fixed:literal),*;)* }
-     functions { $($function:ident($($value:ident),*) = $sqlstate:literal, $reason:literal, $($text:literal),*;)* }) => {
+    (
+        variants { $($variant:ident = $code:literal, $why:literal, $($fixed:literal),*;)* }
+        functions { $($function:ident($($value:ident),*) = $sqlstate:literal, $reason:literal, $($text:literal),*;)* }
+    ) => {
         use crate::pg::errors::ErrorReport;
 
         /// An error that a call reports to the client.

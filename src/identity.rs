@@ -42,7 +42,7 @@ impl<'a> Operation<'a> {
     /// Parses an operation name. Fails with 22023 unless it matches `^[a-z0-9][a-z0-9_.-]*:v[0-9]+$` and has at most
     /// 255 bytes.
     pub fn parse(text: Option<Text<'a>>) -> Result<Self> {
-        let text = name("operation", text)?;
+        let text = check_name("operation", text)?;
         if !is_operation(text.bytes()) {
             return Err(Error::MalformedOperation);
         }
@@ -303,8 +303,8 @@ fn parse_uuid(text: &[u8]) -> Option<[u8; 16]> {
 }
 
 /// Rejects a scope that is NULL, blank or too long. `what` is the argument's name.
-pub fn scope<'a>(what: &str, text: Option<Text<'a>>) -> Result<Text<'a>> {
-    let text = name(what, text)?;
+pub fn check_scope<'a>(what: &str, text: Option<Text<'a>>) -> Result<Text<'a>> {
+    let text = check_name(what, text)?;
     if text.bytes().iter().all(u8::is_ascii_whitespace) {
         return Err(Error::blank_scope(what));
     }
@@ -312,21 +312,21 @@ pub fn scope<'a>(what: &str, text: Option<Text<'a>>) -> Result<Text<'a>> {
 }
 
 /// Rejects a request key that is NULL, empty or longer than `max_bytes`.
-pub fn request_key(text: Option<Text<'_>>, max_bytes: usize) -> Result<Text<'_>> {
-    let text = required("request_key", text)?;
+pub fn check_request_key(text: Option<Text<'_>>, max_bytes: usize) -> Result<Text<'_>> {
+    let text = require("request_key", text)?;
     if text.bytes().is_empty() {
         return Err(empty("request_key"));
     }
-    within("request_key", text, max_bytes)
+    check_length("request_key", text, max_bytes)
 }
 
 /// Rejects a name that is NULL, empty or too long. `what` is the argument's name.
-pub fn name<'a>(what: &str, text: Option<Text<'a>>) -> Result<Text<'a>> {
-    let text = required(what, text)?;
+pub fn check_name<'a>(what: &str, text: Option<Text<'a>>) -> Result<Text<'a>> {
+    let text = require(what, text)?;
     if text.bytes().is_empty() {
         return Err(empty(what));
     }
-    within(what, text, MAX_NAME_BYTES)
+    check_length(what, text, MAX_NAME_BYTES)
 }
 
 fn empty(what: &str) -> Error {
@@ -334,12 +334,12 @@ fn empty(what: &str) -> Error {
 }
 
 /// Rejects an argument that is NULL. `what` is its name.
-pub fn required<T>(what: &str, value: Option<T>) -> Result<T> {
+pub fn require<T>(what: &str, value: Option<T>) -> Result<T> {
     value.ok_or_else(|| Error::null_argument(what))
 }
 
 /// Rejects a text that is longer than `max_bytes`. `what` is the argument's name.
-pub fn within<'a>(what: &str, text: Text<'a>, max_bytes: usize) -> Result<Text<'a>> {
+pub fn check_length<'a>(what: &str, text: Text<'a>, max_bytes: usize) -> Result<Text<'a>> {
     let length = text.bytes().len();
     if length > max_bytes {
         return Err(Error::too_long(what, length, max_bytes));

@@ -1,6 +1,6 @@
 //! `consume_once`: credits a message's amount to an account, at most once per subscriber and message ID.
 
-use crate::account::{move_balance, positive};
+use crate::account::{move_balance, require_positive};
 use crate::balance::Direction;
 use crate::error::Result;
 use crate::identity::{self, Identity, Operation, RecordTable};
@@ -12,10 +12,10 @@ use crate::value::{Json, Text, Value};
 use pgrx::pg_sys::Datum;
 
 sql_functions! {
-    idempotency_consume_once_0_1(Text, Uuid, Bigint, Bigint, Jsonb) = consume;
+    idempotency_consume_once_0_1(Text, Uuid, Bigint, Bigint, Jsonb) = consume_once;
 }
 
-fn consume<'a>(
+fn consume_once<'a>(
     call: &FunctionCall<'a>,
     subscriber: Option<Text<'a>>,
     message_id: Option<&'a [u8; 16]>,
@@ -28,7 +28,7 @@ fn consume<'a>(
         Value::Text(Operation::Consume.name()),
         message_id.map_or(Value::Null, Value::Uuid),
     );
-    let checked = consumption(subscriber, message_id, account_id, amount)?;
+    let checked = check_consumption(subscriber, message_id, account_id, amount)?;
     let (account_id, amount) = (checked.account_id, checked.amount);
     let store = permission::enter(call, RecordTable::Messages, || {
         identity::scope_of_account(account_id)
@@ -63,7 +63,7 @@ pub struct ConsumeArguments<'a> {
     pub amount: i64,
 }
 
-pub fn consumption<'a>(
+pub fn check_consumption<'a>(
     subscriber: Option<Text<'a>>,
     message_id: Option<&'a [u8; 16]>,
     account_id: Option<i64>,
@@ -72,10 +72,10 @@ pub fn consumption<'a>(
     Ok(ConsumeArguments {
         // A blank subscriber is rejected later, and only if the message has no record. Version 0.1.0 accepted blank
         // subscribers, and redeliveries of their messages must still be recognized.
-        subscriber: identity::name("subscriber", subscriber)?,
-        message_id: identity::required("message_id", message_id)?,
-        account_id: identity::required("account_id", account_id)?,
-        amount: positive(amount)?,
+        subscriber: identity::check_name("subscriber", subscriber)?,
+        message_id: identity::require("message_id", message_id)?,
+        account_id: identity::require("account_id", account_id)?,
+        amount: require_positive(amount)?,
     })
 }
 

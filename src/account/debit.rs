@@ -1,6 +1,6 @@
 //! `debit_once` and `debit_request`: subtract an amount from an account's balance, at most once per request key.
 
-use crate::account::{move_balance, positive};
+use crate::account::{move_balance, require_positive};
 use crate::balance::Direction;
 use crate::contract::Contract;
 use crate::error::{Error, Result};
@@ -19,11 +19,11 @@ use core::cell::Cell;
 use pgrx::pg_sys::Datum;
 
 sql_functions! {
-    idempotency_debit_once_0_1(Bigint, Text, Bigint) = debit_response;
-    idempotency_debit_request_0_1(Bigint, Text, Bigint) = outcome;
+    idempotency_debit_once_0_1(Bigint, Text, Bigint) = debit_once;
+    idempotency_debit_request_0_1(Bigint, Text, Bigint) = debit_request;
 }
 
-fn debit_response<'a>(
+fn debit_once<'a>(
     call: &FunctionCall<'a>,
     account_id: Option<i64>,
     request_key: Option<Text<'a>>,
@@ -36,7 +36,7 @@ fn debit_response<'a>(
     Ok(call.value(response.map_or(Value::Null, Value::Json)))
 }
 
-fn outcome<'a>(
+fn debit_request<'a>(
     call: &FunctionCall<'a>,
     account_id: Option<i64>,
     request_key: Option<Text<'a>>,
@@ -59,7 +59,7 @@ fn admit<'a>(
         Value::Text(Operation::Debit.name()),
         request_key.map_or(Value::Null, Value::Text),
     );
-    let debit = debit(account_id, request_key, amount)?;
+    let debit = check_debit(account_id, request_key, amount)?;
     let store = permission::enter(call, RecordTable::Debits, || {
         identity::scope_of_account(debit.account_id)
     })?;
@@ -117,7 +117,7 @@ pub struct DebitArguments<'a> {
     pub amount: i64,
 }
 
-pub fn debit(
+pub fn check_debit(
     account_id: Option<i64>,
     request_key: Option<Text<'_>>,
     amount: Option<i64>,
@@ -126,9 +126,9 @@ pub fn debit(
         .filter(|key| !key.bytes().is_empty())
         .ok_or(Error::KeyAndAmount)?;
     Ok(DebitArguments {
-        amount: positive(amount)?,
-        request_key: identity::within("request_key", request_key, DEFAULT_KEY_BYTES)?,
-        account_id: identity::required("account_id", account_id)?,
+        amount: require_positive(amount)?,
+        request_key: identity::check_length("request_key", request_key, DEFAULT_KEY_BYTES)?,
+        account_id: identity::require("account_id", account_id)?,
     })
 }
 
@@ -212,9 +212,12 @@ mod tests {
             (key, Some(-1)),
             (key, Some(i64::MIN)),
         ] {
-            assert_eq!(debit(None, key, amount).err(), Some(Error::KeyAndAmount));
+            assert_eq!(
+                check_debit(None, key, amount).err(),
+                Some(Error::KeyAndAmount)
+            );
         }
-        assert!(debit(None, key, Some(1)).is_err());
-        assert!(debit(Some(1), key, Some(i64::MAX)).is_ok());
+        assert!(check_debit(None, key, Some(1)).is_err());
+        assert!(check_debit(Some(1), key, Some(i64::MAX)).is_ok());
     }
 }

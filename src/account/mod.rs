@@ -10,7 +10,7 @@ use crate::store::Store;
 pub mod consume;
 pub mod debit;
 
-fn positive(amount: Option<i64>) -> Result<i64> {
+fn require_positive(amount: Option<i64>) -> Result<i64> {
     amount
         .filter(|&amount| amount > 0)
         .ok_or(Error::KeyAndAmount)

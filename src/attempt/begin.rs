@@ -23,11 +23,11 @@ use crate::value::{Json, Text};
 use pgrx::pg_sys::Datum;
 
 sql_functions! {
-    idempotency_begin_attempt_0_1(Text, Text, Text, Jsonb, Interval, Uuid, Interval) = begin;
+    idempotency_begin_attempt_0_1(Text, Text, Text, Jsonb, Interval, Uuid, Interval) = begin_attempt;
 }
 
 #[allow(clippy::too_many_arguments)]
-fn begin<'a>(
+fn begin_attempt<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,
     operation: Option<Text<'a>>,
@@ -37,14 +37,14 @@ fn begin<'a>(
     token: Option<&'a [u8; 16]>,
     wait_timeout: Option<i128>,
 ) -> Result<Datum> {
-    let checked = checks::attempt(call, Access::Use, scope, operation, request_key)?;
+    let checked = checks::open_attempt(call, Access::Use, scope, operation, request_key)?;
     let options = BeginOptions {
-        request: identity::required("request", request)?,
-        lease: checks::lease(&checked.contract, lease)?,
+        request: identity::require("request", request)?,
+        lease: checks::choose_lease(&checked.contract, lease)?,
         token: token.copied(),
         deadline: arguments::deadline_for(&checked.contract, wait_timeout)?,
     };
-    pack(call, &checked, &begin_attempt(&checked, &options)?)
+    pack(call, &checked, &begin(&checked, &options)?)
 }
 
 struct BeginOptions<'a> {
@@ -57,7 +57,7 @@ struct BeginOptions<'a> {
     deadline: Deadline,
 }
 
-fn begin_attempt<'a>(
+fn begin<'a>(
     checked: &CheckedRequest<'a>,
     options: &BeginOptions<'a>,
 ) -> Result<AttemptReport<'a>> {
@@ -93,7 +93,7 @@ fn begin_or_find<'a>(
                 count::in_progress(checked.operation);
                 return Err(Error::InProgress);
             }
-            first_call::first_call(call.contract.as_deref(), call.identity, &call.incoming)?;
+            first_call::check_first_call(call.contract.as_deref(), call.identity, &call.incoming)?;
             if !attempts.require_unused(options.token, None)? {
                 continue;
             }

@@ -21,20 +21,20 @@ use pgrx::pg_sys::Datum;
 use std::rc::Rc;
 
 sql_functions! {
-    idempotency_claim_stale_attempts_0_1(Int, Text, Interval) = claim;
-    idempotency_check_recovery_0_6(Text, Interval, Int) = check_recovery;
+    idempotency_claim_stale_attempts_0_1(Int, Text, Interval) = claim_stale_attempts;
+    idempotency_check_recovery_0_6(Text, Interval, Int) = idempotency_check_recovery;
 }
 
 /// Fails with 42501 if the caller may operate no scope, because an empty list would suggest that nothing is wrong.
-fn check_recovery<'a>(
+fn idempotency_check_recovery<'a>(
     call: &FunctionCall<'a>,
     operation: Option<Text<'a>>,
     older_than: Option<i128>,
     max_rows: Option<i32>,
 ) -> Result<Datum> {
-    identity::required("operation", operation)?;
-    let older_than = identity::required("older_than", older_than)?;
-    max_rows_checked(max_rows)?;
+    identity::require("operation", operation)?;
+    let older_than = identity::require("older_than", older_than)?;
+    check_max_rows(max_rows)?;
     check_operation(operation)?;
     if older_than < 0 {
         return Err(Error::NegativeAge);
@@ -44,14 +44,14 @@ fn check_recovery<'a>(
     Ok(call.nothing())
 }
 
-fn claim<'a>(
+fn claim_stale_attempts<'a>(
     call: &FunctionCall<'a>,
     max_rows: Option<i32>,
     operation: Option<Text<'a>>,
     lease: Option<i128>,
 ) -> Result<Datum> {
-    let lease = lease.map(checks::explicit_lease).transpose()?;
-    let max_rows = max_rows_checked(max_rows)?;
+    let lease = lease.map(checks::check_lease).transpose()?;
+    let max_rows = check_max_rows(max_rows)?;
     check_operation(operation)?;
     let memory = call.memory();
     let store = Store::open(call.function(), memory)?;
@@ -72,8 +72,8 @@ fn claim<'a>(
     Ok(call.rows(rows.iter().map(Vec::as_slice)))
 }
 
-fn max_rows_checked(max_rows: Option<i32>) -> Result<i32> {
-    let max_rows = identity::required("max_rows", max_rows)?;
+fn check_max_rows(max_rows: Option<i32>) -> Result<i32> {
+    let max_rows = identity::require("max_rows", max_rows)?;
     if !(1..=MAX_CLAIMED).contains(&max_rows) {
         return Err(Error::max_rows_out_of_range(max_rows));
     }

@@ -14,10 +14,10 @@ use crate::value::Text;
 use pgrx::pg_sys::Datum;
 
 sql_functions! {
-    idempotency_find_attempt_0_1(Text, Text, Text) = find;
+    idempotency_find_attempt_0_1(Text, Text, Text) = find_attempt;
 }
 
-fn find<'a>(
+fn find_attempt<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,
     operation: Option<Text<'a>>,
@@ -26,7 +26,7 @@ fn find<'a>(
     let (checked, access) = check(call, scope, operation, request_key)?;
     let identity = checked.identity()?;
     let sees_request = permission::has_access(call, Access::Support, scope)?;
-    let report = find_attempt(&checked, access, sees_request)?;
+    let report = find(&checked, access, sees_request)?;
     let row = report.map(|report| columns(call, identity, &report, &checked.contract));
     Ok(call.rows(row.as_deref()))
 }
@@ -40,16 +40,16 @@ fn check<'a>(
     request_key: Option<Text<'a>>,
 ) -> Result<(CheckedRequest<'a>, Access)> {
     for access in [Access::Use, Access::Operate, Access::Support] {
-        match checks::attempt(call, access, scope, operation, request_key) {
+        match checks::open_attempt(call, access, scope, operation, request_key) {
             Err(Error::Scope) => {}
             checked => return checked.map(|checked| (checked, access)),
         }
     }
-    let checked = checks::attempt(call, Access::Read, scope, operation, request_key)?;
+    let checked = checks::open_attempt(call, Access::Read, scope, operation, request_key)?;
     Ok((checked, Access::Read))
 }
 
-fn find_attempt<'a>(
+fn find<'a>(
     checked: &CheckedRequest<'a>,
     access: Access,
     sees_request: bool,

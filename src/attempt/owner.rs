@@ -19,18 +19,18 @@ use crate::value::{Json, Text, Value};
 use pgrx::pg_sys::Datum;
 
 sql_functions! {
-    idempotency_renew_attempt_0_1(Text, Text, Text, Uuid, Interval) = renew;
-    idempotency_checkpoint_attempt_0_1(Text, Text, Text, Uuid, Text, Jsonb, Interval) = checkpoint;
-    idempotency_complete_attempt_0_1(Text, Text, Text, Uuid, Jsonb, Int) = complete;
-    idempotency_refuse_attempt_0_1(Text, Text, Text, Uuid, Jsonb, Int) = refuse;
-    idempotency_mark_attempt_unknown_0_1(Text, Text, Text, Uuid, Text) = mark_unknown;
-    idempotency_release_attempt_0_1(Text, Text, Text, Uuid, Text) = release;
-    idempotency_retry_attempt_0_2(Text, Text, Text, Uuid, Text) = retry;
-    idempotency_fail_attempt_0_6(Text, Text, Text, Uuid, Text, Int) = fail;
-    idempotency_attempt_may_have_acted_0_6(Text, Text, Text, Uuid) = may_have_acted;
+    idempotency_renew_attempt_0_1(Text, Text, Text, Uuid, Interval) = renew_attempt;
+    idempotency_checkpoint_attempt_0_1(Text, Text, Text, Uuid, Text, Jsonb, Interval) = checkpoint_attempt;
+    idempotency_complete_attempt_0_1(Text, Text, Text, Uuid, Jsonb, Int) = complete_attempt;
+    idempotency_refuse_attempt_0_1(Text, Text, Text, Uuid, Jsonb, Int) = refuse_attempt;
+    idempotency_mark_attempt_unknown_0_1(Text, Text, Text, Uuid, Text) = mark_attempt_unknown;
+    idempotency_release_attempt_0_1(Text, Text, Text, Uuid, Text) = release_attempt;
+    idempotency_retry_attempt_0_2(Text, Text, Text, Uuid, Text) = retry_attempt;
+    idempotency_fail_attempt_0_6(Text, Text, Text, Uuid, Text, Int) = fail_attempt;
+    idempotency_attempt_may_have_acted_0_6(Text, Text, Text, Uuid) = attempt_may_have_acted;
 }
 
-fn renew<'a>(
+fn renew_attempt<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,
     operation: Option<Text<'a>>,
@@ -38,13 +38,13 @@ fn renew<'a>(
     token: Option<&'a [u8; 16]>,
     lease: Option<i128>,
 ) -> Result<Datum> {
-    by_owner(call, [scope, operation, request_key], token, |owner| {
-        owner.renew(checks::lease(&owner.checked.contract, lease)?)
+    act_as_worker(call, [scope, operation, request_key], token, |owner| {
+        owner.renew(checks::choose_lease(&owner.checked.contract, lease)?)
     })
 }
 
 #[allow(clippy::too_many_arguments)]
-fn checkpoint<'a>(
+fn checkpoint_attempt<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,
     operation: Option<Text<'a>>,
@@ -54,21 +54,21 @@ fn checkpoint<'a>(
     recovery_data: Option<Json<'a>>,
     lease: Option<i128>,
 ) -> Result<Datum> {
-    by_owner(call, [scope, operation, request_key], token, |owner| {
+    act_as_worker(call, [scope, operation, request_key], token, |owner| {
         let contract = &owner.checked.contract;
-        let recovery_point = identity::name("recovery_point", recovery_point)?;
+        let recovery_point = identity::check_name("recovery_point", recovery_point)?;
         if let Some(data) = recovery_data {
-            arguments::accepted(contract, "recovery_data", data)?;
+            arguments::check_size(contract, "recovery_data", data)?;
         }
         owner.checkpoint(
             recovery_point,
             recovery_data,
-            checks::lease(contract, lease)?,
+            checks::choose_lease(contract, lease)?,
         )
     })
 }
 
-fn complete<'a>(
+fn complete_attempt<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,
     operation: Option<Text<'a>>,
@@ -77,12 +77,12 @@ fn complete<'a>(
     response: Option<Json<'a>>,
     http_status: Option<i32>,
 ) -> Result<Datum> {
-    by_owner(call, [scope, operation, request_key], token, |owner| {
+    act_as_worker(call, [scope, operation, request_key], token, |owner| {
         owner.finish(RecordState::Completed, response, http_status)
     })
 }
 
-fn refuse<'a>(
+fn refuse_attempt<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,
     operation: Option<Text<'a>>,
@@ -91,12 +91,12 @@ fn refuse<'a>(
     response: Option<Json<'a>>,
     http_status: Option<i32>,
 ) -> Result<Datum> {
-    by_owner(call, [scope, operation, request_key], token, |owner| {
+    act_as_worker(call, [scope, operation, request_key], token, |owner| {
         owner.finish(RecordState::Refused, response, http_status)
     })
 }
 
-fn mark_unknown<'a>(
+fn mark_attempt_unknown<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,
     operation: Option<Text<'a>>,
@@ -104,12 +104,12 @@ fn mark_unknown<'a>(
     token: Option<&'a [u8; 16]>,
     note: Option<Text<'a>>,
 ) -> Result<Datum> {
-    by_owner(call, [scope, operation, request_key], token, |owner| {
-        owner.mark_unknown(checks::note(note)?)
+    act_as_worker(call, [scope, operation, request_key], token, |owner| {
+        owner.mark_unknown(checks::check_note(note)?)
     })
 }
 
-fn release<'a>(
+fn release_attempt<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,
     operation: Option<Text<'a>>,
@@ -117,12 +117,12 @@ fn release<'a>(
     token: Option<&'a [u8; 16]>,
     note: Option<Text<'a>>,
 ) -> Result<Datum> {
-    by_owner(call, [scope, operation, request_key], token, |owner| {
-        owner.release(AttemptEvent::Released, checks::note(note)?)
+    act_as_worker(call, [scope, operation, request_key], token, |owner| {
+        owner.release(AttemptEvent::Released, checks::check_note(note)?)
     })
 }
 
-fn retry<'a>(
+fn retry_attempt<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,
     operation: Option<Text<'a>>,
@@ -130,12 +130,12 @@ fn retry<'a>(
     token: Option<&'a [u8; 16]>,
     note: Option<Text<'a>>,
 ) -> Result<Datum> {
-    by_owner(call, [scope, operation, request_key], token, |owner| {
-        owner.release(AttemptEvent::Retried, checks::note(note)?)
+    act_as_worker(call, [scope, operation, request_key], token, |owner| {
+        owner.release(AttemptEvent::Retried, checks::check_note(note)?)
     })
 }
 
-fn fail<'a>(
+fn fail_attempt<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,
     operation: Option<Text<'a>>,
@@ -144,27 +144,27 @@ fn fail<'a>(
     note: Option<Text<'a>>,
     http_status: Option<i32>,
 ) -> Result<Datum> {
-    let checked = checks::attempt(call, Access::Use, scope, operation, request_key)?;
+    let checked = checks::open_attempt(call, Access::Use, scope, operation, request_key)?;
     let owner = AttemptOwner::of(&checked, token)?;
-    let note = checks::note(note)?;
+    let note = checks::check_note(note)?;
     if http_status.is_some()
         && !checked
             .contract
-            .is_transient(arguments::http_status(http_status)?)
+            .is_transient(arguments::check_http_status(http_status)?)
     {
         return Ok(call.value(Value::Null));
     }
     Ok(call.value(Value::Text(owner.fail(note)?.outcome.state.name())))
 }
 
-fn may_have_acted<'a>(
+fn attempt_may_have_acted<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,
     operation: Option<Text<'a>>,
     request_key: Option<Text<'a>>,
     token: Option<&'a [u8; 16]>,
 ) -> Result<Datum> {
-    let checked = checks::attempt(call, Access::Use, scope, operation, request_key)?;
+    let checked = checks::open_attempt(call, Access::Use, scope, operation, request_key)?;
     let AttemptOwner {
         attempts, token, ..
     } = AttemptOwner::of(&checked, token)?;
@@ -179,13 +179,13 @@ fn may_have_acted<'a>(
 
 /// Validates the scope, operation, request key and fencing token, runs `act`, and returns its report as an
 /// `idempotency_attempt` row.
-fn by_owner<'a>(
+fn act_as_worker<'a>(
     call: &FunctionCall<'a>,
     [scope, operation, request_key]: [Option<Text<'a>>; 3],
     token: Option<&'a [u8; 16]>,
     act: impl FnOnce(&AttemptOwner<'_, 'a>) -> Result<AttemptReport<'a>>,
 ) -> Result<Datum> {
-    let checked = checks::attempt(call, Access::Use, scope, operation, request_key)?;
+    let checked = checks::open_attempt(call, Access::Use, scope, operation, request_key)?;
     pack(call, &checked, &act(&AttemptOwner::of(&checked, token)?)?)
 }
 
@@ -201,7 +201,7 @@ impl<'o, 'a> AttemptOwner<'o, 'a> {
     fn of(checked: &'o CheckedRequest<'a>, token: Option<&FencingToken>) -> Result<Self> {
         Ok(AttemptOwner {
             checked,
-            token: *identity::required("token", token)?,
+            token: *identity::require("token", token)?,
             attempts: AttemptStore::of(checked, arguments::deadline_for(&checked.contract, None)?)?,
         })
     }
@@ -249,8 +249,8 @@ impl<'o, 'a> AttemptOwner<'o, 'a> {
         response: Option<Json<'a>>,
         http_status: Option<i32>,
     ) -> Result<AttemptReport<'a>> {
-        let response = identity::required("response", response)?;
-        let http_status = arguments::http_status(http_status)?;
+        let response = identity::require("response", response)?;
+        let http_status = arguments::check_http_status(http_status)?;
         let contract = &self.checked.contract;
         let result = finished(state, response, http_status, self.now());
         let report =
@@ -258,8 +258,12 @@ impl<'o, 'a> AttemptOwner<'o, 'a> {
                 |found| match AttemptState::of(found).finish(self.token, state)? {
                     Transition::Becomes(next, event) => {
                         self.attempts.require_durable(self.token)?;
-                        arguments::response(contract, response)?;
-                        arguments::final_status(contract, http_status, Error::transient_attempt)?;
+                        arguments::check_response(contract, response)?;
+                        arguments::require_final_status(
+                            contract,
+                            http_status,
+                            Error::transient_attempt,
+                        )?;
                         let change = Change::of(found, next)
                             .with_result(result::stored(self.checked, result))
                             .with_event(event, None);

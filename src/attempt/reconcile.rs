@@ -16,11 +16,11 @@ use crate::value::{Json, Text};
 use pgrx::pg_sys::Datum;
 
 sql_functions! {
-    idempotency_reconcile_attempt_0_1(Text, Text, Text, Text, Text, Jsonb, Int, Uuid, Bool) = reconcile;
+    idempotency_reconcile_attempt_0_1(Text, Text, Text, Text, Text, Jsonb, Int, Uuid, Bool) = reconcile_attempt;
 }
 
 #[allow(clippy::too_many_arguments)]
-fn reconcile<'a>(
+fn reconcile_attempt<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,
     operation: Option<Text<'a>>,
@@ -32,9 +32,9 @@ fn reconcile<'a>(
     expected_token: Option<&'a [u8; 16]>,
     new_provider_key: Option<bool>,
 ) -> Result<Datum> {
-    let checked = checks::attempt(call, Access::Operate, scope, operation, request_key)?;
+    let checked = checks::open_attempt(call, Access::Operate, scope, operation, request_key)?;
     let new_provider_key = new_provider_key.unwrap_or(false);
-    let name = identity::required("verdict", verdict)?.bytes();
+    let name = identity::require("verdict", verdict)?.bytes();
     let (verdict, default_status) = match name {
         b"completed" => (ReconcileVerdict::Completed, Some(200)),
         b"refused" => (ReconcileVerdict::Refused, Some(422)),
@@ -52,19 +52,15 @@ fn reconcile<'a>(
     }
     let reconciliation = Reconciliation {
         verdict,
-        note: identity::required("note", checks::note(note)?)?,
+        note: identity::require("note", checks::check_note(note)?)?,
         response,
         http_status: (http_status.or(default_status))
-            .map(|status| arguments::http_status(Some(status)))
+            .map(|status| arguments::check_http_status(Some(status)))
             .transpose()?,
         expected: expected_token.copied(),
         deadline: arguments::deadline_for(&checked.contract, None)?,
     };
-    pack(
-        call,
-        &checked,
-        &reconcile_attempt(&checked, &reconciliation)?,
-    )
+    pack(call, &checked, &reconcile(&checked, &reconciliation)?)
 }
 
 /// The validated arguments of `reconcile_attempt`.
@@ -79,7 +75,7 @@ struct Reconciliation<'a> {
     deadline: Deadline,
 }
 
-fn reconcile_attempt<'a>(
+fn reconcile<'a>(
     checked: &CheckedRequest<'a>,
     reconciliation: &Reconciliation<'a>,
 ) -> Result<AttemptReport<'a>> {
@@ -125,10 +121,10 @@ fn reconcile_attempt<'a>(
             attempts.require_durable(token)?;
         }
         if let Some(response) = reconciliation.response {
-            arguments::response(&checked.contract, response)?;
+            arguments::check_response(&checked.contract, response)?;
         }
         if let Some(status) = reconciliation.http_status {
-            arguments::final_status(&checked.contract, status, Error::transient_verdict)?;
+            arguments::require_final_status(&checked.contract, status, Error::transient_verdict)?;
         }
         let outcome = performed(result, Some(found.record.created_at));
         Ok(Decision::Change(

@@ -7,8 +7,8 @@ use crate::value::tests::text;
 fn the_limit_counts_bytes_and_not_characters() {
     let fits = text(&("é".repeat(127) + "e"));
     let over = text(&"é".repeat(128));
-    assert!(name("request_key", Some(fits)).is_ok());
-    let error = name("request_key", Some(over)).expect_err("too long");
+    assert!(check_name("request_key", Some(fits)).is_ok());
+    let error = check_name("request_key", Some(over)).expect_err("too long");
     assert_eq!(
         error.report().message,
         "request_key is too long: 256 bytes, at most 255 are allowed"
@@ -47,10 +47,10 @@ fn built_in_operations_are_parsed() {
 
 #[test]
 fn a_name_may_be_blank_but_not_empty() {
-    assert!(name("request_key", Some(text(" "))).is_ok());
-    assert!(name("request_key", Some(text(""))).is_err());
-    assert!(name("request_key", None).is_err());
-    assert!(scope("scope", Some(text(" "))).is_err());
+    assert!(check_name("request_key", Some(text(" "))).is_ok());
+    assert!(check_name("request_key", Some(text(""))).is_err());
+    assert!(check_name("request_key", None).is_err());
+    assert!(check_scope("scope", Some(text(" "))).is_err());
 }
 
 const MESSAGE: [u8; 16] = [

@@ -28,7 +28,7 @@ const CUT: &str = " [truncated]";
 
 /// Truncates an error's texts, such as its message, detail and hint, so that together they fit in `most` bytes. `most`
 /// is first clamped to the limits on a refusal. Returns `None` for each text that needs no truncation.
-pub fn stored_texts<const N: usize>(texts: [&[u8]; N], most: usize) -> [Option<String>; N] {
+pub fn truncate_texts<const N: usize>(texts: [&[u8]; N], most: usize) -> [Option<String>; N] {
     let mut left = most.clamp(MIN_REFUSAL_BYTES, MAX_REFUSAL_BYTES);
     texts.map(|text| {
         // Keep a text that is no longer than the suffix `CUT`, because truncating it would not make it shorter.
@@ -58,7 +58,7 @@ mod tests {
     fn a_long_text_is_cut_between_characters() {
         for (character, bytes) in [("x", 1), ("é", 2), ("€", 3), ("😀", 4)] {
             let text = character.repeat(MIN_REFUSAL_BYTES);
-            let [cut] = stored_texts([format!("x{text}").as_bytes()], 1);
+            let [cut] = truncate_texts([format!("x{text}").as_bytes()], 1);
             let cut = cut.expect("a cut text");
             let start = cut.strip_suffix(CUT).expect("the mark");
             assert_eq!(start.replace(character, "").trim_start_matches('x'), "");
@@ -70,13 +70,13 @@ mod tests {
     fn the_texts_share_one_size_limit() {
         let text = "x".repeat(6000);
         let lengths = |most| {
-            stored_texts([text.as_bytes(), text.as_bytes(), b"thirteen long"], most)
+            truncate_texts([text.as_bytes(), text.as_bytes(), b"thirteen long"], most)
                 .map(|stored| stored.map(|text| text.len()))
         };
         assert_eq!(lengths(0), [None, Some(2192), Some(CUT.len())]);
         assert_eq!(lengths(12_000), [None, None, Some(CUT.len())]);
         assert_eq!(lengths(12_013), [None; 3]);
-        let short = stored_texts([text.as_bytes(), text.as_bytes(), b"twelve bytes"], 0);
+        let short = truncate_texts([text.as_bytes(), text.as_bytes(), b"twelve bytes"], 0);
         assert_eq!(short[2], None);
     }
 }

@@ -12,12 +12,12 @@ use crate::value::{Text, Value};
 use pgrx::pg_sys::Datum;
 
 sql_functions! {
-    idempotency_contract_defaults_0_1() = defaults;
-    idempotency_invalidate_cache_0_1() = changed;
+    idempotency_contract_defaults_0_1() = idempotency_contract_defaults;
+    idempotency_invalidate_cache_0_1() = idempotency_invalidate_cache;
     idempotency_needs_reconciliation_0_7(Text) = needs_reconciliation;
 }
 
-pub fn defaults(call: &FunctionCall<'_>) -> Result<Datum> {
+pub fn idempotency_contract_defaults(call: &FunctionCall<'_>) -> Result<Datum> {
     let defaults = jsonb::copy(call.memory(), &Contract::defaults());
     Ok(call.value(Value::Json(defaults)))
 }
@@ -29,7 +29,7 @@ fn needs_reconciliation<'a>(call: &FunctionCall<'a>, operation: Option<Text<'a>>
     Ok(call.value(Value::Bool(contract.reconcile)))
 }
 
-pub fn changed(call: &FunctionCall<'_>) -> Result<Datum> {
+pub fn idempotency_invalidate_cache(call: &FunctionCall<'_>) -> Result<Datum> {
     if let Some(table) = call.triggering_table() {
         extension::announce_change(table);
         // On Citus the trigger fires on a shard, but sessions watch only the extension's own tables for invalidations.

@@ -11,12 +11,12 @@ use core::time::Duration;
 use pgrx::pg_sys::Datum;
 
 sql_functions! {
-    idempotency_plan_call_0_3(SupportRequest) = plan_call;
+    idempotency_plan_call_0_3(SupportRequest) = idempotency_plan_call;
 }
 
 /// The planner support function. It keeps Citus from delegating a call that is part of a larger statement, has a NULL
 /// scope, depends on this session's settings or transaction mode, or is made by a role that Citus cannot connect as.
-fn plan_call<'a>(
+fn idempotency_plan_call<'a>(
     call: &FunctionCall<'a>,
     request: Option<Option<PlannedCall<'a>>>,
 ) -> Result<Datum> {

@@ -12,13 +12,16 @@ use crate::value::{Text, Value};
 use pgrx::pg_sys::Datum;
 
 sql_functions! {
-    idempotency_read_distributed_0_3(Text) = read;
+    idempotency_read_distributed_0_3(Text) = idempotency_read_distributed;
 }
 
 /// Returns the rows of the monitoring view's data source `source`, limited to the scopes that the caller may read. A
 /// role can call this function directly, bypassing the view, so the function checks the caller's grants itself.
-fn read<'a>(call: &FunctionCall<'a>, source: Option<Text<'a>>) -> Result<Datum> {
-    let source = identity::required("source", source)?;
+fn idempotency_read_distributed<'a>(
+    call: &FunctionCall<'a>,
+    source: Option<Text<'a>>,
+) -> Result<Datum> {
+    let source = identity::require("source", source)?;
     let store = Store::open(call.function(), call.memory())?;
     let caller = CallerGrants::of_current_user(store.installation(), call.memory())?;
     let scopes = [Access::Read, Access::Support, Access::Operate]

@@ -11,17 +11,17 @@ use crate::value::{Text, Value};
 use pgrx::pg_sys::Datum;
 
 sql_functions! {
-    idempotency_has_access_0_1(Text, Text) = has_access;
-    idempotency_sync_grants_0_1() = sync_grants;
+    idempotency_has_access_0_1(Text, Text) = idempotency_has_access;
+    idempotency_sync_grants_0_1() = idempotency_sync_grants;
 }
 
 /// Returns whether the caller has `access` to `scope`, or to every scope if `scope` is NULL.
-fn has_access<'a>(
+fn idempotency_has_access<'a>(
     call: &FunctionCall<'a>,
     access: Option<Text<'a>>,
     scope: Option<Text<'a>>,
 ) -> Result<Datum> {
-    let access = identity::required("access", access)?;
+    let access = identity::require("access", access)?;
     let access = Access::named(access.bytes()).ok_or(Error::InvalidAccess)?;
     let has = permission::has_access(call, access, scope)?;
     Ok(call.value(Value::Bool(has)))
@@ -29,7 +29,7 @@ fn has_access<'a>(
 
 /// Gives grantees the SQL privileges that their grants require. The statements run as the table owner even if the
 /// caller is a superuser, so that the owner's triggers and policies never run with superuser privileges.
-fn sync_grants(call: &FunctionCall<'_>) -> Result<Datum> {
+fn idempotency_sync_grants(call: &FunctionCall<'_>) -> Result<Datum> {
     Store::open(call.function(), call.memory())?.sync_grants()?;
     Ok(call.nothing())
 }

@@ -9,19 +9,19 @@ use crate::value::{Row, Value};
 use pgrx::pg_sys::Datum;
 
 sql_functions! {
-    idempotency_call_counts_0_4() = call_counts;
-    idempotency_counters_0_1() = released_counters;
+    idempotency_call_counts_0_4() = idempotency_call_counts;
+    idempotency_counters_0_1() = idempotency_counters;
 }
 
 /// Returns one row of counters per operation, or no rows unless the caller may read every scope. If the counters are
 /// unavailable, returns one row whose last column gives the reason.
-fn call_counts(call: &FunctionCall<'_>) -> Result<Datum> {
+fn idempotency_call_counts(call: &FunctionCall<'_>) -> Result<Datum> {
     Ok(call.rows(rows(call)?.iter().map(Vec::as_slice)))
 }
 
 /// Returns the counters in the row format of the 0.3.0 view. That format has no `without_key` column, so that count is
 /// returned as text in the last column, which otherwise gives the reason why the counters are unavailable.
-fn released_counters(call: &FunctionCall<'_>) -> Result<Datum> {
+fn idempotency_counters(call: &FunctionCall<'_>) -> Result<Datum> {
     let mut rows = rows(call)?;
     for row in &mut rows {
         if let Value::Bigint(without_key) = row.remove(WITHOUT_KEY) {

@@ -12,10 +12,10 @@ use crate::value::{Text, Value};
 use pgrx::pg_sys::Datum;
 
 sql_functions! {
-    idempotency_purge_0_1(Int, Bigint, Interval) = purge;
-    idempotency_purge_batch_0_1(Int) = purge_batch;
-    idempotency_reset_purge_summaries_0_3() = reset_summaries;
-    idempotency_offer_processor_0_1() = offer_processor;
+    idempotency_purge_0_1(Int, Bigint, Interval) = purge_idempotency;
+    idempotency_purge_batch_0_1(Int) = purge_idempotency_batch;
+    idempotency_reset_purge_summaries_0_3() = reset_purge_summaries;
+    idempotency_offer_processor_0_1() = idempotency_offer_processor;
     idempotency_forget_scope_0_1(Text) = forget_scope;
     idempotency_forget_request_0_1(Text, Text, Text) = forget_request;
 }
@@ -27,7 +27,7 @@ const PROGRESS_INTERVAL: i64 = 10_000_000;
 ///
 /// After the first commit, no statement may resolve an object name while running as the caller. The table owner could
 /// have redefined the object between transactions, and the owner's code would then run with the caller's privileges.
-fn purge(
+fn purge_idempotency(
     call: &FunctionCall<'_>,
     batch_size: Option<i32>,
     max_rows: Option<i64>,
@@ -37,7 +37,7 @@ fn purge(
     if max_rows.is_some_and(|rows| rows < 1) || time_limit.is_some_and(|limit| limit <= 0) {
         return Err(Error::PurgeLimit);
     }
-    operate(call, None)?;
+    open_to_operate(call, None)?;
     if !call.may_commit() {
         return Err(Error::InTransaction);
     }
@@ -46,13 +46,14 @@ fn purge(
         || time_limit.is_some_and(|limit| i128::from(transaction::clock() - began) >= limit);
     // The merge of the late transactions has its own transaction, so that a failing batch does not undo it.
     transaction::commit_and_begin();
-    let round = call.part(|call| operate(call, None)?.begin_purge())?;
+    let round = call.part(|call| open_to_operate(call, None)?.begin_purge())?;
     let (mut purged, mut noticed) = (0, began);
     let rest = loop {
         let left = max_rows.map_or(i64::MAX, |most| most - purged);
         let wanted = i32::try_from(left).unwrap_or(i32::MAX).min(batch_size);
         transaction::commit_and_begin();
-        let Some(batch) = call.part(|call| operate(call, None)?.purge(wanted, round))? else {
+        let Some(batch) = call.part(|call| open_to_operate(call, None)?.purge(wanted, round))?
+        else {
             break "";
         };
         purged += batch;
@@ -71,18 +72,19 @@ fn purge(
 }
 
 /// Yields the CPU to other sessions. The purge statements call this for each record.
-fn offer_processor(call: &FunctionCall<'_>) -> Result<Datum> {
+fn idempotency_offer_processor(call: &FunctionCall<'_>) -> Result<Datum> {
     throttle::yield_cpu();
     Ok(call.value(Value::Bool(true)))
 }
 
 /// Purges at most `max_rows` expired records in the caller's transaction.
-fn purge_batch(call: &FunctionCall<'_>, max_rows: Option<i32>) -> Result<Datum> {
+fn purge_idempotency_batch(call: &FunctionCall<'_>, max_rows: Option<i32>) -> Result<Datum> {
     let max_rows = require_rows("max_rows", max_rows)?;
-    let round = call.part(|call| operate(call, None)?.begin_purge())?;
+    let round = call.part(|call| open_to_operate(call, None)?.begin_purge())?;
     let mut left = max_rows;
     while left > 0 {
-        let Some(purged) = call.part(|call| operate(call, None)?.purge(left, round))? else {
+        let Some(purged) = call.part(|call| open_to_operate(call, None)?.purge(left, round))?
+        else {
             break;
         };
         left = left.saturating_sub(i32::try_from(purged).unwrap_or(i32::MAX));
@@ -90,13 +92,13 @@ fn purge_batch(call: &FunctionCall<'_>, max_rows: Option<i32>) -> Result<Datum> 
     Ok(call.value(Value::Bigint(i64::from(max_rows - left))))
 }
 
-fn reset_summaries(call: &FunctionCall<'_>) -> Result<Datum> {
-    operate(call, None)?.reset_purge_summaries()?;
+fn reset_purge_summaries(call: &FunctionCall<'_>) -> Result<Datum> {
+    open_to_operate(call, None)?.reset_purge_summaries()?;
     Ok(call.nothing())
 }
 
 fn forget_scope<'a>(call: &FunctionCall<'a>, scope: Option<Text<'a>>) -> Result<Datum> {
-    let target = erasure(call, scope)?;
+    let target = open_erasure(call, scope)?;
     transaction::prevent_if_read_only(c"UPDATE");
     let erased = target.store.erase(target.scope, target.account_id, None)?;
     Ok(call.value(Value::Bigint(erased)))
@@ -108,8 +110,8 @@ fn forget_request<'a>(
     operation: Option<Text<'a>>,
     request_key: Option<Text<'a>>,
 ) -> Result<Datum> {
-    let target = erasure(call, scope)?;
-    let request = target.request(operation, request_key)?;
+    let target = open_erasure(call, scope)?;
+    let request = target.check_request(operation, request_key)?;
     transaction::prevent_if_read_only(c"UPDATE");
     let erased = target
         .store
@@ -119,7 +121,7 @@ fn forget_request<'a>(
 
 /// Opens the store. Fails with 42501 unless the caller has `operate` access to `scope`, or to every scope if it is
 /// `None`.
-fn operate<'a>(call: &FunctionCall<'a>, scope: Option<Text<'a>>) -> Result<Store<'a>> {
+fn open_to_operate<'a>(call: &FunctionCall<'a>, scope: Option<Text<'a>>) -> Result<Store<'a>> {
     // `None` is checked as the empty string. No real scope is empty, so only a grant for every scope matches it.
     let scope = || scope.map_or_else(Vec::new, |scope| scope.bytes().to_vec());
     permission::open(call, Access::Operate, scope)
@@ -127,7 +129,7 @@ fn operate<'a>(call: &FunctionCall<'a>, scope: Option<Text<'a>>) -> Result<Store
 
 /// Rejects a row count that is NULL or less than 1. `what` is the argument's name.
 fn require_rows(what: &str, rows: Option<i32>) -> Result<i32> {
-    let rows = identity::required(what, rows)?;
+    let rows = identity::require(what, rows)?;
     if rows < 1 {
         return Err(Error::purge_batch_size(what));
     }
@@ -142,11 +144,11 @@ struct Erasure<'a> {
     account_id: Option<i64>,
 }
 
-fn erasure<'a>(call: &FunctionCall<'a>, scope: Option<Text<'a>>) -> Result<Erasure<'a>> {
+fn open_erasure<'a>(call: &FunctionCall<'a>, scope: Option<Text<'a>>) -> Result<Erasure<'a>> {
     // Accept a scope that consists only of whitespace, because version 0.1.0 stored messages under such subscribers.
-    let scope = identity::name("scope", scope)?;
+    let scope = identity::check_name("scope", scope)?;
     Ok(Erasure {
-        store: operate(call, Some(scope))?,
+        store: open_to_operate(call, Some(scope))?,
         scope,
         account_id: identity::account_of_scope(scope).ok(),
     })
@@ -154,13 +156,13 @@ fn erasure<'a>(call: &FunctionCall<'a>, scope: Option<Text<'a>>) -> Result<Erasu
 
 impl Erasure<'_> {
     /// Validates the operation and key of the request to erase, and returns both.
-    fn request<'a>(
+    fn check_request<'a>(
         &self,
         operation: Option<Text<'a>>,
         request_key: Option<Text<'a>>,
     ) -> Result<(Text<'a>, Text<'a>)> {
         let operation = Operation::parse(operation)?;
-        let request_key = identity::request_key(request_key, MAX_KEY_BYTES)?;
+        let request_key = identity::check_request_key(request_key, MAX_KEY_BYTES)?;
         match operation {
             Operation::Debit => identity::account_of_scope(self.scope).map(drop)?,
             Operation::Consume => identity::message_of_key(request_key).map(drop)?,

@@ -7,20 +7,20 @@ use crate::value::Value;
 use pgrx::pg_sys::Datum;
 
 sql_functions! {
-    idempotency_table_access_0_1() = access_paths;
-    idempotency_last_table_access_0_1() = last;
-    idempotency_table_changes_0_1() = changes;
+    idempotency_table_access_0_1() = idempotency_table_access;
+    idempotency_last_table_access_0_1() = idempotency_last_table_access;
+    idempotency_table_changes_0_1() = idempotency_table_changes;
 }
 
 /// Returns the access path that the session's most recent call used, or NULL if there was none.
-fn last(call: &FunctionCall<'_>) -> Result<Datum> {
+fn idempotency_last_table_access(call: &FunctionCall<'_>) -> Result<Datum> {
     let text = |text: &str| Value::Text(call.memory().text(text.as_bytes()));
     Ok(call.value(access_path::last_table_access().map_or(Value::Null, text)))
 }
 
 /// Returns one row per table: the access path that a call in this transaction would use, and the reason if it cannot
 /// use direct access.
-fn access_paths(call: &FunctionCall<'_>) -> Result<Datum> {
+fn idempotency_table_access(call: &FunctionCall<'_>) -> Result<Datum> {
     let text = |text: &str| Value::Text(call.memory().text(text.as_bytes()));
     let store = Store::open(call.function(), call.memory())?;
     let rows: Vec<_> = access_path::of_tables(&store)?
@@ -39,7 +39,7 @@ fn access_paths(call: &FunctionCall<'_>) -> Result<Datum> {
 }
 
 /// Returns one row for each difference between a table and its definition at installation.
-fn changes(call: &FunctionCall<'_>) -> Result<Datum> {
+fn idempotency_table_changes(call: &FunctionCall<'_>) -> Result<Datum> {
     let text = |text: &str| Value::Text(call.memory().text(text.as_bytes()));
     let store = Store::open(call.function(), call.memory())?;
     let rows: Vec<_> = access_path::changes(&store)?

@@ -14,18 +14,18 @@ use pgrx::pg_sys::Datum;
 use std::rc::Rc;
 
 sql_functions! {
-    idempotency_accept_message_0_1(Text, Text, Jsonb, Interval) = accept;
-    idempotency_accept_messages_0_1(Text, Texts, Jsons, Interval) = accept_many;
+    idempotency_accept_message_0_1(Text, Text, Jsonb, Interval) = accept_message;
+    idempotency_accept_messages_0_1(Text, Texts, Jsons, Interval) = accept_messages;
 }
 
-fn accept<'a>(
+fn accept_message<'a>(
     call: &FunctionCall<'a>,
     subscriber: Option<Text<'a>>,
     message_id: Option<Text<'a>>,
     message: Option<Json<'a>>,
     wait_timeout: Option<i128>,
 ) -> Result<Datum> {
-    let Acceptance { inbox, message_id } = batch::acceptance(call, subscriber, message_id)?;
+    let Acceptance { inbox, message_id } = batch::open_acceptance(call, subscriber, message_id)?;
     let acceptance = KeyedCall {
         identity: Identity::Accepted {
             subscriber: inbox.subscriber,
@@ -40,14 +40,14 @@ fn accept<'a>(
     Ok(call.value(Value::Bool(matches!(once, OnceResult::Performed { .. }))))
 }
 
-fn accept_many<'a>(
+fn accept_messages<'a>(
     call: &FunctionCall<'a>,
     subscriber: Option<Text<'a>>,
     message_ids: Option<List<Text<'a>>>,
     messages: Option<List<Json<'a>>>,
     wait_timeout: Option<i128>,
 ) -> Result<Datum> {
-    let (store, batch) = batch::batch(call, subscriber, message_ids, messages)?;
+    let (store, batch) = batch::open_batch(call, subscriber, message_ids, messages)?;
     let deadline = arguments::deadline_for(&batch.contract, wait_timeout)?;
     let decisions = accept_batch(&store, &batch, deadline)?;
     let rows =

@@ -48,7 +48,7 @@ pub struct MessageBatch<'a> {
 }
 
 /// Checks the caller's grants, with the subscriber as the scope, and opens the store for `accepted_message`.
-fn inbox<'a>(call: &FunctionCall<'a>, subscriber: Text<'a>) -> Result<Inbox<'a>> {
+fn open_inbox<'a>(call: &FunctionCall<'a>, subscriber: Text<'a>) -> Result<Inbox<'a>> {
     let store = enter(call, RecordTable::Accepted, || subscriber.bytes().to_vec())?;
     let contract = contract_of(call, &store, Operation::Accept)?;
     Ok(Inbox {
@@ -58,7 +58,7 @@ fn inbox<'a>(call: &FunctionCall<'a>, subscriber: Text<'a>) -> Result<Inbox<'a>>
     })
 }
 
-pub fn acceptance<'a>(
+pub fn open_acceptance<'a>(
     call: &FunctionCall<'a>,
     subscriber: Option<Text<'a>>,
     message_id: Option<Text<'a>>,
@@ -68,25 +68,25 @@ pub fn acceptance<'a>(
         Value::Text(Operation::Accept.name()),
         message_id.map_or(Value::Null, Value::Text),
     );
-    let subscriber = identity::scope("subscriber", subscriber)?;
-    let message_id = identity::name("message_id", message_id)?;
+    let subscriber = identity::check_scope("subscriber", subscriber)?;
+    let message_id = identity::check_name("message_id", message_id)?;
     Ok(Acceptance {
-        inbox: inbox(call, subscriber)?,
+        inbox: open_inbox(call, subscriber)?,
         message_id,
     })
 }
 
-pub fn batch<'a>(
+pub fn open_batch<'a>(
     call: &FunctionCall<'a>,
     subscriber: Option<Text<'a>>,
     message_ids: Option<List<Text<'a>>>,
     messages: Option<List<Json<'a>>>,
 ) -> Result<(Store<'a>, MessageBatch<'a>)> {
-    let subscriber = identity::scope("subscriber", subscriber)?;
-    let deliveries = deliveries(message_ids, messages)?;
+    let subscriber = identity::check_scope("subscriber", subscriber)?;
+    let deliveries = check_deliveries(message_ids, messages)?;
     let Inbox {
         store, contract, ..
-    } = inbox(call, subscriber)?;
+    } = open_inbox(call, subscriber)?;
     let batch = MessageBatch {
         contract,
         subscriber,
@@ -95,14 +95,14 @@ pub fn batch<'a>(
     Ok((store, batch))
 }
 
-fn deliveries<'a>(
+fn check_deliveries<'a>(
     message_ids: Option<List<Text<'a>>>,
     messages: Option<List<Json<'a>>>,
 ) -> Result<Vec<Delivery<'a>>> {
-    let message_ids = elements_of_batch("message_ids", message_ids)?;
+    let message_ids = check_batch("message_ids", message_ids)?;
     let count = message_ids.len();
     let messages = match messages {
-        Some(messages) => elements("messages", messages)?,
+        Some(messages) => check_elements("messages", messages)?,
         None => vec![None; count],
     };
     if messages.len() != count {
@@ -138,22 +138,22 @@ pub fn incoming<'a>(
 
 /// Returns, for each delivery, the error if its ID is NULL, empty or too long. The errors are returned instead of
 /// raised, so that the rest of the batch is still processed.
-pub fn unusable(deliveries: &[Delivery<'_>]) -> Vec<Option<Error>> {
+pub fn find_invalid_ids(deliveries: &[Delivery<'_>]) -> Vec<Option<Error>> {
     let error = |(place, delivery): (usize, &Delivery<'_>)| {
         let id = delivery.message_id;
         if id.is_some_and(|id| (1..=MAX_NAME_BYTES).contains(&id.bytes().len())) {
             return None;
         }
-        identity::name(&format!("message_ids[{}]", place + 1), id).err()
+        identity::check_name(&format!("message_ids[{}]", place + 1), id).err()
     };
     allocator::collect(deliveries.iter().enumerate().map(error))
 }
 
 /// Returns the elements of the array argument named `what`. Fails with 22023 if it is NULL, is multidimensional,
 /// or has more than [`MAX_BATCH`] elements.
-pub fn elements_of_batch<T>(what: &str, list: Option<List<T>>) -> Result<Vec<Option<T>>> {
+pub fn check_batch<T>(what: &str, list: Option<List<T>>) -> Result<Vec<Option<T>>> {
     let list = list.ok_or_else(|| Error::null_array(what))?;
-    let elements = elements(what, list)?;
+    let elements = check_elements(what, list)?;
     let count = elements.len();
     if count > MAX_BATCH {
         return Err(Error::batch_too_large(what, count));
@@ -162,7 +162,7 @@ pub fn elements_of_batch<T>(what: &str, list: Option<List<T>>) -> Result<Vec<Opt
 }
 
 /// Returns the elements of the array argument named `what`. Fails with 22023 if the array is multidimensional.
-fn elements<T>(what: &str, list: List<T>) -> Result<Vec<Option<T>>> {
+fn check_elements<T>(what: &str, list: List<T>) -> Result<Vec<Option<T>>> {
     if list.dimensions > 1 {
         return Err(Error::array_dimensions(what, list.dimensions));
     }
@@ -186,7 +186,7 @@ mod tests {
         ids: Option<List<Text<'static>>>,
         messages: Option<List<Json<'static>>>,
     ) -> String {
-        let error = deliveries(ids, messages).expect_err("bad input");
+        let error = check_deliveries(ids, messages).expect_err("bad input");
         error.report().message
     }
 
@@ -194,11 +194,11 @@ mod tests {
     fn batch_arrays_must_be_one_dimensional_and_equally_long() {
         let id = Some(text("a"));
         let message = Some(json_number(1));
-        let good = deliveries(list(&[id, id]), list(&[message, None])).expect("a batch");
+        let good = check_deliveries(list(&[id, id]), list(&[message, None])).expect("a batch");
         assert_eq!(good.len(), 2);
         assert_eq!(good[1].message, None);
-        assert!(deliveries(list(&vec![id; MAX_BATCH]), None).is_ok());
-        assert!(deliveries(list(&[]), list(&[])).is_ok_and(|empty| empty.is_empty()));
+        assert!(check_deliveries(list(&vec![id; MAX_BATCH]), None).is_ok());
+        assert!(check_deliveries(list(&[]), list(&[])).is_ok_and(|empty| empty.is_empty()));
         for (ids, messages) in [
             (None, None),
             (list(&[]), list(&[None])),
@@ -206,7 +206,7 @@ mod tests {
             (list(&[id]), list(&[])),
             (list(&[id]), list(&[None, None])),
         ] {
-            assert!(deliveries(ids, messages).is_err());
+            assert!(check_deliveries(ids, messages).is_err());
         }
         let table = List {
             dimensions: 2,
@@ -220,8 +220,8 @@ mod tests {
     fn an_invalid_id_fails_only_its_own_delivery() {
         let (id, long) = (Some(text("a")), "x".repeat(256));
         let ids = [id, None, Some(text("")), Some(text(&long)), id];
-        let batch = deliveries(list(&ids), None).expect("a batch");
-        let reported = unusable(&batch)
+        let batch = check_deliveries(list(&ids), None).expect("a batch");
+        let reported = find_invalid_ids(&batch)
             .into_iter()
             .map(|error| error.map(|error| error.report().message));
         assert_eq!(

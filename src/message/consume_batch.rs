@@ -13,10 +13,10 @@ use crate::value::{Json, List, Text, Value};
 use pgrx::pg_sys::{Datum, Oid};
 
 sql_functions! {
-    idempotency_consume_batch_0_1(Text, Texts, Jsons, Procedure, Text, Interval) = consume;
+    idempotency_consume_batch_0_1(Text, Texts, Jsons, Procedure, Text, Interval) = consume_batch;
 }
 
-fn consume<'a>(
+fn consume_batch<'a>(
     call: &FunctionCall<'a>,
     subscriber: Option<Text<'a>>,
     message_ids: Option<List<Text<'a>>>,
@@ -25,9 +25,9 @@ fn consume<'a>(
     on_error: Option<Text<'a>>,
     wait_timeout: Option<i128>,
 ) -> Result<Datum> {
-    let function = identity::required("effect", effect)?;
+    let function = identity::require("effect", effect)?;
     let on_error = parse_on_error(on_error)?;
-    let (store, batch) = batch::batch(call, subscriber, message_ids, messages)?;
+    let (store, batch) = batch::open_batch(call, subscriber, message_ids, messages)?;
     let deadline = arguments::deadline_for(&batch.contract, wait_timeout)?;
     let effect = || effect_of(call, function);
     let outcomes = apply(&store, &batch, deadline, effect, on_error)?;
@@ -98,7 +98,7 @@ fn effect_of<'e, 'a: 'e>(call: &'e FunctionCall<'a>, function: Oid) -> Result<Ba
 const WRONG_SHAPE: fn() -> Error = || Error::UnsuitableBatchEffect;
 
 fn parse_on_error(text: Option<Text<'_>>) -> Result<OnError> {
-    match identity::required("on_error", text)?.bytes() {
+    match identity::require("on_error", text)?.bytes() {
         b"continue" => Ok(OnError::Continue),
         b"stop" => Ok(OnError::Stop),
         _ => Err(Error::InvalidFailureMode),

@@ -70,7 +70,7 @@ pub fn decide_many<'a>(
     let subscriber = *subscriber;
     let incoming =
         |delivery: &Delivery<'a>| incoming(subscriber, delivery.id(), delivery.message, contract);
-    let mut failed = batch::unusable(deliveries);
+    let mut failed = batch::find_invalid_ids(deliveries);
     let (first, mut open) = first_deliveries(deliveries, &failed);
     let mut records: Vec<Option<Record<'a>>> = allocator::collect(deliveries.iter().map(|_| None));
     let mut is_won = vec![false; deliveries.len()];
@@ -89,7 +89,7 @@ pub fn decide_many<'a>(
         open.retain(|&n| {
             let what = format_args!("messages[{}]", n + 1);
             let message = deliveries[n].message;
-            failed[n] = message.and_then(|m| arguments::accepted(contract, what, m).err());
+            failed[n] = message.and_then(|m| arguments::check_size(contract, what, m).err());
             failed[n].is_none()
         });
         if open.is_empty() {

@@ -16,39 +16,39 @@ use crate::value::{List, Text, Value};
 use pgrx::pg_sys::Datum;
 
 sql_functions! {
-    idempotency_accept_position_0_1(Text, Text, Bigint, Interval) = accept;
-    idempotency_accept_positions_0_2(Text, Text, Bigints, Interval) = accept_many;
-    idempotency_find_position_0_1(Text, Text) = find;
+    idempotency_accept_position_0_1(Text, Text, Bigint, Interval) = accept_position;
+    idempotency_accept_positions_0_2(Text, Text, Bigints, Interval) = accept_positions;
+    idempotency_find_position_0_1(Text, Text) = find_position;
 }
 
-fn accept<'a>(
+fn accept_position<'a>(
     call: &FunctionCall<'a>,
     subscriber: Option<Text<'a>>,
     stream: Option<Text<'a>>,
     position: Option<i64>,
     wait_timeout: Option<i128>,
 ) -> Result<Datum> {
-    let position = identity::required("position", position)?;
+    let position = identity::require("position", position)?;
     if position < 0 {
         return Err(Error::negative_position(position));
     }
-    let StreamReader { store, stream } = reader(call, subscriber, stream)?;
+    let StreamReader { store, stream } = open_reader(call, subscriber, stream)?;
     let deadline = deadline(call, &store, wait_timeout)?;
-    let decisions = accept_positions(&store, stream, &[Some(position)], deadline)?;
+    let decisions = accept_all(&store, stream, &[Some(position)], deadline)?;
     Ok(call.value(Value::Bool(decisions == [PositionDecision::Accepted])))
 }
 
-fn accept_many<'a>(
+fn accept_positions<'a>(
     call: &FunctionCall<'a>,
     subscriber: Option<Text<'a>>,
     stream: Option<Text<'a>>,
     positions: Option<List<i64>>,
     wait_timeout: Option<i128>,
 ) -> Result<Datum> {
-    let positions = batch::elements_of_batch("positions", positions)?;
-    let StreamReader { store, stream } = reader(call, subscriber, stream)?;
+    let positions = batch::check_batch("positions", positions)?;
+    let StreamReader { store, stream } = open_reader(call, subscriber, stream)?;
     let deadline = deadline(call, &store, wait_timeout)?;
-    let decisions = accept_positions(&store, stream, &positions, deadline)?;
+    let decisions = accept_all(&store, stream, &positions, deadline)?;
     let rows = (1..)
         .zip(&positions)
         .zip(decisions)
@@ -63,12 +63,12 @@ fn accept_many<'a>(
     Ok(call.rows(rows.iter().map(<[Value<'a>; 3]>::as_slice)))
 }
 
-fn find<'a>(
+fn find_position<'a>(
     call: &FunctionCall<'a>,
     subscriber: Option<Text<'a>>,
     stream: Option<Text<'a>>,
 ) -> Result<Datum> {
-    let StreamReader { store, stream } = reader(call, subscriber, stream)?;
+    let StreamReader { store, stream } = open_reader(call, subscriber, stream)?;
     let position = store.position(stream)?;
     Ok(call.value(position.map_or(Value::Null, Value::Bigint)))
 }
@@ -89,13 +89,13 @@ pub struct StreamReader<'a> {
     pub stream: Stream<'a>,
 }
 
-pub fn reader<'a>(
+pub fn open_reader<'a>(
     call: &FunctionCall<'a>,
     subscriber: Option<Text<'a>>,
     stream: Option<Text<'a>>,
 ) -> Result<StreamReader<'a>> {
-    let subscriber = identity::scope("subscriber", subscriber)?;
-    let name = identity::name("stream", stream)?;
+    let subscriber = identity::check_scope("subscriber", subscriber)?;
+    let name = identity::check_name("stream", stream)?;
     let store = open(call, Access::Use, || subscriber.bytes().to_vec())?;
     Ok(StreamReader {
         store,
@@ -126,13 +126,13 @@ impl PositionDecision {
 
 /// Classifies the positions as if `accept_position` were called for each in array order, and advances the stored
 /// position to the highest accepted one. Fails with 55P03 if `deadline` passes while waiting.
-pub fn accept_positions<'a>(
+pub fn accept_all<'a>(
     store: &Store<'a>,
     stream: Stream<'a>,
     positions: &[Option<i64>],
     deadline: Deadline,
 ) -> Result<Vec<PositionDecision>> {
-    let (stored, decisions) = move_on(store, stream, positions, deadline)?;
+    let (stored, decisions) = advance(store, stream, positions, deadline)?;
     if decisions.contains(&PositionDecision::Duplicate) {
         let is_earlier = |&position: &Option<i64>| (Some(0)..stored).contains(&position);
         if positions.iter().any(is_earlier) {
@@ -179,7 +179,7 @@ fn decide(mut reached: Option<i64>, positions: &[Option<i64>]) -> Vec<PositionDe
 }
 
 /// Advances the stored position if any of `positions` is new. Returns the previously stored position and the decisions.
-fn move_on<'a>(
+fn advance<'a>(
     store: &Store<'a>,
     stream: Stream<'a>,
     positions: &[Option<i64>],

@@ -30,17 +30,17 @@ pub struct CheckedRequest<'a> {
 
 /// Validates the scope, operation and request key, and opens the store. Fails with 22023 if an argument is invalid, and
 /// with 42501 unless the caller has `use` access to the scope.
-pub fn request<'a>(
+pub fn open_request<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,
     operation: Option<Text<'a>>,
     request_key: Option<Text<'a>>,
 ) -> Result<CheckedRequest<'a>> {
-    request_by(call, Access::Use, scope, operation, request_key)
+    open_request_by(call, Access::Use, scope, operation, request_key)
 }
 
-/// Like [`request`], but requires the given access level instead of `use`.
-pub fn request_by<'a>(
+/// Like [`open_request`], but requires the given access level instead of `use`.
+pub fn open_request_by<'a>(
     call: &FunctionCall<'a>,
     access: Access,
     scope: Option<Text<'a>>,
@@ -49,12 +49,12 @@ pub fn request_by<'a>(
 ) -> Result<CheckedRequest<'a>> {
     let passed = |text: Option<Text<'a>>| text.map_or(Value::Null, Value::Text);
     call.identify(passed(scope), passed(operation), passed(request_key));
-    let scope = identity::name("scope", scope)?;
+    let scope = identity::check_name("scope", scope)?;
     let operation = Operation::parse(operation)?;
     if operation != Operation::Consume {
         // Reject a blank scope, except for `consume:v1`: version 0.1.0 stored messages under blank subscribers, and
         // those must still be found.
-        identity::scope("scope", Some(scope))?;
+        identity::check_scope("scope", Some(scope))?;
     }
     let table = match operation {
         Operation::Debit => RecordTable::Debits,
@@ -76,7 +76,7 @@ pub fn request_by<'a>(
             } else {
                 contract.max_key_bytes
             };
-            Some(identity::request_key(key, max_bytes)?)
+            Some(identity::check_request_key(key, max_bytes)?)
         }
     };
     Ok(CheckedRequest {
@@ -100,7 +100,7 @@ impl<'a> CheckedRequest<'a> {
 
     /// Returns the request key. Fails with 22023 if it is NULL.
     fn key(&self) -> Result<Text<'a>> {
-        identity::required("request_key", self.request_key)
+        identity::require("request_key", self.request_key)
     }
 
     /// Converts the scope, operation and request key to the primary key of the operation's record table. Fails with
@@ -158,7 +158,9 @@ impl<'a> CheckedRequest<'a> {
     /// Rejects a key that is longer than the contract currently allows. Call this only if the key has no record.
     pub fn admit_key(&self) -> Result<()> {
         match self.request_key {
-            Some(key) => identity::request_key(Some(key), self.contract.max_key_bytes).map(drop),
+            Some(key) => {
+                identity::check_request_key(Some(key), self.contract.max_key_bytes).map(drop)
+            }
             None => Ok(()),
         }
     }
@@ -172,17 +174,21 @@ impl<'a> CheckedRequest<'a> {
 }
 
 /// Rejects a message or recovery data that exceeds the contract's `max_request_bytes`. `what` is the argument's name.
-pub fn accepted(contract: &Contract, what: impl Display, message: Json<'_>) -> Result<()> {
+pub fn check_size(contract: &Contract, what: impl Display, message: Json<'_>) -> Result<()> {
     body::admit(what, message, contract.max_request_bytes)
 }
 
 /// Rejects a response that is larger than its contract allows.
-pub fn response(contract: &Contract, response: Json<'_>) -> Result<()> {
+pub fn check_response(contract: &Contract, response: Json<'_>) -> Result<()> {
     body::admit("response", response, contract.max_response_bytes)
 }
 
 /// Rejects an HTTP status that the contract lists as transient, because such a response must not be stored.
-pub fn final_status(contract: &Contract, http_status: i32, error: fn(i32) -> Error) -> Result<()> {
+pub fn require_final_status(
+    contract: &Contract,
+    http_status: i32,
+    error: fn(i32) -> Error,
+) -> Result<()> {
     if contract.is_transient(http_status) {
         return Err(error(http_status));
     }
@@ -203,8 +209,8 @@ pub fn deadline_for(contract: &Contract, wait_timeout: Option<i128>) -> Result<D
 }
 
 /// Rejects an HTTP status that is NULL or outside the range 100 to 599.
-pub fn http_status(status: Option<i32>) -> Result<i32> {
-    let status = identity::required("http_status", status)?;
+pub fn check_http_status(status: Option<i32>) -> Result<i32> {
+    let status = identity::require("http_status", status)?;
     if (100..=599).contains(&status) {
         Ok(status)
     } else {

@@ -8,7 +8,7 @@ use crate::record::IncomingRequest;
 use crate::{body, settings};
 
 /// Rejects a first call that violates its contract, or the fixed limits of `consume_once`.
-pub fn first_call(
+pub fn check_first_call(
     contract: Option<&Contract>,
     identity: Identity<'_>,
     incoming: &IncomingRequest<'_>,
@@ -16,7 +16,7 @@ pub fn first_call(
     if let (Identity::Message { subscriber, .. }, IncomingRequest::Credit { message, .. }) =
         (identity, incoming)
     {
-        identity::scope("subscriber", Some(subscriber))?;
+        identity::check_scope("subscriber", Some(subscriber))?;
         return message.map_or(Ok(()), body::admit_message);
     }
     let Some(contract) = contract else {
@@ -35,7 +35,7 @@ pub fn first_call(
         }
     };
     if let Some(key) = request_key {
-        identity::request_key(Some(key), contract.max_key_bytes)?;
+        identity::check_request_key(Some(key), contract.max_key_bytes)?;
     }
     match incoming {
         IncomingRequest::Body { request, .. } => {

@@ -193,7 +193,7 @@ pub fn reserve<'a>(
         if call.deadline.is_bounded() && !store.wait_for_holder(call.identity, call.deadline)? {
             return Err(Error::InProgress);
         }
-        first_call::first_call(call.contract.as_deref(), call.identity, &call.incoming)?;
+        first_call::check_first_call(call.contract.as_deref(), call.identity, &call.incoming)?;
         let result = predict()?.unwrap_or(RecordResult::PENDING);
         let reserved = store.reserve(&NewRecord {
             identity: call.identity,

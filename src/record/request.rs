@@ -234,7 +234,7 @@ pub fn stored_refusal<'a>(
     let mut stored = whole;
     for (text, cut) in stored
         .iter_mut()
-        .zip(storage::stored_texts(bytes, max_bytes))
+        .zip(storage::truncate_texts(bytes, max_bytes))
     {
         if let Some(cut) = cut {
             *text = Some(memory.text(cut.as_bytes()));

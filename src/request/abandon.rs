@@ -18,23 +18,23 @@ use crate::value::Text;
 use pgrx::pg_sys::Datum;
 
 sql_functions! {
-    idempotency_abandon_request_0_1(Text, Text, Text, Interval) = abandon;
+    idempotency_abandon_request_0_1(Text, Text, Text, Interval) = abandon_request;
 }
 
-fn abandon<'a>(
+fn abandon_request<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,
     operation: Option<Text<'a>>,
     request_key: Option<Text<'a>>,
     wait_timeout: Option<i128>,
 ) -> Result<Datum> {
-    let checked = arguments::request(call, scope, operation, request_key)?;
+    let checked = arguments::open_request(call, scope, operation, request_key)?;
     let deadline = arguments::deadline_for(&checked.contract, wait_timeout)?;
-    let outcome = abandon_request(&checked, deadline)?;
+    let outcome = abandon(&checked, deadline)?;
     Ok(pack(call, &outcome, &checked.contract))
 }
 
-fn abandon_request<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Result<Outcome<'a>> {
+fn abandon<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Result<Outcome<'a>> {
     let outcome = abandon_or_find(checked, deadline)?;
     // The client relies on the result, so the record must survive a crash. A record that another transaction wrote is
     // already durable at this point; a record that this transaction wrote needs a synchronous commit.

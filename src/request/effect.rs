@@ -66,7 +66,7 @@ impl<'a> UserEffect<'_, 'a> {
         let complete = || {
             let (response, http_status) =
                 split_status(store.memory(), (self.run)()?, self.http_status)?;
-            arguments::response(contract, response)?;
+            arguments::check_response(contract, response)?;
             Ok(finished(
                 RecordState::Completed,
                 response,
@@ -146,7 +146,7 @@ fn split_status<'a>(
     if status.is_none() {
         return Err(Error::StatusNotInteger);
     }
-    let status = arguments::http_status(status)?;
+    let status = arguments::check_http_status(status)?;
     let members = object.children().filter(|(key, _)| *key != STATUS_MEMBER);
     let response = jsonb::build(memory, |writer| {
         writer.begin_object(members.clone().map(|(key, _)| key));

@@ -16,29 +16,29 @@ use crate::value::{Text, Value};
 use pgrx::pg_sys::Datum;
 
 sql_functions! {
-    idempotency_find_request_0_1(Text, Text, Text) = find;
-    idempotency_look_0_1(Text, Text, Text) = look;
-    idempotency_current_request_0_1() = current;
+    idempotency_find_request_0_1(Text, Text, Text) = find_request;
+    idempotency_look_0_1(Text, Text, Text) = idempotency_look;
+    idempotency_current_request_0_1() = current_request;
 }
 
-fn find<'a>(
+fn find_request<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,
     operation: Option<Text<'a>>,
     request_key: Option<Text<'a>>,
 ) -> Result<Datum> {
-    let checked = match arguments::request(call, scope, operation, request_key) {
+    let checked = match arguments::open_request(call, scope, operation, request_key) {
         Err(Error::Scope) => {
-            arguments::request_by(call, Access::Support, scope, operation, request_key)
+            arguments::open_request_by(call, Access::Support, scope, operation, request_key)
         }
         checked => checked,
     }?;
-    let outcome = find_request(&checked)?;
+    let outcome = find(&checked)?;
     let row = outcome.map(|outcome| columns(&outcome, &checked.contract));
     Ok(call.rows(row.as_ref().map(<[Value<'a>; 11]>::as_slice)))
 }
 
-fn current(call: &FunctionCall<'_>) -> Result<Datum> {
+fn current_request(call: &FunctionCall<'_>) -> Result<Datum> {
     let text = |bytes: &[u8]| Value::Text(call.memory().text(bytes));
     let performed = unfinished::current().map(|identity| (identity, Value::Null));
     let attempted = || {
@@ -58,13 +58,13 @@ fn current(call: &FunctionCall<'_>) -> Result<Datum> {
 
 /// Returns the row from which `explain_request` builds its explanation: the key's record without its request and
 /// response, and the transaction that holds the key.
-fn look<'a>(
+fn idempotency_look<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,
     operation: Option<Text<'a>>,
     request_key: Option<Text<'a>>,
 ) -> Result<Datum> {
-    let checked = arguments::request_by(call, Access::Read, scope, operation, request_key)?;
+    let checked = arguments::open_request_by(call, Access::Read, scope, operation, request_key)?;
     let status = inspect(&checked)?;
     let record = status.record.as_ref();
     let time = |time: Option<i64>| time.map_or(Value::Null, Value::Timestamp);
@@ -97,7 +97,7 @@ fn look<'a>(
 }
 
 /// Returns the outcome of the key's record, or `None` if there is no record or row security hides its account.
-fn find_request<'a>(checked: &CheckedRequest<'a>) -> Result<Option<Outcome<'a>>> {
+fn find<'a>(checked: &CheckedRequest<'a>) -> Result<Option<Outcome<'a>>> {
     let store = &checked.store;
     let identity = checked.identity()?;
     let record = store.find(identity)?;

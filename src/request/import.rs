@@ -9,12 +9,12 @@ use crate::value::{Json, Text, Value};
 use pgrx::pg_sys::Datum;
 
 sql_functions! {
-    idempotency_imported_0_2(Text, Text, Text, Jsonb, Jsonb, Int) = imported;
+    idempotency_imported_0_2(Text, Text, Text, Jsonb, Jsonb, Int) = idempotency_imported;
 }
 
 /// Returns a row of five columns: the reason why the request cannot be imported (NULL if it can), whether a transaction
 /// holds the key, and the `request`, `comparison` and `response` values to store under the contract.
-fn imported<'a>(
+fn idempotency_imported<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,
     operation: Option<Text<'a>>,
@@ -24,7 +24,7 @@ fn imported<'a>(
     http_status: Option<i32>,
 ) -> Result<Datum> {
     let identity = [scope, operation, request_key];
-    let columns = match stored(call, identity, request, response, http_status) {
+    let columns = match prepare(call, identity, request, response, http_status) {
         Ok((is_held, stored)) => {
             let [request, comparison, response] =
                 stored.map(|json| json.map_or(Value::Null, Value::Json));
@@ -42,24 +42,24 @@ fn imported<'a>(
     Ok(call.row(&columns))
 }
 
-fn stored<'a>(
+fn prepare<'a>(
     call: &FunctionCall<'a>,
     [scope, operation, request_key]: [Option<Text<'a>>; 3],
     request: Option<Json<'a>>,
     response: Option<Json<'a>>,
     http_status: Option<i32>,
 ) -> Result<(bool, [Option<Json<'a>>; 3])> {
-    let checked = arguments::request(call, scope, operation, request_key)?;
+    let checked = arguments::open_request(call, scope, operation, request_key)?;
     checked.reject_built_in()?;
     let (memory, contract) = (checked.memory, &checked.contract);
     let incoming = request.map_or(IncomingRequest::Nothing, |request| {
         checked.incoming(request)
     });
-    first_call::first_call(Some(contract), checked.identity()?, &incoming)?;
-    let http_status = arguments::http_status(http_status)?;
-    arguments::final_status(contract, http_status, Error::transient_response)?;
-    let response = identity::required("response", response)?;
-    arguments::response(contract, response)?;
+    first_call::check_first_call(Some(contract), checked.identity()?, &incoming)?;
+    let http_status = arguments::check_http_status(http_status)?;
+    arguments::require_final_status(contract, http_status, Error::transient_response)?;
+    let response = identity::require("response", response)?;
+    arguments::check_response(contract, response)?;
     let response = record::stored_response(memory, contract, &checked.parts(), response);
     let (request, comparison) = match incoming.stored(memory, Some(contract)) {
         StoredRequest::Body {

@@ -16,13 +16,13 @@ use crate::value::{Json, Text};
 use pgrx::pg_sys::Datum;
 
 sql_functions! {
-    idempotency_reserve_request_0_1(Text, Text, Text, Jsonb, Interval) = reserve;
-    idempotency_complete_request_0_1(Text, Text, Text, Jsonb, Int) = complete;
-    idempotency_complete_only_request_0_1(Jsonb, Int) = complete_only;
-    idempotency_refuse_request_0_1(Text, Text, Text, Jsonb, Int) = refuse;
+    idempotency_reserve_request_0_1(Text, Text, Text, Jsonb, Interval) = reserve_request;
+    idempotency_complete_request_0_1(Text, Text, Text, Jsonb, Int) = complete_request;
+    idempotency_complete_only_request_0_1(Jsonb, Int) = complete_request_without_key;
+    idempotency_refuse_request_0_1(Text, Text, Text, Jsonb, Int) = refuse_request;
 }
 
-fn reserve<'a>(
+fn reserve_request<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,
     operation: Option<Text<'a>>,
@@ -30,15 +30,15 @@ fn reserve<'a>(
     request: Option<Json<'a>>,
     wait_timeout: Option<i128>,
 ) -> Result<Datum> {
-    let checked = arguments::request(call, scope, operation, request_key)?;
+    let checked = arguments::open_request(call, scope, operation, request_key)?;
     checked.reject_built_in()?;
-    let request = identity::required("request", request)?;
+    let request = identity::require("request", request)?;
     let deadline = arguments::deadline_for(&checked.contract, wait_timeout)?;
-    let outcome = reserve_request(&checked, request, deadline)?;
+    let outcome = reserve(&checked, request, deadline)?;
     Ok(pack(call, &outcome, &checked.contract))
 }
 
-fn complete<'a>(
+fn complete_request<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,
     operation: Option<Text<'a>>,
@@ -46,7 +46,7 @@ fn complete<'a>(
     response: Option<Json<'a>>,
     http_status: Option<i32>,
 ) -> Result<Datum> {
-    let checked = arguments::request(call, scope, operation, request_key)?;
+    let checked = arguments::open_request(call, scope, operation, request_key)?;
     finish(
         call,
         &checked,
@@ -56,7 +56,7 @@ fn complete<'a>(
     )
 }
 
-fn refuse<'a>(
+fn refuse_request<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,
     operation: Option<Text<'a>>,
@@ -64,13 +64,13 @@ fn refuse<'a>(
     response: Option<Json<'a>>,
     http_status: Option<i32>,
 ) -> Result<Datum> {
-    let checked = arguments::request(call, scope, operation, request_key)?;
+    let checked = arguments::open_request(call, scope, operation, request_key)?;
     finish(call, &checked, RecordState::Refused, response, http_status)
 }
 
 /// Implements the overload of `complete_request` that takes no key, and completes the transaction's only open
 /// reservation. Fails with 55000 unless there is exactly one.
-fn complete_only<'a>(
+fn complete_request_without_key<'a>(
     call: &FunctionCall<'a>,
     response: Option<Json<'a>>,
     http_status: Option<i32>,
@@ -80,7 +80,7 @@ fn complete_only<'a>(
         _ => Error::SeveralReservations,
     })?;
     let text = |bytes: &[u8]| Some(call.memory().text(bytes));
-    let checked = arguments::request(
+    let checked = arguments::open_request(
         call,
         text(only.scope()),
         text(only.operation()),
@@ -102,14 +102,14 @@ fn finish<'a>(
     response: Option<Json<'a>>,
     http_status: Option<i32>,
 ) -> Result<Datum> {
-    let response = identity::required("response", response)?;
-    let http_status = arguments::http_status(http_status)?;
+    let response = identity::require("response", response)?;
+    let http_status = arguments::check_http_status(http_status)?;
     let outcome = finish_request(checked, state, response, http_status)?;
     Ok(pack(call, &outcome, &checked.contract))
 }
 
 /// Reserves the key for this transaction, or replays the outcome of its existing record.
-fn reserve_request<'a>(
+fn reserve<'a>(
     checked: &CheckedRequest<'a>,
     request: Json<'a>,
     deadline: Deadline,
@@ -150,8 +150,8 @@ fn finish_request<'a>(
     http_status: i32,
 ) -> Result<Outcome<'a>> {
     let store = &checked.store;
-    arguments::response(&checked.contract, response)?;
-    arguments::final_status(&checked.contract, http_status, Error::transient_response)?;
+    arguments::check_response(&checked.contract, response)?;
+    arguments::require_final_status(&checked.contract, http_status, Error::transient_response)?;
     let result = finished(state, response, http_status, store.now());
     let stored = || result::stored(checked, result);
     let identity = checked.as_reserved()?;

@@ -13,8 +13,8 @@ use crate::value::{Json, Text};
 use pgrx::pg_sys::{Datum, Oid};
 
 sql_functions! {
-    idempotency_run_once_0_1(Text, Text, Text, Jsonb, Procedure, Int, Interval) = function;
-    idempotency_run_sql_once_0_1(Text, Text, Text, Jsonb, Text, Int, Interval) = command;
+    idempotency_run_once_0_1(Text, Text, Text, Jsonb, Procedure, Int, Interval) = run_once;
+    idempotency_run_sql_once_0_1(Text, Text, Text, Jsonb, Text, Int, Interval) = run_sql_once;
 }
 
 /// The arguments that `run_once` and `run_sql_once` have in common.
@@ -28,7 +28,7 @@ struct Arguments<'a> {
 }
 
 #[allow(clippy::too_many_arguments)]
-fn function<'a>(
+fn run_once<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,
     operation: Option<Text<'a>>,
@@ -38,7 +38,7 @@ fn function<'a>(
     http_status: Option<i32>,
     wait_timeout: Option<i128>,
 ) -> Result<Datum> {
-    let effect = identity::required("effect", effect)?;
+    let effect = identity::require("effect", effect)?;
     let arguments = Arguments {
         scope,
         operation,
@@ -54,7 +54,7 @@ fn function<'a>(
 }
 
 #[allow(clippy::too_many_arguments)]
-fn command<'a>(
+fn run_sql_once<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,
     operation: Option<Text<'a>>,
@@ -64,7 +64,7 @@ fn command<'a>(
     http_status: Option<i32>,
     wait_timeout: Option<i128>,
 ) -> Result<Datum> {
-    let command = identity::required("command", command)?;
+    let command = identity::require("command", command)?;
     let arguments = Arguments {
         scope,
         operation,
@@ -83,15 +83,15 @@ fn run<'a>(
     arguments: &Arguments<'a>,
     run_effect: impl Fn(Json<'a>) -> Result<Json<'a>>,
 ) -> Result<Datum> {
-    let http_status = arguments::http_status(arguments.http_status)?;
-    let checked = arguments::request(
+    let http_status = arguments::check_http_status(arguments.http_status)?;
+    let checked = arguments::open_request(
         call,
         arguments.scope,
         arguments.operation,
         arguments.request_key,
     )?;
     checked.reject_built_in()?;
-    let request = identity::required("request", arguments.request)?;
+    let request = identity::require("request", arguments.request)?;
     let effect = UserEffect {
         checked: &checked,
         http_status,

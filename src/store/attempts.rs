@@ -34,7 +34,7 @@ impl<'a> Store<'a> {
     /// Waits for a transaction that is inserting or changing the record. Returns false if the deadline passes; the
     /// caller must then raise an error, unless the wait ran in a subtransaction.
     pub fn wait_for_change(&self, identity: Identity<'a>, deadline: Deadline) -> Result<bool> {
-        Ok(self.settled(identity, deadline)?.is_some())
+        Ok(self.wait_until_idle(identity, deadline)?.is_some())
     }
 
     /// Inserts the record of a first attempt and returns its `created_at`, or `None` if the key is taken.
@@ -70,7 +70,7 @@ impl<'a> Store<'a> {
             Direct::Done(is_changed) => Ok(is_changed),
             Direct::Declined => self.change_attempt_by_sql(identity, found, result, &attempt),
         };
-        Self::until(deadline, change, || Self::too_long(identity.operation()))
+        Self::run_until(deadline, change, || Self::too_long(identity.operation()))
     }
 
     /// Returns the attempt history of a key, oldest entry first.

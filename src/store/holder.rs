@@ -36,7 +36,7 @@ impl<'a> Store<'a> {
 
     /// Waits until no other transaction is inserting or changing the key's record, and returns the [`Holder`] state
     /// found then. Returns `None` if the deadline passes.
-    pub(super) fn settled(
+    pub(super) fn wait_until_idle(
         &self,
         identity: Identity<'a>,
         deadline: Deadline,
@@ -97,7 +97,7 @@ impl<'a> Store<'a> {
 
     /// Runs `statement`, and limits its waits for other transactions to the deadline. On a timeout, returns the error
     /// from `too_long`. The caller must raise that error, because the statement has not been rolled back.
-    pub(super) fn until<T>(
+    pub(super) fn run_until<T>(
         deadline: Deadline,
         statement: impl FnOnce() -> Result<T>,
         too_long: impl Fn() -> Error,

@@ -63,7 +63,7 @@ impl<'a> Store<'a> {
             return Ok(true);
         }
         self.heap.prepare_to_wait();
-        match self.settled(identity, deadline)? {
+        match self.wait_until_idle(identity, deadline)? {
             None => {
                 Self::too_long(identity.operation());
                 Ok(false)

@@ -139,7 +139,7 @@ impl<'a> Store<'a> {
     }
 
     /// Runs an insert, and limits its wait for concurrent inserts of the same key to the deadline.
-    fn inserting<T>(
+    fn insert_until<T>(
         &self,
         operation: Operation<'_>,
         table: &str,
@@ -201,7 +201,7 @@ impl<'a> Store<'a> {
         }
         let operation = new.identity.operation();
         let (table, primary_key) = (layout.name, layout.primary_key);
-        self.inserting(operation, table, primary_key, new.deadline, insert)
+        self.insert_until(operation, table, primary_key, new.deadline, insert)
     }
 
     pub(super) fn finish_by_sql(

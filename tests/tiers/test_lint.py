@@ -7,6 +7,7 @@ import pytest
 from harness.shell import ROOT, lock, names
 
 UNCHECKED = (ROOT / "tests/harness/lint/unchecked_scripts.txt").read_text().splitlines()
+EXTENSION_SQL = r"^sql/(?!idempotency--|hosted/).*\.sql$"
 
 
 def files(pattern):
@@ -77,6 +78,13 @@ class TestSource:
         for kind, tests in ("regress", "sql/**/*.sql"), ("isolation", "specs/**/*.spec"):
             expected = {re.sub(r"_\d$", "", name) for name in names(f"{kind}/expected", "**/*.out")}
             assert expected == {name.partition("/")[2] for name in names(kind, tests)}
+
+    def test_entry_points(self):
+        """A search for a SQL function's name finds the Rust function that implements it."""
+        rust, sql = ("".join((ROOT / path).read_text() for path in files(it)) for it in (r"^src/", EXTENSION_SQL))
+        entries = dict(re.findall(r"(?m)^    (idempotency_\w+)\([\w, ]*\) = (\w+);$", rust))
+        declared = re.findall(r"(?s)CREATE \w+ @extschema@\.(\w+)[^;]*'MODULE_PATHNAME',\s*'(\w+)'", sql)
+        assert entries and set(entries) == {symbol for name, symbol in declared if entries[symbol].startswith(name)}
 
     def test_generated(self, sh):
         sh.run("python3 -B scripts/generate --check")

@@ -125,7 +125,7 @@ impl<'a> Store<'a> {
         .concat();
         let time = [ColumnType::Timestamp];
         let insert = || self.on_attempts(relation, OnAttempts::Reserve, &arguments, &time);
-        Ok(returned_time(&self.inserting(
+        Ok(returned_time(&self.insert_until(
             new.identity.operation(),
             layout.name,
             layout.primary_key,
@@ -275,7 +275,7 @@ impl<'a> Store<'a> {
             }
             // The first caller inserts the secret, and concurrent callers wait for its transaction.
             let make = || self.on_attempts(secret, OnAttempts::MakeSecret, &[], &[]);
-            Self::until(deadline, make, || Error::InProgress)?;
+            Self::run_until(deadline, make, || Error::InProgress)?;
         }
         Err(Error::Serialization)
     }

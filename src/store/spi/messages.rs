@@ -69,7 +69,7 @@ impl<'a> Store<'a> {
         };
         let (table, primary_key) = (layout.name, layout.primary_key);
         let operation = Operation::Accept;
-        let rows = self.inserting(operation, table, primary_key, new.deadline, insert)?;
+        let rows = self.insert_until(operation, table, primary_key, new.deadline, insert)?;
         let won: HashSet<&[u8]> = rows
             .iter()
             .filter_map(|row| match row.as_slice() {

@@ -65,7 +65,7 @@ impl<'a> Store<'a> {
             now,
             Value::Bigint(first),
         ];
-        let moved = self.inserting(
+        let moved = self.insert_until(
             Operation::Accept,
             POSITIONS.name,
             POSITIONS.primary_key,

@@ -62,15 +62,15 @@ impl Claimed {
 impl<'a> Store<'a> {
     /// Begins a pass over the tables, merges the late transactions, and returns the `round` to pass to [`Self::purge`].
     pub fn begin_purge(&self) -> Result<i64> {
-        self.purging(|| Ok(self.numbers::<1>(OnPurge::BeginRound, &[])?[0]))
+        self.run_purge_step(|| Ok(self.numbers::<1>(OnPurge::BeginRound, &[])?[0]))
     }
 
     /// Purges one batch from one table. Returns the number of records purged, or `None` if `round` has ended.
     pub fn purge(&self, max_rows: i32, round: i64) -> Result<Option<i64>> {
-        self.purging(|| self.purge_as_owner(max_rows, round))
+        self.run_purge_step(|| self.purge_as_owner(max_rows, round))
     }
 
-    fn purging<T>(&self, step: impl FnOnce() -> Result<T>) -> Result<T> {
+    fn run_purge_step<T>(&self, step: impl FnOnce() -> Result<T>) -> Result<T> {
         transaction::prevent_if_read_only(c"DELETE");
         let contracts = self.installation.contracts()?;
         locks::while_unchanged(contracts.oid, || {
