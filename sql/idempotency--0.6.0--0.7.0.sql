@@ -1522,7 +1522,7 @@ COMMENT ON COLUMN @extschema@.idempotency_attention.since IS
 
 CREATE OR REPLACE VIEW @extschema@.idempotency_recoverable_attempt WITH (security_barrier) AS
     SELECT r.scope, r.operation, r.request_key, r.created_at, r.last_run_at, r.entry_id, r.was_unsettled,
-           r.unsettled_from IS NULL AS is_freed
+           r.unsettled_from IS NULL AS is_freed, r.attempt
       FROM @extschema@.idempotency_unfinished_attempt AS r
      -- A released attempt with a checkpoint has done part of its work, which only another run can continue.
      WHERE (r.kind = ANY (ARRAY['unknown', 'stale'])
@@ -1533,6 +1533,46 @@ CREATE OR REPLACE VIEW @extschema@.idempotency_recoverable_attempt WITH (securit
 
 COMMENT ON VIEW @extschema@.idempotency_recoverable_attempt IS
     'Internal: unfinished attempts that are not in progress, for find_recoverable_attempts()';
+
+CREATE OR REPLACE FUNCTION @extschema@.find_recoverable_attempts(
+    operation text,
+    older_than interval,
+    max_rows int4 DEFAULT 100,
+    after_scope text DEFAULT NULL,
+    after_key text DEFAULT NULL
+) RETURNS TABLE (
+    scope text,
+    request_key text,
+    provider_key text,
+    request jsonb,
+    created_at timestamptz,
+    last_run_at timestamptz,
+    expected_token uuid,
+    needs_decision bool,
+    is_freed bool
+)
+LANGUAGE sql VOLATILE PARALLEL UNSAFE ROWS 100
+SET search_path = pg_catalog, pg_temp
+SET jit = off
+BEGIN ATOMIC
+    SELECT @extschema@.idempotency_check_recovery(operation, older_than, max_rows);
+    SELECT r.scope, r.request_key, a.provider_key, a.request, r.created_at, r.last_run_at,
+           -- Without a history, only the fencing token identifies the run. find_attempt() takes a later snapshot, so
+           -- if another run has begun meanwhile, the row gets a token that reconcile_attempt() rejects.
+           COALESCE(r.entry_id, CASE WHEN a.attempt <> r.attempt THEN gen_random_uuid() ELSE a.token END),
+           r.was_unsettled, r.is_freed
+      FROM (SELECT r.*
+              FROM @extschema@.idempotency_recoverable_attempt AS r
+             WHERE r.operation = find_recoverable_attempts.operation
+               AND (r.scope, r.request_key) > (COALESCE(after_scope, ''), COALESCE(after_key, ''))
+               AND date_part('epoch', r.last_run_at)
+                   < date_part('epoch', clock_timestamp()) - date_part('epoch', older_than)
+             ORDER BY r.scope, r.request_key
+             LIMIT max_rows) AS r
+      -- The view lacks these columns of the attempt, because on Citus its source is open to access read.
+      LEFT JOIN LATERAL @extschema@.find_attempt(r.scope, r.operation, r.request_key) AS a ON true
+     ORDER BY r.scope, r.request_key;
+END;
 
 COMMENT ON FUNCTION @extschema@.find_recoverable_attempts(text, interval, int4, text, text) IS
     'Returns a page of an operation''s unknown or released attempts whose latest run began more than older_than ago, '

@@ -70,3 +70,16 @@ SELECT a.code, count(*)
   FROM idempotency_record, t.attempt(format('SELECT complete_attempt(%L, %L, %L, %L, ''2'')', scope, operation, request_key, token)) AS a
  WHERE length(request_key) = 255 AND request_key ~ '00$' GROUP BY 1;
 ROLLBACK;
+
+-- A recovery job lists a run without a history, and a retry takes the attempt over before the list is complete. The
+-- job's verdict is about the first run, so it is rejected. The replaced function stands for the concurrent retry.
+TRUNCATE idempotency_record, idempotency_attempt_history;
+SELECT t.start('listed', '1 microsecond');
+SELECT configure_operation('mail:v1', '{"reconcile": true}');
+BEGIN;
+SELECT expected_token = t.token('listed') AS is_first_token FROM find_recoverable_attempts('mail:v1', '0');
+CREATE OR REPLACE FUNCTION find_attempt(scope text, operation text, request_key text) RETURNS SETOF idempotency_attempt
+LANGUAGE sql AS $$ SELECT * FROM public.begin_attempt(scope, operation, request_key, '1', '1 microsecond') $$;
+SELECT expected_token FROM find_recoverable_attempts('mail:v1', '0') \gset
+SELECT reason FROM t.attempt(format($$SELECT reconcile_attempt('s', 'mail:v1', 'listed', 'refused', 'job', '2', expected_token => %L)$$, :'expected_token'));
+ROLLBACK;
