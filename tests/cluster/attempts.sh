@@ -9,8 +9,9 @@ PGUSER=keeper setup -c "SELECT define_operation('charge:v1', repeatable => true)
 
 # call NODE FUNCTION KEY [ARGUMENTS [COLUMNS]]: calls FUNCTION on the node with that index. Prints COLUMNS (default:
 # state), or the error's reason code.
+OPERATION=charge:v1
 call() {
-    (on "${NODES[$1]}" -c "SELECT ${5:-state} FROM $2('shop', 'charge:v1', '$3'${4:+, $4})" || true) |
+    (on "${NODES[$1]}" -c "SELECT ${5:-state} FROM $2('shop', '$OPERATION', '$3'${4:+, $4})" || true) |
         sed -nE '/^ERROR/,$ { s/.*Reason: ([a-z_]+).*/\1/p; d }; p'
 }
 first="'00000000-0000-0000-0000-000000000001'"
@@ -70,6 +71,19 @@ hold "$(claim 5)"
 check 'a claim skips the attempts that another claim has locked' 15 "$(on "${WORKERS[0]}" -c "$(claim 100)")"
 release
 check '  and finds them after its rollback' 5 "$(run -c "$(claim 100)")"
+
+# Without reconciliation, a first run has no history until something other than its response happens to it.
+PGUSER=keeper setup -c "SELECT configure_operation('mail:v1', '{\"retention\": \"1 day\", \"reconcile\": false}')"
+events() { run -c "SELECT string_agg(event, ' ' ORDER BY happened_at) FROM idempotency_attempt_history WHERE request_key = '$1'"; }
+OPERATION=mail:v1
+for n in 0 1 2 3; do
+    for key in "sent $n" "released $n"; do call $n begin_attempt "$key" "'1', token => $first" >/dev/null; done
+    check "a first run through node $n is completed" completed "$(call $n complete_attempt "sent $n" "$first, '2'")"
+    check '  without a history' '' "$(events "sent $n")$(events "released $n")"
+    check '  another is released' released "$(call $n release_attempt "released $n" "$first")"
+    check '  which adds its beginning' 'begun released' "$(events "released $n")"
+    check '  so its token is spent' idempotency_stale_attempt "$(call $n begin_attempt "released $n" "'1', token => $first")"
+done
 
 # At least one of these leases ends after the 12th of a month, so swapping day and month gives an invalid date.
 for lease in '1 day' '15 days'; do
