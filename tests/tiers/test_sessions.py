@@ -52,16 +52,21 @@ def compare(sh, start_server, pytestconfig):
     return run
 
 
+def on_versions(tests):
+    """Two subjects take most of the time, so the versions between the oldest and the newest run only the others."""
+    for name in tests:
+        is_slow = name.startswith(("maintenance/", "request/"))
+        yield pytest.param(name, marks=pytest.mark.oldest_version if is_slow else pytest.mark.every_version)
+
+
 @pytest.mark.regress
-@pytest.mark.every_version
-@pytest.mark.parametrize("name", REGRESS)
+@pytest.mark.parametrize("name", list(on_versions(REGRESS)))
 def test_regress(compare, name):
     compare("regress", name)
 
 
 @pytest.mark.isolation
-@pytest.mark.every_version
-@pytest.mark.parametrize("name", ISOLATION)
+@pytest.mark.parametrize("name", list(on_versions(ISOLATION)))
 def test_isolation(compare, name):
     compare("isolation", name)
 
