@@ -75,7 +75,9 @@ def sql_branch(error: Error) -> str:
 def substitute(text: str, root: Path) -> str:
     """Replace @errors@ in a source file of the SQL edition, and check the names of the errors that the file raises."""
     errors = load(root)
-    for name, has_values in re.findall(r"idempotency_error\('(\w+)'(,?)", text):
+    raised = re.findall(r"idempotency_error\('(\w+)'(,?)", text)
+    raised += re.findall(r"idempotency_key_error\([^;]*'([a-z_]+)'()\);", text)
+    for name, has_values in raised:
         if name not in errors or bool(has_values) != bool(errors[name].values):
             raise SourceError(f"idempotency_error('{name}') does not match an entry in {SOURCES}")
     return text.replace("@errors@", "\n        ".join(map(sql_branch, errors.values())))

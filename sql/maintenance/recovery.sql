@@ -2,7 +2,7 @@
 
 CREATE VIEW @extschema@.idempotency_recoverable_attempt WITH (security_barrier) AS
     SELECT r.scope, r.operation, r.request_key, r.created_at, r.last_run_at, r.entry_id, r.was_unsettled,
-           r.unsettled_from IS NULL AS is_freed, r.attempt
+           r.unsettled_from IS NULL AS is_freed, r.attempt, r.released
       FROM @extschema@.idempotency_unfinished_attempt AS r
      -- A released attempt with a checkpoint has done part of its work, which only another run can continue.
      WHERE (r.kind = ANY (ARRAY['unknown', 'stale'])
@@ -43,8 +43,10 @@ BEGIN ATOMIC
     SELECT @extschema@.idempotency_check_recovery(operation, older_than, max_rows);
     SELECT r.scope, r.request_key, a.provider_key, a.request, r.created_at, r.last_run_at,
            -- Without a history, only the fencing token identifies the run. find_attempt() takes a later snapshot, so
-           -- if another run has begun meanwhile, the row gets a token that reconcile_attempt() rejects.
-           COALESCE(r.entry_id, CASE WHEN a.attempt <> r.attempt THEN gen_random_uuid() ELSE a.token END),
+           -- if the run has been released or replaced meanwhile, the row gets a token that reconcile_attempt() rejects.
+           COALESCE(r.entry_id, CASE WHEN r.attempt > 0 AND (a.attempt IS DISTINCT FROM r.attempt
+                                                             OR a.token IS NULL AND NOT r.released)
+                                     THEN gen_random_uuid() ELSE a.token END),
            r.was_unsettled, r.is_freed
       FROM (SELECT r.*
               FROM @extschema@.idempotency_recoverable_attempt AS r

@@ -196,7 +196,7 @@ impl<'a> AttemptStore<'_, 'a> {
     }
 
     /// Checks that a fencing token chosen by the caller is not in the key's history, because a replaced worker may
-    /// still be using it. Returns `true` if the token is unused or `None`. A used token fails with `StaleAttempt`,
+    /// still be using it. Returns `true` if the token is unused or `None`. A used token fails with `StaleToken`,
     /// unless the record has changed since `found` was read: a concurrent retry may have just stored the token, so this
     /// returns `false` and the caller must read the record again.
     fn require_unused(

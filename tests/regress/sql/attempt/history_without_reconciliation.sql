@@ -83,3 +83,9 @@ LANGUAGE sql AS $$ SELECT * FROM public.begin_attempt(scope, operation, request_
 SELECT expected_token FROM find_recoverable_attempts('mail:v1', '0') \gset
 SELECT reason FROM t.attempt(format($$SELECT reconcile_attempt('s', 'mail:v1', 'listed', 'refused', 'job', '2', expected_token => %L)$$, :'expected_token'));
 ROLLBACK;
+-- The same holds if the run is released meanwhile, which clears its token. NULL would permit a verdict on any run.
+BEGIN;
+CREATE OR REPLACE FUNCTION find_attempt(scope text, operation text, request_key text) RETURNS SETOF idempotency_attempt
+LANGUAGE sql AS $$ SELECT * FROM public.release_attempt(scope, operation, request_key, t.token(request_key)) $$;
+SELECT expected_token <> t.token('listed') AS is_fenced FROM find_recoverable_attempts('mail:v1', '0');
+ROLLBACK;
