@@ -1,10 +1,12 @@
 # Tests a tag and builds its files. If all of that succeeds, attaches the files to a draft release, and publishes to each
 # destination that a maintainer has enabled. CONTRIBUTING.md describes the set-up.
+# A manual run is a rehearsal: it stops before the job 'release', even on a tag.
 # The jobs that have credentials build nothing, so that no dependency's code runs in them.
 name: release
 on:
   push:
     tags: ["v*"]
+  workflow_dispatch:
 permissions:
   contents: read
 env:
@@ -17,10 +19,18 @@ jobs:
   version:
     runs-on: ubuntu-24.04
     timeout-minutes: 5
+    outputs:
+      version: ${{ steps.version.outputs.version }}
     steps:
-      - uses: actions/checkout@11d5960a326750d5838078e36cf38b85af677262 # v4.4.0
-      - name: Check that the tag matches the version
-        run: python3 scripts/release/metadata.py "$GITHUB_REF_NAME" "$REPOSITORY_URL"
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+      - name: Check that the tag matches the version, and that the version is new
+        id: version
+        run: |
+          tag=$GITHUB_REF_NAME
+          if [ "$GITHUB_REF_TYPE" != tag ]; then tag=v$(jq --raw-output .version META.json); fi
+          python3 scripts/release/metadata.py "$tag" "$REPOSITORY_URL"
+          scripts/release/unpublished.sh "${tag#v}"
+          echo "version=${tag#v}" >>"$GITHUB_OUTPUT"
       - name: Report the destinations that are not enabled
         env:
           PUBLISH_PGXN: ${{ vars.PUBLISH_PGXN == 'true' }}
@@ -52,7 +62,7 @@ jobs:
     env:
       PG: ${{ matrix.pg }}
     steps:
-      - uses: actions/checkout@11d5960a326750d5838078e36cf38b85af677262 # v4.4.0
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
       - name: Install the server's headers from the PostgreSQL project's apt repository
         run: |
           apt-get update -q
@@ -60,7 +70,7 @@ jobs:
           /usr/share/postgresql-common/pgdg/apt.postgresql.org.sh -y
           apt-get install -y -q --no-install-recommends "postgresql-server-dev-$PG"
       - run: make deb PG_CONFIG="/usr/lib/postgresql/$PG/bin/pg_config"
-      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
           name: release-deb-${{ matrix.pg }}-${{ matrix.machine }}
           path: target/deb/*.deb
@@ -75,12 +85,13 @@ jobs:
     timeout-minutes: 30
     env:
       PG: ${{ matrix.pg }}
+      VERSION: ${{ needs.version.outputs.version }}
     steps:
-      - uses: actions/checkout@11d5960a326750d5838078e36cf38b85af677262 # v4.4.0
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
       - run: ENGINE=docker scripts/image.sh "$PG"
       - name: Debit and replay through the official image's entrypoint
         run: |
-          docker run --detach --name server --env POSTGRES_PASSWORD=test "idempotency:${GITHUB_REF_NAME#v}-pg$PG"
+          docker run --detach --name server --env POSTGRES_PASSWORD=test "idempotency:$VERSION-pg$PG"
           # Uses TCP, because the entrypoint's temporary server already accepts connections on the socket.
           timeout 120 bash -c 'until docker exec server pg_isready --host 127.0.0.1; do sleep 1; done'
           cat tests/image/{create,debit}.sql |
@@ -89,16 +100,16 @@ jobs:
       - name: Label and save the images
         run: |
           mkdir dist
-          tag=${GITHUB_REF_NAME#v}-pg$PG
+          tag=$VERSION-pg$PG
           names=(idempotency)
           if [ "$PG" -ge 18 ]; then names+=(idempotency-extension); fi
           for name in "${names[@]}"; do
             docker build --tag "$name:$tag" --label "org.opencontainers.image.source=$REPOSITORY_URL" \
               --label "org.opencontainers.image.revision=$GITHUB_SHA" \
-              --label "org.opencontainers.image.version=${GITHUB_REF_NAME#v}" - <<<"FROM $name:$tag"
+              --label "org.opencontainers.image.version=$VERSION" - <<<"FROM $name:$tag"
             docker save "$name:$tag" | gzip >"dist/$name-$tag-$(dpkg --print-architecture).image.tar.gz"
           done
-      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
           name: release-images-${{ matrix.pg }}-${{ matrix.machine }}
           path: dist
@@ -110,47 +121,67 @@ jobs:
         package: [python, typescript, rust, pgxn]
     runs-on: ubuntu-24.04
     timeout-minutes: 20
+    env:
+      VERSION: ${{ needs.version.outputs.version }}
     steps:
-      - uses: actions/checkout@11d5960a326750d5838078e36cf38b85af677262 # v4.4.0
-      - uses: actions/setup-node@49933ea5288caeca8642d1e84afbd3f7d6820020 # v4.4.0
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+      - uses: actions/setup-node@820762786026740c76f36085b0efc47a31fe5020 # v7.0.0
         if: matrix.package == 'typescript'
         with:
-          node-version: 24
+          # The same npm as in publish_npm.
+          node-version: ">=24.5 <25"
       - name: Compile the crate as crates.io will receive it
         if: matrix.package == 'rust'
         run: |
           rustup default 1.95
-          cargo publish --dry-run --locked --all-features --manifest-path clients/rust/Cargo.toml
-      - run: scripts/release/package.sh ${{ matrix.package }} "$GITHUB_REF_NAME" "$REPOSITORY_URL"
-      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
+          python3 scripts/release/metadata.py "v$VERSION" "$REPOSITORY_URL"
+          cargo publish --dry-run --locked --allow-dirty --all-features --manifest-path clients/rust/Cargo.toml
+      - run: scripts/release/package.sh ${{ matrix.package }} "v$VERSION" "$REPOSITORY_URL"
+      - if: matrix.package == 'typescript'
+        run: npm publish --dry-run --ignore-scripts ./target/dist/typescript/*.tgz
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
           name: release-${{ matrix.package }}
           path: target/dist/${{ matrix.package }}
           if-no-files-found: error
+  validate_pgxn:
+    needs: [version, packages]
+    runs-on: ubuntu-24.04
+    container: pgxn/pgxn-tools@sha256:a54f1e66c563c7e47b34ed08597d0ee5da1168303b61ef47e66a4a9904ab849d
+    timeout-minutes: 10
+    env:
+      VERSION: ${{ needs.version.outputs.version }}
+    steps:
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
+        with:
+          name: release-pgxn
+      - run: unzip -j "idempotency-$VERSION.zip" "idempotency-$VERSION/META.json"
+      - run: pgxn validate-meta META.json
   site:
     needs: version
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     steps:
-      - uses: actions/checkout@11d5960a326750d5838078e36cf38b85af677262 # v4.4.0
-      - uses: actions/setup-node@49933ea5288caeca8642d1e84afbd3f7d6820020 # v4.4.0
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+      - uses: actions/setup-node@820762786026740c76f36085b0efc47a31fe5020 # v7.0.0
         with:
           node-version: 24
       - run: make docs
-      - uses: actions/upload-pages-artifact@56afc609e74202658d3ffba0e8f6dda462b719fa # v3.0.1
+      - uses: actions/upload-pages-artifact@fc324d3547104276b827a68afc52ff2a11cc49c9 # v5.0.0
         with:
           path: target/site/html
           retention-days: 30
 
-  # Every publishing job needs this one, and therefore the tests and all builds.
+  # Every publishing job needs this one, and therefore the tests, all builds and every registry's checks.
   release:
-    needs: [test, deb, images, packages, site]
+    needs: [test, deb, images, packages, validate_pgxn, site]
+    if: github.event_name == 'push'
     runs-on: ubuntu-24.04
     timeout-minutes: 20
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@d3f86a106a0bac45b974a628896c90dbdf5c8093 # v4.3.0
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
           pattern: release-*
           path: dist
@@ -175,13 +206,9 @@ jobs:
     environment: pgxn
     permissions: {}
     steps:
-      - uses: actions/download-artifact@d3f86a106a0bac45b974a628896c90dbdf5c8093 # v4.3.0
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
           name: release-pgxn
-      - name: Validate META.json
-        run: |
-          unzip -j "idempotency-${GITHUB_REF_NAME#v}.zip" "idempotency-${GITHUB_REF_NAME#v}/META.json"
-          pgxn validate-meta META.json
       - run: pgxn-release "idempotency-${GITHUB_REF_NAME#v}.zip"
         env:
           PGXN_USERNAME: ${{ secrets.PGXN_USERNAME }}
@@ -195,11 +222,12 @@ jobs:
     permissions:
       id-token: write
     steps:
-      - uses: actions/download-artifact@d3f86a106a0bac45b974a628896c90dbdf5c8093 # v4.3.0
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
           name: release-python
           path: dist
-      - uses: pypa/gh-action-pypi-publish@ed0c53931b1dc9bd32cbe73a98c7f6766f8a527e # v1.13.0
+      # When you update this action, copy the version of its twine to scripts/release/package.sh.
+      - uses: pypa/gh-action-pypi-publish@dc37677b2e1c63e2034f94d8a5b11f265b73ba33 # v1.14.2
   publish_npm:
     needs: release
     if: vars.PUBLISH_NPM == 'true'
@@ -209,10 +237,10 @@ jobs:
     permissions:
       id-token: write
     steps:
-      - uses: actions/download-artifact@d3f86a106a0bac45b974a628896c90dbdf5c8093 # v4.3.0
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
           name: release-typescript
-      - uses: actions/setup-node@49933ea5288caeca8642d1e84afbd3f7d6820020 # v4.4.0
+      - uses: actions/setup-node@820762786026740c76f36085b0efc47a31fe5020 # v7.0.0
         with:
           # Includes npm 11.5.1 or later, which trusted publishing needs. It adds the provenance statement by itself.
           node-version: ">=24.5 <25"
@@ -229,7 +257,7 @@ jobs:
       id-token: write
     steps:
       # Cargo cannot upload an existing archive, so it packs the same files again.
-      - uses: actions/checkout@11d5960a326750d5838078e36cf38b85af677262 # v4.4.0
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
       - run: python3 scripts/release/metadata.py "$GITHUB_REF_NAME" "$REPOSITORY_URL"
@@ -254,7 +282,7 @@ jobs:
     env:
       PG: ${{ matrix.pg }}
     steps:
-      - uses: actions/download-artifact@d3f86a106a0bac45b974a628896c90dbdf5c8093 # v4.3.0
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
           pattern: release-images-${{ matrix.pg }}-*
           merge-multiple: true
@@ -286,5 +314,5 @@ jobs:
       pages: write
       id-token: write
     steps:
-      - uses: actions/deploy-pages@d6db90164ac5ed86f2b6aed7e0febac5b3c0c03e # v4.0.5
+      - uses: actions/deploy-pages@cd2ce8fcbc39b97be8ca5fce6e763baed58fa128 # v5.0.0
         id: deploy

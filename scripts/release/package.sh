@@ -8,10 +8,15 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 . scripts/lib/common.sh
 
 package_python() {
-    local -x PYTHONPATH=$TOOLS/release
+    # The versions in requirements/runtime.txt of gh-action-pypi-publish v1.14.2, which uploads the files. A newer twine
+    # could accept metadata that the action rejects.
+    local pins=(twine==7.0.0 packaging==26.2 readme-renderer==44.0)
+    pins+=(build==1.6.1 hatchling==1.33.0)
+    local -x PYTHONPATH
+    PYTHONPATH=$TOOLS/release-$(cksum <<<"${pins[*]}" | cut -d' ' -f1)
     if [ ! -e "$PYTHONPATH/twine" ]; then
         python3 -m pip install --quiet --disable-pip-version-check --no-compile --only-binary=:all: \
-            --target "$PYTHONPATH" build==1.6.1 hatchling==1.33.0 twine==7.0.0
+            --target "$PYTHONPATH" "${pins[@]}"
     fi
     python3 -m build --no-isolation --outdir "$DIST" clients/python
     python3 -m twine check --strict "$DIST"/*

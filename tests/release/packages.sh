@@ -15,6 +15,29 @@ check_match 'the tag of another version is rejected' "the tag is v0.0.1, but Car
     "$(package pgxn v0.0.1 $url)"
 check_match 'a missing URL is rejected' "not a repository's URL" "$(package pgxn "v$version" '')"
 
+workflow=.github/workflows/release.yml
+check "package.sh checks with the twine of the workflow's PyPI action" \
+    "$(sed -n 's/.*gh-action-pypi-publish@.* # //p' $workflow)" \
+    "$(grep -oP 'gh-action-pypi-publish \Kv[0-9.]+' scripts/release/package.sh)"
+check 'a rehearsal creates no release' "    if: github.event_name == 'push'" "$(grep -A2 '^  release:' $workflow | grep if:)"
+check 'every publishing job needs the release' '    needs: release' \
+    "$(sed -n '/^  publish_/{n;p}' $workflow | sort -u)"
+
+# unpublished HOST STATUS: runs the script with a mock curl, for which HOST returns STATUS and other hosts return 404.
+unpublished() (
+    export HOST=$1 STATUS=$2
+    # shellcheck disable=SC2317
+    curl() { if [[ ${*: -1} = "https://$HOST/"*/1.2.3* ]]; then echo "$STATUS"; else echo 404; fi; }
+    export -f curl
+    scripts/release/unpublished.sh 1.2.3 2>&1 && echo accepted
+)
+check 'a new version is accepted' accepted "$(unpublished pypi.org 404)"
+for host in pypi.org crates.io api.pgxn.org; do
+    check_match "a version that $host has is rejected" "already published: https://$host/[^[:space:]]*$" \
+        "$(unpublished $host 200)"
+done
+check_match "a registry's failure is not taken for a new version" 'returned status 503$' "$(unpublished crates.io 503)"
+
 # In the test workflow's container, another user owns the checkout.
 for name in python rust pgxn; do GIT_TEST_ASSUME_DIFFERENT_OWNER=1 package $name "v$version" $url; done
 cd target/dist
