@@ -52,7 +52,14 @@ def test_server_version(sh, web, database, seed):
 
 
 @pytest.mark.one_version
-@pytest.mark.parametrize("name", ["install/python", "install/typescript"])
+@pytest.mark.parametrize(
+    "name",
+    [
+        "install/python",
+        "install/typescript",
+        *(pytest.param(f"install/npm{major}", marks=pytest.mark.exhaustive) for major in (10, 11, 12)),
+    ],
+)
 def test_install(sh, web, database, name):
     sh.run('tests/conformance/install.sh "$1"', name.removeprefix("install/"))
 
