@@ -80,6 +80,8 @@ DEFINE = "SELECT define_operation('o:v1', save_refusals => true, repeatable => t
 BEGUN = f"{DEFINE} SELECT begin_attempt({KEY}, '{{}}', token => {TOKEN});"
 DONE = f"""{DEFINE} SELECT run_once({KEY}, '{{"n": 1}}', 'pay(jsonb)');
     SELECT debit_once(1, 'k', 10), accept_message('s', 'k', '1');"""
+UNRECONCILED = """SELECT configure_operation('o:v1', '{"reconcile": false, "retention": "1 day"}');"""
+NO_HISTORY = f"{UNRECONCILED} SELECT begin_attempt({KEY}, '{{}}', '1 microsecond', {TOKEN});"
 KNOWN = "$$SELECT 's', 'k', '{}'::jsonb, '1'::jsonb, 201, now()$$"
 HEARD = "$$SELECT 'k', now()$$"
 
@@ -106,6 +108,9 @@ OTHERS = [
     Call("mark_attempt_unknown", f"mark_attempt_unknown({OWNED}, 'no reply')", BEGUN),
     Call("fail_attempt", f"fail_attempt({OWNED}, 'no reply')", BEGUN),
     Call("attempt_may_have_acted", f"attempt_may_have_acted({OWNED})", BEGUN),
+    Call("needs_reconciliation", "needs_reconciliation('o:v1')", UNRECONCILED),
+    Call("complete_attempt, no history", f"complete_attempt({OWNED}, '1')", NO_HISTORY),
+    Call("fail_attempt, no history", f"fail_attempt({OWNED}, 'no reply')", NO_HISTORY),
     Call("find_attempt", f"find_attempt({KEY})", BEGUN),
     Call("abandon_request, attempt", f"abandon_request({KEY})", f"{BEGUN} SELECT release_attempt({OWNED});"),
     Call("begin_attempt, taken over", f"begin_attempt({KEY}, '{{}}')", f"{BEGUN} SELECT release_attempt({OWNED});"),
@@ -149,12 +154,19 @@ OTHERS = [
         "SELECT grant_idempotency('injected_caller', 'use', scopes => '{s}');",
         most=50,
     ),
+    Call("idempotency_set_owner", "idempotency_set_owner('injected_caller')", most=50),
     Call("idempotency_sync_owner", "idempotency_sync_owner()", most=50),
     Call(
         "purge_idempotency_batch",
         "purge_idempotency_batch(10)",
         f"{DONE} SELECT alter_operation('o:v1', retention => '1 microsecond');",
     ),
+    Call(
+        "purge_idempotency_batch, no history",
+        "purge_idempotency_batch(10)",
+        f"{NO_HISTORY} SELECT alter_operation('o:v1', retention => '1 microsecond');",
+    ),
+    Call("reset_request", f"reset_request({KEY})", DONE),
     Call("forget_request", f"forget_request({KEY})", DONE),
     Call("forget_scope", "forget_scope('s')", DONE),
     Call("explain_request", f"explain_request({KEY})", DONE),
