@@ -180,7 +180,8 @@ mod tests {
         );
         assert!(set.saves("PT409") && !set.saves("P0001"));
         assert!(set.is_transient(503) && !set.is_transient(500));
-        assert_eq!(contract(r#"{"lease": "400 days"}"#).lease, MAX_LEASE);
+        let longest = contract(r#"{"lease": "400 days"}"#).lease;
+        assert_eq!(longest / 86_400_000_000, MAX_LEASE_DAYS);
         // A multidimensional array is flattened.
         assert!(contract(r#"{"transient_statuses": [[502], [503]]}"#).is_transient(503));
         for other in [
