@@ -44,9 +44,10 @@ BEGIN ATOMIC
     SELECT r.scope, r.request_key, a.provider_key, a.request, r.created_at, r.last_run_at,
            -- Without a history, only the fencing token identifies the run. find_attempt() takes a later snapshot, so
            -- if the run has been released or replaced meanwhile, the row gets a token that reconcile_attempt() rejects.
-           COALESCE(r.entry_id, CASE WHEN r.attempt > 0 AND (a.attempt IS DISTINCT FROM r.attempt
-                                                             OR a.token IS NULL AND NOT r.released)
-                                     THEN gen_random_uuid() ELSE a.token END),
+           COALESCE(r.entry_id,
+                    CASE WHEN a.created_at IS DISTINCT FROM r.created_at OR a.attempt <> r.attempt
+                              OR a.state = 'released' AND NOT r.released
+                         THEN gen_random_uuid() ELSE a.token END),
            r.was_unsettled, r.is_freed
       FROM (SELECT r.*
               FROM @extschema@.idempotency_recoverable_attempt AS r

@@ -89,3 +89,15 @@ CREATE OR REPLACE FUNCTION find_attempt(scope text, operation text, request_key 
 LANGUAGE sql AS $$ SELECT * FROM public.release_attempt(scope, operation, request_key, t.token(request_key)) $$;
 SELECT expected_token <> t.token('listed') AS is_fenced FROM find_recoverable_attempts('mail:v1', '0');
 ROLLBACK;
+-- It also holds if the key is reset and used again, so that the new run is a first run too.
+BEGIN;
+CREATE OR REPLACE FUNCTION find_attempt(scope text, operation text, request_key text) RETURNS SETOF idempotency_attempt
+LANGUAGE sql AS $$
+    DELETE FROM public.idempotency_record;
+    SELECT * FROM public.begin_attempt(scope, operation, request_key, '1', token => t.token('again'))
+$$;
+SELECT expected_token <> t.token('again') AS is_fenced FROM find_recoverable_attempts('mail:v1', '0');
+ROLLBACK;
+-- An unknown attempt that has neither a token nor a history has not changed, so the job can record its verdict.
+UPDATE idempotency_record SET state = 'unknown', token = NULL;
+SELECT request_key, expected_token FROM find_recoverable_attempts('mail:v1', '0');
