@@ -81,7 +81,7 @@ impl<'a> History<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use AttemptEvent::{Begun, ProviderKeyReplaced, Released, TakenOver};
+    use AttemptEvent::{Begun, ProviderKeyReplaced, ReconciledRetry, Released, TakenOver};
 
     /// Gives the nth event the token `[n; 16]` and the time `10 * n`, counting from 1.
     fn history(events: &[AttemptEvent]) -> History<'static> {
@@ -109,6 +109,24 @@ mod tests {
         assert!(!history(&[Begun]).has_unsettled_run_before(1, [1; 16]));
         assert!(!history(&[Begun, Released, TakenOver]).has_unsettled_run_before(2, [3; 16]));
         assert!(history(&[Begun, TakenOver]).has_unsettled_run_before(2, [2; 16]));
+    }
+
+    #[test]
+    fn a_verdict_outdates_the_other_entries_of_its_attempt() {
+        let with_ids = |events| {
+            let mut history = history(events);
+            for entry in &mut history.0 {
+                entry.id = entry.token;
+            }
+            history
+        };
+        let begun = with_ids(&[Begun]);
+        assert!(begun.is_current_entry([1; 16], 1));
+        assert!(!begun.is_current_entry([1; 16], 2));
+        assert!(!begun.is_current_entry([2; 16], 1));
+        let reconciled = with_ids(&[Begun, ReconciledRetry]);
+        assert!(!reconciled.is_current_entry([1; 16], 1));
+        assert!(reconciled.is_current_entry([2; 16], 1));
     }
 
     #[test]
