@@ -318,4 +318,11 @@ mod tests {
             assert_eq!(HistoryEntry::read(&row), Some(entry));
         }
     }
+
+    #[test]
+    fn a_lease_of_thirty_days_is_still_honored() {
+        let longest = 30 * 86_400_000_000;
+        assert!(matches!(Lease::at(Some(longest), 0), Lease::Runs(_)));
+        assert!(matches!(Lease::at(Some(longest + 1), 0), Lease::Missing));
+    }
 }
