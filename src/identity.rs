@@ -315,7 +315,7 @@ pub fn check_scope<'a>(what: &str, text: Option<Text<'a>>) -> Result<Text<'a>> {
 pub fn check_request_key(text: Option<Text<'_>>, max_bytes: usize) -> Result<Text<'_>> {
     let text = require("request_key", text)?;
     if text.bytes().is_empty() {
-        return Err(empty("request_key"));
+        return Err(Error::empty_argument("request_key"));
     }
     check_length("request_key", text, max_bytes)
 }
@@ -324,13 +324,9 @@ pub fn check_request_key(text: Option<Text<'_>>, max_bytes: usize) -> Result<Tex
 pub fn check_name<'a>(what: &str, text: Option<Text<'a>>) -> Result<Text<'a>> {
     let text = require(what, text)?;
     if text.bytes().is_empty() {
-        return Err(empty(what));
+        return Err(Error::empty_argument(what));
     }
     check_length(what, text, MAX_NAME_BYTES)
-}
-
-fn empty(what: &str) -> Error {
-    Error::empty_argument(what)
 }
 
 /// Rejects an argument that is NULL. `what` is its name.

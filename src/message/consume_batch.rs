@@ -71,7 +71,7 @@ fn effect_of<'e, 'a: 'e>(call: &'e FunctionCall<'a>, function: Oid) -> Result<Ba
     let of = move |shape| {
         EffectFunction::of(function, shape).map_err(|unsuitable| match unsuitable {
             UnsuitableEffect::Missing => Error::NoEffect,
-            UnsuitableEffect::WrongSignature => WRONG_SHAPE(),
+            UnsuitableEffect::WrongSignature => Error::UnsuitableBatchEffect,
         })
     };
     if let Ok(function) = EffectFunction::of(function, EffectSignature::One) {
@@ -94,8 +94,6 @@ fn effect_of<'e, 'a: 'e>(call: &'e FunctionCall<'a>, function: Oid) -> Result<Ba
         }))
     })))
 }
-
-const WRONG_SHAPE: fn() -> Error = || Error::UnsuitableBatchEffect;
 
 fn parse_on_error(text: Option<Text<'_>>) -> Result<OnError> {
     match identity::require("on_error", text)?.bytes() {
