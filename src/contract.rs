@@ -181,7 +181,7 @@ mod tests {
         assert!(set.saves("PT409") && !set.saves("P0001"));
         assert!(set.is_transient(503) && !set.is_transient(500));
         let longest = contract(r#"{"lease": "400 days"}"#).lease;
-        assert_eq!(longest / 86_400_000_000, MAX_LEASE_DAYS);
+        assert_eq!(longest, MAX_LEASE_DAYS * 86_400_000_000);
         // A multidimensional array is flattened.
         assert!(contract(r#"{"transient_statuses": [[502], [503]]}"#).is_transient(503));
         for other in [

@@ -125,6 +125,23 @@ mod tests {
     }
 
     #[test]
+    fn the_sqlstate_tells_whether_to_retry() {
+        use Error::*;
+        let sqlstate = |error: Error| error.report().sqlstate;
+        for never in [KeyAndAmount, Abandoned, Gone, StaleToken] {
+            assert_eq!(sqlstate(never), "22023");
+        }
+        for later in [InProgress, NotReplicated, LiveAttempt, OpenAttempt] {
+            assert_eq!(sqlstate(later), "55P03");
+        }
+        assert_eq!(sqlstate(Serialization), "40001");
+        for program_fault in [OwnEffect, SameTransaction, TransactionalTest] {
+            assert_eq!(sqlstate(program_fault), "55000");
+        }
+        assert_eq!(sqlstate(Error::unfinished(1)), "55000");
+    }
+
+    #[test]
     fn a_value_stays_text() {
         let report = Error::too_long("{size} %s", 3, 2).report();
         let expected = "{size} %s is too long: 3 bytes, at most 2 are allowed";
