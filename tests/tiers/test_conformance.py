@@ -10,11 +10,6 @@ from harness.shell import ROOT
 pytestmark = pytest.mark.conformance
 # The groups run concurrently, each on its own server.
 GROUPS = {"django": "django ninja flask", "fastapi": "fastapi axum", "node": "express fastify hono nestjs"}
-# Without LONG=1, the SQL edition and PgBouncer get one framework for each driver or way of handling connections.
-SAMPLES = {
-    "sql_edition/http": "django fastapi fastify axum",
-    "extension/pgbouncer": "axum django express fastapi flask",
-}
 MARKERS = {"extension/http": "", "sql_edition/http": "not extension", "extension/pgbouncer": "not direct"}
 
 
@@ -33,10 +28,13 @@ def run_suite(sh, name, frameworks, markers):
 
 def runs():
     for setup, markers in MARKERS.items():
-        if setup in SAMPLES and not LONG:
-            yield pytest.param(setup, SAMPLES[setup], f"{markers} and not once", id=setup)
+        if setup == "sql_edition/http" and not LONG:
+            # One framework for each driver.
+            yield pytest.param(setup, "django fastapi fastify axum", f"{markers} and not once", id=setup)
         else:
-            yield from (pytest.param(f"{setup}/{name}", GROUPS[name], markers, id=f"{setup}/{name}") for name in GROUPS)
+            marks = [pytest.mark.exhaustive] * setup.endswith("pgbouncer")
+            for name, frameworks in GROUPS.items():
+                yield pytest.param(f"{setup}/{name}", frameworks, markers, id=f"{setup}/{name}", marks=marks)
 
 
 @pytest.mark.one_version
@@ -51,15 +49,10 @@ def test_server_version(sh, web, database, seed):
     run_suite(sh, "sql_edition/http", "django fastify", "not once and not slow and not extension and not direct")
 
 
+# The suite above already runs on the built wheel and archive.
+@pytest.mark.exhaustive
 @pytest.mark.one_version
-@pytest.mark.parametrize(
-    "name",
-    [
-        "install/python",
-        "install/typescript",
-        *(pytest.param(f"install/npm{major}", marks=pytest.mark.exhaustive) for major in (10, 11, 12)),
-    ],
-)
+@pytest.mark.parametrize("name", [f"install/{name}" for name in ("python", "typescript", "npm10", "npm11", "npm12")])
 def test_install(sh, web, database, name):
     sh.run('tests/conformance/install.sh "$1"', name.removeprefix("install/"))
 

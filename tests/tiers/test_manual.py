@@ -66,9 +66,16 @@ def test_quick_start(sh, database):
 
 
 @pytest.mark.site
-def test_site(sh):
+def test_site_builds(sh):
+    sh.once("site", "need_node; scripts/docs.sh")
+
+
+@pytest.mark.site
+@pytest.mark.exhaustive
+def test_site_in_browser(sh):
+    test_site_builds(sh)
     # A copy, because Node looks for node_modules only in parent directories.
-    code = f"""need_node; scripts/docs.sh; {NEED_CHROMIUM}
+    code = f"""{NEED_CHROMIUM}
                cp tests/docs/site.test.js "$TARGET/site"; cd "$TARGET/site"
                export ROOT CHROMIUM=$(command -v "${{CHROMIUM:-chromium}}")
                node --test --test-reporter spec site.test.js"""

@@ -28,6 +28,11 @@ RUST_TESTS = {
 }
 
 
+def configurations(suite):
+    """Only LONG=1 repeats a package's tests with the oldest supported libraries."""
+    return [pytest.param(name, marks=[pytest.mark.exhaustive] * name.endswith("/oldest")) for name in suite]
+
+
 @pytest.mark.python
 class TestPython:
     @pytest.fixture(autouse=True)
@@ -36,7 +41,7 @@ class TestPython:
         uwsgi = "if is_root && have apt-get && ! have uwsgi; then install_packages uwsgi-core uwsgi-plugin-python3; fi"
         sh.once("python", f"{uwsgi}; python_packages")
 
-    @pytest.mark.parametrize("name", PYTHON)
+    @pytest.mark.parametrize("name", configurations(PYTHON))
     def test_suite(self, sh, database, name):
         sh.run(f"cd clients/python; in_python {PYTHON[name]}", EDITION=name.partition("/")[0], expect=r"\d passed")
 
@@ -66,7 +71,7 @@ class TestTypeScript:
     def build(self, sh):
         sh.once("typescript", "need_node; typescript_build")
 
-    @pytest.mark.parametrize("name", TYPESCRIPT)
+    @pytest.mark.parametrize("name", configurations(TYPESCRIPT))
     def test_suite(self, sh, database, name):
         sh.run(f'cd "$TYPESCRIPT"; {TYPESCRIPT[name]}', EDITION=name.partition("/")[0], expect="pass [1-9]")
 

@@ -10,16 +10,18 @@ from harness.shell import ROOT, Shell, lock, names
 RELEASES = sorted(path.name for path in ROOT.glob("tests/upgrade/[0-9]*"))
 # A release without an install script has only a dump.
 INSTALLABLE = [release for release in RELEASES if names(f"upgrade/{release}", "idempotency--*.sql")]
+# cargo_pgrx comes last, because it compiles pgrx with other settings, which makes the next 'make' compile it again.
+SLOW_INSTALLATIONS = "deb_on_debian", "cargo_pgrx"
 
 
 def upgrades():
     for release in RELEASES:
         for script in names("upgrade", "*.sh", "helpers") if release in INSTALLABLE else ["restore_dump"]:
-            # The update from the first release passes through all the others.
-            is_usual = release in (INSTALLABLE[0], INSTALLABLE[-1]) or script in ("restore_dump", "earlier_sql")
+            is_usual = release == INSTALLABLE[-1] or script in ("restore_dump", "earlier_sql")
             name, marks = f"{release}/{script}", []
-            # The update from 0.3.0 has a case for PostgreSQL 17 and later.
-            if not is_usual and name != "0.3.0/update":
+            # The update from the first release passes through all the others. That from 0.3.0 has a case for
+            # PostgreSQL 17 and later.
+            if not is_usual and name not in ("0.1.0/update", "0.1.0/owner_gains_nothing", "0.3.0/update"):
                 marks.append(pytest.mark.exhaustive)
             if name in ("0.1.0/update", f"{INSTALLABLE[-1]}/pg_upgrade"):
                 marks.append(pytest.mark.oldest_version)
@@ -51,8 +53,8 @@ def test_upgrade(sh, pytestconfig, own_installation, start_server, major, name):
 @pytest.mark.parametrize(
     "name",
     [
-        *names("package", "*.sh", "helpers", "build", "deb_on_debian"),
-        pytest.param("deb_on_debian", marks=pytest.mark.exhaustive),
+        *names("package", "*.sh", "helpers", "build", *SLOW_INSTALLATIONS),
+        *(pytest.param(name, marks=pytest.mark.exhaustive) for name in SLOW_INSTALLATIONS),
     ],
 )
 def test_package(sh, installation, name):

@@ -53,10 +53,10 @@ def compare(sh, start_server, pytestconfig):
 
 
 def on_versions(tests):
-    """Two subjects take most of the time, so the versions between the oldest and the newest run only the others."""
+    """Two subjects take most of the time, so without LONG=1 they run only on the newest version."""
     for name in tests:
         is_slow = name.startswith(("maintenance/", "request/"))
-        yield pytest.param(name, marks=pytest.mark.oldest_version if is_slow else pytest.mark.every_version)
+        yield pytest.param(name, marks=[] if is_slow else pytest.mark.every_version)
 
 
 @pytest.mark.regress
