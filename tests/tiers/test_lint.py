@@ -2,6 +2,7 @@
 
 import os
 import re
+import tomllib
 
 import pytest
 from harness.shell import ROOT, lock, names
@@ -85,6 +86,17 @@ class TestSource:
         entries = dict(re.findall(r"(?m)^    (idempotency_\w+)\([\w, ]*\) = (\w+);$", rust))
         declared = re.findall(r"(?s)CREATE \w+ @extschema@\.(\w+)[^;]*'MODULE_PATHNAME',\s*'(\w+)'", sql)
         assert entries and set(entries) == {symbol for name, symbol in declared if entries[symbol].startswith(name)}
+
+    def test_unused_entries(self):
+        """rustc cannot report an unused error or limit, because some are used only in SQL."""
+        paths = files(r"^src/(?!limits\.rs|error/list\.rs)|^sql/(?!idempotency--|hosted/idempotency|limits).*\.sql$")
+        code = "".join((ROOT / path).read_text() for path in paths)
+        tables = [tomllib.loads(path.read_text()) for path in ROOT.glob("sql/errors/*.toml")]
+        errors = [name for table in tables for condition in table["condition"] for name in condition.get("errors", {})]
+        uses = {name: f"'{name}'|::({name}|{name.title().replace('_', '')})\\b" for name in errors}
+        for name in tomllib.loads((ROOT / "sql/limits.toml").read_text()):
+            uses[name] = f"['@]{name}['@]|\\b{name.upper()}\\b"
+        assert errors and not [name for name, use in uses.items() if not re.search(use, code)]
 
     def test_generated(self, sh):
         sh.run("python3 -B scripts/generate --check")
