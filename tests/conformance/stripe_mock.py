@@ -205,3 +205,9 @@ class Handler(BaseHTTPRequestHandler):
 
     def log_message(self, *arguments):
         pass
+
+
+if __name__ == "__main__":
+    print("export", *(f"{name}={value}" for name, value in Stripe().environment.items()), flush=True)
+    with suppress(KeyboardInterrupt):
+        threading.Event().wait()

@@ -57,6 +57,14 @@ def test_install(sh, web, database, name):
     sh.run('tests/conformance/install.sh "$1"', name.removeprefix("install/"))
 
 
+def test_stripe_mock_starts(sh):
+    """As examples/http/README.md describes."""
+    code = """need curl; read -r command < <(python3 -B tests/conformance/stripe_mock.py); $command
+              curl --silent --noproxy '*' --oauth2-bearer "$STRIPE_API_KEY" "$STRIPE_API_BASE/v1/payment_intents" \
+                  --data 'amount=5&payment_method=pm_visa'"""
+    sh.run(code, expect="requires_confirmation")
+
+
 def without_layout(code):
     """Removes comments, white space and trailing commas, because the manual wraps its lines at a smaller width."""
     return re.sub(r",(?=[)\]}]|$)", "", re.sub(r"(?m)(^|\s)(#|//) .*|\s", "", code))
