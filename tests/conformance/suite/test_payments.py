@@ -104,6 +104,7 @@ def test_changed_order_is_not_charged(customer, database, stripe, order):
 
 @pytest.mark.only("flask")
 @pytest.mark.once
+@pytest.mark.direct
 @pytest.mark.parametrize(("level", "rows"), [("READ COMMITTED", 1), ("REPEATABLE READ", 0), ("SERIALIZABLE", 0)])
 def test_only_read_committed_sees_the_row_after_locking_the_order(customer, database, order, level, rows):
     with psycopg.connect(database.info.dsn) as editor:
