@@ -41,7 +41,8 @@ def test_good(): pass
         ("--tier typo", "", 4, "unknown tier 'typo'"),
     ],
 )
-def test_results(tmp_path, options, counts, status, text):
+def test_results(tmp_path, monkeypatch, options, counts, status, text):
+    monkeypatch.delenv("PYTEST_ADDOPTS", raising=False)
     (tmp_path / "test_sample.py").write_text(SAMPLE)
     plugins = ["--disable-plugin-autoload", "-p", "harness.selection", "-p", "harness.report", "-rs"]
     command = [sys.executable, "-m", "pytest", *plugins, "-o", f"pythonpath={ROOT}/tests", *options.split()]
