@@ -9,8 +9,10 @@ set -euo pipefail
 # Removes the test's folder from application_name, which is limited to 63 bytes.
 export PGAPPNAME=${PGAPPNAME%%/*}/${PGAPPNAME##*/}
 client() {
-    local status=0
-    timeout --foreground -k 10 "${TEST_TIMEOUT:-300}" "$@" || status=$?
+    local status=0 limit=300
+    # LONG=1 generates ten times as many cases.
+    if [ -n "${LONG:-}" ]; then limit=900; fi
+    timeout --foreground -k 10 "${TEST_TIMEOUT:-$limit}" "$@" || status=$?
     if [ "$status" != 0 ]; then printf '\nNOT ENDED: the client has exited with %s\n' "$status"; fi
     return "$status"
 }
