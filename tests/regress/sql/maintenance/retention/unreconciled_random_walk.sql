@@ -125,8 +125,8 @@ BEGIN
 END $$;
 
 SET synchronous_commit = off;
--- The model's tables have no statistics, so a server with JIT would compile its query in every purge.
-SET jit = off;
+-- Without statistics, the planner expects thousands of rows, and a server with JIT compiles the model's query in every purge.
+ANALYZE t.world;
 CALL t.walk(1500 * :long_times);
 -- The walk has purged each kind of record in each way.
 SELECT DISTINCT what FROM t.covered ORDER BY 1;
