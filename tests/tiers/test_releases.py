@@ -19,8 +19,8 @@ def upgrades():
         for script in names("upgrade", "*.sh", "helpers") if release in INSTALLABLE else ["restore_dump"]:
             is_usual = release == INSTALLABLE[-1] or script in ("restore_dump", "earlier_sql")
             name, marks = f"{release}/{script}", []
-            # The update from the first release passes through all the others. That from 0.3.0 has a case for
-            # PostgreSQL 17 and later.
+            # The update from the first release passes through all the others, so its results and privileges are
+            # always checked. The update from 0.3.0 has a case for PostgreSQL 17 and later.
             if not is_usual and name not in ("0.1.0/update", "0.1.0/owner_gains_nothing", "0.3.0/update"):
                 marks.append(pytest.mark.exhaustive)
             if name in ("0.1.0/update", f"{INSTALLABLE[-1]}/pg_upgrade"):
