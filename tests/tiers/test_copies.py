@@ -1,9 +1,9 @@
 """The packages are not generated, so their copies of the reasons and limits are compared with the source."""
 
 import re
-import tomllib
 
 import pytest
+from harness.definitions import read_conditions, read_limits
 from harness.shell import ROOT
 
 pytestmark = pytest.mark.lint
@@ -32,9 +32,8 @@ LIMITS = [
 
 
 def test_package_copies():
-    sources = [tomllib.loads(path.read_text()) for path in ROOT.glob("sql/errors/*.toml")]
-    reasons = {row["reason"] for source in sources for row in source["condition"] if "reason" in row}
-    limits = tomllib.loads((ROOT / "sql/limits.toml").read_text())
+    reasons = {row["reason"] for row in read_conditions() if "reason" in row}
+    limits = read_limits()
     changes = []
     for path, pattern in REASONS.items():
         # A package also has reasons that the database never raises.

@@ -2,9 +2,9 @@
 
 import os
 import re
-import tomllib
 
 import pytest
+from harness.definitions import read_conditions, read_limits
 from harness.shell import ROOT, lock, names
 
 UNCHECKED = (ROOT / "tests/harness/lint/unchecked_scripts.txt").read_text().splitlines()
@@ -91,10 +91,9 @@ class TestSource:
         """rustc cannot report an unused error or limit, because some are used only in SQL."""
         paths = files(r"^src/(?!limits\.rs|error/list\.rs)|^sql/(?!idempotency--|hosted/idempotency|limits).*\.sql$")
         code = "".join((ROOT / path).read_text() for path in paths)
-        tables = [tomllib.loads(path.read_text()) for path in ROOT.glob("sql/errors/*.toml")]
-        errors = [name for table in tables for condition in table["condition"] for name in condition.get("errors", {})]
+        errors = [name for condition in read_conditions() for name in condition.get("errors", {})]
         uses = {name: f"'{name}'|::({name}|{name.title().replace('_', '')})\\b" for name in errors}
-        for name in tomllib.loads((ROOT / "sql/limits.toml").read_text()):
+        for name in read_limits():
             uses[name] = f"['@]{name}['@]|\\b{name.upper()}\\b"
         assert errors and not [name for name, use in uses.items() if not re.search(use, code)]
 
