@@ -44,10 +44,15 @@ def pytest_collection_modifyitems(items):
 
 
 @pytest.fixture(scope="session")
-def database():
+def connect():
+    """Like psycopg.connect, but bypasses PgBouncer."""
+    return functools.partial(psycopg.connect, host=os.environ.get("SERVER_HOST"), port=os.environ.get("SERVER_PORT"))
+
+
+@pytest.fixture(scope="session")
+def database(connect):
     """A superuser's connection that bypasses PgBouncer."""
-    host, port = os.environ.get("SERVER_HOST"), os.environ.get("SERVER_PORT")
-    with psycopg.connect(host=host, port=port, autocommit=True) as connection:
+    with connect(autocommit=True) as connection:
         yield connection
 
 

@@ -48,8 +48,8 @@ def test_failed_invitation_needs_only_the_purge(app, client, database):
     assert client.state("app:v1") is None
 
 
-def test_killed_invitation_gets_a_final_500(app, client, database):
-    with psycopg.connect(database.info.dsn) as blocker:
+def test_killed_invitation_gets_a_final_500(app, client, database, connect):
+    with connect() as blocker:
         blocker.execute("LOCK invitations")
         with closing(client.start("/invitations", {"email": "bob@example.com"})):
             waiting_backend(database, "relation")

@@ -3,7 +3,6 @@
 import re
 from contextlib import closing
 
-import psycopg
 import pytest
 from shop import CANNOT_BE_PAID, JOBS, NOT_CHARGED, Customer, counts, result
 from stripe_mock import DECLINED, NEEDS_3DS, SLOW, VISA
@@ -93,8 +92,8 @@ def test_row_is_committed_before_the_charge(customer, stripe, order):
 
 
 @each_package
-def test_changed_order_is_not_charged(customer, database, stripe, order):
-    with psycopg.connect(database.info.dsn) as editor:
+def test_changed_order_is_not_charged(customer, database, connect, stripe, order):
+    with connect() as editor:
         editor.execute("SELECT FROM orders WHERE id = %s FOR UPDATE", [order])
         connection = customer.start_payment(order)
         waiting_backend(database, "transactionid")
@@ -104,10 +103,9 @@ def test_changed_order_is_not_charged(customer, database, stripe, order):
 
 @pytest.mark.only("flask")
 @pytest.mark.once
-@pytest.mark.direct
 @pytest.mark.parametrize(("level", "rows"), [("READ COMMITTED", 1), ("REPEATABLE READ", 0), ("SERIALIZABLE", 0)])
-def test_only_read_committed_sees_the_row_after_locking_the_order(customer, database, order, level, rows):
-    with psycopg.connect(database.info.dsn) as editor:
+def test_only_read_committed_sees_the_row_after_locking_the_order(customer, database, connect, order, level, rows):
+    with connect() as editor:
         editor.execute(f"SET TRANSACTION ISOLATION LEVEL {level}; SELECT")
         database.execute("SELECT begin_payment(%s, %s, 'k', %s, %s, 500)", [*[customer.name] * 2, order, customer.name])
         editor.execute("SELECT FROM orders WHERE id = %s FOR UPDATE", [order])

@@ -5,7 +5,6 @@ from contextlib import closing
 from hashlib import sha256
 
 import pg_idempotency
-import psycopg
 import pytest
 from support import Client, multipart, paused, peers, waiting_backend
 
@@ -117,9 +116,9 @@ def test_date_and_hop_by_hop_headers_are_not_stored(client, database):
 
 
 @pytest.fixture(scope="session")
-def other_schema(database):
+def other_schema(database, connect):
     database.execute(f"GRANT CREATE ON DATABASE {database.info.dbname} TO shop")
-    with psycopg.connect(host=database.info.host, port=database.info.port, user="shop") as connection:
+    with connect(user="shop") as connection:
         pg_idempotency.install(connection, schema='Web "$1" %s ?')
 
 
