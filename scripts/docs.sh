@@ -46,7 +46,7 @@ build() {
         "$SITE/source" "$SITE/html"
 }
 
-have_pip || install_packages python3-pip
+setup_python
 have npm || install_packages npm
 mkdir -p "$SITE"
 build

@@ -9,10 +9,10 @@ done
 
 install_pytest() {
     cmp -s tests/requirements.txt "$TOOLS/pytest/requirements.txt" && return
-    have_pip || install_packages python3-pip
     logged pytest pip_folder "$TOOLS/pytest" -r tests/requirements.txt
     cp tests/requirements.txt "$TOOLS/pytest"
 }
+setup_python
 mkdir -p "$TOOLS"
 locked pytest install_pytest
 # Without -c, pytest would search for its configuration near the path that follows --pg-config.
