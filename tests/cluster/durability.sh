@@ -3,6 +3,8 @@
 set -euo pipefail
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/nodes.sh"
+# shellcheck source=/dev/null
+. "$(dirname "${BASH_SOURCE[0]}")/../harness/wal_writer.sh"
 join
 distribute
 worker=$(worker_of idempotency_record s)
@@ -12,8 +14,7 @@ ctl "$worker" restart -m fast -w --log "$worker/server.log"
 # after_crash KEY ARGUMENT...: runs psql while the worker's WAL writer is stopped, crashes the worker, and prints the key's state.
 after_crash() {
     local writer
-    writer=$(on "$worker" -c "SELECT pid FROM pg_stat_activity WHERE backend_type = 'walwriter'")
-    kill -STOP "$writer"
+    writer=$(suspend_wal_writer on "$worker")
     run "${@:2}" >/dev/null || true
     kill -KILL "$(head -n 1 "$worker/data/postmaster.pid")" "$writer"
     start "$worker"

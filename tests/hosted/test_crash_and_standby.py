@@ -19,9 +19,8 @@ RESTART_AS_STANDBY = """cluster_ctl stop -w -t 120; as_server_user touch "$CLUST
 
 # The WAL writer is suspended while idle, so an asynchronous commit stays unflushed, and the crash loses it.
 CRASH_AFTER_CALL = """
-    writer=$(sql -c "SELECT pid FROM pg_stat_activity WHERE backend_type = 'walwriter'")
-    waits_for() { sql -c "SELECT wait_event FROM pg_stat_activity WHERE pid = $writer"; }
-    until kill -STOP "$writer" && [ "$(waits_for)" = WalWriterMain ]; do kill -CONT "$writer"; sleep 0.05; done
+    . tests/harness/wal_writer.sh
+    writer=$(suspend_wal_writer sql)
     sql -c 'SET synchronous_commit = off' -c "$1" -c "INSERT INTO public.orders VALUES ('lost')" || true
     kill -KILL "$writer"
     cluster_ctl stop -m immediate -w

@@ -6,7 +6,7 @@ if [ -z "${HARNESS_CLUSTER:-}" ] || [ ! -x "${CLUSTER_BIN:?}/pg_receivewal" ] ||
     echo 'SKIPPED: needs a cluster of the harness, pg_receivewal and pg_waldump'
     exit 77
 fi
-for library in ../../scripts/lib/{common,cluster}.sh ../harness/assertions.sh; do
+for library in ../../scripts/lib/{common,cluster}.sh ../harness/{assertions,wal_writer}.sh; do
     # shellcheck source=/dev/null
     . "$(dirname "${BASH_SOURCE[0]}")/$library"
 done
@@ -29,14 +29,10 @@ run 'CREATE EXTENSION idempotency' 'CREATE TABLE control (n int)' 'ALTER SYSTEM 
     'ALTER SYSTEM SET bgwriter_lru_maxpages = 0' 'SELECT FROM pg_reload_conf()' \
     "SELECT FROM configure_operation('mail:v1', jsonb_build_object('retention', '1 day', 'reconcile', false))"
 
-# ---- A crash. The WAL writer is suspended while idle, so an asynchronous commit stays unflushed.
-WRITER=$(run "SELECT pid FROM pg_stat_activity WHERE backend_type = 'walwriter'")
+# ---- A crash.
+WRITER=$(suspend_wal_writer sql)
 resume_writer() { kill -CONT "$WRITER" 2>/dev/null; }
 on_exit resume_writer
-until kill -STOP "$WRITER" && [ "$(run "SELECT wait_event FROM pg_stat_activity WHERE pid = $WRITER")" = WalWriterMain ]; do
-    resume_writer
-    sleep 0.05
-done
 START=$(run 'SELECT pg_current_wal_insert_lsn()')
 # is_flushed LEVEL STATEMENT: whether the WAL that the statement wrote is flushed after its commit.
 is_flushed() {

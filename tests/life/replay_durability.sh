@@ -6,9 +6,9 @@ if [ -z "${HARNESS_CLUSTER:-}" ] || [ ! -x "${CLUSTER_BIN:?}/pg_basebackup" ] ||
     echo 'SKIPPED: needs a cluster of the harness, pg_basebackup and the WAL receiver'
     exit 77
 fi
-for library in common cluster; do
+for library in ../../scripts/lib/{common,cluster}.sh ../harness/{assertions,wal_writer}.sh; do
     # shellcheck source=/dev/null
-    . "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib/$library.sh"
+    . "$(dirname "${BASH_SOURCE[0]}")/$library"
 done
 STANDBY=$(mktemp -d /tmp/idem.XXXXXX)
 standby_ctl() { CLUSTER=$STANDBY cluster_ctl "$@" -w -t 60 --log "$STANDBY/server.log"; }
@@ -23,8 +23,6 @@ on_exit clean_up
 run() { # STATEMENT...: runs them in one session, and prints results and errors.
     sql -v VERBOSITY=verbose "${@/#/--command=}" 2>&1 || true
 }
-# shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/../harness/assertions.sh"
 require_standbys() {
     sql -c "ALTER SYSTEM SET synchronous_standby_names = '$1'" -c 'SELECT pg_reload_conf()' >/dev/null
     wait_for t run "SELECT current_setting('synchronous_standby_names') = '$1'"
@@ -55,13 +53,8 @@ SELECT mark_attempt_unknown('s', 'pay:v1', 'reconciled', md5('reconciled')::uuid
 SELECT accept_message('s', 'old');
 SQL
 
-# ---- Without a standby. The WAL writer is suspended, so an asynchronous commit stays unflushed.
-WAL_WRITER=$(run "SELECT pid FROM pg_stat_activity WHERE backend_type = 'walwriter'")
-# Retries until the WAL writer is suspended while idle, when it holds no lock.
-until kill -STOP "$WAL_WRITER" && [ "$(run "SELECT wait_event FROM pg_stat_activity WHERE pid = $WAL_WRITER")" = WalWriterMain ]; do
-    kill -CONT "$WAL_WRITER"
-    sleep 0.05
-done
+# ---- Without a standby.
+WAL_WRITER=$(suspend_wal_writer sql)
 for access in auto spi; do
     call="SELECT accept_message('s', 'asynchronous $access')"
     lsn=$(run 'SET synchronous_commit = off' BEGIN 'SAVEPOINT s' "$call" 'SELECT pg_current_wal_insert_lsn()' COMMIT | tail -n 1)
