@@ -14,7 +14,7 @@ ctl "$worker" restart -m fast -w --log "$worker/server.log"
 # after_crash KEY ARGUMENT...: runs psql while the worker's WAL writer is stopped, crashes the worker, and prints the key's state.
 after_crash() {
     local writer
-    writer=$(suspend_wal_writer on "$worker")
+    writer=$(suspend_wal_writer on "$worker") || return
     run "${@:2}" >/dev/null || true
     kill -KILL "$(head -n 1 "$worker/data/postmaster.pid")" "$writer"
     start "$worker"
