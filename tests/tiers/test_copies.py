@@ -1,4 +1,4 @@
-"""The packages are not generated, so their copies of the reasons and limits are compared with the source."""
+"""Copies of errors and limits in files that are not generated are compared with the source."""
 
 import re
 
@@ -29,6 +29,12 @@ LIMITS = [
     ("max_name_bytes", f"{RUST}/database/checks.rs", r"operation\.len\(\) <= (\d+)"),
     ("max_name_bytes", f"{RUST}/http/scope.rs", r"name\.len\(\) > (\d+)"),
 ]
+# For each file of the extension that raises an error with idempotency_raise(), the texts that it repeats.
+SQL_TEXTS = {
+    "sql/maintenance/contracts.sql": "malformed_operation.message malformed_operation.hint negative_wait.message",
+    "sql/maintenance/contract_changes.sql": "undefined_operation.message",
+    "sql/maintenance/grants.sql": "invalid_role.message invalid_role.hint invalid_access.message invalid_access.hint",
+}
 
 
 def test_package_copies():
@@ -44,3 +50,19 @@ def test_package_copies():
         if copies != {limits[name]["value"]}:
             changes.append(f"{path}: {pattern} must be {limits[name]['value']}, as {name} in sql/limits.toml")
     assert reasons and not changes, "\n".join(changes)
+
+
+def test_sql_copies():
+    texts = {
+        f"{name}.{field}": re.sub(r"\{\w+\}", "%s", text)
+        for row in read_conditions()
+        for name, entry in row.get("errors", {}).items()
+        for field, text in entry.items()
+    }
+    changes = []
+    for path, names in SQL_TEXTS.items():
+        # Joins the parts of a literal that continues on the next line.
+        source = re.sub(r"'\n +'", "", (ROOT / path).read_text())
+        outdated = [name for name in names.split() if f"'{texts[name]}'" not in source]
+        changes += [f"{path}: {name} must be '{texts[name]}', as in sql/errors" for name in outdated]
+    assert not changes, "\n".join(changes)
