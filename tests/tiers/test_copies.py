@@ -29,12 +29,20 @@ LIMITS = [
     ("max_name_bytes", f"{RUST}/database/checks.rs", r"operation\.len\(\) <= (\d+)"),
     ("max_name_bytes", f"{RUST}/http/scope.rs", r"name\.len\(\) > (\d+)"),
 ]
-# For each file of the extension that raises an error with idempotency_raise(), the texts that it repeats.
-SQL_TEXTS = {
-    "sql/maintenance/contracts.sql": "malformed_operation.message malformed_operation.hint negative_wait.message",
-    "sql/maintenance/contract_changes.sql": "undefined_operation.message",
-    "sql/maintenance/grants.sql": "invalid_role.message invalid_role.hint invalid_access.message invalid_access.hint",
-}
+# The texts that the extension's SQL repeats for idempotency_raise(): the file, the text, and the number of copies.
+SQL_TEXTS = [
+    ("sql/maintenance/contracts.sql", "malformed_operation.message", 1),
+    ("sql/maintenance/contracts.sql", "malformed_operation.hint", 1),
+    ("sql/maintenance/contracts.sql", "negative_wait.message", 1),
+    ("sql/maintenance/contract_changes.sql", "undefined_operation.message", 2),
+    ("sql/maintenance/contract_settings.sql", "too_deep.hint", 1),
+    ("sql/maintenance/contract_settings.sql", "not_finite.hint", 1),
+    ("sql/maintenance/grants.sql", "invalid_role.message", 1),
+    ("sql/maintenance/grants.sql", "invalid_role.hint", 1),
+    ("sql/maintenance/grants.sql", "invalid_access.message", 2),
+    ("sql/maintenance/grants.sql", "invalid_access.hint", 1),
+    ("sql/maintenance/grants.sql", "too_long.hint", 1),
+]
 
 
 def test_package_copies():
@@ -60,9 +68,9 @@ def test_sql_copies():
         for field, text in entry.items()
     }
     changes = []
-    for path, names in SQL_TEXTS.items():
+    for path, name, copies in SQL_TEXTS:
         # Joins the parts of a literal that continues on the next line.
         source = re.sub(r"'\n +'", "", (ROOT / path).read_text())
-        outdated = [name for name in names.split() if f"'{texts[name]}'" not in source]
-        changes += [f"{path}: {name} must be '{texts[name]}', as in sql/errors" for name in outdated]
+        if source.count(f"'{texts[name]}'") != copies:
+            changes.append(f"{path}: each copy of {name} ({copies} expected) must be '{texts[name]}', as in sql/errors")
     assert not changes, "\n".join(changes)
