@@ -19,6 +19,7 @@ RESTART_AS_STANDBY = """cluster_ctl stop -w -t 120; as_server_user touch "$CLUST
 
 # The WAL writer is suspended while idle, so an asynchronous commit stays unflushed, and the crash loses it.
 CRASH_AFTER_CALL = """
+    . tests/harness/assertions.sh
     . tests/harness/wal_writer.sh
     writer=$(suspend_wal_writer sql)
     sql -c 'SET synchronous_commit = off' -c "$1" -c "INSERT INTO public.orders VALUES ('lost')" || true
