@@ -47,10 +47,12 @@ fn timer() -> c_int {
 /// The timer's handler. Requests a query cancel if the backend is waiting for another transaction at trigger depth
 /// `DEPTH`. It runs in a signal handler and takes no locks, so the request can come just after the wait has ended.
 unsafe extern "C-unwind" fn expired() {
-    // SAFETY: MyProc is valid for the life of the backend, and `waitLock` points into shared memory that is never
-    // unmapped. pg_trigger_depth only reads a variable.
+    // SAFETY: while MyProc is not null, it and `waitLock` point into mapped shared memory. pg_trigger_depth only reads
+    // a variable.
     unsafe {
-        if pg_sys::QueryCancelPending != 0
+        // A FATAL error leaves the timer running while the backend exits, which clears MyProc.
+        if pg_sys::MyProc.is_null()
+            || pg_sys::QueryCancelPending != 0
             || unguarded::pg_trigger_depth(null_mut()).value() as i32
                 != DEPTH.load(Ordering::Relaxed)
         {
