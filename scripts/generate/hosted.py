@@ -154,8 +154,13 @@ def escape(text: str) -> str:
 
 
 def require_portable_literals(script: str) -> None:
-    """Function bodies are parsed in the caller's session, where standard_conforming_strings may be off."""
+    """Reject a literal whose meaning depends on the tool that runs the script, or on the session."""
     for line in without_comments(script).splitlines():
+        # The script is one literal, from which tools such as Liquibase remove everything that looks like a comment.
+        if "--" in line or "/*" in line:
+            raise SourceError(f"in the SQL edition, a comment must be a whole line that starts with --, and a literal "
+                              f"must not contain a comment marker: {line.strip()}")
+        # Function bodies are parsed in the caller's session, where standard_conforming_strings may be off.
         if "\\" in re.sub(r"\bE'(?:[^']|'')*'|('(?:[^']|'')*')", lambda literal: literal[1] or "", line):
             raise SourceError(f"in the SQL edition, a literal with a backslash must start with E: {line.strip()}")
 

@@ -191,8 +191,8 @@ BEGIN ATOMIC
                FROM unnest(array_cat(array_cat(contract.ignored_paths,
                     contract.redacted_request_paths), contract.redacted_response_paths)) AS p),
             'paths must be JSON pointers',
-            'A JSON pointer begins with a slash, as in /card/number, or /items/*/price for every element '
-            'of an array.'),
+            'A JSON pointer begins with a slash, as in /card/number, or /items/'
+            '*/price for every element of an array.'),
         (8, jsonb_typeof(contract.default_values) <> 'object',
             'default_values must be a JSON object', NULL),
         (8, octet_length(contract.default_values::text)

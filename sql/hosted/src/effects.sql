@@ -158,7 +158,7 @@ EXCEPTION WHEN invalid_cursor_definition THEN
     IF problem = SQLERRM THEN
         -- The statement count is approximate and may be too high; it is used only in the error message.
         PERFORM idempotency_error('several_commands',
-            regexp_count(regexp_replace(command COLLATE "C", E'--[^\n]*|/[*][^*]*[*]/|''[^'']*''', '', 'g'),
+            regexp_count(regexp_replace(command COLLATE "C", E'-{2}[^\n]*|/[*][^*]*[*]/|''[^'']*''', '', 'g'),
                          E'[^;\\s][^;]*')::text);
     ELSIF problem COLLATE "C" ~ 'BEGIN|TRANSACTION|COMMIT|ROLLBACK|SAVEPOINT|RELEASE'
           OR strpos(problem COLLATE "C", 'COPY') > 0 AND command COLLATE "C" ~* E'\\m(stdin|stdout)\\M' THEN

@@ -46,7 +46,9 @@ CREATE FUNCTION @extschema@.idempotency_key_error(
 LANGUAGE plpgsql AS $$
 BEGIN
     EXECUTE CASE name WHEN 'mismatch' THEN 'SELECT idempotency_mismatch($2)' ELSE 'SELECT idempotency_error($1)' END
-            || format(' -- idempotency scope %s, operation %s, key %s', COALESCE(idempotency_shown(scope), 'null'),
+            -- The comment marker is split, because migration tools remove comments even from literals.
+            || ' -'
+            || format('- idempotency scope %s, operation %s, key %s', COALESCE(idempotency_shown(scope), 'null'),
                       COALESCE(idempotency_shown(operation), 'null'), COALESCE(idempotency_shown(request_key), 'null'))
       USING name, paths;
 END $$;

@@ -183,16 +183,19 @@ BEGIN
         changed := changed || '{TABLE idempotency_record}';
     END IF;
 
-    -- Complete the statements.
+    -- Complete the statements. An editor or Git may have given this file CRLF line ends.
+    FOR n IN 1..array_length(definitions, 1) LOOP
+        definitions[n][2] := btrim(replace(definitions[n][2], E'\r', ''), E'\n ');
+    END LOOP;
     objects := ARRAY(SELECT DISTINCT definitions[n][1] COLLATE "C" FROM generate_subscripts(definitions, 1) AS n
                       ORDER BY 1);
     new_objects := ARRAY(SELECT unnest(objects) EXCEPT SELECT unnest(old_objects));
     SELECT jsonb_object_agg(p.object, replace(p.statements, '@extschema@', '{schema}')) INTO parts
-      FROM (SELECT definitions[n][1], string_agg(btrim(definitions[n][2], E'\n'), '; ' ORDER BY n)
+      FROM (SELECT definitions[n][1], string_agg(definitions[n][2], '; ' ORDER BY n)
               FROM generate_subscripts(definitions, 1) AS n
              WHERE definitions[n][1] ~ '^(TABLE|INDEX|TRIGGER) ' GROUP BY 1) AS p (object, statements);
     FOR n IN 1..array_length(definitions, 1) LOOP
-        item := btrim(definitions[n][2], E'\n');
+        item := definitions[n][2];
         IF starts_with(definitions[n][1], 'FUNCTION idempotency_sql_') THEN
             item := replace(replace(item, '@objects@', quote_literal(objects)), '@parts@', quote_literal(parts));
         END IF;

@@ -67,7 +67,7 @@ LANGUAGE sql STABLE SET search_path FROM CURRENT SET jit = off SET quote_all_ide
                     WHEN m[3] IS NOT NULL AND a.attcollation <> '"C"'::regcollation
                     THEN format('column "%s" does not have collation "C"', m[1]) END, NULL, false
           FROM part AS p
-         CROSS JOIN regexp_matches(p.source, E'\n {4}"?([a-z_]+)"? ([][a-z0-9]+)( COLLATE "C")?', 'g') AS m
+         CROSS JOIN regexp_matches(p.source, E'[(,]\n *"?([a-z_]+)"? ([][a-z0-9]+)( COLLATE "C")?', 'g') AS m
           LEFT JOIN pg_attribute AS a ON a.attrelid = p.relation AND a.attname = m[1]
          WHERE p.kind = 'TABLE'
     )
