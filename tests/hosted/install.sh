@@ -22,7 +22,7 @@ is 'other functions keep their privileges' "$(output app -c "SELECT idempotency.
 is 'it records its version' "$(output tenant -c 'SELECT idempotency.idempotency_sql_version()')" \
     "$(as tenant -c "SELECT default_version FROM pg_available_extensions WHERE name = 'idempotency'")"
 is 'it finds the installation on the search_path' "$(install public,idempotency) $(objects public)" ' 0'
-is 'it does not install a second copy by accident' "$(output tenant -f "$FILE")" 42710
+is 'it does not install a second copy by accident' "$(output tenant -f "$FILE") $(objects public)" ' 0'
 is 'only the owner updates it' "$(output postgres -c 'SET search_path = idempotency' -f "$FILE")" 42501
 is 'settings are unchanged inside the transaction and after it' \
     "$(output tenant -c BEGIN -c 'SET LOCAL search_path = idempotency' -f "$FILE" -c 'SHOW search_path' -c 'SHOW check_function_bodies' \

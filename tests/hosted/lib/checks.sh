@@ -20,7 +20,7 @@ is() {
     if [ "$2" != "$3" ]; then die "$1: got '$2', expected '$3'"; fi
     say "ok: $1"
 }
-# install [SCHEMA]: runs idempotency.sql as the manual describes. Prints the SQLSTATE if it fails.
+# install [SCHEMA]: runs idempotency.sql with that search_path. Prints the SQLSTATE if it fails.
 install() { PGOPTIONS="-c search_path=${1:-idempotency}" output tenant -f "$FILE"; }
 new_database() {
     as postgres -d postgres -c "CREATE DATABASE $1 OWNER tenant TEMPLATE template0"
