@@ -122,6 +122,23 @@ SELECT set_config('idempotency_update.support',
 
 -- Steps of the update from 0.7.0 that cannot be derived. See "Changing the SQL interface" in CONTRIBUTING.md.
 
+COMMENT ON FUNCTION @extschema@.define_operation(
+    text, interval, interval, interval, bool, text[], int4[], bool, int4, int4, int4, interval, bool, text[], jsonb,
+    text, text[], text, text[]
+) IS
+    'Deprecated: use configure_operation(). '
+    'Defines an operation; settings that are not passed have their defaults. Does nothing if the operation is already '
+    'defined with the same effective values of these settings. Errors: 22023 invalid value, 42710 defined with other '
+    'settings, which are listed, 42501 not the owner';
+
+COMMENT ON FUNCTION @extschema@.alter_operation(
+    text, interval, interval, interval, bool, text[], int4[], bool, int4, int4, int4, interval, bool, text[], jsonb,
+    text, text[], text, text[], text[]
+) IS
+    'Deprecated: use configure_operation(). '
+    'Changes the settings that are passed, and resets those that reset names to their defaults. Existing records are '
+    'compared as before. Errors: 22023 invalid value, 42704 not defined, 42501 not the owner';
+
 SELECT @extschema@.idempotency_execute(current_setting('idempotency_update.support')::text[]);
 
 -- On a Citus cluster, replaced views must read the shards as the table owner again.

@@ -12,11 +12,13 @@ from pathlib import Path
 
 import errors
 import limits
+import public
 from statements import SourceError, Statement, current_version, install_script, parse, split, without_comments
 
 SOURCES = "sql/hosted/src"
 INSTALLER = "install.sql"
 GRANTS = "grants.sql"
+COMMENTS = "comments.sql"
 
 # Objects of the extension to include although no source file names them. The tables come first,
 # in the order in which they are purged.
@@ -93,13 +95,12 @@ def with_reader_check(statement: Statement) -> Statement:
 
 def own_statements(root: Path) -> Iterator[Statement]:
     """Yield the statements of the SQL edition's source files."""
-    levels = access_levels(root)
-    for path in sorted(path for path in (root / SOURCES).rglob("*.sql") if path.name != INSTALLER):
+    for path in sorted(path for path in (root / SOURCES).rglob("*.sql") if path.name not in (INSTALLER, COMMENTS)):
         source = errors.substitute(without_comments(path.read_text(encoding="utf-8")), root)
         for text in split(limits.substitute(source, root)):
             if not (statement := parse(text)):
                 raise SourceError(f"{path.name} may contain only definitions: {text[:80]}")
-            yield with_caller_check(statement, levels)
+            yield statement
 
 
 def shared_statements(root: Path) -> Iterator[Statement]:
@@ -147,6 +148,18 @@ def select(root: Path) -> list[Statement]:
     return selected
 
 
+def installed_statements(root: Path) -> Iterator[Statement]:
+    """Yield the selected statements in their final form, with a comment after each public routine."""
+    levels = access_levels(root)
+    comments = public.comments(install_script(root) + (root / SOURCES / COMMENTS).read_text(encoding="utf-8"))
+    for statement in select(root):
+        if comment := comments.get(statement.identity):
+            yield with_caller_check(public.with_default_collation(statement), levels)
+            yield comment
+        else:
+            yield with_caller_check(statement, levels)
+
+
 def escape(text: str) -> str:
     """Replace the characters that drivers read as parameters; install.sql restores them."""
     text = text.replace("%", "@percent@").replace("?", "@question@")
@@ -167,9 +180,8 @@ def require_portable_literals(script: str) -> None:
 
 def generate(root: Path) -> tuple[str, str]:
     """Return the path and the text of the installable file."""
-    definitions = ",\n\n".join(
-        f"['{s.identity}', $definition$\n{escape(s.text)}\n$definition$]" for s in select(root)
-    )
+    statements = list(installed_statements(root))
+    definitions = ",\n\n".join(f"['{s.identity}', $definition$\n{escape(s.text)}\n$definition$]" for s in statements)
     script = (root / SOURCES / INSTALLER).read_text(encoding="utf-8").replace("@definitions@", definitions)
     script = script.replace("@as_owner@", AS_OWNER).replace("@version@", current_version(root))
     require_portable_literals(script)

@@ -70,7 +70,7 @@ def tokens(text: str) -> tuple[str, ...]:
 
 
 def argument_types(text: str) -> str:
-    """Return the input types of a routine. In CREATE, every parameter must have a name; in DROP, none may."""
+    """Return the input types of a routine. In CREATE, every parameter must have a name; elsewhere, none may."""
     parameters: list[list[str]] = [[]]
     depth = 0
     for token in tokens(text[text.index("(") :]):
@@ -83,7 +83,7 @@ def argument_types(text: str) -> str:
             parameters[-1][-1] += token
         elif token not in ("(", "@extschema@.", "INOUT", "VARIADIC"):
             parameters[-1].append(token)
-    position = 0 if text.startswith("DROP") else 1
+    position = 0 if text.startswith(("DROP", "COMMENT")) else 1
     return ", ".join(words[position] for words in parameters if words and words[0] != "OUT")
 
 

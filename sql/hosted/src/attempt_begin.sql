@@ -283,18 +283,19 @@ DECLARE
     result @extschema@.idempotency_attempt;
 BEGIN
     IF idempotency_has_access('operate') THEN
-        RETURN QUERY SELECT * FROM idempotency_attempt_for_operate($1, $2, $3);
+        RETURN QUERY SELECT * FROM idempotency_attempt_for_operate(scope, operation, request_key);
     ELSIF idempotency_has_access('use') THEN
-        FOR result IN SELECT * FROM idempotency_attempt_for_use($1, $2, $3) LOOP
+        FOR result IN SELECT * FROM idempotency_attempt_for_use(scope, operation, request_key) LOOP
             IF idempotency_has_access('support') THEN
-                result.request := (SELECT a.request FROM idempotency_attempt_for_support($1, $2, $3) AS a);
+                result.request := (SELECT a.request
+                                     FROM idempotency_attempt_for_support(scope, operation, request_key) AS a);
             END IF;
             RETURN NEXT result;
         END LOOP;
     ELSIF idempotency_has_access('support') THEN
-        RETURN QUERY SELECT * FROM idempotency_attempt_for_support($1, $2, $3);
+        RETURN QUERY SELECT * FROM idempotency_attempt_for_support(scope, operation, request_key);
     ELSE
-        RETURN QUERY SELECT * FROM idempotency_attempt_for_read($1, $2, $3);
+        RETURN QUERY SELECT * FROM idempotency_attempt_for_read(scope, operation, request_key);
     END IF;
 END $$;
 

@@ -1,0 +1,46 @@
+"""Give the SQL edition's public routines their comments, and make them independent of their arguments' collation."""
+
+import re
+from dataclasses import replace
+
+from statements import Statement, argument_types, split, tokens
+
+COMMENT = re.compile(r"COMMENT ON (FUNCTION|PROCEDURE) @extschema@\.(\w+)")
+# This edition has no grants for single scopes.
+SCOPE_ERROR = re.compile("scope not granted|no scope granted")
+# The text before a PL/pgSQL function's declarations, the declarations, and the rest.
+PLPGSQL = re.compile(r"(.*?\nLANGUAGE plpgsql .*?\$\w*\$\n(?:#variable_conflict \w+\n)?)(.*?)(\bBEGIN\n.*)", re.DOTALL)
+TEXT = r"(?:pg_catalog\.)?(text(?:\[\])?)"
+COLLATE = 'COLLATE pg_catalog."default"'
+
+
+def comments(script: str) -> dict[str, Statement]:
+    """Return the last COMMENT of each routine by its identity, unless it marks the routine as internal."""
+    result = {}
+    for text in split(script):
+        if (head := COMMENT.match(text)) and not (literal := tokens(text)[-1]).startswith("'Internal"):
+            kind, name = head.groups()
+            literal = SCOPE_ERROR.sub("not granted", literal)
+            signature = f"{name}({argument_types(text)})"
+            identity = f"{kind} {signature}"
+            result[identity] = Statement(name, identity, f"COMMENT ON {kind} @extschema@.{signature} IS {literal}")
+    return result
+
+
+def with_default_collation(routine: Statement) -> Statement:
+    """Hide each text parameter of a PL/pgSQL function behind a variable that has the default collation.
+
+    PL/pgSQL gives all parameters and variables the collation of the call's arguments. That would conflict with the
+    collation "C" of the tables, and could make different keys equal.
+    """
+    if not (parts := PLPGSQL.fullmatch(routine.text)):
+        return routine
+    head, declarations, body = parts.groups()
+    copies = "".join(
+        f"    {name} pg_catalog.{type_name} {COLLATE} := {routine.subject}.{name};\n"
+        for name, type_name in re.findall(rf"[(,]\s*(\w+) {TEXT}", head.partition("RETURNS")[0])
+    )
+    if not copies:
+        return routine
+    declarations = re.sub(rf"(?m)^    \w+ (CONSTANT )?{TEXT}", rf"\g<0> {COLLATE}", declarations)
+    return replace(routine, text=f"{head}DECLARE\n{copies}{declarations}{body}")
