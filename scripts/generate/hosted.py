@@ -13,7 +13,16 @@ from pathlib import Path
 import errors
 import limits
 import public
-from statements import SourceError, Statement, current_version, install_script, parse, split, without_comments
+from statements import (
+    SourceError,
+    Statement,
+    current_version,
+    install_script,
+    last_release,
+    parse,
+    split,
+    without_comments,
+)
 
 SOURCES = "sql/hosted/src"
 INSTALLER = "install.sql"
@@ -29,6 +38,9 @@ SHARED = """
     idempotency_attempt_events idempotency_metrics verify_idempotency find_recoverable_attempts
     reset_request
 """.split()
+
+# The functions, such as "FUNCTION f(text)", that a security fix removes although the previous release calls them.
+REMOVED_FOR_SECURITY: set[str] = set()
 
 # A plan that was cached while a table was empty would keep scanning it, hence enable_seqscan.
 # Before PostgreSQL 18 that setting inflates the cost of unavoidable scans, which triggers JIT.
@@ -178,9 +190,23 @@ def require_portable_literals(script: str) -> None:
             raise SourceError(f"in the SQL edition, a literal with a backslash must start with E: {line.strip()}")
 
 
+def require_called_functions(root: Path, statements: list[Statement]) -> None:
+    """A call that waits for an update resumes in its old body, so the functions that it calls must still exist."""
+    release = last_release(root)
+    script = (root / f"tests/upgrade/{release}/hosted.sql").read_text(encoding="utf-8")
+    released = re.findall(r"(?s)\['(\w+ (\w+)[^']*)', \$definition\$(.*?)\$definition\$", script)
+    accounted_for = {statement.identity for statement in statements} | REMOVED_FOR_SECURITY
+    for identity, name, _ in released:
+        if identity.startswith("FUNCTION ") and identity not in accounted_for:
+            if any(caller != identity and re.search(rf"\b{name}\b", text) for caller, _, text in released):
+                raise SourceError(f"the SQL edition of {release} calls {identity}: keep it for one more release, "
+                                  "and give its replacement another name")
+
+
 def generate(root: Path) -> tuple[str, str]:
     """Return the path and the text of the installable file."""
     statements = list(installed_statements(root))
+    require_called_functions(root, statements)
     definitions = ",\n\n".join(f"['{s.identity}', $definition$\n{escape(s.text)}\n$definition$]" for s in statements)
     script = (root / SOURCES / INSTALLER).read_text(encoding="utf-8").replace("@definitions@", definitions)
     script = script.replace("@as_owner@", AS_OWNER).replace("@version@", current_version(root))

@@ -35,6 +35,12 @@ def current_version(root: Path) -> str:
     return str(re.findall(r'^version = "(.*)"', manifest, re.MULTILINE)[0])
 
 
+def last_release(root: Path) -> str:
+    """Return the newest frozen version."""
+    versions = [path.parent.name for path in root.glob("tests/upgrade/*/idempotency--*.sql")]
+    return max(versions, key=lambda version: [int(part) for part in version.split(".")])
+
+
 def install_script(root: Path) -> str:
     """Return the extension's install script: the files that src/sql.rs lists, in that order."""
     names = re.findall(r'"\.\./(sql/.*\.sql)"', (root / "src/sql.rs").read_text(encoding="utf-8"))

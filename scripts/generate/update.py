@@ -10,7 +10,17 @@ from collections.abc import Iterable
 from pathlib import Path
 
 import calls
-from statements import SourceError, Statement, current_version, install_script, parse, split, tokens, without_comments
+from statements import (
+    SourceError,
+    Statement,
+    current_version,
+    install_script,
+    last_release,
+    parse,
+    split,
+    tokens,
+    without_comments,
+)
 
 FRAME = "sql/update/frame.sql"
 STEPS = "sql/update/steps.sql"
@@ -81,12 +91,6 @@ def difference(old: list[Statement], new: list[Statement], covered: set[str]) ->
     if stale := sorted(covered - underived):
         raise SourceError(f"{STEPS} covers what has not changed or is derived; remove {', '.join(stale)}")
     return derived
-
-
-def last_release(root: Path) -> str:
-    """Return the newest frozen version."""
-    versions = [path.parent.name for path in root.glob("tests/upgrade/*/idempotency--*.sql")]
-    return max(versions, key=lambda version: [int(part) for part in version.split(".")])
 
 
 def array_elements(commands: Iterable[str]) -> str:

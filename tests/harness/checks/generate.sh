@@ -27,6 +27,7 @@ SQL
 cp released.sql sql/part.sql
 mkdir -p tests/upgrade/9.9.0
 sed -n 's/.*"\.\.\/\(sql\/.*\.sql\)".*/\1/p' src/sql.rs | xargs cat >tests/upgrade/9.9.0/idempotency--9.9.0.sql
+cp sql/hosted/idempotency.sql tests/upgrade/9.9.0/hosted.sql
 SCRIPT=sql/idempotency--9.9.0--9.10.0.sql
 
 generate() { python3 -B "$ROOT/scripts/generate" --root . "$@" 2>&1; }
@@ -80,3 +81,18 @@ check '  after checking the table' 1 "$(grep -cF "('@extschema@.t', true, '{{a,i
 check_match 'a step without a change' 'remove TABLE t$' "$(after '')"
 steps 'DROP FUNCTION @extschema@.f(int4, text[]);'
 check 'a dropped function is created again' 'CREATE FUNCTION f|COMMENT ON FUNCTION f' "$(after 's/abs(1)/2/')"
+
+# edition BODY...: adds the functions f1, f2 and so on to the SQL edition, and prints the generator's error.
+edition() {
+    local n=0 body
+    for body in "$@"; do
+        echo "CREATE FUNCTION @extschema@.f$((++n))() RETURNS text RETURN $body;"
+    done >sql/hosted/src/part.sql
+    generate || true
+}
+check_match 'a line comment in a literal' 'comment marker' "$(edition "'a -- b'")"
+check_match 'a block comment in a literal' 'comment marker' "$(edition "'/items/*'")"
+edition 'f2()' 2 3
+cp sql/hosted/idempotency.sql tests/upgrade/9.9.0/hosted.sql
+check_match 'a function that the previous release calls must stay' 'calls FUNCTION f2\(\): keep it' "$(edition 1)"
+check 'any other can be removed' '' "$(edition 1 2)"
