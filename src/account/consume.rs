@@ -1,8 +1,8 @@
 //! `consume_once`: credits a message's amount to an account, at most once per subscriber and message ID.
 
-use crate::account::{move_balance, require_positive};
+use crate::account::{move_balance, positive};
 use crate::balance::Direction;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::identity::{self, Identity, Operation, RecordTable};
 use crate::once::{arguments, once, permission, Effect, KeyedCall, OnceResult};
 use crate::pg::call::FunctionCall;
@@ -75,7 +75,7 @@ pub fn check_consumption<'a>(
         subscriber: identity::check_name("subscriber", subscriber)?,
         message_id: identity::require("message_id", message_id)?,
         account_id: identity::require("account_id", account_id)?,
-        amount: require_positive(amount)?,
+        amount: positive(amount).ok_or(Error::CreditAmount)?,
     })
 }
 

@@ -1,6 +1,6 @@
 //! `debit_once` and `debit_request`: subtract an amount from an account's balance, at most once per request key.
 
-use crate::account::{move_balance, require_positive};
+use crate::account::{move_balance, positive};
 use crate::balance::Direction;
 use crate::contract::Contract;
 use crate::error::{Error, Result};
@@ -126,7 +126,7 @@ pub fn check_debit(
         .filter(|key| !key.bytes().is_empty())
         .ok_or(Error::KeyAndAmount)?;
     Ok(DebitArguments {
-        amount: require_positive(amount)?,
+        amount: positive(amount).ok_or(Error::KeyAndAmount)?,
         request_key: identity::check_length("request_key", request_key, DEFAULT_KEY_BYTES)?,
         account_id: identity::require("account_id", account_id)?,
     })

@@ -10,10 +10,8 @@ use crate::store::Store;
 pub mod consume;
 pub mod debit;
 
-fn require_positive(amount: Option<i64>) -> Result<i64> {
-    amount
-        .filter(|&amount| amount > 0)
-        .ok_or(Error::KeyAndAmount)
+fn positive(amount: Option<i64>) -> Option<i64> {
+    amount.filter(|&amount| amount > 0)
 }
 
 /// Debits or credits an account, and returns the new balance. Fails if the account is missing or hidden, the balance is

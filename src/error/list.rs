@@ -3,6 +3,7 @@
 errors! {
     variants {
         KeyAndAmount = "22023", "idempotency_invalid_argument", "key and positive amount required", "", "Pass a key that is not empty and an amount of at least 1.";
+        CreditAmount = "22023", "idempotency_invalid_argument", "key and positive amount required", "", "Pass an amount of at least 1.";
         MalformedOperation = "22023", "idempotency_invalid_argument", "operation must be a name and a version, as in place-order:v1", "", "A name has lower-case letters, digits, dots, dashes and underscores, and begins with a letter or digit.";
         ScopeOfDebit = "22023", "idempotency_invalid_argument", "the scope of a debit must be an account's id", "", "Pass the id in digits, as account_id::text.";
         KeyOfCredit = "22023", "idempotency_invalid_argument", "request_key must be a UUID for operation \"consume:v1\"", "", "Pass the id as message_id::text.";

@@ -126,7 +126,7 @@ BEGIN
         PERFORM idempotency_check_name('subscriber', subscriber), idempotency_require('message_id', message_id),
                 idempotency_require('account_id', account_id);
         IF amount IS NULL OR amount <= 0 THEN
-            PERFORM idempotency_key_error(subscriber, 'consume:v1', message_id::text, 'key_and_amount');
+            PERFORM idempotency_key_error(subscriber, 'consume:v1', message_id::text, 'credit_amount');
         ELSIF idempotency_is_running(subscriber, 'consume:v1', message_id::text) THEN
             PERFORM idempotency_error('own_effect');
         END IF;

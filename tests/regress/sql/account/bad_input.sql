@@ -82,3 +82,8 @@ SELECT * FROM t.store();
 SELECT debit_once(1, 'k', 100);
 SELECT consume_once('s', '00000000-0000-0000-0000-000000000001', 1, 50);
 SELECT * FROM t.store();
+
+-- consume_once takes no key, so its hint names only the amount.
+\set VERBOSITY default
+\set SHOW_CONTEXT never
+SELECT consume_once('s', '00000000-0000-0000-0000-000000000001', 1, 0);
