@@ -15,7 +15,8 @@ for library in common setup server cluster build; do
 done
 
 choose_servers "$@"
-set -- "${REST[@]}"
+# In the bash 3.2 of macOS, an empty array counts as unset.
+set -- ${REST[@]+"${REST[@]}"}
 [ ${#VERSIONS[@]} -eq 1 ] || die "choose one version"
 
 # The directory name is stable, so that later calls find the server.
@@ -23,7 +24,7 @@ kept_server() { printf '/tmp/idem.shell.%s.%s\n' "$(printf '%s' "$ROOT" | cksum 
 
 # adopt FOLDER: makes the functions in cluster.sh use the cluster in FOLDER.
 adopt() {
-    if [ -L "$1" ] || [ "$(stat -c %u "$1")" != "$(as_server_user id -u)" ]; then
+    if [ -L "$1" ] || ! as_server_user test -O "$1"; then
         die "$1 is owned by another user"
     fi
     CLUSTER=$1

@@ -4,12 +4,11 @@
 # so on), and an empty database (PGDATABASE).
 set -euo pipefail
 
-CHECKS=0
 PSQL_SHOW=("$PSQL" -X -q -v VERBOSITY=verbose -P null=NULL -P pager=off)
 WORK=$(mktemp -d)
 trap 'rm -rf "$WORK"' EXIT
 
-tell() { printf '\n-- %s\n' "$1"; }
+tell() { echo && printf -- '-- %s\n' "$@"; }
 
 # run STATEMENT: prints the statement and its result, without the LOCATION line of an error. Sets RESULT to the result.
 run() {
@@ -24,10 +23,7 @@ rows() { sed -e '1,/^-[-+]*$/d' -e '/^([0-9]* rows*)$/d' | sed -e 's/^ *//' -e '
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/../harness/assertions.sh"
 # The transcript shows the results, so a successful check prints nothing.
-expect() {
-    CHECKS=$((CHECKS + 1))
-    [ "$2" = "$3" ] || assertion_failed "$@" >&2
-}
+expect() { [ "$2" = "$3" ] || assertion_failed "$@" >&2; }
 returns() { # STATEMENT ROWS
     run "$1"
     expect "$1" "$2" "$(rows <<<"$RESULT")"
@@ -41,27 +37,29 @@ does() { # STATEMENT, which must print nothing
     expect "$1" "" "$RESULT"
 }
 
-tell "The extension, and two accounts."
+tell "Create the extension and two accounts."
 does "CREATE EXTENSION idempotency;"
 does "INSERT INTO account (account_id, balance) VALUES (1, 1000), (2, 50);"
 
-tell "A debit, then the same call again, as a client that never saw the answer would send it."
+tell "Debit 100 from account 1. The client has chosen the key 'checkout-42' for this request."
 returns "SELECT debit_once(1, 'checkout-42', 100);" '{"balance": 900}'
+tell "Suppose that the response was lost, and the client retries with the same key." \
+    "The retry is a replay: it returns the stored response."
 returns "SELECT debit_once(1, 'checkout-42', 100);" '{"balance": 900}'
-tell "It was debited once."
+tell "The account was debited only once."
 returns "SELECT balance FROM account WHERE account_id = 1;" '900'
-tell "debit_request says which answer is the stored one."
+tell "debit_request is like debit_once, but also reports whether the call was a replay."
 returns "SELECT state, replayed, response FROM debit_request(1, 'checkout-42', 100);" \
     'completed|t|{"balance": 900}'
 
-tell "The same key with another amount is a mistake of the client's, and refused."
+tell "The same key with another amount is a different request, so it is rejected."
 rejected "SELECT debit_once(1, 'checkout-42', 101);" 22023 \
     'idempotency key reused with different request'
 
-tell "Too much for account 2. Nothing is kept of a failed call: its key is still free ..."
+tell "Account 2 has only 50, so this debit fails. The error rolls back the key too."
 rejected "SELECT debit_once(2, 'checkout-43', 80);" P0001 'insufficient balance'
 returns "SELECT count(*) FROM request_result WHERE request_key = 'checkout-43';" '0'
-tell "... so that the same call works once there is money."
+tell "After a deposit, a retry with the same key succeeds."
 does "UPDATE account SET balance = balance + 100 WHERE account_id = 2;"
 returns "SELECT debit_once(2, 'checkout-43', 80);" '{"balance": 70}'
 
@@ -69,52 +67,57 @@ returns "SELECT debit_once(2, 'checkout-43', 80);" '{"balance": 70}'
 
 CALL="SELECT debit_once(2, 'checkout-44', 30);"
 
-tell "Two retries at the same moment. Session A has debited and has not committed yet."
-coproc A { PGAPPNAME=A "${PSQL_SHOW[@]}" 2>&1; }
+tell "A retry can arrive while the first call is still running." \
+    "Session A debits 30, and leaves its transaction open."
+# Named pipes, because the bash 3.2 of macOS has no coproc.
+mkfifo "$WORK/to_a" "$WORK/from_a"
+PGAPPNAME=A "${PSQL_SHOW[@]}" <"$WORK/to_a" >"$WORK/from_a" 2>&1 &
+exec 3>"$WORK/to_a" 4<"$WORK/from_a"
 in_a() { # STATEMENT: runs it in session A, and sets RESULT.
     local line
     printf 'A: demo=# %s\n' "$1"
-    printf '%s\n\\echo @@\n' "$1" >&"${A[1]}"
+    printf '%s\n\\echo @@\n' "$1" >&3
     RESULT=""
-    while IFS= read -r -t 30 line <&"${A[0]}"; do
+    while IFS= read -r -t 30 line <&4; do
         [ "$line" = @@ ] && return
         if [ -n "$line" ]; then printf 'A: %s\n' "$line"; fi
         RESULT+=$line$'\n'
     done
-    expect "session A answers: $1" "an answer" "none in 30 seconds"
+    expect "session A runs: $1" "a result" "none in 30 seconds"
 }
 in_a "BEGIN;"
 in_a "$CALL"
 expect "A: $CALL" '{"balance": 40}' "$(rows <<<"$RESULT" | head -n 1)"
 
-tell "Session B sends the same. It waits: who was first is not settled before A ends."
+tell "Session B sends the same request. It waits, because A's transaction holds the key."
 printf 'B: demo=# %s\n' "$CALL"
 PGAPPNAME=B "${PSQL_SHOW[@]}" -c "$CALL" >"$WORK/b" 2>&1 &
 B=$!
 WAITING="SELECT count(*) FROM pg_stat_activity WHERE application_name = 'B' AND wait_event_type = 'Lock'"
-for _ in $(seq 300); do
-    GOT=$("$PSQL" -X -A -t -c "$WAITING")
-    [ "$GOT" = 1 ] && break
-    sleep 0.1
-done
-expect "session B waits for A" 1 "$GOT"
+wait_for 1 "$PSQL" -X -A -t -c "$WAITING"
 
-tell "A commits, and B answers what A answered."
+tell "A commits the debit together with its key. B then returns the response that A stored."
 in_a "COMMIT;"
 wait "$B" || true
 sed 's/^/B: /' "$WORK/b" | grep -v '^B: $'
 expect "B: $CALL" '{"balance": 40}' "$(rows <"$WORK/b")"
-printf '\\q\n' >&"${A[1]}"
-tell "One effect of the two."
+printf '\\q\n' >&3
+tell "Two sessions sent the request, but the account was debited only once."
 returns "SELECT balance FROM account WHERE account_id = 2;" '40'
 
 # ---- messages -----------------------------------------------------------------------------------
 
 MESSAGE="SELECT consume_once('billing', '0f9d1a52-6c1e-4b7a-9e0d-3a5b8c7d6e4f', 1, 50);"
 
-tell "A message that credits account 1, and its redelivery, which changes nothing."
+tell "A message broker can deliver a message twice. consume_once credits the account for" \
+    "the first delivery. For a redelivery, it changes nothing and returns NULL."
 returns "$MESSAGE" '950'
 returns "$MESSAGE" 'NULL'
 returns "SELECT account_id, balance FROM account ORDER BY account_id;" $'1|950\n2|40'
 
-printf '\nDone: each of the %d answers above was checked.\n' "$CHECKS"
+cat <<'TEXT'
+
+Next, run 'make shell' to open psql on a temporary server that has the extension.
+There, follow "How it works" in README.md to protect your own tables in the same way.
+To protect an HTTP route instead, follow docs/quick-start.md.
+TEXT
