@@ -28,7 +28,7 @@ BENCH = $(if $(SECONDS),--seconds '$(SECONDS)') $(if $(ROUNDS),--rounds '$(ROUND
 WHICH = $(if $(PG_CONFIG),--pg-config '$(PG_CONFIG)',$(if $(PG),--pg '$(PG)'))
 PYTEST = scripts/pytest.sh $(WHICH) $(if $(value ONLY),--only '$(value ONLY)')
 
-.PHONY: help demo docs generate test clients shell bench stress all package install uninstall installcheck deb image clean
+.PHONY: help demo docs generate test lint clients shell bench stress all package install uninstall installcheck deb image clean
 
 all: package
 
@@ -44,6 +44,7 @@ help:
 	@echo 'make docs           build the manual as a site in target/site/html; needs no Rust or server'
 	@echo 'make generate       write the derived files: limits, errors, the SQL edition and the update script'
 	@echo 'make test           run the quick tests; TIER=long runs the rest; PG=15|16|17|18|19|all, ONLY=pattern'
+	@echo 'make lint           run the linters and type checkers of the extension, the scripts and the packages'
 	@echo 'make clients        test drivers in ten languages, installing any missing languages'
 	@echo 'make shell          open psql on a temporary server that keeps running; END=1 removes it'
 	@echo 'make bench          compare performance with hand-written SQL; SECONDS=, ROUNDS=, LONG=1'
@@ -61,6 +62,9 @@ generate:
 
 test:
 	@$(PYTEST) $(if $(ACCEPT),--accept) --tier '$(or $(TIER),$(if $(value ONLY),,quick))'
+
+lint:
+	@$(PYTEST) -m 'lint or lint_scripts or package_lint'
 
 clients:
 	@CLIENTS=all $(PYTEST) --tier clients

@@ -41,6 +41,8 @@ class Report:
             for tier in chosen_tiers(self.config) - tiers:
                 write(f"FAILED: the tier {tier} ran nothing")
                 counts["failed"] += 1
+        if option.tier == "quick":
+            write("These were the quick tests. For the linters: make lint. For all other tests: make test TIER=long")
         write(f"{counts['passed']} passed, {counts['failed']} failed, {counts['skipped']} skipped")
         if counts["failed"] or not counts["passed"]:
             session.exitstatus = session.exitstatus or pytest.ExitCode.TESTS_FAILED

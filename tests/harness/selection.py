@@ -12,10 +12,12 @@ import pytest
 from harness.shell import ROOT, bash
 
 # Each tier is a marker. The first tests of the tiers start in this order, so that slow builds overlap.
-QUICK = "pgtest stress lint harness regress regress_spi isolation isolation_spi hosted docs demo".split()
-SLOW = "rust conformance typescript site package python recipes clients upgrade life".split()
-SLOW += "lint_scripts migrations quick_start stress_tests release cluster".split()
-TIERS = SLOW + QUICK
+TIERS = """rust conformance typescript site package python recipes clients upgrade life lint_scripts migrations
+    quick_start stress_tests release cluster pgtest stress lint harness regress regress_spi isolation isolation_spi
+    hosted docs demo""".split()
+# The group "quick" has these tiers and the tests marked quick. It needs one build. The group "long" has all the rest.
+QUICK = ["regress", "isolation", "demo"]
+GROUPS = {"quick": QUICK, "long": [tier for tier in TIERS if tier not in QUICK]}
 LONG = os.environ.get("LONG") == "1"
 
 
@@ -46,7 +48,7 @@ def pytest_xdist_auto_num_workers() -> int:
 
 
 def chosen_tiers(config: pytest.Config) -> set[str]:
-    return {tier for word in config.option.tier.split() for tier in {"quick": QUICK, "long": SLOW}.get(word, [word])}
+    return {tier for word in config.option.tier.split() for tier in GROUPS.get(word, [word])}
 
 
 def server_options(config: pytest.Config) -> list[str]:
@@ -85,11 +87,12 @@ def describe(item: pytest.Item) -> tuple[str, str, int | None]:
 
 def is_selected(item: pytest.Item) -> bool:
     tier, name, major = describe(item)
-    if tier not in (chosen_tiers(item.config) or TIERS):
+    markers = {marker.name for marker in item.iter_markers()}
+    group = "quick" if tier in QUICK or "quick" in markers else "long"
+    if not {tier, group}.intersection(item.config.option.tier.split() or GROUPS):
         return False
     if only := item.config.option.only:
         return any(re.search(only, text) for text in (name, name.rpartition("/")[2]))
-    markers = {marker.name for marker in item.iter_markers()}
     majors = versions(item.config)
     usual = (None, majors[0], majors[-1] if "oldest_version" in markers else None)
     is_on_its_version = major in usual or bool(markers & {"every_version", "one_version"})

@@ -2,7 +2,7 @@
 
 import pytest
 
-pytestmark = pytest.mark.hosted
+pytestmark = [pytest.mark.hosted, pytest.mark.quick]
 
 SET_UP = """sql -c 'CREATE SCHEMA idempotency' -c 'CREATE TABLE public.orders (item text)' \
                 -c 'SET search_path = idempotency' -f sql/hosted/idempotency.sql"""

@@ -45,10 +45,12 @@ class TestPython:
     def test_suite(self, sh, database, name):
         sh.run(f"cd clients/python; in_python {PYTHON[name]}", EDITION=name.partition("/")[0], expect=r"\d passed")
 
+    @pytest.mark.package_lint
     def test_checks(self, sh):
         for command in "ruff check --no-cache", "ruff format --check --no-cache", 'mypy --cache-dir "$WEB/mypy"':
             sh.run(f"cd clients/python; in_python python {command}")
 
+    @pytest.mark.package_lint
     def test_layers(self, sh):
         command = 'PYTHONPATH=src:$WEB/python python3 -B -S "$WEB/python/bin/lint-imports" --no-cache'
         sh.run(f"cd clients/python; {command}", expect=r"Contracts: [1-9]\d* kept")
@@ -75,6 +77,7 @@ class TestTypeScript:
     def test_suite(self, sh, database, name):
         sh.run(f'cd "$TYPESCRIPT"; {TYPESCRIPT[name]}', EDITION=name.partition("/")[0], expect="pass [1-9]")
 
+    @pytest.mark.package_lint
     def test_lint(self, sh):
         sh.run('cd "$TYPESCRIPT"; npm run lint')
 
@@ -94,6 +97,7 @@ class TestRust:
         sh.run(RUST_TESTS[name], expect=r"^test result: ok\. [1-9]")
 
     @pytest.mark.parametrize("name", RUST)
+    @pytest.mark.package_lint
     def test_check(self, sh, name):
         sh.run(RUST[name])
 

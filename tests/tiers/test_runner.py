@@ -24,19 +24,24 @@ def test_script(tmp_path, name):
     Shell(tmp_path).run(SCRIPTS[name], expect="1 ran")
 @pytest.mark.demo
 def test_good(): pass
+@pytest.mark.hosted
+@pytest.mark.quick
+def test_guarantee(): pass
 """
 
 
 @pytest.mark.parametrize(
     ("options", "counts", "status", "text"),
     [
-        ("", "2 passed, 3 failed, 2 skipped", 1, "To repeat: make test TIER=life ONLY='^silent$'"),
+        ("", "3 passed, 3 failed, 2 skipped", 1, "To repeat: make test TIER=life ONLY='^silent$'"),
         ("--only ^good$", "2 passed, 0 failed, 0 skipped", 0, ""),
-        ("--only ^good$ --tier quick", "1 passed, 0 failed, 0 skipped", 0, ""),
+        ("--only ^good$ --tier quick", "1 passed, 0 failed, 0 skipped", 0, "make test TIER=long"),
+        ("--only ^g --tier long", "1 passed, 0 failed, 0 skipped", 0, ""),
+        ("--tier hosted", "1 passed, 0 failed, 0 skipped", 0, ""),
         ("--only ^account/|cannot", "1 passed, 0 failed, 1 skipped", 0, "no such thing"),
         ("--only half", "0 passed, 0 failed, 1 skipped", 1, "the second part"),
         ("--only nothing", "0 passed, 0 failed, 0 skipped", 5, ""),
-        ("--tier quick", "1 passed, 10 failed, 0 skipped", 1, "the tier regress ran nothing"),
+        ("--tier quick", "2 passed, 2 failed, 0 skipped", 1, "the tier regress ran nothing"),
         ("--only (", "", 4, "not a valid regular expression"),
         ("--tier typo", "", 4, "unknown tier 'typo'"),
     ],

@@ -19,12 +19,18 @@ POOLED_CLIENTS = [f"{name}_pooled" for name in CLIENTS if re.search(r"\bplay |PO
 LIBPQ_CLIENTS = ["c", "python"]
 
 
-def on_oldest_version(tests, chosen):
-    return [pytest.param(name, marks=[pytest.mark.oldest_version] * (name in chosen)) for name in tests]
+def marked(tests, **markers):
+    """Gives each marker to the tests that it lists."""
+    for name in tests:
+        yield pytest.param(name, marks=[getattr(pytest.mark, it) for it, chosen in markers.items() if name in chosen])
+
+
+LIFE = list(marked(names("life", "*.sh"), oldest_version=LIFE_ON_OLDEST_VERSION, quick=["crash_under_load"]))
+HOSTED = list(marked(names("hosted", "*.sh"), oldest_version=["install", "fast_paths", "update"]))
 
 
 @pytest.mark.life
-@pytest.mark.parametrize("name", on_oldest_version(names("life", "*.sh"), LIFE_ON_OLDEST_VERSION))
+@pytest.mark.parametrize("name", LIFE)
 def test_life(sh, start_server, name):
     # These scripts kill backends on purpose.
     start_server(tolerated="terminated by signal 9")
@@ -32,7 +38,7 @@ def test_life(sh, start_server, name):
 
 
 @pytest.mark.hosted
-@pytest.mark.parametrize("name", on_oldest_version(names("hosted", "*.sh"), ["install", "fast_paths", "update"]))
+@pytest.mark.parametrize("name", HOSTED)
 def test_hosted(sh, database, name):
     sh.run('bash "tests/hosted/$1.sh"', name)
 

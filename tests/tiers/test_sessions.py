@@ -83,11 +83,18 @@ def test_isolation_spi(compare, name):
     compare("isolation", name, SPI_ONLY)
 
 
-BOTH = [f"regress/{name}" for name in REGRESS] + [f"isolation/{name}" for name in ISOLATION]
+def on_sql_edition():
+    """The files that tests/guarantees.md names are part of a plain 'make test'."""
+    guarantees = (ROOT / "tests/guarantees.md").read_text()
+    for kind, folder, tests in ("regress", "sql", REGRESS), ("isolation", "specs", ISOLATION):
+        for name in tests:
+            if not differs("skip", f"{kind}/{name}"):
+                is_guarantee = f"`{kind}/{folder}/{name}." in guarantees
+                yield pytest.param(f"{kind}/{name}", marks=[pytest.mark.quick] * is_guarantee)
 
 
 @pytest.mark.hosted
-@pytest.mark.parametrize("name", [name for name in BOTH if not differs("skip", name)])
+@pytest.mark.parametrize("name", list(on_sql_edition()))
 def test_sql_edition(sh, start_server, pytestconfig, major, name):
     sh.export(sh.once(f"hosted-{major}", ". tests/hosted/lib/installation.sh; declare -p INSTALLATION"))
     start_server(pg_config=sh.env["INSTALLATION"], shared=True, template=True)
