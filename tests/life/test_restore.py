@@ -11,10 +11,11 @@ pytestmark = [pytest.mark.life, pytest.mark.oldest_version]
 
 PAGE = read(ROOT / "docs/backup.md")
 PREPARE = "Create the extension as its owner"
+ONE_ROLE = "If one role owns everything"
 CREATE_DATABASE = "createdb -T template0 -O shop_owner restored"
 EXTENSION = "CREATE EXTENSION idempotency SCHEMA idempotency"
 SQL_EDITION = f"\\i '{ROOT}/sql/hosted/idempotency.sql'"
-# The many accounts load slowly, so that a parallel restore in one step would load the other tables first.
+# The many accounts load slowly, so that a parallel restore loads the other tables first.
 CONTENTS = """
     INSERT INTO account SELECT n, 1000 FROM generate_series(50000, 1, -1) AS n;
     CREATE TABLE public.account_name (account_id bigint REFERENCES account);
@@ -100,8 +101,18 @@ def in_parallel(shop: Shop) -> None:
 
 
 def by_owner(shop: Shop) -> None:
-    shop.run(CREATE_DATABASE)
-    shop.follow("Restore without a superuser")
+    shop.run(f"sql -c 'ALTER ROLE shop_owner CREATEDB'; PGUSER=shop_owner\n{commands(ONE_ROLE)}")
+
+
+def with_role(shop: Shop) -> None:
+    shop.follow(ONE_ROLE)
+
+
+def without_roles(shop: Shop) -> None:
+    shop.run("sql -c 'DROP ROLE new_owner'")
+    shop.run(commands("Restore"))
+    assert shop.query("new_owner", "SELECT 1", "shop") == "1"
+    by_superuser(shop)
 
 
 def with_repair(shop: Shop) -> None:
@@ -110,7 +121,7 @@ def with_repair(shop: Shop) -> None:
     shop.follow("Repair a plain restore")
 
 
-@pytest.mark.parametrize("restore", [by_superuser, in_parallel, by_owner, with_repair])
+@pytest.mark.parametrize("restore", [without_roles, in_parallel, with_role, by_owner, with_repair])
 def test_restore(shop: Shop, restore: Callable[[Shop], None]) -> None:
     shop.create(EXTENSION)
     restore(shop)
@@ -145,6 +156,8 @@ def test_restore_after_a_change_of_owner(shop: Shop) -> None:
     by_superuser(shop)
     change = "REASSIGN OWNED BY shop_owner TO new_owner; SELECT idempotency_set_owner('new_owner')"
     assert shop.query("postgres", change) == ""
+    # As docs/permissions.md warns, the old owner's other database is transferred too.
+    assert shop.query("postgres", "SELECT datdba::regrole FROM pg_database WHERE datname = 'shop'") == "new_owner"
     shop.dump_the_restored_database()
     shop.run("createdb -T template0 -O new_owner restored; pg_restore -U new_owner -d restored -1 shop.dump")
     shop.check("new_owner")
