@@ -57,3 +57,9 @@ def test_schema_choice_of_an_update(tenant):
         "f",
         "f",
     ]
+
+
+def test_schema_choice_warns_of_keys_in_public(tenant):
+    assert tenant("-f", FILE) == ""
+    assert "WARNING" in tenant("-c", named("idempotency"), "-f", FILE)
+    assert tenant("-c", named("idempotency"), "-f", FILE) == ""

@@ -9,3 +9,7 @@ COMMENT ON FUNCTION @extschema@.grant_idempotency(regrole, text, text[], text) I
 COMMENT ON FUNCTION @extschema@.idempotency_sync_grants() IS
     'Completes the privileges of each role that has an access level, and revokes accidental privileges, such as those '
     'of GRANT EXECUTE ON ALL FUNCTIONS. Errors: 42501 not the owner';
+
+COMMENT ON FUNCTION @extschema@.configure_operation(text, jsonb) IS
+    'Creates the contract of an operation or changes the named settings; JSON null resets a setting to its default. '
+    'Errors: 0A000 a setting that this edition lacks, 22023 unknown setting or invalid value, 42501 not the owner';
