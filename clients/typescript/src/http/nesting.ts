@@ -64,8 +64,8 @@ const DEFAULTS: Partial<Options> = {
 export function checkNested(outer: Options, inner: Options, routeName: string, holdsKey: boolean): string | undefined {
   const names = (Object.keys({ ...outer, ...inner }) as (keyof Options)[])
     .filter((name) => !NOT_COMPARED.includes(name) && valueOf(outer, name) !== valueOf(inner, name))
-    // If only the outer adapter requires a key, the inner one loses nothing.
-    .filter((name) => name !== 'required' || inner.required);
+    // The outer adapter's key satisfies `required`, and a request without a key reaches the inner adapter.
+    .filter((name) => name !== 'required' || (inner.required && !readSameKey(outer, inner)));
   if (!names.length) return undefined;
   const essential = names.filter((name) => isEssential(inner, name));
   if (essential.length && holdsKey) throw setupError(`${routeName}: ${ignores(essential)}`, 'two-adapters-conflict');
@@ -88,6 +88,9 @@ export const TWO_CONNECTIONS = withEntry(
     'two connections, which deadlocks once concurrent requests hold them all; exempt the route from the outer adapter',
   'two-adapters-conflict',
 );
+
+const readSameKey = (outer: Options, inner: Options): boolean =>
+  outer.keyFrom === inner.keyFrom && valueOf(outer, 'keyHeader') === valueOf(inner, 'keyHeader');
 
 function isEssential(inner: Options, name: keyof Options): boolean {
   if (ESSENTIAL.includes(name)) return true;

@@ -3,8 +3,10 @@ import type { KeyObject } from 'node:crypto';
 import type { Pool } from 'pg';
 import { isFinished, unfinishedError } from '../core/result.js';
 import type { Row } from '../database/columns.js';
+import { ConfigurationError } from '../database/errors.js';
 import { originalPool } from '../database/shared-transaction/pool.js';
 import { Key } from '../database/statements.js';
+import { withEntry } from '../support/troubleshooting.js';
 import { type Log, warn } from '../support/warnings.js';
 import { acceptable } from './encoding.js';
 import { Report } from './events.js';
@@ -70,7 +72,7 @@ export abstract class Route<Request extends object> {
     const { key } = await this.identify(incoming, new Report(this.options, this.logOf(incoming)));
     for (const inner of key ? [next, ...rest] : [next]) {
       inner.compare(this.options, incoming, Boolean(key));
-      if (key && (await inner.exempts(incoming))) throw exemptionError(nameOf(incoming));
+      if (key && (await inner.exempts(incoming, true))) throw exemptionError(nameOf(incoming));
     }
     return key ? this : next.choose(incoming, rest);
   }
@@ -87,7 +89,8 @@ export abstract class Route<Request extends object> {
       if (outer.reject) return !this.options.exempt || SAFE_METHODS.has(incoming.method);
       if (!isSame || !outer.hasTransaction) return false;
       if (!this.mayNeedKey(incoming)) return true;
-      this.warnOnce(incoming, TWO_CONNECTIONS);
+      // A request that lacks a required key gets 400 before it takes a connection.
+      if (!this.options.required || this.keyHeaderOf(incoming) !== undefined) this.warnOnce(incoming, TWO_CONNECTIONS);
       return false;
     } catch (error) {
       outer.reject?.(error as Error, outer.mayHaveActed);
@@ -99,10 +102,13 @@ export abstract class Route<Request extends object> {
   protected async isHeld(incoming: Incoming<Request>): Promise<boolean> {
     const outer = enclosingOf(incoming.request);
     if (!outer?.reject) return false;
-    if (!(await this.exempts(incoming))) return true;
-    const error = exemptionError(nameOf(incoming));
-    outer.reject(error, outer.mayHaveActed);
-    throw error;
+    try {
+      if (await this.exempts(incoming, true)) throw exemptionError(nameOf(incoming));
+      return true;
+    } catch (error) {
+      if (error instanceof ConfigurationError) outer.reject(error, outer.mayHaveActed);
+      throw error;
+    }
   }
 
   /** Returns false if it is known, without calling the application's functions, that a request needs no protection. */
@@ -138,7 +144,7 @@ export abstract class Route<Request extends object> {
     const { options } = this;
     const { keyFrom, required, schema, operation = DEFAULT_OPERATION } = options;
     const mayNeed = this.mayNeedKey(incoming);
-    const sent = !mayNeed ? undefined : keyFrom ? await options.keyFrom!(incoming.request) : this.keyHeaderOf(incoming);
+    const sent = mayNeed ? await this.sentKey(incoming) : undefined;
     const needsKey = sent != null || (mayNeed && required);
     if (!needsKey && !needsScope) return {};
     report.expect(sent != null);
@@ -164,8 +170,23 @@ export abstract class Route<Request extends object> {
     return accepted;
   }
 
-  private async exempts({ request }: Incoming<Request>): Promise<boolean> {
-    return (await this.options.exempt?.(request)) === true;
+  /** A truthy result is ambiguous: a regular expression's match means yes, but the -1 of `indexOf` means no. */
+  private async exempts(incoming: Incoming<Request>, outerHoldsKey = false): Promise<boolean> {
+    const result: unknown = await this.options.exempt?.(incoming.request);
+    if (!result || result === true) return Boolean(result);
+    const problem = withEntry(
+      `exempt returned a value of type ${typeof result}; return true or false, for example with test() or includes()`,
+      'an-option-is-rejected',
+    );
+    if (outerHoldsKey || (this.mayNeedKey(incoming) && (await this.sentKey(incoming)) != null)) {
+      throw new ConfigurationError(`${nameOf(incoming)}: ${problem}`);
+    }
+    this.warnOnce(incoming, problem);
+    return false;
+  }
+
+  private sentKey(incoming: Incoming<Request>) {
+    return this.options.keyFrom ? this.options.keyFrom(incoming.request) : this.keyHeaderOf(incoming);
   }
 
   /** Returns whether the options are the same. */

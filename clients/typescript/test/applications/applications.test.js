@@ -51,7 +51,6 @@ for (const framework of FRAMEWORKS) {
         operation: 'own:v1',
         storeBody: false,
         fingerprintSecret: 's'.repeat(32),
-        required: true,
         exempt: async () => true,
         ...(mode === 'transaction' && { pool: newPool(), scopeSetting: 'app.tenant', isolationLevel: 'serializable' }),
       };
@@ -60,6 +59,10 @@ for (const framework of FRAMEWORKS) {
         // Explicit defaults, another spelling of the header and other functions are no difference.
         '/same': { ...shared, scope: () => 'other', storeBody: true, keyHeader: 'idempotency-key', required: false },
         '/not-exempt': { ...shared, exempt: async () => false },
+        '/required': { ...shared, required: true },
+        '/required-header': { ...shared, required: true, keyHeader: 'X-Key' },
+        '/required-function': { ...shared, required: true, keyFrom: () => 'own' },
+        '/truthy': { ...shared, exempt: () => -1 },
         '/minor': { ...shared, waitTimeoutMs: 5 },
         ...Object.fromEntries(
           Object.entries(ESSENTIAL).map(([name, value]) => [`/${name}`, { ...shared, [name]: value }]),
@@ -101,13 +104,37 @@ for (const framework of FRAMEWORKS) {
         });
       }
 
-      test('only true exempts a request', async () => {
+      test('true exempts a request, and a falsy result does not', async () => {
         const { send, records } = newCustomer(application);
         scopeCalls = 0;
         assert.deepEqual([await send('/orders', exempt), await send('/orders', exempt)], ['201 ran', '201 ran']);
         assert.deepEqual([scopeCalls, await records()], [0, []]);
-        await send('/orders', { headers: { 'x-exempt': '"true"' } });
+        await send('/orders', { headers: { 'x-exempt': 'null' } });
         assert.equal(await send('/orders'), '201 replayed');
+      });
+
+      test('another truthy result of exempt fails a request with a key before the handler', async () => {
+        const { send, orders, records } = newCustomer(application);
+        const headers = { 'x-exempt': '["/secret"]' };
+        logged.length = 0;
+        for (const path of ['/orders', '/same']) assert.equal(await send(path, { headers }), '500 configuration');
+        assert.deepEqual(await records(), []);
+        assert.deepEqual([await send('/truthy'), await orders()], ['500 configuration', 0]);
+        for (const { message } of logged) assert.match(message, /exempt returned a value of type (object|number);/);
+        for (let tries = 0; tries < 2; tries++) assert.equal(await send('/orders', { headers, key: '' }), '201 ran');
+        assert.equal(logged.filter(({ name }) => name === 'IdempotencyWarning').length, 1);
+      });
+
+      test('an inner adapter can require the key that the outer one reads, but no other key', async () => {
+        const { send, orders } = newCustomer(application);
+        logged.length = 0;
+        const responses = [await send('/required'), await send('/required'), await send('/required', { key: '' })];
+        assert.deepEqual([responses, logged], [['201 ran', '201 replayed', '400 invalid_key'], []]);
+        for (const key of ['header', 'function']) {
+          assert.equal(await send(`/required-${key}`, { key }), '500 configuration');
+          assert.match(logged.at(-1).message, /ignore its required;/);
+        }
+        assert.equal(await orders(), 1);
       });
 
       for (const own of MODES) {
@@ -166,10 +193,9 @@ for (const framework of FRAMEWORKS) {
       test('without a key, the inner adapter works alone, and a difference is logged', async () => {
         const { send, orders } = newCustomer(application);
         logged.length = 0;
-        assert.equal(await send('/required', { key: '' }), '400 invalid_key');
         for (const path of ['/mode', '/operation']) assert.equal(await send(path, { key: '' }), '201 ran');
         assert.equal(await orders(), 2);
-        for (const name of ['required', 'mode', 'operation']) {
+        for (const name of ['mode', 'operation']) {
           assert.equal(warnings(`/${name}`).filter((message) => message.includes(`ignore its ${name};`)).length, 1);
         }
       });
