@@ -4,6 +4,7 @@ export type { Row } from './database/columns.js';
 export type { Query } from './database/connection.js';
 export type { Database, Driver } from './database/driver.js';
 export * from './database/errors.js';
+export { prismaExtension, prismaPool } from './database/shared-transaction/prisma-pool.js';
 export { installSql } from './core/install.js';
 export { once } from './core/once.js';
 export type { Options } from './core/options.js';

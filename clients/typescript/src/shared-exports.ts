@@ -3,4 +3,4 @@ export { drainAttempts } from './core/drain.js';
 export { attemptOf, type RouteAttempt } from './attempt/claim.js';
 export { afterCommit, transactionOf } from './http/transaction-of.js';
 export { type OutcomeEvent, type RequestOutcome, UNPROTECTED } from './http/options.js';
-export { transactionalPool, typeormPool } from './legacy/transactional-pool.js';
+export { transactionalPool, typeormPool } from './database/shared-transaction/transactional-pool.js';

@@ -287,5 +287,5 @@ test('a route without a mode is reported when it is declared', (t) => {
   new nestjs.IdempotencyInterceptor({ pool, scope: randomUUID });
   assert.equal(mock.callCount(), 2);
   assert.match(String(mock.calls[0].arguments[0]), /^IdempotencyWarning: .*without a mode/);
-  assert.match(String(mock.calls[0].arguments[0]), /http\.md#choose-a-mode.*'transaction'.*reconcile: false.*money/);
+  assert.match(String(mock.calls[0].arguments[0]), /'transaction'.*#check-your-handlers.*'attempt' only if/);
 });

@@ -49,11 +49,23 @@ export function toDriver<Tx>(database: Database<Tx>): Driver<Tx> {
     const driver: Driver<ClientBase> = { transaction: (work) => transact(database, (tx, query) => work(tx, query)) };
     return driver as Driver<Tx>;
   }
-  if (hasMember(database, 'transaction') && !hasMember(database, 'dialect')) return database as Driver<Tx>;
+  if (hasMember(database, 'transaction') && !hasMember(database, 'dialect')) return checked(database as Driver<Tx>);
   throw new TypeError(
     'database must be a node-postgres pool or client, a Prisma client, fromDrizzle(db), or a Driver for another ORM',
   );
 }
+
+/** The clients of Prisma 8 and other ORMs also have a method named `transaction`. */
+const checked = <Tx>(driver: Driver<Tx>): Driver<Tx> => ({
+  transaction: (work) =>
+    driver.transaction(async (tx, query) => {
+      if (typeof query === 'function') return work(tx, query);
+      throw new TypeError(
+        'database is not a Driver, because its transaction() passes no query function, and Prisma 8 is not supported; ' +
+          'pass a node-postgres pool, a Prisma 6 or 7 client, or a Driver (docs/typescript.md#other-database-libraries)',
+      );
+    }),
+});
 
 const TESTING = "SELECT nullif(current_setting('idempotency.transactional_tests', true), '')::boolean::text AS testing";
 

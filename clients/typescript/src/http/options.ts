@@ -76,10 +76,9 @@ export interface RouteOptions<Request> {
    */
   scope: (request: Request) => Scope | Promise<Scope>;
   /**
-   * `transaction` runs the handler exactly once, in the transaction that stores the key; use it if the handler only
-   * writes through that transaction. `attempt` runs it unchanged and at most once. If it uses its own pool, or sends
-   * mail or jobs, use `attempt` with an `operation` whose contract has `reconcile: false`. If it moves money, use
-   * `attempt` with its own operation and a recovery job.
+   * `transaction` runs the handler exactly once, in the transaction that stores the key. Use it for the application,
+   * after checking the handlers as docs/http.md#check-your-handlers describes. `attempt` runs the handler unchanged and
+   * at most once. Use it only for a route with an effect outside the database, such as mail or a charge.
    *
    * Without a mode, the route uses transaction mode with the less strict checks of earlier releases, and emits a
    * process warning when it is declared.
@@ -88,6 +87,8 @@ export interface RouteOptions<Request> {
   /**
    * For an adapter on a router or an application: if this returns `true`, the adapter leaves the request alone, and the
    * route may have its own adapter. It is not allowed in the defaults, which that route's adapter would inherit.
+   *
+   * With any other truthy result, such as a regular expression's match, a request with a key gets 500.
    */
   exempt?: (request: Request) => boolean | Promise<boolean>;
   /** The name of the header that contains the key. Default: `Idempotency-Key`. */

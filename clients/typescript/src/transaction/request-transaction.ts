@@ -26,6 +26,8 @@ const LOCKS = `
    WHERE l.pid = pg_catalog.pg_backend_pid()`;
 
 export interface TransactionSettings extends LegacySettings {
+  /** Whether the handler finds its transaction through the asynchronous context. */
+  usesContext: boolean;
   preparedStatements?: boolean;
 }
 

@@ -14,12 +14,21 @@ import { Route } from '../http/route.js';
 import { isError, isServerError, ruleFor } from '../http/status.js';
 import { raisedStatus } from '../http/thrown.js';
 import { legacySettings } from '../legacy/route-options.js';
+import { withEntry } from '../support/troubleshooting.js';
+import { warn } from '../support/warnings.js';
 import { Handling } from './commit.js';
 import type { Exchange } from './exchange.js';
 import { RequestTransaction } from './request-transaction.js';
 import type { RunSettings } from './run.js';
 
 const RESERVED = OUTCOME.and({ role: "pg_catalog.current_setting('role')" });
+const SHARED_QUEUES = withEntry(
+  "with transactionalPool(), a queue that requests share can run one request's queries in another's transaction, " +
+    'and scopeSetting would then expose its rows; use a plain pool and transactionOf(), or AsyncResource.bind each job',
+  'a-write-bypasses-the-transaction',
+);
+
+const warnedPools = new WeakSet<object>();
 
 export class TransactionRoute<Request extends object> extends Route<Request> {
   readonly settings: RunSettings;
@@ -28,8 +37,14 @@ export class TransactionRoute<Request extends object> extends Route<Request> {
     super(options);
     guard(this.pool);
     if (options.unusedTransaction !== 'ignore') prepareWatching(this.pool);
+    const usesContext = this.pool !== options.pool;
+    if (usesContext && options.scopeSetting && !warnedPools.has(this.pool)) {
+      warnedPools.add(this.pool);
+      warn(SHARED_QUEUES, options.log);
+    }
     this.settings = {
       ...legacySettings(options),
+      usesContext,
       preparedStatements: options.preparedStatements,
       maxResponseBytes: options.maxResponseBytes ?? MAX_RESPONSE_BYTES,
       responseTimeoutMs: options.responseTimeoutMs ?? 60_000,

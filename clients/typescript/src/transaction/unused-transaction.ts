@@ -8,10 +8,11 @@ import type { Run } from './run.js';
 const BYPASS = 'a-write-bypasses-the-transaction';
 const UNUSED =
   "the handler succeeded without using the request's transaction, so a retry can repeat its writes; " +
-  "run its queries on transactionOf(request), or set unusedTransaction: 'ignore'";
+  "run its queries on transactionOf(request) or the adapter's transactionalPool(), or set unusedTransaction: 'ignore'";
 const BYPASSED =
   "the handler wrote on another connection of the route's pool, so that write and the key can commit separately; " +
-  'run it on transactionOf(request), or on a separate pool if it must survive a rollback';
+  "run it on transactionOf(request) or the adapter's transactionalPool(), " +
+  'or on a separate pool if it must survive a rollback';
 const SECOND_CONNECTION = misfit(
   "the handler or a response hook used a second connection of the route's pool while the request held one, " +
     'which deadlocks once concurrent requests hold them all; ' +

@@ -255,6 +255,12 @@ test('a client that implements Driver keeps its own transaction', async () => {
   assert.deepEqual([await deliver(write, service), await count(customer)], [true, 1]);
 });
 
+test("a client with Prisma 8's transaction method is rejected before the callback", async () => {
+  const client = { orm: {}, query: never, transaction: async (work) => work({ orm: {} }) };
+  const { run, deliver } = fixture();
+  for (const call of [run, deliver]) await assert.rejects(call(never, client), /not a Driver.*Prisma 8/);
+});
+
 test('an interactive transaction is joined with a savepoint', async () => {
   const { customer, write, writeAndFail, run, deliver } = fixture();
   async function work(tx) {

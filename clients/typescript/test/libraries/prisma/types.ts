@@ -1,11 +1,19 @@
 // What the compiler infers for a callback's argument. A test compiles this file; nothing runs it.
+import { PrismaPg } from '@prisma/adapter-pg';
 import type { ClientBase, Pool } from 'pg';
-import { attempt, consume, once, purge } from 'pg-idempotency';
-import type { Prisma, PrismaClient } from './client/index.js';
+import { attempt, consume, once, prismaExtension, prismaPool, purge } from 'pg-idempotency';
+import { type Prisma, PrismaClient } from './client/index.js';
 
 declare const prisma: PrismaClient;
 declare const pool: Pool;
 const data = { customer: 'ada', item: 'lamp' };
+
+export class PrismaService extends PrismaClient {
+  constructor() {
+    super({ adapter: new PrismaPg(prismaPool(pool)) });
+    return this.$extends(prismaExtension) as unknown as this;
+  }
+}
 
 export async function check(): Promise<number> {
   await consume(prisma, 'shop', 'm', data, (tx) => tx satisfies Prisma.TransactionClient);
@@ -15,6 +23,7 @@ export async function check(): Promise<number> {
   const extended = prisma.$extends({ model: { orders: { place: () => 1 } } });
   await consume(extended, 'shop', 'm', data, (tx) => tx.orders.place());
   await attempt(prisma, 'ada', 'label:v1', 'k', data, () => 1, { record: (tx) => tx.orders.create({ data }) });
+  (await prisma.$extends(prismaExtension).orders.create({ data })).id satisfies number;
   await purge(prisma);
   await consume(pool, 'shop', 'm', data, (tx) => tx satisfies ClientBase);
   return (await once(prisma, 'ada', 'order:v1', 'k', data, (tx) => tx.orders.create({ data }))).response.id;

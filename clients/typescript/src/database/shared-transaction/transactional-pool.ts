@@ -1,15 +1,18 @@
-// Pools that find the request's transaction through the asynchronous context. New code uses `transactionOf`.
+// Pools that find the request's transaction through the asynchronous context.
 import type { Pool } from 'pg';
-import { guard, isPool } from '../database/connection.js';
-import { ConfigurationError } from '../database/errors.js';
-import { override } from '../database/shared-transaction/client.js';
-import { currentTransaction, ORIGINAL, originalPool, poolMethods } from '../database/shared-transaction/pool.js';
+import { guard, isPool } from '../connection.js';
+import { ConfigurationError } from '../errors.js';
+import { override } from './client.js';
+import { currentTransaction, ORIGINAL, originalPool, poolMethods } from './pool.js';
 
 /**
- * Wraps a node-postgres pool. In the asynchronous context of an idempotent() handler, its queries and transactions run
- * in the request's transaction; elsewhere it behaves like the original. A lost connection no longer terminates the
- * process. A queue that is shared between requests can run a job in another request's context: bind each job with
- * `AsyncResource.bind`, or use a plain pool and `transactionOf`.
+ * Wraps a node-postgres pool, to protect existing handlers that share one database object. Pass the result to the
+ * adapter and to every database client; for Prisma, see `prismaPool`. While a request with a key is handled, its queries
+ * and transactions run in the request's transaction. Elsewhere it behaves like the original, except that a lost
+ * connection no longer terminates the process.
+ *
+ * A queue, loader or event listener that requests share can run a query in another request's transaction, which can
+ * lose or repeat a write. Bind each job with `AsyncResource.bind`, or use a plain pool and `transactionOf`.
  */
 export function transactionalPool(pool: Pool): Pool {
   if (originalPool(pool) !== pool) return pool;

@@ -1,0 +1,74 @@
+// Lets all requests share one Prisma client. Prisma collects the operations of one tick and sends them in the first
+// caller's asynchronous context, so on a plain transactionalPool they would run in that caller's transaction.
+import { AsyncLocalStorage } from 'node:async_hooks';
+import type { ClientBase, Pool } from 'pg';
+import { nextTurn } from '../../support/timers.js';
+import { isPool } from '../connection.js';
+import { setupError } from '../setup-error.js';
+import { override, withCallback } from './client.js';
+import { originalPool } from './pool.js';
+
+// With Next.js, the pool and the extension can come from different copies of the package.
+const EXTENDED = Symbol.for('pg-idempotency.v1.prisma-operation');
+const shared = globalThis as { [EXTENDED]?: AsyncLocalStorage<true> };
+const extended = (shared[EXTENDED] ??= new AsyncLocalStorage());
+
+/** For an interactive transaction, Prisma sends these statements outside any operation, and does not batch them. */
+const TRANSACTION_CONTROL = /^(BEGIN|COMMIT|ROLLBACK|SAVEPOINT|RELEASE|SET TRANSACTION)\b[^;]*$/;
+
+const NOT_EXTENDED =
+  "a query on prismaPool() did not pass through prismaExtension, so it could run in another request's transaction; " +
+  "use only the result of $extends(prismaExtension), in a constructor with 'return this.$extends(prismaExtension)', " +
+  'and give other libraries the transactionalPool()';
+
+/**
+ * The client extension that `prismaPool` requires. It starts each operation in a separate turn of the event loop, so
+ * that Prisma cannot batch the operations of different requests. `findUnique` calls are therefore not combined, even
+ * within one request. Apply it after all other extensions.
+ */
+export const prismaExtension = {
+  name: 'pg-idempotency',
+  query: {
+    async $allOperations<Args, T>(operation: { args: Args; query: (args: Args) => PromiseLike<T> }): Promise<T> {
+      await nextTurn();
+      // A Prisma query starts only when it is awaited.
+      return extended.run(true, async () => await operation.query(operation.args));
+    },
+  },
+};
+
+/**
+ * Returns the pool for a Prisma client that all requests share. `pool` is the adapter's `transactionalPool`. A query
+ * that has not passed through `prismaExtension` fails with `ConfigurationError`, also outside a request.
+ *
+ * ```ts
+ * const adapter = new PrismaPg(prismaPool(pool));
+ * const prisma = new PrismaClient({ adapter }).$extends(prismaExtension);
+ * ```
+ */
+export function prismaPool(pool: Pool): Pool {
+  if (!isPool(pool) || originalPool(pool) === pool) {
+    throw setupError(
+      "prismaPool() requires the result of transactionalPool(); pass the adapter's pool",
+      'a-route-is-not-set-up',
+    );
+  }
+  return override(pool, {
+    query: checkedQuery(pool),
+    async connect(callback?: unknown) {
+      // Prisma passes no callback, so the caller is another library.
+      if (typeof callback === 'function') return void callback(notExtended());
+      const client = await pool.connect();
+      return override(client, { query: checkedQuery(client) });
+    },
+  });
+}
+
+const notExtended = () => setupError(NOT_EXTENDED, 'a-write-bypasses-the-transaction');
+
+const checkedQuery = (target: Pick<ClientBase, 'query'>) =>
+  withCallback(async (statement, values) => {
+    const text = typeof statement === 'string' ? statement : statement.text;
+    if (!extended.getStore() && !TRANSACTION_CONTROL.test(text)) throw notExtended();
+    return target.query(statement, values);
+  });
