@@ -51,7 +51,7 @@ class BearerName:
 from django.db import connection, models, transaction
 from django.urls import path
 from mail import send_invitation
-from payments import pay
+from payments.handler import pay
 from pg_idempotency.django import current_attempt, idempotent
 from rest_framework.decorators import api_view
 from rest_framework.request import Request

@@ -5,7 +5,7 @@ import express from 'express';
 import pg from 'pg';
 import { attemptOf, captureBody, idempotency, transactionOf } from 'pg-idempotency/express';
 import { sendInvitation } from './mail.js';
-import { pay } from './payment.js';
+import { pay } from './payments/handler.js';
 import { stopOnSigterm } from './shutdown.js';
 
 declare module 'express-serve-static-core' {

@@ -3,7 +3,7 @@ import Fastify from 'fastify';
 import pg from 'pg';
 import { attemptOf, idempotency, transactionOf, wrapHandler } from 'pg-idempotency/fastify';
 import { sendInvitation } from './mail.js';
-import { pay } from './payment.js';
+import { pay } from './payments/handler.js';
 import { stopOnSigterm } from './shutdown.js';
 
 declare module 'fastify' {

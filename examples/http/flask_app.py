@@ -6,7 +6,7 @@ from flask import Flask, abort, g, request
 from flask.typing import ResponseReturnValue
 from flask_sqlalchemy import SQLAlchemy
 from mail import send_invitation
-from payments import pay
+from payments.handler import pay
 from pg_idempotency.flask import Idempotency, current_attempt
 from sqlalchemy import func, select, text
 from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column

@@ -5,7 +5,7 @@ import { Hono } from 'hono';
 import pg from 'pg';
 import { attemptOf, captureResponse, idempotency, transactionOf } from 'pg-idempotency/hono';
 import { sendInvitation } from './mail.js';
-import { pay } from './payment.js';
+import { pay } from './payments/handler.js';
 import { stopOnSigterm } from './shutdown.js';
 
 const pool = new pg.Pool();

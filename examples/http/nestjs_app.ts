@@ -8,7 +8,7 @@ import type { Request } from 'express';
 import pg from 'pg';
 import { attemptOf, captureBody, IdempotencyInterceptor, transactionOf } from 'pg-idempotency/nestjs';
 import { sendInvitation } from './mail.js';
-import { pay } from './payment.js';
+import { pay } from './payments/handler.js';
 import { stopOnSigterm } from './shutdown.js';
 
 type CustomerRequest = Request & { customer: string };

@@ -13,8 +13,8 @@ from support import EXAMPLES, Client, age, attention, until
 
 # One framework for each package, with its job.
 JOBS = {
-    "flask": [sys.executable, "recover.py"],
-    "express": ["node", "dist/recover.js"],
+    "flask": [sys.executable, "-m", "payments.recover"],
+    "express": ["node", "dist/payments/recover.js"],
     "axum": [f"{os.environ.get('AXUM_PROGRAMS')}/axum-recover"],
 }
 CANNOT_BE_PAID = 400, {"error": "the order cannot be paid"}

@@ -1,4 +1,4 @@
-"""docs/recovery.md: reconciling the keys of chosen routes, and moving a route to another operation."""
+"""docs/reference-recovery.md: reconciling the keys of chosen routes, and moving a route to another operation."""
 
 import psycopg
 import pytest
@@ -6,8 +6,8 @@ from faults import expire_leases, value
 from manual import Recipe, blocks
 from psycopg.types.json import Jsonb
 
-LIST, SETTLE = blocks("recovery.md", "Reconcile chosen keys", "sql")
-[COPY] = blocks("recovery.md", "Change a route's operation", "sql")
+LIST, SETTLE = blocks("reference-recovery.md", "Reconcile chosen keys", "sql")
+[COPY] = blocks("reference-recovery.md", "Change a route's operation", "sql")
 BEGIN = "SELECT * FROM idempotency.begin_attempt('ada', %s, %s, %s)"
 ENDINGS = {
     "completed": """complete_attempt('ada', 'http:v1', %s, %s, '{"id": 1}', 201)""",

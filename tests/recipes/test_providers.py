@@ -1,4 +1,4 @@
-"""docs/external-calls.md and examples/payments: what a worker concludes from a provider's responses."""
+"""docs/external-calls.md and examples/sql-attempts: what a worker concludes from a provider's responses."""
 
 import http.client
 import json
@@ -91,7 +91,7 @@ def shop(database, provider, monkeypatch):
     monkeypatch.setenv("PGOPTIONS", "-c search_path=public,idempotency")
     shop = Shop(connect, Provider(lambda: http.client.HTTPConnection(provider.url.removeprefix("http://"))))
     with shop.database:
-        shop.database.execute((ROOT / "examples/payments/shop.sql").read_text())
+        shop.database.execute((ROOT / "examples/sql-attempts/shop.sql").read_text())
         yield shop
 
 

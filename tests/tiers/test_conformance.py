@@ -75,16 +75,16 @@ def test_manual():
     pages = [ROOT / "README.md", *(page for page in ROOT.glob("docs/*.md") if page.stem not in ("drivers", "jobs"))]
     blocks = [block for page in pages for block in re.findall(r"(?ms)^```(?:py|ts)\n(.*?)^```$", page.read_text())]
     excerpts = [part for block in blocks for part in block.split("\n\n") if not part.startswith(("from ", "import "))]
-    files = [path for path in ROOT.glob("examples/http/*") if path.suffix in (".py", ".ts")]
+    files = [path for name in ("*.py", "*.ts", "payments/*.*") for path in ROOT.glob(f"examples/http/{name}")]
     examples = without_layout("".join(path.read_text() for path in files))
     assert excerpts and not [excerpt for excerpt in excerpts if without_layout(excerpt) not in examples]
 
 
 def test_payment_tables():
-    """The tests of the payment recipe run examples/http/schema.sql instead of the manual's copy."""
+    """The tests of the payment recipe run examples/http/payments/schema.sql instead of the manual's copy."""
     [block] = re.findall(r"(?ms)^```sql\n(.*?)^```$", (ROOT / "docs/payments.md").read_text())
     schema, *parts = (
         " ".join(re.sub(r"--.*", "", sql).split())  # The manual has shorter lines and comments.
-        for sql in [(ROOT / "examples/http/schema.sql").read_text(), *block.split("\n\n")]
+        for sql in [(ROOT / "examples/http/payments/schema.sql").read_text(), *block.split("\n\n")]
     )
     assert [part for part in parts if part not in schema] == []

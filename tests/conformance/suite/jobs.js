@@ -1,7 +1,7 @@
 // The programs that test_typescript_jobs.py runs.
 import pg from 'pg';
 import { ship } from '../../../examples/http/dist/label.js';
-import { intents } from '../../../examples/http/dist/provider.js';
+import { intents } from '../../../examples/http/dist/payments/provider.js';
 
 const [command, name, address] = process.argv.slice(2);
 const pool = new pg.Pool({ user: 'shop', allowExitOnIdle: true });

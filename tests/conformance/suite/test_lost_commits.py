@@ -103,7 +103,7 @@ def test_point_in_time_recovery(customer, app, database, stripe):
 
             def run_script(**faults):
                 stripe.faults = faults
-                script = [sys.executable, "restore_payments.py", restore_point.isoformat()]
+                script = [sys.executable, "-m", "payments.restore", restore_point.isoformat()]
                 environment = os.environ | variables | {"PGUSER": "owner"}
                 run = subprocess.run(script, cwd=EXAMPLES, env=environment, stdout=subprocess.PIPE, text=True)
                 return run.returncode, {line.split()[0] for line in run.stdout.splitlines()}

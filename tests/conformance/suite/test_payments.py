@@ -273,7 +273,7 @@ def test_handler_charges_before_the_job_writes_its_row(customer, database, strip
 @pytest.mark.direct
 def test_scheduled_jobs_do_not_overlap(customer, database, stripe, order, tmp_path):
     page = (EXAMPLES.parents[1] / "docs/recovery.md").read_text()
-    [prefix] = re.findall(r'^JOB="(flock .*) venv/bin/python recover.py"\n\* .* && \$JOB$', page, re.MULTILINE)
+    [prefix] = re.findall(r'^JOB="(flock .*) venv/bin/python -m payments.recover"\n\* .* && \$JOB$', page, re.MULTILINE)
     prefix = prefix.replace("recover.lock", str(tmp_path / "lock")).split()
     stripe.faults["confirm"] = "lost"
     customer.pay(order), customer.pay(order)

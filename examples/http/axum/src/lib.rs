@@ -1,7 +1,7 @@
 //! axum with sqlx.
 
-pub mod payment;
-pub mod provider;
+#[path = "../../payments/mod.rs"]
+pub mod payments;
 mod server;
 pub mod whole_router;
 
@@ -101,8 +101,8 @@ async fn create_payment(
     State(pool): State<PgPool>,
     attempt: CurrentAttempt,
     Json(payment): Json<NewPayment>,
-) -> Result<payment::Reply, ServerError> {
-    Ok(payment::pay(&pool, &attempt, &customer, payment.order).await?)
+) -> Result<payments::handler::Reply, ServerError> {
+    Ok(payments::handler::pay(&pool, &attempt, &customer, payment.order).await?)
 }
 
 /// Status 500, after which the work may or may not have been done.

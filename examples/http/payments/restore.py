@@ -8,7 +8,7 @@ import argparse
 import sys
 from datetime import datetime, timedelta
 
-from provider import cancel_unless_paid, intents
+from .provider import cancel_unless_paid, intents
 from psycopg import Connection, errors
 from stripe import PaymentIntent, StripeError
 

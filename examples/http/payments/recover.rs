@@ -4,8 +4,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use axum::BoxError;
-use axum_app::payment::{final_reply, not_charged};
-use axum_app::provider::cancel_unless_paid;
+use axum_app::payments::handler::{final_reply, not_charged};
+use axum_app::payments::provider::cancel_unless_paid;
 use pg_idempotency::axum::{Recovered, UnsettledAttempt, Verdict, recover_attempts};
 use serde_json::json;
 use sqlx::{PgPool, postgres::PgConnectOptions};

@@ -6,9 +6,9 @@ from collections.abc import Callable
 from dataclasses import asdict
 from functools import partial
 
-from payments import NOT_CHARGED, Reply, final_reply
+from .handler import NOT_CHARGED, Reply, final_reply
 from pg_idempotency import http
-from provider import cancel_unless_paid
+from .provider import cancel_unless_paid
 from psycopg import Connection
 
 

@@ -5,7 +5,7 @@ from typing import Any
 
 import stripe
 from pg_idempotency import RouteAttempt
-from provider import cancel_unless_paid, intents
+from .provider import cancel_unless_paid, intents
 
 # Calls a SQL function with these arguments, commits, and returns its row or None.
 Commit = Callable[..., Sequence[Any] | None]

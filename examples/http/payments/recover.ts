@@ -1,7 +1,7 @@
 // The job that reconciles the unknown attempts of POST /payments. Run it every minute, with `operate` access.
 import pg from 'pg';
 import { NOT_YET, recoverAttempts, type UnsettledAttempt, type Verdict } from 'pg-idempotency/http';
-import { finalReply, NOT_CHARGED, type Reply } from './payment.js';
+import { finalReply, NOT_CHARGED, type Reply } from './handler.js';
 import { cancelUnlessPaid } from './provider.js';
 
 const pool = new pg.Pool();

@@ -6,7 +6,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use sqlx::PgPool;
 
-use crate::provider::{cancel_unless_paid, request, send};
+use super::provider::{cancel_unless_paid, request, send};
 
 /// The status and the body of a response.
 pub type Reply = (StatusCode, Json<Value>);

@@ -1,0 +1,1 @@
+"""The payment recipe, which docs/payments.md explains."""
