@@ -4,7 +4,7 @@ import express, { type RequestHandler } from 'express';
 import { attemptOf, captureBody, idempotency } from 'pg-idempotency/express';
 import { customerOf, readOnly, suspended } from './access.js';
 import { changeOrder, pool } from './orders.js';
-import { pay } from './payment.js';
+import { pay } from './payments/handler.js';
 
 declare module 'express-serve-static-core' {
   interface Request {

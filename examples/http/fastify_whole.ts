@@ -4,7 +4,7 @@ import Fastify, { type FastifyReply, type FastifyRequest } from 'fastify';
 import { attemptOf, idempotency, wrapHandler } from 'pg-idempotency/fastify';
 import { customerOf, readOnly, suspended } from './access.js';
 import { changeOrder, pool } from './orders.js';
-import { pay } from './payment.js';
+import { pay } from './payments/handler.js';
 
 declare module 'fastify' {
   interface FastifyRequest {

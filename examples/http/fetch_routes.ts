@@ -2,7 +2,7 @@
 import pg from 'pg';
 import { attemptOf, idempotency, transactionOf } from 'pg-idempotency/fetch';
 import { sendInvitation } from './mail.js';
-import { pay } from './payment.js';
+import { pay } from './payments/handler.js';
 
 // Stands in for real authentication: the bearer token is the customer's name.
 const customerOf = (request: Request) => request.headers.get('Authorization')?.replace('Bearer ', '') ?? '';

@@ -3,7 +3,7 @@ import { randomUUID } from 'node:crypto';
 import { attemptOf, idempotency } from 'pg-idempotency/fetch';
 import { customerOf, readOnly, suspended } from './access.js';
 import { changeOrder, pool } from './orders.js';
-import { pay } from './payment.js';
+import { pay } from './payments/handler.js';
 
 type Handler = (request: Request) => Promise<Response>;
 

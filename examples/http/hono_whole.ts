@@ -4,7 +4,7 @@ import { type Handler, Hono, type MiddlewareHandler } from 'hono';
 import { attemptOf, captureResponse, idempotency } from 'pg-idempotency/hono';
 import { customerOf, readOnly, suspended } from './access.js';
 import { changeOrder, pool } from './orders.js';
-import { pay } from './payment.js';
+import { pay } from './payments/handler.js';
 
 type Shop = { Variables: { customer: string } };
 

@@ -10,7 +10,7 @@ import type { Request } from 'express';
 import { attemptOf, captureBody, IdempotencyInterceptor, type Options } from 'pg-idempotency/nestjs';
 import { customerOf, readOnly, suspended } from './access.js';
 import { changeOrder, pool } from './orders.js';
-import { pay } from './payment.js';
+import { pay } from './payments/handler.js';
 
 type CustomerRequest = Request & { customer: string };
 
