@@ -5,7 +5,9 @@
  * @typedef {{ key: string, since: number, resent?: boolean, unconfirmed?: boolean }} Entry
  */
 
-const RETRIED = ['idempotency_in_progress', 'idempotency_unavailable', 'idempotency_not_performed'];
+const RETRIED = [
+  'idempotency_in_progress', 'idempotency_unavailable', 'idempotency_not_performed', 'idempotency_outcome_unknown',
+];
 const KEY_IS_SPENT = ['idempotency_request_mismatch', 'idempotency_gone', 'idempotency_abandoned'];
 /** @type {Map<string, Promise<Result>>} */
 const running = new Map();

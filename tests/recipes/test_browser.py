@@ -124,12 +124,24 @@ def test_timeout(database, site):
 
 
 def test_stops_and_keeps_its_key(database, site):
-    kinds = errors.OutcomeUnknownError, errors.ConfigurationError
-    for response in [(302, {"Location": "/login"}, ""), *map(error, kinds)]:
+    for response in [(302, {"Location": "/login"}, ""), error(errors.ConfigurationError)]:
         site.keys.clear()
         site.script.append((False, response))
         assert (site.send(), len(site.keys)) == ("unknown", 1), response
         assert (site.send(), site.keys[1]) == ("done", site.keys[0])
+
+
+def test_payment_is_pending_until_its_verdict(site):
+    site.script += [(False, (500, {}, "")), *[(False, error(errors.OutcomeUnknownError))] * 10]
+    site.script.append((False, (201, REPLAYED, "{}")))
+    status, shown = site.tab.evaluate(f"""async () => {{
+        const {{ sendOnce }} = await import('/send-once.mjs');
+        let shown = 0;
+        const userId = 'ada', order = 7, showPending = () => shown++, setTimeout = (resume) => resume();
+        {blocks("clients.md", "Pending payments", "js")[0]}
+        return [result.status, shown];
+    }}""")
+    assert (status, shown, len(set(site.keys))) == (201, 2, 1)
 
 
 def test_client_error_after_a_lost_response(database, site):

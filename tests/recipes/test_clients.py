@@ -36,10 +36,13 @@ def plain(status, *headers):
 
 BUSY, UNAVAILABLE = http.problem(InProgressError()), http.problem(UnavailableError())
 REPLAYED = "idempotent-replayed", "true"
+CUT = "Content-Length", "99"  # The connection closes before the body is complete.
 # The responses to the successive tries. The last one repeats.
 LASTING = {"in_progress": [BUSY], "unavailable": [UNAVAILABLE], "gateway": [plain(502)], "timeout": [STALLED]}
 ENDING = {
     "restart": [LOST, plain(502), plain(522), UNAVAILABLE, plain(500), BUSY, plain(201, REPLAYED)],
+    "cut_body": [plain(201, CUT), plain(201, CUT, REPLAYED), plain(402, CUT, REPLAYED), plain(402, REPLAYED)],
+    "long_retry_after": [plain(503, ("retry-after", "120")), plain(201)],
     "final_500": [BUSY, final_unknown()],
     "unknown": [BUSY, http.problem(OutcomeUnknownError())],
     "own_conflict": [plain(409)],
@@ -69,7 +72,7 @@ def in_python(library, planned):
         session.mount("http://", requests.adapters.HTTPAdapter(max_retries=example.get("RETRY", 0)))
         for method, url, timeout in planned:
             options, status = {"headers": HEADERS, "json": BODY, "timeout": timeout}, None
-            failures = httpx.TransportError, urllib3.exceptions.MaxRetryError, requests.ConnectionError
+            failures = httpx.TransportError, urllib3.exceptions.MaxRetryError, requests.RequestException
             with patch("time.sleep") as sleep, suppress(*failures):
                 if library == "httpx":
                     status = example["send"](client, client.build_request(method, url, **options)).status_code
@@ -81,7 +84,12 @@ def in_python(library, planned):
 
 
 @pytest.fixture(scope="module", params=LIBRARIES)
-def observed(request):
+def library(request):
+    return request.param
+
+
+@pytest.fixture(scope="module")
+def observed(library):
     scripts, finished = LASTING | ENDING, threading.Event()
     tries = {name: [] for name in [*scripts, "down"]}
 
@@ -99,7 +107,7 @@ def observed(request):
         urls = {name: f"{url}/{name}" for name in scripts} | {"down": f"http://127.0.0.1:{closed.getsockname()[1]}"}
         planned = [(name if name.isupper() else "POST", urls[name], 0.01 if name == "timeout" else 30) for name in urls]
         try:
-            results = list((in_node if request.param in LIBRARIES[:3] else in_python)(request.param, planned))
+            results = list((in_node if library in LIBRARIES[:3] else in_python)(library, planned))
         finally:
             finished.set()
     return {name: Observed(*result, tries[name]) for name, result in zip(urls, results, strict=True)}
@@ -113,9 +121,12 @@ def test_retries_outlast_a_lease_and_a_restart(observed, fault):
 
 
 @pytest.mark.parametrize("name", ENDING)
-def test_retries_stop_at_a_final_response(observed, name):
+def test_retries_stop_at_a_final_response(observed, library, name):
     status, _, tries = observed[name]
-    assert (status, tries) == (ENDING[name][-1].status, [("k", BODY)] * len(ENDING[name]))
+    if (library, name) == ("requests", "cut_body"):  # The page states this limit.
+        assert (status, len(tries)) == (None, 1)
+    else:
+        assert (status, tries) == (ENDING[name][-1].status, [("k", BODY)] * len(ENDING[name]))
 
 
 def test_urllib3_follows_a_replayed_redirect():

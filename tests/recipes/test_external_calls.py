@@ -1,64 +1,24 @@
-"""docs/external-calls.md and docs/second-cards.md: workers and webhooks, with an attempt in each state."""
+"""docs/external-calls.md and docs/recovery.md: workers that record and take over attempts, and verdicts by hand."""
+
+from functools import partial
 
 import psycopg
 import pytest
 from faults import count, expire_leases, failing, lost_commit_reply, overlap, value
 from manual import Recipe, run
 from pg_idempotency import attempt
-from psycopg.types.json import Jsonb
 
 PAGE = "external-calls.md"
 WORKER = Recipe(PAGE, "A payment through a provider")
 KEY = "'shop-7', 'charge:v1', 'order-1/1'"
-RELEASE = f"SELECT idempotency.release_attempt({KEY}, :'token')"
-RETRY = f"SELECT idempotency.retry_attempt({KEY}, :'token')"
-UNKNOWN = f"SELECT idempotency.mark_attempt_unknown({KEY}, :'token')"
-REFUSE = f"SELECT idempotency.refuse_attempt({KEY}, :'token', '{{}}', 402)"
-COMPLETE = f"""SELECT idempotency.complete_attempt({KEY}, :'token', '{{"charge": "ch_1"}}')"""
 BEGIN = f"""SELECT token FROM idempotency.begin_attempt({KEY}, '{{"card": "a"}}') \\gset"""
-VERDICT = f"SELECT idempotency.reconcile_attempt({KEY}, 'retry', 'not found')"
 EXPIRE = "UPDATE idempotency.idempotency_record SET lease_until = now()"
-ONCE_ONLY = """SELECT idempotency.configure_operation('charge:v1', '{"repeatable": null, "repeatable_for": null}')"""
-# The statements that put the first try into each state.
-STATES = {
-    "unused": [],
-    "running": [BEGIN],
-    "expired": [BEGIN, EXPIRE],
-    "unknown": [BEGIN, UNKNOWN],
-    "released": [BEGIN, RELEASE],
-    "retried": [BEGIN, RETRY],
-    "retried_then_released": [BEGIN, RETRY, BEGIN, RELEASE],
-    "retried_then_unknown": [BEGIN, RETRY, ONCE_ONLY, BEGIN],
-    "retry_verdict": [BEGIN, UNKNOWN, VERDICT],
-    "retry_verdict_with_new_key": [BEGIN, UNKNOWN, VERDICT.replace(")", ", new_provider_key => true)")],
-    "retry_verdict_then_released": [BEGIN, UNKNOWN, VERDICT, BEGIN, RELEASE],
-    "retry_verdict_then_retried": [BEGIN, UNKNOWN, VERDICT, BEGIN, RETRY],
-    "abandoned": [BEGIN, RELEASE, f"SELECT idempotency.abandon_request({KEY})"],
-    "refused": [BEGIN, REFUSE],
-    "completed": [BEGIN, COMPLETE],
-    "erased": [BEGIN, COMPLETE, f"SELECT idempotency.forget_request({KEY})"],
-}
-NOT_CHARGED = {"unused", "released", "abandoned", "refused"}
-ENDED = {"unused": None, "abandoned": "abandoned", "refused": "refused", "erased": "gone"}
 
 
 @pytest.fixture
 def shop(database):
-    database.execute(WORKER.find("configure_operation"))
-    Recipe("second-cards.md", "The example", "A second card", "Webhooks").define(database)
+    WORKER.define(database)
     return database
-
-
-def begin(connection, number, card="b"):
-    """Returns the try's state, or None if the try was rejected."""
-    try:
-        return value(connection, "SELECT state FROM begin_payment('order-1', %s, %s)", number, Jsonb({"card": card}))
-    except (psycopg.errors.RaiseException, psycopg.errors.LockNotAvailable, psycopg.errors.InvalidParameterValue):
-        return None
-
-
-def webhook(connection, key="order-1/1", charge="ch_1"):
-    connection.execute("SELECT charge_succeeded('order-1', %s, %s)", [key, charge])
 
 
 def record(connection, variables):
@@ -71,64 +31,19 @@ def state_of_first_try(database):
     return value(database, f"SELECT (SELECT state FROM idempotency.find_attempt({KEY}))")
 
 
-@pytest.mark.parametrize("state", STATES)
-def test_second_card(shop, state):
-    run(shop, STATES[state])
-    assert begin(shop, 2) == ("acquired" if state in NOT_CHARGED else None)
-    if state in NOT_CHARGED:
-        assert begin(shop, 1, "a") in (None, "refused")
-        assert count(shop, "idempotency.claim_stale_attempts(10, 'charge:v1')") == 0
-    assert [begin(shop, number) for number in (3, 0, -1)] == [None] * 3
-
-
-def test_canceled_try_does_not_hide_an_earlier_one(shop):
-    run(shop, [BEGIN, UNKNOWN, "SELECT idempotency.abandon_request('shop-7', 'charge:v1', 'order-1/2')"])
-    assert begin(shop, 3) is None
-
-
-@pytest.mark.parametrize("state", ["unused", "released"])
-@pytest.mark.parametrize("tries", [(1, 1), (1, 2), (2, 1), (2, 2)])
-def test_two_tabs(shop, state, tries):
-    run(shop, STATES[state])
-    first = []
-    second = overlap(shop, lambda one: first.append(begin(one, tries[0], "a")), lambda two: begin(two, tries[1], "a"))
-    assert first == ["acquired"] and second.result() != "acquired"
-
-
-@pytest.mark.parametrize("state", STATES)
-def test_webhook(shop, state):
-    run(shop, STATES[state])
-    for _ in range(2):
-        webhook(shop)
-    assert shop.execute("TABLE payment").fetchall() == [("order-1", "ch_1")] and count(shop, "receipt") == 1
-    assert state_of_first_try(shop) == ENDED.get(state, "completed")
-    assert (begin(shop, 1, "a"), begin(shop, 2)) == (None if state in ENDED else "completed", None)
-
-
-def test_declined_payment_succeeds_after_the_second_card(shop):
-    run(shop, STATES["refused"])
-    assert begin(shop, 2) == "acquired"
-    webhook(shop, "order-1/2", "ch_2")
-    webhook(shop)
-    assert count(shop, "payment WHERE order_id = 'order-1'") == 2
-
-
 @pytest.mark.parametrize("end", ["COMMIT", "ROLLBACK"])
-@pytest.mark.parametrize("pair", ["worker webhook", "webhook worker", "webhook webhook"])
-def test_webhook_concurrently(shop, pair, end):
-    variables = run(shop, [BEGIN])
-    parties = {"webhook": webhook, "worker": lambda connection: record(connection, variables)}
-    overlap(shop, *map(parties.get, pair.split()), end).result()
+def test_two_calls_record_a_payment_once(shop, end):
+    finish = partial(record, variables=run(shop, [BEGIN]))
+    overlap(shop, finish, finish, end).result()
     assert (count(shop, "payment"), count(shop, "receipt"), state_of_first_try(shop)) == (1, 1, "completed")
 
 
-@pytest.mark.parametrize("party", ["webhook", "worker"])
-def test_failed_write_then_lost_reply(shop, party):
+def test_failed_write_then_lost_reply(shop):
     variables = run(shop, [BEGIN])
 
     def finish():
         with psycopg.connect() as connection:
-            webhook(connection) if party == "webhook" else record(connection, variables)
+            record(connection, variables)
 
     with failing(shop, "payment"), pytest.raises(psycopg.errors.DiskFull):
         finish()
@@ -141,7 +56,7 @@ def test_failed_write_then_lost_reply(shop, party):
 
 def test_webhook_arrives_before_the_packages_record(shop):
     def charge(current):
-        webhook(shop)
+        write(shop, None)  # As the handler of a webhook would.
         return {"charge": "ch_1"}
 
     def write(connection, response):
@@ -150,12 +65,6 @@ def test_webhook_arrives_before_the_packages_record(shop):
     with psycopg.connect() as connection:
         outcome = attempt(connection, "shop-7", "charge:v1", "order-1/1", {}, charge, record=write)
     assert (outcome.response, count(shop, "receipt")) == ({"charge": "ch_1"}, 1)
-
-
-def test_second_card_after_a_worker_has_released_the_try(shop):
-    claim = Recipe(PAGE, "Take over from a crashed worker").find("claim_stale_attempts")
-    run(shop, [BEGIN, RELEASE, claim, RELEASE, claim, RELEASE])
-    assert begin(shop, 2) == "acquired"
 
 
 def test_replaced_worker_writes_nothing(shop):
