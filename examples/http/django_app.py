@@ -75,7 +75,8 @@ class Invitation(models.Model):
 
 
 def commit(function: str, *arguments: object) -> Any:
-    with connection.cursor() as cursor:
+    # A durable block fails inside another transaction, such as that of ATOMIC_REQUESTS.
+    with transaction.atomic(durable=True), connection.cursor() as cursor:
         cursor.callproc(function, list(arguments))
         return cursor.fetchone()
 

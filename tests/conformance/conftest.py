@@ -81,6 +81,11 @@ def customer(app, database, stripe):
 
 
 @pytest.fixture
+def order(customer):
+    return customer.new_orders()[0]
+
+
+@pytest.fixture
 def app(request, apps):
     app = apps(request.param)
     start = app.written

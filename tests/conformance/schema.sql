@@ -7,6 +7,7 @@ GRANT SELECT, INSERT ON orders, invitations, labels TO shop;
 GRANT SELECT ON cards TO shop;
 GRANT SELECT, UPDATE (item) ON orders TO shop;
 GRANT SELECT, INSERT, UPDATE ON payments TO shop, jobs;
+GRANT INSERT ON payment_outbox TO shop, jobs;
 GRANT SELECT, UPDATE ON recovery_jobs TO jobs;
 
 CREATE TABLE stock (customer text PRIMARY KEY, sold integer NOT NULL);

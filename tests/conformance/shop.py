@@ -8,6 +8,7 @@ import sys
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
 from stripe_mock import VISA
 from support import EXAMPLES, Client, age, attention, until
 
@@ -18,17 +19,42 @@ JOBS = {
     "axum": [f"{os.environ.get('AXUM_PROGRAMS')}/axum-recover"],
 }
 CANNOT_BE_PAID = 400, {"error": "the order cannot be paid"}
-NOT_CHARGED = 402, {"error": "the card was not charged"}
+UNKNOWN = 409, "outcome_unknown"
+
+
+def each_package(test):
+    return pytest.mark.only(*JOBS)(pytest.mark.once(pytest.mark.direct(test)))
+
+
+def paid(stripe):
+    [intent] = stripe.charges()
+    return 201, {"payment": intent}
+
+
+def assert_final(customer, stripe, order, is_charged, reason="interrupted"):
+    """The key keeps its result after Stripe has forgotten it, and a new key pays only an unpaid order."""
+    stripe.faults.clear()
+    stripe.forget_keys()
+    retry = customer.pay(order)
+    assert (result(retry), retry.replayed) == (paid(stripe) if is_charged else not_charged(reason), True)
+    assert len(stripe.charges()) == is_charged
+    customer.use(VISA)
+    assert result(customer.pay(order, "second")) == (CANNOT_BE_PAID if is_charged else paid(stripe))
+    customer.assert_settled()
+
+
+def not_charged(reason):
+    return 402, {"error": "the card was not charged", "reason": reason}
 
 
 def result(response):
     return response.status, json.loads(response.body)
 
 
-def counts(job):
+def counts(job, reaches_stripe=True):
     """Waits for the job, and returns its counts that are not zero."""
     found = json.loads(job.communicate(timeout=600)[0])
-    assert job.returncode == bool(found["failed"])
+    assert job.returncode == bool(found["failed"] or not reaches_stripe)
     return {re.sub("(?=[A-Z])", "_", name).lower(): count for name, count in found.items() if count}
 
 
@@ -66,6 +92,10 @@ class Customer(Client):
         query = "SELECT intent, order_id FROM payments WHERE customer = %s AND state = ANY (%s)"
         return dict(self.database.execute(query, [self.name, list(states)]))
 
+    def messages(self):
+        query = "SELECT message_id, order_id FROM payment_outbox JOIN orders ON id = order_id WHERE customer = %s"
+        return dict(self.database.execute(query, [self.name]))
+
     def start_job(self, *prefix):
         command = [*prefix, *JOBS[self.app.framework]]
         return subprocess.Popen(command, cwd=EXAMPLES, env=self.job_environment, stdout=subprocess.PIPE, text=True)
@@ -80,7 +110,8 @@ class Customer(Client):
         return until(run)
 
     def assert_settled(self):
-        """Each charge has its row, no order is charged twice or locked, and no key needs attention."""
+        """Each charge has its row and its message, no order is charged twice or locked, and no key needs attention."""
         charges = self.stripe.charges()
         assert (self.rows("paid"), self.rows("open"), attention(self)) == (charges, {}, {})
+        assert self.messages() == charges
         assert len(set(charges.values())) == len(charges)

@@ -19,6 +19,9 @@ from urllib.parse import parse_qsl, urlsplit
 
 API_KEY = "sk_test_mock"
 VISA, DECLINED, NEEDS_3DS, SLOW = "pm_visa", "pm_declined", "pm_authentication_required", "pm_processing"
+# The issuer declines this card unless its holder authenticates.
+SOFT_DECLINED = "pm_soft_declined"
+DECLINE_CODES = {DECLINED: "stolen_card", SOFT_DECLINED: "authentication_required"}
 CANCELABLE = "requires_payment_method", "requires_confirmation", "requires_action"
 
 
@@ -26,12 +29,22 @@ def error(status, kind, code=None):
     return status, {"error": {"type": kind, "code": code, "message": code or kind}}
 
 
+REJECTIONS = {
+    "400": error(400, "invalid_request_error", "resource_missing"),
+    "401": error(401, "invalid_request_error"),
+    "402": error(402, "card_error", "expired_card"),
+    "403": error(403, "invalid_request_error"),
+    "404": error(404, "invalid_request_error"),
+    "429": error(429, "invalid_request_error", "rate_limit"),
+}
+
+
 class Stripe:
     """`faults` maps a step, such as "confirm", to one of these, which applies until it is removed:
 
     "lost": the step runs, and the connection closes without a response.
     "500 before", "500 after": the step fails before or after its work. The key keeps the 500.
-    "429": the rate limiter rejects the request, before its key is used.
+    A status in REJECTIONS, such as "429": the request is rejected before its key is used.
     """
 
     def __init__(self):
@@ -110,8 +123,8 @@ class Stripe:
 
     def run_once(self, step, name, parameters, key, fault):
         request = step, name, parameters
-        if fault == "429":
-            return error(429, "invalid_request_error", "rate_limit")
+        if fault in REJECTIONS:
+            return REJECTIONS[fault]
         if key in self.keys:
             return self.keys[key][1] if self.keys[key][0] == request else error(400, "idempotency_error")
         if name and name not in self.intents:
@@ -130,6 +143,7 @@ class Stripe:
             "object": "payment_intent",
             "created": int(time.time()),
             "status": "requires_confirmation",
+            "last_payment_error": None,
             "amount": int(parameters["amount"]),
             "payment_method": parameters["payment_method"],
             "automatic_payment_methods": {
@@ -147,16 +161,18 @@ class Stripe:
             return error(400, "invalid_request_error", "parameter_missing")
         if "error_on_requires_action" in parameters:  # https://docs.stripe.com/changelog/2023-08-16
             return error(400, "invalid_request_error")
-        if (card := intent["payment_method"]) == DECLINED:
-            intent["status"] = "requires_payment_method"
-            return error(402, "card_error", "card_declined")
+        if (card := intent["payment_method"]) in DECLINE_CODES:
+            status, body = error(402, "card_error", "card_declined")
+            body["error"]["decline_code"] = DECLINE_CODES[card]
+            intent.update(status="requires_payment_method", last_payment_error=body["error"])
+            return status, body
         intent["status"] = {VISA: "succeeded", NEEDS_3DS: "requires_action", SLOW: "processing"}[card]
         return 200, intent
 
     def cancel(self, intent, _):
         if intent["status"] not in CANCELABLE:
             return error(400, "invalid_request_error", "payment_intent_unexpected_state")
-        intent["status"] = "canceled"
+        intent.update(status="canceled", last_payment_error=None)
         return 200, intent
 
     def retrieve(self, intent, _):
@@ -164,7 +180,7 @@ class Stripe:
 
     def list(self, _, parameters):
         """The newest intent comes first."""
-        since = int(parameters["created[gte]"])
+        since = int(parameters.get("created[gte]", 0))
         names = [name for name, intent in reversed(self.intents.items()) if intent["created"] >= since]
         if "starting_after" in parameters:
             names = names[names.index(parameters["starting_after"]) + 1 :]

@@ -81,10 +81,9 @@ def test_manual():
 
 
 def test_payment_tables():
-    """The tests of the payment recipe run examples/http/payments/schema.sql instead of the manual's copy."""
-    [block] = re.findall(r"(?ms)^```sql\n(.*?)^```$", (ROOT / "docs/payments.md").read_text())
-    schema, *parts = (
-        " ".join(re.sub(r"--.*", "", sql).split())  # The manual has shorter lines and comments.
-        for sql in [(ROOT / "examples/http/payments/schema.sql").read_text(), *block.split("\n\n")]
-    )
-    assert [part for part in parts if part not in schema] == []
+    """The tests of the payment recipe run these files instead of the manual's function and grants."""
+    page = (ROOT / "docs/payments.md").read_text().replace("webapp", "shop")
+    blocks = re.findall(r"(?ms)^```pgsql\n((?:CREATE|GRANT) .*?)^```$", page)
+    files = "examples/http/payments/schema.sql", "tests/conformance/schema.sql"
+    tested = without_layout("".join((ROOT / name).read_text() for name in files))
+    assert blocks and not [block for block in blocks if without_layout(block) not in tested]

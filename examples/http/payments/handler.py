@@ -1,18 +1,19 @@
 """The work of POST /payments, which the Python examples share. schema.sql defines the SQL functions."""
 
+import logging
 from collections.abc import Callable, Sequence
 from typing import Any
 
 import stripe
 from pg_idempotency import RouteAttempt
-from .provider import cancel_unless_paid, intents
+
+from .provider import Outcome, cancel_unless_paid, intents
 
 # Calls a SQL function with these arguments, commits, and returns its row or None.
 Commit = Callable[..., Sequence[Any] | None]
 Reply = tuple[dict[str, str], int]
 
 CANNOT_BE_PAID = {"error": "the order cannot be paid"}, 400
-NOT_CHARGED = {"error": "the card was not charged"}, 402
 TRY_AGAIN = {"error": "retry with the same key"}, 503
 
 
@@ -26,7 +27,7 @@ def pay(attempt: RouteAttempt | None, commit: Commit, customer: str, body: objec
     key = attempt.provider_key
 
     try:
-        created = intents.create(
+        created = intents().create(
             {
                 "amount": cents,
                 "currency": "usd",
@@ -46,21 +47,37 @@ def pay(attempt: RouteAttempt | None, commit: Commit, customer: str, body: objec
     except (stripe.APIConnectionError, stripe.RateLimitError):
         attempt.not_performed()  # Even if the intent exists, it is not confirmed.
         return TRY_AGAIN
+    except stripe.StripeError as error:
+        if error.http_status not in (400, 402, 404):
+            raise  # The attempt becomes unknown, so a bad API key raises an alert.
+        logging.warning("Stripe rejected the payment of order %s: %s", order, error)
+        return not_charged(error.code or "rejected")
 
     values = key, customer, attempt.key, order, created.id, cents
     if not (row := commit("begin_payment", *values)):
         return CANNOT_BE_PAID
     [intent] = row
+    # Only a transaction that has written has an ID. If it rolled back after the charge, the order could be paid again.
+    if any(commit("pg_current_xact_id_if_assigned") or ()):
+        raise RuntimeError("the argument commit has not committed the payment; run the route outside any transaction")
 
+    outcome = Outcome("succeeded") if confirm(intent, key) else cancel_unless_paid(intent)
+    commit("finish_payment", intent, outcome.status)
+    return final_reply(intent, outcome) or TRY_AGAIN
+
+
+def confirm(intent: str, key: str) -> bool:
+    """Returns True if the card was charged. After False, it may have been charged too."""
     try:
-        status: str = intents.confirm(intent, options={"idempotency_key": f"{key}:confirm"}).status
-    except stripe.CardError:
-        status = "declined"
-    if status != "succeeded":
-        status = cancel_unless_paid(intent)
-    commit("finish_payment", intent, status)
-    return final_reply(intent, status) or TRY_AGAIN
+        return intents().confirm(intent, options={"idempotency_key": f"{key}:confirm"}).status == "succeeded"
+    except stripe.StripeError as error:
+        logging.warning("could not confirm %s: %s", intent, error)
+        return False
 
 
-def final_reply(intent: str, status: str) -> Reply | None:
-    return {"succeeded": ({"payment": intent}, 201), "canceled": NOT_CHARGED}.get(status)
+def final_reply(intent: str, outcome: Outcome) -> Reply | None:
+    return {"succeeded": ({"payment": intent}, 201), "canceled": not_charged(outcome.reason)}.get(outcome.status)
+
+
+def not_charged(reason: str) -> Reply:
+    return {"error": "the card was not charged", "reason": reason}, 402

@@ -6,7 +6,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use sqlx::PgPool;
 
-use super::provider::{cancel_unless_paid, request, send};
+use super::provider::{Intent, Outcome, cancel_unless_paid, request, send};
 
 /// The status and the body of a response.
 pub type Reply = (StatusCode, Json<Value>);
@@ -33,38 +33,46 @@ pub async fn pay(pool: &PgPool, attempt: &CurrentAttempt, customer: &str, order:
         ("metadata[provider_key]", key),
         ("metadata[order]", &order.to_string()),
     ]);
-    let created = match send(create).await {
-        Err(error) if error.is_request() || error.status() == Some(StatusCode::TOO_MANY_REQUESTS) => {
+    let response = match create.send().await {
+        Err(error) if !error.is_request() => return Err(error.into()),
+        Ok(response) if response.status() != StatusCode::TOO_MANY_REQUESTS => response,
+        _ => {
             attempt.not_performed(); // Even if the intent exists, it is not confirmed.
             return Ok(try_again);
         }
-        result => result?,
     };
+    if matches!(response.status().as_u16(), 400 | 402 | 404) {
+        let error = &response.json::<Value>().await?["error"];
+        eprintln!("Stripe rejected the payment of order {order}: {}", error["message"]);
+        return Ok(not_charged(error["code"].as_str().unwrap_or("rejected")));
+    }
+    // After another error, the attempt becomes unknown, so a bad API key raises an alert.
+    let created: Intent = response.error_for_status()?.json().await?;
 
     let begin = sqlx::query_scalar::<_, String>("SELECT * FROM begin_payment($1, $2, $3, $4, $5, $6)");
     let begin = begin.bind(key).bind(customer).bind(&attempt.key).bind(order).bind(created.id).bind(cents);
     let Some(intent) = begin.fetch_optional(pool).await? else { return Ok(cannot_be_paid) };
 
     let confirm = request(Method::POST, &format!("/{intent}/confirm"))?;
-    let is_paid = match send(confirm.header("Idempotency-Key", format!("{key}:confirm"))).await {
-        Err(error) if error.status() == Some(StatusCode::PAYMENT_REQUIRED) => false,
-        result => result?.status == "succeeded",
+    let confirmed = send(confirm.header("Idempotency-Key", format!("{key}:confirm"))).await;
+    let outcome = match confirmed.inspect_err(|error| eprintln!("could not confirm {intent}: {error}")) {
+        Ok(confirmed) if confirmed.status == "succeeded" => confirmed.into(),
+        _ => cancel_unless_paid(&intent).await?, // Even after an error, the card may have been charged.
     };
-    let status = if is_paid { "succeeded".into() } else { cancel_unless_paid(&intent).await? };
-    sqlx::query("SELECT finish_payment($1, $2)").bind(&intent).bind(&status).execute(pool).await?;
-    Ok(final_reply(&intent, &status).unwrap_or(try_again))
+    sqlx::query("SELECT finish_payment($1, $2)").bind(&intent).bind(&outcome.status).execute(pool).await?;
+    Ok(final_reply(&intent, &outcome).unwrap_or(try_again))
 }
 
 /// Returns the response for an intent with a final status.
-pub fn final_reply(intent: &str, status: &str) -> Option<Reply> {
-    match status {
+pub fn final_reply(intent: &str, outcome: &Outcome) -> Option<Reply> {
+    match outcome.status.as_str() {
         "succeeded" => Some((StatusCode::CREATED, Json(json!({"payment": intent})))),
-        "canceled" => Some(not_charged()),
+        "canceled" => Some(not_charged(&outcome.reason)),
         _ => None,
     }
 }
 
 /// The response for a key that has not charged the card, and no longer can.
-pub fn not_charged() -> Reply {
-    (StatusCode::PAYMENT_REQUIRED, Json(json!({"error": "the card was not charged"})))
+pub fn not_charged(reason: &str) -> Reply {
+    (StatusCode::PAYMENT_REQUIRED, Json(json!({"error": "the card was not charged", "reason": reason})))
 }

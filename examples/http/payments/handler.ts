@@ -2,14 +2,13 @@
 import type { Pool } from 'pg';
 import type { RouteAttempt } from 'pg-idempotency';
 import Stripe from 'stripe';
-import { cancelUnlessPaid, intents } from './provider.js';
+import { cancelUnlessPaid, intents, INTERRUPTED, type Outcome } from './provider.js';
 
 export type Reply = { status: 201 | 400 | 402 | 503; body: object };
 
 const CANNOT_BE_PAID: Reply = { status: 400, body: { error: 'the order cannot be paid' } };
-export const NOT_CHARGED: Reply = { status: 402, body: { error: 'the card was not charged' } };
 const TRY_AGAIN: Reply = { status: 503, body: { error: 'retry with the same key' } };
-const { StripeCardError, StripeConnectionError, StripeRateLimitError } = Stripe.errors;
+const { StripeConnectionError, StripeError, StripeRateLimitError } = Stripe.errors;
 
 // Express, Fastify and NestJS respond with the statusCode of a thrown error. Stripe's
 // 400 or 429 would then be stored as the result, although the card may be charged.
@@ -26,7 +25,7 @@ async function charge(pool: Pool, attempt: RouteAttempt, customer: string, body:
 
   let created: Stripe.PaymentIntent;
   try {
-    created = await intents.create({
+    created = await intents().create({
       amount: terms.cents,
       currency: 'usd',
       customer: terms.stripe_customer,
@@ -35,28 +34,40 @@ async function charge(pool: Pool, attempt: RouteAttempt, customer: string, body:
       metadata: { operation: 'charge:v1', scope: customer, request_key: key, provider_key: providerKey, order },
     }, { idempotencyKey: providerKey });
   } catch (error) {
-    if (!(error instanceof StripeConnectionError || error instanceof StripeRateLimitError)) throw error;
-    attempt.notPerformed(); // Even if the intent exists, it is not confirmed.
-    return TRY_AGAIN;
+    if (error instanceof StripeConnectionError || error instanceof StripeRateLimitError) {
+      attempt.notPerformed(); // Even if the intent exists, it is not confirmed.
+      return TRY_AGAIN;
+    }
+    // After another error, the attempt becomes unknown, so a bad API key raises an alert.
+    if (!(error instanceof StripeError && [400, 402, 404].includes(error.statusCode ?? 0))) throw error;
+    console.warn(`Stripe rejected the payment of order ${order}: ${error}`);
+    return notCharged(error.code ?? 'rejected');
   }
 
   const values = [providerKey, customer, key, order, created.id, terms.cents];
   const [row] = (await pool.query('SELECT * FROM begin_payment($1, $2, $3, $4, $5, $6)', values)).rows;
   if (!row) return CANNOT_BE_PAID;
 
-  let status = 'declined';
-  try {
-    const options = { idempotencyKey: `${providerKey}:confirm` };
-    ({ status } = await intents.confirm(row.intent, {}, options));
-  } catch (error) {
-    if (!(error instanceof StripeCardError)) throw error;
-  }
-  if (status !== 'succeeded') status = await cancelUnlessPaid(row.intent);
-  await pool.query('SELECT finish_payment($1, $2)', [row.intent, status]);
-  return finalReply(row.intent, status) ?? TRY_AGAIN;
+  const outcome = (await confirm(row.intent, providerKey)) ? { status: 'succeeded' } : await cancelUnlessPaid(row.intent);
+  await pool.query('SELECT finish_payment($1, $2)', [row.intent, outcome.status]);
+  return finalReply(row.intent, outcome) ?? TRY_AGAIN;
 }
 
-export function finalReply(intent: string, status: string): Reply | undefined {
+/** Returns true if the card was charged. After false, it may have been charged too. */
+async function confirm(intent: string, key: string): Promise<boolean> {
+  try {
+    return (await intents().confirm(intent, {}, { idempotencyKey: `${key}:confirm` })).status === 'succeeded';
+  } catch (error) {
+    console.warn(`could not confirm ${intent}: ${error}`);
+    return false;
+  }
+}
+
+export function finalReply(intent: string, { status, reason }: Outcome): Reply | undefined {
   if (status === 'succeeded') return { status: 201, body: { payment: intent } };
-  return status === 'canceled' ? NOT_CHARGED : undefined;
+  return status === 'canceled' ? notCharged(reason ?? INTERRUPTED) : undefined;
+}
+
+export function notCharged(reason: string): Reply {
+  return { status: 402, body: { error: 'the card was not charged', reason } };
 }

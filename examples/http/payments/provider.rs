@@ -1,4 +1,4 @@
-//! The calls to Stripe's API at `STRIPE_API_BASE`. To reach Stripe instead of a mock, enable a TLS feature of reqwest.
+//! The calls to Stripe's API, and the step that the handler and the job share. `STRIPE_API_BASE` selects a mock.
 
 use std::env;
 use std::sync::LazyLock;
@@ -7,6 +7,10 @@ use std::time::Duration;
 use axum::BoxError;
 use reqwest::{Client, Method, RequestBuilder};
 use serde::Deserialize;
+use serde_json::Value;
+
+/// The reason for a failure that the card has not caused.
+pub const INTERRUPTED: &str = "interrupted";
 
 static CLIENT: LazyLock<Client> = LazyLock::new(Client::new);
 
@@ -17,12 +21,40 @@ pub struct Intent {
     pub id: String,
     /// Only `succeeded` and `canceled` are final.
     pub status: String,
+    #[serde(default)]
+    last_payment_error: Value,
+}
+
+impl Intent {
+    /// Says why the card was not charged. Other decline codes, such as `stolen_card`, are not for the customer.
+    fn reason(&self) -> &str {
+        let error = &self.last_payment_error;
+        if self.status == "requires_action" || error["decline_code"] == "authentication_required" {
+            return "authentication_required";
+        }
+        error["code"].as_str().unwrap_or(INTERRUPTED)
+    }
+}
+
+/// What has become of an intent.
+pub struct Outcome {
+    /// The intent's status.
+    pub status: String,
+    /// Why a canceled intent has not charged the card.
+    pub reason: String,
+}
+
+impl From<Intent> for Outcome {
+    fn from(intent: Intent) -> Self {
+        Self { reason: intent.reason().into(), status: intent.status }
+    }
 }
 
 /// Starts a request to `/v1/payment_intents` followed by `path`.
-pub fn request(method: Method, path: &str) -> Result<RequestBuilder, env::VarError> {
-    let url = format!("{}/v1/payment_intents{path}", env::var("STRIPE_API_BASE")?);
-    let request = CLIENT.request(method, url).bearer_auth(env::var("STRIPE_API_KEY")?);
+pub fn request(method: Method, path: &str) -> Result<RequestBuilder, BoxError> {
+    let key = env::var("STRIPE_API_KEY").map_err(|_| "STRIPE_API_KEY is not set; set it to Stripe's secret key")?;
+    let base = env::var("STRIPE_API_BASE").unwrap_or_else(|_| "https://api.stripe.com".into());
+    let request = CLIENT.request(method, format!("{base}/v1/payment_intents{path}")).bearer_auth(key);
     Ok(request.header("Stripe-Version", "2026-12-16.endive").timeout(Duration::from_secs(80)))
 }
 
@@ -31,18 +63,16 @@ pub async fn send(request: RequestBuilder) -> reqwest::Result<Intent> {
     request.send().await?.error_for_status()?.json().await
 }
 
-/// Returns the intent's status.
-pub async fn cancel_unless_paid(intent: &str) -> Result<String, BoxError> {
-    let Intent { status, .. } = send(request(Method::GET, &format!("/{intent}"))?).await?;
-    if ["succeeded", "canceled", "processing"].contains(&status.as_str()) {
-        return Ok(status);
-    }
-    match send(request(Method::POST, &format!("/{intent}/cancel"))?).await {
-        Ok(canceled) => Ok(canceled.status),
-        // The card may have been charged meanwhile.
-        Err(error) => {
-            eprintln!("could not cancel {intent}: {error}");
-            Ok(status)
+/// Cancels the intent, unless it has succeeded or is processing.
+pub async fn cancel_unless_paid(intent: &str) -> Result<Outcome, BoxError> {
+    // Any update of the intent clears its error.
+    let mut outcome = Outcome::from(send(request(Method::GET, &format!("/{intent}"))?).await?);
+    if !["succeeded", "canceled", "processing"].contains(&outcome.status.as_str()) {
+        match send(request(Method::POST, &format!("/{intent}/cancel"))?).await {
+            Ok(canceled) => outcome.status = canceled.status,
+            // The card may have been charged meanwhile.
+            Err(error) => eprintln!("could not cancel {intent}: {error}"),
         }
     }
+    Ok(outcome)
 }

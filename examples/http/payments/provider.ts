@@ -1,23 +1,43 @@
 // Stripe's client, and the step that the handler and the job share. STRIPE_API_BASE selects a mock.
 import Stripe from 'stripe';
 
-const base = new URL(process.env.STRIPE_API_BASE ?? 'https://api.stripe.com');
+export const INTERRUPTED = 'interrupted';
 
-export const intents = new Stripe(process.env.STRIPE_API_KEY ?? 'unset', {
-  host: base.hostname,
-  port: base.port || 443,
-  protocol: base.protocol === 'http:' ? 'http' : 'https',
-  maxNetworkRetries: 1,
-}).paymentIntents;
+/** Only the statuses "succeeded" and "canceled" are final. `reason` says why a canceled intent has not charged the card. */
+export type Outcome = { status: string; reason?: string };
 
-/** Returns the intent's status. Only "succeeded" and "canceled" are final. */
-export async function cancelUnlessPaid(intent: string): Promise<string> {
-  const { status } = await intents.retrieve(intent);
-  if (['succeeded', 'canceled', 'processing'].includes(status)) return status;
-  try {
-    return (await intents.cancel(intent)).status;
-  } catch (error) { // The card may have been charged meanwhile.
-    console.warn(`could not cancel ${intent}: ${error}`);
-    return status;
+let client: Stripe | undefined;
+
+/** Reads the key on first use, so that a build can import the routes without it. */
+export function intents(): Stripe['paymentIntents'] {
+  if (!client) {
+    if (!process.env.STRIPE_API_KEY) throw new Error("STRIPE_API_KEY is not set; set it to Stripe's secret key");
+    const base = new URL(process.env.STRIPE_API_BASE ?? 'https://api.stripe.com');
+    client = new Stripe(process.env.STRIPE_API_KEY, {
+      host: base.hostname,
+      port: base.port || 443,
+      protocol: base.protocol === 'http:' ? 'http' : 'https',
+      maxNetworkRetries: 1,
+    });
   }
+  return client.paymentIntents;
+}
+
+export async function cancelUnlessPaid(id: string): Promise<Outcome> {
+  const intent = await intents().retrieve(id);
+  const outcome = { status: intent.status, reason: reasonOf(intent) }; // Any update of the intent clears its error.
+  if (!['succeeded', 'canceled', 'processing'].includes(intent.status)) {
+    try {
+      outcome.status = (await intents().cancel(id)).status;
+    } catch (error) { // The card may have been charged meanwhile.
+      console.warn(`could not cancel ${id}: ${error}`);
+    }
+  }
+  return outcome;
+}
+
+/** Other decline codes, such as stolen_card, are not for the customer. */
+function reasonOf({ status, last_payment_error: error }: Stripe.PaymentIntent): string | undefined {
+  const needsAuthentication = status === 'requires_action' || error?.decline_code === 'authentication_required';
+  return needsAuthentication ? 'authentication_required' : error?.code;
 }

@@ -2,14 +2,14 @@
 
 import json
 import sys
-from collections.abc import Callable
 from dataclasses import asdict
 from functools import partial
 
-from .handler import NOT_CHARGED, Reply, final_reply
 from pg_idempotency import http
-from .provider import cancel_unless_paid
 from psycopg import Connection
+
+from .handler import Reply, final_reply, not_charged
+from .provider import INTERRUPTED, cancel_unless_paid, intents
 
 
 def decide(db: Connection, attempt: http.UnsettledAttempt) -> http.Recovered | http.NotYet:
@@ -19,26 +19,34 @@ def decide(db: Connection, attempt: http.UnsettledAttempt) -> http.Recovered | h
         # This row stops a frozen handler. Without ON CONFLICT, the verdict fails
         # if the handler has inserted its own row first.
         fence = "INSERT INTO payments VALUES (%s, %s, %s, NULL, NULL, 'freed')"
-        values = attempt.provider_key, attempt.scope, attempt.key
-        return recovered(NOT_CHARGED, lambda tx: tx.execute(fence, values))
+        return recovered(not_charged(INTERRUPTED), fence, attempt.provider_key, attempt.scope, attempt.key)
     [intent] = row
     if not intent:  # An earlier job wrote this row, for a key that has since expired.
-        return recovered(NOT_CHARGED, None)
-    status = cancel_unless_paid(intent)
-    if not (reply := final_reply(intent, status)):
+        return http.Recovered(to_response(not_charged(INTERRUPTED)))
+    outcome = cancel_unless_paid(intent)
+    if not (reply := final_reply(intent, outcome)):
         return http.NOT_YET
-    finish = "SELECT finish_payment(%s, %s)"
-    return recovered(reply, lambda tx: tx.execute(finish, [intent, status]))
+    return recovered(reply, "SELECT finish_payment(%s, %s)", intent, outcome.status)
 
 
-def recovered(reply: Reply, record: Callable[[Connection], object] | None) -> http.Recovered:
+def recovered(reply: Reply, statement: str, *values: str) -> http.Recovered:
+    def record(tx: Connection) -> None:
+        # A handler that is frozen before its COMMIT must not delay the other payments.
+        tx.execute("SET LOCAL lock_timeout = '1s'")
+        tx.execute(statement, values)
+
+    return http.Recovered(to_response(reply), record)
+
+
+def to_response(reply: Reply) -> http.Response:
     body, status = reply
-    headers = [("Content-Type", "application/json")]
-    return http.Recovered(http.Response(status, headers, json.dumps(body).encode()), record)
+    return http.Response(status, [("Content-Type", "application/json")], json.dumps(body).encode())
 
 
-with Connection.connect(autocommit=True) as db:
-    counts = http.recover_attempts(db, "charge:v1", partial(decide, db), older_than=60)
-    db.execute("UPDATE recovery_jobs SET succeeded_at = now() WHERE operation = 'charge:v1'")
-print(json.dumps(asdict(counts)))
-sys.exit(1 if counts.failed else 0)
+if __name__ == "__main__":
+    with Connection.connect(autocommit=True) as db:
+        counts = http.recover_attempts(db, "charge:v1", partial(decide, db), older_than=60)
+        print(json.dumps(asdict(counts)))
+        intents().list({"limit": 1})  # Fails if the API key is wrong, even in a pass without attempts.
+        db.execute("UPDATE recovery_jobs SET succeeded_at = now() WHERE operation = 'charge:v1'")
+    sys.exit(1 if counts.failed else 0)

@@ -4,9 +4,10 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use axum::BoxError;
-use axum_app::payments::handler::{final_reply, not_charged};
-use axum_app::payments::provider::cancel_unless_paid;
+use axum_app::payments::handler::{Reply, final_reply, not_charged};
+use axum_app::payments::provider::{INTERRUPTED, cancel_unless_paid, request};
 use pg_idempotency::axum::{Recovered, UnsettledAttempt, Verdict, recover_attempts};
+use reqwest::Method;
 use serde_json::json;
 use sqlx::{PgPool, postgres::PgConnectOptions};
 
@@ -15,24 +16,25 @@ async fn decide(pool: &PgPool, attempt: UnsettledAttempt) -> Result<Verdict, Box
     let Some(intent) = query.bind(&attempt.provider_key).fetch_optional(pool).await? else {
         // This row stops a frozen handler. Without ON CONFLICT, the verdict fails if the handler has inserted its own
         // row first.
-        return Ok(Verdict::Recovered(Recovered::new(not_charged()).record(|tx| {
-            Box::pin(async move {
-                let fence = sqlx::query("INSERT INTO payments VALUES ($1, $2, $3, NULL, NULL, 'freed')");
-                fence.bind(attempt.provider_key).bind(attempt.scope).bind(attempt.key).execute(tx).await?;
-                Ok(())
-            })
-        })));
+        let fence = "INSERT INTO payments VALUES ($1, $2, $3, NULL, NULL, 'freed')";
+        return Ok(recovered(not_charged(INTERRUPTED), fence, vec![attempt.provider_key, attempt.scope, attempt.key]));
     };
     // An earlier job wrote this row, for a key that has since expired.
-    let Some(intent) = intent else { return Ok(Verdict::Recovered(Recovered::new(not_charged()))) };
-    let status = cancel_unless_paid(&intent).await?;
-    let Some(reply) = final_reply(&intent, &status) else { return Ok(Verdict::NotYet) };
-    Ok(Verdict::Recovered(Recovered::new(reply).record(|tx| {
+    let Some(intent) = intent else { return Ok(Verdict::Recovered(Recovered::new(not_charged(INTERRUPTED)))) };
+    let outcome = cancel_unless_paid(&intent).await?;
+    let Some(reply) = final_reply(&intent, &outcome) else { return Ok(Verdict::NotYet) };
+    Ok(recovered(reply, "SELECT finish_payment($1, $2)", vec![intent, outcome.status]))
+}
+
+fn recovered(reply: Reply, statement: &'static str, values: Vec<String>) -> Verdict {
+    Verdict::Recovered(Recovered::new(reply).record(move |tx| {
         Box::pin(async move {
-            sqlx::query("SELECT finish_payment($1, $2)").bind(intent).bind(status).execute(tx).await?;
+            // A handler that is frozen before its COMMIT must not delay the other payments.
+            sqlx::query("SET LOCAL lock_timeout = '1s'").execute(&mut *tx).await?;
+            values.iter().fold(sqlx::query(statement), |query, value| query.bind(value)).execute(tx).await?;
             Ok(())
         })
-    })))
+    }))
 }
 
 #[tokio::main]
@@ -41,7 +43,9 @@ async fn main() -> Result<ExitCode, BoxError> {
     let pool = PgPool::connect_with(PgConnectOptions::new()).await?;
     let (decide, older_than) = (|attempt| decide(&pool, attempt), Duration::from_secs(60));
     let counts = recover_attempts(&pool, "charge:v1", decide, older_than, Default::default()).await?;
-    sqlx::query("UPDATE recovery_jobs SET succeeded_at = now() WHERE operation = 'charge:v1'").execute(&pool).await?;
     println!("{}", json!(counts));
+    // Fails if the API key is wrong, even in a pass without attempts.
+    request(Method::GET, "?limit=1")?.send().await?.error_for_status()?;
+    sqlx::query("UPDATE recovery_jobs SET succeeded_at = now() WHERE operation = 'charge:v1'").execute(&pool).await?;
     Ok(if counts.failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -1,8 +1,8 @@
 // The job that reconciles the unknown attempts of POST /payments. Run it every minute, with `operate` access.
 import pg from 'pg';
 import { NOT_YET, recoverAttempts, type UnsettledAttempt, type Verdict } from 'pg-idempotency/http';
-import { finalReply, NOT_CHARGED, type Reply } from './handler.js';
-import { cancelUnlessPaid } from './provider.js';
+import { finalReply, notCharged, type Reply } from './handler.js';
+import { cancelUnlessPaid, intents, INTERRUPTED } from './provider.js';
 
 const pool = new pg.Pool();
 const json = ({ status, body }: Reply) => ({
@@ -16,19 +16,29 @@ async function decide({ providerKey, scope, key }: UnsettledAttempt): Promise<Ve
     // This row stops a frozen handler. Without ON CONFLICT, the verdict fails
     // if the handler has inserted its own row first.
     const fence = "INSERT INTO payments VALUES ($1, $2, $3, NULL, NULL, 'freed')";
-    return { response: json(NOT_CHARGED), record: (tx) => tx.query(fence, [providerKey, scope, key]) };
+    return recovered(notCharged(INTERRUPTED), fence, providerKey, scope, key);
   }
   // An earlier job wrote this row, for a key that has since expired.
-  if (!row.intent) return { response: json(NOT_CHARGED) };
-  const status = await cancelUnlessPaid(row.intent);
-  const reply = finalReply(row.intent, status);
-  if (!reply) return NOT_YET;
-  const finish = 'SELECT finish_payment($1, $2)';
-  return { response: json(reply), record: (tx) => tx.query(finish, [row.intent, status]) };
+  if (!row.intent) return { response: json(notCharged(INTERRUPTED)) };
+  const outcome = await cancelUnlessPaid(row.intent);
+  const reply = finalReply(row.intent, outcome);
+  return reply ? recovered(reply, 'SELECT finish_payment($1, $2)', row.intent, outcome.status) : NOT_YET;
+}
+
+function recovered(reply: Reply, statement: string, ...values: string[]): Verdict {
+  return {
+    response: json(reply),
+    async record(tx) {
+      // A handler that is frozen before its COMMIT must not delay the other payments.
+      await tx.query("SET LOCAL lock_timeout = '1s'");
+      await tx.query(statement, values);
+    },
+  };
 }
 
 const counts = await recoverAttempts(pool, 'charge:v1', decide, 60_000);
-await pool.query("UPDATE recovery_jobs SET succeeded_at = now() WHERE operation = 'charge:v1'");
 console.log(JSON.stringify(counts));
+await intents().list({ limit: 1 }); // Fails if the API key is wrong, even in a pass without attempts.
+await pool.query("UPDATE recovery_jobs SET succeeded_at = now() WHERE operation = 'charge:v1'");
 if (counts.failed) process.exitCode = 1;
 await pool.end();

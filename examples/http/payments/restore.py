@@ -8,9 +8,10 @@ import argparse
 import sys
 from datetime import datetime, timedelta
 
-from .provider import cancel_unless_paid, intents
 from psycopg import Connection, errors
 from stripe import PaymentIntent, StripeError
+
+from .provider import cancel_unless_paid, intents
 
 # A retry can confirm an intent that an earlier run created, for as long as Stripe keeps the idempotency key.
 MARGIN = timedelta(days=3)
@@ -26,7 +27,7 @@ MATCHING_ORDER = """
 WRITE_ROW = f"""
     INSERT INTO payments
     SELECT %(provider_key)s, %(scope)s, %(request_key)s, id, %(intent)s,
-           CASE WHEN id IS NULL THEN 'unmatched' ELSE 'paid' END
+           CASE WHEN id IS NULL THEN 'unmatched' ELSE 'open' END
       FROM (SELECT ({MATCHING_ORDER})) AS matching
         ON CONFLICT (provider_key) DO UPDATE SET intent = excluded.intent, state = excluded.state
      WHERE payments.intent IS NULL"""
@@ -41,13 +42,14 @@ def restore(db: Connection, intent: PaymentIntent) -> str | None:
     values = intent.metadata.to_dict() | {"intent": intent.id, "cents": intent.amount}
     find_row = "SELECT state FROM payments WHERE intent = %(intent)s"
     if not db.execute(find_row, values).rowcount:
-        status = intent.status if intent.status in FINAL else cancel_unless_paid(intent.id)
+        status = intent.status if intent.status in FINAL else cancel_unless_paid(intent.id).status
         if status not in FINAL:
             raise NotFinal(f"its status is {status}")
         with db.transaction():
             db.execute("SELECT idempotency.abandon_request(%(scope)s, %(operation)s, %(request_key)s)", values)
             if status == "succeeded" and not db.execute(WRITE_ROW, values).rowcount:
                 return "its key has another intent"
+            db.execute("SELECT finish_payment(%s, %s)", [intent.id, status])
     is_unmatched = db.execute(find_row, values).fetchone() == ("unmatched",)
     return f"it does not match order {values['order']}" if is_unmatched else None
 
@@ -58,11 +60,11 @@ def main(restore_point: datetime) -> bool:
     with Connection.connect(autocommit=True) as db:
         # An open row reserves its order, which a later key may have paid.
         for (intent_id,) in db.execute("SELECT intent FROM payments WHERE state = 'open'").fetchall():
-            if (status := cancel_unless_paid(intent_id)) not in (*FINAL, "processing"):
+            if (status := cancel_unless_paid(intent_id).status) not in (*FINAL, "processing"):
                 raise NotFinal(f"could not cancel {intent_id}")
             db.execute("SELECT finish_payment(%s, %s)", [intent_id, status])
         since = int((restore_point - MARGIN).timestamp())
-        for intent in intents.list({"created": {"gte": since}, "limit": 100}).auto_paging_iter():
+        for intent in intents().list({"created": {"gte": since}, "limit": 100}).auto_paging_iter():
             try:
                 if intent.metadata.to_dict().get("operation") == "charge:v1" and (problem := restore(db, intent)):
                     print(f"{intent.id} has charged {intent.metadata['scope']}, but {problem}")

@@ -14,6 +14,7 @@ CREATE TABLE payments (
     request_key  text NOT NULL,
     order_id     integer REFERENCES orders,
     intent       text UNIQUE,   -- the ID of the PaymentIntent
+    -- Only restore.py writes 'unmatched'.
     state        text NOT NULL CHECK (state IN ('open', 'paid', 'freed', 'unmatched'))
 );
 CREATE UNIQUE INDEX ON payments (order_id) WHERE state <> 'freed';
@@ -43,16 +44,26 @@ BEGIN ATOMIC
         ON CONFLICT DO NOTHING RETURNING intent;
 END;
 
--- Records the status of a PaymentIntent. Only the two final statuses change its row.
+-- One message for each paid order. Its ID is that of the PaymentIntent, which a restore does not change.
+CREATE TABLE payment_outbox (
+    message_id text PRIMARY KEY,
+    order_id   integer NOT NULL REFERENCES orders
+);
+
+-- Records the status of a PaymentIntent. Only the two final statuses change its row, and only once.
 CREATE FUNCTION finish_payment(intent text, status text) RETURNS void
 BEGIN ATOMIC
-    UPDATE payments SET state = CASE $2 WHEN 'succeeded' THEN 'paid' ELSE 'freed' END
-     WHERE intent = $1 AND state = 'open' AND $2 IN ('succeeded', 'canceled');
+    WITH finished AS (
+        UPDATE payments SET state = CASE $2 WHEN 'succeeded' THEN 'paid' ELSE 'freed' END
+         WHERE intent = $1 AND state = 'open' AND $2 IN ('succeeded', 'canceled')
+        RETURNING order_id, state)
+    INSERT INTO payment_outbox
+    SELECT $1, order_id FROM finished WHERE state = 'paid';
 END;
 
 SELECT idempotency.configure_operation('charge:v1', '{"retention": "90 days"}');
 
--- When the recovery job last ran to its end. An alert reads this.
+-- When the recovery job last ran to its end, and reached Stripe. An alert reads this.
 CREATE TABLE recovery_jobs (
     operation    text PRIMARY KEY,
     succeeded_at timestamptz NOT NULL DEFAULT now()

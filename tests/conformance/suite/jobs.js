@@ -8,7 +8,7 @@ const pool = new pg.Pool({ user: 'shop', allowExitOnIdle: true });
 const connection = { path: process.env.REDIS_SOCKET };
 
 // The mock of Stripe stands in for the carrier and the email provider, because it deduplicates by key.
-const call = async (idempotencyKey) => (await intents.create({ amount: 50, payment_method: 'none' }, { idempotencyKey })).id;
+const call = async (idempotencyKey) => (await intents().create({ amount: 50, payment_method: 'none' }, { idempotencyKey })).id;
 
 if (command === 'ship') {
   const buyLabel = async (providerKey) => call(providerKey).then((id) => (address === 'nowhere' ? null : id));

@@ -100,7 +100,7 @@ def test_bad_deployment(customer, app, database, stripe):
     stripe.forget_keys()
     assert customer.pay_all(unrecorded + killed) == {201: 300}
     assert customer.pay_all(killed, "second-{}") == {400: 5}
-    assert stripe.calls == {"create": 300, "confirm": 300, "retrieve": 300}
+    assert stripe.calls == {"create": 300, "confirm": 300, "retrieve": 300, "list": 1}
 
 
 @pytest.mark.only(*JOBS)
@@ -108,7 +108,7 @@ def test_provider_outage(customer, database, stripe):
     """Stripe loses responses, then returns 500, and then refuses connections."""
     lost, failed, refused = map(customer.new_orders, (4, 4, 16))
     for orders, fault in (lost, "lost"), (failed, "500 before"):
-        stripe.faults["confirm"] = fault
+        stripe.faults = {"confirm": fault, "retrieve": "500 before"}
         assert customer.pay_all(orders) == {500: 4}
     stripe.faults.clear()
     with stripe.refusing_connections():

@@ -113,10 +113,10 @@ def test_point_in_time_recovery(customer, app, database, stripe):
             stripe.intents[early]["created"] -= 2 * 86400
             unmatched = {intent for intent, order in charges.items() if order in [*reissued, wrongly_refused]}
             assert [run_script(cancel="500 before"), run_script()] == [(1, unmatched), (0, unmatched)]
-        assert receive(frozen).status == 500, "the script has canceled the intent"
+        assert receive(frozen).status == 402, "the script has canceled the intent"
         assert customer.rows("unmatched") == dict.fromkeys(unmatched)
         assert customer.rows("paid") == {intent: charges[intent] for intent in charges.keys() - unmatched}
-        assert not customer.rows("open")
+        assert (customer.rows("open"), customer.messages()) == ({}, customer.rows("paid"))
         assert customer.recover() == {"recovered": 3}
 
         # Every client sends its request again.

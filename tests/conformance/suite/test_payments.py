@@ -1,40 +1,12 @@
-"""The payment recipe of docs/payments.md, with Stripe's SDKs and a mock of its API."""
+"""The handler of docs/payments.md, with Stripe's SDKs and a mock of its API."""
 
 import re
 from contextlib import closing
 
 import pytest
-from shop import CANNOT_BE_PAID, JOBS, NOT_CHARGED, Customer, counts, result
-from stripe_mock import DECLINED, NEEDS_3DS, SLOW, VISA
-from support import EXAMPLES, age, paused, receive, until, waiting_backend
-
-UNKNOWN = 409, "outcome_unknown"
-
-
-def each_package(test):
-    return pytest.mark.only(*JOBS)(pytest.mark.once(pytest.mark.direct(test)))
-
-
-@pytest.fixture
-def order(customer):
-    return customer.new_orders()[0]
-
-
-def paid(stripe):
-    [intent] = stripe.charges()
-    return 201, {"payment": intent}
-
-
-def assert_final(customer, stripe, order, is_charged):
-    """The key keeps its result after Stripe has forgotten it, and a new key pays only an unpaid order."""
-    stripe.faults.clear()
-    stripe.forget_keys()
-    retry = customer.pay(order)
-    assert (result(retry), retry.replayed) == (paid(stripe) if is_charged else NOT_CHARGED, True)
-    assert len(stripe.charges()) == is_charged
-    customer.use(VISA)
-    assert result(customer.pay(order, "second")) == (CANNOT_BE_PAID if is_charged else paid(stripe))
-    customer.assert_settled()
+from shop import CANNOT_BE_PAID, UNKNOWN, Customer, assert_final, each_package, not_charged, paid, result
+from stripe_mock import DECLINED, NEEDS_3DS, SLOW, SOFT_DECLINED
+from support import EXAMPLES, HERE, App, receive, until, waiting_backend
 
 
 def test_card_is_charged_once(customer, apps, stripe, order):
@@ -54,12 +26,15 @@ def test_card_is_charged_once(customer, apps, stripe, order):
     customer.assert_settled()
 
 
-@pytest.mark.parametrize("card", [DECLINED, NEEDS_3DS])
+@pytest.mark.parametrize(
+    ("card", "reason"),
+    [(DECLINED, "card_declined"), (NEEDS_3DS, "authentication_required"), (SOFT_DECLINED, "authentication_required")],
+)
 @pytest.mark.once
-def test_decline_frees_the_order(customer, stripe, order, card):
+def test_decline_frees_the_order(customer, stripe, order, card, reason):
     customer.use(card)
-    assert (result(customer.pay(order)), len(stripe.with_status("canceled"))) == (NOT_CHARGED, 1)
-    assert_final(customer, stripe, order, False)
+    assert (result(customer.pay(order)), len(stripe.with_status("canceled"))) == (not_charged(reason), 1)
+    assert_final(customer, stripe, order, False, reason)
 
 
 @pytest.mark.once
@@ -148,22 +123,57 @@ def test_create_without_a_result_frees_the_key(customer, stripe, order, fault):
 
 @each_package
 @pytest.mark.parametrize(
-    ("step", "fault", "is_charged"),
+    ("fault", "reason"), [("400", "resource_missing"), ("402", "expired_card"), ("404", "rejected")]
+)
+def test_rejected_create_is_final(customer, app, stripe, order, fault, reason):
+    stripe.faults["create"] = fault
+    assert result(customer.pay(order)) == not_charged(reason)
+    assert f"Stripe rejected the payment of order {order}: " in app.output()
+    assert_final(customer, stripe, order, False, reason)
+
+
+@each_package
+@pytest.mark.parametrize("fault", ["400", "429", "500 before", "500 after", "lost"])
+def test_handler_settles_a_failed_confirmation(customer, stripe, order, fault):
+    stripe.faults["confirm"], is_charged = fault, fault in ("500 after", "lost")
+    assert customer.pay(order).status == (201 if is_charged else 402)
+    assert_final(customer, stripe, order, is_charged)
+
+
+@pytest.mark.once
+def test_status_of_a_failed_lookup_is_not_stored(customer, stripe, order):
+    stripe.faults = {"confirm": "500 after", "retrieve": "429"}
+    assert (customer.pay(order).status, customer.pay(order).problem) == (500, UNKNOWN)
+    assert (customer.rows("open"), customer.messages()) == (stripe.charges(), {})
+
+
+@pytest.mark.once
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("name", "calls"),
     [
-        ("create", "500 after", False),
-        ("confirm", "500 before", False),
-        ("confirm", "429", False),
-        ("confirm", "500 after", True),
-        ("confirm", "lost", True),
+        pytest.param("django_atomic", {}, marks=pytest.mark.only("django")),
+        pytest.param("django_manual", {"create": 1}, marks=pytest.mark.only("django")),
+        pytest.param("fastapi", {"create": 1}, marks=pytest.mark.only("fastapi")),
     ],
 )
-def test_job_resolves_a_failed_call(customer, stripe, order, step, fault, is_charged):
-    stripe.faults[step] = fault
-    assert (customer.pay(order).status, customer.pay(order).problem) == (500, UNKNOWN)
-    if step == "confirm":
-        assert result(customer.pay(order, "early")) == CANNOT_BE_PAID
-    assert customer.recover() == {"recovered": 1}
-    assert_final(customer, stripe, order, is_charged)
+def test_route_in_a_transaction_charges_nothing(database, stripe, name, calls):
+    module = f"{name.partition('_')[0]}_payment"
+    with closing(App(name, module, HERE / "apps/uncommitted", **stripe.environment)) as app:
+        customer = Customer(app, database, stripe)
+        status = customer.pay(*customer.new_orders()).status
+    # The recovery job of a later test would find it.
+    database.execute("DELETE FROM idempotency.idempotency_record WHERE scope = %s", [customer.name])
+    assert (status, stripe.calls) == (500, calls)
+
+
+@pytest.mark.only("flask")
+@pytest.mark.once
+def test_delivered_message_is_not_written_again(customer, database, stripe, order):
+    customer.pay(order)
+    assert database.execute("DELETE FROM payment_outbox WHERE order_id = %s", [order]).rowcount == 1
+    database.execute("SELECT finish_payment(%s, 'succeeded')", list(stripe.intents))  # As a resumed handler does.
+    assert not customer.messages()
 
 
 @pytest.mark.once
@@ -173,121 +183,8 @@ def test_400_for_a_reused_key_is_not_a_decline(customer, stripe, order):
         until(lambda: held)
         [intent], [key] = stripe.intents, stripe.keys
         stripe.run_once("confirm", intent, {"receipt_email": "ada@example.com"}, f"{key}:confirm", None)
-    assert (receive(connection).status, customer.pay(order).problem) == (500, UNKNOWN)
-    assert customer.rows("open") == stripe.charges() == {intent: order}
-
-
-@each_package
-def test_order_stays_reserved_until_the_status_is_final(customer, stripe):
-    processing, declined = customer.new_orders(2)
-    stripe.faults["cancel"] = "500 before"
-    for order, card in (processing, SLOW), (declined, DECLINED):
-        customer.use(card)
-        assert (customer.pay(order).status, customer.pay(order).problem) == (503, UNKNOWN)
-    assert customer.recover() == {"not_yet": 2}
-    assert customer.pay_all([processing, declined], "early-{}") == {400: 2}
-    stripe.faults.clear()
-    [intent] = stripe.with_status("processing").values()
-    intent["status"] = "succeeded"
-    assert customer.recover() == {"recovered": 2}
-    assert [result(customer.pay(order)) for order in (processing, declined)] == [paid(stripe), NOT_CHARGED]
+    assert result(receive(connection)) == paid(stripe)
     customer.assert_settled()
-
-
-@each_package
-@pytest.mark.parametrize(
-    ("card", "point", "is_charged"),
-    [
-        (VISA, "before create", False),
-        (VISA, "after create", False),
-        (VISA, "before confirm", False),
-        (VISA, "after confirm", True),
-        (DECLINED, "after confirm", False),
-        (DECLINED, "before cancel", False),
-        (DECLINED, "after cancel", False),
-    ],
-)
-def test_frozen_handler_resumes_after_the_verdict(customer, stripe, order, card, point, is_charged):
-    customer.use(card)
-    with stripe.stalled(point, limit=1) as held:
-        frozen = customer.start_payment(order)
-        until(lambda: held)
-        assert customer.recover() == {"recovered": 1}
-        stripe.forget_keys()
-    assert (receive(frozen).status == 201) == is_charged
-    assert_final(customer, stripe, order, is_charged)
-
-
-@each_package
-def test_handler_freezes_before_it_responds(customer, database, stripe, order):
-    with stripe.stalled("after confirm") as held:
-        frozen = customer.start_payment(order)
-        until(lambda: held)
-        database.execute("SELECT finish_payment(%s, 'succeeded')", list(stripe.intents))  # As the handler does next.
-        assert customer.recover() == {"recovered": 1}
-    receive(frozen)
-    assert_final(customer, stripe, order, True)
-
-
-def start_job_on_a_frozen_handler(customer, is_waiting):
-    """The handler can renew its lease before the job lists it."""
-
-    def start():
-        age(customer, "2 minutes")
-        job = customer.start_job()
-        until(lambda: is_waiting() or job.poll() is not None)
-        if job.poll() is None:
-            return job
-        assert "recovered" not in counts(job)
-
-    return until(start)
-
-
-@each_package
-def test_handler_charges_before_the_job_cancels(customer, stripe, order):
-    with stripe.stalled("before cancel") as canceling:
-        with stripe.stalled("before confirm") as held:
-            frozen = customer.start_payment(order)
-            until(lambda: held)
-            job = start_job_on_a_frozen_handler(customer, lambda: canceling)
-        assert result(receive(frozen)) == paid(stripe)
-    assert counts(job) == {"not_yet": 1}
-    assert_final(customer, stripe, order, True)
-
-
-@each_package
-def test_handler_charges_before_the_job_writes_its_row(customer, database, stripe, order):
-    is_waiting = "SELECT FROM pg_locks WHERE locktype = 'advisory' AND NOT granted"
-    with paused(database):
-        with stripe.stalled("after create") as held:
-            frozen = customer.start_payment(order)
-            until(lambda: held)
-            job = start_job_on_a_frozen_handler(customer, lambda: database.execute(is_waiting).rowcount)
-        until(lambda: customer.rows("paid"))
-    assert (counts(job), result(receive(frozen))) == ({"failed": 1}, paid(stripe))
-    assert_final(customer, stripe, order, True)
-
-
-@pytest.mark.only("flask")
-@pytest.mark.once
-@pytest.mark.direct
-def test_scheduled_jobs_do_not_overlap(customer, database, stripe, order, tmp_path):
-    page = (EXAMPLES.parents[1] / "docs/recovery.md").read_text()
-    [prefix] = re.findall(r'^JOB="(flock .*) venv/bin/python -m payments.recover"\n\* .* && \$JOB$', page, re.MULTILINE)
-    prefix = prefix.replace("recover.lock", str(tmp_path / "lock")).split()
-    stripe.faults["confirm"] = "lost"
-    customer.pay(order), customer.pay(order)
-    age(customer, "2 minutes")
-    last_success = "SELECT succeeded_at FROM recovery_jobs"
-    before = database.execute(last_success).fetchone()
-    with stripe.stalled("after retrieve", limit=1) as held:
-        first = customer.start_job(*prefix)
-        until(lambda: held)
-        with closing(customer.start_job(*prefix).stdout) as second:
-            assert second.read() == ""
-        assert database.execute(last_success).fetchone() == before
-    assert (counts(first), stripe.calls["retrieve"]) == ({"recovered": 1}, 1)
-    assert database.execute(last_success).fetchone() > before
 
 
 @pytest.mark.only("flask")
