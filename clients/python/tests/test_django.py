@@ -59,7 +59,7 @@ def test_discarded_writes_are_reported_once(serve, logged):
     send = serve(view)
     status = send(new_key()).status_code
     assert send(new_key()).status_code == status
-    assert len(logged("keep_committed_writes")) == 1
+    assert len(logged("wrong codes, exempt the route")) == 1
 
 
 def test_kept_writes_survive_an_exception_of_django(serve, database):

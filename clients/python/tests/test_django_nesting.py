@@ -19,7 +19,12 @@ from test_django_comparison import operation
 
 pytestmark = pytest.mark.usefixtures("with_middleware")
 CONFLICT = "inside another adapter"
-ESSENTIAL = [{"operation": "other:v1"}, {"store_body": False}, {"fingerprint_secret": "s"}, {"required": True}]
+ESSENTIAL = [
+    {"operation": "other:v1"},
+    {"store_body": False},
+    {"fingerprint_secret": "s"},
+    {"required": True, "key_header": "Other-Key"},
+]
 
 
 def write(request):
@@ -72,6 +77,37 @@ def test_essential_difference_fails_and_frees_the_key(database, logged, kind, ou
         assert (response.status_code, "Idempotent-Replayed" in response, rows(database)) == (201, False, ["a"])
 
 
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("mode", MODES)
+def test_inner_adapter_adds_required(database, logged, kind, mode):
+    key, send = new_key(), KINDS[kind](options(mode, required=True, key_header="idempotency-key"), options(mode))
+    assert ([send(each).status_code for each in (key, key, {})], rows(database)) == ([201, 201, 400], ["a"])
+    assert not logged(CONFLICT)
+
+
+def read_key(request):
+    return request.headers.get("Idempotency-Key")
+
+
+async def await_key(request):
+    return read_key(request)
+
+
+@pytest.mark.parametrize(
+    ("outer", "inner", "status"),
+    [(read_key, read_key, 201), (await_key, await_key, 201), (None, read_key, 500), (read_key, None, 500)],
+)
+def test_inner_required_needs_the_same_source_of_keys(outer, inner, status):
+    send = KINDS["patterns"](options("attempt", required=True, key_from=inner), options("attempt", key_from=outer))
+    assert send(new_key()).status_code == status
+
+
+@pytest.mark.parametrize("mode", MODES)
+def test_inner_exempt_returns_another_type(database, mode):
+    send = in_two_patterns(options(mode, exempt=lambda _: "yes"), options(mode))
+    assert (reason(send(new_key())), rows(database)) == ((500, "configuration"), [])
+
+
 @pytest.mark.parametrize("base", [View, APIView])
 @pytest.mark.parametrize("place", ["method", "super", "called function", "caught"])
 def test_attempt_is_freed_only_before_the_handler(case, base, place):
@@ -103,7 +139,7 @@ def test_inner_exemption_fails_and_frees_the_key(database, logged, mode):
     exempting, key = options(mode, exempt=lambda _: True), new_key()
     send = in_two_patterns(exempting, options(mode))
     assert ([reason(send(key)) for _ in range(2)], rows(database)) == ([(500, "configuration")] * 2, [])
-    assert logged("that the route exempts;") and send({}).status_code == 201
+    assert logged("give the route its own idempotent()") and send({}).status_code == 201
     database.execute("DELETE FROM entry")
     assert in_two_patterns(exempting, exempting)(key).status_code == 201
     database.execute("DELETE FROM entry")

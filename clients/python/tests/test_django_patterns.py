@@ -1,5 +1,6 @@
 """One adapter for many Django views, and the warning for a view that has none."""
 
+import re
 import runpy
 from dataclasses import dataclass
 from functools import wraps
@@ -170,12 +171,19 @@ def test_view_that_a_plain_view_calls_is_not_replayed(database, options):
     assert (send(new_key()).content, rows(database)) == (b"1", ["0", "1"])
 
 
-@pytest.mark.parametrize("result", [True, False, "yes"])
+@pytest.mark.parametrize("result", [True, False, None])
 def test_only_true_exempts(options, logged, result):
     scopes = []
     serve_patterns(idempotent_patterns(API, **options | {"scope": scopes.append, "exempt": lambda _: result}))
     assert (send(new_key(), "/single").status_code, len(scopes)) == ((201, 0) if result is True else (500, 1))
-    assert (len(logged("exempts nothing")), logged(UNPROTECTED)) == (result == "yes", [])
+    assert logged("exempt returned") == logged(UNPROTECTED) == []
+
+
+def test_truthy_result_of_exempt_fails_a_request_with_a_key(database, options, logged):
+    serve_patterns(idempotent_patterns(API, **options, exempt=lambda request: re.match("/single", request.path)))
+    assert (reason(send(new_key(), "/single")), rows(database)) == ((500, "configuration"), [])
+    assert logged("exempt returned a value of type Match") and send({}, "/single").status_code == 201
+    compare(database, lambda headers: send(headers, "/function"), 201, "a")
 
 
 async def coroutine(request):

@@ -161,7 +161,7 @@ def test_discarded_writes_are_reported_once(logged, end, raises, warnings):
 
     send = sender(application(handler))
     assert send(new_key()).status_code == send(new_key()).status_code
-    assert len(logged("keep_committed_writes")) == warnings
+    assert len(logged("wrong codes, exempt the route")) == warnings
 
 
 def test_kept_write_in_a_function_survives_a_later_violation(database):

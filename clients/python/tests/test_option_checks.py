@@ -160,7 +160,9 @@ def outcome(logged, caplog):
 
 
 def test_every_option_has_a_row():
-    assert set(ROUTE) == set(package.Options.__annotations__) == {each.name for each in fields(Route)}
+    assert (
+        set(ROUTE) == set(package.Options.__annotations__) == {each.name for each in fields(Route)} - {"exempt_error"}
+    )
     assert set(ROUTE) == set(option_checks.ROUTE)
     assert set(CORE) == {name for function in FUNCTIONS for name in options_of(function)} == set(option_forms.CORE)
     public = (getattr(package, name) for name in package.__all__)

@@ -114,13 +114,13 @@ def test_route_without_a_mode_is_reported_when_it_is_declared(case, framework, l
     send = case.serve(framework, mode=None)
     (warning,) = logged("has no mode")
     assert "attempt_support.py:" in warning
-    assert all(part in warning for part in ("http.md#choose-a-mode", 'mode="transaction"', "reconcile=False", "money"))
+    assert all(part in warning for part in ("http.md#choose-a-mode", 'mode="transaction"', "#check-your-handlers"))
     assert (send().status, logged("has no mode")) == (201, [warning])
 
 
 def test_mistakes_name_their_troubleshooting_entry(case, logged):
     case.scope = None
     response = case.serve("flask", mode=None)()
-    assert logged("has no mode")[0].endswith("money. See troubleshooting.md#a-route-is-not-set-up in the manual.")
+    assert logged("has no mode")[0].endswith("). See troubleshooting.md#a-route-is-not-set-up in the manual.")
     assert logged("scope must")[0].endswith("caller. See troubleshooting.md#a-scope-is-rejected in the manual.")
     assert response.status == 500 and b"troubleshooting" not in response.body

@@ -1,5 +1,6 @@
 """One adapter for a FastAPI router or a Flask blueprint, and the adapters of the routes inside it."""
 
+import re
 import runpy
 import uuid
 from dataclasses import dataclass
@@ -88,7 +89,7 @@ class FlaskShop(Shop):
         if inner is not None:
             own = pg_idempotency.flask.Idempotency(session=session, scope=inner_scope or self.scope)
             view = own(**inner)(view)
-        self.enclose(app, blueprint, exempt=lambda request: request.path == "/free", **outer)
+        self.enclose(app, blueprint, **{"exempt": lambda request: request.path == "/free"} | outer)
         for path in "/", "/free":
             blueprint.route(path, endpoint=path, methods=["GET", *WRITES])(self.guarded(view))
         app.before_request(self.checking("application"))
@@ -142,7 +143,7 @@ class FastApiShop(Shop):
         app.include_router(router, prefix="/api", dependencies=[Depends(self.checking("include"))])
 
     def router(self, outer):
-        route_class = self.idempotent.route_class(exempt=lambda route: route.path == "/free", **outer)
+        route_class = self.idempotent.route_class(**{"exempt": lambda route: route.path == "/free"} | outer)
         return APIRouter(route_class=route_class, dependencies=[Depends(self.checking("router"))])
 
     def send(self, method, path, headers):
@@ -199,11 +200,18 @@ ESSENTIAL = {"operation": "mail:v1", "store_body": False, "fingerprint_secret": 
 @pytest.mark.parametrize("name", ["mode", *ESSENTIAL])
 def test_essential_difference_fails_and_frees_the_key(database, kind, mode, name, logged):
     shop, key, other = kind(database), new_key(), ESSENTIAL | {"mode": MODES[mode == "transaction"]}
-    shop.serve({"mode": mode}, {"mode": mode, name: other[name]})
+    shop.serve({"mode": mode}, {"mode": mode, name: other[name]} | ({"key_header": "X"} if name == "required" else {}))
     assert [reason(shop.send("POST", "/", key)) for _ in range(2)] == [CONFLICT] * 2
     assert shop.runs == 0 and logged(f"would ignore its {name};") and not logged("hidden")
     shop.serve({"mode": mode})
     assert (shop.twice(headers=key), shop.runs) == ((200, 200, True), 1)
+
+
+@outer_adapters
+def test_inner_adapter_adds_required(database, kind, mode, logged):
+    (shop := kind(database)).serve({"mode": mode}, {"mode": mode, "required": True})
+    assert (shop.twice(), shop.twice(headers={})) == ((200, 200, True), (400, 400, False))
+    assert (shop.runs, logged(NESTED)) == (1, [])
 
 
 @outer_adapters
@@ -338,11 +346,12 @@ def test_exempt_must_be_a_synchronous_function_of_one_argument(database, exempt)
         FastApiShop(database).create()[1].route_class(mode="attempt", exempt=exempt)
 
 
-def test_only_true_exempts(database, logged):
-    app, _, session = (shop := FlaskShop(database)).create()
-    shop.idempotent.protect(app, mode="transaction", exempt=lambda request: request.path)
-    app.post("/")(lambda: shop.work(session))
-    assert (shop.twice(), len(logged("exempts nothing"))) == ((200, 200, True), 1)
+@modes
+def test_truthy_result_of_exempt_fails_a_request_with_a_key(shop, mode, logged):
+    shop.serve({"mode": mode, "exempt": lambda subject: re.match("/free", subject.path)})
+    assert (reason(shop.send("POST", "/free", new_key())), shop.runs, shop.operations()) == (CONFLICT, 0, [])
+    assert logged("exempt returned a value of type Match")
+    assert (shop.twice(path="/free", headers={}), shop.twice()) == ((200, 200, False), (200, 200, True))
 
 
 def test_flask_blueprint_covers_its_children_and_no_other_view(database):

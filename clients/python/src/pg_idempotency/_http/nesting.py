@@ -10,7 +10,7 @@ from .route import Route
 
 ESSENTIAL = ("mode", "operation", "store_body", "fingerprint_secret", "required")
 """Ignoring one of these options of the inner adapter can repeat a write or expose data."""
-_NOT_COMPARED = ("key_from", "is_failure", "on_outcome", "attempt_pool")
+_NOT_COMPARED = ("key_from", "is_failure", "on_outcome", "attempt_pool", "exempt_error")
 
 
 def check_nested(outer: Route, inner: Route, route_name: str, *, holds_key: bool) -> None:
@@ -19,6 +19,8 @@ def check_nested(outer: Route, inner: Route, route_name: str, *, holds_key: bool
     If the outer adapter `holds_key`, an essential difference raises `ConfigurationError`, and the caller must roll
     back or release the attempt. Every other difference is logged once.
     """
+    if holds_key:
+        inner.check_exempt_result()
     names = _differences(outer, inner)
     if not names:
         return
@@ -39,7 +41,8 @@ def check_exemption(route_name: str, *, holds_key: bool) -> None:
     if holds_key:
         raise setup_error(
             f"{route_name}: the route's adapter runs inside another adapter, which would protect a request that "
-            "the route exempts; exempt the route from the outer adapter too",
+            "the route exempts; keep only one adapter for the whole application, and if that one must exempt "
+            "the route, give the route its own idempotent() to keep it protected",
             "two-adapters-conflict",
         )
 
@@ -60,8 +63,13 @@ def check_same_transaction(outer: object, inner: object, route_name: str) -> Non
 def _differences(outer: Route, inner: Route) -> list[str]:
     names = [each.name for each in fields(Route) if each.name not in _NOT_COMPARED]
     differing = [name for name in names if _value(outer, name) != _value(inner, name)]
-    # If only the outer adapter requires a key, the inner one loses nothing.
-    return [name for name in differing if name != "required" or inner.required]
+    # A key that the outer adapter holds satisfies the inner one, unless that reads its key from elsewhere.
+    needs_own_key = inner.required and _key_source(outer) != _key_source(inner)
+    return [name for name in differing if name != "required" or needs_own_key]
+
+
+def _key_source(route: Route) -> object:
+    return route.key_from or route.key_header.lower()
 
 
 def _value(route: Route, name: str) -> object:

@@ -16,10 +16,9 @@ def declared(options: Options) -> Route:
         caller = extract_stack(limit=3)[0]
         warn_once(
             f"{caller.filename}:{caller.lineno}: the route has no mode, so it gets older defaults, which "
-            "can commit writes that the handler has left uncommitted; choose by what the handler does "
-            '(docs/http.md#choose-a-mode): mode="transaction" if it only writes through the request\'s transaction, '
-            'mode="attempt" on an operation with reconcile=False if it uses its own pool or sends mail or jobs, '
-            'or mode="attempt" with its own operation and a recovery job if it moves money',
+            'can commit writes that the handler has left uncommitted; pass mode="transaction" after checking the '
+            'handler (docs/http.md#check-your-handlers), or mode="attempt" only if it has an effect outside the '
+            "database, such as mail or a charge (docs/http.md#choose-a-mode)",
             "a-route-is-not-set-up",
         )
     return route

@@ -29,12 +29,18 @@ _OPTIONAL = ("asyncpg", "ninja", "psycopg", "psycopg2")
 def check_versions(*modules: str) -> None:
     """Raises `ConfigurationError` for a release that cannot work, and logs a warning for one that is not supported."""
     for module in (*modules, *(name for name in _OPTIONAL if name in sys.modules)):
-        name, oldest = TESTED[module]
-        if (installed := _installed(name)) and _numbers(installed) < _numbers(oldest):
-            message = f"{name} {installed} is too old for pg-idempotency; install {name} {oldest} or later"
-            if _numbers(installed) < _numbers(_NEEDED.get(module, "")):
+        if message := too_old(module):
+            if module in _NEEDED and too_old(module, _NEEDED[module]):
                 raise ConfigurationError(message)
             warn_once(message)
+
+
+def too_old(module: str, minimum: str | None = None) -> str | None:
+    """Returns a message if the installed release precedes `minimum`, by default the oldest tested release."""
+    name, oldest = TESTED[module]
+    if (installed := _installed(name)) and _numbers(installed) < _numbers(minimum or oldest):
+        return f"{name} {installed} is too old for pg-idempotency; install {name} {oldest} or later"
+    return None
 
 
 @cache

@@ -199,7 +199,7 @@ class Reservation(ABC):
     def _discard_warning(self) -> str:
         return (
             f"{self.name}: a request with an Idempotency-Key rolled back writes that the handler had committed; "
-            'if they must survive, like a count of wrong PIN entries, use mode="attempt" or keep_committed_writes=True'
+            'if they must survive, like a count of wrong codes, exempt the route or use mode="attempt"'
         )
 
     def _report_unused_transaction(self) -> None:

@@ -13,7 +13,7 @@ from django.urls import URLPattern, URLResolver
 from .. import http
 from .._core.install import install, migrate
 from .._database.statements import DEFAULT_SCHEMA, checked_retention, contract
-from .._http.exemption import exemption
+from .._http.exemption import unless_exempt
 from .._http.option_checks import check_arguments
 from .._http.options import Options, Owner
 from .._http.route import Route
@@ -27,7 +27,7 @@ from ._attempt.decorator import protect as in_attempt
 from ._attempt.middleware import IdempotencyMiddleware
 from ._nesting import note_handled
 from ._own_responses import problem_response
-from ._patterns import Adapter, attach
+from ._patterns import Adapter, PatternAdapter, attach
 from ._request import fingerprint, header
 from ._transaction.decorator import protect as in_transaction
 from ._unprotected import DECORATED, watching_dispatch
@@ -127,7 +127,13 @@ def idempotent_patterns(
     check_versions("django")
     route = declared(options)
     check_private_names("django", route.mode)
-    copies = attach(Adapter(route, _protector(route, scope, using), exemption(exempt, "request")), patterns)
+
+    def build(route: Route) -> Adapter:
+        protect = _protector(route, scope, using)
+        protect(partial(lambda: None))  # A mode checks its options and installs its hooks when it decorates a view.
+        return Adapter(route, protect)
+
+    copies = attach(PatternAdapter(route, unless_exempt(exempt, "request", route, build)), patterns)
     extend_initial()
     return copies
 

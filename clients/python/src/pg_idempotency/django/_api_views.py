@@ -39,12 +39,12 @@ def extend_initial() -> None:
             _keep_body(original, adapter.route)
         initial(view, request, *args, **kwargs)
         for adapter in reversed(adapters):
-            if adapter.exempts(original):
+            if selected := adapter.select(original):
+                selected.protect_handler(view, request)
+            else:
                 note_handled(original)
                 if adapter is not adapters[0]:
                     exempt_handler(view, request)
-            else:
-                adapter.protect_handler(view, request)
 
     APIView.initial = initial_and_protect  # type: ignore[assignment,method-assign]
 

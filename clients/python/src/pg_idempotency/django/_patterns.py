@@ -24,7 +24,6 @@ class Adapter:
     route: Route
     protect: Callable[[Any], Any]
     """The decorator of the route's mode."""
-    exempts: Callable[[HttpRequest], bool] = lambda _: False
 
     def protect_handler(self, view: Any, request: Any) -> None:
         """Overrides the method that dispatch() will call, on the view instance, which serves only this request."""
@@ -34,6 +33,13 @@ class Adapter:
         is_unfit = route.mode != "attempt" and iscoroutinefunction(handler)  # Only a request with a key must fail.
         if not is_unfit or route.applies(request.method, route.sent_key(name, partial(header, request), request)):
             setattr(view, name, self.protect(wraps(handler)(partial(handler))))
+
+
+@dataclass(frozen=True)
+class PatternAdapter:
+    route: Route
+    select: Callable[[HttpRequest], Adapter | None]
+    """Returns None for an exempt request."""
 
 
 def exempt_handler(view: Any, request: Any) -> None:
@@ -55,19 +61,17 @@ def write_handler(view: Any, request: Any) -> Any:
     return getattr(view, name, None) if request.method not in SAFE_METHODS and name in view.http_method_names else None
 
 
-def attach(adapter: Adapter, patterns: Iterable[URLPattern | URLResolver]) -> list[URLPattern | URLResolver]:
+def attach(adapter: PatternAdapter, patterns: Iterable[URLPattern | URLResolver]) -> list[URLPattern | URLResolver]:
     """Returns copies, because an application can mount the patterns of one router twice."""
     copies = [copy(each) for each in patterns] if isinstance(patterns, Iterable) else None
     if copies is None or not all(isinstance(each, URLPattern | URLResolver) for each in copies):
         raise setup_error("patterns must be a list of URL patterns, such as urlpatterns or router.urls")
     for each in copies:
         setattr(each, _ADAPTERS, (adapter, *getattr(each, _ADAPTERS, ())))
-    # A mode checks its options and installs its hooks when it decorates a view.
-    adapter.protect(partial(lambda: None))
     return copies
 
 
-def adapters_of(request: HttpRequest) -> list[Adapter]:
+def adapters_of(request: HttpRequest) -> list[PatternAdapter]:
     """The last entry of `tried` has the matching pattern and the includes that lead to it."""
     match = request.resolver_match
     patterns = match.tried[-1] if match and match.tried else ()

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from functools import partial, wraps
 from typing import Any, cast
 
+from .._support.signatures import lenient_signature
 from ._request import is_async
 
 Around = Callable[[Any, Callable[[], Any]], Any]
@@ -15,7 +16,7 @@ def with_last_dependency(endpoint: Callable[..., Any], depends: object, around: 
     try:  # Older releases of FastAPI would look up postponed annotations in the wrapper's module.
         signature = inspect.signature(endpoint, eval_str=True)
     except NameError:
-        signature = inspect.signature(endpoint)
+        signature = lenient_signature(endpoint)
     name = f"idempotency_{len(signature.parameters)}"
 
     def sync_wrapper(*args: Any, **values: Any) -> Any:

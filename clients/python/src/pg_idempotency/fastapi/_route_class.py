@@ -7,6 +7,7 @@ from typing import Any
 from fastapi import Depends, FastAPI, Request, routing
 from fastapi.routing import APIRoute
 
+from .._http.exemption import unless_exempt
 from .._http.nesting import check_exemption
 from .._http.route import SAFE_METHODS, Route
 from .._support.log import warn_once
@@ -22,12 +23,10 @@ class _ProtectingRoute(APIRoute):
     pass
 
 
-def route_class(route: Route, adapter: Protection, is_exempt: Callable[[APIRoute], bool]) -> type[APIRoute]:
+def route_class(
+    route: Route, build: Callable[[Route], Protection], is_exempt: Callable[[APIRoute], bool] | None
+) -> type[APIRoute]:
     """The exemption is decided for each route, because FastAPI cannot skip the dependency `scope` for one request."""
-
-    async def defer_inner(request: Request) -> None:
-        nesting = Nesting.of(request)
-        nesting.outermost, nesting.route_class = nesting.outermost or route, route
 
     async def exempt(request: Request) -> None:
         try:
@@ -36,17 +35,27 @@ def route_class(route: Route, adapter: Protection, is_exempt: Callable[[APIRoute
             Exchange.of(request).map_error(error)  # Only an adapter in transaction mode runs this early.
             raise
 
+    def with_first_dependency(route: Route) -> tuple[Callable[..., Any], Protection]:
+        async def defer_inner(request: Request) -> None:
+            nesting = Nesting.of(request)
+            nesting.outermost, nesting.route_class = nesting.outermost or route, route
+
+        first_dependencies.append(defer_inner)
+        return defer_inner, build(route)
+
     adapters.add(exempt)
+    first_dependencies = [exempt]
+    select = unless_exempt(is_exempt, "route", route, with_first_dependency)
 
     class IdempotentRoute(_ProtectingRoute):
         def __init__(self, path: str, endpoint: Callable[..., Any], **options: Any) -> None:
             super().__init__(path, endpoint, **options)
             # In older releases, include_router creates each route again, with its dependencies and a longer path.
-            is_decided = any(getattr(each, "dependency", None) in (defer_inner, exempt) for each in self.dependencies)
+            is_decided = any(getattr(each, "dependency", None) in first_dependencies for each in self.dependencies)
             if is_decided or not _write_methods(self):
                 return
-            first = exempt if is_exempt(self) else defer_inner
-            if first is defer_inner:
+            first, adapter = select(self) or (exempt, None)
+            if adapter:
                 endpoint = adapter(endpoint) if route.mode == "attempt" else with_last_dependency(endpoint, adapter)
                 if _has_adapter(self.dependant):  # A frozen exception cannot pass a dependency with yield.
                     endpoint = with_last_dependency(endpoint, Depends(_run_inner))

@@ -1,13 +1,13 @@
 """Idempotency-Key support for Flask."""
 
 from collections.abc import Callable
-from functools import wraps
+from functools import partial, wraps
 from typing import Any, TypeVar, Unpack, cast
 
 from flask import Blueprint, Flask, Request, current_app
 from sqlalchemy.orm import Session
 
-from .._http.exemption import exemption
+from .._http.exemption import unless_exempt
 from .._http.option_checks import check_arguments, check_options
 from .._http.options import Options, Owner
 from .._http.route import Route
@@ -78,7 +78,7 @@ class Idempotency:
         """
         route = declared(self._options | options)
         check_private_names("flask", route.mode)
-        enclose(Adapter(target, self._decorate(proceed, route), exemption(exempt, "request")))
+        enclose(Adapter(target, unless_exempt(exempt, "request", route, partial(self._decorate, proceed))))
 
     def _decorate(self, view: Callable[..., Any], route: Route) -> Callable[..., Any]:
         if route.mode == "attempt":

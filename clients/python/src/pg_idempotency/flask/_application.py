@@ -13,8 +13,8 @@ from ._nesting import proceed_exempt
 
 class Adapter(NamedTuple):
     target: Flask | Blueprint
-    run: Callable[[Callable[[], Any]], Any]
-    is_exempt: Callable[[Request], bool]
+    select: Callable[[Request], Callable[..., Any] | None]
+    """Returns the function that runs the view, or None for an exempt request."""
 
 
 def enclose(adapter: Adapter) -> None:
@@ -40,7 +40,7 @@ def _adapters(app: Any) -> list[Adapter]:
                 for adapter in adapters:
                     # Not "is", because the target can be the proxy current_app.
                     if adapter.target == target:
-                        call = partial(proceed_exempt if adapter.is_exempt(request) else adapter.run, call)
+                        call = partial(adapter.select(request) or proceed_exempt, call)
         return call()
 
     app.dispatch_request = dispatch_request

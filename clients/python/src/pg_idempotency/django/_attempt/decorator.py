@@ -5,7 +5,7 @@ import sys
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
-from functools import partial, wraps
+from functools import cache, partial, wraps
 from typing import Any, NoReturn
 
 from asgiref.sync import async_to_sync, iscoroutinefunction, markcoroutinefunction, sync_to_async
@@ -29,6 +29,8 @@ _NO_MIDDLEWARE = (
     'mode="attempt" needs "pg_idempotency.django.IdempotencyMiddleware" as the first entry of MIDDLEWARE; '
     "a test that calls the view directly must call IdempotencyMiddleware(view)(request)"
 )
+# Nested adapters compare their key_from functions.
+_to_sync = cache(async_to_sync)
 
 
 def current_attempt(request: Any) -> RouteAttempt | None:
@@ -87,7 +89,7 @@ def protect(view: Callable[..., Any], route: Route, scope: Callable[[Any], Owner
 
 
 def _blocking(function: Callable[..., Any]) -> Callable[..., Any]:
-    return async_to_sync(function) if iscoroutinefunction(function) else function
+    return _to_sync(function) if iscoroutinefunction(function) else function
 
 
 def _claim(route: Route, scope: Callable[[Any], Owner], using: str, request: Any) -> Exchange | None:

@@ -18,6 +18,7 @@ from ..._http.events import Report
 from ..._http.route import check_request_size
 from ..._http.status import WITHOUT_BODY
 from ..._legacy.routes import keeps_writes_after
+from ..._support.versions import too_old
 from ..._transaction.session import SessionReservation
 from ...errors import ConfigurationError, UnavailableError, classify, setup_error
 from .._own_responses import decoded, encoded
@@ -144,7 +145,8 @@ class Exchange:
         if self.reservation and self.reservation.is_open and not self.held:
             await self.close()
             if not self.head:
-                self.map_error(setup_error(_MOUNTED))
+                # Before 0.118, FastAPI ends the dependencies before it sends the response.
+                self.map_error(setup_error(too_old("fastapi", "0.118") or _MOUNTED))
 
     def map_error(self, error: Exception) -> None:
         if not self.started:

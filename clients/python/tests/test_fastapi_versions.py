@@ -1,0 +1,49 @@
+"""FastAPI routes with a new Python, and with an old FastAPI."""
+
+import sys
+from typing import TYPE_CHECKING, Annotated
+
+import pytest
+from comparison import new_key, reason, rows
+from fastapi import Depends
+from pg_idempotency._support import versions
+from sqlalchemy.orm import Session
+from test_fastapi_comparison import closing
+from test_routers_and_blueprints import FastApiShop, modes
+
+if TYPE_CHECKING:
+    from uuid import UUID
+
+    from fastapi.routing import APIRoute
+
+
+@modes
+@pytest.mark.skipif(sys.version_info < (3, 14), reason="annotations are deferred since Python 3.14")
+def test_annotation_that_only_type_checkers_import(database, mode):
+    def is_exempt(route: APIRoute):
+        return False
+
+    app, idempotent = (shop := FastApiShop(database)).create()
+    app.router.route_class = idempotent.route_class(mode=mode, exempt=is_exempt)
+
+    @app.post("/api/")
+    def view(user: Annotated[UUID, Depends(lambda: "ada")], session: Annotated[Session, Depends(closing)]):
+        return user + shop.work(session)
+
+    assert shop.twice() == (200, 200, True)
+
+
+def test_error_names_a_fastapi_whose_dependencies_exit_before_the_response(database, monkeypatch, logged):
+    app, idempotent = (shop := FastApiShop(database)).create()
+    try:
+        early = Depends(idempotent(mode="transaction").dependency, scope="function")
+    except TypeError:
+        pytest.skip("this FastAPI cannot imitate the order of 0.115")
+    monkeypatch.setattr(versions, "_installed", {"fastapi": "0.115.4"}.get)
+
+    @app.post("/api/", dependencies=[early])
+    def view(session: Annotated[Session, Depends(closing)]):
+        return shop.work(session)
+
+    assert (reason(shop.send("POST", "/", new_key())), rows(database)) == ((500, "configuration"), [])
+    assert logged("fastapi 0.115.4 is too old") and not logged("mounted")
