@@ -1,12 +1,12 @@
-"""FastAPI with one adapter for all write routes."""
+"""FastAPI with one adapter for all write routes. The tables are in schema.sql and services.sql."""
 
 from collections.abc import Iterator
-from secrets import token_urlsafe
 from typing import Annotated
 
-from fastapi import APIRouter, Body, Depends, FastAPI
+from fastapi import APIRouter, Body, Depends, FastAPI, HTTPException
 from fastapi.security import HTTPAuthorizationCredentials, HTTPBearer
-from pg_idempotency.fastapi import Idempotency
+from mail import enqueue_receipt, send_invitation
+from pg_idempotency.fastapi import Idempotency, after_commit
 from sqlalchemy import create_engine, orm, text
 
 engine = create_engine("postgresql+psycopg://")
@@ -29,17 +29,29 @@ app = FastAPI()
 idempotent = Idempotency(session=get_session, scope=current_customer)
 idempotent.init_app(app)
 
-EXEMPT = {"login", "create_token", "create_payment"}
+EXEMPT = {"login", "invite", "check_code", "create_payment"}
 Protected = idempotent.route_class(
-    mode="attempt", operation="app:v1", exempt=lambda route: route.name in EXEMPT
+    mode="transaction", exempt=lambda route: route.name in EXEMPT
 )
 router = APIRouter(route_class=Protected)
 
 
-@router.post("/tokens", status_code=201)
-@idempotent(mode="attempt", operation="app:v1", store_body=False)
-def create_token() -> dict[str, str]:
-    return {"token": token_urlsafe()}
+@router.post("/invitations", status_code=204)
+@idempotent(mode="attempt", operation="app:v1")
+def invite(email: Annotated[str, Body(embed=True)]) -> None:
+    send_invitation(email)
+
+
+@router.post("/codes", status_code=204)
+def check_code(code: Annotated[str, Body(embed=True)], customer: Customer, session: Session) -> None:
+    """Is exempt, because the count must survive the exception. The code stands in for one sent to the customer."""
+    caller = {"customer": customer}
+    if session.scalar(text("SELECT count(*) >= 3 FROM wrong_codes WHERE customer = :customer"), caller):
+        raise HTTPException(429)
+    if code != "1234":
+        session.execute(text("INSERT INTO wrong_codes (customer) VALUES (:customer)"), caller)
+        session.commit()
+        raise HTTPException(403)
 
 
 @router.post("/login")
@@ -50,9 +62,10 @@ def login(name: Annotated[str, Body(embed=True)]) -> dict[str, str]:
 @router.post("/orders", status_code=201)
 def create_order(item: Annotated[str, Body(embed=True)], customer: Customer, session: Session) -> dict[str, int]:
     insert = text("INSERT INTO orders (customer, item) VALUES (:customer, :item) RETURNING id")
-    order = session.scalar(insert, {"customer": customer, "item": item})
+    order_id = session.scalar(insert, {"customer": customer, "item": item})
+    after_commit(session, lambda: enqueue_receipt(order_id))
     session.commit()
-    return {"id": order}
+    return {"id": order_id}
 
 
 app.include_router(router)

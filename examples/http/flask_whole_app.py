@@ -1,11 +1,10 @@
-"""Flask with one adapter for all write routes."""
-
-from secrets import token_urlsafe
+"""Flask with one adapter for all write routes. The tables are in schema.sql and services.sql."""
 
 from flask import Flask, abort, g, request
 from flask.typing import ResponseReturnValue
 from flask_sqlalchemy import SQLAlchemy
-from pg_idempotency.flask import Idempotency
+from mail import enqueue_receipt, send_invitation
+from pg_idempotency.flask import Idempotency, after_commit
 from sqlalchemy import text
 
 app = Flask(__name__)
@@ -14,17 +13,31 @@ db = SQLAlchemy(app)
 idempotent = Idempotency(session=db.session, scope=lambda: g.customer)
 idempotent.init_app(app)
 
-EXEMPT = {"login", "create_token", "create_payment"}
+EXEMPT = {"login", "invite", "check_code", "create_payment"}
 idempotent.protect(
-    app, mode="attempt", operation="app:v1",
+    app, mode="transaction",
     exempt=lambda request: request.endpoint in EXEMPT,
 )
 
 
-@app.post("/tokens")
-@idempotent(mode="attempt", operation="app:v1", store_body=False)
-def create_token() -> ResponseReturnValue:
-    return {"token": token_urlsafe()}, 201
+@app.post("/invitations")
+@idempotent(mode="attempt", operation="app:v1")
+def invite() -> ResponseReturnValue:
+    send_invitation(request.get_json()["email"])
+    return "", 204
+
+
+@app.post("/codes")
+def check_code() -> ResponseReturnValue:
+    """Is exempt, because the count must survive the exception. The code stands in for one sent to the customer."""
+    caller = {"customer": g.customer}
+    if db.session.scalar(text("SELECT count(*) >= 3 FROM wrong_codes WHERE customer = :customer"), caller):
+        abort(429)
+    if request.get_json()["code"] != "1234":
+        db.session.execute(text("INSERT INTO wrong_codes (customer) VALUES (:customer)"), caller)
+        db.session.commit()
+        abort(403)
+    return "", 204
 
 
 @app.before_request
@@ -42,6 +55,7 @@ def login() -> ResponseReturnValue:
 @app.post("/orders")
 def create_order() -> ResponseReturnValue:
     insert = text("INSERT INTO orders (customer, item) VALUES (:customer, :item) RETURNING id")
-    order = db.session.scalar(insert, {"customer": g.customer, "item": request.get_json()["item"]})
+    order_id = db.session.scalar(insert, {"customer": g.customer, "item": request.get_json()["item"]})
+    after_commit(db.session, lambda: enqueue_receipt(order_id))
     db.session.commit()
-    return {"id": order}, 201
+    return {"id": order_id}, 201

@@ -6,3 +6,8 @@ def send_invitation(email: str) -> None:
     if "@" not in email:
         raise ValueError("the mail service has rejected the address")
     print(f"invitation sent to {email}", flush=True)
+
+
+def enqueue_receipt(order_id: int) -> None:
+    """Stands in for a job queue, whose worker reads the order on another connection."""
+    print(f"receipt enqueued for order {order_id}", flush=True)

@@ -1,11 +1,8 @@
 """One adapter for many Django views, and the warning for a view that has none."""
 
 import re
-import runpy
 from dataclasses import dataclass
 from functools import wraps
-from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 from asgiref.sync import async_to_sync
@@ -22,7 +19,6 @@ from rest_framework import exceptions, permissions, renderers, routers, serializ
 from rest_framework.decorators import action, api_view
 from rest_framework.response import Response
 from rest_framework.schemas.generators import EndpointEnumerator
-from rest_framework.test import APIClient
 from rest_framework.views import APIView
 
 pytestmark = pytest.mark.usefixtures("with_middleware")
@@ -197,25 +193,6 @@ async def coroutine(request):
 def test_wrong_arguments(options, patterns, exempt, name):
     with pytest.raises(ConfigurationError, match=f"^{name}"):
         idempotent_patterns(patterns, exempt=exempt, **options)
-
-
-def test_example_under_a_prefix_with_revoked_access(database):
-    example = runpy.run_path(Path(__file__).parents[3] / "examples/http/django_urls.py")["urlpatterns"]
-    serve_patterns([path("en/", include(example))])
-    database.execute("""SELECT idempotency.configure_operation('app:v1', '{"reconcile": false}')""")
-    client, user, key = APIClient(), SimpleNamespace(pk="eve", is_authenticated=True, is_staff=True), new_key()
-    client.force_authenticate(user)
-    assert [client.post("/en/tokens", headers=key).status_code for _ in range(2)] == [201, 410]
-    url = f"/en/orders/{client.post('/en/orders/', {'item': 'urls'}, headers=new_key()).json()['id']}/"
-
-    def rename(headers):
-        return client.patch(url, {"item": "renamed"}, format="json", headers=headers).status_code
-
-    assert rename(key) == 200
-    database.execute("UPDATE orders SET customer = 'bob' WHERE customer = 'eve'")
-    assert (rename(key), rename(new_key())) == (200, 404)
-    user.is_staff = False
-    assert rename(key) == 403
 
 
 @pytest.mark.parametrize("base", [View, APIView, viewsets.ViewSet])

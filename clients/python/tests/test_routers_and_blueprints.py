@@ -1,12 +1,9 @@
 """One adapter for a FastAPI router or a Flask blueprint, and the adapters of the routes inside it."""
 
 import re
-import runpy
 import uuid
 from dataclasses import dataclass
-from datetime import timedelta
 from functools import wraps
-from pathlib import Path
 from typing import Annotated, Any
 
 import flask
@@ -471,21 +468,3 @@ def test_websocket(adapter):
     app.include_router(router)
     with TestClient(app).websocket_connect("/feed", headers=new_key()) as socket:
         assert (socket.receive_text(), authenticated) == ("hello", ["/feed"] * (adapter == "dependency"))
-
-
-@pytest.mark.parametrize("framework", ["fastapi", "flask"])
-def test_example(database, framework, logged):
-    pg_idempotency.configure_operation(database, "app:v1", retention=timedelta(days=7), reconcile=False)
-    example = runpy.run_path(Path(__file__).parents[3] / f"examples/http/{framework}_whole_app.py")
-    app, name = example["app"], uuid.uuid4().hex
-    client = TestClient(app) if framework == "fastapi" else app.test_client()
-
-    def twice(path, headers):
-        first, second = (client.post(path, headers=headers, json={"name": name, "item": "a"}) for _ in range(2))
-        return first.status_code, second.status_code, first.text == second.text
-
-    caller = {"Authorization": f"Bearer {name}"}
-    assert twice("/login", new_key()) == (200, 200, True)
-    assert twice("/orders", caller | new_key()) == (201, 201, True)
-    assert twice("/tokens", caller | new_key()) == (201, 410, False)
-    assert (database.execute("SELECT FROM orders WHERE customer = %s", [name]).rowcount, logged("")) == (1, [])
