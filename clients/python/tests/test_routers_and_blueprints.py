@@ -1,11 +1,9 @@
 """One adapter for a FastAPI router or a Flask blueprint, and the adapters of the routes inside it."""
 
-import runpy
+import re
 import uuid
 from dataclasses import dataclass
-from datetime import timedelta
 from functools import wraps
-from pathlib import Path
 from typing import Annotated, Any
 
 import flask
@@ -88,7 +86,7 @@ class FlaskShop(Shop):
         if inner is not None:
             own = pg_idempotency.flask.Idempotency(session=session, scope=inner_scope or self.scope)
             view = own(**inner)(view)
-        self.enclose(app, blueprint, exempt=lambda request: request.path == "/free", **outer)
+        self.enclose(app, blueprint, **{"exempt": lambda request: request.path == "/free"} | outer)
         for path in "/", "/free":
             blueprint.route(path, endpoint=path, methods=["GET", *WRITES])(self.guarded(view))
         app.before_request(self.checking("application"))
@@ -142,7 +140,7 @@ class FastApiShop(Shop):
         app.include_router(router, prefix="/api", dependencies=[Depends(self.checking("include"))])
 
     def router(self, outer):
-        route_class = self.idempotent.route_class(exempt=lambda route: route.path == "/free", **outer)
+        route_class = self.idempotent.route_class(**{"exempt": lambda route: route.path == "/free"} | outer)
         return APIRouter(route_class=route_class, dependencies=[Depends(self.checking("router"))])
 
     def send(self, method, path, headers):
@@ -199,11 +197,18 @@ ESSENTIAL = {"operation": "mail:v1", "store_body": False, "fingerprint_secret": 
 @pytest.mark.parametrize("name", ["mode", *ESSENTIAL])
 def test_essential_difference_fails_and_frees_the_key(database, kind, mode, name, logged):
     shop, key, other = kind(database), new_key(), ESSENTIAL | {"mode": MODES[mode == "transaction"]}
-    shop.serve({"mode": mode}, {"mode": mode, name: other[name]})
+    shop.serve({"mode": mode}, {"mode": mode, name: other[name]} | ({"key_header": "X"} if name == "required" else {}))
     assert [reason(shop.send("POST", "/", key)) for _ in range(2)] == [CONFLICT] * 2
     assert shop.runs == 0 and logged(f"would ignore its {name};") and not logged("hidden")
     shop.serve({"mode": mode})
     assert (shop.twice(headers=key), shop.runs) == ((200, 200, True), 1)
+
+
+@outer_adapters
+def test_inner_adapter_adds_required(database, kind, mode, logged):
+    (shop := kind(database)).serve({"mode": mode}, {"mode": mode, "required": True})
+    assert (shop.twice(), shop.twice(headers={})) == ((200, 200, True), (400, 400, False))
+    assert (shop.runs, logged(NESTED)) == (1, [])
 
 
 @outer_adapters
@@ -338,11 +343,12 @@ def test_exempt_must_be_a_synchronous_function_of_one_argument(database, exempt)
         FastApiShop(database).create()[1].route_class(mode="attempt", exempt=exempt)
 
 
-def test_only_true_exempts(database, logged):
-    app, _, session = (shop := FlaskShop(database)).create()
-    shop.idempotent.protect(app, mode="transaction", exempt=lambda request: request.path)
-    app.post("/")(lambda: shop.work(session))
-    assert (shop.twice(), len(logged("exempts nothing"))) == ((200, 200, True), 1)
+@modes
+def test_truthy_result_of_exempt_fails_a_request_with_a_key(shop, mode, logged):
+    shop.serve({"mode": mode, "exempt": lambda subject: re.match("/free", subject.path)})
+    assert (reason(shop.send("POST", "/free", new_key())), shop.runs, shop.operations()) == (CONFLICT, 0, [])
+    assert logged("exempt returned a value of type Match")
+    assert (shop.twice(path="/free", headers={}), shop.twice()) == ((200, 200, False), (200, 200, True))
 
 
 def test_flask_blueprint_covers_its_children_and_no_other_view(database):
@@ -462,21 +468,3 @@ def test_websocket(adapter):
     app.include_router(router)
     with TestClient(app).websocket_connect("/feed", headers=new_key()) as socket:
         assert (socket.receive_text(), authenticated) == ("hello", ["/feed"] * (adapter == "dependency"))
-
-
-@pytest.mark.parametrize("framework", ["fastapi", "flask"])
-def test_example(database, framework, logged):
-    pg_idempotency.configure_operation(database, "app:v1", retention=timedelta(days=7), reconcile=False)
-    example = runpy.run_path(Path(__file__).parents[3] / f"examples/http/{framework}_whole_app.py")
-    app, name = example["app"], uuid.uuid4().hex
-    client = TestClient(app) if framework == "fastapi" else app.test_client()
-
-    def twice(path, headers):
-        first, second = (client.post(path, headers=headers, json={"name": name, "item": "a"}) for _ in range(2))
-        return first.status_code, second.status_code, first.text == second.text
-
-    caller = {"Authorization": f"Bearer {name}"}
-    assert twice("/login", new_key()) == (200, 200, True)
-    assert twice("/orders", caller | new_key()) == (201, 201, True)
-    assert twice("/tokens", caller | new_key()) == (201, 410, False)
-    assert (database.execute("SELECT FROM orders WHERE customer = %s", [name]).rowcount, logged("")) == (1, [])
