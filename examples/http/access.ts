@@ -6,5 +6,5 @@ export const customerOf = (authorization?: string | null): string => authorizati
 /** Customers who have lost all access. This check precedes the adapter, so they get no replay. */
 export const suspended = new Set<string>();
 
-/** Customers who may no longer change orders. This check follows the adapter, so they still get replays. */
+/** Customers who may no longer place orders. This check follows the adapter, so they still get replays. */
 export const readOnly = new Set<string>();

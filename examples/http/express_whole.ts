@@ -1,10 +1,10 @@
 // An Express application that one adapter protects as a whole.
 import { randomUUID } from 'node:crypto';
 import express, { type RequestHandler } from 'express';
-import { attemptOf, captureBody, idempotency } from 'pg-idempotency/express';
+import { afterCommit, attemptOf, captureBody, idempotency } from 'pg-idempotency/express';
 import { customerOf, readOnly, suspended } from './access.js';
-import { changeOrder, pool } from './orders.js';
 import { pay } from './payments/handler.js';
+import { checkCode, enqueuePacking, invite, placeOrder, pool } from './services.js';
 
 declare module 'express-serve-static-core' {
   interface Request {
@@ -19,7 +19,7 @@ const authenticate: RequestHandler = (req, res, next) => {
   else next();
 };
 
-const mayEdit: RequestHandler<{ id: string }> = (req, res, next) => {
+const mayEdit: RequestHandler = (req, res, next) => {
   if (readOnly.has(req.customer)) res.sendStatus(403);
   else next();
 };
@@ -29,24 +29,34 @@ const createPayment: RequestHandler = async (req, res) => {
   res.status(status).json(body);
 };
 
+const createInvitation: RequestHandler = async (req, res) => {
+  res.status(201).json(await invite(req.customer, req.body.email));
+};
+
 const api = express.Router();
-api.patch('/orders/:id', mayEdit, async (req, res) => {
-  res.json(await changeOrder(req.customer, req.params.id, req.body.item));
+api.post('/orders', mayEdit, async (req, res) => {
+  const order = await placeOrder(req.customer, req.body.item);
+  afterCommit(req, () => enqueuePacking(order.id));
+  res.status(201).json(order);
 });
 const tokens = express.Router();
-tokens.post('/', (_req, res) => {
-  res.status(201).json({ token: randomUUID() });
+tokens.post('/', async (req, res) => {
+  if (await checkCode(req.customer, req.body.code)) res.status(201).json({ token: randomUUID() });
+  else res.sendStatus(401);
 });
 api.use('/tokens', tokens);
 
 export const app = express();
 
-const idempotent = idempotency({ pool, scope: (req) => req.customer, mode: 'attempt' });
-api.post('/payments', idempotent(createPayment, {
-  operation: 'charge:v1', required: true,
-}));
+if (process.env.TEST_KEYS) app.use((req, _res, next) => {
+  req.headers['idempotency-key'] ??= crypto.randomUUID();
+  next();
+});
+
+const idempotent = idempotency({ pool, scope: (req) => req.customer, mode: 'transaction' });
+const EXEMPT = /^\/api\/+(tokens|invitations|payments)(\/|$)/i;
 app.use(captureBody, express.json(), authenticate);
-app.use(idempotent(api, {
-  operation: 'app:v1',
-  exempt: (req) => /^\/(tokens|payments)(\/|$)/i.test(req.path),
-}));
+app.use('/api', idempotent(api, { exempt: (req) => EXEMPT.test(req.baseUrl + req.path) }));
+
+api.post('/invitations', idempotent(createInvitation, { mode: 'attempt', operation: 'app:v1' }));
+api.post('/payments', idempotent(createPayment, { mode: 'attempt', operation: 'charge:v1', required: true }));

@@ -1,18 +1,16 @@
 // A Fastify application that one adapter protects as a whole.
 import { randomUUID } from 'node:crypto';
 import Fastify, { type FastifyReply, type FastifyRequest } from 'fastify';
-import { attemptOf, idempotency, wrapHandler } from 'pg-idempotency/fastify';
+import { afterCommit, attemptOf, idempotency, wrapHandler } from 'pg-idempotency/fastify';
 import { customerOf, readOnly, suspended } from './access.js';
-import { changeOrder, pool } from './orders.js';
 import { pay } from './payments/handler.js';
+import { checkCode, enqueuePacking, invite, placeOrder, pool } from './services.js';
 
 declare module 'fastify' {
   interface FastifyRequest {
     customer: string;
   }
 }
-
-type Change = { Params: { id: string }; Body: { item: string } };
 
 async function isActive(request: FastifyRequest, reply: FastifyReply) {
   if (suspended.has(request.customer)) return reply.code(403).send();
@@ -23,26 +21,42 @@ async function createPayment(request: FastifyRequest, reply: FastifyReply) {
   return reply.code(status).send(body);
 }
 
+async function createInvitation(request: FastifyRequest, reply: FastifyReply) {
+  return reply.code(201).send(await invite(request.customer, (request.body as { email: string }).email));
+}
+
 export const app = Fastify();
 app.addHook('onRequest', async (request, reply) => {
   request.customer = customerOf(request.headers.authorization);
   if (!request.customer) return reply.code(401).send();
 });
 
-const idempotent = idempotency({ pool, scope: (req) => req.customer, mode: 'attempt' });
+if (process.env.TEST_KEYS) app.addHook('onRequest', async (req) => {
+  req.headers['idempotency-key'] ??= crypto.randomUUID();
+});
+
+const idempotent = idempotency({ pool, scope: (req) => req.customer, mode: 'transaction' });
+const EXEMPT = ['/tokens', '/invitations', '/payments'];
 app.addHook('onRoute', (route) => {
-  const isExempt = ['/tokens', '/payments'].includes(route.url);
-  const exempt = () => isExempt;
-  Object.assign(route, idempotent(route, { operation: 'app:v1', exempt }));
+  const isExempt = EXEMPT.includes(route.url);
+  Object.assign(route, idempotent(route, { exempt: () => isExempt }));
 });
 app.addHook('onRoute', wrapHandler);
-const charging = idempotent({}, { operation: 'charge:v1', required: true });
+
+const inviting = idempotent({}, { mode: 'attempt', operation: 'app:v1' });
+app.post('/invitations', inviting, createInvitation);
+const charging = idempotent({}, { mode: 'attempt', operation: 'charge:v1', required: true });
 app.post('/payments', charging, createPayment);
 
-app.patch<Change>('/orders/:id', { preHandler: isActive }, async (request, reply) => {
+app.post<{ Body: { item: string } }>('/orders', { preHandler: isActive }, async (request, reply) => {
   if (readOnly.has(request.customer)) return reply.code(403).send();
-  return changeOrder(request.customer, request.params.id, request.body.item);
+  const order = await placeOrder(request.customer, request.body.item);
+  afterCommit(request, () => enqueuePacking(order.id));
+  return reply.code(201).send(order);
 });
 app.register(async (tokens) => {
-  tokens.post('/', (_request, reply) => reply.code(201).send({ token: randomUUID() }));
+  tokens.post<{ Body: { code: string } }>('/', async (request, reply) => {
+    if (!(await checkCode(request.customer, request.body.code))) return reply.code(401).send();
+    return reply.code(201).send({ token: randomUUID() });
+  });
 }, { prefix: '/tokens' });

@@ -1,9 +1,9 @@
 // A server with one Fetch API function for all paths, which one adapter protects as a whole.
 import { randomUUID } from 'node:crypto';
-import { attemptOf, idempotency } from 'pg-idempotency/fetch';
+import { afterCommit, attemptOf, idempotency } from 'pg-idempotency/fetch';
 import { customerOf, readOnly, suspended } from './access.js';
-import { changeOrder, pool } from './orders.js';
 import { pay } from './payments/handler.js';
+import { checkCode, enqueuePacking, invite, placeOrder, pool } from './services.js';
 
 type Handler = (request: Request) => Promise<Response>;
 
@@ -22,19 +22,39 @@ async function createPayment(request: Request): Promise<Response> {
   return Response.json(body, { status });
 }
 
-async function route(request: Request): Promise<Response> {
-  const target = `${request.method} ${pathOf(request)}`;
-  if (target === 'POST /payments') return charge(request);
-  if (target === 'POST /tokens') return Response.json({ token: randomUUID() }, { status: 201 });
-  const id = /^PATCH \/orders\/(\d+)$/.exec(target)?.[1];
-  if (!id) return empty(404);
-  if (readOnly.has(scope(request))) return empty(403);
-  return Response.json(await changeOrder(scope(request), id, (await request.json()).item));
+async function createInvitation(request: Request): Promise<Response> {
+  return Response.json(await invite(scope(request), (await request.json()).email), { status: 201 });
 }
 
-const idempotent = idempotency({ pool, scope, mode: 'attempt' });
-const charge = idempotent(createPayment, { operation: 'charge:v1', required: true });
-export const app = authenticated(idempotent(route, {
-  operation: 'app:v1',
-  exempt: (request) => ['/tokens', '/payments'].includes(pathOf(request)),
-}));
+async function createToken(request: Request): Promise<Response> {
+  if (!(await checkCode(scope(request), (await request.json()).code))) return empty(401);
+  return Response.json({ token: randomUUID() }, { status: 201 });
+}
+
+async function createOrder(request: Request): Promise<Response> {
+  if (readOnly.has(scope(request))) return empty(403);
+  const { item } = await request.json();
+  const order = await placeOrder(scope(request), item);
+  afterCommit(request, () => enqueuePacking(order.id));
+  return Response.json(order, { status: 201 });
+}
+
+const route: Handler = async (request) => ROUTES[`${request.method} ${pathOf(request)}`]?.(request) ?? empty(404);
+
+const idempotent = idempotency({ pool, scope, mode: 'transaction' });
+const EXEMPT = ['/tokens', '/invitations', '/payments'];
+export const app = authenticated(idempotent(route, { exempt: (request) => EXEMPT.includes(pathOf(request)) }));
+
+const inviteOnce = idempotent(createInvitation, { mode: 'attempt', operation: 'app:v1' });
+const ROUTES: Record<string, Handler | undefined> = {
+  'POST /orders': createOrder,
+  'POST /tokens': createToken,
+  'POST /invitations': inviteOnce,
+  'POST /payments': idempotent(createPayment, { mode: 'attempt', operation: 'charge:v1', required: true }),
+};
+
+/** For the application's tests. */
+export function appWithKeys(request: Request) {
+  if (!request.headers.has('Idempotency-Key')) request.headers.set('Idempotency-Key', crypto.randomUUID());
+  return app(request);
+}

@@ -1,16 +1,16 @@
 // A NestJS application that one adapter protects as a whole.
 import { randomUUID } from 'node:crypto';
 import {
-  Body, Controller, ForbiddenException, HttpException, Module, Param, Patch, Post, Req, UnauthorizedException,
+  Body, Controller, ForbiddenException, HttpException, Module, Post, Req, UnauthorizedException,
   UseGuards, UseInterceptors,
 } from '@nestjs/common';
 import type { CanActivate, ExecutionContext, NestInterceptor } from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
-import type { Request } from 'express';
-import { attemptOf, captureBody, IdempotencyInterceptor, type Options } from 'pg-idempotency/nestjs';
+import type { NextFunction, Request } from 'express';
+import { afterCommit, attemptOf, captureBody, IdempotencyInterceptor, type Options } from 'pg-idempotency/nestjs';
 import { customerOf, readOnly, suspended } from './access.js';
-import { changeOrder, pool } from './orders.js';
 import { pay } from './payments/handler.js';
+import { checkCode, enqueuePacking, invite, placeOrder, pool } from './services.js';
 
 type CustomerRequest = Request & { customer: string };
 
@@ -34,24 +34,32 @@ const mayEdit: NestInterceptor = {
   },
 };
 
-const shared: Options = { pool, scope: (req) => req.customer, mode: 'attempt' };
-const charging = new IdempotencyInterceptor({
-  ...shared, operation: 'charge:v1', required: true,
-});
+const shared: Options = { pool, scope: (req) => req.customer };
+const inviting = new IdempotencyInterceptor({ ...shared, mode: 'attempt', operation: 'app:v1' });
+const charging = new IdempotencyInterceptor({ ...shared, mode: 'attempt', operation: 'charge:v1', required: true });
 
 @Controller()
 @UseGuards(authentication)
 class ShopController {
-  @Patch('orders/:id')
+  @Post('orders')
   @UseGuards(isActive)
   @UseInterceptors(mayEdit)
-  change(@Req() req: CustomerRequest, @Param('id') id: string, @Body('item') item: string) {
-    return changeOrder(req.customer, id, item);
+  async order(@Req() req: CustomerRequest, @Body('item') item: string) {
+    const order = await placeOrder(req.customer, item);
+    afterCommit(req, () => enqueuePacking(order.id));
+    return order;
   }
 
   @Post('tokens')
-  createToken() {
+  async createToken(@Req() req: CustomerRequest, @Body('code') code: string) {
+    if (!(await checkCode(req.customer, code))) throw new UnauthorizedException();
     return { token: randomUUID() };
+  }
+
+  @Post('invitations')
+  @UseInterceptors(inviting)
+  invite(@Req() req: CustomerRequest, @Body('email') email: string) {
+    return invite(req.customer, email);
   }
 
   @Post('payments')
@@ -68,8 +76,15 @@ class ShopModule {}
 
 export const app = await NestFactory.create(ShopModule, { logger: ['error'] });
 
+const EXEMPT = ['/tokens', '/invitations', '/payments'];
 app.use(captureBody);
 app.useGlobalInterceptors(new IdempotencyInterceptor({
-  ...shared, operation: 'app:v1',
-  exempt: (req) => ['/tokens', '/payments'].includes(req.route.path),
+  ...shared, mode: 'transaction', exempt: (req) => EXEMPT.includes(req.route.path),
 }));
+
+if (process.env.TEST_KEYS) {
+  app.use((req: Request, _res: unknown, next: NextFunction) => {
+    req.headers['idempotency-key'] ??= crypto.randomUUID();
+    next();
+  });
+}

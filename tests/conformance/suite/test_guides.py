@@ -65,8 +65,8 @@ def test_typescript_migration(database):
     variables = {"PGUSER": "owner", "PGDATABASE": name}
     subprocess.run(["node", "dist/migration.js"], cwd=EXAMPLES, env=os.environ | variables, check=True, timeout=600)
     with psycopg.connect(dbname=name) as migrated:
-        query = "SELECT operation, retention::text FROM idempotency.operation_contract WHERE NOT reconcile"
-        assert migrated.execute(query).fetchall() == [("app:v1", "7 days")]
+        query = "SELECT operation, reconcile IS FALSE FROM idempotency.operation_contract WHERE retention = '7 days'"
+        assert sorted(migrated.execute(query)) == [("app:v1", True), ("http:v1", False)]
     database.execute(f"DROP DATABASE {name} WITH (FORCE)")
 
 

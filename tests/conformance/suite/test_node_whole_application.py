@@ -4,11 +4,11 @@ import http.client
 import json
 import os
 import subprocess
-import uuid
 from contextlib import closing
 
 import pytest
-from support import EXAMPLES, HERE
+import shop
+from support import EXAMPLES, HERE, until
 
 pytestmark = [pytest.mark.only("express"), pytest.mark.once, pytest.mark.direct]
 UNUSED_TRANSACTION = """
@@ -24,22 +24,27 @@ await pool.end();
 """
 
 
-class Customer:
-    def __init__(self, ports, framework, database):
-        self.ports, self.framework, self.database, self.name = ports, framework, database, uuid.uuid4().hex
+class Customer(shop.Customer):
+    def __init__(self, ports, framework, database, stripe):
+        super().__init__(None, database, stripe)
+        self.ports, self.framework = ports, framework
 
-    def send(self, method, path, key="k", server=None):
+    def post(self, path, key="k", server=None, **body):
         """Returns the status, and whether the response is a replay."""
         headers = {"Authorization": f"Bearer {self.name}", "Content-Type": "application/json"}
-        port = self.ports[server or self.framework]
-        with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=120)) as connection:
-            connection.request(method, path, '{"item": "lamp"}', headers | ({"Idempotency-Key": key} if key else {}))
+        server = server or self.framework
+        path = "/api" * server.startswith("express") + path
+        with closing(http.client.HTTPConnection("127.0.0.1", self.ports[server], timeout=120)) as connection:
+            connection.request("POST", path, json.dumps(body), headers | ({"Idempotency-Key": key} if key else {}))
             response = connection.getresponse()
             response.read()
             return response.status, "Idempotent-Replayed" in response.headers
 
+    def order(self, item="lamp", **options):
+        return self.post("/orders", item=item, **options)
+
     def add_to(self, access_list):
-        assert self.send("POST", f"/{access_list}/{self.name}", server="access") == (200, False)
+        assert self.post(f"/{access_list}/{self.name}", server="access") == (200, False)
 
     def operations(self):
         query = "SELECT operation FROM idempotency.idempotency_keys WHERE scope = %s AND state <> 'pending'"
@@ -47,51 +52,82 @@ class Customer:
 
 
 @pytest.fixture(scope="module")
-def ports(stripe_server):
+def output(tmp_path_factory):
+    return tmp_path_factory.mktemp("whole") / "output"
+
+
+@pytest.fixture(scope="module")
+def ports(stripe_server, database, output):
+    database.execute((EXAMPLES / "services.sql").read_text() + "GRANT INSERT ON wrong_codes TO shop")
     command = ["node", HERE / "suite/whole_application.js"]
     environment = os.environ | stripe_server.environment | {"PGUSER": "shop"}
-    with subprocess.Popen(command, env=environment, stdout=subprocess.PIPE) as process:
+    with output.open("w") as file, subprocess.Popen(command, env=environment, stdout=file) as process:
         try:
-            yield json.loads(process.stdout.readline())
+            until(lambda: "\n" in output.read_text() or process.poll() is not None)
+            yield json.loads(output.read_text())
         finally:
             process.kill()
+            database.execute("DROP TABLE wrong_codes")
 
 
 @pytest.fixture(params=["express", "fastify", "nestjs", "hono", "fetch"])
-def ada(request, ports, database):
-    customer = Customer(ports, request.param, database)
+def ada(request, ports, database, stripe):
+    customer = Customer(ports, request.param, database, stripe)
     yield customer
     database.execute("DELETE FROM idempotency.idempotency_record WHERE scope = %s", [customer.name])
+    database.execute("DELETE FROM payments WHERE customer = %s", [customer.name])
 
 
 def test_replay_skips_only_the_checks_after_the_adapter(ada):
-    assert (ada.send("PATCH", "/orders/1"), ada.operations()) == ((200, False), ["app:v1"])
+    assert (ada.order(), ada.operations()) == ((201, False), ["http:v1"])
     ada.add_to("readOnly")
-    assert (ada.send("PATCH", "/orders/1"), ada.send("PATCH", "/orders/1", "new")) == ((200, True), (403, False))
+    assert (ada.order(), ada.order(key="new")) == ((201, True), (403, False))
     ada.add_to("suspended")
-    assert ada.send("PATCH", "/orders/1") == (403, False)
+    assert ada.order() == (403, False)
 
 
-def test_token_is_not_stored(ada):
-    assert ([ada.send("POST", "/tokens") for _ in range(2)], ada.operations()) == ([(201, False)] * 2, [])
+def test_job_starts_once_and_finds_its_order(ada, output):
+    assert (ada.order("commit fails 40001"), ada.count()) == ((503, False), 0)
+    assert ([ada.order(), ada.order()], ada.count()) == ([(201, False), (201, True)], 1)
+    assert [output.read_text().count(line) for line in (f"packing for {ada.name}", "is missing")] == [1, 0]
 
 
-def test_token_is_not_stored_under_another_spelling(ada):
-    path = {"express": "/Tokens//", "fastify": "/tokens/", "nestjs": "/Tokens/"}.get(ada.framework, "/tokens?a")
-    assert ([ada.send("POST", path) for _ in range(2)], ada.operations()) == ([(201, False)] * 2, [])
+def test_wrong_codes_are_counted_despite_a_key(ada):
+    assert [ada.post("/tokens", key, code="0") for key in ["k", "k", "new"]] == [(401, False)] * 3
+    assert ada.count("wrong_codes") == 3
 
 
-def test_payment_has_its_own_operation(ada):
-    # The request names no order, so the handler refuses it.
-    assert [ada.send("POST", "/payments") for _ in range(2)] == [(400, False), (400, True)]
-    assert ada.operations() == ["charge:v1"]
+def test_token_is_not_stored_under_any_spelling(ada):
+    other = {"express": "/Tokens//", "fastify": "/tokens/", "nestjs": "/Tokens/"}.get(ada.framework, "/tokens?a")
+    assert [ada.post(path, code="123456") for path in ["/tokens", other] * 2] == [(201, False)] * 4
+    assert ada.operations() == []
+
+
+def test_invitation_is_sent_once(ada, output):
+    email = f"{ada.name}@example.com"
+    assert (ada.post("/invitations", email=email), until(ada.operations)) == ((201, False), ["app:v1"])
+    assert (ada.post("/invitations", email=email), output.read_text().count(email)) == ((201, True), 1)
+
+
+@pytest.mark.parametrize(("item", "first", "retry"), [("lamp", 201, (201, True)), ("payment fails", 500, (409, False))])
+def test_card_is_charged_once(ada, database, stripe, item, first, retry):
+    [order] = ada.new_orders()
+    database.execute("UPDATE orders SET item = %s WHERE id = %s", [item, order])
+    assert (ada.post("/payments", order=order), until(ada.operations)) == ((first, False), ["charge:v1"])
+    assert (ada.post("/payments", order=order), len(stripe.charges())) == (retry, 1)
+    assert ada.rows("open", "paid") == stripe.charges()
+
+
+def test_keys_are_added_only_for_tests(ada):
+    assert (ada.order(key=None), ada.operations()) == ((201, False), [])
+    replays = [ada.order(key=key, server=f"{ada.framework}+keys")[1] for key in [None, None, "k", "k"]]
+    assert (replays, ada.operations()) == ([False, False, False, True], ["http:v1"] * 3)
 
 
 def test_unmatched_path_gets_404(ada):
-    is_stored = ada.framework in ("express", "hono", "fetch")
-    responses = [ada.send("POST", "/missing", key) for key in ["k", "k", None]]
-    assert responses == [(404, False), (404, is_stored), (404, False)]
-    assert ada.operations() == ["app:v1"] * is_stored
+    is_stored = ada.framework in ("hono", "fetch")
+    assert [ada.post("/missing", key) for key in ["k", "k", None]] == [(404, False), (404, is_stored), (404, False)]
+    assert ada.operations() == ["http:v1"] * is_stored
 
 
 def test_warning_names_its_route_in_the_newest_hono():

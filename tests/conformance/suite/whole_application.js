@@ -1,5 +1,6 @@
 // The program that test_node_whole_application.py runs: it serves the examples *_whole.ts, and prints their ports.
 // A request to the port "access" revokes the access of a customer, as in /suspended/NAME.
+// Each example is served a second time with TEST_KEYS, as in "express+keys".
 import { once } from 'node:events';
 import { createServer } from 'node:http';
 import { serve } from '@hono/node-server';
@@ -7,7 +8,8 @@ import * as access from '../../../examples/http/dist/access.js';
 
 const HOST = '127.0.0.1';
 const serveFetch = (fetch) => serve({ fetch, port: 0, hostname: HOST, overrideGlobalObjects: false });
-const example = async (framework) => (await import(`../../../examples/http/dist/${framework}_whole.js`)).app;
+const example = async (framework, name = 'app') =>
+  (await import(`../../../examples/http/dist/${framework}_whole.js?${process.env.TEST_KEYS}`))[name];
 
 const SERVERS = {
   express: async () => (await example('express')).listen(0, HOST),
@@ -18,7 +20,7 @@ const SERVERS = {
   },
   nestjs: async () => (await example('nestjs')).listen(0, HOST),
   hono: async () => serveFetch((await example('hono')).fetch),
-  fetch: async () => serveFetch(await example('fetch')),
+  fetch: async () => serveFetch(await example('fetch', process.env.TEST_KEYS ? 'appWithKeys' : 'app')),
   access: () =>
     createServer((request, response) => {
       const [, list, customer] = request.url.split('/');
@@ -28,9 +30,12 @@ const SERVERS = {
 };
 
 const ports = {};
-for (const [name, start] of Object.entries(SERVERS)) {
-  const server = await start();
-  if (!server.listening) await once(server, 'listening');
-  ports[name] = server.address().port;
+for (const variant of ['', '+keys']) {
+  process.env.TEST_KEYS = variant;
+  for (const [name, start] of Object.entries(SERVERS)) {
+    const server = await start();
+    if (!server.listening) await once(server, 'listening');
+    ports[name + variant] = server.address().port;
+  }
 }
 console.log(JSON.stringify(ports));
