@@ -76,15 +76,15 @@ class ShopModule {}
 
 export const app = await NestFactory.create(ShopModule, { logger: ['error'] });
 
-const EXEMPT = ['/tokens', '/invitations', '/payments'];
-app.use(captureBody);
-app.useGlobalInterceptors(new IdempotencyInterceptor({
-  ...shared, mode: 'transaction', exempt: (req) => EXEMPT.includes(req.route.path),
-}));
-
 if (process.env.TEST_KEYS) {
   app.use((req: Request, _res: unknown, next: NextFunction) => {
     req.headers['idempotency-key'] ??= crypto.randomUUID();
     next();
   });
 }
+
+const EXEMPT = ['/tokens', '/invitations', '/payments'];
+app.use(captureBody);
+app.useGlobalInterceptors(new IdempotencyInterceptor({
+  ...shared, mode: 'transaction', exempt: (req) => EXEMPT.includes(req.route.path),
+}));
