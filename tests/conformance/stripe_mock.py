@@ -43,6 +43,7 @@ class Stripe:
     """`faults` maps a step, such as "confirm", to one of these, which applies until it is removed:
 
     "lost": the step runs, and the connection closes without a response.
+    "truncated": the step runs, and the connection closes during the response's body.
     "500 before", "500 after": the step fails before or after its work. The key keeps the 500.
     A status in REJECTIONS, such as "429": the request is rejected before its key is used.
     """
@@ -217,7 +218,7 @@ class Handler(BaseHTTPRequestHandler):
             if status == 500:  # A retry would get the same response.
                 self.send_header("Stripe-Should-Retry", "false")
             self.end_headers()
-            self.wfile.write(body)
+            self.wfile.write(body[:-1] if self.server.stripe.faults.get(step) == "truncated" else body)
 
     def log_message(self, *arguments):
         pass

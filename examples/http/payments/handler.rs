@@ -33,21 +33,25 @@ pub async fn pay(pool: &PgPool, attempt: &CurrentAttempt, customer: &str, order:
         ("metadata[provider_key]", key),
         ("metadata[order]", &order.to_string()),
     ]);
-    let response = match create.send().await {
-        Err(error) if !error.is_request() => return Err(error.into()),
-        Ok(response) if response.status() != StatusCode::TOO_MANY_REQUESTS => response,
-        _ => {
+    let exchange = async {
+        let response = create.send().await?;
+        reqwest::Result::Ok((response.status().as_u16(), response.bytes().await?))
+    };
+    let created: Intent = match exchange.await {
+        Ok((200..300, body)) => serde_json::from_slice(&body)?,
+        Err(error) if error.is_builder() => return Err(error.into()),
+        Err(_) | Ok((429, _)) => {
             attempt.not_performed(); // Even if the intent exists, it is not confirmed.
             return Ok(try_again);
         }
+        Ok((400 | 402 | 404, body)) => {
+            let error = &serde_json::from_slice::<Value>(&body)?["error"];
+            eprintln!("Stripe rejected the payment of order {order}: {}", error["message"]);
+            return Ok(not_charged(error["code"].as_str().unwrap_or("rejected")));
+        }
+        // The attempt becomes unknown, so a bad API key raises an alert.
+        Ok((status, _)) => return Err(format!("could not create an intent: Stripe responded with {status}").into()),
     };
-    if matches!(response.status().as_u16(), 400 | 402 | 404) {
-        let error = &response.json::<Value>().await?["error"];
-        eprintln!("Stripe rejected the payment of order {order}: {}", error["message"]);
-        return Ok(not_charged(error["code"].as_str().unwrap_or("rejected")));
-    }
-    // After another error, the attempt becomes unknown, so a bad API key raises an alert.
-    let created: Intent = response.error_for_status()?.json().await?;
 
     let begin = sqlx::query_scalar::<_, String>("SELECT * FROM begin_payment($1, $2, $3, $4, $5, $6)");
     let begin = begin.bind(key).bind(customer).bind(&attempt.key).bind(order).bind(created.id).bind(cents);

@@ -112,7 +112,7 @@ def test_row_commits_synchronously(customer, database, order, setting, used):
 
 
 @each_package
-@pytest.mark.parametrize("fault", ["lost", "429"])
+@pytest.mark.parametrize("fault", ["lost", "truncated", "429"])
 def test_create_without_a_result_frees_the_key(customer, stripe, order, fault):
     stripe.faults["create"] = fault
     assert customer.pay(order).status == 503
