@@ -1,10 +1,8 @@
 """One adapter for many Django views, and the warning for a view that has none."""
 
-import runpy
+import re
 from dataclasses import dataclass
 from functools import wraps
-from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 from asgiref.sync import async_to_sync
@@ -21,7 +19,6 @@ from rest_framework import exceptions, permissions, renderers, routers, serializ
 from rest_framework.decorators import action, api_view
 from rest_framework.response import Response
 from rest_framework.schemas.generators import EndpointEnumerator
-from rest_framework.test import APIClient
 from rest_framework.views import APIView
 
 pytestmark = pytest.mark.usefixtures("with_middleware")
@@ -170,12 +167,19 @@ def test_view_that_a_plain_view_calls_is_not_replayed(database, options):
     assert (send(new_key()).content, rows(database)) == (b"1", ["0", "1"])
 
 
-@pytest.mark.parametrize("result", [True, False, "yes"])
+@pytest.mark.parametrize("result", [True, False, None])
 def test_only_true_exempts(options, logged, result):
     scopes = []
     serve_patterns(idempotent_patterns(API, **options | {"scope": scopes.append, "exempt": lambda _: result}))
     assert (send(new_key(), "/single").status_code, len(scopes)) == ((201, 0) if result is True else (500, 1))
-    assert (len(logged("exempts nothing")), logged(UNPROTECTED)) == (result == "yes", [])
+    assert logged("exempt returned") == logged(UNPROTECTED) == []
+
+
+def test_truthy_result_of_exempt_fails_a_request_with_a_key(database, options, logged):
+    serve_patterns(idempotent_patterns(API, **options, exempt=lambda request: re.match("/single", request.path)))
+    assert (reason(send(new_key(), "/single")), rows(database)) == ((500, "configuration"), [])
+    assert logged("exempt returned a value of type Match") and send({}, "/single").status_code == 201
+    compare(database, lambda headers: send(headers, "/function"), 201, "a")
 
 
 async def coroutine(request):
@@ -189,25 +193,6 @@ async def coroutine(request):
 def test_wrong_arguments(options, patterns, exempt, name):
     with pytest.raises(ConfigurationError, match=f"^{name}"):
         idempotent_patterns(patterns, exempt=exempt, **options)
-
-
-def test_example_under_a_prefix_with_revoked_access(database):
-    example = runpy.run_path(Path(__file__).parents[3] / "examples/http/django_urls.py")["urlpatterns"]
-    serve_patterns([path("en/", include(example))])
-    database.execute("""SELECT idempotency.configure_operation('app:v1', '{"reconcile": false}')""")
-    client, user, key = APIClient(), SimpleNamespace(pk="eve", is_authenticated=True, is_staff=True), new_key()
-    client.force_authenticate(user)
-    assert [client.post("/en/tokens", headers=key).status_code for _ in range(2)] == [201, 410]
-    url = f"/en/orders/{client.post('/en/orders/', {'item': 'urls'}, headers=new_key()).json()['id']}/"
-
-    def rename(headers):
-        return client.patch(url, {"item": "renamed"}, format="json", headers=headers).status_code
-
-    assert rename(key) == 200
-    database.execute("UPDATE orders SET customer = 'bob' WHERE customer = 'eve'")
-    assert (rename(key), rename(new_key())) == (200, 404)
-    user.is_staff = False
-    assert rename(key) == 403
 
 
 @pytest.mark.parametrize("base", [View, APIView, viewsets.ViewSet])

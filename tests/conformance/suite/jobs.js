@@ -1,14 +1,14 @@
 // The programs that test_typescript_jobs.py runs.
 import pg from 'pg';
 import { ship } from '../../../examples/http/dist/label.js';
-import { intents } from '../../../examples/http/dist/provider.js';
+import { intents } from '../../../examples/http/dist/payments/provider.js';
 
 const [command, name, address] = process.argv.slice(2);
 const pool = new pg.Pool({ user: 'shop', allowExitOnIdle: true });
 const connection = { path: process.env.REDIS_SOCKET };
 
 // The mock of Stripe stands in for the carrier and the email provider, because it deduplicates by key.
-const call = async (idempotencyKey) => (await intents.create({ amount: 50, payment_method: 'none' }, { idempotencyKey })).id;
+const call = async (idempotencyKey) => (await intents().create({ amount: 50, payment_method: 'none' }, { idempotencyKey })).id;
 
 if (command === 'ship') {
   const buyLabel = async (providerKey) => call(providerKey).then((id) => (address === 'nowhere' ? null : id));
