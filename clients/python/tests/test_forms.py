@@ -30,7 +30,7 @@ def example(name):
 
     with pytest.MonkeyPatch.context() as patch:
         patch.syspath_prepend(EXAMPLES)
-        patch.setitem(sys.modules, "payments", SimpleNamespace(pay=None))
+        patch.setitem(sys.modules, "payments.handler", SimpleNamespace(pay=None))
         patch.setattr(flask_sqlalchemy, "SQLAlchemy", SQLAlchemy)
         return import_module(name)
 

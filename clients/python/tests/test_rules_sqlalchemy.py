@@ -94,7 +94,7 @@ def test_released_default_warns_once(serve, database, logged):
     send = serve(lambda session: add(session) or 303, mode=None)
     for _ in range(2):
         compare(database, send, 303, "", keyed_rows="a")
-    assert len(logged('pass mode="transaction"')) == 1
+    assert len(logged('pass mode="transaction" to commit')) == 1
 
 
 @pytest.mark.parametrize("end", ["commit", "rollback"])
