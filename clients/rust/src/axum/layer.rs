@@ -15,9 +15,8 @@ use crate::http::fingerprint::Secret;
 use crate::http::{Config, IsolationLevel, Mode, OutcomeEvent, Scope, UnusedTransaction};
 
 const NO_MODE: &str = "an IdempotencyLayer has no mode, so it uses older defaults that can commit half of a handler's \
-    work; choose by what the handler does (docs/http.md#choose-a-mode): Mode::Transaction if it only writes through Tx, \
-    Mode::Attempt on an operation with \"reconcile\": false if it uses its own pool or sends mail or jobs, \
-    or Mode::Attempt with its own operation and a recovery job if it moves money";
+    work; set Mode::Transaction after checking the handler (docs/http.md#check-your-handlers), or Mode::Attempt only \
+    if it has an effect outside the database, such as mail or a charge (docs/http.md#choose-a-mode)";
 
 /// Protects routes against retries, in one of two [modes](Mode). The [module](super) describes their rules.
 ///

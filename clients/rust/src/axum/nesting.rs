@@ -5,7 +5,7 @@ use axum::http::request::Parts;
 
 use crate::attempt::current::CurrentAttempt;
 use crate::database::{Error, Mistake};
-use crate::http::key::takes_key;
+use crate::http::key::{KeyRequired, takes_key};
 use crate::http::{Config, Mode};
 use crate::transaction::begin::{Role, Slot};
 
@@ -13,7 +13,7 @@ const EXEMPT: &str = "the route's layer runs inside another layer, which would p
     exempts; exempt the route from the outer layer too";
 
 /// Returns true if the inner layer must pass the request on unchanged. After an error, a retry can use the key.
-pub(super) fn yields_to_outer(inner: &Config, role: Role, request: &Parts) -> Result<bool, Error> {
+pub(super) fn yields_to_outer(inner: &Config, role: Role, request: &mut Parts) -> Result<bool, Error> {
     let Some(outer) = request.extensions.get::<Slot>() else { return Ok(false) };
     let (config, attempt) = (&*outer.config, request.extensions.get::<CurrentAttempt>());
     let holds_key = match (config.mode, outer.role) {
@@ -38,6 +38,9 @@ pub(super) fn yields_to_outer(inner: &Config, role: Role, request: &Parts) -> Re
         return Err(Mistake::NESTING.error(&format!("{}: {}", route(request), message(&essential))));
     } else if role != Role::Exempt && !names.is_empty() {
         inner.warn(request.extensions.get(), Mistake::NESTING, &message(&names));
+    }
+    if holds_key && inner.required {
+        request.extensions.insert(KeyRequired);
     }
     Ok(holds_key)
 }
@@ -67,8 +70,8 @@ fn differences(outer: &Config, inner: &Config) -> Vec<&'static str> {
         ("operation", outer.operation != inner.operation),
         ("store_body", outer.store_body != inner.store_body),
         ("fingerprint_secret", outer.fingerprint_secret != inner.fingerprint_secret),
-        // If only the outer layer requires a key, the inner one loses nothing.
-        ("required", inner.required && !outer.required),
+        // The outer layer's key satisfies `required`, and a request without a key reaches the inner layer.
+        ("required", inner.required && !outer.required && !inner.key_source.is_same(&outer.key_source)),
         // Clones of a pool share one allocation, which contains the options.
         ("pool", !std::ptr::eq(outer.pool.options(), inner.pool.options())),
         ("key_header", !outer.key_source.header.eq_ignore_ascii_case(&inner.key_source.header)),

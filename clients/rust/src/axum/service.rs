@@ -61,7 +61,7 @@ where
         let exemption = self.exemption.clone();
         Box::pin(async move {
             let role = exemption.map_or(Role::Route, |test| if test(&parts) { Role::Exempt } else { Role::Router });
-            match yields_to_outer(&config, role, &parts) {
+            match yields_to_outer(&config, role, &mut parts) {
                 Ok(false) => {}
                 Ok(true) => return inner.call(Request::from_parts(parts, body)).await.map(IntoResponse::into_response),
                 Err(error) => return Ok(error.into_response()),

@@ -5,6 +5,7 @@ use axum::response::{IntoResponse, Response};
 
 use super::events::{Observer, RequestOutcome};
 use super::fingerprint::Fingerprint;
+use super::key::KeyRequired;
 use super::options::Config;
 use super::upload::Upload;
 use crate::database::{Error, Key, Mistake, statements};
@@ -51,8 +52,9 @@ pub(crate) async fn identify(
 
 /// Returns `None` for an unprotected request.
 pub(crate) fn scope(config: &Config, request: &Parts) -> Result<Option<String>, Error> {
+    let required = config.required || request.extensions.get::<KeyRequired>().is_some();
     match (config.scope)(request).validate()? {
-        None if config.required || config.scope_setting.is_some() => {
+        None if required || config.scope_setting.is_some() => {
             Err(Mistake::SCOPE.error("Scope::UNPROTECTED conflicts with required and scope_setting"))
         }
         scope => Ok(scope),

@@ -10,6 +10,10 @@ use crate::database::{Detail, Error};
 
 type KeyFunction = dyn Fn(&Parts) -> Option<String> + Send + Sync;
 
+/// Marks a request whose inner layer has `required`, so that the outer layer must not ignore its key.
+#[derive(Clone)]
+pub(crate) struct KeyRequired;
+
 /// Where a request's key comes from. The function replaces the header.
 #[derive(Clone)]
 pub(crate) struct KeySource {
@@ -24,6 +28,15 @@ impl Default for KeySource {
 }
 
 impl KeySource {
+    /// Functions are the same only in clones of one layer.
+    pub fn is_same(&self, other: &Self) -> bool {
+        match (&self.function, &other.function) {
+            (None, None) => self.header.eq_ignore_ascii_case(&other.header),
+            (Some(own), Some(other)) => Arc::ptr_eq(own, other),
+            _ => false,
+        }
+    }
+
     pub fn is_present(&self, request: &Parts) -> bool {
         match &self.function {
             Some(function) => function(request).is_some(),

@@ -6,7 +6,7 @@ pub enum Mode {
     /// For a handler whose effects are all writes on [`Tx`](crate::axum::Tx). They happen exactly once, and a
     /// failed request can be retried. Its locks are held until the response is complete.
     Transaction,
-    /// For a handler that uses its own pool, sends mail or jobs, or moves money. It runs unchanged and at most once.
+    /// For a handler with an effect outside the database, such as mail. It runs unchanged and at most once.
     /// After a crash or a 5xx response, retries get status 409 until a recovery job or an operator reconciles the
     /// attempt. Unless the handler moves money, give it an operation whose [contract](crate::configure_operation) has
     /// `"reconcile": false`: retries then get a final 500. Requires [`CaptureLayer`](crate::axum::CaptureLayer).

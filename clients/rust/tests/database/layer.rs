@@ -73,7 +73,7 @@ async fn mistakes_name_their_troubleshooting_entry() {
     let (database, (log, _guard)) = (Database::new(1).await, Log::capture());
     send(&app(order, database.layer().schema("missing")), keyed("k")).await;
     for end in [
-        "if it moves money. See troubleshooting.md#a-route-is-not-set-up in the manual.",
+        "(docs/http.md#choose-a-mode). See troubleshooting.md#a-route-is-not-set-up in the manual.",
         "to schema(). See troubleshooting.md#a-function-is-not-found in the manual.",
     ] {
         assert_eq!(log.count(end), 1, "{end}");

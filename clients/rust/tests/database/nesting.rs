@@ -40,7 +40,7 @@ async fn essential_difference_fails_and_frees_the_key() {
             ("operation", outer.clone().operation("charge:v1")),
             ("store_body", outer.clone().store_body(false)),
             ("fingerprint_secret", outer.clone().fingerprint_secret("inner secret").unwrap()),
-            ("required", outer.clone().required(true)),
+            ("required", outer.clone().required(true).key_header("X-Key")),
         ] {
             let (key, (log, _guard)) = (format!("{mode:?} {name}"), Log::capture());
             let response = send(&nested(&outer, inner), keyed(&key)).await;
@@ -89,6 +89,35 @@ async fn equal_options_and_functions_cause_no_warning() {
         assert_eq!(send(&app, Request::post("/")).await.status, 400);
     }
     assert_eq!(log.count("WARN"), 0);
+}
+
+#[tokio::test]
+async fn inner_layer_can_require_only_the_outer_key() {
+    let database = Database::new(1).await;
+    for (mode, _) in MODES {
+        let by_header = database.layer().mode(mode);
+        let by_function =
+            by_header.clone().key_from(|request| Some(request.headers.get("Idempotency-Key")?.to_str().ok()?.into()));
+        for (source, outer) in [("header", by_header), ("function", by_function)] {
+            let (log, _guard) = Log::capture();
+            let app = nested(&outer, outer.clone().required(true));
+            assert_protected_once(&database, &app, &format!("{mode:?} {source}")).await;
+            assert_eq!((send(&app, Request::post("/")).await.status, log.count("WARN")), (400, 0));
+            let app = nested(&outer, outer.clone().required(true).key_from(|_| Some("own".into())));
+            let response = send(&app, keyed(format!("{mode:?} {source} own"))).await;
+            assert_eq!((response.status, log.count("can set required;")), (500, 1));
+        }
+    }
+}
+
+#[tokio::test]
+async fn outer_layer_cannot_ignore_a_required_key() {
+    let database = Database::new(1).await;
+    for (mode, _) in MODES {
+        let outer = IdempotencyLayer::new(database.pool.clone(), |_| Scope::UNPROTECTED).mode(mode);
+        let response = send(&nested(&outer, outer.clone().required(true)), keyed("k")).await;
+        assert_eq!((response.status, database.take_orders().await.len()), (500, 0), "{mode:?}");
+    }
 }
 
 #[tokio::test]

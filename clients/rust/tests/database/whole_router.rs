@@ -1,7 +1,7 @@
 //! One layer for a whole router, as the manual shows it.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 use axum::body::Body;
 use axum::extract::{FromRequestParts, Request};
@@ -10,10 +10,10 @@ use axum::http::{Method, StatusCode};
 use axum::middleware::{from_extractor, map_request, map_response};
 use axum::routing::{any, get, post};
 use axum::{Extension, Router};
-use axum_app::whole_router::protect;
+use axum_app::whole_router::{app, protect};
 use axum_app::{Customer, scope_of};
 use pg_idempotency::Error;
-use pg_idempotency::axum::{CurrentAttempt, IdempotencyLayer, Keyed, Mode, Scope, Tx};
+use pg_idempotency::axum::{Commit, CurrentAttempt, IdempotencyLayer, Keyed, Mode, Scope, Tx};
 
 use crate::support::{Database, Log, insert, send};
 
@@ -39,7 +39,7 @@ fn keyed(mode: Mode, method: &str, path: &str) -> Builder {
 #[test]
 fn manual_shows_the_tested_function() {
     let example = include_str!("../../../../examples/http/axum/src/whole_router.rs");
-    assert!(include_str!("../../../../docs/axum.md").contains(&example[example.find("fn protect").unwrap()..]));
+    assert!(include_str!("../../../../docs/axum.md").contains(&example[example.find("pub fn app").unwrap()..]));
 }
 
 #[tokio::test]
@@ -57,6 +57,55 @@ async fn writes_are_replayed_after_authentication() {
             assert_eq!(send(&app, anonymous).await.status, 401);
             assert_eq!(database.take_orders().await, ["lamp"], "{mode:?} {method}");
         }
+    }
+}
+
+#[tokio::test]
+async fn job_starts_once_and_finds_its_order() {
+    let database = Database::new(1).await;
+    let worker = database.observer.clone();
+    let create = async move |mut tx: Tx| {
+        tx.after_commit(async move {
+            sqlx::query("UPDATE orders SET item = 'packed ' || item").execute(&worker).await.unwrap();
+        });
+        order(tx).await
+    };
+    let app = app(Router::new().route("/orders", post(create)), post(order), layer(&database, Mode::Transaction));
+    for replayed in [false, true] {
+        assert_eq!(send(&app, keyed(Mode::Transaction, "POST", "/orders")).await.replayed, replayed);
+        database.until("SELECT item FROM orders", "packed lamp").await;
+    }
+}
+
+#[tokio::test]
+async fn wrong_codes_are_counted_despite_a_key() {
+    let database = Database::new(1).await;
+    let check = async |mut tx: Tx| {
+        insert(&mut tx, "wrong code").await.unwrap();
+        (StatusCode::FORBIDDEN, Commit, "wrong code")
+    };
+    let routes = Router::new().route("/users/{id}/tokens", post(check));
+    let app = app(routes, post(order), layer(&database, Mode::Transaction));
+    for _ in 0..3 {
+        assert_eq!(send(&app, keyed(Mode::Transaction, "POST", "/users/7/tokens")).await.status, 403);
+    }
+    assert_eq!(database.take_orders().await.len(), 3);
+}
+
+#[tokio::test]
+async fn mail_and_charge_are_not_repeated_after_a_failure() {
+    static EFFECTS: AtomicUsize = AtomicUsize::new(0);
+    let database = Database::new(1).await;
+    let act_and_fail = post(async || {
+        EFFECTS.fetch_add(1, Relaxed);
+        StatusCode::BAD_GATEWAY
+    });
+    let pay = act_and_fail.clone().route_layer(layer(&database, Mode::Attempt).operation("pay:v1").required(true));
+    let app = app(Router::new().route("/payments", pay), act_and_fail, layer(&database, Mode::Transaction));
+    for path in ["/invitations", "/payments"] {
+        assert_eq!(send(&app, keyed(Mode::Attempt, "POST", path)).await.status, 502);
+        assert_ne!(send(&app, keyed(Mode::Attempt, "POST", path)).await.status, 502);
+        assert_eq!(EFFECTS.swap(0, Relaxed), 1, "{path}");
     }
 }
 
