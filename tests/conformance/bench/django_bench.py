@@ -1,8 +1,10 @@
 import os
 
-from django_app import Order, Response, api_view, app, idempotent, path, urlpatterns  # noqa: F401
+from django_app import Order, Response, api_view, idempotent, path, urlpatterns
 
 # isort: split
+from django.conf import settings
+from django.core.wsgi import get_wsgi_application
 from django.db import transaction
 
 MODE = os.environ["MODE"]
@@ -12,8 +14,11 @@ def create(request):
     return Response({"id": Order.objects.create(customer=request.user.pk, item=request.data["item"]).pk}, status=201)
 
 
-if MODE != "transaction":
+if MODE in ("plain", "attempt"):
     create = transaction.atomic(create)
-if MODE != "plain":
+if MODE in ("plain", "by_hand"):
+    settings.MIDDLEWARE = ["by_hand.middleware"] if MODE == "by_hand" else []
+else:
     create = idempotent(scope=lambda request: request.user.pk, mode=MODE)(create)
 urlpatterns.append(path("bench", api_view(["POST"])(create)))
+app = get_wsgi_application()
