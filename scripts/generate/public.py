@@ -3,6 +3,7 @@
 import re
 from dataclasses import replace
 
+from calls import items
 from statements import Statement, argument_types, split, tokens
 
 COMMENT = re.compile(r"COMMENT ON (FUNCTION|PROCEDURE) @extschema@\.(\w+)")
@@ -37,8 +38,9 @@ def with_default_collation(routine: Statement) -> Statement:
         return routine
     head, declarations, body = parts.groups()
     copies = "".join(
-        f"    {name} pg_catalog.{type_name} {COLLATE} := {routine.subject}.{name};\n"
-        for name, type_name in re.findall(rf"[(,]\s*(\w+) {TEXT}", head.partition("RETURNS")[0])
+        f"    {parameter[1]} pg_catalog.{parameter[2]} {COLLATE} := ${number};\n"
+        for number, (start, end) in enumerate(items(head, head.index("(") + 1), 1)
+        if (parameter := re.match(rf"\s*(\w+) {TEXT}", head[start:end]))
     )
     if not copies:
         return routine
