@@ -42,8 +42,8 @@ async function createOrder(request: Request): Promise<Response> {
 const route: Handler = async (request) => ROUTES[`${request.method} ${pathOf(request)}`]?.(request) ?? empty(404);
 
 const idempotent = idempotency({ pool, scope, mode: 'transaction' });
-const EXEMPT = ['/tokens', '/invitations', '/payments'];
-export const app = authenticated(idempotent(route, { exempt: (request) => EXEMPT.includes(pathOf(request)) }));
+const EXEMPT = /^\/(tokens|invitations|payments)(\/|$)/;
+export const app = authenticated(idempotent(route, { exempt: (request) => EXEMPT.test(pathOf(request)) }));
 
 const inviteOnce = idempotent(createInvitation, { mode: 'attempt', operation: 'app:v1' });
 const ROUTES: Record<string, Handler | undefined> = {

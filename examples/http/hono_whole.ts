@@ -34,9 +34,9 @@ if (process.env.TEST_KEYS) app.use((c, next) => {
 });
 
 const idempotent = idempotency({ pool, scope: (c) => c.get('customer'), mode: 'transaction' });
-const EXEMPT = ['/tokens', '/invitations', '/payments'];
+const EXEMPT = /^\/(tokens|invitations|payments)(\/|$)/;
 app.use(captureResponse, authenticate);
-app.use(idempotent({ exempt: (c) => EXEMPT.includes(c.req.path) }));
+app.use(idempotent({ exempt: (c) => EXEMPT.test(c.req.path) }));
 
 const inviting = idempotent({ mode: 'attempt', operation: 'app:v1' });
 app.post('/invitations', inviting, createInvitation);

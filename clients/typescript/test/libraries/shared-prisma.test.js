@@ -60,6 +60,30 @@ for (const [name, run] of Object.entries(WRITES)) {
   });
 }
 
+test('a later extension that waits does not bring requests together again', async () => {
+  let meet;
+  const waiting = prisma.$extends({ name: 'other' }).$extends({
+    query: { orders: { create: ({ args, query }) => meet().then(() => query(args)) } },
+  });
+  const customers = [randomUUID(), randomUUID()];
+  const statuses = await together(['fails', 'succeeds'], async (index, wait) => {
+    meet = wait;
+    await waiting.$transaction([write(waiting, customers[index])]);
+    return index ? 201 : 503;
+  });
+  assert.deepEqual([...statuses, ...(await Promise.all(customers.map(count)))], [503, 201, 0, 1]);
+});
+
+test('a later extension can use the client that it extends', async () => {
+  const scoped = prisma.$extends((client) => {
+    const create = ({ args, query }) => client.$transaction([client.$executeRaw`SELECT 1`, query(args)]);
+    return client.$extends({ query: { orders: { create } } });
+  });
+  const customer = randomUUID();
+  await write(scoped, customer);
+  assert.equal(await count(customer), 1);
+});
+
 test('findUnique finds the row that its own request has written', async () => {
   const statuses = await together(['a', 'b'], async (_, meet) => {
     const { id } = await write(prisma, 'batch');

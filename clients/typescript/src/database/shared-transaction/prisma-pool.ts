@@ -19,14 +19,9 @@ const TRANSACTION_CONTROL = /^(BEGIN|COMMIT|ROLLBACK|SAVEPOINT|RELEASE|SET TRANS
 const NOT_EXTENDED =
   "a query on prismaPool() did not pass through prismaExtension, so it could run in another request's transaction; " +
   "use only the result of $extends(prismaExtension), in a constructor with 'return this.$extends(prismaExtension)', " +
-  'and give other libraries the transactionalPool()';
+  'apply it before other extensions, and give other libraries the transactionalPool()';
 
-/**
- * The client extension that `prismaPool` requires. It starts each operation in a separate turn of the event loop, so
- * that Prisma cannot batch the operations of different requests. `findUnique` calls are therefore not combined, even
- * within one request. Apply it after all other extensions.
- */
-export const prismaExtension = {
+const SEPARATE_TURNS = {
   name: 'pg-idempotency',
   query: {
     async $allOperations<Args, T>(operation: { args: Args; query: (args: Args) => PromiseLike<T> }): Promise<T> {
@@ -36,6 +31,24 @@ export const prismaExtension = {
     },
   },
 };
+
+interface Extensible {
+  $extends: (this: Extensible, extension: unknown) => Extensible;
+}
+
+/**
+ * The client extension that `prismaPool` requires. It starts each operation in a separate turn of the event loop, so
+ * that Prisma cannot batch the operations of different requests. `findUnique` calls are therefore not combined, even
+ * within one request. Pass it to `$extends` before other extensions, so that their queries pass through it too.
+ */
+export function prismaExtension<Client>(client: Client): Client {
+  const extend = (client as Extensible).$extends;
+  // A later extension that waits could resume several requests in one turn, so they are separated again after it.
+  function $extends(this: Extensible, other: unknown): Extensible {
+    return extend.call(extend.call(this, other), SEPARATE_TURNS);
+  }
+  return extend.call(client as Extensible, { ...SEPARATE_TURNS, client: { $extends } }) as Client;
+}
 
 /**
  * Returns the pool for a Prisma client that all requests share. `pool` is the adapter's `transactionalPool`. A query

@@ -24,6 +24,9 @@ export async function check(): Promise<number> {
   await consume(extended, 'shop', 'm', data, (tx) => tx.orders.place());
   await attempt(prisma, 'ada', 'label:v1', 'k', data, () => 1, { record: (tx) => tx.orders.create({ data }) });
   (await prisma.$extends(prismaExtension).orders.create({ data })).id satisfies number;
+  extended.$extends(prismaExtension).orders.place() satisfies number;
+  // @ts-expect-error -- The extended client is not `any`.
+  await prisma.$extends(prismaExtension).orders.create({ data: 1 });
   await purge(prisma);
   await consume(pool, 'shop', 'm', data, (tx) => tx satisfies ClientBase);
   return (await once(prisma, 'ada', 'order:v1', 'k', data, (tx) => tx.orders.create({ data }))).response.id;
