@@ -84,6 +84,13 @@ test('a later extension can use the client that it extends', async () => {
   assert.equal(await count(customer), 1);
 });
 
+test('a later extension cannot use the unextended client', async () => {
+  const audit = { query: { orders: { count: () => base.$transaction([write(base, 'audit')]) } } };
+  for (const extension of [audit, (client) => client.$extends(audit)]) {
+    await assert.rejects(prisma.$extends(extension).orders.count(), /did not pass through prismaExtension/);
+  }
+});
+
 test('findUnique finds the row that its own request has written', async () => {
   const statuses = await together(['a', 'b'], async (_, meet) => {
     const { id } = await write(prisma, 'batch');

@@ -10,7 +10,7 @@ import { originalPool } from './pool.js';
 
 // With Next.js, the pool and the extension can come from different copies of the package.
 const EXTENDED = Symbol.for('pg-idempotency.v1.prisma-operation');
-const shared = globalThis as { [EXTENDED]?: AsyncLocalStorage<true> };
+const shared = globalThis as { [EXTENDED]?: AsyncLocalStorage<boolean> };
 const extended = (shared[EXTENDED] ??= new AsyncLocalStorage());
 
 /** For an interactive transaction, Prisma sends these statements outside any operation, and does not batch them. */
@@ -21,16 +21,19 @@ const NOT_EXTENDED =
   "use only the result of $extends(prismaExtension), in a constructor with 'return this.$extends(prismaExtension)', " +
   'apply it before other extensions, and give other libraries the transactionalPool()';
 
+interface Operation {
+  args: unknown;
+  query: (args: unknown) => PromiseLike<unknown>;
+}
+
+// A Prisma query starts only when it is awaited.
+const run = (isAllowed: boolean, { args, query }: Operation) => extended.run(isAllowed, async () => await query(args));
+
 const SEPARATE_TURNS = {
   name: 'pg-idempotency',
-  query: {
-    async $allOperations<Args, T>(operation: { args: Args; query: (args: Args) => PromiseLike<T> }): Promise<T> {
-      await nextTurn();
-      // A Prisma query starts only when it is awaited.
-      return extended.run(true, async () => await operation.query(operation.args));
-    },
-  },
+  query: { $allOperations: (operation: Operation) => nextTurn().then(() => run(true, operation)) },
 };
+const DISALLOW = { query: { $allOperations: (operation: Operation) => run(false, operation) } };
 
 interface Extensible {
   $extends: (this: Extensible, extension: unknown) => Extensible;
@@ -43,9 +46,12 @@ interface Extensible {
  */
 export function prismaExtension<Client>(client: Client): Client {
   const extend = (client as Extensible).$extends;
-  // A later extension that waits could resume several requests in one turn, so they are separated again after it.
+  // A later extension that waits could resume several requests in one turn. So its queries on the unextended client are
+  // rejected, and the requests are separated again after it.
   function $extends(this: Extensible, other: unknown): Extensible {
-    return extend.call(extend.call(this, other), SEPARATE_TURNS);
+    // Prisma passes this client to a function, which then calls $extends itself.
+    const extensions = typeof other === 'function' ? [other] : [DISALLOW, other, SEPARATE_TURNS];
+    return extensions.reduce<Extensible>((result, extension) => extend.call(result, extension), this);
   }
   return extend.call(client as Extensible, { ...SEPARATE_TURNS, client: { $extends } }) as Client;
 }
