@@ -61,8 +61,10 @@ check 'the update uses no added column' '' "$(sql -d columns -c "SELECT pg_descr
 
 # An update locks and checks only the tables that it uses. These are such a table, and a text and a numeric column of one.
 locked='accepted_message RENAME message' used=processed_message name=subscriber number=amount number_type=bigint
-if [[ $EARLIER != 0.[1-5].0 ]]; then
+if [ "$EARLIER" = 0.6.0 ]; then
     locked='idempotency_record RENAME message' used=idempotency_record name=scope number=attempt number_type=integer
+elif [[ $EARLIER != 0.[1-5].0 ]]; then
+    locked='operation_contract RENAME lease' used=operation_contract name=keep_request number=max_key_bytes number_type=integer
 fi
 
 copy earlier during bank
@@ -76,7 +78,10 @@ meanwhile() {
 # The update waits when it first replaces a function.
 routines=$(sql -d during -c "SELECT string_agg(oid::regprocedure::text, ', ') FROM pg_proc
     WHERE pronamespace = 'public'::regnamespace AND has_function_privilege('bank', oid, 'EXECUTE WITH GRANT OPTION')")
-while_waiting during "GRANT EXECUTE ON ROUTINE $routines TO viewer" 'ALTER EXTENSION idempotency UPDATE' meanwhile
+blocker="GRANT EXECUTE ON ROUTINE $routines TO viewer" role=bank
+# The update from 0.7.0 changes only comments, which only a superuser can lock.
+if [ "$EARLIER" = 0.7.0 ]; then blocker='COMMENT ON FUNCTION define_operation IS NULL' role=postgres; fi
+BLOCKER_ROLE=$role while_waiting during "$blocker" 'ALTER EXTENSION idempotency UPDATE' meanwhile
 check '  and binds no look-alike' '' "$(bound during)"
 check '  and a member that was added meanwhile keeps its owner' bank "$(member_runs_as during)"
 
