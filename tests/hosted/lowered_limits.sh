@@ -10,6 +10,7 @@ as tenant -c "SELECT define_operation('a:v1', lease => '20 days', repeatable => 
 is 'an attempt has a lease of 20 days' "$(begin old NULL)" 'acquired|1'
 
 cp -r "$ROOT"/{Cargo.toml,sql,src} "$WORK"
+ln -s "$ROOT/tests" "$WORK"
 sed -i '/^\[max_lease_days\]/{n;s/.*/value = 7/}' "$WORK/sql/limits.toml"
 FILE=$WORK/lowered.sql
 PYTHONPATH=$ROOT/scripts/generate python3 -B -c \
