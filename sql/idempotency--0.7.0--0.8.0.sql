@@ -139,6 +139,53 @@ COMMENT ON FUNCTION @extschema@.alter_operation(
     'Changes the settings that are passed, and resets those that reset names to their defaults. Existing records are '
     'compared as before. Errors: 22023 invalid value, 42704 not defined, 42501 not the owner';
 
+CREATE OR REPLACE FUNCTION @extschema@.reset_request(scope text, operation text, request_key text) RETURNS bool
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE COST 1000
+SET search_path = pg_catalog, pg_temp
+AS $function$
+DECLARE
+    schema CONSTANT text := (
+        SELECT e.extnamespace::regnamespace FROM pg_extension AS e WHERE e.extname = 'idempotency');
+    finished CONSTANT text[] := '{completed,refused,gone}';
+    state text;
+    records record;
+    deleted int8;
+BEGIN
+    EXECUTE format('SELECT %s.idempotency_require_owner()', schema);
+    -- This call also checks the arguments.
+    EXECUTE format('SELECT state FROM %s.find_request($1, $2, $3)', schema)
+       INTO state USING scope, operation, request_key;
+    IF state IS NULL THEN
+        RETURN false;
+    ELSIF state <> ALL (finished) THEN
+        EXECUTE format('SELECT %s.idempotency_raise($1, $2, $3, $4)', schema)
+          USING '55000',
+                CASE state WHEN 'abandoned' THEN 'an abandoned key cannot be reset' ELSE 'request is not finished' END,
+                CASE state WHEN 'abandoned' THEN 'The client was told that the request will never be performed. '
+                                                 'Use a new key.'
+                           ELSE 'To let an attempt run again, call reconcile_attempt() with the verdict retry.' END,
+                'idempotency_wrong_state';
+    END IF;
+    EXECUTE format('SELECT * FROM %s.idempotency_record_tables() AS t WHERE COALESCE(t.built_in = $1, true) '
+                   'ORDER BY t.built_in NULLS LAST LIMIT 1', schema) INTO records USING operation;
+    -- Check the state again, because the key may have been purged and used by a new request meanwhile.
+    EXECUTE format('DELETE FROM %s.%I AS r WHERE %s AND %s = ANY (%L)', schema, records.table_name, records.is_request,
+                   replace(records.state, '{schema}', schema COLLATE "C"), finished)
+      USING scope, CASE operation WHEN 'debit:v1' THEN scope END::int8, operation, request_key;
+    GET DIAGNOSTICS deleted = ROW_COUNT;
+    IF deleted = 0 THEN
+        RETURN false;
+    ELSIF records.built_in IS NULL THEN
+        EXECUTE format('DELETE FROM %s.idempotency_attempt_history AS r WHERE %s', schema, records.is_request)
+          USING scope, NULL::int8, operation, request_key;
+    END IF;
+    -- In a JSON string, no line break can forge another line of the log.
+    RAISE LOG 'idempotency key was reset by login role %: scope %, operation %, key %, state %',
+        to_json(SESSION_USER), to_json(scope), to_json(operation), to_json(request_key), state;
+    RETURN true;
+END
+$function$;
+
 SELECT @extschema@.idempotency_execute(current_setting('idempotency_update.support')::text[]);
 
 -- On a Citus cluster, replaced views must read the shards as the table owner again.

@@ -31,7 +31,7 @@ BEGIN
                    'ORDER BY t.built_in NULLS LAST LIMIT 1', schema) INTO records USING operation;
     -- Check the state again, because the key may have been purged and used by a new request meanwhile.
     EXECUTE format('DELETE FROM %s.%I AS r WHERE %s AND %s = ANY (%L)', schema, records.table_name, records.is_request,
-                   replace(records.state, '{schema}', schema), finished)
+                   replace(records.state, '{schema}', schema COLLATE "C"), finished)
       USING scope, CASE operation WHEN 'debit:v1' THEN scope END::int8, operation, request_key;
     GET DIAGNOSTICS deleted = ROW_COUNT;
     IF deleted = 0 THEN

@@ -78,10 +78,7 @@ meanwhile() {
 # The update waits when it first replaces a function.
 routines=$(sql -d during -c "SELECT string_agg(oid::regprocedure::text, ', ') FROM pg_proc
     WHERE pronamespace = 'public'::regnamespace AND has_function_privilege('bank', oid, 'EXECUTE WITH GRANT OPTION')")
-blocker="GRANT EXECUTE ON ROUTINE $routines TO viewer" role=bank
-# The update from 0.7.0 changes only comments, which only a superuser can lock.
-if [ "$EARLIER" = 0.7.0 ]; then blocker='COMMENT ON FUNCTION define_operation IS NULL' role=postgres; fi
-BLOCKER_ROLE=$role while_waiting during "$blocker" 'ALTER EXTENSION idempotency UPDATE' meanwhile
+while_waiting during "GRANT EXECUTE ON ROUTINE $routines TO viewer" 'ALTER EXTENSION idempotency UPDATE' meanwhile
 check '  and binds no look-alike' '' "$(bound during)"
 check '  and a member that was added meanwhile keeps its owner' bank "$(member_runs_as during)"
 

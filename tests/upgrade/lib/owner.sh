@@ -24,10 +24,10 @@ await() { # DATABASE CONDITION: waits until a session in that database satisfies
     wait_for t sql -d "$1" -c "SELECT count(*) > 0 FROM pg_stat_activity WHERE datname = '$1' AND $2"
 }
 # while_waiting DATABASE BLOCKER STATEMENT COMMAND...: as the owner, runs STATEMENT, which must succeed. It waits for a
-# transaction that has run BLOCKER, and that is rolled back after COMMAND. BLOCKER_ROLE defaults to the owner.
+# transaction that has run BLOCKER, and that is rolled back after COMMAND.
 while_waiting() {
     local database=$1 waiting status=0
-    sql -U "${BLOCKER_ROLE:-bank}" -d "$database" -c BEGIN -c "$2" -c 'SELECT pg_sleep(300)' >/dev/null 2>"$WORK/blocker" &
+    as_owner "$database" -c BEGIN -c "$2" -c 'SELECT pg_sleep(300)' >/dev/null 2>"$WORK/blocker" &
     await "$database" "wait_event = 'PgSleep'"
     as_owner "$database" -c "$3" >"$WORK/waited" 2>&1 &
     waiting=$!
