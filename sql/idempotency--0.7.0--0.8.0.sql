@@ -188,10 +188,6 @@ $function$;
 
 SELECT @extschema@.idempotency_execute(current_setting('idempotency_update.support')::text[]);
 
--- On a Citus cluster, replaced views must read the shards as the table owner again.
-SELECT @extschema@.idempotency_distribute_views()
- WHERE @extschema@.idempotency_is_distributed('@extschema@.idempotency_grant_change'::regclass);
-
 -- New objects get the owners and privileges of a fresh installation, regardless of who runs the update and of default
 -- privileges. Only the table owner gets privileges here: pg_dump omits grants that an extension script makes, so the
 -- owner runs idempotency_sync_grants() after the update.

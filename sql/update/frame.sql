@@ -130,7 +130,7 @@ SELECT set_config('idempotency_update.support',
 SELECT @extschema@.idempotency_execute(current_setting('idempotency_update.support')::text[]);
 
 -- On a Citus cluster, replaced views must read the shards as the table owner again.
-SELECT @extschema@.idempotency_distribute_views()
+SELECT @extschema@.@distribute_views@()
  WHERE @extschema@.idempotency_is_distributed('@extschema@.idempotency_grant_change'::regclass);
 
 -- The owner may have altered or replaced a released table, so missing objects are skipped.

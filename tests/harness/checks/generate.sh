@@ -53,7 +53,9 @@ cp released.sql sql/part.sql
 check 'a stale file names the command' "error: $SCRIPT is out of date: run 'make generate'" "$(generate --check)"
 check 'a comment in a stored body' 'CREATE OR REPLACE FUNCTION g' "$(after 's/this comment/this text/')"
 check '  is part of the script' 1 "$(grep -c 'stores this text' "$SCRIPT")"
+check '  which leaves the views of Citus alone' 0 "$(grep -c 'idempotency_distribute_views()' "$SCRIPT")"
 check 'a view is locked first' 'guarded ALTER VIEW v|CREATE OR REPLACE VIEW v' "$(after 's/1 AS a/1 AS a, 2 AS b/')"
+check '  and distributed again' 1 "$(grep -c 'idempotency_distribute_views()' "$SCRIPT")"
 check "a released table's comment" 'guarded COMMENT ON COLUMN t.a' "$(after "s/It''s/Its/")"
 check 'a new overload replaces nothing' 'CREATE FUNCTION g' "$(after '$ a CREATE FUNCTION @extschema@.g(a int4) RETURNS int4 RETURN 1;')"
 check 'a new C symbol requires the new library' 'CREATE FUNCTION idempotency_is_loaded|CREATE FUNCTION h' \
