@@ -1,4 +1,4 @@
-# Two images from one build; see docs/install.md. 'make image' builds and tags them.
+# Two images from one build; see docs/containers.md. 'make image' builds and tags them.
 #
 #   server      the base image with the extension installed (the default target)
 #   extension   only the extension's files, for a CloudNativePG image volume (PostgreSQL 18 and later)

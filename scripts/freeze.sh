@@ -88,7 +88,7 @@ sed -i "0,/^version = \"$old\"/s//version = \"$NEXT\"/" Cargo.toml clients/pytho
 sed -i -E "/^name = \"(pg-)?idempotency\"/{n;s/$old/$NEXT/}" Cargo.lock clients/rust/Cargo.lock
 sed -i "/\"name\": \"pg-idempotency\"/{n;s/$old/$NEXT/}" package.json clients/typescript/package{,-lock}.json
 sed -i "s/\"version\": \"$old\"/\"version\": \"$NEXT\"/" META.json
-sed -i "s/:$old-pg/:$NEXT-pg/g" docs/install.md
+sed -i "s/:$old-pg/:$NEXT-pg/g" docs/{install,containers}.md
 sed -i -E "s/Version $old(, not released yet)?\./Version $NEXT, not released yet./" README.md
 sed -i -E "s/^(## $old), not released yet/\1/; s/^## $old/## $NEXT, not released yet\n\n&/" CHANGELOG.md
 sed -i "s/^ $old\( *| f \)/ $NEXT\1/" tests/regress/expected/maintenance/installation/extension_ledger.out
