@@ -11,7 +11,7 @@ TESTS = ROOT / "tests"
 @pytest.mark.docs
 def test_guarantees():
     section = (ROOT / "docs/index.md").read_text().partition("\n## Guarantees\n")[2].partition("\n#")[0]
-    promised = re.findall(r"^- \*\*(.+?)\.?\*\*", section, re.MULTILINE)
+    promised = re.findall(r"^\| (.+?) \|", section, re.MULTILINE)[1:]
     rows = re.findall(r"^\|(.*)\|(.*)\|(.*)\|$", (TESTS / "guarantees.md").read_text(), re.MULTILINE)[2:]
     assert promised and promised == [guarantee.strip() for guarantee, _, _ in rows if guarantee.strip()]
 
