@@ -37,6 +37,17 @@ LINK = re.compile(r"!?\[(?:[^\[\]]|\[[^\]]*\])*\]\(\s*<?([^)\s>]+)>?[^)]*\)")
 INDEX_ROW = re.compile(r"^\| \[`(\w+)`\]\([\w.-]+#\1\) \|", re.MULTILINE)
 ERROR = re.compile(r"(?:ERROR|FATAL):  ([0-9A-Z]{5}):")
 
+# The pages outside the manual whose links and anchors are checked too. "**" would also search installed packages.
+OTHER_PAGES = (
+    "CHANGELOG.md",
+    ".github/*.md",
+    "clients/*/README.md",
+    "examples/*/*.md",
+    "examples/*/*/*.md",
+    "tests/*.md",
+    "tests/*/README.md",
+)
+
 # In lines.
 LONGEST_FRONT_PAGE = 250
 LONGEST_PAGE = 400
@@ -248,8 +259,8 @@ def first_missing(shown: list[str], printed: list[str]) -> str:
 
 
 def check_links(root: Path) -> Iterator[str]:
-    others = [*sorted((root / ".github").glob("*.md")), root / "CHANGELOG.md", root / "tests" / "README.md"]
-    pages = {page.path.resolve(): page for page in [*manual(root), *(read(path) for path in others if path.exists())]}
+    others = [path for pattern in OTHER_PAGES for path in sorted(root.glob(pattern))]
+    pages = {page.path.resolve(): page for page in [*manual(root), *map(read, others)]}
     for path, page in pages.items():
         where = path.relative_to(root.resolve())
         for line, to in page.links:
