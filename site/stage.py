@@ -25,6 +25,9 @@ NOT_SOURCES = re.compile(r"\..*|__pycache__|node_modules|target|dist|.*\.lock|pa
 LANGUAGES = ("js", "json", "py", "rb", "rs", "sh", "sql", "toml", "ts", "yaml")
 # A row of an API page's table: the module, and its description.
 MODULE_ROW = re.compile(r"^\| \[`([^`]+)`\]\(\.\./clients/[^)]+\) \|(.*)", re.MULTILINE)
+NAVIGATION = tomllib.loads((ROOT / "site" / "navigation.toml").read_text(encoding="utf-8"))
+SPECIALIST_PAGES = {DOCS / f"{name}.md" for name in NAVIGATION["specialist"]}
+SEARCH_ONLY = "---\norphan: true\n---\n\n"
 UNLISTED = "---\norphan: true\nnosearch: true\n---\n\n"
 
 
@@ -68,7 +71,7 @@ def stage(path: Path, staged: set[Path]) -> None:
         return
     staged.add(path)
     page = page_of(path)
-    is_listed = page.parts[0] != "source"
+    is_manual = page.parts[0] != "source"
 
     def relink(match: re.Match[str]) -> str:
         if not match["path"]:
@@ -79,7 +82,7 @@ def stage(path: Path, staged: set[Path]) -> None:
         if target.suffix in (".svg", ".png"):
             new = Path("images", target.relative_to(ROOT))
             shutil.copyfile(target, prepared(new))
-        elif is_listed or target.suffix == ".md" or target.is_relative_to(EXAMPLES):
+        elif is_manual or target.suffix == ".md" or target.is_relative_to(EXAMPLES):
             new = page_of(target)
             stage(target, staged)
         else:
@@ -87,7 +90,8 @@ def stage(path: Path, staged: set[Path]) -> None:
         return f"[{match['text']}]({os.path.relpath(new, page.parent)}{match['anchor'] or ''})"
 
     text = CODE_OR_LINK.sub(relink, markdown_of(path))
-    prepared(page).write_text(("" if is_listed else UNLISTED) + text, encoding="utf-8")
+    front_matter = SEARCH_ONLY if path in SPECIALIST_PAGES else "" if is_manual else UNLISTED
+    prepared(page).write_text(front_matter + text, encoding="utf-8")
 
 
 def prepared(name: Path) -> Path:
@@ -151,7 +155,7 @@ def main() -> None:
         stage(path, staged)
     stage_api("api-python.md", python_page)
     stage_api("api-typescript.md", typescript_page)
-    for part, pages in tomllib.loads((ROOT / "site" / "navigation.toml").read_text(encoding="utf-8")).items():
+    for part, pages in NAVIGATION["sidebar"].items():
         add_navigation("index.md", pages, part)
 
 

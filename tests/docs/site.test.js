@@ -123,6 +123,17 @@ for (const [query, explanation] of [
   });
 }
 
+test('a specialist page is not in the sidebar, but the landing page and the search lead to it', async (t) => {
+  const page = await openTab(t, 1280);
+  await page.goto(`${base}index.html`);
+  const targets = (area) => page.locator(`${area} a`).evaluateAll((links) => links.map((link) => link.href));
+  const [sidebar, article] = [await targets('.sidebar-tree'), await targets('article')];
+  assert.ok(!sidebar.includes(`${base}citus.html`));
+  const pages = manual.filter((name) => name !== 'index.md').map((name) => base + name.replace(/md$/, 'html'));
+  assert.deepEqual(pages.filter((url) => !sidebar.includes(url) && !article.includes(url)), []);
+  assert.ok((await search(page, 'coordinator')).some((url) => url.startsWith(`${base}citus.html`)));
+});
+
 test('on a desktop, 88 columns of code fit, and a longer line wraps instead of scrolling', async (t) => {
   const page = await openTab(t, 1280);
   await page.goto(`${base}quick-start.html`);
@@ -149,7 +160,7 @@ test('on a phone, code wraps, and only printed output scrolls', async (t) => {
   }
   assert.deepEqual(scrolling, []);
 
-  await page.goto(`${base}deprecated.html`);
+  await page.goto(`${base}earlier-versions.html`);
   const scrolls = (language) =>
     page.locator(`.highlight-${language} pre`).first().evaluate((block) => {
       block.textContent = ' column |'.repeat(20);
