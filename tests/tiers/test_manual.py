@@ -21,7 +21,7 @@ def test_chapter(sh, database, name):
     sh.once("psycopg", "setup_psycopg")
     code = f"""{PAGES} session "$1" "$OUT" >"$OUT/session.sql"
                grep -qiE 'create extension .*idempotency' "$OUT/session.sql" || {CREATE_EXTENSION}
-               FINGERPRINT_SECRET=example PYTHONPATH=$TOOLS/psycopg:$ROOT/clients/python/src \
+               PYTHONPATH=$TOOLS/psycopg:$ROOT/clients/python/src \
                    "$PSQL" -X -e -v VERBOSITY=verbose -P pager=off -f "$OUT/session.sql" 2>&1 | tee "$OUT/session.out"
                {PAGES} judge "$1" <"$OUT/session.out" """
     sh.run(code, name)
