@@ -1,4 +1,4 @@
-"""examples/browser in Chromium. The server is the POST endpoint of docs/drivers.md, behind a scripted gateway."""
+"""examples/browser in Chromium. The server is examples/sql-endpoint, behind a scripted gateway."""
 
 import json
 import os
@@ -15,6 +15,7 @@ from pg_idempotency.http import problem
 from playwright.sync_api import sync_playwright
 
 pytestmark = pytest.mark.extension
+ENDPOINT = ROOT / "examples/sql-endpoint/README.md", "A POST endpoint"
 REPLAYED = {"Idempotent-Replayed": "true"}
 # The response to a retry of a failed request, on an operation without reconciliation.
 FINAL_500 = 500, REPLAYED, json.dumps({"error": {"code": errors.OutcomeUnknownError.reason}})
@@ -57,8 +58,8 @@ def tab():
 @pytest.fixture
 def site(database, tab):
     """`script` has a (reaches the server, response) pair for each POST; None loses the response."""
-    Recipe("drivers.md", "A POST endpoint").define(database)
-    names = program("drivers.md", "A POST endpoint")
+    Recipe(*ENDPOINT).define(database)
+    names = program(*ENDPOINT)
     database.execute("TRUNCATE customer_order")
 
     def respond(request, body):

@@ -1,4 +1,4 @@
-"""docs/drivers.md: the retry loop, the POST endpoint and examples/postgrest."""
+"""The retry loop of docs/drivers.md, examples/sql-endpoint and examples/postgrest."""
 
 import hashlib
 import json
@@ -7,10 +7,10 @@ from concurrent.futures import ThreadPoolExecutor
 import psycopg
 import pytest
 from faults import count, failing, failing_once, lost_commit_reply, paused, until, value, waiting
-from manual import ROOT, Recipe, program
+from manual import ROOT, Recipe, blocks, program
 
 RETRY = "drivers.md", "Retry a call"
-POST = "drivers.md", "A POST endpoint"
+POST = ROOT / "examples/sql-endpoint/README.md", "A POST endpoint"
 
 
 def test_retry_after_a_lost_reply(database):
@@ -50,9 +50,10 @@ def test_retry_of_a_terminated_session_meets_a_duplicate(database):
 
 
 @pytest.fixture
-def post(database):
+def post(database, capsys):
     Recipe(*POST).define(database)
     names = program(*POST)
+    assert [capsys.readouterr().out] == blocks(*POST, "text")
     database.execute("TRUNCATE customer_order")
 
     def post(user="ada", key="k-2", method="POST", path="/orders/1/cancel", body=b'{"quantity": 1}', status=None):
