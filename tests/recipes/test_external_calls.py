@@ -5,10 +5,11 @@ from functools import partial
 import psycopg
 import pytest
 from faults import count, expire_leases, failing, lost_commit_reply, overlap, value
-from manual import Recipe, run
+from manual import ROOT, Recipe, run
 from pg_idempotency import attempt
 
 PAGE = "external-calls.md"
+EXAMPLE = ROOT / "examples/sql-attempts/README.md"
 WORKER = Recipe(PAGE, "A payment through a provider")
 KEY = "'shop-7', 'charge:v1', 'order-1/1'"
 BEGIN = f"""SELECT token FROM idempotency.begin_attempt({KEY}, '{{"card": "a"}}') \\gset"""
@@ -76,7 +77,7 @@ def test_replaced_worker_writes_nothing(shop):
 
 
 def test_two_workers_claim_an_attempt_once(database):
-    recipe = Recipe(PAGE, "Take over from a crashed worker").define(database)
+    recipe = Recipe(EXAMPLE, "Take over from a crashed worker").define(database)
     first = run(database, [BEGIN.replace("token", "provider_key"), EXPIRE])
     claim, claimed = recipe.find("claim_stale_attempts").removesuffix("\\gset"), []
 
@@ -88,7 +89,7 @@ def test_two_workers_claim_an_attempt_once(database):
 
 
 def test_worker_backs_off_and_stops(database):
-    recipe = Recipe(PAGE, "Take over from a crashed worker").define(database)
+    recipe = Recipe(EXAMPLE, "Take over from a crashed worker").define(database)
     first = run(database, [BEGIN.replace("token", "provider_key")])
     claim, back_off = recipe.find("claim_stale_attempts"), recipe.find("renew_attempt").replace("1 second", "1 hour")
     for number in range(2, 11):
@@ -119,7 +120,7 @@ def test_verdict_for_an_outage_skips_running_requests(database):
 
 
 def test_next_worker_resumes_after_a_crash(database):
-    recipe = Recipe(PAGE, "Several steps").define(database)
+    recipe = Recipe(EXAMPLE, "Checkpoints").define(database)
     variables = run(database, recipe.between("begin_attempt", "checkpoint_attempt"))
     resume = recipe.find("recovery_point")
     assert value(database, resume) == "in_progress"
