@@ -20,7 +20,7 @@ def section(page, heading):
 
 
 def blocks(page, heading, language):
-    return re.findall(rf"^```{language}\n(.*?)^```", section(page, heading), re.DOTALL | re.MULTILINE)
+    return re.findall(rf"^```{language}(?: results)?\n(.*?)^```", section(page, heading), re.DOTALL | re.MULTILINE)
 
 
 class Recipe:

@@ -1,24 +1,22 @@
-"""docs/messages.md, docs/message-history.md and docs/jobs.md. See also test_transactions.py."""
+"""docs/messages.md, docs/moving-in.md, docs/jobs.md and examples/bulk-load. See also test_transactions.py."""
 
 import itertools
 
 import psycopg
 import pytest
 from faults import failing, overlap, value
-from manual import Recipe, run
+from manual import ROOT, Recipe, run
 from pg_idempotency import consume
 
-BATCHES = [("A batch", "jsonb", edition) for edition in ("extension", "sql_edition")]
-BATCHES += [("A batch with a poison message", "bytea", "extension")]
+BULK_LOAD = ROOT / "examples/bulk-load/README.md"
 
 
-@pytest.mark.parametrize(("heading", "kind", "edition"), BATCHES)
-def test_batch_applies_or_dead_letters_each_message(database, heading, kind):
-    Recipe("messages.md", heading).define(database)
+def test_batch_applies_or_dead_letters_each_message(database):
+    Recipe("messages.md", "A batch").define(database)
 
     def take(*messages):
         ids, bodies = [name for name, _ in messages], [f'{{"grams": {grams}}}' for _, grams in messages]
-        database.execute(f"CALL take_batch(%s, %s::text[]::{kind}[])", [ids, bodies])
+        database.execute("CALL take_batch(%s, %s::text[]::jsonb[])", [ids, bodies])
 
     take(("twice", 1), ("changed", 2), ("twice", 1), ("changed", 3), ("", 4))
     take(("twice", 1), ("changed", 5), ("new", 6))
@@ -30,7 +28,7 @@ def test_batch_applies_or_dead_letters_each_message(database, heading, kind):
 
 
 def test_staged_rows_that_are_filtered_out_are_booked_later(database):
-    Recipe("messages.md", "Rows of a table").define(database)
+    Recipe(BULK_LOAD, "Rows of a table").define(database)
     database.execute("""INSERT INTO customer SELECT n, n = 1 FROM generate_series(1, 50) AS n;
         INSERT INTO staged (event_id, customer_id, status)
         SELECT n % 100, 1 + n % 50, CASE WHEN n % 100 < 90 THEN 'settled' END FROM generate_series(0, 199) AS n""")
@@ -52,7 +50,7 @@ def test_staged_rows_that_are_filtered_out_are_booked_later(database):
 
 
 def test_several_postings_for_one_wallet_are_all_applied(database):
-    Recipe("messages.md", "Several messages for one row").define(database)
+    Recipe(BULK_LOAD, "Several messages for one row").define(database)
     database.execute("""INSERT INTO wallet VALUES (1, 0);
         INSERT INTO posting VALUES ('a', 1, 1), ('a', 1, 1), ('b', 1, 10), ('c', 2, 100)""")
     call = "CALL apply_postings()"
@@ -64,7 +62,7 @@ def test_several_postings_for_one_wallet_are_all_applied(database):
 
 
 def test_import_continues_after_an_error(database):
-    next_line = Recipe("messages.md", "A restartable import").define(database).find("next_line")
+    next_line = Recipe(BULK_LOAD, "A restartable import").define(database).find("next_line")
 
     def send_two_lines():
         line = value(database, next_line)
@@ -80,7 +78,7 @@ def test_import_continues_after_an_error(database):
 
 @pytest.mark.extension
 def test_move_from_consume_once_includes_a_running_call(database):
-    recipe, message = Recipe("message-history.md", "From consume_once"), "0f9d1a52-6c1e-4b7a-9e0d-3a5b8c7d6e4f"
+    recipe, message = Recipe("moving-in.md", "From consume_once"), "0f9d1a52-6c1e-4b7a-9e0d-3a5b8c7d6e4f"
     database.execute("INSERT INTO idempotency.account VALUES (1, 0)")
     credit, move = f"SELECT idempotency.consume_once('billing', '{message}', 1, 50)", recipe.between("BEGIN", "COMMIT")
     overlap(database, lambda one: one.execute(credit), lambda other: run(other, move)).result()

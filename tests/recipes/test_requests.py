@@ -1,9 +1,9 @@
-"""docs/requests.md and docs/moving-in.md. See also test_transactions.py."""
+"""docs/requests.md, docs/moving-in.md and examples/account-import. See also test_transactions.py."""
 
 import psycopg
 import pytest
 from faults import count, failing, overlap, value
-from manual import Recipe, run
+from manual import ROOT, Recipe, run
 
 PAYMENT = Recipe("requests.md", "Run a function once", "Run several statements", "Did it commit?")
 MOVE = Recipe(
@@ -60,17 +60,6 @@ def test_transient_status_discards_the_work(database):
 
 
 @pytest.mark.extension
-def test_expected_version(database):
-    recipe = Recipe("requests.md", "A command with an expected version").define(database)
-    database.execute(recipe.find("INSERT INTO delivery"))
-    change = recipe.find("run_once")
-    overlap(database, lambda one: one.execute(change), lambda other: other.execute(change)).result()
-    with pytest.raises(psycopg.errors.InvalidParameterValue):
-        database.execute(change.replace("Oak", "Ash"))
-    assert database.execute("SELECT address, version FROM delivery").fetchall() == [("Oak Street", 5)]
-
-
-@pytest.mark.extension
 @pytest.mark.parametrize("end", ["COMMIT", "ROLLBACK"])
 @pytest.mark.parametrize("order", [1, -1])
 def test_retry_reaches_each_version_of_a_migration(database, order, end):
@@ -86,11 +75,11 @@ def test_retry_reaches_each_version_of_a_migration(database, order, end):
 
 
 def test_copy_of_accounts_includes_a_concurrent_debit(database):
-    recipe = Recipe("moving-in.md", "Existing account tables").define(database)
+    recipe = Recipe(ROOT / "examples/account-import/README.md", "Existing account tables").define(database)
     database.execute(recipe.find("INSERT INTO public.account"))
     debit, copy = recipe.find("INSERT INTO public.request_result"), recipe.between("BEGIN", "COMMIT")
     overlap(database, lambda one: one.execute(debit), lambda other: run(other, copy)).result()
-    database.execute(recipe.find("debit_once"))
+    assert value(database, recipe.find("debit_once")) == {"balance": 900}
     assert value(database, "SELECT balance FROM idempotency.account") == 950
     with pytest.raises(psycopg.errors.UndefinedTable):
         database.execute(debit)

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 import psycopg
 import pytest
 from faults import failing, lost_commit_reply, overlap, value
-from manual import Recipe
+from manual import ROOT, Recipe
 
 ACCOUNTS = "INSERT INTO idempotency.account VALUES (1, 1000), (2, 1000)"
 BALANCE = "SELECT sum(balance) FROM idempotency.account"
@@ -37,14 +37,14 @@ class Case:
 
 
 def account(heading, call, done, key=None, change=None):
-    return Case(Recipe("accounts.md", heading), call, "idempotency.account", done, key, change, BALANCE, ACCOUNTS)
+    recipe = Recipe("sql-quick-start.md", heading)
+    return Case(recipe, call, "idempotency.account", done, key, change, BALANCE, ACCOUNTS)
 
 
 REQUESTS = Recipe("requests.md", "Run a function once", "Run one statement")
 CASES = {
-    "debit": account("Debit an account once", "debit_once", 1900, ("1", "debit:v1", "checkout-1"), ("100", "101")),
-    "credit": account("Credit an account from a message", "consume_once", 2050, None, ("50)", "51)")),
-    "refund": account("Credit an account from a message", "md5", 2030, None, ("30)", "31)")),
+    "debit": account("Debit an account", "debit_once", 1900, ("1", "debit:v1", "checkout-1"), ("100", "101")),
+    "credit": account("Process a message once", "consume_once", 2050, None, ("50)", "51)")),
     "transfer": Case(
         Recipe("accounts.md", "A transfer between two accounts"), "run_once", "ledger", [700, 300],
         ("ada", "transfer:v1", "t-1"), ("300", "301"), "SELECT array_agg(cents ORDER BY wallet_id) FROM wallet",
@@ -54,10 +54,7 @@ CASES = {
     "statement": Case(REQUESTS, "run_sql_once", "payment", 1, ("shop-7", "take-payment:v1", "order-2"), ("300", "301")),
     "where": Case(Recipe("messages.md", "One message"), "INTO line", "line", 2, ("warehouse", "accept:v1", "m-2")),
     "batch": Case(Recipe("messages.md", "A batch"), "CALL", "parcel", 1, ("warehouse", "accept:v1", "m-1")),
-    "poison": Case(
-        Recipe("messages.md", "A batch with a poison message"), "CALL", "parcel", 1, ("warehouse", "accept:v1", "m-3")
-    ),
-    "import": Case(Recipe("messages.md", "A restartable import"), "CALL", "movement", 2),
+    "import": Case(Recipe(ROOT / "examples/bulk-load/README.md", "A restartable import"), "CALL", "movement", 2),
     "outbox": Case(
         Recipe("external-calls.md", "An outbox"), "run_sql_once", "outbox", 1, ("shop-7", "place-order:v1", "k-1"),
         ("500", "501"),
@@ -67,14 +64,11 @@ CASES = {
         ("ada", "place-order:v1", "k-2"), ("desk", "sofa"),
     ),
 }  # fmt: skip
-EXTENSION_ONLY = {"poison"}
 
 
 def cases(having="call"):
     names = [name for name, case in CASES.items() if getattr(case, having)]
-    editions = [(name, "extension") for name in names]
-    editions += [(name, "sql_edition") for name in names if name not in EXTENSION_ONLY]
-    return pytest.mark.parametrize(("case", "edition"), editions, indirect=["case"])
+    return pytest.mark.parametrize("case", names, indirect=True)
 
 
 @pytest.fixture
