@@ -1,4 +1,4 @@
-"""Reconciles the payments with Stripe after the database has lost commits. docs/lost-commits.md has the procedure.
+"""Reconciles the payments with Stripe after the database has lost commits. lost-commits.md has the procedure.
 
 Run it as the owner of the tables, while the route and the recovery job are stopped. Repeat it until its
 exit status is 0, and then act on each line that it has printed.

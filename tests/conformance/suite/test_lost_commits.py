@@ -1,4 +1,4 @@
-"""docs/lost-commits.md: a point-in-time recovery of the payment example, on a second server."""
+"""examples/http/payments/lost-commits.md: a point-in-time recovery of the payment example, on a second server."""
 
 import os
 import subprocess
