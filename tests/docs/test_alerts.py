@@ -1,4 +1,4 @@
-"""The table in docs/monitoring.md defines the alerts. Prometheus, Grafana and the checklist each have a copy."""
+"""The table in docs/monitoring.md defines the alerts. Prometheus, Grafana and the page's query each have a copy."""
 
 import json
 import re
@@ -16,7 +16,7 @@ pytestmark = pytest.mark.docs
 PROMETHEUS = ROOT / "examples/prometheus"
 GRAFANA = json.loads((ROOT / "examples/grafana/grafana-alerts.json").read_text())["groups"][0]
 PANELS = json.loads((ROOT / "examples/grafana/grafana-dashboard.json").read_text())["panels"]
-CHECKLIST = re.findall(r"```(?:pg)?sql\n([^`]*'Idempotency[^`]*)```", (ROOT / "docs/production.md").read_text())
+CHECKLIST = re.findall(r"```(?:pg)?sql\n([^`]*'Idempotency[^`]*)```", (ROOT / "docs/monitoring.md").read_text())
 MANUAL = re.findall(r"^\| `(Idempotency\w+)` \| (\w+) \| (.*?) \|", (ROOT / "docs/monitoring.md").read_text(), re.M)
 SEVERITY = {name: severity for name, severity, _ in MANUAL}
 FAILED = "IdempotencyMonitoringFailed"
@@ -60,7 +60,7 @@ def test_alerts_agree():
     minutes = thresholds.pop(FAILED) // 60
     failed = grafana.pop(FAILED)
     assert (failed["for"], failed["execErrState"]) == (f"{minutes}m", "Alerting")
-    assert f"if the query has failed for {minutes} minutes" in (ROOT / "docs/production.md").read_text()
+    assert f"if the query has failed for {minutes} minutes" in (ROOT / "docs/monitoring.md").read_text()
 
     assert thresholds == {name: last_comparison(rule) for name, rule, _, _ in prometheus if name != FAILED}
     assert thresholds == {name: grafana_threshold(rule) for name, rule in grafana.items()}

@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
-# The steps of docs/production.md work in both editions, for an owner who is not a superuser.
+# The steps of docs/production.md and docs/monitoring.md work in both editions, for an owner who is not a superuser.
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/lib/checks.sh"
 
-# blocks LANGUAGE [PATTERN]: prints the page's blocks in that language that match PATTERN.
+# blocks LANGUAGE [PATTERN]: prints the pages' blocks in that language that match PATTERN.
 blocks() {
     awk -v fence="\`\`\`$1" -v pattern="${2:-}" '/^```/ { if (inside && block ~ pattern) printf "%s", block; inside = $0 == fence; block = ""; next }
-        inside { block = block $0 "\n" }' "$ROOT/docs/production.md"
+        inside { block = block $0 "\n" }' "$ROOT/docs/production.md" "$ROOT/docs/monitoring.md"
 }
-alerts() { blocks sql idempotency_attention | as jobs | sed 's/^Idempotency//; s/|.*//' | sort | paste -sd ' ' -; }
+alerts() { blocks sql IdempotencyPurgeSlow | as jobs | sed 's/^Idempotency//; s/|.*//' | sort | paste -sd ' ' -; }
 request() { output webapp -c "SELECT replayed FROM idempotency.run_sql_once('ada', 'http:v1', '$1', '{}', 'SELECT 1')"; }
 debit() { output webapp -c "SELECT replayed FROM idempotency.debit_request(1, '$1', 10)"; }
 states() { output tenant -c "SELECT state FROM idempotency.idempotency_keys WHERE operation = '$1' ORDER BY 1"; }
