@@ -156,7 +156,7 @@ def test_restore_after_a_change_of_owner(shop: Shop) -> None:
     by_superuser(shop)
     change = "REASSIGN OWNED BY shop_owner TO new_owner; SELECT idempotency_set_owner('new_owner')"
     assert shop.query("postgres", change) == ""
-    # As docs/permissions.md warns, the old owner's other database is transferred too.
+    # As docs/reference-permissions.md warns, the old owner's other database is transferred too.
     assert shop.query("postgres", "SELECT datdba::regrole FROM pg_database WHERE datname = 'shop'") == "new_owner"
     shop.dump_the_restored_database()
     shop.run("createdb -T template0 -O new_owner restored; pg_restore -U new_owner -d restored -1 shop.dump")
