@@ -105,7 +105,7 @@ check 'blocks of a large shard are skipped' $'4\n0\nt' "$(as_operator -c 'SELECT
 worker=$(worker_of accepted_message large)
 as_keeper -c 'ANALYZE accepted_message'
 check_match "the manual's query for index bloat finds shards on a worker" 'accepted_message_pkey_[0-9]+\|' "$(PGUSER=keeper on "$worker" \
-    -c "SET citus.show_shards_for_app_name_prefixes = '*'" -c "$(sed -n '/^-- Index bloat/,/;$/p' "$(dirname "${BASH_SOURCE[0]}")/../../docs/retention.md")")"
+    -c "SET citus.show_shards_for_app_name_prefixes = '*'" -c "$(sed -n '/^-- Index bloat/,/;$/p' "$(dirname "${BASH_SOURCE[0]}")/../../docs/large-tables.md")")"
 check '  and REINDEX runs on the coordinator' '' "$(as_keeper -c 'REINDEX INDEX CONCURRENTLY accepted_message_pkey' -c "$problems WHERE table_name = 'accepted_message'")"
 
 PGUSER=keeper setup <<'SQL'

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The advice of "Large tables" in docs/retention.md, run as it is printed there, in both editions.
+# The advice of docs/large-tables.md, run as it is printed there, in both editions.
 set -euo pipefail
 BIN=${PG_BINDIR:-${CLUSTER_BIN:?}}
 PSQL=${PSQL:-$BIN/psql}
@@ -8,7 +8,7 @@ ROOT=$(dirname "${BASH_SOURCE[0]}")/../..
 . "$ROOT/tests/harness/assertions.sh"
 run() { PGOPTIONS='-c search_path=idempotency -c client_min_messages=warning' "$PSQL" -X -q -A -t -v ON_ERROR_STOP=1 "$@" 2>&1; }
 # advice PATTERN: prints the manual's statement whose first line matches.
-advice() { awk -v first="$1" '$0 ~ first { found = 1 } found { print } found && /;$/ { exit }' "$ROOT/docs/retention.md"; }
+advice() { awk -v first="$1" '$0 ~ first { found = 1 } found { print } found && /;$/ { exit }' "$ROOT/docs/large-tables.md"; }
 bloat() { run -c 'ANALYZE idempotency_record' -c "$(advice '^-- Index bloat')" | awk -F '|' '$1 == "idempotency_record_pkey" { print $3 }'; }
 size() { run -c "SELECT pg_relation_size('idempotency_record_pkey')"; }
 
