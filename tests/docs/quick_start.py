@@ -31,7 +31,7 @@ STOP_ON_ERROR = """
 set -e
 trap 'kill $(jobs -p) 2>/dev/null || true; wait' EXIT
 """
-# A reader waits for Flask's message. kill -0 fails if Flask has exited. After a restart, the old socket still exists.
+# A reader waits for Flask's message. kill -0 fails if Flask has exited.
 WAIT_FOR_FLASK = """
 until curl -o /dev/null 127.0.0.1:5000 2>/dev/null </dev/null; do kill -0 $!; sleep 0.1; done
 """
