@@ -1,7 +1,7 @@
 //! `idempotency`: a retried database call runs once and returns the first response.
 //!
 //! A call enters through the module of its SQL function (`account`, `request`, `message`, `attempt` or `maintenance`)
-//! and passes through `once` to `store`. Unsafe code is confined to `pg` and `store::heap`. See `docs/architecture.md`.
+//! and passes through `once` to `store`. Unsafe code is confined to `pg` and `store::heap`. See `.github/ARCHITECTURE.md`.
 
 #![deny(unsafe_code)]
 // Tests may panic, because that is how they report failure.
