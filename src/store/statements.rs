@@ -6,15 +6,19 @@
 //!
 //! [`Layout::read`]: crate::store::layout::Layout::read
 
+mod accounts;
 mod attempts;
 pub mod late;
+mod maintenance;
+mod messages;
 pub mod purge;
+mod records;
 
 pub use attempts::OnAttempts;
 pub use purge::OnPurge;
 
 use crate::identity::RecordTable;
-use crate::value::ColumnType::{self, Bigint, Int, Json, Jsons, Text, Texts, Timestamp, Uuid};
+use crate::value::ColumnType;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Action {
@@ -47,7 +51,7 @@ pub struct Statement {
     pub parameters: Vec<ColumnType>,
 }
 
-/// A statement's text and the types of its parameters.
+/// A statement's text and the types of its parameters. [`of`] replaces `{schema}` and `{xmin}` in the text.
 type Constant = (&'static str, &'static [ColumnType]);
 
 /// The expression that returns `xmin` as the last column of every lookup. It casts through `text`, because `xid` has no
@@ -58,175 +62,31 @@ pub const XMIN: &str = "xmin::pg_catalog.text::pg_catalog.int8";
 pub fn of(action: Action, schema: &str) -> Statement {
     let schema = quoted(schema);
     let (text, parameters): Constant = match action {
-        Action::Find(RecordTable::Debits) => (
-            "SELECT request, response, created_at, {xmin} FROM {schema}.request_result
-              WHERE account_id OPERATOR(pg_catalog.=) $1 AND operation OPERATOR(pg_catalog.=) $2
-                AND request_key OPERATOR(pg_catalog.=) $3",
-            &[Bigint, Text, Text],
-        ),
-        Action::Find(RecordTable::Messages) => (
-            "SELECT account_id, amount, message, processed_at, {xmin} FROM {schema}.processed_message
-              WHERE subscriber OPERATOR(pg_catalog.=) $1 AND message_id OPERATOR(pg_catalog.=) $2",
-            &[Text, Uuid],
-        ),
-        Action::Find(RecordTable::Accepted) => (
-            "SELECT message, comparison, accepted_at, {xmin} FROM {schema}.accepted_message
-              WHERE subscriber OPERATOR(pg_catalog.=) $1 AND message_id OPERATOR(pg_catalog.=) $2",
-            &[Text, Text],
-        ),
-        Action::Find(RecordTable::Requests) => (
-            "SELECT request, comparison, state, response, http_status, sqlstate, message, detail, hint,
-                    completed_at, attempt, lease_until, created_at, {xmin}
-               FROM {schema}.idempotency_record
-              WHERE scope OPERATOR(pg_catalog.=) $1 AND operation OPERATOR(pg_catalog.=) $2
-                AND request_key OPERATOR(pg_catalog.=) $3",
-            &[Text, Text, Text],
-        ),
-        Action::Reserve(RecordTable::Debits) => (
-            "INSERT INTO {schema}.request_result (account_id, operation, request_key, request, response)
-             VALUES ($1, $2, $3, $4, $5)
-             ON CONFLICT (account_id, operation, request_key) DO NOTHING RETURNING created_at",
-            &[Bigint, Text, Text, Json, Json],
-        ),
-        Action::Reserve(RecordTable::Messages) => (
-            "INSERT INTO {schema}.processed_message (subscriber, message_id, account_id, amount, message)
-             VALUES ($1, $2, $3, $4, $5)
-             ON CONFLICT (subscriber, message_id) DO NOTHING RETURNING processed_at",
-            &[Text, Uuid, Bigint, Bigint, Json],
-        ),
-        Action::Reserve(RecordTable::Accepted) => (
-            "INSERT INTO {schema}.accepted_message (subscriber, message_id, message, comparison)
-             VALUES ($1, $2, $3, $4)
-             ON CONFLICT (subscriber, message_id) DO NOTHING RETURNING accepted_at",
-            &[Text, Text, Json, Json],
-        ),
-        Action::Reserve(RecordTable::Requests) => (
-            "INSERT INTO {schema}.idempotency_record
-                    (scope, operation, request_key, request, comparison, state, response, http_status,
-                     sqlstate, message, detail, hint, completed_at)
-             VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13)
-             ON CONFLICT (scope, operation, request_key) DO NOTHING RETURNING created_at",
-            &[
-                Text, Text, Text, Json, Json, Text, Json, Int, Text, Text, Text, Text, Timestamp,
-            ],
-        ),
-        Action::FinishDebit => (
-            "UPDATE {schema}.request_result SET response = $4
-              WHERE account_id OPERATOR(pg_catalog.=) $1 AND operation OPERATOR(pg_catalog.=) $2
-                AND request_key OPERATOR(pg_catalog.=) $3 RETURNING created_at",
-            &[Bigint, Text, Text, Json],
-        ),
-        Action::FinishRequest => (
-            "UPDATE {schema}.idempotency_record
-                SET state = $4, response = $5, http_status = $6, sqlstate = $7, message = $8, detail = $9,
-                    hint = $10, completed_at = $11
-              WHERE scope OPERATOR(pg_catalog.=) $1 AND operation OPERATOR(pg_catalog.=) $2
-                AND request_key OPERATOR(pg_catalog.=) $3 RETURNING created_at",
-            &[
-                Text, Text, Text, Text, Json, Int, Text, Text, Text, Text, Timestamp,
-            ],
-        ),
-        Action::Transition => (
-            "UPDATE {schema}.idempotency_record
-                SET state = $5, response = $6, http_status = $7, sqlstate = $8, message = $9, detail = $10,
-                    hint = $11, completed_at = $12
-              WHERE scope OPERATOR(pg_catalog.=) $1 AND operation OPERATOR(pg_catalog.=) $2
-                AND request_key OPERATOR(pg_catalog.=) $3 AND state OPERATOR(pg_catalog.=) $4
-             RETURNING created_at",
-            &[
-                Text, Text, Text, Text, Text, Json, Int, Text, Text, Text, Text, Timestamp,
-            ],
-        ),
-        Action::ForgetRequest => (
-            "DELETE FROM {schema}.idempotency_record
-              WHERE scope OPERATOR(pg_catalog.=) $1 AND operation OPERATOR(pg_catalog.=) $2
-                AND request_key OPERATOR(pg_catalog.=) $3 RETURNING created_at",
-            &[Text, Text, Text],
-        ),
-        Action::FindMessages => (
-            "SELECT message_id, message, comparison, accepted_at, {xmin} FROM {schema}.accepted_message
-              WHERE subscriber OPERATOR(pg_catalog.=) $1 AND message_id OPERATOR(pg_catalog.=) ANY ($2)",
-            &[Text, Texts],
-        ),
-        // Rows are inserted in message ID order, so that two concurrent batches cannot deadlock.
-        Action::ReserveMessages => (
-            "INSERT INTO {schema}.accepted_message (subscriber, message_id, message, comparison)
-             SELECT $1, n.* FROM ROWS FROM (pg_catalog.unnest($2), pg_catalog.unnest($3), pg_catalog.unnest($4))
-                 AS n (message_id, message, comparison)
-              ORDER BY n.message_id COLLATE pg_catalog.\"C\"
-             ON CONFLICT (subscriber, message_id) DO NOTHING RETURNING message_id",
-            &[Text, Texts, Jsons, Jsons],
-        ),
-        Action::WithdrawMessages => (
-            "DELETE FROM {schema}.accepted_message
-              WHERE subscriber OPERATOR(pg_catalog.=) $1 AND message_id OPERATOR(pg_catalog.=) ANY ($2)
-             RETURNING message_id",
-            &[Text, Texts],
-        ),
-        Action::Position => (
-            "SELECT position, {xmin} FROM {schema}.accepted_position
-              WHERE subscriber OPERATOR(pg_catalog.=) $1 AND stream OPERATOR(pg_catalog.=) $2",
-            &[Text, Text],
-        ),
-        // The time is a parameter because Citus rejects volatile functions in DO UPDATE. The update applies only while
-        // the stored position is below $5.
-        Action::Advance => (
-            "INSERT INTO {schema}.accepted_position AS p (subscriber, stream, position, accepted_at)
-             VALUES ($1, $2, $3, $4)
-             ON CONFLICT (subscriber, stream) DO UPDATE SET position = $3, accepted_at = $4
-              WHERE p.position OPERATOR(pg_catalog.<) $5 RETURNING position",
-            &[Text, Text, Bigint, Timestamp, Bigint],
-        ),
-        Action::Balance => (
-            "SELECT balance FROM {schema}.account WHERE account_id OPERATOR(pg_catalog.=) $1",
-            &[Bigint],
-        ),
-        Action::Debit => (
-            "UPDATE {schema}.account SET balance = balance OPERATOR(pg_catalog.-) $2
-              WHERE account_id OPERATOR(pg_catalog.=) $1 AND balance OPERATOR(pg_catalog.>=) $2
-             RETURNING balance",
-            &[Bigint, Bigint],
-        ),
-        Action::Credit => (
-            "UPDATE {schema}.account SET balance = balance OPERATOR(pg_catalog.+) $2
-              WHERE account_id OPERATOR(pg_catalog.=) $1 RETURNING balance",
-            &[Bigint, Bigint],
-        ),
-        // The row is returned as jsonb, so that the statement also works on an older table with fewer columns.
-        Action::Contract => (
-            "SELECT pg_catalog.to_jsonb(c)
-               FROM {schema}.operation_contract AS c WHERE c.operation OPERATOR(pg_catalog.=) $1",
-            &[Text],
-        ),
-        Action::Grants => (
-            "SELECT g.role::pg_catalog.oid::pg_catalog.int8, g.access, s.scope, g.scope_setting
-               FROM {schema}.idempotency_grant AS g
-               LEFT JOIN LATERAL pg_catalog.unnest(g.scopes) AS s (scope) ON true",
-            &[],
-        ),
-        Action::ForgetRequests => (
-            "SELECT {schema}.idempotency_forget_rows($1, $2, $3, $4)",
-            &[Text, Bigint, Text, Text],
-        ),
-        Action::SyncGrants => (
-            "SELECT pg_catalog.count(*)
-               FROM (SELECT DISTINCT role, tableoid FROM {schema}.idempotency_grant) AS g
-               JOIN pg_catalog.pg_class AS c ON c.oid OPERATOR(pg_catalog.=) g.tableoid
-               LEFT JOIN pg_catalog.pg_roles AS r ON r.oid OPERATOR(pg_catalog.=) g.role
-              CROSS JOIN LATERAL {schema}.idempotency_sync_privileges(g.role)
-              CROSS JOIN LATERAL {schema}.idempotency_execute(
-                    CASE WHEN NOT pg_catalog.has_schema_privilege(r.oid, c.relnamespace, 'USAGE')
-                          AND pg_catalog.has_schema_privilege(c.relnamespace, 'USAGE WITH GRANT OPTION')
-                         THEN ARRAY[pg_catalog.format('GRANT USAGE ON SCHEMA %s TO %s',
-                                    c.relnamespace::pg_catalog.regnamespace, g.role)] END)",
-            &[],
-        ),
-        Action::NoteLate => (
-            "INSERT INTO {schema}.idempotency_late_transaction (transaction_id, seen_at)
-             SELECT n::pg_catalog.xid, $2
-               FROM pg_catalog.unnest(pg_catalog.string_to_array($1, ',')) AS n",
-            &[Text, Timestamp],
-        ),
+        Action::Find(RecordTable::Debits) => records::FIND_DEBIT,
+        Action::Find(RecordTable::Messages) => records::FIND_CONSUMED,
+        Action::Find(RecordTable::Accepted) => records::FIND_ACCEPTED,
+        Action::Find(RecordTable::Requests) => records::FIND_REQUEST,
+        Action::Reserve(RecordTable::Debits) => records::RESERVE_DEBIT,
+        Action::Reserve(RecordTable::Messages) => records::RESERVE_CONSUMED,
+        Action::Reserve(RecordTable::Accepted) => records::RESERVE_ACCEPTED,
+        Action::Reserve(RecordTable::Requests) => records::RESERVE_REQUEST,
+        Action::FinishDebit => records::FINISH_DEBIT,
+        Action::FinishRequest => records::FINISH_REQUEST,
+        Action::Transition => records::TRANSITION,
+        Action::ForgetRequest => records::FORGET_REQUEST,
+        Action::FindMessages => messages::FIND_MANY,
+        Action::ReserveMessages => messages::RESERVE_MANY,
+        Action::WithdrawMessages => messages::WITHDRAW_MANY,
+        Action::Position => messages::FIND_POSITION,
+        Action::Advance => messages::ADVANCE_POSITION,
+        Action::Balance => accounts::BALANCE,
+        Action::Debit => accounts::DEBIT,
+        Action::Credit => accounts::CREDIT,
+        Action::Contract => maintenance::CONTRACT,
+        Action::Grants => maintenance::GRANTS,
+        Action::ForgetRequests => maintenance::FORGET_REQUESTS,
+        Action::SyncGrants => maintenance::SYNC_GRANTS,
+        Action::NoteLate => maintenance::NOTE_LATE,
         Action::Attempt(action) => attempts::of(action),
         Action::Purge(action) => return purge::of(action, &schema),
     };

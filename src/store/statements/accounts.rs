@@ -1,0 +1,23 @@
+//! The statements on an account's balance.
+
+use super::Constant;
+use crate::value::ColumnType::Bigint;
+
+pub const BALANCE: Constant = (
+    "SELECT balance FROM {schema}.account WHERE account_id OPERATOR(pg_catalog.=) $1",
+    &[Bigint],
+);
+
+/// Returns no row if the account is missing or its balance is insufficient.
+pub const DEBIT: Constant = (
+    "UPDATE {schema}.account SET balance = balance OPERATOR(pg_catalog.-) $2
+      WHERE account_id OPERATOR(pg_catalog.=) $1 AND balance OPERATOR(pg_catalog.>=) $2
+     RETURNING balance",
+    &[Bigint, Bigint],
+);
+
+pub const CREDIT: Constant = (
+    "UPDATE {schema}.account SET balance = balance OPERATOR(pg_catalog.+) $2
+      WHERE account_id OPERATOR(pg_catalog.=) $1 RETURNING balance",
+    &[Bigint, Bigint],
+);

@@ -1,0 +1,48 @@
+//! The statements on contracts, grants, erasure and late commits.
+
+use super::Constant;
+use crate::value::ColumnType::{Bigint, Text, Timestamp};
+
+/// The row is returned as jsonb, so that the statement also works on an older table with fewer columns.
+pub const CONTRACT: Constant = (
+    "SELECT pg_catalog.to_jsonb(c)
+       FROM {schema}.operation_contract AS c WHERE c.operation OPERATOR(pg_catalog.=) $1",
+    &[Text],
+);
+
+pub const GRANTS: Constant = (
+    "SELECT g.role::pg_catalog.oid::pg_catalog.int8, g.access, s.scope, g.scope_setting
+       FROM {schema}.idempotency_grant AS g
+       LEFT JOIN LATERAL pg_catalog.unnest(g.scopes) AS s (scope) ON true",
+    &[],
+);
+
+pub const FORGET_REQUESTS: Constant = (
+    "SELECT {schema}.idempotency_forget_rows($1, $2, $3, $4)",
+    &[Text, Bigint, Text, Text],
+);
+
+/// Gives each role that has a grant the privileges of its access level. Also grants USAGE on the schema, if the role
+/// lacks it and the current user may grant it.
+pub const SYNC_GRANTS: Constant = (
+    "SELECT pg_catalog.count(*)
+       FROM (SELECT DISTINCT role, tableoid FROM {schema}.idempotency_grant) AS g
+       JOIN pg_catalog.pg_class AS c ON c.oid OPERATOR(pg_catalog.=) g.tableoid
+       LEFT JOIN pg_catalog.pg_roles AS r ON r.oid OPERATOR(pg_catalog.=) g.role
+      CROSS JOIN LATERAL {schema}.idempotency_sync_privileges(g.role)
+      CROSS JOIN LATERAL {schema}.idempotency_execute(
+            CASE WHEN NOT pg_catalog.has_schema_privilege(r.oid, c.relnamespace, 'USAGE')
+                  AND pg_catalog.has_schema_privilege(c.relnamespace, 'USAGE WITH GRANT OPTION')
+                 THEN ARRAY[pg_catalog.format('GRANT USAGE ON SCHEMA %s TO %s',
+                            c.relnamespace::pg_catalog.regnamespace, g.role)] END)",
+    &[],
+);
+
+/// Records transactions that commit late, so that the purge counts their records' retention from the time $2. $1 has
+/// their IDs, separated by commas.
+pub const NOTE_LATE: Constant = (
+    "INSERT INTO {schema}.idempotency_late_transaction (transaction_id, seen_at)
+     SELECT n::pg_catalog.xid, $2
+       FROM pg_catalog.unnest(pg_catalog.string_to_array($1, ',')) AS n",
+    &[Text, Timestamp],
+);
