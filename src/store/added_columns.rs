@@ -2,41 +2,35 @@
 //! all their columns, but leaves its definition to `CREATE EXTENSION`, so a restore loads none of the rows.
 
 use crate::pg::{errors, extension};
-use crate::store::installation::Installation;
-use crate::store::layout::{self, HISTORY, LAYOUTS, POSITIONS};
+use crate::store::layout::{self, ACCOUNT, HISTORY, LAYOUTS, POSITIONS};
 use core::cell::Cell;
+use pgrx::pg_sys::Oid;
 
 thread_local! {
     static HAS_WARNED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Warns about the first added column of `account` or a table of keys, once per session.
-pub fn warn(installation: &Installation) {
+/// Warns about the first added column of `account` or a table of keys, once per session. `find_table` returns the OID
+/// for the name of one of the extension's tables, or `None` to skip that table.
+pub fn warn(find_table: impl Fn(&str) -> Option<Oid>) {
     if HAS_WARNED.get() {
         return;
     }
-    let records = LAYOUTS.map(|layout| {
-        let table = installation.record_table(layout.table);
-        (table, layout::parts_of_record(layout))
-    });
+    let records = LAYOUTS.map(|layout| (layout.name, layout::parts_of_record(layout)));
     let others = [
-        (installation.account(), layout::parts_of_account()),
-        (installation.history(), layout::parts_of_auxiliary(&HISTORY)),
-        (
-            installation.positions(),
-            layout::parts_of_auxiliary(&POSITIONS),
-        ),
+        (ACCOUNT, layout::parts_of_account()),
+        (HISTORY.name, layout::parts_of_auxiliary(&HISTORY)),
+        (POSITIONS.name, layout::parts_of_auxiliary(&POSITIONS)),
     ];
     let added = others
         .into_iter()
         .chain(records)
         .find_map(|(table, parts)| {
-            let table = table.ok()?;
             let is_added = |name: &String| parts.iter().all(|part| part.name != *name);
-            let column = extension::columns_of(table.oid)
+            let column = extension::columns_of(find_table(table)?)
                 .into_iter()
                 .find(is_added)?;
-            Some((table.name, column))
+            Some((table, column))
         });
     if let Some((table, column)) = added {
         HAS_WARNED.set(true);

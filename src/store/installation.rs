@@ -41,6 +41,10 @@ const TABLES: [ExtensionTable; 11] = [
 ];
 
 impl ExtensionTable {
+    fn named(name: &str) -> Option<Self> {
+        TABLES.into_iter().find(|table| table.name() == name)
+    }
+
     fn number(self) -> usize {
         match self {
             ExtensionTable::Grants => 0,
@@ -124,7 +128,7 @@ impl Installation {
         if found.tables.iter().all(is_table) {
             CURRENT.replace(Some(Rc::clone(&found)));
         }
-        added_columns::warn(&found);
+        added_columns::warn(|name| found.usable_table(name));
         Ok(found)
     }
 
@@ -197,9 +201,7 @@ impl Installation {
 
     /// Whether the table's qualified name still resolves to the same OID and owner.
     pub fn is_still(&self, table: TableRef) -> bool {
-        let member = TABLES
-            .into_iter()
-            .find(|member| member.name() == table.name);
+        let member = ExtensionTable::named(table.name);
         let found = member.map(|member| find(member, self.namespace, self.extension));
         matches!(found, Some(TableLookup::Table(found)) if found == table)
             && extension::schema_name(self.namespace).as_deref() == Some(&*self.schema)
@@ -243,6 +245,16 @@ impl Installation {
             self.shared_table(ExtensionTable::Account)?;
         }
         self.shared_table(ExtensionTable::Records(table))
+    }
+
+    /// Returns the OID of the named table, unless it is missing or a call on this Citus node must not use it.
+    fn usable_table(&self, name: &str) -> Option<Oid> {
+        let found = match ExtensionTable::named(name)? {
+            ExtensionTable::Account => self.account(),
+            ExtensionTable::Records(table) => self.record_table(table),
+            other => self.shared_table(other),
+        };
+        Some(found.ok()?.oid)
     }
 
     /// Whether Citus stores the table's rows in shards, so that the local relation is empty.
