@@ -7,11 +7,11 @@ use crate::pg::printed::printed;
 use crate::value::Json;
 use core::fmt::Display;
 
-/// Rejects a body that exceeds `most` bytes, is nested too deeply or has a number that is not finite. Call this before
+/// Rejects a body that exceeds `limit` bytes, is nested too deeply or has a number that is not finite. Call this before
 /// storing anything.
-pub fn admit(what: impl Display, json: Json<'_>, most: usize) -> Result<()> {
+pub fn admit(what: impl Display, json: Json<'_>, limit: usize) -> Result<()> {
     let hint = "Pass a smaller value, or raise the limit with configure_operation().";
-    check(what, json, most, hint)
+    check(what, json, limit, hint)
 }
 
 /// Validates a body that is only compared with a stored one, as in a retry. The size limit is [`MAX_BODY_BYTES`]
@@ -25,17 +25,17 @@ pub fn admit_message(json: Json<'_>) -> Result<()> {
     check("message", json, DEFAULT_BODY_BYTES, "Pass a smaller value.")
 }
 
-fn check(what: impl Display, json: Json<'_>, most: usize, hint: &'static str) -> Result<()> {
+fn check(what: impl Display, json: Json<'_>, limit: usize, hint: &'static str) -> Result<()> {
     let size = json.image().len();
-    if size > most {
-        return Err(Error::too_large(what, size, most, hint));
+    if size > limit {
+        return Err(Error::too_large(what, size, limit, hint));
     }
     let printed = printed(json);
     if printed.has_special_number {
         return Err(Error::not_finite(what));
     }
-    if printed.bytes > most {
-        return Err(Error::too_large_as_text(what, printed.bytes, most, hint));
+    if printed.bytes > limit {
+        return Err(Error::too_large_as_text(what, printed.bytes, limit, hint));
     }
     if printed.levels > MAX_BODY_LEVELS {
         return Err(Error::too_deep(what, printed.levels));

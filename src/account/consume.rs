@@ -15,6 +15,7 @@ sql_functions! {
     idempotency_consume_once_0_1(Text, Uuid, Bigint, Bigint, Jsonb) = consume_once;
 }
 
+/// Credits the account once per subscriber and message ID. Returns the new balance, or NULL for a redelivery.
 fn consume_once<'a>(
     call: &FunctionCall<'a>,
     subscriber: Option<Text<'a>>,

@@ -66,6 +66,7 @@ fn admit<'a>(
     Ok((debit, store))
 }
 
+/// Debits the account once per key, or replays the stored outcome. A retry is compared by its amount.
 fn perform<'a>(
     call: &FunctionCall<'a>,
     debit: &DebitArguments<'a>,

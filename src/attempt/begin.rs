@@ -118,7 +118,7 @@ fn begin_or_find<'a>(
                     attempts.wait_until_durable(&found)?;
                 }
                 count::verdict(call.identity, &found.record, &verdict, now);
-                return Ok(AttemptReport::to_other(verdict.settle()?, &found, now));
+                return Ok(AttemptReport::to_non_owner(verdict.settle()?, &found, now));
             }
         }
         let report = match attempts.decide_begin(&found, &checked.contract, token, until, now)? {
@@ -299,7 +299,7 @@ impl<'a> AttemptStore<'_, 'a> {
 }
 
 fn unknown<'a>(found: &AttemptRecord<'a>) -> AttemptReport<'a> {
-    AttemptReport::to_other(Outcome::of(&found.record), found, 0)
+    AttemptReport::to_non_owner(Outcome::of(&found.record), found, 0)
 }
 
 fn in_progress<'a>(found: &AttemptRecord<'a>, now: i64) -> AttemptReport<'a> {
@@ -307,5 +307,5 @@ fn in_progress<'a>(found: &AttemptRecord<'a>, now: i64) -> AttemptReport<'a> {
         state: ReportedState::InProgress,
         ..Outcome::acquired(found.record.created_at)
     };
-    AttemptReport::to_other(outcome, found, now)
+    AttemptReport::to_non_owner(outcome, found, now)
 }

@@ -152,8 +152,8 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
         // A read-only transaction cannot change the record, so fail now instead of after the wait.
         checked.store.prevent_if_read_only();
         if self.store.is_being_changed(self.identity)? {
-            let has_ended = if self.deadline.is_bounded() {
-                waiting::and_going_on(|| self.wait())?
+            let has_ended = if self.deadline.is_finite() {
+                waiting::in_subtransaction(|| self.wait())?
             } else {
                 self.wait()?
             };

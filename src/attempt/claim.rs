@@ -44,6 +44,7 @@ fn idempotency_check_recovery<'a>(
     Ok(call.nothing())
 }
 
+/// Takes over up to `max_rows` attempts without a valid lease, in the scopes that the caller may operate on.
 fn claim_stale_attempts<'a>(
     call: &FunctionCall<'a>,
     max_rows: Option<i32>,
@@ -61,7 +62,7 @@ fn claim_stale_attempts<'a>(
         now,
         operation,
         scopes: scopes.as_deref(),
-        most: i64::from(max_rows),
+        max_rows: i64::from(max_rows),
     };
     let claimed = take_over(&store, &query, memory, lease)?;
     let rows = allocator::collect(

@@ -49,6 +49,7 @@ fn check<'a>(
     Ok((checked, Access::Read))
 }
 
+/// Reads an attempt, and removes what the caller's access level must not see.
 fn find<'a>(
     checked: &CheckedRequest<'a>,
     access: Access,
@@ -60,7 +61,7 @@ fn find<'a>(
     };
     let now = checked.store.now();
     let outcome = result::found(attempts.identity, &found.record, now);
-    let mut report = AttemptReport::to_other(outcome, &found, now);
+    let mut report = AttemptReport::to_non_owner(outcome, &found, now);
     report.details = found.details;
     if let StoredRequest::Body { request, .. } = found.record.request {
         report.request = request.filter(|_| sees_request);

@@ -367,7 +367,7 @@ impl<'o, 'a> AttemptOwner<'o, 'a> {
                 Decision::Report(if found.details.token == Some(self.token) {
                     AttemptReport::to_owner(outcome, found)
                 } else {
-                    AttemptReport::to_other(outcome, found, now)
+                    AttemptReport::to_non_owner(outcome, found, now)
                 })
             }))
         })?;

@@ -75,6 +75,8 @@ struct Reconciliation<'a> {
     deadline: Deadline,
 }
 
+/// Applies an operator's verdict: releases the attempt for another run, or stores its final result. If the attempt has
+/// already ended, the result is compared with the stored one instead.
 fn reconcile<'a>(
     checked: &CheckedRequest<'a>,
     reconciliation: &Reconciliation<'a>,

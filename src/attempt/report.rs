@@ -89,7 +89,7 @@ impl<'a> AttemptReport<'a> {
 
     /// Builds the report for a caller that does not own the attempt. It omits the token, recovery data and provider
     /// key, which would let that caller act on the attempt. `now` is in microseconds since 2000-01-01 UTC.
-    pub fn to_other(outcome: Outcome<'a>, attempt: &AttemptRecord<'a>, now: i64) -> Self {
+    pub fn to_non_owner(outcome: Outcome<'a>, attempt: &AttemptRecord<'a>, now: i64) -> Self {
         let details = AttemptDetails {
             number: attempt.details.number,
             lease_until: attempt.details.lease_until,

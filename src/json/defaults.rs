@@ -12,12 +12,12 @@ use crate::pg::memory::allocator;
 /// contains only defaults for array elements (under `*`), because a missing array has no elements.
 pub fn is_implied(default: Node<'_>) -> bool {
     let is_leaf = |node: Node<'_>| !matches!(node, Node::Object(object) if object.len() > 0);
-    is_leaf(default) || any_member(default, |is_each, value| !is_each && is_leaf(value))
+    is_leaf(default) || any_member(default, |is_wildcard, value| !is_wildcard && is_leaf(value))
 }
 
 /// Whether the defaults use the key `*` as a wildcard. Inside an array value, `*` is an ordinary key.
 pub fn have_wildcard(defaults: Node<'_>) -> bool {
-    any_member(defaults, |is_each, _| is_each)
+    any_member(defaults, |is_wildcard, _| is_wildcard)
 }
 
 /// Whether `predicate` holds for any member of `object` or of the objects nested in it. The value of a member named `*`
@@ -29,11 +29,11 @@ fn any_member(object: Node<'_>, predicate: impl Fn(bool, Node<'_>) -> bool) -> b
             open.pop();
             continue;
         };
-        let is_each = key == EACH.as_bytes();
-        if predicate(is_each, value) {
+        let is_wildcard = key == EACH.as_bytes();
+        if predicate(is_wildcard, value) {
             return true;
         }
-        if !is_each && matches!(value, Node::Object(_)) {
+        if !is_wildcard && matches!(value, Node::Object(_)) {
             allocator::push(&mut open, value.children());
         }
     }

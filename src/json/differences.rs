@@ -174,6 +174,9 @@ fn member_path(path: &str, key: &[u8]) -> String {
 }
 
 /// Formats the differing paths as a sentence for an error's DETAIL.
+///
+/// The wording is frozen: released client packages parse "Differing paths: ", the separator, the `/` or `…` that starts
+/// each path, ", and possibly more" and the final period. The SQL edition's `idempotency_mismatch()` has a copy.
 pub fn describe(differences: &[Difference]) -> String {
     if differences.is_empty() {
         return "The requests differ.".to_owned();

@@ -50,7 +50,7 @@ impl RecordedComparison {
     }
 
     /// Whether the record stores neither a request nor a digest, so that every request matches.
-    pub fn is_of_nothing(&self) -> bool {
+    pub fn matches_any_request(&self) -> bool {
         self.nothing
     }
 
@@ -190,11 +190,13 @@ mod tests {
 
     #[test]
     fn storage_mode_nothing_is_recorded() {
-        for (keep, is_of_nothing) in [(StorageMode::Digest, false), (StorageMode::Nothing, true)] {
+        for (keep, matches_any_request) in
+            [(StorageMode::Digest, false), (StorageMode::Nothing, true)]
+        {
             let column = Comparison::default().describe(keep, parse("{}"), &[b"s"]);
             let recorded = column.and_then(read);
-            let actual = recorded.map(|recorded| recorded.is_of_nothing());
-            assert_eq!(actual, Some(is_of_nothing));
+            let actual = recorded.map(|recorded| recorded.matches_any_request());
+            assert_eq!(actual, Some(matches_any_request));
         }
     }
 

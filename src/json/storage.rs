@@ -26,10 +26,10 @@ pub struct StoredDigest {
 /// The suffix that marks a truncated text.
 const CUT: &str = " [truncated]";
 
-/// Truncates an error's texts, such as its message, detail and hint, so that together they fit in `most` bytes. `most`
-/// is first clamped to the limits on a refusal. Returns `None` for each text that needs no truncation.
-pub fn truncate_texts<const N: usize>(texts: [&[u8]; N], most: usize) -> [Option<String>; N] {
-    let mut left = most.clamp(MIN_REFUSAL_BYTES, MAX_REFUSAL_BYTES);
+/// Truncates an error's texts, such as its message, detail and hint, so that together they fit in `max_bytes` bytes.
+/// `max_bytes` is first clamped to the limits on a refusal. Returns `None` for each text that needs no truncation.
+pub fn truncate_texts<const N: usize>(texts: [&[u8]; N], max_bytes: usize) -> [Option<String>; N] {
+    let mut left = max_bytes.clamp(MIN_REFUSAL_BYTES, MAX_REFUSAL_BYTES);
     texts.map(|text| {
         // Keep a text that is no longer than the suffix `CUT`, because truncating it would not make it shorter.
         let stored = (text.len() > left.max(CUT.len())).then(|| cut(text, left));
@@ -38,9 +38,9 @@ pub fn truncate_texts<const N: usize>(texts: [&[u8]; N], most: usize) -> [Option
     })
 }
 
-/// Truncates a text at a character boundary, to `most` bytes including the suffix.
-fn cut(text: &[u8], most: usize) -> String {
-    let start = &text[..most.saturating_sub(CUT.len())];
+/// Truncates a text at a character boundary, to `max_bytes` bytes including the suffix.
+fn cut(text: &[u8], max_bytes: usize) -> String {
+    let start = &text[..max_bytes.saturating_sub(CUT.len())];
     let whole = match core::str::from_utf8(start) {
         Ok(whole) => whole,
         Err(error) => core::str::from_utf8(&start[..error.valid_up_to()]).unwrap_or_default(),
@@ -69,9 +69,12 @@ mod tests {
     #[test]
     fn the_texts_share_one_size_limit() {
         let text = "x".repeat(6000);
-        let lengths = |most| {
-            truncate_texts([text.as_bytes(), text.as_bytes(), b"thirteen long"], most)
-                .map(|stored| stored.map(|text| text.len()))
+        let lengths = |max_bytes| {
+            truncate_texts(
+                [text.as_bytes(), text.as_bytes(), b"thirteen long"],
+                max_bytes,
+            )
+            .map(|stored| stored.map(|text| text.len()))
         };
         assert_eq!(lengths(0), [None, Some(2192), Some(CUT.len())]);
         assert_eq!(lengths(12_000), [None, None, Some(CUT.len())]);

@@ -34,6 +34,8 @@ fn idempotency_counters(call: &FunctionCall<'_>) -> Result<Datum> {
 /// The index of column `without_key`, which follows the operation, the start time, the counts and the oldest replay.
 const WITHOUT_KEY: usize = counters::KINDS + 3;
 
+/// Returns one row of counters per operation, and none to a caller without access. If calls are not counted, returns a
+/// single row whose last column gives the reason.
 fn rows<'a>(call: &FunctionCall<'a>) -> Result<Vec<Row<'a>>> {
     let text = |text: &[u8]| Value::Text(call.memory().text(text));
     if !permission::has_access(call, Access::Read, None)? {

@@ -49,7 +49,7 @@ fn purge_idempotency(
     let round = call.part(|call| open_to_operate(call, None)?.begin_purge())?;
     let (mut purged, mut noticed) = (0, began);
     let rest = loop {
-        let left = max_rows.map_or(i64::MAX, |most| most - purged);
+        let left = max_rows.map_or(i64::MAX, |limit| limit - purged);
         let wanted = i32::try_from(left).unwrap_or(i32::MAX).min(batch_size);
         transaction::commit_and_begin();
         let Some(batch) = call.part(|call| open_to_operate(call, None)?.purge(wanted, round))?
@@ -57,7 +57,7 @@ fn purge_idempotency(
             break "";
         };
         purged += batch;
-        if max_rows.is_some_and(|most| purged >= most) || is_late() {
+        if max_rows.is_some_and(|limit| purged >= limit) || is_late() {
             break ", more may be left";
         }
         if transaction::clock() - noticed >= PROGRESS_INTERVAL {

@@ -51,24 +51,24 @@ impl MessageOutcome<'_> {
 }
 
 /// A prepared effect that takes one message and returns its response.
-pub type OneByOne<'e, 'a> = Box<dyn Fn(Json<'a>) -> Json<'a> + 'e>;
+pub type MessageEffect<'e, 'a> = Box<dyn Fn(Json<'a>) -> Json<'a> + 'e>;
 
 /// A prepared set-based effect, which takes many messages in one call.
-pub type AtOnce<'e, 'a> = Box<dyn Fn(&[Delivery<'a>]) + 'e>;
+pub type SetEffect<'e, 'a> = Box<dyn Fn(&[Delivery<'a>]) + 'e>;
 
 /// A closure that prepares the effect function for a call. A batch runs as one or more ranges of messages, each in a
 /// subtransaction. The function is prepared again for each range, because its call state (`fn_extra`) must not be
 /// reused after an error. A message without content is passed to the function as JSON null.
 pub enum BatchEffect<'e, 'a> {
-    Each(Box<dyn Fn() -> Result<OneByOne<'e, 'a>> + 'e>),
+    Each(Box<dyn Fn() -> Result<MessageEffect<'e, 'a>> + 'e>),
     /// Prepares an effect that is called once with all messages of a range.
-    Set(Box<dyn Fn() -> Result<AtOnce<'e, 'a>> + 'e>),
+    Set(Box<dyn Fn() -> Result<SetEffect<'e, 'a>> + 'e>),
 }
 
 /// A [`BatchEffect`] that has been prepared for one range of messages.
 enum PreparedBatchEffect<'e, 'a> {
-    Each(OneByOne<'e, 'a>),
-    Set(AtOnce<'e, 'a>),
+    Each(MessageEffect<'e, 'a>),
+    Set(SetEffect<'e, 'a>),
 }
 
 /// Runs the effect for the new messages of a batch, and returns one outcome per delivery. The closure `effect` resolves
@@ -103,19 +103,19 @@ pub fn apply<'e, 'a>(
         }
     }
     let is_new = |&n: &usize| outcomes[n] == MessageOutcome::Decided(MessageDecision::Accepted);
-    let places: Vec<usize> = (0..outcomes.len()).filter(is_new).collect();
-    if !places.is_empty() {
-        let new = allocator::collect(places.iter().map(|&n| deliveries[n]));
+    let indexes: Vec<usize> = (0..outcomes.len()).filter(is_new).collect();
+    if !indexes.is_empty() {
+        let new = allocator::collect(indexes.iter().map(|&n| deliveries[n]));
         perform(
             store,
             subscriber,
-            (places, new),
+            (indexes, new),
             &effect()?,
             on_error,
             &mut outcomes,
         )?;
     }
-    take_back(store, subscriber, deliveries, &mut outcomes)?;
+    withdraw_unapplied(store, subscriber, deliveries, &mut outcomes)?;
     report_failed(store, failed, &first, on_error, &mut outcomes);
     Ok(outcomes)
 }
@@ -130,10 +130,10 @@ fn report_failed<'a>(
     outcomes: &mut [MessageOutcome<'a>],
 ) {
     let text = |text: &str| store.memory().text(text.as_bytes());
-    let mut has_ended = false;
+    let mut has_stopped = false;
     for (n, error) in failed.into_iter().enumerate() {
         if let Some(report) = error.map(Error::report) {
-            outcomes[n] = if has_ended {
+            outcomes[n] = if has_stopped {
                 MessageOutcome::NotReached
             } else {
                 MessageOutcome::Failed {
@@ -145,47 +145,48 @@ fn report_failed<'a>(
         if outcomes[n] == MessageOutcome::Decided(MessageDecision::Failed) {
             outcomes[n] = outcomes[first[n]];
         }
-        has_ended |=
+        has_stopped |=
             on_error == OnError::Stop && matches!(outcomes[n], MessageOutcome::Failed { .. });
     }
 }
 
-/// Runs the effect for the `new` messages and fills in their `outcomes`. `places` holds their indexes in the batch.
+/// Runs the effect for the `new` messages and fills in their `outcomes`. `indexes` has their indexes in the batch.
 fn perform<'a>(
     store: &Store<'a>,
     subscriber: Text<'a>,
-    (places, new): (Vec<usize>, Vec<Delivery<'a>>),
+    (indexes, new): (Vec<usize>, Vec<Delivery<'a>>),
     effect: &BatchEffect<'_, 'a>,
     on_error: OnError,
     outcomes: &mut [MessageOutcome<'a>],
 ) -> Result<()> {
     let mut search = FailureSearch::over(new.len());
     let mut retried = None;
-    while let Some(stretch) = search.next() {
-        let first = stretch.start;
-        match try_stretch(store, subscriber, &new[stretch.clone()], effect)? {
+    while let Some(range) = search.next() {
+        let first = range.start;
+        match run_range(store, subscriber, &new[range.clone()], effect)? {
             RangeResult::Applied(responses) => {
                 let responses = responses
                     .into_iter()
                     .map(Some)
                     .chain(core::iter::repeat(None));
-                for (&n, response) in places[stretch].iter().zip(responses) {
+                for (&n, response) in indexes[range].iter().zip(responses) {
                     count::performed(Operation::Accept, RecordState::Completed);
                     outcomes[n] = MessageOutcome::Applied(response);
                 }
-                search.has_succeeded();
+                search.record_success();
             }
+            // An internal error may be a race in the server, so the same range runs once more.
             RangeResult::Failed {
                 outcome: MessageOutcome::Failed { sqlstate, .. },
                 ..
-            } if may_be_internal(sqlstate.bytes()) && retried != Some(stretch.clone()) => {
-                retried = Some(stretch);
+            } if may_be_internal(sqlstate.bytes()) && retried != Some(range.clone()) => {
+                retried = Some(range);
             }
-            RangeResult::Failed { place, outcome } => {
-                if let Some(failing) = search.has_failed(place.map(|place| first + place)) {
-                    outcomes[places[failing]] = outcome;
+            RangeResult::Failed { offset, outcome } => {
+                if let Some(failing) = search.record_failure(offset.map(|offset| first + offset)) {
+                    outcomes[indexes[failing]] = outcome;
                     if on_error == OnError::Stop {
-                        places[failing + 1..]
+                        indexes[failing + 1..]
                             .iter()
                             .for_each(|&n| outcomes[n] = MessageOutcome::NotReached);
                         break;
@@ -202,25 +203,25 @@ fn perform<'a>(
 /// If the batch has further deliveries with the ID of an unapplied message, they get the same outcome as that message,
 /// even if their content differs, because no record remains to conflict with. Reporting a mismatch would be unsafe: a
 /// consumer that discards mismatches by ID would also discard the unapplied message.
-fn take_back<'a>(
+fn withdraw_unapplied<'a>(
     store: &Store<'a>,
     subscriber: Text<'a>,
     deliveries: &[Delivery<'a>],
     outcomes: &mut [MessageOutcome<'a>],
 ) -> Result<()> {
-    let mut undone = HashMap::new();
+    let mut unapplied = HashMap::new();
     for (delivery, &outcome) in deliveries.iter().zip(outcomes.iter()) {
         if let MessageOutcome::Failed { .. } | MessageOutcome::NotReached = outcome {
-            allocator::reserve(|| undone.try_reserve(1));
-            undone.insert(delivery.id().bytes(), outcome);
+            allocator::reserve(|| unapplied.try_reserve(1));
+            unapplied.insert(delivery.id().bytes(), outcome);
         }
     }
-    if undone.is_empty() {
+    if unapplied.is_empty() {
         return Ok(());
     }
-    let mut ids = allocator::with_capacity(undone.len());
+    let mut ids = allocator::with_capacity(unapplied.len());
     for (delivery, outcome) in deliveries.iter().zip(outcomes) {
-        let Some(&first) = undone.get(delivery.id().bytes()) else {
+        let Some(&first) = unapplied.get(delivery.id().bytes()) else {
             continue;
         };
         match outcome {
@@ -234,37 +235,39 @@ fn take_back<'a>(
     store.withdraw_many(subscriber, &ids)
 }
 
-/// The result of running the effect on a range of messages. `place` is the failing message's index within the range; it
-/// is `None` for a set-based effect.
+/// The result of running the effect on a range of messages. `offset` is the failing message's index within the range;
+/// it is `None` for a set-based effect.
 enum RangeResult<'a> {
     Applied(Vec<Json<'a>>),
     Failed {
-        place: Option<usize>,
+        offset: Option<usize>,
         outcome: MessageOutcome<'a>,
     },
 }
 
-fn try_stretch<'a>(
+/// Runs the effect on `messages` in one subtransaction. An error rolls all of them back and is returned as `Failed`,
+/// unless it is the server's fault, in which case it is raised again.
+fn run_range<'a>(
     store: &Store<'a>,
     subscriber: Text<'a>,
-    stretch: &[Delivery<'a>],
+    messages: &[Delivery<'a>],
     effect: &BatchEffect<'_, 'a>,
 ) -> Result<RangeResult<'a>> {
-    let place = Cell::new(None);
+    let offset = Cell::new(None);
     // Prepare the effect outside the subtransaction. If its function was dropped or the caller lacks EXECUTE privilege,
     // the whole call must fail, not one message.
     let effect = match effect {
-        BatchEffect::Each(make) => PreparedBatchEffect::Each(make()?),
-        BatchEffect::Set(make) => PreparedBatchEffect::Set(make()?),
+        BatchEffect::Each(prepare) => PreparedBatchEffect::Each(prepare()?),
+        BatchEffect::Set(prepare) => PreparedBatchEffect::Set(prepare()?),
     };
     let perform = || match &effect {
         PreparedBatchEffect::Set(perform) => {
-            perform(stretch);
+            perform(messages);
             vec![]
         }
         PreparedBatchEffect::Each(perform) => {
-            let each = stretch.iter().enumerate().map(|(n, delivery)| {
-                place.set(Some(n));
+            let each = messages.iter().enumerate().map(|(n, delivery)| {
+                offset.set(Some(n));
                 let identity = Identity::Accepted {
                     subscriber,
                     message_id: delivery.id(),
@@ -289,14 +292,18 @@ fn try_stretch<'a>(
                 raised.throw_again()
             }
             Ok(RangeResult::Failed {
-                place: place.get(),
-                outcome: failed(store, &sqlstate, &raised),
+                offset: offset.get(),
+                outcome: failed_outcome(store, &sqlstate, &raised),
             })
         },
     )
 }
 
-fn failed<'a>(store: &Store<'a>, sqlstate: &str, raised: &RaisedError) -> MessageOutcome<'a> {
+fn failed_outcome<'a>(
+    store: &Store<'a>,
+    sqlstate: &str,
+    raised: &RaisedError,
+) -> MessageOutcome<'a> {
     let text = |text: &str| store.memory().text(text.as_bytes());
     MessageOutcome::Failed {
         sqlstate: text(sqlstate),

@@ -139,12 +139,12 @@ pub fn incoming<'a>(
 /// Returns, for each delivery, the error if its ID is NULL, empty or too long. The errors are returned instead of
 /// raised, so that the rest of the batch is still processed.
 pub fn find_invalid_ids(deliveries: &[Delivery<'_>]) -> Vec<Option<Error>> {
-    let error = |(place, delivery): (usize, &Delivery<'_>)| {
+    let error = |(index, delivery): (usize, &Delivery<'_>)| {
         let id = delivery.message_id;
         if id.is_some_and(|id| (1..=MAX_NAME_BYTES).contains(&id.bytes().len())) {
             return None;
         }
-        identity::check_name(&format!("message_ids[{}]", place + 1), id).err()
+        identity::check_name(&format!("message_ids[{}]", index + 1), id).err()
     };
     allocator::collect(deliveries.iter().enumerate().map(error))
 }

@@ -73,7 +73,7 @@ pub fn decide_many<'a>(
     let mut failed = batch::find_invalid_ids(deliveries);
     let (first, mut open) = first_deliveries(deliveries, &failed);
     let mut records: Vec<Option<Record<'a>>> = allocator::collect(deliveries.iter().map(|_| None));
-    let mut is_won = vec![false; deliveries.len()];
+    let mut is_inserted = vec![false; deliveries.len()];
     let mut lost = 0;
     while lost < ROUNDS && !open.is_empty() {
         let ids: Vec<Text<'a>> = open.iter().map(|&n| deliveries[n].id()).collect();
@@ -102,7 +102,7 @@ pub fn decide_many<'a>(
                 subscriber,
                 message_id,
             };
-            if deadline.is_bounded() && !store.wait_for_holder(identity, deadline)? {
+            if deadline.is_finite() && !store.wait_for_holder(identity, deadline)? {
                 return Err(Error::InProgress);
             }
             let request = incoming(&deliveries[n]).stored(store.memory(), Some(contract));
@@ -117,14 +117,14 @@ pub fn decide_many<'a>(
             deadline,
         })?;
         for ((&n, new), &won) in open.iter().zip(&new).zip(&reserved) {
-            is_won[n] = won;
+            is_inserted[n] = won;
             records[n] = won.then(|| accepted(new.request, store.now()));
         }
         open.retain(|&n| records[n].is_none());
         if open.is_empty() {
             break;
         }
-        if reserved.contains(&false) && !deadline.is_bounded() {
+        if reserved.contains(&false) && !deadline.is_finite() {
             // Count a wait in the metrics: an insert that conflicted is assumed to have waited for the other
             // transaction. If there is a timeout, the store has already counted the wait.
             count::waited(Operation::Accept);
@@ -147,7 +147,7 @@ pub fn decide_many<'a>(
         let (Some(record), Some(stored)) = (&records[first[n]], &stored[first[n]]) else {
             return Err(Error::Serialization);
         };
-        if is_won[n] {
+        if is_inserted[n] {
             return Ok(MessageDecision::Accepted);
         }
         let identity = Identity::Accepted {

@@ -41,31 +41,31 @@ impl FailureSearch {
     }
 
     /// Records that the current range was applied, and advances past it.
-    pub fn has_succeeded(&mut self) {
-        self.go_on_from(self.next.end);
+    pub fn record_success(&mut self) {
+        self.continue_from(self.next.end);
     }
 
-    /// Records that the current range was rolled back. `place` is the index, among all messages of the search, of the
+    /// Records that the current range was rolled back. `index` is the index, among all messages of the search, of the
     /// message that raised the error, if known. Returns the failing message's index once it is isolated, and the search
     /// then skips that message. Returns `None` if a smaller range must be run first.
-    pub fn has_failed(&mut self, place: Option<usize>) -> Option<usize> {
+    pub fn record_failure(&mut self, index: Option<usize>) -> Option<usize> {
         let Range { start, end } = self.next;
-        if end - start == 1 || place == Some(start) {
+        if end - start == 1 || index == Some(start) {
             self.suspected = None;
-            self.go_on_from(start + 1);
+            self.continue_from(start + 1);
             return Some(start);
         }
-        match place {
-            Some(place) => self.next = start..place,
+        match index {
+            Some(index) => self.next = start..index,
             None => {
                 self.suspected = Some(end);
-                self.go_on_from(start);
+                self.continue_from(start);
             }
         }
         None
     }
 
-    fn go_on_from(&mut self, start: usize) {
+    fn continue_from(&mut self, start: usize) {
         self.suspected = self.suspected.filter(|&end| end > start);
         self.next = match self.suspected {
             Some(end) => start..start + (end - start).div_ceil(2),
@@ -94,37 +94,41 @@ mod tests {
         }
     }
 
-    /// Runs a search over `count` messages, of which those in `failing` raise errors. `knows` is whether an error
-    /// identifies its message. Returns the applied messages in order, the failed messages, and the total number of
-    /// message executions.
-    fn search(count: usize, failing: &[usize], knows: bool) -> (Vec<usize>, Vec<usize>, usize) {
-        let (mut stood, mut failed, mut tried) = (vec![], vec![], 0);
+    /// Runs a search over `count` messages, of which those in `failing` raise errors. `is_identified` is whether an
+    /// error identifies its message. Returns the applied messages in order, the failed messages, and the total number
+    /// of message executions.
+    fn search(
+        count: usize,
+        failing: &[usize],
+        is_identified: bool,
+    ) -> (Vec<usize>, Vec<usize>, usize) {
+        let (mut applied, mut failed, mut tried) = (vec![], vec![], 0);
         let mut search = FailureSearch::over(count);
-        while let Some(stretch) = search.next() {
-            let first = stretch.clone().find(|n| failing.contains(n));
+        while let Some(range) = search.next() {
+            let first = range.clone().find(|n| failing.contains(n));
             tried += match first {
-                Some(first) if knows => first + 1 - stretch.start,
-                _ => stretch.len(),
+                Some(first) if is_identified => first + 1 - range.start,
+                _ => range.len(),
             };
             match first {
                 None => {
-                    stood.extend(stretch);
-                    search.has_succeeded();
+                    applied.extend(range);
+                    search.record_success();
                 }
-                Some(first) => failed.extend(search.has_failed(knows.then_some(first))),
+                Some(first) => failed.extend(search.record_failure(is_identified.then_some(first))),
             }
         }
-        (stood, failed, tried)
+        (applied, failed, tried)
     }
 
     #[test]
     fn failing_messages_are_isolated_and_the_rest_applied_in_order() {
-        for knows in [true, false] {
+        for is_identified in [true, false] {
             for failing in 0_u32..1 << 7 {
                 let failing: Vec<usize> = (0..7).filter(|n| failing >> n & 1 == 1).collect();
-                let (stood, failed, _) = search(7, &failing, knows);
+                let (applied, failed, _) = search(7, &failing, is_identified);
                 let good: Vec<usize> = (0..7).filter(|n| !failing.contains(n)).collect();
-                assert_eq!((stood, failed), (good, failing));
+                assert_eq!((applied, failed), (good, failing));
             }
         }
     }
@@ -143,20 +147,20 @@ mod tests {
     #[test]
     fn the_search_ends_despite_intermittent_failures() {
         let mut search = FailureSearch::over(10);
-        assert_eq!(search.has_failed(Some(7)), None);
+        assert_eq!(search.record_failure(Some(7)), None);
         assert_eq!(search.next(), Some(0..7));
-        assert_eq!(search.has_failed(Some(3)), None);
+        assert_eq!(search.record_failure(Some(3)), None);
         assert_eq!(search.next(), Some(0..3));
-        search.has_succeeded();
+        search.record_success();
         assert_eq!(search.next(), Some(3..10));
-        search.has_succeeded();
+        search.record_success();
         assert_eq!(search.next(), None);
         // Bisection narrows the failure to the first two messages, but both then succeed.
         let mut search = FailureSearch::over(4);
-        assert_eq!(search.has_failed(None), None);
-        assert_eq!(search.has_failed(None), None);
-        search.has_succeeded();
-        search.has_succeeded();
+        assert_eq!(search.record_failure(None), None);
+        assert_eq!(search.record_failure(None), None);
+        search.record_success();
+        search.record_success();
         assert_eq!(search.next(), Some(2..4));
     }
 }

@@ -204,8 +204,8 @@ fn advance<'a>(
         // Wait for a concurrent writer and then reread the stored position, because that writer may have accepted the
         // same positions. Without a timeout, do this only once: later waits happen in the update, which queues for the
         // row lock and so cannot starve.
-        if !has_waited || deadline.is_bounded() {
-            match store.wait_for_mover(stream, deadline)? {
+        if !has_waited || deadline.is_finite() {
+            match store.wait_for_advance(stream, deadline)? {
                 WaitResult::TooLong => return Err(Error::InProgress),
                 WaitResult::ForSomebody if !has_waited => {
                     has_waited = true;

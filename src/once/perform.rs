@@ -190,7 +190,7 @@ pub fn reserve<'a>(
         // A read-only transaction cannot insert the record, so fail now instead of after waiting for another
         // transaction to release the key.
         store.prevent_if_read_only();
-        if call.deadline.is_bounded() && !store.wait_for_holder(call.identity, call.deadline)? {
+        if call.deadline.is_finite() && !store.wait_for_holder(call.identity, call.deadline)? {
             return Err(Error::InProgress);
         }
         first_call::check_first_call(call.contract.as_deref(), call.identity, &call.incoming)?;

@@ -25,7 +25,7 @@ pub fn has_ended_as<'a>(
     record: &Record<'a>,
     whole: RecordResult<'a>,
 ) -> bool {
-    let today = checked.contract.keep_response;
+    let current_mode = checked.contract.keep_response;
     let is_kept_by = |keep_response| {
         let contract = Contract {
             keep_response,
@@ -35,7 +35,7 @@ pub fn has_ended_as<'a>(
     };
     // `StorageMode::Nothing` is tried only if it is the contract's current mode. Otherwise a record that was reconciled
     // without a response would match any response.
-    [today, StorageMode::Whole, StorageMode::Digest]
+    [current_mode, StorageMode::Whole, StorageMode::Digest]
         .into_iter()
         .any(is_kept_by)
 }

@@ -74,7 +74,7 @@ thread_local! {
 impl Reservations {
     /// Preallocates the collections for one more reservation or completion. Call it before changing any of them, so
     /// that an out-of-memory error leaves them consistent.
-    fn make_room(&mut self) {
+    fn preallocate(&mut self) {
         allocator::reserve(|| {
             self.numbers.try_reserve(1)?;
             self.finished.try_reserve(1)?;
@@ -124,7 +124,7 @@ impl Reservations {
         let Some(&number) = number else {
             return false;
         };
-        self.make_room();
+        self.preallocate();
         let Some(identity) = self.remove(number) else {
             return false;
         };
@@ -210,7 +210,7 @@ pub fn open(identity: OwnedIdentity, how: ReservationKind, subtransaction: SubTr
                 number,
             }),
             ReservationKind::Reserved => {
-                reservations.make_room();
+                reservations.preallocate();
                 reservations.add(number, identity);
                 reservations.record(ReservationEvent::Opened(number), subtransaction);
             }
@@ -231,8 +231,8 @@ pub fn is_busy() -> bool {
 /// Returns how this transaction holds the key, or `None` if it has no running effect or open reservation for it.
 pub fn is_open(identity: &OwnedIdentity) -> Option<ReservationKind> {
     RESERVATIONS.with_borrow(|reservations| {
-        let is_this = |running: &RunningEffect| running.identity == *identity;
-        if reservations.running.iter().any(is_this) {
+        let has_identity = |running: &RunningEffect| running.identity == *identity;
+        if reservations.running.iter().any(has_identity) {
             Some(ReservationKind::Running)
         } else {
             let is_reserved = reservations.numbers.contains_key(identity);

@@ -41,7 +41,7 @@ impl Fitted {
             values: vec![Datum::null(); columns.len()],
             nulls: vec![true; columns.len()],
         };
-        for (place, (value, column)) in row.iter().zip(columns).enumerate() {
+        for (index, (value, column)) in row.iter().zip(columns).enumerate() {
             let Some(datum) = values::datum(*value) else {
                 continue;
             };
@@ -52,8 +52,8 @@ impl Fitted {
             if column.atttypid != values::type_of_value(*value) {
                 return Err(Altered);
             }
-            fitted.values[place] = datum;
-            fitted.nulls[place] = false;
+            fitted.values[index] = datum;
+            fitted.nulls[index] = false;
         }
         Ok(fitted)
     }

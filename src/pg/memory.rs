@@ -55,7 +55,7 @@ impl<'a> Memory<'a> {
 
     /// The current memory context, for tests that run inside a server transaction.
     #[cfg(any(test, feature = "pg_test"))]
-    pub fn of_a_test() -> Memory<'static> {
+    pub fn for_test() -> Memory<'static> {
         // SAFETY: a test ends before its transaction does.
         unsafe { Memory::current() }
     }

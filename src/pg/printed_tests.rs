@@ -21,7 +21,7 @@ mod tests {
             for row in rows {
                 let json: AnyElement = row.get(1).expect("a value").expect("not null");
                 // SAFETY: the column is jsonb; the copy lives as long as the query.
-                let json = unsafe { Memory::of_a_test().copied_json(json.datum()) };
+                let json = unsafe { Memory::for_test().copied_json(json.datum()) };
                 let size = |column| {
                     let size: i64 = row.get(column).expect("a size").expect("not null");
                     usize::try_from(size).expect("a size")
@@ -95,7 +95,7 @@ mod tests {
     #[pg_test]
     fn values_are_written_as_the_server_writes_them() {
         setup();
-        let memory = Memory::of_a_test();
+        let memory = Memory::for_test();
         let values = "SELECT jsonb_build_array(pg_temp.any_json(2)) FROM generate_series(1, 200)
                       UNION ALL SELECT pg_temp.any_json(0) FROM generate_series(1, 200)";
         each(values, |json, _, text| {

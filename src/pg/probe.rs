@@ -53,9 +53,9 @@ pub fn holder_since(
         unsafe { pg_sys::get_attnum(table, name.as_ptr()) }
     });
     // SAFETY: `get_atttype` is called only for an attribute number that exists.
-    let is_time = number > 0
+    let is_timestamp = number > 0
         && unsafe { pg_sys::get_atttype(table, number) } == values::type_of(ColumnType::Timestamp);
-    look_up(table, columns, identity, is_time.then_some(number))
+    look_up(table, columns, identity, is_timestamp.then_some(number))
 }
 
 /// Returns the top-level transaction of a subtransaction. The caller must have seen `transaction` running during the
@@ -75,7 +75,7 @@ fn look_up(
 ) -> (Holder, Option<i64>) {
     const UNKNOWN: (Holder, Option<i64>) = (Holder::Unknown, None);
     // SAFETY: the index and the table are closed below, or by the abort of the (sub)transaction. `scan` runs only after
-    // `is_over` has checked that the index has the expected columns and types.
+    // `has_key_columns` has checked that the index has the expected columns and types.
     unsafe {
         let heap = pg_sys::try_relation_open(table, pg_sys::AccessShareLock as i32);
         if heap.is_null() {
@@ -92,7 +92,7 @@ fn look_up(
             UNKNOWN
         } else {
             let index = pg_sys::index_open(key, pg_sys::AccessShareLock as i32);
-            let holder = if is_over(index, table, columns) {
+            let holder = if has_key_columns(index, table, columns) {
                 scan(heap, index, identity, time)
             } else {
                 UNKNOWN
@@ -111,7 +111,7 @@ fn look_up(
 ///
 /// # Safety
 /// `index` is an open index of `table`.
-unsafe fn is_over(index: pg_sys::Relation, table: Oid, columns: &[Column]) -> bool {
+unsafe fn has_key_columns(index: pg_sys::Relation, table: Oid, columns: &[Column]) -> bool {
     // SAFETY: the index is open, and each of its arrays has an element per key column.
     unsafe {
         let form = (*index).rd_index;

@@ -58,7 +58,7 @@ pub fn with<T>(settings: &[(&CStr, &CStr)], f: impl FnOnce() -> T) -> T {
 }
 
 /// Like [`with`], but a SET inside `f` persists, as in a function with a SET clause.
-pub fn with_own<T>(settings: &[(&CStr, &CStr)], f: impl FnOnce() -> T) -> T {
+pub fn with_set_clause<T>(settings: &[(&CStr, &CStr)], f: impl FnOnce() -> T) -> T {
     run(settings, true, f)
 }
 

@@ -66,13 +66,13 @@ fn ensure_wal_record() {
     unsafe {
         pg_sys::GetTopTransactionId();
         if pg_sys::XactLastRecEnd == 0 {
-            versions::log_nothing();
+            versions::log_noop();
         }
     }
 }
 
-/// Runs before COMMIT or PREPARE if [`force_synchronous_commit`] was called, and raises `synchronous_commit` to at least
-/// `on`. `ForceSyncCommit` would not wait for standbys, and makes each of them fsync `pg_control` for the commit.
+/// Runs before COMMIT or PREPARE if [`force_synchronous_commit`] was called, and raises `synchronous_commit` to at
+/// least `on`. `ForceSyncCommit` would not wait for standbys, and makes each of them fsync `pg_control` for the commit.
 fn finish_forced_commit() {
     const NAME: &CStr = c"synchronous_commit";
     if citus::is_installed() {

@@ -17,7 +17,7 @@ pub const USER_TIMEOUT: c_int = 13;
 
 /// Declares server functions, and checks each signature against pgrx's binding at compile time.
 #[macro_export]
-macro_rules! declared_as_bound {
+macro_rules! declare_checked {
     ($($(#[$attribute:meta])* pub fn $name:ident($($argument:ident: $type:ty),* $(,)?) $(-> $returned:ty)?;)*) => {
         unsafe extern "C-unwind" {
             $($(#[$attribute])* pub fn $name($($argument: $type),*) $(-> $returned)?;)*
@@ -26,7 +26,7 @@ macro_rules! declared_as_bound {
     };
 }
 
-declared_as_bound! {
+declare_checked! {
     pub fn MemoryContextAllocZero(context: MemoryContext, size: usize) -> *mut c_void;
     pub fn int64_to_numeric(number: i64) -> Numeric;
 
@@ -105,7 +105,7 @@ declared_as_bound! {
         index: Relation,
         values: *mut Datum,
         nulls: *mut bool,
-        place: ItemPointer,
+        tid: ItemPointer,
         table: Relation,
         check: IndexUniqueCheck::Type,
         unchanged: bool,

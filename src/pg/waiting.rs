@@ -131,7 +131,7 @@ fn arm(set: Option<Set>) {
 
 /// Runs `wait`, which must have no side effects, and returns whether it ended within the limit. A timeout cancels the
 /// lock wait, which only an abort cleans up. The caller must then raise an error, unless this function runs inside the
-/// subtransaction of [`and_going_on`].
+/// subtransaction of [`in_subtransaction`].
 fn within(limit: Option<Duration>, wait: impl FnOnce()) -> bool {
     let Some(limit) = limit else {
         wait();
@@ -177,7 +177,7 @@ pub fn for_speculation(transaction: TransactionId, token: u32, limit: Option<Dur
 
 /// Runs `wait` in a subtransaction, so that the caller can continue after a timeout without raising an error. `wait`
 /// returns `Ok(false)` on a timeout; rolling back the subtransaction then cleans up the canceled lock wait.
-pub fn and_going_on<E>(wait: impl FnOnce() -> Result<bool, E>) -> Result<bool, E> {
+pub fn in_subtransaction<E>(wait: impl FnOnce() -> Result<bool, E>) -> Result<bool, E> {
     let waited = subtransaction::run(
         || match wait() {
             Ok(true) => Ok(()),

@@ -41,7 +41,7 @@ impl<'r, 'a> StoredComparison<'r, 'a> {
 
     /// Whether `incoming` differs from the stored request. The running time depends on the size of `incoming`, not on
     /// the size of the stored request. Fails like [`Self::mismatch`].
-    pub fn is_another(&self, incoming: &IncomingRequest<'a>) -> Result<bool> {
+    pub fn differs_from(&self, incoming: &IncomingRequest<'a>) -> Result<bool> {
         Ok(self.compare(incoming, Report::Verdict)?.is_some())
     }
 
@@ -125,6 +125,7 @@ impl<'r, 'a> StoredComparison<'r, 'a> {
         }
     }
 
+    /// Compares two requests, and returns `None` if they match. The record's comparison rules are parsed only once.
     fn bodies(
         &self,
         (stored, comparison): (Option<Json<'a>>, Option<Json<'_>>),
@@ -163,7 +164,7 @@ fn read(comparison: Json<'_>) -> Result<RecordedComparison> {
 
 /// Whether a `comparison` column says that no request was stored, so that every request matches.
 fn compares_nothing(comparison: Json<'_>) -> Result<bool> {
-    Ok(read(comparison)?.is_of_nothing())
+    Ok(read(comparison)?.matches_any_request())
 }
 
 fn messages(stored: Option<Json<'_>>, incoming: Option<Json<'_>>) -> Vec<Difference> {

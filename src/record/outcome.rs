@@ -47,10 +47,10 @@ impl<'a> Outcome<'a> {
     /// Returns the earliest time at which the record may be purged, given a `retention` in microseconds. Returns `None`
     /// if the retention is unlimited, if no record was stored, or if the record is neither completed nor refused.
     pub fn expires_at(&self, retention: Option<i64>) -> Option<i64> {
-        let is_kept = matches!(self.state, ReportedState::Of(state) if state.is_final());
+        let is_final = matches!(self.state, ReportedState::Of(state) if state.is_final());
         let completed_at = self
             .completed_at
-            .filter(|_| is_kept && self.created_at.is_some())?;
+            .filter(|_| is_final && self.created_at.is_some())?;
         completed_at.checked_add(retention?)
     }
 

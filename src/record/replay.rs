@@ -47,7 +47,7 @@ pub fn replay_one_of_many<'a>(
     now: i64,
 ) -> ReplayVerdict<'a> {
     decide(record, incoming, now, || {
-        Ok(stored.is_another(incoming)?.then(Vec::new))
+        Ok(stored.differs_from(incoming)?.then(Vec::new))
     })
 }
 

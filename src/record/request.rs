@@ -258,7 +258,7 @@ mod tests {
 
     #[pg_test]
     fn the_contract_limits_the_stored_body() {
-        let (memory, body) = (Memory::of_a_test(), Json::null());
+        let (memory, body) = (Memory::for_test(), Json::null());
         let stored = |keep_request| {
             let contract = Contract {
                 keep_request,
@@ -288,7 +288,7 @@ mod tests {
                 detail: content,
                 hint: content,
             };
-            let stored = stored_refusal(Memory::of_a_test(), &contract, refusal);
+            let stored = stored_refusal(Memory::for_test(), &contract, refusal);
             [stored.message, stored.detail, stored.hint]
                 .map(|text| text.map(|text| text.bytes().len()))
         };

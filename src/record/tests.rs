@@ -308,7 +308,7 @@ mod tests {
             };
             let stored = StoredComparison::of(stored);
             let differs = stored.mismatch(&incoming) != Ok(None);
-            assert_eq!(stored.is_another(&incoming), Ok(differs));
+            assert_eq!(stored.differs_from(&incoming), Ok(differs));
             differs
         };
         let one = Some(json_number(1));

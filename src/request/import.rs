@@ -42,6 +42,8 @@ fn idempotency_imported<'a>(
     Ok(call.row(&columns))
 }
 
+/// Validates an imported record like a first call. Returns whether another transaction holds the key, and the values to
+/// store in the columns `request`, `comparison` and `response`.
 fn prepare<'a>(
     call: &FunctionCall<'a>,
     [scope, operation, request_key]: [Option<Text<'a>>; 3],

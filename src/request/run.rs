@@ -78,6 +78,7 @@ fn run_sql_once<'a>(
     })
 }
 
+/// Implements `run_once` and `run_sql_once`, which differ only in `run_effect`.
 fn run<'a>(
     call: &FunctionCall<'a>,
     arguments: &Arguments<'a>,

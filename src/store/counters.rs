@@ -273,10 +273,10 @@ fn counted(
     database: u32,
     is_dropped: impl Fn(u32) -> bool,
 ) -> Result<Counters, &'static str> {
-    let (mut counters, mut has_room) = (Counters::new(), false);
+    let (mut counters, mut has_capacity) = (Counters::new(), false);
     for slot in slots(memory) {
         let found = assignment(slot);
-        has_room = has_room
+        has_capacity = has_capacity
             || found.state == 0
             || found.database == database
             || is_dropped(found.database);
@@ -296,7 +296,7 @@ fn counted(
         sum.oldest_replay = sum.oldest_replay.max(slot[OLDEST_REPLAY].load(Relaxed));
         sum.without_key += slot[WITHOUT_KEY].load(Relaxed);
     }
-    has_room
+    has_capacity
         .then_some(counters)
         .ok_or("other databases use all counter slots")
 }

@@ -200,7 +200,7 @@ impl Installation {
     }
 
     /// Whether the table's qualified name still resolves to the same OID and owner.
-    pub fn is_still(&self, table: TableRef) -> bool {
+    pub fn still_resolves(&self, table: TableRef) -> bool {
         let member = ExtensionTable::named(table.name);
         let found = member.map(|member| find(member, self.namespace, self.extension));
         matches!(found, Some(TableLookup::Table(found)) if found == table)

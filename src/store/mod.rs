@@ -166,7 +166,7 @@ impl Deadline {
             .map(|until| until.saturating_duration_since(Instant::now()))
     }
 
-    pub fn is_bounded(self) -> bool {
+    pub fn is_finite(self) -> bool {
         self.until.is_some()
     }
 }
@@ -180,7 +180,7 @@ pub struct NewRecord<'r, 'a> {
     /// The account whose balance the call will update after this insert, if any. That update locks the account's row,
     /// so a direct insert can skip the foreign key check.
     pub moved_account: Option<i64>,
-    /// Bounds the wait for a concurrent insert of the same key.
+    /// Limits the wait for a concurrent insert of the same key.
     pub deadline: Deadline,
 }
 
@@ -190,7 +190,7 @@ pub struct StaleAttemptQuery<'r, 'a> {
     pub operation: Option<Text<'a>>,
     /// The scopes to search: a non-empty list, or `None` for all scopes.
     pub scopes: Option<&'r [Text<'a>]>,
-    pub most: i64,
+    pub max_rows: i64,
 }
 
 /// A message to be accepted.
@@ -203,7 +203,7 @@ pub struct NewMessage<'a> {
 pub struct NewMessages<'r, 'a> {
     pub subscriber: Text<'a>,
     pub messages: &'r [NewMessage<'a>],
-    /// Bounds the wait for concurrent inserts of the same IDs.
+    /// Limits the wait for concurrent inserts of the same IDs.
     pub deadline: Deadline,
 }
 

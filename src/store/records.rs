@@ -83,7 +83,7 @@ impl<'a> Store<'a> {
             return self.reserve_by_sql(new);
         };
         let is_free = self.is_free.take();
-        if !is_free && !new.deadline.is_bounded() {
+        if !is_free && !new.deadline.is_finite() {
             self.count_wait_for(new.identity)?;
         }
         let reservation = self.heap.reserve(open, new, is_free);
@@ -132,7 +132,7 @@ impl<'a> Store<'a> {
         Ok(records)
     }
 
-    /// Inserts the records of several messages, and returns whether each was inserted. If the deadline is bounded,
+    /// Inserts the records of several messages, and returns whether each was inserted. If the deadline is finite,
     /// stops after the first conflict, so the result can have fewer elements than the batch.
     pub fn reserve_many(&self, new: &NewMessages<'_, 'a>) -> Result<Vec<bool>> {
         transaction::prevent_if_read_only(c"INSERT");

@@ -196,7 +196,7 @@ impl<'a> Store<'a> {
             }
             None => insert(),
         };
-        if !new.deadline.is_bounded() && !self.is_free.take() {
+        if !new.deadline.is_finite() && !self.is_free.take() {
             self.count_wait_for(new.identity)?;
         }
         let operation = new.identity.operation();

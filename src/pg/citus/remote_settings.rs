@@ -91,7 +91,7 @@ fn set_remotely(name: &str, value: &str) {
 pub fn with_iso_dates<T>(f: impl FnOnce() -> T) -> T {
     // SAFETY: reads a backend-local variable.
     if unsafe { pg_sys::DateStyle } as u32 != pg_sys::USE_ISO_DATES && is_installed() {
-        setting::with_own(&[(c"DateStyle", c"ISO")], f)
+        setting::with_set_clause(&[(c"DateStyle", c"ISO")], f)
     } else {
         f()
     }

@@ -66,10 +66,10 @@ impl HeapAccess<'_> {
 
     /// Whether direct access finds the account's row. Reuses the row that this call has already read, or else reads it.
     pub(super) fn has_seen(&self, account_id: i64) -> bool {
-        let is_it =
+        let is_account =
             |seen: Option<SeenAccount>| seen.is_some_and(|seen| seen.account_id == account_id);
-        is_it(self.seen.get())
-            || matches!(self.read_account(account_id), Direct::Done(seen) if is_it(seen))
+        is_account(self.seen.get())
+            || matches!(self.read_account(account_id), Direct::Done(seen) if is_account(seen))
     }
 
     /// The account's balance, or `None` if the account does not exist.

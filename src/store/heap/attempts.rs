@@ -57,12 +57,12 @@ impl<'a> HeapAccess<'a> {
         let created_at = transaction::clock();
         let mut row = open.columns.of_new(new, created_at);
         row.extend(pairs(&open.columns.attempt, attempt));
-        let inserted = if new.deadline.is_bounded() {
-            write::insert_at_once(&open, &row)
+        let inserted = if new.deadline.is_finite() {
+            write::insert_nowait(&open, &row)
         } else {
             write::insert(&open, &row, is_free)
         };
-        Direct::Done(inserted.place.map(|_| created_at))
+        Direct::Done(inserted.tid.map(|_| created_at))
     }
 
     /// Updates the row version that [`HeapAccess::find_attempt`] has read, which had this `xmin`. Returns false if that

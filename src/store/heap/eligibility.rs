@@ -153,13 +153,13 @@ impl TableStates {
 
     pub fn record(&self, installation: &Installation, table: RecordTable) -> Result<&TableState> {
         let relation = installation.record_table(table)?;
-        let place = match table {
+        let index = match table {
             RecordTable::Debits => 0,
             RecordTable::Messages => 1,
             RecordTable::Accepted => 2,
             RecordTable::Requests => 3,
         };
-        Ok(cached(&self.records[place], relation))
+        Ok(cached(&self.records[index], relation))
     }
 }
 

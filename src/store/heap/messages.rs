@@ -70,18 +70,18 @@ impl<'a> HeapAccess<'a> {
                 deadline: new.deadline,
             };
             let row = open.columns.of_new(&record, late_commit::now());
-            let inserted = if new.deadline.is_bounded() {
-                write::insert_at_once(&open, &row)
+            let inserted = if new.deadline.is_finite() {
+                write::insert_nowait(&open, &row)
             } else {
                 let id = message.message_id.bytes();
                 while are_free.next_if(|free| *free < id).is_some() {}
                 write::insert(&open, &row, are_free.next_if_eq(&id).is_some())
             };
-            let is_won = inserted.place.is_some();
-            results.push(is_won);
+            let is_inserted = inserted.tid.is_some();
+            results.push(is_inserted);
             // Stop at a conflict: the caller must wait for this message ID before inserting a later one, or two batches
             // could deadlock.
-            if !is_won && new.deadline.is_bounded() {
+            if !is_inserted && new.deadline.is_finite() {
                 break;
             }
         }

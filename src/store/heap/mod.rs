@@ -107,11 +107,11 @@ impl<'a> HeapAccess<'a> {
         state.is_ok_and(|state| !matches!(state, TableState::Altered(_)))
     }
 
-    /// Locks and opens a table, reusing the handle in `place` if there is one. If the table is no longer eligible for
+    /// Locks and opens a table, reusing the handle in `cached` if there is one. If the table is no longer eligible for
     /// direct access, returns `None` and declines the rest of the call.
     fn open_table<'s>(
         &self,
-        place: &Cell<Option<Handle>>,
+        cached: &Cell<Option<Handle>>,
         relation: TableRef,
         columns: &'s ColumnNumbers,
         lock: u32,
@@ -119,7 +119,7 @@ impl<'a> HeapAccess<'a> {
         if self.given_up.get() {
             return None;
         }
-        let opened = Handle::open(relation.oid, lock, place.take());
+        let opened = Handle::open(relation.oid, lock, cached.take());
         if opened.as_ref().is_none_or(|opened| opened.waited) {
             self.seen.set(None);
         }
@@ -143,7 +143,7 @@ impl<'a> HeapAccess<'a> {
     fn is_unchanged(&self, relation: TableRef, columns: &ColumnNumbers) -> bool {
         let installation = &self.installation;
         installation.is_current()
-            || installation.is_still(relation)
+            || installation.still_resolves(relation)
                 && matches!(eligibility::read(relation), TableState::AsInstalled(found) if found == *columns)
     }
 

@@ -61,7 +61,7 @@ impl<'a> HeapAccess<'a> {
         Direct::Done(open)
     }
 
-    /// Inserts a record. Waits for a concurrent insert of its key only if the deadline is unbounded. `is_free` is
+    /// Inserts a record. Waits for a concurrent insert of its key only if the deadline is infinite. `is_free` is
     /// whether the key had no index entry at the last lookup.
     pub fn reserve(
         &self,
@@ -71,8 +71,8 @@ impl<'a> HeapAccess<'a> {
     ) -> Reservation {
         let created_at = late_commit::now();
         let row = open.columns.of_new(new, created_at);
-        let inserted = if new.deadline.is_bounded() {
-            write::insert_at_once(&open, &row)
+        let inserted = if new.deadline.is_finite() {
+            write::insert_nowait(&open, &row)
         } else {
             if !is_free {
                 self.close_account();
@@ -83,9 +83,9 @@ impl<'a> HeapAccess<'a> {
             self.seen.set(None);
         }
         self.release(new.identity.table(), open);
-        self.inserted.set(inserted.place);
+        self.inserted.set(inserted.tid);
         Reservation {
-            created_at: inserted.place.map(|_| created_at),
+            created_at: inserted.tid.map(|_| created_at),
             waited: inserted.waited,
         }
     }
@@ -93,9 +93,9 @@ impl<'a> HeapAccess<'a> {
     /// Stores the result of the record that this call has reserved, and returns its `created_at`.
     pub fn finish(&self, identity: Identity<'a>, result: &RecordResult<'a>) -> Direct<i64> {
         // Discard the TID if the table may have changed: the effect can rewrite the table, which changes every TID.
-        let is_there = self.installation.is_current();
-        let place = self.inserted.take().filter(|_| is_there);
-        self.change(identity, place, None, result)
+        let is_tid_valid = self.installation.is_current();
+        let tid = self.inserted.take().filter(|_| is_tid_valid);
+        self.change(identity, tid, None, result)
     }
 
     /// Stores the result of a record in state `expected`, and returns its `created_at`.
@@ -108,12 +108,12 @@ impl<'a> HeapAccess<'a> {
         self.change(identity, None, Some(expected), result)
     }
 
-    /// Stores `result` in the record at TID `place`, or in the record with the given key if `place` is `None`. Returns
+    /// Stores `result` in the record at TID `tid`, or in the record with the given key if `tid` is `None`. Returns
     /// the record's `created_at`, or declines if no row was updated.
     fn change(
         &self,
         identity: Identity<'a>,
-        place: Option<ItemPointerData>,
+        tid: Option<ItemPointerData>,
         expected: Option<RecordState>,
         result: &RecordResult<'a>,
     ) -> Direct<i64> {
@@ -146,8 +146,8 @@ impl<'a> HeapAccess<'a> {
                 (update, created_at)
             }
         };
-        let done = match place {
-            Some(place) => write::fetch_version(&open, &place, update),
+        let done = match tid {
+            Some(tid) => write::fetch_version(&open, &tid, update),
             None => open.fetch(identity.key().values(), update).row(),
         };
         self.release(table, open);

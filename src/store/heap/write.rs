@@ -15,7 +15,7 @@ pub type ColumnValues<'c, 'a> = &'c [(i16, Value<'a>)];
 /// The outcome of an insert.
 pub struct Inserted {
     /// The TID of the new row; `None` if its key is taken.
-    pub place: Option<ItemPointerData>,
+    pub tid: Option<ItemPointerData>,
     /// False if the insert certainly did not wait. True if it ran the conflict check, which can wait for another
     /// transaction.
     pub waited: bool,
@@ -31,23 +31,23 @@ pub fn insert(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>, is_free: bool
         if !is_free {
             waited = true;
             if !contention::is_key_free(open, columns) {
-                let place = None;
-                return Inserted { place, waited };
+                let tid = None;
+                return Inserted { tid, waited };
             }
         }
-        let place = speculate(open, columns);
-        if place.is_some() {
-            return Inserted { place, waited };
+        let tid = speculate(open, columns);
+        if tid.is_some() {
+            return Inserted { tid, waited };
         }
         is_free = false;
     }
 }
 
 /// Like [`insert`], but never waits: a concurrent insert of the key counts as a conflict.
-pub fn insert_at_once(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>) -> Inserted {
+pub fn insert_nowait(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>) -> Inserted {
     pg_sys::check_for_interrupts!();
     Inserted {
-        place: speculate(open, columns),
+        tid: speculate(open, columns),
         waited: false,
     }
 }
@@ -85,11 +85,11 @@ fn speculate(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>) -> Option<Item
             if won {
                 insert_lease_entry(open, slot);
             }
-            let place = (*slot).tts_tid;
+            let tid = (*slot).tts_tid;
             unguarded::ExecDropSingleTupleTableSlot(slot);
             // Advance the command counter, so that the next lookup sees the new row.
             unguarded::CommandCounterIncrement();
-            won.then_some(place)
+            won.then_some(tid)
         })
     }
 }
@@ -131,24 +131,24 @@ unsafe fn row(
         let slot =
             unguarded::MakeSingleTupleTableSlot(descriptor, &raw const pg_sys::TTSOpsVirtual);
         if from.is_null() {
-            for place in 0..count as usize {
-                *(*slot).tts_isnull.add(place) = true;
-                *(*slot).tts_values.add(place) = Datum::null();
+            for index in 0..count as usize {
+                *(*slot).tts_isnull.add(index) = true;
+                *(*slot).tts_values.add(index) = Datum::null();
             }
         } else {
             if i32::from((*from).tts_nvalid) < count {
                 unguarded::slot_getsomeattrs_int(from, count);
             }
-            for place in 0..count as usize {
-                *(*slot).tts_isnull.add(place) = *(*from).tts_isnull.add(place);
-                *(*slot).tts_values.add(place) = *(*from).tts_values.add(place);
+            for index in 0..count as usize {
+                *(*slot).tts_isnull.add(index) = *(*from).tts_isnull.add(index);
+                *(*slot).tts_values.add(index) = *(*from).tts_values.add(index);
             }
         }
         for (number, value) in columns {
-            let place = *number as usize - 1;
+            let index = *number as usize - 1;
             let datum = values::datum(*value);
-            *(*slot).tts_isnull.add(place) = datum.is_none();
-            *(*slot).tts_values.add(place) = datum.unwrap_or(Datum::null());
+            *(*slot).tts_isnull.add(index) = datum.is_none();
+            *(*slot).tts_values.add(index) = datum.unwrap_or(Datum::null());
         }
         (*slot).tts_tableOid = (*table).rd_id;
         unguarded::ExecStoreVirtualTuple(slot)

@@ -175,7 +175,7 @@ impl<'a> Store<'a> {
         let kinds = Self::attempt_types();
         locks::without_index_locks(relation.oid, || {
             let (mut locked, mut tried) = (Vec::new(), HashSet::new());
-            let mut limit = stale.most;
+            let mut limit = stale.max_rows;
             loop {
                 // List more candidates than needed, because concurrent transactions may have locked the first ones.
                 limit = limit.saturating_mul(4);
@@ -193,7 +193,7 @@ impl<'a> Store<'a> {
                     {
                         allocator::push(&mut locked, (identity, self.read_attempt(&row)?));
                     }
-                    if locked.len() as i64 == stale.most {
+                    if locked.len() as i64 == stale.max_rows {
                         return Ok(locked);
                     }
                 }

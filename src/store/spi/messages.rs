@@ -50,8 +50,8 @@ impl<'a> Store<'a> {
             .iter()
             .map(|new| record::request_columns(layout.table, &new.request));
         let columns = allocator::collect(columns);
-        let list = |place: usize| {
-            let json = |row: &Vec<Value<'a>>| json(row.get(place).copied());
+        let list = |index: usize| {
+            let json = |row: &Vec<Value<'a>>| json(row.get(index).copied());
             Value::Jsons(arrays::jsons(self.memory, columns.iter().map(json)))
         };
         let mut arguments = vec![

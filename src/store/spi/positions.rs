@@ -33,7 +33,7 @@ impl<'a> Store<'a> {
     }
 
     /// If another transaction is advancing the stream's position, waits for it, at most until the deadline.
-    pub fn wait_for_mover(&self, stream: Stream<'a>, deadline: Deadline) -> Result<WaitResult> {
+    pub fn wait_for_advance(&self, stream: Stream<'a>, deadline: Deadline) -> Result<WaitResult> {
         let relation = self.installation.positions()?;
         let holder = probe::holder(relation.oid, POSITIONS.key, &key(stream));
         Ok(match self.wait_for(holder, Operation::Accept, deadline) {

@@ -76,10 +76,12 @@ impl<'a> Store<'a> {
         locks::while_unchanged(contracts.oid, || {
             // If the extension was dropped concurrently, fail with 40001. The purge's SQL functions would otherwise
             // fail with an internal error about an OID.
-            if !self.installation.is_still(contracts) {
+            if !self.installation.still_resolves(contracts) {
                 return Err(Error::Serialization);
             }
-            roles::as_owner(contracts.owner, || setting::with_own(&SETTINGS, step))
+            roles::as_owner(contracts.owner, || {
+                setting::with_set_clause(&SETTINGS, step)
+            })
         })
     }
 
@@ -90,6 +92,8 @@ impl<'a> Store<'a> {
             .map(drop)
     }
 
+    /// Purges one batch of one table, and saves the progress. Returns the number of purged records, or `None` if every
+    /// table has finished this round or is claimed by another purge.
     fn purge_as_owner(&self, max_rows: i32, round: i64) -> Result<Option<i64>> {
         let Some(mut claimed) = self.claim(round)? else {
             let busy =
@@ -199,6 +203,7 @@ impl<'a> Store<'a> {
         Ok(())
     }
 
+    /// Locks the progress row of a table that this round has not finished, and returns it with the table's description.
     fn claim(&self, round: i64) -> Result<Option<Claimed>> {
         let row = self.on_progress(OnPurge::Claim, &[Value::Bigint(round)], &CLAIMED)?;
         let [Value::Bigint(relation), Value::Bigint(state_table), ref parts @ .., Value::Bigint(next_block), Value::Int(next_item), Value::Bigint(blocks_total), Value::Bigint(blocks_passed), Value::Bigint(records_purged), started_at] =

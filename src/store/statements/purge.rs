@@ -219,7 +219,7 @@ pub fn step(table: &Purged, schema: &str, features: Features) -> Statement {
     };
     let cutoff = features.late.cutoff(&schema, "c.expired_before");
     let (late_transactions, late_commit) = features.late.commits(&schema);
-    let most_candidates = format!("GREATEST($3, {MIN_CANDIDATES})");
+    let max_candidates = format!("GREATEST($3, {MIN_CANDIDATES})");
     let fate = format!(
         "{schema}.idempotency_fate(c.state, c.completed_at, c.expired_before, c.forgotten_before)"
     );
@@ -238,7 +238,7 @@ pub fn step(table: &Purged, schema: &str, features: Features) -> Statement {
         Some(_) => String::new(),
         None => format!(
             ", history AS (DELETE FROM {schema}.{} AS h USING ONLY {relation} AS r \
-             WHERE r.ctid OPERATOR(pg_catalog.=) ANY (ARRAY(SELECT l.place FROM unchanged AS l)) \
+             WHERE r.ctid OPERATOR(pg_catalog.=) ANY (ARRAY(SELECT l.tid FROM unchanged AS l)) \
              AND h.scope OPERATOR(pg_catalog.=) r.scope \
              AND h.operation OPERATOR(pg_catalog.=) r.operation \
              AND h.request_key OPERATOR(pg_catalog.=) r.request_key)",
@@ -263,7 +263,7 @@ pub fn step(table: &Purged, schema: &str, features: Features) -> Statement {
          ), candidate AS MATERIALIZED (\
            SELECT c.*, CASE WHEN c.stored_at IS NOT NULL AND EXISTS (SELECT FROM {schema}.{LATE}) \
                             THEN c.writer::pg_catalog.text::pg_catalog.int8 END AS id \
-             FROM (SELECT r.ctid AS place, r.xmin AS writer, s.state, t.cutoff, t.expired_before, t.forgotten_before, \
+             FROM (SELECT r.ctid AS tid, r.xmin AS writer, s.state, t.cutoff, t.expired_before, t.forgotten_before, \
                           CASE WHEN s.state OPERATOR(pg_catalog.<>) 'gone' THEN r.{completed_at} END AS stored_at, \
                           GREATEST(r.{completed_at}, CASE WHEN s.state OPERATOR(pg_catalog.<>) 'gone' \
                                                           THEN {committed_at} END) AS completed_at \
@@ -279,39 +279,39 @@ pub fn step(table: &Purged, schema: &str, features: Features) -> Statement {
                     CROSS JOIN LATERAL (SELECT {state}) AS s (state) \
                     WHERE EXISTS (SELECT FROM terms) OFFSET 0) AS c \
             WHERE (c.stored_at OPERATOR(pg_catalog.>=) c.cutoff) IS NOT TRUE AND {fate} IS NOT NULL \
-            LIMIT {most_candidates}\
+            LIMIT {max_candidates}\
          ), {late_transactions}, due AS MATERIALIZED (\
-           SELECT c.place, c.completed_at, c.forgotten_before, {fate} AS fate \
-             FROM (SELECT c.place, c.state, c.expired_before, c.forgotten_before, \
+           SELECT c.tid, c.completed_at, c.forgotten_before, {fate} AS fate \
+             FROM (SELECT c.tid, c.state, c.expired_before, c.forgotten_before, \
                           GREATEST(c.completed_at, CASE WHEN c.id IS NOT NULL THEN {late_commit} END) AS completed_at \
                      FROM candidate AS c OFFSET 0) AS c \
             WHERE {fate} IS NOT NULL LIMIT $3\
          ), locked AS MATERIALIZED (\
-           SELECT d.place, d.completed_at, r.ctid AS locked_place, \
+           SELECT d.tid, d.completed_at, r.ctid AS locked_tid, \
                   CASE WHEN d.fate OPERATOR(pg_catalog.=) 'gone' AND d.forgotten_before IS NULL AND {has_verdict} \
                        THEN 'deleted' ELSE d.fate END AS fate \
              FROM due AS d \
-             JOIN ONLY {relation} AS r ON r.ctid OPERATOR(pg_catalog.=) d.place \
+             JOIN ONLY {relation} AS r ON r.ctid OPERATOR(pg_catalog.=) d.tid \
             WHERE {schema}.idempotency_offer_processor() FOR UPDATE OF r SKIP LOCKED\
          ), unchanged AS MATERIALIZED (\
-           SELECT l.* FROM locked AS l WHERE l.place OPERATOR(pg_catalog.=) l.locked_place\
+           SELECT l.* FROM locked AS l WHERE l.tid OPERATOR(pg_catalog.=) l.locked_tid\
          ), deleted AS (\
            DELETE FROM ONLY {relation} AS r WHERE r.ctid OPERATOR(pg_catalog.=) ANY (ARRAY(\
-                  SELECT u.place FROM unchanged AS u WHERE u.fate OPERATOR(pg_catalog.=) 'deleted')) \
+                  SELECT u.tid FROM unchanged AS u WHERE u.fate OPERATOR(pg_catalog.=) 'deleted')) \
            RETURNING {schema}.idempotency_offer_processor()\
          ), marked AS (\
            UPDATE ONLY {relation} AS r SET {mark_gone}, {completed_at} = u.completed_at FROM unchanged AS u \
-            WHERE u.fate OPERATOR(pg_catalog.=) 'gone' AND r.ctid OPERATOR(pg_catalog.=) u.place \
+            WHERE u.fate OPERATOR(pg_catalog.=) 'gone' AND r.ctid OPERATOR(pg_catalog.=) u.tid \
            RETURNING r.tableoid, r.ctid, {schema}.idempotency_offer_processor()\
          ){history} \
          SELECT (SELECT pg_catalog.count(*) FROM deleted) OPERATOR(pg_catalog.+) \
-                (SELECT pg_catalog.count(*) FROM marked), d.place[1], d.place[2], \
+                (SELECT pg_catalog.count(*) FROM marked), d.parts[1], d.parts[2], \
                 (SELECT pg_catalog.count(*) FROM terms) \
            FROM pg_catalog.btrim(COALESCE(\
-                  (SELECT pg_catalog.max(d.place) FROM due AS d HAVING pg_catalog.count(*) OPERATOR(pg_catalog.=) $3), \
-                  (SELECT pg_catalog.max(c.place) FROM candidate AS c \
-                   HAVING pg_catalog.count(*) OPERATOR(pg_catalog.=) {most_candidates}))::pg_catalog.text, '()') AS last, \
-                CAST(pg_catalog.string_to_array(last, ',') AS pg_catalog.int8[]) AS d (place){drop_summaries}"
+                  (SELECT pg_catalog.max(d.tid) FROM due AS d HAVING pg_catalog.count(*) OPERATOR(pg_catalog.=) $3), \
+                  (SELECT pg_catalog.max(c.tid) FROM candidate AS c \
+                   HAVING pg_catalog.count(*) OPERATOR(pg_catalog.=) {max_candidates}))::pg_catalog.text, '()') AS last, \
+                CAST(pg_catalog.string_to_array(last, ',') AS pg_catalog.int8[]) AS d (parts){drop_summaries}"
     );
     Statement {
         text,
