@@ -126,6 +126,7 @@ COMMENT ON FUNCTION @extschema@.import_requests(text, text, int4, text) IS
 
 -- commit_error is the message of a COMMIT that the procedure tried inside an exception block, where it always fails. If
 -- the procedure cannot commit at all, that message equals the one that COMMIT raises in this function, in any language.
+-- The wording "Reason: NAME." in DETAIL is frozen, because released client packages parse it.
 CREATE FUNCTION @extschema@.idempotency_import_require_commit(commit_error text) RETURNS void
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp

@@ -70,6 +70,7 @@ DROP FUNCTION @extschema@.idempotency_require_room();
 -- Another role may be able to overload these functions, so every call passes all arguments with exactly the declared
 -- types. A literal needs a cast even to text. See scripts/generate/calls.py.
 
+-- The wording "Reason: NAME." in DETAIL is frozen, because released client packages parse it.
 CREATE FUNCTION @extschema@.idempotency_raise(
     code text,
     problem text,
@@ -139,21 +140,22 @@ COMMENT ON FUNCTION @extschema@.idempotency_invalidate_cache() IS
     'Internal: trigger by which every session reads grants and contracts again at its next call';
 
 -- Some tables hold rows that are specific to each server. A publication FOR ALL TABLES includes these tables, and the
--- replicated rows would conflict with the local ones and stop the subscription.
+-- replicated rows would conflict with the local ones and stop the subscription. This trigger therefore skips
+-- them. With an argument, it lets a replicated row into an empty table.
 CREATE FUNCTION @extschema@.idempotency_keep_local() RETURNS trigger
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $function$
 DECLARE
-    is_kept pg_catalog.bool := true;
+    skips_row pg_catalog.bool := true;
 BEGIN
     -- Skip only the rows of a subscription worker. A user's session can also set session_replication_role to replica.
     IF EXISTS (SELECT FROM pg_catalog.pg_stat_get_subscription(NULL) AS s
                 WHERE s.pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid()) THEN
         IF TG_NARGS OPERATOR(pg_catalog.>) 0 THEN
-            EXECUTE pg_catalog.format('SELECT EXISTS (SELECT FROM %s)', TG_RELID::pg_catalog.regclass) INTO is_kept;
+            EXECUTE pg_catalog.format('SELECT EXISTS (SELECT FROM %s)', TG_RELID::pg_catalog.regclass) INTO skips_row;
         END IF;
-        IF is_kept THEN
+        IF skips_row THEN
             RETURN NULL;
         END IF;
     END IF;

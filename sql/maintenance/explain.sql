@@ -29,149 +29,173 @@ CREATE FUNCTION @extschema@.explain_request(
 LANGUAGE sql VOLATILE PARALLEL UNSAFE ROWS 3
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    SELECT t.line
-      FROM @extschema@.idempotency_look(scope, operation, request_key) AS l
-      -- The session or prepared transaction that holds the key.
-      LEFT JOIN LATERAL (
-               SELECT k.pid, p.gid,
-                      (SELECT count(*) FROM pg_locks AS w
-                        WHERE w.locktype = 'transactionid' AND NOT w.granted
-                          AND w.transactionid = k.transactionid) AS waiting
-                 FROM pg_locks AS k
-                 LEFT JOIN pg_prepared_xacts AS p ON k.pid IS NULL
-                  AND EXISTS (SELECT FROM pg_locks AS t
-                               WHERE t.virtualtransaction = k.virtualtransaction
-                                 AND t.transactionid = p.transaction AND t.pid IS NULL)
-                WHERE k.locktype = 'transactionid' AND k.granted
-                  AND k.transactionid::text = l.holder::text
-                LIMIT 1) AS h ON true
-      -- The root of the chain of sessions that block the key's holder. pg_blocking_pids() reports a prepared
-      -- transaction as 0.
-      LEFT JOIN LATERAL (
-               WITH RECURSIVE blocker (pid) AS (
-                   SELECT h.pid
-                    UNION
-                   SELECT n.pid FROM blocker AS b CROSS JOIN LATERAL unnest(pg_blocking_pids(b.pid)) AS n (pid)
-               )
-               SELECT CASE WHEN b.pid <> 0 THEN b.pid END AS pid,
-                      CASE WHEN b.pid = 0
-                           THEN (SELECT p.gid
-                                   FROM blocker AS o
-                                   JOIN pg_locks AS w ON w.pid = o.pid AND NOT w.granted
-                                   JOIN pg_locks AS g ON g.pid IS NULL AND g.granted
-                                    AND ROW(g.locktype, g.database, g.relation, g.page, g.tuple,
-                                            g.transactionid, g.classid, g.objid, g.objsubid)::text =
-                                        ROW(w.locktype, w.database, w.relation, w.page, w.tuple,
-                                            w.transactionid, w.classid, w.objid, w.objsubid)::text
-                                   JOIN pg_locks AS t ON t.virtualtransaction = g.virtualtransaction AND t.pid IS NULL
-                                   JOIN pg_prepared_xacts AS p ON p.transaction = t.transactionid
-                                  LIMIT 1) END AS gid
-                 FROM blocker AS b
-                WHERE b.pid <> h.pid AND cardinality(pg_blocking_pids(b.pid)) = 0
-                ORDER BY b.pid
-                LIMIT 1) AS b ON h.pid IS NOT NULL
-     CROSS JOIN LATERAL (
-               SELECT max(d.who) FILTER (WHERE v.is_holder) AS holder,
-                      max(d.who) FILTER (WHERE NOT v.is_holder) AS blocker
-                 FROM (VALUES (true, h.pid, h.gid), (false, b.pid, b.gid)) AS v (is_holder, pid, gid)
-                 LEFT JOIN pg_stat_activity AS a ON a.pid = v.pid
-                 LEFT JOIN pg_prepared_xacts AS p ON p.gid = v.gid
-                CROSS JOIN LATERAL (SELECT CASE WHEN v.pid IS NOT NULL
-                      THEN format('Session %s (%s)', v.pid,
-                               concat_ws(', ', 'role ' || a.usename,
-                                   'application ' || CASE WHEN a.application_name <> '' THEN a.application_name END,
-                                   a.state || ' for ' ||
-                                       date_trunc('second', clock_timestamp() - a.state_change)::text,
-                                   'wait event ' || a.wait_event))
-                      WHEN v.gid IS NOT NULL THEN format('Prepared transaction %L (role %s)', v.gid, p.owner) END)
-                AS d (who)) AS s
-     CROSS JOIN LATERAL (
-               SELECT l.state = 'pending' AND l.lease_until <= clock_timestamp() AND l.lease_until <> '-infinity'
-           ) AS u (is_stale)
-     -- Access read includes this view, but not needs_reconciliation().
-     CROSS JOIN LATERAL (
-               SELECT NOT EXISTS (SELECT FROM @extschema@.idempotency_operations AS o
-                                   WHERE o.operation = explain_request.operation AND NOT o.reconcile)
-           ) AS c (is_reconciled)
-     CROSS JOIN LATERAL (VALUES
+    WITH lookup AS MATERIALIZED (
+        -- Always one row. state is NULL if no record is visible. holder is the ID of the uncommitted transaction that
+        -- holds the key, or the negated ID of the Citus node on which that transaction runs.
+        SELECT l.*,
+               l.state = 'pending' AND l.lease_until <= clock_timestamp() AND l.lease_until <> '-infinity' AS is_stale,
+               -- The access level "read" includes this view, but not needs_reconciliation().
+               NOT EXISTS (SELECT FROM @extschema@.idempotency_operations AS o
+                            WHERE o.operation = explain_request.operation AND NOT o.reconcile) AS is_reconciled
+          FROM @extschema@.idempotency_look(scope, operation, request_key) AS l
+    ), key_holder AS (
+        -- The session or prepared transaction that holds the key, and the number of sessions that wait for it.
+        SELECT k.pid, p.gid,
+               (SELECT count(*) FROM pg_locks AS w
+                 WHERE w.locktype = 'transactionid' AND NOT w.granted AND w.transactionid = k.transactionid) AS waiting
+          FROM pg_locks AS k
+          LEFT JOIN pg_prepared_xacts AS p ON k.pid IS NULL
+           AND EXISTS (SELECT FROM pg_locks AS t
+                        WHERE t.virtualtransaction = k.virtualtransaction
+                          AND t.transactionid = p.transaction AND t.pid IS NULL)
+         WHERE k.locktype = 'transactionid' AND k.granted
+           AND k.transactionid::text = (SELECT l.holder::text FROM lookup AS l)
+           -- This condition is evaluated first, so that the locks are read after the lookup.
+           AND (SELECT l.holder > 0 FROM lookup AS l)
+         LIMIT 1
+    ), wait_chain AS (
+        -- The holder and all sessions that block it, also indirectly. A prepared transaction appears as pid 0.
+        WITH RECURSIVE chain (pid) AS (
+            SELECT h.pid FROM key_holder AS h
+             UNION
+            SELECT n.pid FROM chain AS c CROSS JOIN LATERAL unnest(pg_blocking_pids(c.pid)) AS n (pid)
+        )
+        SELECT c.pid FROM chain AS c
+    ), prepared_blocker AS (
+        -- A prepared transaction that holds a lock for which one of those sessions waits.
+        SELECT p.gid
+          FROM wait_chain AS c
+          JOIN pg_locks AS w ON w.pid = c.pid AND NOT w.granted
+          JOIN pg_locks AS g ON g.pid IS NULL AND g.granted
+           AND ROW(g.locktype, g.database, g.relation, g.page, g.tuple,
+                   g.transactionid, g.classid, g.objid, g.objsubid)::text =
+               ROW(w.locktype, w.database, w.relation, w.page, w.tuple,
+                   w.transactionid, w.classid, w.objid, w.objsubid)::text
+          JOIN pg_locks AS t ON t.virtualtransaction = g.virtualtransaction AND t.pid IS NULL
+          JOIN pg_prepared_xacts AS p ON p.transaction = t.transactionid
+         LIMIT 1
+    ), root_blocker AS (
+        -- The member of the chain that is not itself blocked. There is no row if that is the holder.
+        SELECT CASE WHEN c.pid <> 0 THEN c.pid END AS pid,
+               CASE WHEN c.pid = 0 THEN (SELECT p.gid FROM prepared_blocker AS p) END AS gid
+          FROM wait_chain AS c, key_holder AS h
+         WHERE c.pid <> h.pid AND cardinality(pg_blocking_pids(c.pid)) = 0
+         ORDER BY c.pid
+         LIMIT 1
+    ), descriptions AS (
+        -- The holder and the root blocker in words. Each is NULL if there is none.
+        SELECT max(d.description) FILTER (WHERE v.is_holder) AS holder,
+               max(d.description) FILTER (WHERE NOT v.is_holder) AS blocker
+          FROM (SELECT true, h.pid, h.gid FROM key_holder AS h
+                 UNION ALL
+                SELECT false, b.pid, b.gid FROM root_blocker AS b) AS v (is_holder, pid, gid)
+          LEFT JOIN pg_stat_activity AS a ON a.pid = v.pid
+          LEFT JOIN pg_prepared_xacts AS p ON p.gid = v.gid
+         CROSS JOIN LATERAL (SELECT CASE
+               WHEN v.pid IS NOT NULL THEN format('Session %s (%s)', v.pid,
+                   concat_ws(', ', 'role ' || a.usename,
+                       'application ' || CASE WHEN a.application_name <> '' THEN a.application_name END,
+                       a.state || ' for ' || date_trunc('second', clock_timestamp() - a.state_change)::text,
+                       'wait event ' || a.wait_event))
+               WHEN v.gid IS NOT NULL THEN format('Prepared transaction %L (role %s)', v.gid, p.owner)
+               END) AS d (description)
+    ), state_lines AS (
+        -- What happened to the key. Each row has a line's position, the condition for showing it, and its text.
+        SELECT t.* FROM lookup AS l CROSS JOIN LATERAL (VALUES
         (1, l.state IS NULL AND l.holder IS NULL,
             'There is no record: the key is new, its record was purged without a tombstone, '
             'or the transaction that used it was rolled back. A call with it is performed.'),
-        (1, l.state IS NULL AND l.holder IS NULL AND pg_is_in_recovery(),
+        (2, l.state IS NULL AND l.holder IS NULL AND pg_is_in_recovery(),
             'This server is a standby: recent transactions of its primary may not be replicated yet.'),
-        (1, l.state = 'completed',
+        (3, l.state = 'completed',
             format(CASE WHEN operation = ANY (ARRAY['consume:v1', 'accept:v1'])
                         THEN 'Applied at %s%s. A redelivery changes nothing, %s.'
                         ELSE 'Completed at %s%s. Retries get the stored response, %s.' END, l.completed_at,
                 ', with status ' || l.http_status::text,
                 COALESCE('at least until ' || l.expires_at::text, 'indefinitely'))),
-        (1, l.state = 'refused',
+        (4, l.state = 'refused',
             format('Refused at %s, with status %s%s. Retries get the same refusal, %s.', l.completed_at, l.http_status,
                 ' and SQLSTATE ' || l.sqlstate,
                 COALESCE('at least until ' || l.expires_at::text, 'indefinitely'))),
-        (1, l.state = 'abandoned',
+        (5, l.state = 'abandoned',
             format('Abandoned at %s: nothing was performed, and calls with the key are rejected.',
                 COALESCE(l.completed_at, l.created_at))),
-        (1, l.state = 'gone',
+        (6, l.state = 'gone',
             'Only a tombstone is left, because the record was purged or erased: '
             'whether the request was performed or abandoned is no longer known. A retry is rejected.'),
-        (1, l.state = 'pending' AND l.attempt IS NULL,
+        (7, l.state = 'pending' AND l.attempt IS NULL,
             'The current transaction has reserved the key and not finished the request. '
             'If it has not, the record was modified outside the extension: see verify_idempotency().'),
-        (1, l.state = 'pending' AND l.attempt IS NOT NULL AND l.lease_until IS NULL,
+        (8, l.state = 'pending' AND l.attempt IS NOT NULL AND l.lease_until IS NULL,
             format('Attempt %s has no lease, and cannot be continued. '
                    'The record was modified outside the extension: see verify_idempotency().', l.attempt)),
-        (1, l.state = 'pending' AND l.lease_until > clock_timestamp(),
+        (9, l.state = 'pending' AND l.lease_until > clock_timestamp(),
             format('Attempt %s is in progress: its lease expires at %s. Until then other callers have to wait.',
                 l.attempt, l.lease_until)),
         -- Refer to idempotency_attention instead of reading it, which would lock all record tables.
-        (1, l.state = 'pending' AND l.lease_until = '-infinity',
+        (10, l.state = 'pending' AND l.lease_until = '-infinity',
             format('Attempt %s was released. If idempotency_attention lists it, '
                    'the provider may already have been called, and it is treated like an expired lease. '
                    'Otherwise the next caller takes it over.', l.attempt)),
-        (1, u.is_stale,
+        (11, l.is_stale,
             format('The lease of attempt %s expired at %s. %s', l.attempt, l.lease_until,
                 CASE WHEN l.repeatable THEN 'The operation is repeatable: '
                                             'the next caller takes it over, unless repeatable_for has passed.'
                      ELSE 'The operation is not repeatable: the next call sets its state to unknown.' END)),
-        (1, l.state = 'unknown',
+        (12, l.state = 'unknown',
             format('The outcome of attempt %s is unknown: the provider may have been called. '
                    'Retries are rejected until it is reconciled%s.', l.attempt,
-                   CASE WHEN NOT c.is_reconciled THEN ' or purged' END)),
-        (2, (l.state = 'unknown' OR u.is_stale) AND NOT c.is_reconciled,
+                   CASE WHEN NOT l.is_reconciled THEN ' or purged' END))
+        ) AS t (n, applies, line)
+    ), recovery_lines AS (
+        -- What to do about an attempt whose outcome is unknown or whose lease has expired.
+        SELECT t.* FROM lookup AS l CROSS JOIN LATERAL (VALUES
+        (13, (l.state = 'unknown' OR l.is_stale) AND NOT l.is_reconciled,
             'The operation has the setting "reconcile": false, so the key needs no verdict. '
             'It is purged when the retention has passed since the end of its lease.'),
-        (2, l.state = 'unknown' AND c.is_reconciled,
+        (14, l.state = 'unknown' AND l.is_reconciled,
             concat('Next: ', @extschema@.idempotency_next_statement('unknown'::text, scope, operation, request_key))),
-        (2, u.is_stale AND c.is_reconciled,
-            concat('Next: ', @extschema@.idempotency_next_statement('stale'::text, scope, operation, request_key))),
-        (3, s.holder IS NOT NULL,
+        (15, l.is_stale AND l.is_reconciled,
+            concat('Next: ', @extschema@.idempotency_next_statement('stale'::text, scope, operation, request_key)))
+        ) AS t (n, applies, line)
+    ), holder_lines AS (
+        -- Which transaction holds the key, and how to end it or the transaction that blocks it.
+        SELECT t.*
+          FROM lookup AS l
+          LEFT JOIN key_holder AS h ON true
+          LEFT JOIN root_blocker AS b ON true
+         CROSS JOIN descriptions AS s
+         CROSS JOIN LATERAL (VALUES
+        (16, s.holder IS NOT NULL,
             CASE WHEN l.state IS NULL
                  THEN format('%s holds the key%s, and has not committed. Calls with the key wait for it%s.', s.holder,
                           ' since ' || l.held_since::text,
                           CASE WHEN h.waiting > 0 THEN format(': %s now', h.waiting) END)
                  ELSE format('%s is changing or deleting this record, and has not committed.', s.holder) END),
-        (3, l.holder < 0,
+        (17, l.holder < 0,
             format('A transaction on Citus node %s holds the key and has not committed. '
                    'Call explain_request() on that node to identify it.', -l.holder)),
-        (3, l.holder > 0 AND s.holder IS NULL,
+        (18, l.holder > 0 AND s.holder IS NULL,
             CASE WHEN pg_is_in_recovery() THEN 'A transaction of the primary holds the key, and has not committed.'
                  ELSE 'The transaction that held the key has just ended: call explain_request() again.' END),
-        (4, s.blocker IS NOT NULL,
+        (19, s.blocker IS NOT NULL,
             format('That session is itself blocked. The root blocker is: %s.', s.blocker)),
-        (5, COALESCE(b.pid, h.pid) IS NOT NULL AND b.gid IS NULL,
+        (20, COALESCE(b.pid, h.pid) IS NOT NULL AND b.gid IS NULL,
             format('To end that session and roll back its transaction: SELECT pg_terminate_backend(%s);',
                 COALESCE(b.pid, h.pid))),
         -- Other parts of the distributed transaction may have committed, and only the node that began it knows whether
         -- they did.
-        (5, COALESCE(b.gid, h.gid) ~ '^citus(_[0-9]+){4}$',
+        (21, COALESCE(b.gid, h.gid) ~ '^citus(_[0-9]+){4}$',
             'It belongs to Citus, so never end it manually. Next, as a superuser: '
             'SELECT run_command_on_all_nodes(''SELECT recover_prepared_transactions()'');'),
-        (5, COALESCE(b.gid, h.gid) !~ '^citus(_[0-9]+){4}$',
+        (22, COALESCE(b.gid, h.gid) !~ '^citus(_[0-9]+){4}$',
             format('Next, unless its transaction manager is going to commit it: ROLLBACK PREPARED %L;',
                 COALESCE(b.gid, h.gid)))
-           ) AS t (n, is_so, line)
-     WHERE t.is_so
+        ) AS t (n, applies, line)
+    )
+    SELECT t.line
+      FROM (TABLE state_lines UNION ALL TABLE recovery_lines UNION ALL TABLE holder_lines) AS t
+     WHERE t.applies
      ORDER BY t.n;
 END;
 COMMENT ON FUNCTION @extschema@.explain_request(text, text, text) IS

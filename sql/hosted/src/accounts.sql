@@ -1,5 +1,6 @@
 -- Debits and credits of accounts.
 
+-- Raises the foreign key violation that an insert into table_name would raise for a missing account.
 CREATE FUNCTION @extschema@.idempotency_no_account(table_name text, account_id int8) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -10,6 +11,9 @@ BEGIN
         DETAIL = format('Key (account_id)=(%s) is not present in table "account".', account_id);
 END $$;
 
+-- Debits an account once per key, or returns the stored response. If a concurrent call inserts the key first, the loop
+-- reads its record with a new snapshot. While the balance changes, the key is listed as a running effect, so that a
+-- trigger on account cannot replay the unfinished debit.
 CREATE FUNCTION @extschema@.idempotency_debit(
     account_id int8, request_key text, amount int8, OUT response jsonb, OUT replayed bool, OUT created_at timestamptz
 )

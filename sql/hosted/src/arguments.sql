@@ -74,6 +74,7 @@ LANGUAGE sql
 RETURN @extschema@.idempotency_check_name('request_key', request_key,
                                           COALESCE((contract).max_key_bytes, @default_key_bytes@));
 
+-- Validates the scope, operation and key of a call that may refer to an existing record.
 CREATE FUNCTION @extschema@.idempotency_check_identity(
     scope text, operation text, request_key text, contract @extschema@.operation_contract,
     allows_built_in bool DEFAULT false
@@ -140,6 +141,8 @@ RETURN octet_length(request_key) <= COALESCE(max_key_bytes, @default_key_bytes@)
    AND @extschema@.idempotency_is_small(request, max_request_bytes)
    AND current_setting('idempotency.unknown_operations', true) IS NULL;
 
+-- Applies the checks that only a new key must pass. A retry skips them, because the contract may have become stricter
+-- since the first call.
 CREATE FUNCTION @extschema@.idempotency_check_first_call(
     operation text, request_key text, request jsonb, contract @extschema@.operation_contract
 ) RETURNS void

@@ -82,7 +82,7 @@ LANGUAGE plpgsql COST 1000 @as_owner@ AS $$
 DECLARE
     contract @extschema@.operation_contract;
     r @extschema@.idempotency_record;
-    bound integer;
+    wait_ms integer;
     would_change boolean;
     is_locked boolean := false;
     has_waited boolean;
@@ -98,7 +98,7 @@ BEGIN
         PERFORM idempotency_check_identity(scope, operation, request_key, contract),
                 idempotency_require('request', request), idempotency_check_lease(lease);
     END IF;
-    bound := idempotency_bound(wait_timeout, contract.wait_timeout);
+    wait_ms := idempotency_bound(wait_timeout, contract.wait_timeout);
     FOR round IN 1..100 LOOP
         SELECT * INTO r FROM idempotency_record AS i
          WHERE i.scope = scope AND i.operation = operation AND i.request_key = request_key;
@@ -109,10 +109,10 @@ BEGIN
             END IF;
             -- Get the provider key before the insert, because waiting for the secret while holding a key could
             -- deadlock.
-            provider_key := idempotency_provider_key(bound, scope, operation, request_key);
+            provider_key := idempotency_provider_key(wait_ms, scope, operation, request_key);
             new_token := COALESCE(token, gen_random_uuid());
             lease_until := idempotency_lease_end(lease, contract.lease);
-            created_at := idempotency_insert(bound, scope, operation, request_key, request,
+            created_at := idempotency_insert(wait_ms, scope, operation, request_key, request,
                 lease_until => lease_until, token => new_token, provider_key => provider_key);
             CONTINUE WHEN created_at IS NULL;
             IF token IS NOT NULL THEN
@@ -151,7 +151,7 @@ BEGIN
         IF r.state IN ('pending', 'unknown') AND NOT is_locked AND (would_change OR has_waited IS NULL AND EXISTS (
                SELECT FROM idempotency_record AS i
                 WHERE i.scope = scope AND i.operation = operation AND i.request_key = request_key AND i.xmax <> 0)) THEN
-            is_locked := idempotency_lock_attempt(current_setting('lock_timeout'), bound, r, would_change);
+            is_locked := idempotency_lock_attempt(current_setting('lock_timeout'), wait_ms, r, would_change);
             has_waited := true;
             CONTINUE WHEN is_locked IS NOT NULL;
         END IF;
@@ -161,11 +161,12 @@ BEGIN
                                               false, NULL, false);
         ELSIF r.token = token THEN
             -- The current worker is retrying a call whose result it did not receive.
-            r.provider_key := COALESCE(r.provider_key, idempotency_provider_key(bound, scope, operation, request_key));
+            r.provider_key := COALESCE(r.provider_key,
+                                       idempotency_provider_key(wait_ms, scope, operation, request_key));
             r.lease_until := idempotency_lease_end(lease, contract.lease);
             PERFORM idempotency_store_attempt(r), idempotency_commit_synchronously();
         ELSE
-            r := idempotency_take_over(r, contract, lease, token, bound);
+            r := idempotency_take_over(r, contract, lease, token, wait_ms);
         END IF;
         RETURN CASE r.state WHEN 'pending' THEN idempotency_owner_result(r, 'acquired')
                             ELSE idempotency_attempt_result(r, r.state, false, NULL, false) END;

@@ -120,6 +120,7 @@ BEGIN
     RETURN r;
 END $$;
 
+-- Stores the result of the worker that holds token. state is completed or refused.
 CREATE FUNCTION @extschema@.idempotency_finish_attempt(
     scope text, operation text, request_key text, token uuid, state text, response jsonb, http_status int4
 ) RETURNS @extschema@.idempotency_attempt
@@ -127,7 +128,7 @@ LANGUAGE plpgsql AS $$
 #variable_conflict use_variable
 DECLARE
     contract @extschema@.operation_contract := idempotency_owner_contract(scope, operation, request_key, token);
-    bound int4 := idempotency_bound(NULL, contract.wait_timeout);
+    wait_ms int4 := idempotency_bound(NULL, contract.wait_timeout);
     r @extschema@.idempotency_record;
 BEGIN
     IF response IS NULL OR NOT idempotency_is_status(http_status) THEN
@@ -135,7 +136,7 @@ BEGIN
     END IF;
     -- Wait for at least a second: a polling retry locks the row briefly, which must not keep the worker from storing
     -- the result.
-    r := idempotency_locked_attempt(int4larger(bound, 1000), scope, operation, request_key, token);
+    r := idempotency_locked_attempt(int4larger(wait_ms, 1000), scope, operation, request_key, token);
     IF r.token IS DISTINCT FROM token THEN
         PERFORM idempotency_key_error(scope, operation, request_key, 'stale_token');
     END IF;
@@ -186,6 +187,8 @@ BEGIN
     RETURN idempotency_owner_result(r, 'unknown');
 END $$;
 
+-- Gives up the token and the lease, and records event in the history. A lease of -infinity marks an attempt as
+-- released. After the event retried, the provider may have acted, so it requires a repeatable operation.
 CREATE FUNCTION @extschema@.idempotency_release_attempt(
     scope text, operation text, request_key text, token uuid, event text, note text
 ) RETURNS @extschema@.idempotency_attempt
@@ -234,7 +237,7 @@ LANGUAGE plpgsql COST 1000 @as_owner@ AS $$
 DECLARE
     contract @extschema@.operation_contract;
     r @extschema@.idempotency_record;
-    bound integer;
+    wait_ms integer;
     state pg_catalog.text;
     is_settled boolean;
     is_reconciled boolean;
@@ -257,8 +260,8 @@ BEGIN
         PERFORM idempotency_error('own_effect');
     END IF;
 
-    bound := idempotency_bound(NULL, contract.wait_timeout);
-    r := idempotency_locked_attempt(bound, scope, operation, request_key, NULL);
+    wait_ms := idempotency_bound(NULL, contract.wait_timeout);
+    r := idempotency_locked_attempt(wait_ms, scope, operation, request_key, NULL);
     state := idempotency_reported_state(r.state, r.lease_until);
     is_settled := state = 'released' AND idempotency_unsettled_from(r) IS NULL;
     SELECT (array_agg(h.token ORDER BY h.happened_at DESC) FILTER (WHERE h.event IN ('begun', 'taken_over')))[1],
@@ -289,7 +292,7 @@ BEGIN
     END IF;
 
     IF new_provider_key OR r.provider_key IS NULL THEN
-        r.provider_key := idempotency_provider_key(bound, scope, operation, request_key, r.provider_key);
+        r.provider_key := idempotency_provider_key(wait_ms, scope, operation, request_key, r.provider_key);
     END IF;
     last_token := r.token;
     r.state := 'pending';

@@ -131,6 +131,7 @@ BEGIN
     PERFORM idempotency_error('serialization');
 END $$;
 
+-- Creates the secret from which provider keys are derived, or returns the one that a concurrent call has created.
 CREATE FUNCTION @extschema@.idempotency_create_secret(caller_timeout text, bound int4) RETURNS uuid
 LANGUAGE plpgsql SET lock_timeout = 0 AS $$
 DECLARE
@@ -152,6 +153,7 @@ EXCEPTION WHEN lock_not_available THEN
     RAISE;
 END $$;
 
+-- Derives the key that an attempt sends to its provider. To get a new one, pass the previous key as replaced.
 CREATE FUNCTION @extschema@.idempotency_provider_key(
     bound int4, scope text, operation text, request_key text, replaced text DEFAULT NULL
 ) RETURNS text
@@ -238,6 +240,8 @@ BEGIN
 END $$;
 
 -- Identifies a run in the setting idempotency_sql.acquired.
+-- Implements run_once(), which passes effect, and run_sql_once(), which passes command. The private SQLSTATE IDM01 only
+-- serves to roll back the subtransaction.
 CREATE FUNCTION @extschema@.idempotency_run(scope text, operation text, request_key text, token uuid) RETURNS text
 LANGUAGE sql STABLE
 RETURN array_to_json(ARRAY[scope, operation, request_key, token::text])::text;

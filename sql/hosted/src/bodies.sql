@@ -131,14 +131,14 @@ BEGIN
                                   WITH ORDINALITY AS e (value, i)),
                      b AS (SELECT key, o.value AS old, g.value AS new,
                                   row_number() OVER (ORDER BY CASE WHEN NOT is_object THEN key::integer END,
-                                                              key COLLATE "C") AS place
+                                                              key COLLATE "C") AS rank
                              FROM o FULL JOIN g USING (key) WHERE o.value IS DISTINCT FROM g.value)
                 SELECT path || '/' || replace(replace(replace(replace(replace(key, '~', '~0'), '/', '~1'),
                                                       E'\n', E'\\n'), E'\t', E'\\t'), E'\r', E'\\r') AS path,
                        b.old, b.new
                   FROM b
                  ORDER BY (b.old IS NOT NULL AND b.new IS NOT NULL), b.new IS NOT NULL,
-                          CASE WHEN b.new IS NULL AND is_object THEN -place ELSE place END
+                          CASE WHEN b.new IS NULL AND is_object THEN -rank ELSE rank END
                  LIMIT @max_differences@
             LOOP
                 IF octet_length(r.path) > @max_path_bytes@ THEN
@@ -162,6 +162,9 @@ BEGIN
     RETURN found[1:@max_differences@];
 END $$;
 
+-- Raises the error for a key that was reused with a different request. The wording is frozen: released client packages
+-- parse "Differing paths: ", the separator, the slash or ellipsis that starts each path, ", and possibly more" and the
+-- final period. src/json/differences.rs has the extension's copy.
 CREATE FUNCTION @extschema@.idempotency_mismatch(paths text[]) RETURNS void
 LANGUAGE sql
 RETURN @extschema@.idempotency_error('mismatch',

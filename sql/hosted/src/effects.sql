@@ -1,6 +1,8 @@
 -- run_once() and run_sql_once(). An effect runs with the caller's privileges and search_path, so the functions that
 -- enclose it have no SET clause and qualify every name.
 
+-- Reserves the key for idempotency_run(), or returns the stored outcome. Only this step and idempotency_end_effect()
+-- run as the owner, so that the effect between them has the caller's privileges.
 CREATE FUNCTION @extschema@.idempotency_begin_effect(
     scope text, operation text, request_key text, request jsonb, http_status int4, wait_timeout interval,
     OUT outcome @extschema@.idempotency_outcome, OUT contract @extschema@.operation_contract
@@ -127,6 +129,7 @@ BEGIN
     PERFORM idempotency_error('no_effect');
 END $$;
 
+-- Calls the effect of run_once(), by name if that is unambiguous.
 CREATE FUNCTION @extschema@.idempotency_call_function(effect regprocedure, request jsonb, OUT response jsonb)
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -166,6 +169,7 @@ EXCEPTION WHEN invalid_cursor_definition THEN
     END IF;
 END $$;
 
+-- Executes the statement of run_sql_once() with the request as $1. Returns the first column of its last row, or NULL.
 CREATE FUNCTION @extschema@.idempotency_call_command(command text, request jsonb, OUT response jsonb)
 LANGUAGE plpgsql AS $$
 DECLARE

@@ -3,6 +3,9 @@
 -- PL/pgSQL initializes each expression that it reaches once per transaction, and each selected column once per
 -- statement. These functions therefore handle the common case themselves, with few expressions and columns. Every other
 -- case goes to a general function, which must give the same result for the common case too.
+--
+-- Here and on the other hot paths, "unused := f()" replaces "PERFORM f()". PL/pgSQL evaluates a simple assignment
+-- directly, whereas PERFORM starts and ends the executor for each call.
 
 -- The common case is a transaction's first reservation, for a new key and a small request.
 CREATE FUNCTION @extschema@.reserve_request(

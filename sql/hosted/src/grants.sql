@@ -149,6 +149,7 @@ BEGIN
     EXECUTE array_to_string(commands, ';');
 END $$;
 
+-- Checks the caller and the arguments of a change to a role's access, and takes the lock for it.
 CREATE FUNCTION @extschema@.idempotency_begin_grant(role regrole, access text) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN

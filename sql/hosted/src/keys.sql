@@ -1,5 +1,8 @@
 -- Acquiring a key. The primary key arbitrates: only the call that inserts the record performs the effect. The insert
--- waits for a transaction that holds the key, and lock_timeout bounds that wait.
+-- waits for a transaction that holds the key, and lock_timeout limits that wait.
+--
+-- In the released names of functions and arguments, "bound" is that timeout in milliseconds, or NULL for no timeout.
+-- The argument caller_timeout is the caller's lock_timeout, which a function's SET clause would otherwise hide.
 
 -- Converts the value of a timeout setting to milliseconds. A number without a unit is taken as milliseconds.
 CREATE FUNCTION @extschema@.idempotency_milliseconds(setting text) RETURNS float8
@@ -7,6 +10,8 @@ LANGUAGE sql STABLE
 RETURN date_part('epoch',
                  (setting || CASE WHEN ltrim(setting, ' +-.0123456789') = '' THEN ' ms' ELSE '' END)::interval) * 1000;
 
+-- Converts wait_timeout to milliseconds, or the setting idempotency.wait_timeout if the argument is NULL. Returns NULL
+-- for no timeout.
 CREATE FUNCTION @extschema@.idempotency_parse_bound(wait_timeout interval) RETURNS int4
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -33,6 +38,7 @@ RETURN CASE WHEN date_part('epoch', argument) = 0 THEN 1
 
 -- Sets lock_timeout to bound milliseconds, unless the caller's lock_timeout is shorter. Returns whether bound applies.
 -- The calling function must have a SET clause for lock_timeout, which restores the caller's value.
+-- set_config() never returns NULL, so each RETURN both sets the value and yields a constant, which saves a statement.
 CREATE FUNCTION @extschema@.idempotency_limit_wait(bound int4, caller_timeout text) RETURNS bool
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -96,6 +102,8 @@ BEGIN
     END IF;
 END $$;
 
+-- Runs idempotency_insert() with a timeout. It is a separate function, so that a call without a timeout needs neither
+-- the SET clause nor a subtransaction.
 CREATE FUNCTION @extschema@.idempotency_insert_within(
     caller_timeout text, bound int4, scope text, operation text, request_key text, request jsonb, extra jsonb,
     account_id int8, amount int8, lease_until timestamptz, token uuid, provider_key text

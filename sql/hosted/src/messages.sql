@@ -67,6 +67,7 @@ BEGIN
     SELECT ARRAY(TABLE new) INTO inserted;
 END $$;
 
+-- Runs idempotency_insert_messages() with a timeout of bound milliseconds, like idempotency_insert_within().
 CREATE FUNCTION @extschema@.idempotency_insert_messages_within(
     caller_timeout text, bound int4, subscriber text, message_ids text[], messages jsonb[]
 ) RETURNS text[]
@@ -99,7 +100,7 @@ LANGUAGE plpgsql COST 1000 ROWS 100 @as_owner@ SET plan_cache_mode = force_gener
 DECLARE
     configured interval;
     max_bytes integer;
-    bound integer;
+    wait_ms integer;
     verdicts pg_catalog.text[];
     new_ids pg_catalog.text[];
     new_messages pg_catalog.jsonb[];
@@ -114,7 +115,7 @@ BEGIN
     END IF;
     SELECT c.wait_timeout, c.max_request_bytes INTO configured, max_bytes FROM operation_contract AS c
      WHERE c.operation = 'accept:v1';
-    bound := idempotency_bound(wait_timeout, configured);
+    wait_ms := idempotency_bound(wait_timeout, configured);
     FOR round IN 1..100 LOOP
         -- All verdicts come from one snapshot. They are final if this call then inserts every ID that was missing.
         SELECT array_agg(CASE WHEN d.has_failed THEN 'failed'
@@ -138,9 +139,9 @@ BEGIN
                                       WHERE a.subscriber = subscriber AND a.message_id = m.id OFFSET 0) AS a ON true
                 WINDOW same_id AS (PARTITION BY m.id COLLATE "C" ORDER BY m.n ROWS UNBOUNDED PRECEDING)) AS d;
         IF new_ids IS NOT NULL THEN
-            inserted := CASE WHEN bound IS NULL THEN idempotency_insert_messages(subscriber, new_ids, new_messages)
-                             ELSE idempotency_insert_messages_within(current_setting('lock_timeout'), bound, subscriber,
-                                                                     new_ids, new_messages) END;
+            inserted := CASE WHEN wait_ms IS NULL THEN idempotency_insert_messages(subscriber, new_ids, new_messages)
+                             ELSE idempotency_insert_messages_within(current_setting('lock_timeout'), wait_ms,
+                                                                     subscriber, new_ids, new_messages) END;
             accepted := accepted || inserted;
             CONTINUE WHEN cardinality(inserted) < cardinality(new_ids);
         END IF;

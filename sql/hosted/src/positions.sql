@@ -15,6 +15,8 @@ BEGIN
     RETURN FOUND;
 END $$;
 
+-- Runs idempotency_advance() with a timeout of bound milliseconds. If the caller's shorter lock_timeout ends the wait,
+-- its error passes through.
 CREATE FUNCTION @extschema@.idempotency_advance_within(
     caller_timeout text, bound int4, subscriber text, stream text, first int8, last int8
 ) RETURNS bool
@@ -30,6 +32,7 @@ EXCEPTION WHEN lock_not_available THEN
     RAISE;
 END $$;
 
+-- Returns the last accepted position of a stream, or NULL for a new stream.
 CREATE FUNCTION @extschema@.idempotency_position(subscriber text, stream text, OUT reached int8)
 LANGUAGE plpgsql AS $$
 #variable_conflict use_variable
@@ -75,20 +78,20 @@ CREATE FUNCTION @extschema@.accept_positions(
 LANGUAGE plpgsql COST 1000 ROWS 100 @as_owner@ AS $$
 DECLARE
     configured interval;
-    bound integer;
+    wait_ms integer;
     reached bigint;
     first bigint;
     last bigint;
 BEGIN
     PERFORM idempotency_check_batch('positions', positions);
     SELECT c.wait_timeout INTO configured FROM operation_contract AS c WHERE c.operation = 'accept:v1';
-    bound := idempotency_bound(wait_timeout, configured);
+    wait_ms := idempotency_bound(wait_timeout, configured);
     FOR round IN 1..100 LOOP
         reached := GREATEST(idempotency_position(subscriber, stream), -1);
         SELECT (array_agg(u.p ORDER BY u.n))[1], max(u.p) INTO first, last
           FROM unnest(positions) WITH ORDINALITY AS u (p, n) WHERE u.p > reached;
         IF first IS NOT NULL THEN
-            CONTINUE WHEN NOT idempotency_advance(bound, subscriber, stream, first, last);
+            CONTINUE WHEN NOT idempotency_advance(wait_ms, subscriber, stream, first, last);
         END IF;
         RETURN QUERY
             SELECT u.n, u.p, CASE WHEN u.p > GREATEST(reached, max(u.p) OVER earlier) THEN 'accepted'

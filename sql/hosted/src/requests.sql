@@ -28,6 +28,7 @@ LANGUAGE sql
 RETURN CASE WHEN state <> ALL ('{pending,completed,refused,unknown,abandoned,gone}')
             THEN @extschema@.idempotency_error('invalid_record') ELSE state END;
 
+-- Describes an existing record to the caller. A reservation of the current transaction is reported as acquired.
 CREATE FUNCTION @extschema@.idempotency_outcome_of(r @extschema@.idempotency_record, retention interval)
 RETURNS @extschema@.idempotency_outcome
 LANGUAGE plpgsql AS $$
@@ -64,7 +65,7 @@ LANGUAGE plpgsql AS $$
 #variable_conflict use_variable
 DECLARE
     r idempotency_record;
-    bound int4;
+    wait_ms int4;
     is_indexed bool;
     created_at timestamptz;
     unused text;
@@ -73,7 +74,7 @@ BEGIN
         PERFORM idempotency_check_identity(scope, operation, request_key, contract),
                 idempotency_require('request', request);
     END IF;
-    bound := idempotency_bound(wait_timeout, contract.wait_timeout);
+    wait_ms := idempotency_bound(wait_timeout, contract.wait_timeout);
     FOR round IN 1..100 LOOP
         SELECT * INTO r FROM idempotency_record AS i
          WHERE i.scope = scope AND i.operation = operation AND i.request_key = request_key;
@@ -102,7 +103,7 @@ BEGIN
         -- Update the count before the insert, because the trigger that rejects an unfinished reservation fires only if
         -- the count is set.
         unused := idempotency_set_local('reservations', (idempotency_reservations() + (NOT is_effect)::int4)::text);
-        created_at := idempotency_insert(bound, scope, operation, request_key, request,
+        created_at := idempotency_insert(wait_ms, scope, operation, request_key, request,
                                          lease_until => CASE WHEN is_indexed THEN timestamptz 'infinity' END);
         IF created_at IS NULL THEN
             unused := idempotency_set_local('reservations', (idempotency_reservations() - (NOT is_effect)::int4)::text);
@@ -119,6 +120,9 @@ BEGIN
     PERFORM idempotency_error('serialization');
 END $$;
 
+-- Stores the result of a key that this transaction has reserved. state is completed or refused. Storing the same result
+-- again in that transaction is harmless. is_first is whether the key is the one in idempotency_sql.reservation, which
+-- needs no further validation.
 CREATE FUNCTION @extschema@.idempotency_finish(
     scope text, operation text, request_key text, state text, response jsonb, http_status int4
 ) RETURNS @extschema@.idempotency_outcome
@@ -247,7 +251,7 @@ LANGUAGE plpgsql COST 1000 @as_owner@ AS $$
 DECLARE
     contract @extschema@.operation_contract;
     outcome @extschema@.idempotency_outcome;
-    bound integer;
+    wait_ms integer;
     created_at pg_catalog.timestamptz;
     completed_at pg_catalog.timestamptz;
     unused pg_catalog.text := idempotency_commit_synchronously();
@@ -255,7 +259,7 @@ BEGIN
     SELECT * INTO contract FROM operation_contract AS c WHERE c.operation = operation;
     FOR round IN 1..100 LOOP
         SELECT * INTO outcome FROM find_request(scope, operation, request_key);
-        bound := idempotency_bound(wait_timeout, contract.wait_timeout);
+        wait_ms := idempotency_bound(wait_timeout, contract.wait_timeout);
         IF outcome.state = 'acquired' OR idempotency_is_running(scope, operation, request_key) THEN
             PERFORM idempotency_error('held_by_caller');
         ELSIF outcome.replayed THEN
@@ -269,21 +273,21 @@ BEGIN
             END IF;
             RETURN outcome;
         ELSIF FOUND THEN
-            outcome := idempotency_abandon_attempt(scope, operation, request_key, bound, contract.retention);
+            outcome := idempotency_abandon_attempt(scope, operation, request_key, wait_ms, contract.retention);
             CONTINUE WHEN outcome IS NULL;
             RETURN outcome;
         ELSIF operation = 'consume:v1' AND round = 1 THEN
-            PERFORM idempotency_probe(bound, scope, operation, request_key, 0);
+            PERFORM idempotency_probe(wait_ms, scope, operation, request_key, 0);
         ELSIF operation = 'consume:v1' THEN
             PERFORM idempotency_error('abandoned_credit');
         ELSIF operation = 'debit:v1' THEN
             IF NOT EXISTS (SELECT FROM account AS a WHERE a.account_id = scope::int8) THEN
                 PERFORM idempotency_no_account('request_result', scope::int8);
             END IF;
-            created_at := idempotency_insert(bound, scope, operation, request_key, 'null', 'null', scope::int8);
+            created_at := idempotency_insert(wait_ms, scope, operation, request_key, 'null', 'null', scope::int8);
         ELSE
             PERFORM idempotency_check_first_call(operation, request_key, NULL, contract);
-            created_at := idempotency_insert(bound, scope, operation, request_key, NULL, 'null');
+            created_at := idempotency_insert(wait_ms, scope, operation, request_key, NULL, 'null');
         END IF;
         CONTINUE WHEN created_at IS NULL;
         IF NOT idempotency_is_built_in(operation) THEN

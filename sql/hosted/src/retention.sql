@@ -11,6 +11,7 @@ BEGIN
     END IF;
 END $$;
 
+-- Gives each record table or partition a row of purge progress, and returns the number of the next round.
 CREATE FUNCTION @extschema@.idempotency_begin_round() RETURNS int8
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -47,14 +48,14 @@ BEGIN
         ), lookup AS MATERIALIZED (
             -- A join could scan all contracts for each record, or lose the order of the records. jsonb is searched by
             -- bisection, and subscripting takes constant time in an array without NULLs.
-            SELECT jsonb_object(array_agg(t.operation), array_agg(t.n::text)) AS places,
+            SELECT jsonb_object(array_agg(t.operation), array_agg(t.n::text)) AS subscripts,
                    array_agg(t.expired_before) AS expired,
                    array_agg(COALESCE(t.forgotten_before, 'infinity')) AS forgotten
               FROM (SELECT t.*, row_number() OVER () AS n FROM terms AS t) AS t
         ), due AS MATERIALIZED (
-            SELECT r.ctid AS place, s.completed_at, f.fate, t.forgotten_before
+            SELECT r.ctid AS tid, s.completed_at, f.fate, t.forgotten_before
               FROM (SELECT r.*, r.ctid, r.xmin FROM ONLY %1$s AS r WHERE r.ctid >= $1 AND r.ctid < $2 OFFSET 0) AS r,
-                   LATERAL (SELECT ((SELECT places FROM lookup) ->> %2$s)::int4 OFFSET 0) AS o (n),
+                   LATERAL (SELECT ((SELECT subscripts FROM lookup) ->> %2$s)::int4 OFFSET 0) AS o (n),
                    LATERAL (SELECT (SELECT expired FROM lookup)[o.n] AS expired_before,
                                    NULLIF((SELECT forgotten FROM lookup)[o.n], 'infinity') AS forgotten_before
                              WHERE r.%3$I < (SELECT expired FROM lookup)[o.n] OFFSET 0) AS t,
@@ -65,24 +66,24 @@ BEGIN
                        AS f (fate)
              WHERE EXISTS (SELECT FROM terms) AND f.fate IS NOT NULL LIMIT $3
         ), locked AS MATERIALIZED (
-            SELECT d.place, d.completed_at,
+            SELECT d.tid, d.completed_at,
                    CASE WHEN d.fate = 'gone' AND d.forgotten_before IS NULL AND %7$s THEN 'deleted' ELSE d.fate END
                        AS fate
               FROM due AS d,
-                   LATERAL (SELECT r.*, r.ctid FROM ONLY %1$s AS r WHERE r.ctid = d.place OFFSET 0
+                   LATERAL (SELECT r.*, r.ctid FROM ONLY %1$s AS r WHERE r.ctid = d.tid OFFSET 0
                                FOR UPDATE SKIP LOCKED) AS r
              -- A record that was updated since it was read has a new position.
-             WHERE r.ctid = d.place
+             WHERE r.ctid = d.tid
         ), deleted AS (
             DELETE FROM ONLY %1$s AS r
-             WHERE r.ctid = ANY (ARRAY(SELECT l.place FROM locked AS l WHERE l.fate = 'deleted')) RETURNING r.*
+             WHERE r.ctid = ANY (ARRAY(SELECT l.tid FROM locked AS l WHERE l.fate = 'deleted')) RETURNING r.*
         ), marked AS (
             UPDATE ONLY %1$s AS r SET %5$s, %3$I = l.completed_at FROM locked AS l
-             WHERE l.fate = 'gone' AND r.ctid = l.place RETURNING r.*
+             WHERE l.fate = 'gone' AND r.ctid = l.tid RETURNING r.*
         ), purged AS (
             TABLE deleted UNION ALL TABLE marked
         ) %6$s
-        SELECT (SELECT count(*) FROM purged), (SELECT max(d.place) FROM due AS d HAVING count(*) = $3),
+        SELECT (SELECT count(*) FROM purged), (SELECT max(d.tid) FROM due AS d HAVING count(*) = $3),
                EXISTS (SELECT FROM terms)
         $$, relation, CASE t.is_of_operation WHEN 'true' THEN '$4' ELSE 'r.operation' END,
         t.completed_at, replace(t.state, '{schema}.', ''), t.mark_gone,

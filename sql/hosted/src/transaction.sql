@@ -17,7 +17,7 @@ CREATE FUNCTION @extschema@.idempotency_local(name text) RETURNS text
 LANGUAGE sql STABLE
 RETURN COALESCE(current_setting('idempotency_sql.' || name, true), '');
 
--- Sets a transaction-local state variable. Callers assign the result to a variable, which is faster than PERFORM.
+-- Sets a transaction-local state variable.
 CREATE FUNCTION @extschema@.idempotency_set_local(name text, value text) RETURNS text
 LANGUAGE sql
 RETURN set_config('idempotency_sql.' || name, value, true);
