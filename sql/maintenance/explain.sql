@@ -54,7 +54,7 @@ BEGIN ATOMIC
            AND (SELECT l.holder > 0 FROM lookup AS l)
          LIMIT 1
     ), wait_chain AS (
-        -- The holder and all sessions that block it, also indirectly. A prepared transaction appears as pid 0.
+        -- The holder and all sessions that block it, also indirectly. A blocking prepared transaction has pid 0.
         WITH RECURSIVE chain (pid) AS (
             SELECT h.pid FROM key_holder AS h
              UNION
@@ -75,7 +75,7 @@ BEGIN ATOMIC
           JOIN pg_prepared_xacts AS p ON p.transaction = t.transactionid
          LIMIT 1
     ), root_blocker AS (
-        -- The member of the chain that is not itself blocked. There is no row if that is the holder.
+        -- The unblocked member of the chain with the lowest pid. There is no row if the holder is not blocked.
         SELECT CASE WHEN c.pid <> 0 THEN c.pid END AS pid,
                CASE WHEN c.pid = 0 THEN (SELECT p.gid FROM prepared_blocker AS p) END AS gid
           FROM wait_chain AS c, key_holder AS h

@@ -44,7 +44,8 @@ fn idempotency_check_recovery<'a>(
     Ok(call.nothing())
 }
 
-/// Takes over up to `max_rows` attempts without a valid lease, in the scopes that the caller may operate on.
+/// Claims up to `max_rows` attempts without a valid lease, in the scopes that the caller may operate on. Each is taken
+/// over if it can safely run again, and otherwise marked as unknown.
 fn claim_stale_attempts<'a>(
     call: &FunctionCall<'a>,
     max_rows: Option<i32>,

@@ -28,8 +28,9 @@ impl ErrorReport {
         }
     }
 
-    /// Reports `reason` as the constraint name and at the start of DETAIL. The wording "Reason: NAME." is frozen:
-    /// released client packages parse it, because Citus and some drivers drop the constraint name.
+    /// Reports `reason` as the constraint name and at the start of DETAIL. The wording "Reason: NAME." and the space
+    /// after it are frozen: released client packages parse them, because Citus and some drivers drop the constraint
+    /// name.
     pub fn reason(mut self, reason: &'static str) -> Self {
         self.constraint = Some(reason);
         self.detail = Some(format!("Reason: {reason}."));

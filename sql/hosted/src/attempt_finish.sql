@@ -188,7 +188,7 @@ BEGIN
 END $$;
 
 -- Gives up the token and the lease, and records event in the history. A lease of -infinity marks an attempt as
--- released. After the event retried, the provider may have acted, so it requires a repeatable operation.
+-- released. The event 'retried' requires a repeatable operation, because the provider may have acted.
 CREATE FUNCTION @extschema@.idempotency_release_attempt(
     scope text, operation text, request_key text, token uuid, event text, note text
 ) RETURNS @extschema@.idempotency_attempt

@@ -240,8 +240,6 @@ BEGIN
 END $$;
 
 -- Identifies a run in the setting idempotency_sql.acquired.
--- Implements run_once(), which passes effect, and run_sql_once(), which passes command. The private SQLSTATE IDM01 only
--- serves to roll back the subtransaction.
 CREATE FUNCTION @extschema@.idempotency_run(scope text, operation text, request_key text, token uuid) RETURNS text
 LANGUAGE sql STABLE
 RETURN array_to_json(ARRAY[scope, operation, request_key, token::text])::text;

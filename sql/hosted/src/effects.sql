@@ -234,6 +234,8 @@ RETURN (contract).save_refusals IS TRUE AND code COLLATE "C" = ANY (COALESCE((co
    AND left(code, 2) NOT IN ('72', 'F0')
    AND NOT (reason = 'idempotency_invalid_argument' AND message COLLATE "C" ~ '^(effect|command) ');
 
+-- Implements run_once(), which passes effect, and run_sql_once(), which passes command. The private SQLSTATE IDM01 only
+-- serves to roll back the subtransaction.
 CREATE FUNCTION @extschema@.idempotency_run(
     scope text, operation text, request_key text, request jsonb, effect regprocedure, command text, http_status int4,
     wait_timeout interval

@@ -1,7 +1,7 @@
 -- Raises the errors of sql/errors, which the extension shares.
 
 -- Raises the named error, with these values in its texts.
--- The wording "Reason: NAME." in DETAIL is frozen, because released client packages parse it.
+-- The wording "Reason: NAME." in DETAIL and the space after it are frozen, because released client packages parse them.
 CREATE FUNCTION @extschema@.idempotency_error(name text, VARIADIC arguments text[]) RETURNS text
 LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
 DECLARE
