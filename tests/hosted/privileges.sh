@@ -21,6 +21,14 @@ for wrong in NULL "'shop.who(jsonb)', 999" "'now()'"; do
     is "an invalid argument is reported: $wrong" "$(output app -c "SELECT idempotency.run_once('s', 'who:v1', 'wrong', '1', $wrong)")" 22023
 done
 
+# These six qualify every name. Any other routine that a granted role can call needs a fixed path or an SQL-standard body.
+is "only known routines resolve names under the caller's search_path" "$(output tenant -c BEGIN -c "
+    SELECT count(idempotency.grant_idempotency('app', level, '{*}')) FROM unnest('{read,support,operate}'::text[]) AS level" -c "
+    SELECT proname || CASE WHEN prosecdef THEN ':definer' ELSE '' END FROM pg_proc
+     WHERE pronamespace = 'idempotency'::regnamespace AND NOT EXISTS (SELECT FROM unnest(proconfig) AS s WHERE s ^@ 'search_path=')
+       AND (prosecdef OR prosqlbody IS NULL AND has_function_privilege('app', oid, 'EXECUTE')) ORDER BY proname" -c ROLLBACK)" \
+    '3 idempotency_call_command idempotency_call_function idempotency_run purge_idempotency run_once run_sql_once'
+
 # PL/pgSQL resolves the types of variables once per session, and must not use the caller's types with the owner's
 # privileges. The test compiles the functions through plpgsql_validator under a hostile search_path. Arguments with
 # conflicting collations then make the calls reuse those compiled versions.

@@ -310,8 +310,8 @@ pub fn step(table: &Purged, schema: &str, features: Features) -> Statement {
            FROM pg_catalog.btrim(COALESCE(\
                   (SELECT pg_catalog.max(d.tid) FROM due AS d HAVING pg_catalog.count(*) OPERATOR(pg_catalog.=) $3), \
                   (SELECT pg_catalog.max(c.tid) FROM candidate AS c \
-                   HAVING pg_catalog.count(*) OPERATOR(pg_catalog.=) {max_candidates}))::pg_catalog.text, '()') AS last, \
-                CAST(pg_catalog.string_to_array(last, ',') AS pg_catalog.int8[]) AS d (parts){drop_summaries}"
+                   HAVING pg_catalog.count(*) OPERATOR(pg_catalog.=) {max_candidates}))::pg_catalog.text, '()') \
+                AS last, CAST(pg_catalog.string_to_array(last, ',') AS pg_catalog.int8[]) AS d (parts){drop_summaries}"
     );
     Statement {
         text,
