@@ -75,6 +75,8 @@ fn begin<'a>(
     })
 }
 
+/// Inserts the attempt if its key is new. Otherwise, replays its result, reports its state or takes it over. If another
+/// transaction changes the record between the read and the write, starts again, up to `ROUNDS` times.
 fn begin_or_find<'a>(
     checked: &CheckedRequest<'a>,
     options: &BeginOptions<'a>,

@@ -320,6 +320,7 @@ impl<'o, 'a> AttemptOwner<'o, 'a> {
         self.decide(|found| self.decide_release(found, event, note))
     }
 
+    /// Returns the change that gives up this run's token and lease, and that records `event` in the history.
     fn decide_release(
         &self,
         found: &AttemptRecord<'a>,

@@ -76,6 +76,7 @@ pub fn open_acceptance<'a>(
     })
 }
 
+/// Validates the arguments of a batch function, and opens the subscriber's inbox.
 pub fn open_batch<'a>(
     call: &FunctionCall<'a>,
     subscriber: Option<Text<'a>>,
@@ -95,6 +96,7 @@ pub fn open_batch<'a>(
     Ok((store, batch))
 }
 
+/// Pairs each ID with its message. `messages` is either absent, or as long as `message_ids`.
 fn check_deliveries<'a>(
     message_ids: Option<List<Text<'a>>>,
     messages: Option<List<Json<'a>>>,

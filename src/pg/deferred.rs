@@ -93,6 +93,8 @@ unsafe fn finish_next(query: *mut QueryDesc) {
     }
 }
 
+/// The `ExecutorFinish` hook. If the statement could queue a deferred trigger without a fixed `search_path`, finishes
+/// it as a security-restricted operation, in which PostgreSQL rejects deferred triggers.
 #[pg_guard]
 unsafe extern "C-unwind" fn finish_guarded(query: *mut QueryDesc) {
     let finish = || {

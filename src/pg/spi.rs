@@ -44,6 +44,7 @@ impl Connection {
         }
     }
 
+    /// Prepares a plan that outlives the SPI connection. `options` holds `CURSOR_OPT_*` flags.
     fn prepare_with(
         &self,
         text: &str,
@@ -241,6 +242,8 @@ pub fn read_latest<'a>(
     }
 }
 
+/// Runs the plan, and copies its rows into `memory`. Fails if the plan refers to a table other than `run.table`, or
+/// returns other types than `run.result_types`.
 fn execute_plan<'a>(
     memory: Memory<'a>,
     plan: impl FnOnce(&Connection) -> PreparedPlan,

@@ -196,6 +196,7 @@ fn check() {
     }
 }
 
+/// Runs the checks before a commit or PREPARE, and clears this backend's state when the transaction ends.
 #[pgrx::pg_guard]
 unsafe extern "C-unwind" fn transaction_event(event: XactEvent::Type, _argument: *mut c_void) {
     let Some(callbacks) = callbacks() else {

@@ -51,6 +51,7 @@ pub fn replay_one_of_many<'a>(
     })
 }
 
+/// Decides what a call gets for an existing record. `mismatch` compares the requests, and returns `None` if they match.
 fn decide<'a>(
     record: &Record<'a>,
     incoming: &IncomingRequest<'a>,

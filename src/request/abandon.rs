@@ -48,6 +48,8 @@ fn abandon<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Result<Outco
     Ok(outcome)
 }
 
+/// Stores an unused key as abandoned. For an existing record, tries to abandon it if it is an unfinished attempt, and
+/// otherwise returns its result.
 fn abandon_or_find<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Result<Outcome<'a>> {
     let store = &checked.store;
     let call = KeyedCall::of(checked, IncomingRequest::Nothing, deadline)?;

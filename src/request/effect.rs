@@ -165,6 +165,7 @@ fn status_of(sqlstate: &str) -> i32 {
     }
 }
 
+/// Converts an error that the effect raised into the refusal to store.
 fn refused<'a>(memory: Memory<'a>, raised: &RaisedError, now: i64) -> RecordResult<'a> {
     let sqlstate = raised.sqlstate();
     let text =

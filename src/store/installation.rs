@@ -143,6 +143,7 @@ impl Installation {
             .map(Rc::new)
     }
 
+    /// Finds the extension's tables in the catalog, and watches them for invalidations.
     fn look_up(extension: Oid, namespace: Oid) -> Result<Installation> {
         // Read the invalidation counter first, so that an invalidation during the lookup marks the result as stale.
         let epoch = extension::epoch();

@@ -64,6 +64,8 @@ pub fn note(is_prepared: bool) {
     }
 }
 
+/// Inserts the IDs of this transaction and its subtransactions into `idempotency_late_transaction`. A prepared
+/// transaction gets no `seen_at`, because its commit time is not known yet.
 fn note_in(installation: &Installation, is_prepared: bool, first_time: i64) {
     let Ok(table) = installation.late_transactions() else {
         return;

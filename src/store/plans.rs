@@ -74,6 +74,7 @@ pub fn of_statement(
     })
 }
 
+/// Returns the cached plan for `key`, or prepares and caches it. The cache is emptied if the schema's name changes.
 fn stored(
     installation: &Installation,
     key: StatementKey,

@@ -179,6 +179,7 @@ impl<'a> Store<'a> {
             .transpose()
     }
 
+    /// Inserts the record through SPI. Returns its `created_at`, or `None` if the key already exists.
     pub(super) fn reserve_by_sql(&self, new: &NewRecord<'_, 'a>) -> Result<Option<i64>> {
         let layout = layout::of(new.identity.table());
         let request = record::request_columns(layout.table, new.request);

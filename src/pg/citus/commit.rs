@@ -66,6 +66,7 @@ pub fn require_atomic_commit() {
 }
 
 impl EmptyInsert {
+    /// Runs an INSERT of no rows as the table's owner, which makes Citus use two-phase commit.
     fn run(&self) {
         // If the table no longer exists, this transaction has dropped it, and the DROP has already forced two-phase
         // commit.

@@ -29,6 +29,7 @@ pub fn atomically<T>(f: impl FnOnce() -> T) -> T {
     result.unwrap_or_else(|| unreachable!("SELECT without FROM returns one row"))
 }
 
+/// Calls `on_row` from within the executor, as the receiver of the single row of an empty SELECT.
 fn inside_executor(on_row: &mut dyn FnMut()) {
     thread_local! {
         static PLAN: OnceCell<pg_sys::SPIPlanPtr> = const { OnceCell::new() };

@@ -85,6 +85,7 @@ unsafe extern "C-unwind" fn query_ended(query: *mut pg_sys::QueryDesc) {
     register();
 }
 
+/// The `ProcessUtility` hook. Runs the command, and then registers the check again, so that it stays first.
 #[allow(clippy::too_many_arguments)]
 #[pgrx::pg_guard]
 unsafe extern "C-unwind" fn command_ended(

@@ -231,6 +231,7 @@ fn require_parts(table: &CatalogTable, own_key: Option<&str>, installed: &[Part]
     changes.into_iter().next().map_or(Ok(()), Err)
 }
 
+/// Returns the column numbers for direct access to a record table, or the reason why the table needs SQL.
 fn of_records(table: &CatalogTable, oid: Oid, layout: &Layout) -> Eligible<ColumnNumbers> {
     require_parts(table, layout.account_key, &layout::parts_of_record(layout))?;
     let lease_index = layout.lease_index.as_ref().map(|index| {

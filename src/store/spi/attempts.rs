@@ -204,6 +204,7 @@ impl<'a> Store<'a> {
         })
     }
 
+    /// Returns the identities of up to `limit` attempts without a valid lease that match `stale`.
     fn list_stale(
         &self,
         relation: TableRef,
