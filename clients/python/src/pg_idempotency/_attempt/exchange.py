@@ -35,7 +35,7 @@ class RouteAttempt:
     """The client's key, as the database stores it in `request_key`."""
     _has_lost_lease: Callable[[], bool] = field(default=bool, repr=False)
     _may_have_acted: bool = field(default=False, repr=False)
-    _is_declared_idle: bool = field(default=False, init=False, repr=False)
+    _is_not_performed: bool = field(default=False, init=False, repr=False)
     _has_provider_responded: bool = field(default=False, init=False, repr=False)
 
     @property
@@ -66,7 +66,7 @@ class RouteAttempt:
 
         In a route, raising `NotPerformedError` does not release the attempt.
         """
-        self._is_declared_idle = True
+        self._is_not_performed = True
 
 
 class Skipped(Exception):
@@ -115,7 +115,7 @@ class Exchange:
         self._lock = threading.RLock()
         self._keeper: Keeper | None = None
         self._handlers, self._has_run, self._has_acted = 0, False, False
-        self._has_started = self._has_ended = self._is_settled = False
+        self._has_started = self._has_ended = self.is_recording = False
         self._fault: str | None = None
         self._withholds_refusals = False
 
@@ -149,7 +149,7 @@ class Exchange:
             self.attempt = RouteAttempt(
                 row[4], row[6], self._keeper.has_lost_lease, lease.may_have_acted, key=lease.key.key
             )
-            self._settle()
+            self._record_if_done()
 
     async def _begin(self, store: Store, lease: Lease, request: object, wait: float) -> Row:
         """Polls, because begin_attempt does not wait for a lease, and a waiting statement would hold a connection."""
@@ -186,14 +186,14 @@ class Exchange:
         with self._lock, mapping_errors(self):
             if self.replacement:  # Another decorator has caught Skipped.
                 raise self.replace(self.replacement)
-            if not self.attempt or self._is_settled:
+            if not self.attempt or self.is_recording:
                 raise UnavailableError("the request does not hold its key")
             if not self._has_run:
                 self._require_client()
             elif not self._handlers:
                 # Another decorator runs the handler again, and each run must make the declaration.
-                self._has_acted |= not self.attempt._is_declared_idle
-                self.attempt._is_declared_idle = self.attempt._has_provider_responded = False
+                self._has_acted |= not self.attempt._is_not_performed
+                self.attempt._is_not_performed = self.attempt._has_provider_responded = False
             self._handlers, self._has_run = self._handlers + 1, True
         # Not @contextmanager, which sets an attribute of the handler's exception, and so fails if that is frozen.
         stack: ExitStack[None] = ExitStack()
@@ -202,12 +202,12 @@ class Exchange:
 
     def _handler_ended(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
         if error is not None and not isinstance(error, Exception):
-            self.spoil("the handler was interrupted")
+            self.mark_failed("the handler was interrupted")
         with self._lock:
             self._handlers -= 1
-            self._settle()
+            self._record_if_done()
 
-    def spoil(self, cause: str) -> None:
+    def mark_failed(self, cause: str) -> None:
         """Prevents storing the response. The cause must not contain request data."""
         with self._lock:
             self._fault = self._fault or cause
@@ -221,7 +221,7 @@ class Exchange:
                 self.is_withheld, self._fault = True, f"status {status} after a run that may have acted"
                 self.replacement = problem(OutcomeUnknownError(OUTCOME_UNKNOWN))
             elif self._handlers:
-                self.spoil(f"status {status} was sent while the handler was running")
+                self.mark_failed(f"status {status} was sent while the handler was running")
             elif self.route and self.attempt and not self.replacement:
                 if self.original and self.original[0] == status:
                     headers = without_added(headers, self.original[1])
@@ -246,7 +246,7 @@ class Exchange:
             self.capture.add(chunk)
         return self.is_withheld or bool(self.capture and self.capture.is_full)
 
-    def patience(self) -> float:
+    def time_left(self) -> float:
         """Returns for how many seconds the response is still worth producing although the client has gone."""
         is_endless = self.capture and self.capture.is_oversized and self.capture.length is None
         if not self._keeper or self._has_ended or is_endless:
@@ -257,28 +257,24 @@ class Exchange:
         """Call this when the application is done with the request. It does not block, and can be called again."""
         with self._lock:
             if error and not self._has_ended:
-                self.spoil(type(error).__name__)
+                self.mark_failed(type(error).__name__)
             self._has_ended = True
             if self.report and not self.route:
                 self.report.end(500)
-            self._settle()
-
-    @property
-    def is_recording(self) -> bool:
-        return self._is_settled
+            self._record_if_done()
 
     async def recorded(self) -> None:
         """Waits until a retry would find the outcome, unless the handler is still running or the database fails."""
-        if self._keeper and self._is_settled:
+        if self._keeper and self.is_recording:
             await self._keeper.recorded()
 
     async def done(self) -> None:
         if self._keeper:
             await self._keeper.done()
 
-    def _settle(self) -> None:
-        if self._keeper and self._has_ended and not self._handlers and not self._is_settled:
-            self._is_settled = True
+    def _record_if_done(self) -> None:
+        if self._keeper and self._has_ended and not self._handlers and not self.is_recording:
+            self.is_recording = True
             self._keeper.end(self._ending())
 
     def _ending(self) -> Ending:
@@ -287,7 +283,7 @@ class Exchange:
             return Ending(str(self._fault), is_unknown=True)
         if not self._has_run:
             return Ending(NOT_STARTED, is_free=True)
-        if self.attempt._is_declared_idle and not self._has_acted:
+        if self.attempt._is_not_performed and not self._has_acted:
             return Ending("not performed", is_free=True)
         capture = self.capture
         if self._fault or not capture or (capture.length and not capture.is_full):

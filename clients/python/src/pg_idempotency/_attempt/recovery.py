@@ -9,7 +9,7 @@ from enum import Enum
 from inspect import iscoroutinefunction
 from typing import Any, Final, NamedTuple
 
-from .._core.callbacks import finished
+from .._core.callbacks import check_result
 from .._core.guard.callback import guarded
 from .._core.lease import DEFAULT_ATTEMPT_TIMEOUT
 from .._database.drivers import Driver, driver
@@ -231,7 +231,7 @@ def _recover(database: Driver, key: Key, listed: _Listed, decide: _Decide, attem
             if record is not None:
                 database.call(_set_lock_timeout(lock_timeout))
                 with guarded(database):
-                    finished(record(database.connection))
+                    check_result(record(database.connection))
                 database.execute("SELECT 1")  # Fails if record caught a database error; COMMIT would roll back.
             has_recorded = True
         if not has_recorded:  # The block has absorbed psycopg.Rollback.
@@ -262,7 +262,7 @@ def _set_lock_timeout(value: str) -> Call:
 def _ask(database: Driver, decide: _Decide, attempt: UnsettledAttempt) -> object:
     """Ends a transaction that a query in `decide` has begun. The verdict would otherwise only be a savepoint in it."""
     try:
-        decision = finished(decide(attempt))
+        decision = check_result(decide(attempt))
         if database.in_transaction():
             database.connection.commit()
         return decision

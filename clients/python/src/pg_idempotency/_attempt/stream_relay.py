@@ -24,10 +24,10 @@ class _Relay:
             async for chunk in source:
                 if exchange.add(chunk):
                     held.append(chunk)
-                elif not self._is_gone or exchange.patience():
+                elif not self._is_gone or exchange.time_left():
                     yield chunk
                 else:
-                    exchange.spoil(DISCONNECTED)
+                    exchange.mark_failed(DISCONNECTED)
                     break
         except Exception as error:
             failure = error
@@ -89,9 +89,9 @@ class AsyncRelay(_Relay):
         self._is_gone, self._reader = True, self._reader or start_task(self._read())
         if self._queue.full():
             self._queue.get_nowait()
-        await asyncio.wait([self._reader], timeout=self._exchange.patience())
+        await asyncio.wait([self._reader], timeout=self._exchange.time_left())
         if not self.has_ended:
-            self._exchange.spoil(DISCONNECTED)
+            self._exchange.mark_failed(DISCONNECTED)
             self._reader.cancel()
         await asyncio.wait([self._reader])
         self._exchange.end()

@@ -23,7 +23,7 @@ from ..errors import (
     is_lost,
     with_entry,
 )
-from .callbacks import check_callback, finished
+from .callbacks import check_callback, check_result
 from .lease import DEFAULT_LEASE, STATEMENT_WAIT, Lease, require_finished
 
 C = TypeVar("C")
@@ -109,7 +109,7 @@ def attempt(
 
     try:
         with _renewing(steps, current):
-            steps.result = Result.of(finished(fn(current)))
+            steps.result = Result.of(check_result(fn(current)))
         return run(steps.finish(store if record else None))
     except BaseException as error:
         run(steps.give_up(error))
@@ -200,7 +200,7 @@ class Run:
             if not record:
                 return await self.send(call)
             async with self._transaction():
-                finished(await record(result.response))
+                check_result(await record(result.response))
                 return cast(Row, await resolved(database.call(call)))
         except Exception as error:
             if not (may_retry and is_lost(error) and await self._reconnect()):
@@ -208,7 +208,7 @@ class Run:
         async with self._transaction():
             state, has_committed, *stored = await resolved(database.call(call))
             if record and not has_committed:  # Otherwise, only the confirmation of COMMIT was lost.
-                finished(await record(result.response))
+                check_result(await record(result.response))
             return state, False, *stored
 
     @asynccontextmanager

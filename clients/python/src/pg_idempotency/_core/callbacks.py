@@ -10,7 +10,7 @@ def check_callback(callback: object) -> None:
         raise TypeError(_GENERATOR)
 
 
-def finished(value: object) -> object:
+def check_result(value: object) -> object:
     """Returns a callback's result, or raises TypeError."""
     if iscoroutine(value):
         value.close()

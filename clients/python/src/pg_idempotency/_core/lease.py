@@ -36,7 +36,7 @@ class Lease:
         self.token = "?::text::uuid", str(uuid4())
         # The lease survives one failed renewal.
         self.renewal_interval = seconds / 3
-        self.may_have_acted = self._has_warned = self._has_marked = False
+        self.may_have_acted = self._has_warned = self._is_unknown = False
         self._is_database_current: bool | None = None
 
     def begin(self, request: object, wait_timeout: float | None) -> Call:
@@ -108,15 +108,15 @@ class Lease:
     async def mark_unknown(self, send: Send, note: str) -> None:
         """Prevents another run, even of a repeatable operation."""
         self.warn(note)
-        if not self._has_marked:
+        if not self._is_unknown:
             with suppress(WrongStateError):  # An operator has reconciled the attempt.
                 await send(self.end("mark_attempt_unknown", note))
-            self._has_marked = True
+            self._is_unknown = True
 
     async def give_up(self, send: Send, note: str, *, is_free: bool = False) -> str | None:
         """Ends a run without a result. Returns "freed" or the key's state, or None if nothing could be recorded."""
         try:
-            if is_free and not self._has_marked:
+            if is_free and not self._is_unknown:
                 with suppress(WrongStateError):  # The lease has expired, and a retry has made the key unknown.
                     await send(self.end("release_attempt", note))
                     if self.may_have_acted:

@@ -7,7 +7,7 @@ from typing import TypeVar
 from .._database.drivers import driver
 from .._database.statements import DEFAULT_SCHEMA, Key, Outcome, Result, accept
 from .._support.option_forms import checked
-from .callbacks import finished
+from .callbacks import check_result
 from .guard.callback import guarded
 
 C = TypeVar("C")
@@ -52,7 +52,7 @@ def once(
         row = database.call(record.reserve(request, wait))
         if row[0] == "acquired":
             with guarded(database):
-                result = Result.of(finished(fn(connection)))
+                result = Result.of(check_result(fn(connection)))
             row = database.call(record.finish(result))
         return Outcome.of(row)
 
@@ -79,6 +79,6 @@ def consume(
         first = database.accept(accept(schema, subscriber, message_id, message, wait))
         if first:
             with guarded(database):
-                finished(fn(connection))
+                check_result(fn(connection))
             database.accepted()
         return first

@@ -82,8 +82,8 @@ def _select(schema: str, function: str, columns: str, arguments: str, placeholde
     schema = schema.replace('"', '""')
     if placeholder == "%s":
         schema = schema.replace("%", "%%")
-    marks = repeat("%s") if placeholder == "%s" else map("${}".format, count(1))
-    arguments = re.sub(r"\?", lambda _: next(marks), arguments)
+    placeholders = repeat("%s") if placeholder == "%s" else map("${}".format, count(1))
+    arguments = re.sub(r"\?", lambda _: next(placeholders), arguments)
     return f'SELECT {columns} FROM "{schema}".{function}({arguments})'
 
 

@@ -7,7 +7,7 @@ from contextvars import Context
 from dataclasses import dataclass
 from typing import Literal
 
-from .._core.callbacks import finished
+from .._core.callbacks import check_result
 from .._database.statements import Key
 from .._support.log import logger
 from ..errors import (
@@ -111,6 +111,6 @@ class Report:
         scope, key = (self.key.scope, self.key.key) if self.key else (None, None)
         event = OutcomeEvent(outcome or self.outcome, self._operation, scope, key, self._mode)
         try:
-            finished(self._callback(event) if self.context is None else self.context.run(self._callback, event))
+            check_result(self._callback(event) if self.context is None else self.context.run(self._callback, event))
         except Exception:
             logger.exception("on_outcome raised an error, which does not affect the request")

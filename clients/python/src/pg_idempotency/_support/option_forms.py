@@ -21,7 +21,7 @@ _INDEFINITELY = 10**9
 _INTERVAL_SETTINGS = "retention", "tombstone_retention", "retry_window", "wait_timeout", "lease", "repeatable_for"
 
 
-class Form(NamedTuple):
+class Validator(NamedTuple):
     """The values of an option. `convert` gives the plain form of a value that is accepted or tolerated."""
 
     expected: str
@@ -29,7 +29,7 @@ class Form(NamedTuple):
     tolerates: Callable[[Any], object] = lambda _: False
     convert: Callable[[Any], Any] = lambda value: value
 
-    def complaint(self, name: str, value: object) -> str:
+    def message(self, name: str, value: object) -> str:
         given = "it is None" if value is None else f"the given {type(value).__name__} is not"
         return f"{name} must be {self.expected}, but {given}"
 
@@ -37,13 +37,13 @@ class Form(NamedTuple):
         """By default, a number that is out of range raises the same error as in the database."""
         if self.accepts(value):
             return self.convert(value)
-        complaint = self.complaint(name, value)
+        message = self.message(name, value)
         if self.tolerates(value):
-            warn_once(f"{complaint}; it counts as {(plain := self.convert(value))!r}", "an-option-is-rejected")
+            warn_once(f"{message}; it counts as {(plain := self.convert(value))!r}", "an-option-is-rejected")
             return plain
         error = error or (TypeError if math.isnan(seconds(value)) else InvalidArgumentError)
         # The message of that error can reach a client.
-        raise error(complaint if error is InvalidArgumentError else with_entry(complaint, "an-option-is-rejected"))
+        raise error(message if error is InvalidArgumentError else with_entry(message, "an-option-is-rejected"))
 
 
 def number(value: Any) -> float:
@@ -57,8 +57,8 @@ def seconds(value: object) -> float:
     return value.total_seconds() if isinstance(value, timedelta) else number(value)
 
 
-def duration(limits: str, within: Callable[[float], bool]) -> Form:
-    return Form(
+def duration(limits: str, within: Callable[[float], bool]) -> Validator:
+    return Validator(
         f"a timedelta or a number of seconds, {limits}",
         lambda value: within(seconds(value)) and not isinstance(value, bool),
         lambda value: within(seconds(value)),
@@ -66,12 +66,12 @@ def duration(limits: str, within: Callable[[float], bool]) -> Form:
     )
 
 
-def optional(form: Form) -> Form:
-    return Form(
-        f"None or {form.expected}",
-        lambda value: value is None or form.accepts(value),
-        form.tolerates,
-        lambda value: None if value is None else form.convert(value),
+def optional(validator: Validator) -> Validator:
+    return Validator(
+        f"None or {validator.expected}",
+        lambda value: value is None or validator.accepts(value),
+        validator.tolerates,
+        lambda value: None if value is None else validator.convert(value),
     )
 
 
@@ -84,14 +84,14 @@ def is_harmless_flag(value: object) -> bool:
     return not value or str(value).lower() in ("true", "t", "yes", "y", "on", "1")
 
 
-FLAG = Form("True or False", lambda value: isinstance(value, int) and value in (0, 1), lambda _: True, bool)
-FUNCTION = Form("a function", callable)
+FLAG = Validator("True or False", lambda value: isinstance(value, int) and value in (0, 1), lambda _: True, bool)
+FUNCTION = Validator("a function", callable)
 _TIME = duration("at least 0", lambda time: time >= 0)
 
 CORE = {
-    "schema": Form("the name of a schema, such as 'idempotency'", is_text),
+    "schema": Validator("the name of a schema, such as 'idempotency'", is_text),
     # Only False itself selects a savepoint. With 0, a call outside a transaction commits.
-    "commit": Form(
+    "commit": Validator(
         "True, False or None",
         lambda value: isinstance(value, bool | None),
         is_harmless_flag,
@@ -102,7 +102,7 @@ CORE = {
     "record": optional(FUNCTION._replace(tolerates=lambda value: not value, convert=lambda value: value or None)),
     "older_than": duration("finite and at least 0", lambda time: 0 <= time < math.inf),
     "attempt_timeout": duration("finite and above 0", lambda time: 0 < time < math.inf),
-    "batch_size": Form(
+    "batch_size": Validator(
         "an integer from 1 to 2147483647",
         lambda value: isinstance(value, Integral) and 1 <= number(value) < 2**31,
         convert=int,
@@ -114,11 +114,11 @@ CORE = {
             convert=lambda value: None if math.isnan(seconds(value)) else max(seconds(value), 0),
         )
     ),
-    "retention": optional(Form("a timedelta", lambda value: isinstance(value, timedelta))),
+    "retention": optional(Validator("a timedelta", lambda value: isinstance(value, timedelta))),
 }
 # The database reads an interval without a unit as seconds, and drivers do not show its warning.
 _INTERVAL = optional(
-    Form(
+    Validator(
         "a timedelta, or a string with a unit such as '7 days'",
         lambda value: isinstance(value, timedelta) or (isinstance(value, str) and re.search(r"[^-+.\d\s]|^0$", value)),
     )

@@ -3,7 +3,7 @@
 from abc import ABC, abstractmethod
 from contextlib import suppress
 
-from .._core.guard.rules import Guard, Work, unfit
+from .._core.guard.rules import Guard, Work, unsupported
 from .._database.drivers import Driver
 from .._database.statements import Call, Result, text
 from .._http.events import Report
@@ -132,7 +132,7 @@ class Reservation(ABC):
                 raise
             return False
 
-    def acknowledge(self, status: int) -> None:
+    def check_status(self, status: int) -> None:
         """Call this after the transaction has ended, before any response of the application is sent.
 
         Raises an error if the response would report a success whose writes were not committed.
@@ -150,7 +150,9 @@ class Reservation(ABC):
                 )
             )
         if is_success(status) and self.lost_writes:
-            raise unfit(f"an exception became a response with status {status} after its writes had been rolled back")
+            raise unsupported(
+                f"an exception became a response with status {status} after its writes had been rolled back"
+            )
         if self._discarded_writes:
             warn_once(self._discard_warning(), "a-handler-cannot-run-in-the-transaction")
 
@@ -168,7 +170,7 @@ class Reservation(ABC):
     def explain_failed_commit(self, error: Exception) -> None:
         """Raises a clearer error if the handler might have caught this one at its own commit."""
         if sqlstate(error).startswith(_INTEGRITY_VIOLATION):
-            raise unfit(
+            raise unsupported(
                 "a deferred constraint, such as a foreign key of Django, failed when the request committed; to catch "
                 "that error in the handler, run SET CONSTRAINTS ALL IMMEDIATE at the end of its transaction"
             ) from error

@@ -9,7 +9,7 @@ from sqlalchemy import Connection, Engine, Transaction
 from sqlalchemy.exc import SQLAlchemyError
 from sqlalchemy.orm import Session, SessionTransaction, SessionTransactionOrigin
 
-from .._core.guard.rules import Work, unfit
+from .._core.guard.rules import Work, unsupported
 from .._core.guard.sqlalchemy import SqlAlchemyGuard
 from .._database.statements import ACTIVE, AWAIT_DURABILITY, literal
 from .._http.events import Report
@@ -23,13 +23,14 @@ from .reservation import IN_FAILED_TRANSACTION, Reservation
 from .round_trips import RequestConnection
 from .session_binding import Binding
 from .session_events import listen
+from .session_objects import commit_without_expiring, has_unflushed
 from .stalls import check_gevent
 
 _handling: ContextVar[object] = ContextVar("pg_idempotency_handling", default=None)
 
 
 class SessionReservation(Reservation):
-    """Call `begin`, then `finish` if it returned None, and always `close`. Call `confirm` before responding.
+    """Call `begin`, then `finish` if it returned None, and always `close`. Call `run_after_commit` before responding.
 
     If the reservation is still open after `finish`, hold the response, and call `conclude` after the clean-up.
     """
@@ -57,19 +58,15 @@ class SessionReservation(Reservation):
         self.callbacks: list[Callback] = []
         self.guard = SqlAlchemyGuard(session, session.get_transaction)
         self._committed, self._token = Work(), object()
-        self._held: Response | None = None
+        self.held: Response | None = None
         self._unsaved: SessionTransaction | None = None
         """The transaction whose writes the handler has not committed."""
         # In that mode, the session leaves its flushed work in a transaction that the application has begun.
         self._flush_suffices = session.join_transaction_mode != "create_savepoint"
 
-    @property
-    def holds_response(self) -> bool:
-        return self._held is not None
-
     def can_end_in_this_thread(self) -> bool:
         """Whether ending the transaction waits for no lock that the application's commit here would not have needed."""
-        return self.is_open and self.committing_thread is current_thread() and not self._has_pending()
+        return self.is_open and self.committing_thread is current_thread() and not has_unflushed(self.session)
 
     def begin(self, request: dict[str, str], accept_encoding: str | None) -> Response | None:
         """Returns the stored response, or None if the key is now reserved."""
@@ -134,13 +131,13 @@ class SessionReservation(Reservation):
             self.close()
         elif not self.block:
             if self.owns_transaction and not self.route.keep_committed_writes:
-                is_unsaved = self._has_pending() or self.guard.work != self._committed
+                is_unsaved = has_unflushed(self.session) or self.guard.work != self._committed
                 self.guard.before_write = partial(
-                    self._give_way, self.session.get_transaction() if is_unsaved else None
+                    self._free_key, self.session.get_transaction() if is_unsaved else None
                 )
-            if status or not self._has_pending():  # The application's clean-up may yet commit those changes.
+            if status or not has_unflushed(self.session):  # The application's clean-up may yet commit those changes.
                 self.close_unless_written(status)
-        self.guard.is_fenced = True
+        self.guard.blocks_late_sql = True
 
     def finish(self, response: Response, *, expects_work: bool = False) -> None:
         """Stores the response and commits, if the rules allow it.
@@ -155,17 +152,17 @@ class SessionReservation(Reservation):
                 self.guard.check()
                 self._finish(response, expects_work)
         except BaseException:
-            self._held = None
+            self.held = None
             raise
         finally:
-            if not self._held:
+            if not self.held:
                 self.close()
-        if not self._held:
-            self.acknowledge(response.status)
+        if not self.held:
+            self.check_status(response.status)
 
     def conclude(self, *, cleanup_is_over: bool = True) -> None:
         """Commits after the application's clean-up, or confirms that the application has committed."""
-        response, self._held = self._held, None
+        response, self.held = self.held, None
         if not response:
             return
         try:
@@ -176,11 +173,11 @@ class SessionReservation(Reservation):
             if self.is_open and self.is_stored and not self.is_settled:
                 self._confirm_outer_commit(response)
         finally:
-            self._held = None
+            self.held = None
             self.close()
-        self.acknowledge(response.status)
+        self.check_status(response.status)
 
-    def confirm(self) -> None:
+    def run_after_commit(self) -> None:
         run_callbacks(self.callbacks)
 
     def close(self) -> None:
@@ -217,7 +214,7 @@ class SessionReservation(Reservation):
         self.is_open, self.lost_writes = False, self.owns_transaction and any(self._committed)
         self.guard.detach()
 
-    def _give_way(self, unsaved: SessionTransaction | None) -> None:
+    def _free_key(self, unsaved: SessionTransaction | None) -> None:
         """Rolls back the request, so that an error handler's write commits as it does without a key.
 
         A commit of the transaction `unsaved` would include writes of the handler, so it must share the key's outcome.
@@ -240,7 +237,7 @@ class SessionReservation(Reservation):
 
     def _yield_to_application(self, is_rollback: bool) -> bool:
         """After an exception, the application's clean-up and error handlers behave as they do without a key."""
-        if is_rollback and (self.raised or self._held):
+        if is_rollback and (self.raised or self.held):
             self.guard.is_watching = False
             return True
         if is_rollback or not self.raised or _handling.get() is not self._token:
@@ -251,7 +248,7 @@ class SessionReservation(Reservation):
 
     def _finish(self, response: Response, expects_work: bool) -> None:
         session, status = self.session, response.status
-        has_pending = self._has_pending()
+        has_pending = has_unflushed(session)
         has_written = has_pending or self.guard.work.writes > self._committed.writes
 
         def is_undecided() -> bool:
@@ -267,7 +264,7 @@ class SessionReservation(Reservation):
             if has_written and is_success(status):
                 warn_of_implicit_commit(self.name)
         if waits and self.may_store(status) and self._is_usable():
-            self._held, self._unsaved = response, session.get_transaction() if has_written else None
+            self.held, self._unsaved = response, session.get_transaction() if has_written else None
         else:
             self._commit(response, commits_session=is_success(status) and not self.raised)
         # Background tasks may have their own sessions, unless those could wait for locks that only a key prolongs.
@@ -284,26 +281,22 @@ class SessionReservation(Reservation):
             query = f"SELECT FROM pg_catalog.pg_proc WHERE provolatile = 'v' AND proname = ANY (ARRAY[{names}]::name[])"
             return bool(self.database.execute(f"SELECT EXISTS ({query})")[0])
 
-    def _has_pending(self) -> bool:
-        session = self.session
-        return bool(session.new or session.deleted or any(map(session.is_modified, session.dirty)))
-
     def _is_usable(self) -> bool:
         return self.session.is_active and not self.guard.is_aborted
 
     def _note_end(self, _session: Session, transaction: SessionTransaction) -> None:
         if transaction.parent or not self.is_open or self.is_stored:
             return
-        if self._held and isinstance(self.bind, Connection):
+        if self.held and isinstance(self.bind, Connection):
             # The application's own connection is about to be closed, so the response cannot wait any longer.
-            response, self._held = self._held, None
+            response, self.held = self.held, None
             defer_callbacks(self.session, transaction)
             try:
                 self._check_unsaved(response, True)
                 self._commit(response, commits_session=False)
             except Exception as error:
                 self.guard.failure = error
-            self._held = response
+            self.held = response
 
     def _check_unsaved(self, response: Response, cleanup_is_over: bool) -> None:
         if not self._unsaved or self.raised or not is_success(response.status):
@@ -311,7 +304,7 @@ class SessionReservation(Reservation):
         # Middleware may yet commit an open session, and the application's transaction would have kept a flush.
         is_ambiguous = self._unsaved.is_active and cleanup_is_over
         if not is_redirect(response.status) or is_ambiguous or (not self.owns_transaction and self._flush_suffices):
-            raise unfit(
+            raise unsupported(
                 f"the handler returned status {response.status} with writes that the application had not committed by "
                 "the end of the request; call commit() or rollback() in the handler, a dependency or a teardown"
             )
@@ -334,7 +327,7 @@ class SessionReservation(Reservation):
         if self.owns_transaction:
             self._note_completion()
         else:
-            self._held = response
+            self.held = response
             if not self.block:
                 self.cleanup.close()  # The session's later work belongs to the application's transaction.
 
@@ -356,7 +349,7 @@ class SessionReservation(Reservation):
         if self.guard.has_committed or self.guard.is_watching:
             self._note_completion()
         elif is_success(response.status):
-            raise unfit("the application did not commit the transaction that it had begun for the request")
+            raise unsupported("the application did not commit the transaction that it had begun for the request")
 
     def _await_durability(self) -> None:
         self.database.execute(AWAIT_DURABILITY.inline())
@@ -373,7 +366,7 @@ class SessionReservation(Reservation):
             if self.block:
                 self.session.flush()
             elif commits:
-                self._commit_session()
+                commit_without_expiring(self.session)
             else:
                 self.session.rollback()
         except Exception as error:
@@ -381,12 +374,3 @@ class SessionReservation(Reservation):
                 raise
             return False
         return True
-
-    def _commit_session(self) -> None:
-        """Commits without expiring loaded objects, which an asynchronous handler could not reload."""
-        if self.session.in_transaction():
-            expire, self.session.expire_on_commit = self.session.expire_on_commit, False
-            try:
-                self.session.commit()
-            finally:
-                self.session.expire_on_commit = expire

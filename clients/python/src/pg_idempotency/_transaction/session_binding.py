@@ -9,7 +9,7 @@ from contextlib import ExitStack, suppress
 from sqlalchemy import Connection, Transaction, table, update
 from sqlalchemy.orm import Session, SessionTransaction
 
-from .._core.guard.rules import unfit
+from .._core.guard.rules import unsupported
 from .._core.guard.sqlalchemy import SEVERAL_ENGINES, SqlAlchemyGuard
 from .._database.drivers import JOINED
 from .._support.private_names import redirect_bind, session_connections
@@ -73,14 +73,14 @@ class Binding:
         with suppress(Exception):  # A custom get_bind() may know only the application's tables.
             writer = self.session.get_bind(mapper=None, clause=_ANY_WRITE)
         if writer is not self.bind:
-            raise unfit(SEVERAL_ENGINES, "a-write-bypasses-the-transaction")
+            raise unsupported(SEVERAL_ENGINES, "a-write-bypasses-the-transaction")
 
     def _own(self, connection: Connection) -> None:
         self.connection = self._ending.enter_context(connection)
 
         @self._ending.callback
         def keep_from_pool() -> None:
-            if self.guard.fences_pool and not connection.closed:  # A canceled handler may be about to use it.
+            if self.guard.blocks_pool and not connection.closed:  # A canceled handler may be about to use it.
                 connection.invalidate()
 
     def _begin(self) -> None:

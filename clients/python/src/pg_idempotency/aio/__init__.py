@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable
 from datetime import timedelta
 from typing import TypeVar
 
-from .._core.callbacks import finished
+from .._core.callbacks import check_result
 from .._core.guard.callback import guarded
 from .._database.drivers import async_driver
 from .._database.statements import (
@@ -51,7 +51,7 @@ async def once(
         row = await database.call(record.reserve(request, wait))
         if row[0] == "acquired":
             with guarded(database):
-                result = Result.of(finished(await fn(connection)))
+                result = Result.of(check_result(await fn(connection)))
             row = await database.call(record.finish(result))
         return Outcome.of(row)
 
@@ -75,7 +75,7 @@ async def consume(
         first = bool((await database.call(accept(schema, subscriber, message_id, message, wait)))[0])
         if first:
             with guarded(database):
-                finished(await fn(connection))
+                check_result(await fn(connection))
             await database.execute("SELECT 1")  # Fails if fn caught a database error; COMMIT would roll back silently.
         return first
 

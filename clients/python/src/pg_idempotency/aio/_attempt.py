@@ -9,7 +9,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from .._core.attempt import Attempt, Run
-from .._core.callbacks import check_callback, finished
+from .._core.callbacks import check_callback, check_result
 from .._core.lease import DEFAULT_LEASE, NOT_STARTED, STATEMENT_WAIT, Lease
 from .._database.drivers import async_driver
 from .._database.statements import DEFAULT_SCHEMA, Key, Outcome, Result
@@ -59,7 +59,7 @@ async def attempt(
         return await step(argument)
 
     try:
-        steps.result = Result.of(finished(await fn(current)))
+        steps.result = Result.of(check_result(await fn(current)))
         if not record or steps.result.refused:
             return await _uninterrupted(after_renewals(steps.finish, None))
         # This stays in the caller's task, on which the session of an async_scoped_session depends.

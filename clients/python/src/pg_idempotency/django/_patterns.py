@@ -30,8 +30,10 @@ class Adapter:
         name, route = request.method.lower(), self.route
         if not (handler := write_handler(view, request)):
             return
-        is_unfit = route.mode != "attempt" and iscoroutinefunction(handler)  # Only a request with a key must fail.
-        if not is_unfit or route.applies(request.method, route.sent_key(name, partial(header, request), request)):
+        is_unsupported = route.mode != "attempt" and iscoroutinefunction(
+            handler
+        )  # Only a request with a key must fail.
+        if not is_unsupported or route.applies(request.method, route.sent_key(name, partial(header, request), request)):
             setattr(view, name, self.protect(wraps(handler)(partial(handler))))
 
 

@@ -20,7 +20,7 @@ from ._transaction.middleware import Exchange
 
 
 class _ProtectingRoute(APIRoute):
-    pass
+    """The base of the generated route classes, by which `report_uncovered` recognizes them."""
 
 
 def route_class(

@@ -8,7 +8,7 @@ from typing import Any
 from ..._database.drivers import AsyncDriver, Asyncpg, AsyncSqlAlchemy, Django, Driver, SqlAlchemy, is_instance
 from ..._database.exclusive import current_guard
 from ..._support.replaced import replaced
-from .rules import AFTER_THE_END, Guard, unfit
+from .rules import AFTER_THE_END, Guard, unsupported
 
 _WATCHES = "_pg_idempotency_watches"
 _ASYNCPG_QUERIES = "execute executemany fetch fetchmany fetchrow fetchval prepare".split()
@@ -35,7 +35,7 @@ def guarded(database: Driver | AsyncDriver) -> Iterator[None]:
             yield
             guard.check()
         except BaseException:
-            guard.is_fenced = True
+            guard.blocks_late_sql = True
             raise
 
 
@@ -90,7 +90,9 @@ def _driver(database: Driver | AsyncDriver, cleanup: ExitStack) -> Guard:
         # After a rollback, the class stays, to stop the tasks that the callback has left running. An asyncpg pool
         # takes back only its own class of proxy, which it then disables.
         is_proxy = is_instance(connection, "asyncpg.pool", "PoolConnectionProxy")
-        cleanup.callback(lambda: None if guard.is_fenced and not is_proxy else setattr(connection, name, original))
+        cleanup.callback(
+            lambda: None if guard.blocks_late_sql and not is_proxy else setattr(connection, name, original)
+        )
     if id(connection) not in _guards:
         _guards[id(connection)] = []
         cleanup.callback(_guards.pop, id(connection))
@@ -119,8 +121,8 @@ def _watching(base: type, name: str, owner: Callable[[Any], int], is_async: bool
     def statement(target: object, arguments: tuple[object, ...], options: dict[str, object]) -> Iterator[None]:
         sql = fixed or (arguments[0] if arguments else options.get("query", options.get("command", "")))
         running = current_guard.get()
-        if isinstance(running, Guard) and running.is_fenced and id(running.driver_connection) == owner(target):
-            raise unfit(AFTER_THE_END)
+        if isinstance(running, Guard) and running.blocks_late_sql and id(running.driver_connection) == owner(target):
+            raise unsupported(AFTER_THE_END)
         guards = tuple(_guards.get(owner(target), ()))
         for guard in guards:
             guard.before(sql, None)

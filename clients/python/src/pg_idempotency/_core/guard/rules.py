@@ -18,13 +18,13 @@ SECOND_CONNECTION = (
 )
 AFTER_THE_END = "the transaction that held the key has been rolled back, so this statement would commit without the key"
 # These settings, and those that an application defines, decide which rows a statement sees or whether a write lasts.
-_DECISIVE = re.compile(
+_SENSITIVE = re.compile(
     r"role|session_authorization|row_security|search_path|session_replication_role|synchronous_commit"
     r"|(?!(auto_explain|citus|hnsw|idempotency|ivfflat|pg_\w+|plpgsql)\.)[\w$]+(\.[\w$]+)+"
 )
 
 
-def unfit(problem: str, entry: Entry = "a-handler-cannot-run-in-the-transaction") -> ConfigurationError:
+def unsupported(problem: str, entry: Entry = "a-handler-cannot-run-in-the-transaction") -> ConfigurationError:
     """Returns the error for a handler that cannot run in the transaction of its key."""
     remedy = 'To run the handler unchanged and at most once, use mode="attempt" or, outside a route, attempt()'
     return setup_error(f"{problem}. {remedy}", entry)
@@ -51,7 +51,7 @@ class Guard:
         self.is_watching = self.is_used = False
         self.is_aborted = False
         """A statement has failed, and no savepoint has been rolled back since."""
-        self.is_fenced = False
+        self.blocks_late_sql = False
         """After the rollback, the threads and tasks that the handler has left running cannot use its connection."""
         self.emulates_commits = False
         """Some commits of the handler only release a savepoint, so its local settings need checking."""
@@ -107,12 +107,12 @@ class Guard:
 
     def check(self) -> None:
         if self.is_watching and not self.failure and self.status() == IDLE:
-            self.failure = unfit(ENDS_TRANSACTION)
+            self.failure = unsupported(ENDS_TRANSACTION)
         if self.failure:
             raise self.failure
 
     def reject(self, problem: str, entry: Entry = "a-handler-cannot-run-in-the-transaction") -> NoReturn:
-        self.failure = self.failure or unfit(problem, entry)
+        self.failure = self.failure or unsupported(problem, entry)
         raise self.failure
 
     def before(self, sql: object, parameters: object, transaction: object = None) -> None:
@@ -184,7 +184,7 @@ class Guard:
 
     def reservation_undone(self) -> None:
         """The application has rolled back to a savepoint that precedes the reservation."""
-        self.failure = self.failure or unfit(ENDS_TRANSACTION)
+        self.failure = self.failure or unsupported(ENDS_TRANSACTION)
 
     def failed(self, error: BaseException) -> None:
         self.is_aborted = self.is_aborted or bool(sqlstate(error))
@@ -219,7 +219,7 @@ class Guard:
                     self._outliving.discard(name)
                     self._local.discard(name)
                     self._originals.pop(name, None)
-            elif name is None or _DECISIVE.fullmatch(name):
+            elif name is None or _SENSITIVE.fullmatch(name):
                 if name and name not in self._originals:
                     self._originals[name] = self._setting(name)
                 self._local.add(name)

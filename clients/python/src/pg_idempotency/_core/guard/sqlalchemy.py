@@ -11,7 +11,7 @@ from ..._database.drivers import is_postgresql_dialect
 from ..._database.exclusive import current_guard
 from ..._support.private_names import max_overflow
 from ...errors import UnavailableError
-from .rules import AFTER_THE_END, ENDS_TRANSACTION, SECOND_CONNECTION, Guard, report_shared_pool, unfit
+from .rules import AFTER_THE_END, ENDS_TRANSACTION, SECOND_CONNECTION, Guard, report_shared_pool, unsupported
 from .statements import Kind
 
 UNPROTECTED_OPTION = "idempotency_unprotected"
@@ -35,8 +35,8 @@ class SqlAlchemyGuard(Guard):
         self.session, self.transaction = session, transaction
         self.connection: Connection | None = None
         self.watches_pool = True
-        self.fences_pool = False
-        """Extends `is_fenced` to the other connections of the pool."""
+        self.blocks_pool = False
+        """Extends `blocks_late_sql` to the other connections of the pool."""
         self.may_commit = self.has_committed = False
         self.yield_to_application: Callable[[bool], bool] = _never
         """Is asked before the application's rollback or second connection is rejected. True permits it."""
@@ -59,7 +59,7 @@ class SqlAlchemyGuard(Guard):
 
     def abandon(self) -> None:
         """Makes every later statement of a canceled handler fail. Its thread may still be running."""
-        self.failure, self.is_fenced, self.fences_pool = unfit(AFTER_THE_END), True, True
+        self.failure, self.blocks_late_sql, self.blocks_pool = unsupported(AFTER_THE_END), True, True
         if self.session:
             self.session.get_bind = lambda *_, **__: self.reject(AFTER_THE_END)  # type: ignore[method-assign]
 
@@ -93,14 +93,14 @@ def _running() -> SqlAlchemyGuard | None:
     return None
 
 
-def _concerned(connection: Connection) -> SqlAlchemyGuard | None:
+def _guard_for_other(connection: Connection) -> SqlAlchemyGuard | None:
     """Returns the guard for which this is a second connection."""
     running, routed = _running(), _routed.get(connection)
-    if routed and (routed.is_watching or (routed.is_fenced and routed is running)):
+    if routed and (routed.is_watching or (routed.blocks_late_sql and routed is running)):
         return routed
     if running and running.connection is connection:
-        return running if running.is_fenced else None
-    if running and ((running.is_watching and running.watches_pool) or running.fences_pool):
+        return running if running.blocks_late_sql else None
+    if running and ((running.is_watching and running.watches_pool) or running.blocks_pool):
         return running if running.shares_pool(connection) else None
     return None
 
@@ -109,7 +109,7 @@ def _reject_write(guard: SqlAlchemyGuard, connection: Connection) -> None:
     if connection is not guard.connection and connection.get_execution_options().get(UNPROTECTED_OPTION):
         return
     if not guard.is_watching:
-        raise unfit(AFTER_THE_END)
+        raise unsupported(AFTER_THE_END)
     if _routed.get(connection) is guard:
         guard.reject(SEVERAL_ENGINES, "a-write-bypasses-the-transaction")
     if not guard.yield_to_application(False):
@@ -128,7 +128,7 @@ def _before(connection: Connection, _cursor: object, sql: str, parameters: objec
     if guards := _by_connection.get(connection):
         for each in guards:
             each.before(sql, parameters, each.transaction())
-    elif guard := _concerned(connection):
+    elif guard := _guard_for_other(connection):
         if guard.writes_or_locks(sql):
             _reject_write(guard, connection)
         elif any(statement.kind is Kind.CALL for statement in guard.parse(sql)):
@@ -160,7 +160,7 @@ def _commit(connection: Connection) -> None:
                 if not guard.may_commit:
                     guard.reject(ENDS_TRANSACTION)
                 guard.has_committed, guard.is_watching = not guard.is_aborted, False
-        if connection in _has_called and (other := _concerned(connection)) and _has_written(connection):
+        if connection in _has_called and (other := _guard_for_other(connection)) and _has_written(connection):
             _reject_write(other, connection)
     except Exception:
         # SQLAlchemy assumes that a failed COMMIT has ended the transaction, and would return it to the pool.
@@ -174,7 +174,7 @@ def _rollback(connection: Connection) -> None:
     for guard in _by_connection.get(connection, ()):
         if guard.is_watching and not guard.yield_to_application(True) and not guard.failure:
             lost = UnavailableError("the connection was lost; retry with the same key")
-            guard.failure = lost if connection.invalidated else unfit(ENDS_TRANSACTION)
+            guard.failure = lost if connection.invalidated else unsupported(ENDS_TRANSACTION)
 
 
 def _has_written(connection: Connection) -> bool:

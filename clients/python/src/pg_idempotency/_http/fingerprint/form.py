@@ -26,7 +26,9 @@ def canonical_query(data: bytes) -> Iterator[bytes | memoryview]:
     while start < len(data):
         end = data.find(b"&", start + _STEP_BYTES)
         end = len(data) if end < 0 else end
-        runs.append(_run((pair.partition(b"=")[::2] for pair in data[start:end].split(b"&") if pair), encoded=True))
+        runs.append(
+            _sorted_run((pair.partition(b"=")[::2] for pair in data[start:end].split(b"&") if pair), encoded=True)
+        )
         start = end
     return _merge(runs)
 
@@ -35,11 +37,11 @@ def canonical_pairs(pairs: Iterable[Pair]) -> Iterator[bytes | memoryview]:
     """Yields the canonical form of decoded names and values in chunks."""
     runs, remaining = [], iter(pairs)
     while batch := list(islice(remaining, _STEP_PAIRS)):
-        runs.append(_run(batch, encoded=False))
+        runs.append(_sorted_run(batch, encoded=False))
     return _merge(runs)
 
 
-def _run(pairs: Iterable[Pair], *, encoded: bool) -> BytesIO:
+def _sorted_run(pairs: Iterable[Pair], *, encoded: bool) -> BytesIO:
     """Returns two lines for each name, in order: the name, and its values joined with "&"."""
     groups = defaultdict(list)
     for name, value in pairs:

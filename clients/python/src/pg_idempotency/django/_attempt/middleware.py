@@ -151,5 +151,5 @@ def _drain_async(exchange: Exchange, relay: AsyncRelay) -> None:
         if not relay.is_done:
             async_to_sync(relay.drain)()
     elif not relay.has_ended:
-        exchange.spoil(DISCONNECTED)
+        exchange.mark_failed(DISCONNECTED)
         exchange.end()

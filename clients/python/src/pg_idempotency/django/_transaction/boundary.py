@@ -42,7 +42,7 @@ def install() -> None:
 
 
 class _Wrapper:
-    """Has every attribute of the view, including those of its class, such as the mark of non_atomic_requests."""
+    """Has every attribute of the view, including those of its class, such as the flag of non_atomic_requests."""
 
     def __init__(self, call: Callable[..., Any], view: Any) -> None:
         update_wrapper(self, view)

@@ -11,7 +11,7 @@ from django.http.multipartparser import MultiPartParserError
 
 from ... import http
 from ..._core.guard.django import DjangoGuard
-from ..._core.guard.rules import unfit
+from ..._core.guard.rules import unsupported
 from ..._database.drivers import Django
 from ..._database.statements import AWAIT_DURABILITY
 from ..._http.events import Report
@@ -45,7 +45,7 @@ class Exchange(Reservation):
         self.is_enclosed = self.in_request_transaction = False
         self.is_adopted = False
         """`boundary` finishes the exchange after an exception, and sends the report."""
-        self.is_forfeited = False
+        self.is_key_freed = False
         """The key and the view's work are undone. The transaction has only the writes of error handlers."""
         self.replacement: HttpResponse | None = None
         self.cleanup, self.watching = ExitStack(), ExitStack()
@@ -87,7 +87,7 @@ class Exchange(Reservation):
     def handler_raised(self, error: Exception) -> None:
         """Call this before the framework's exception handler."""
         self.raised = True
-        if self.is_forfeited:
+        if self.is_key_freed:
             self._roll_back()
         # The handler's queries would fail in a transaction that is marked for rollback.
         elif self.is_open and not self.in_request_transaction:
@@ -124,7 +124,7 @@ class Exchange(Reservation):
                 if hasattr(response, "render"):
                     response = response.render()
                 self._settle(_read(self.route, response))
-            self.acknowledge(response.status_code)
+            self.check_status(response.status_code)
             return response
         except Exception as error:
             self.close()
@@ -140,12 +140,12 @@ class Exchange(Reservation):
         self.watching.close()
 
     def _begin(self) -> http.Response | None:
-        if self.is_open and not self.guard.is_undone and not self.is_forfeited:
+        if self.is_open and not self.guard.is_undone and not self.is_key_freed:
             return None
         if not self._identity:  # The body is read before a transaction begins.
             self._identity = fingerprint(self.request, self.route.max_request_bytes)
         self.watching.close()
-        self.is_forfeited = self.lost_writes = False
+        self.is_key_freed = self.lost_writes = False
         if not self.is_open:
             is_outermost = not self.database.in_transaction()
             self.is_enclosed = self.database.in_block()
@@ -169,11 +169,11 @@ class Exchange(Reservation):
         if not self.is_open or self.in_request_transaction:
             return
         if not self.is_enclosed and (self.guard.is_aborted or self.connection.needs_rollback):
-            self._forfeit()  # Every query would fail.
+            self._free_key()  # Every query would fail.
         elif self.is_enclosed or not self.route.keep_committed_writes:
-            self.guard.before_write = self._forfeit
+            self.guard.before_write = self._free_key
 
-    def _forfeit(self) -> None:
+    def _free_key(self) -> None:
         connection = self.connection
         if self.is_enclosed and not self.guard.is_undone:  # The statement belongs to the application's block.
             return
@@ -184,7 +184,7 @@ class Exchange(Reservation):
             base = self.guard.restart(self.database.execute, [*filter(None, connection.savepoint_ids)])
         except Error:  # The connection is lost.
             return self._roll_back()
-        self.is_forfeited = True
+        self.is_key_freed = True
         connection.run_on_commit[:] = [hook for hook in connection.run_on_commit if base and base not in hook[0]]
         if not base:
             self._note_commit()
@@ -221,24 +221,24 @@ class Exchange(Reservation):
             connection.run_on_commit.insert(0, connection.run_on_commit.pop())  # The view's callbacks may fail.
 
     def _holds_key(self, response: http.Response) -> bool:
-        """Reserves a forfeited key again if a decorator's writes have turned the exception into a success."""
-        if self.is_forfeited and is_success(response.status):
-            self.is_forfeited = False
+        """Reserves a freed key again if a decorator's writes have turned the exception into a success."""
+        if self.is_key_freed and is_success(response.status):
+            self.is_key_freed = False
             if not self.lost_writes and self.reserve(self._identity, None):
                 raise InProgressError("a concurrent request has used the key; retry with the same key")
             return not self.lost_writes
-        return not self.is_forfeited
+        return not self.is_key_freed
 
     def _roll_back(self) -> None:
         """Keeps the writes of error handlers."""
         if self.is_open:
             is_aborted, self.guard.is_watching = self.guard.is_aborted or self.connection.needs_rollback, False
             # An application's own block that is aborted would have been rolled back as well.
-            if any(self.guard.work) and not self.is_forfeited and not (self.is_enclosed and is_aborted):
+            if any(self.guard.work) and not self.is_key_freed and not (self.is_enclosed and is_aborted):
                 self.lost_writes = True
             with suppress(Error):  # The server rolls back the transaction of a lost connection.
-                self._end(commit=self.is_forfeited and not is_aborted and not self.guard.failure)
-            self.has_committed = self.is_forfeited = False
+                self._end(commit=self.is_key_freed and not is_aborted and not self.guard.failure)
+            self.has_committed = self.is_key_freed = False
 
     def _end(self, *, commit: bool) -> None:
         self.is_open = False
@@ -254,7 +254,7 @@ def status_of(error: BaseException) -> int:
 
 def _read(route: Route, response: Any) -> http.Response:
     if getattr(response, "is_async", False):
-        raise unfit("an asynchronous streaming response cannot be read in the view's transaction")
+        raise unsupported("an asynchronous streaming response cannot be read in the view's transaction")
     body = route.read_body(response)
     if response.streaming:
         response.streaming_content = [body]

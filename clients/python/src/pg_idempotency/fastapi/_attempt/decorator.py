@@ -130,7 +130,7 @@ class Protection(params.Depends):
 
 
 async def _nothing() -> None:
-    return None
+    """Replaces the session dependency when `attempt_pool` makes that unnecessary."""
 
 
 async def _prepare(

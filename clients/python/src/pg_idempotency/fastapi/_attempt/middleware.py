@@ -152,7 +152,7 @@ async def _outlasting_disconnect(work: Coroutine[Any, Any, None], exchange: "Asg
         with anyio.CancelScope(shield=True):
             try:
                 if exchange.attempt and await exchange.has_lost_client():
-                    await asyncio.wait([task], timeout=exchange.patience())
+                    await asyncio.wait([task], timeout=exchange.time_left())
             finally:
                 task.cancel()
                 await task
@@ -184,10 +184,10 @@ class AsgiExchange(Exchange):
             self._is_gone = True
             if self.attempt:  # Starlette would cancel a streaming response.
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(self.patience()):
+                    async with asyncio.timeout(self.time_left()):
                         await self._may_disconnect.wait()
             if not self._is_complete:
-                self.spoil(DISCONNECTED)
+                self.mark_failed(DISCONNECTED)
         return message
 
     async def has_lost_client(self) -> bool:
@@ -206,7 +206,7 @@ class AsgiExchange(Exchange):
             headers = decoded(message["headers"])
             self.start(message["status"], headers)
             if self.awaits_route:  # The handler has returned, but a dependency may still be committing.
-                self.spoil(f"status {message['status']} was sent before the route's response")
+                self.mark_failed(f"status {message['status']} was sent before the route's response")
             if self.replacement:
                 return await self._replace(self.substitute(headers))
         if self.replacement:
@@ -218,7 +218,7 @@ class AsgiExchange(Exchange):
         is_full = self.add(message.get("body", b""))
         if is_body and not message.get("more_body"):
             self._is_complete, self._sender = True, start_task(self._send_held())
-        if self._is_complete or not self.patience():
+        if self._is_complete or not self.time_left():
             self._may_disconnect.set()
         if is_full or self._is_complete:
             self._held.append(message)
@@ -252,7 +252,7 @@ class AsgiExchange(Exchange):
 
     async def finish(self, error: Exception | None) -> None:
         if not (error or self._is_complete):
-            self.spoil("no complete response")
+            self.mark_failed("no complete response")
         self.end(error)
         try:
             await self.recorded()
@@ -281,7 +281,7 @@ class AsgiExchange(Exchange):
         try:
             await self._send(message)
         except OSError:  # The client has gone, but its retry needs the response.
-            if not self.patience():
-                self.spoil(DISCONNECTED)
+            if not self.time_left():
+                self.mark_failed(DISCONNECTED)
                 raise
             await asyncio.sleep(0)

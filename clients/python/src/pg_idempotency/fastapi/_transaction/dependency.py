@@ -13,7 +13,7 @@ from sqlalchemy.util import ThreadLocalRegistry
 from starlette.middleware import Middleware
 from starlette.requests import HTTPConnection
 
-from ..._core.guard.rules import unfit
+from ..._core.guard.rules import unsupported
 from ..._database.drivers import SqlAlchemy, current_session
 from ..._http.events import Report
 from ..._http.key import parse_key
@@ -131,7 +131,7 @@ def _prepare(
         )
     session, inner = current_session(session), _sync_session(session)
     if inner.bind is None or getattr(inner, "binds", None) or inner.get_bind() is not inner.bind:
-        raise unfit(
+        raise unsupported(
             "the session must be bound to a single engine, and must not override get_bind()",
             "a-write-bypasses-the-transaction",
         )

@@ -49,6 +49,7 @@ class Exchange:
         self.app, self.task = scope.get("app"), anyio.get_current_task()
         self.received, self.max_request_bytes = 0, math.inf
         self.maps_errors = self.started = False
+        self.session: Any = None
         self.reservation: SessionReservation | None = None
         self.report: Report | None = None
         self.replacement: http.Response | None = None
@@ -138,7 +139,7 @@ class Exchange:
                 if reservation.is_open:
                     return
             elif reservation and not self.head:
-                reservation.guard.is_fenced = True
+                reservation.guard.blocks_late_sql = True
         await self.close()
 
     async def handler_returned(self) -> None:
@@ -175,7 +176,7 @@ class Exchange:
         else:
             if reservation and reservation.guard.connection and is_start:
                 try:
-                    reservation.acknowledge(message["status"])
+                    reservation.check_status(message["status"])
                 except Exception as error:
                     return self.map_error(error)
             self.started = True
@@ -196,7 +197,7 @@ class Exchange:
         await self.turn.aclose()
         response, self.held, self.started = self.held, None, True
         if self.reservation.callbacks:
-            await self.run(self.reservation.confirm)
+            await self.run(self.reservation.run_after_commit)
         await self.server_send(self.head)
         await self.server_send({"type": "http.response.body", "body": response.body})
 

@@ -11,7 +11,7 @@ from fastapi.dependencies import utils
 from fastapi.dependencies.models import Dependant
 from fastapi.exceptions import RequestValidationError
 
-from ..._core.guard.rules import unfit
+from ..._core.guard.rules import unsupported
 from ..._support.private_names import dependency_cache_key, route_dependant
 from ...errors import ConfigurationError
 
@@ -57,7 +57,7 @@ class Dependencies:
             children = list(self._walk(branch))
             for child in children if is_later or branch.name is not None else ():
                 if child.call == session and (not child.use_cache or dependency_cache_key(child) not in shared):
-                    raise unfit(
+                    raise unsupported(
                         "FastAPI would create a second session, whose work would commit without the key; depend "
                         'on the session without scope="function" and use_cache=False, and move Security(..., '
                         "scopes=...) from the handler's parameters to dependencies=[...], before idempotent()",

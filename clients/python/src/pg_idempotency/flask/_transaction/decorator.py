@@ -123,7 +123,7 @@ def _finish(reservation: SessionReservation, response: Any) -> Any:
         if reservation.is_open:
             reservation.finish(_read(reservation.route, response))
         else:
-            reservation.acknowledge(response.status_code)
+            reservation.check_status(response.status_code)
     except Exception as error:
         _discard()
         if not (problem := http.problem(error)):
@@ -131,7 +131,7 @@ def _finish(reservation: SessionReservation, response: Any) -> Any:
         return _flask_response(problem)
     if not reservation.is_open:
         _discard()
-        reservation.confirm()
+        reservation.run_after_commit()
     return response
 
 
@@ -195,7 +195,7 @@ def _torn_down(_app: object, exc: object = None, **_: object) -> None:
     environ = request.environ if has_request_context() else {}
     if environ.get(_THREAD) == get_ident() and _RUNNING not in environ:
         reservation = open_reservation()
-        if reservation and (exc is not None or not reservation.holds_response):
+        if reservation and (exc is not None or not reservation.held):
             _close()
         if not open_reservation():
             environ[_REPORT].end(500)

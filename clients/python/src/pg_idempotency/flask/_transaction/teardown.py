@@ -63,7 +63,7 @@ class _Body:
             self.reservation.guard.leave()
         if self.reservation.callbacks:
             with self.app.app_context():
-                self.reservation.confirm()
+                self.reservation.run_after_commit()
         return self.response
 
     def _error_response(self, error: Exception) -> Response:
